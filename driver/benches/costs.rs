@@ -1,8 +1,8 @@
-//! Measures the cost of a child: its memory, and the processor time to start, look up, call and stop it. Runs with one
-//! node, then with three on an in-memory network. Counting this process's processor time keeps the results stable on a
+//! Measures the cost of a child: its memory, and the processor time to start, look up, call, watch and stop it. Runs with
+//! one node, then with three on an in-memory network. Counting this process's processor time keeps the results stable on a
 //! busy machine.
 //!
-//! `cargo bench -p process-hub-driver [-- CHILDREN]`
+//! `cargo bench -p process-hub-driver [-- CHILDREN]`. The argument `monitors` skips the other parts.
 
 #![allow(clippy::unwrap_used, missing_docs, reason = "a bench ends where what it needs is not there")]
 
@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use driver::core::id::ChildId;
 use driver::core::spec::ChildSpec;
-use driver::{Hub, NodeHandle, SpecExt};
+use driver::{EndReason, Hub, NodeHandle, SpecExt};
 use support::{Ask, Counter, Network, hub, id, node};
 
 static HELD: AtomicUsize = AtomicUsize::new(0);
@@ -169,13 +169,43 @@ async fn calls(hub: &Hub, count: usize) {
     meter.print("calls of one child, 64 at a time", count);
 }
 
+async fn monitors(count: usize) {
+    println!("-- 3 nodes, {count} children with a monitor each");
+    let (nodes, hubs) = nodes(3).await;
+    let started = hubs[0].start_children(specs(0..count)).timeout(Duration::from_secs(120)).await.unwrap();
+    seen(&hubs, count).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let (before, meter) = (HELD.load(Ordering::Relaxed), Meter::start());
+    let mut monitors = Vec::with_capacity(count);
+    for some in started.started.chunks(100) {
+        let opening = some.iter().map(|(id, _)| hubs[0].monitor(id));
+        monitors.extend(futures_util::future::try_join_all(opening).await.unwrap());
+    }
+    meter.print("watched, 100 at a time", count);
+    let held = HELD.load(Ordering::Relaxed).saturating_sub(before);
+    println!("{:<46} {:>8}  bytes a monitor, all nodes", "held", held / count);
+    let meter = Meter::start();
+    hubs[0].stop_children(started.cids().cloned()).timeout(Duration::from_secs(120)).await.unwrap();
+    for monitor in monitors {
+        assert_eq!(monitor.await, EndReason::Stopped);
+    }
+    meter.print("stopped in one call, and reported", count);
+    for node in nodes {
+        node.shutdown().await;
+    }
+}
+
 fn main() {
     // When run as a test, use few children: the run only checks that the benchmark still works.
     let usual = if std::env::args().any(|arg| arg == "--bench") { 100_000 } else { 1_000 };
     let count = std::env::args().filter_map(|arg| arg.parse().ok()).next().unwrap_or(usual);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(async {
-        measure(1, count).await;
-        measure(3, count).await;
+        if std::env::args().all(|arg| arg != "monitors") {
+            measure(1, count).await;
+            measure(3, count).await;
+        }
+        monitors(count / 10).await;
+        monitors(count).await;
     });
 }

@@ -86,8 +86,8 @@ impl<C: Child> Context<C> {
         self.cause
     }
 
-    /// The child's hub on this node, to look up and call other children. A child that *calls itself* waits for its own
-    /// mailbox and gets a timeout.
+    /// The child's hub on this node, to look up and call other children. A callback that awaits a call to its own
+    /// instance gets [`CallError::SelfCall`](crate::CallError::SelfCall).
     #[must_use]
     pub fn hub(&self) -> &Hub {
         &self.hub

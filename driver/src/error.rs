@@ -206,6 +206,9 @@ pub enum CallError {
     /// The node was shut down.
     #[error(transparent)]
     Closed(#[from] Closed),
+    /// A callback awaits a call to its own instance, or room in its own mailbox. The message was not sent.
+    #[error("child `{0}` would wait for itself: call its method directly, or send the message from `ctx.spawn`")]
+    SelfCall(ChildId),
 }
 
 impl CallError {
@@ -214,7 +217,7 @@ impl CallError {
     pub fn may_have_been_handled(&self) -> bool {
         match self {
             Self::Refused(why) => why.may_have_been_handled(),
-            Self::Codec(CodecError::Encode(_) | CodecError::TooLarge { .. }) => false,
+            Self::Codec(CodecError::Encode(_) | CodecError::TooLarge { .. }) | Self::SelfCall(_) => false,
             Self::Codec(CodecError::Decode(_)) | Self::Closed(_) => true,
         }
     }

@@ -1,11 +1,17 @@
 //! The stream of a hub's events.
 
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use futures_util::Stream;
 use process_hub_core::Phase;
 use process_hub_core::hook::{HookEvent, HookKind};
 use process_hub_core::id::Member;
 use smol_str::SmolStr;
 use tokio::sync::{broadcast, mpsc};
 
+use crate::error::Closed;
+use crate::handle::Pending;
 use crate::shared::Command;
 use crate::wait::unless;
 use crate::watch;
@@ -31,12 +37,14 @@ pub enum HubEvent {
     Lagged(u64),
 }
 
-/// A receiver of the [`HubEvent`]s that occur after its creation.
+/// A receiver of the [`HubEvent`]s that occur after its creation. It is also a `Stream`.
 #[derive(Debug)]
 pub struct Events {
     events: broadcast::Receiver<HubEvent>,
     node: mpsc::Sender<Command>,
     phase: watch::Receiver<Option<Phase>>,
+    /// Completes at the next event or at the end, while the stream has nothing to return.
+    wake_up: Option<Pending<(), Closed>>,
 }
 
 impl Events {
@@ -45,7 +53,7 @@ impl Events {
         node: mpsc::Sender<Command>,
         phase: watch::Receiver<Option<Phase>>,
     ) -> Self {
-        Self { events, node, phase }
+        Self { events, node, phase, wake_up: None }
     }
 
     /// The next event; `None` once the node was shut down or has left the hub. Dropping the future loses nothing.
@@ -68,6 +76,30 @@ impl Events {
             Ok(event) => Some(event),
             Err(broadcast::error::TryRecvError::Lagged(missed)) => Some(HubEvent::Lagged(missed)),
             Err(_) => None,
+        }
+    }
+}
+
+impl Stream for Events {
+    type Item = HubEvent;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<HubEvent>> {
+        loop {
+            if let Some(event) = self.try_next() {
+                self.wake_up = None;
+                return Poll::Ready(Some(event));
+            }
+            // A second receiver does the waiting, so that this one stays free for the other methods.
+            let Some(wake_up) = &mut self.wake_up else {
+                let mut second = Self::new(self.events.resubscribe(), self.node.clone(), self.phase.clone());
+                self.wake_up = Some(Pending::new(async move { second.next().await.map(drop).ok_or(Closed) }));
+                continue;
+            };
+            let has_ended = ready!(Pin::new(wake_up).poll(cx)).is_err();
+            self.wake_up = None;
+            if has_ended {
+                return Poll::Ready(self.try_next());
+            }
         }
     }
 }

@@ -124,8 +124,8 @@ pub use group::{Gathered, Group, GroupError};
 #[cfg(feature = "json")]
 pub use handle::JsonCodec;
 pub use handle::{
-    ChildEntry, ChildQuery, ChildRef, HookHandlers, HubBuilder, MetadataError, NodeHandle, Operator, Pending,
-    RawChildRef, StartChildren, StopChildren, WatchMembers,
+    ChildAddress, ChildEntry, ChildQuery, ChildRef, HookHandlers, HubBuilder, MetadataError, Monitor, NodeHandle,
+    Operator, Pending, RawChildRef, StartChildren, StopChildren, WatchMembers,
 };
 pub use hooks::{HandlerInfo, HookError, HookHandler};
 pub use instance::background::{InstanceEnded, SelfSender};
@@ -166,6 +166,7 @@ pub use process_hub_core::StopReason;
 pub use process_hub_core::config::{Distribution, HubConfig, Migration, Partition, Redundancy, Synchronization};
 pub use process_hub_core::id::{ChildId, HubId, IdError, NodeId, Pid, Token, TokenError};
 pub use process_hub_core::metadata::MetadataChange;
+pub use process_hub_core::monitor::{EndReason, MonitorError};
 pub use process_hub_core::request::{ChildFailure, Failure, Target};
 pub use process_hub_core::spec::{ChildSpec, MetaValue, Metadata, Restart, Role};
 

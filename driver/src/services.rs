@@ -10,14 +10,20 @@ use process_hub_core::driver::{ChildEvent, Trace};
 use process_hub_core::id::{ChildId, NodeId, Pid};
 use process_hub_core::request::Target;
 
+use crate::handle::resend::{OFFER, take_offer};
 use crate::layer::{Layer, Scope};
 use crate::shared::Report;
 use crate::{CallError, ChildError, CodecError, Responder, Runtime};
 
 type Handler = dyn Fn(Layer, Bytes, Responder<Bytes>) + Send + Sync;
 
-#[derive(Default)]
 pub(crate) struct Services(RwLock<BTreeMap<&'static str, Arc<Handler>>>);
+
+impl Default for Services {
+    fn default() -> Self {
+        Self(RwLock::new([(OFFER, Arc::new(take_offer) as Arc<Handler>)].into()))
+    }
+}
 
 impl Layer {
     /// Sets the handler of this node's service `name`. Each call runs it in a new task. The hub owns the handler, so the

@@ -30,6 +30,8 @@ mod kind_defaults;
 mod leaving;
 mod links;
 mod lookup;
+mod mailboxes;
+mod monitors;
 mod names;
 mod one_node;
 mod opening;

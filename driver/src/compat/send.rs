@@ -15,7 +15,7 @@ impl Hub {
     #[doc(hidden)]
     #[deprecated(note = "use `hub.child(id).typed::<C>().call(message)`")]
     pub async fn call<C: Child>(&self, id: &ChildId, message: C::Message) -> Result<C::Reply, CallError> {
-        self.call_child::<C>(id, None, message, CALL_TIMEOUT).await
+        self.call_child::<C>(id, None, message, CALL_TIMEOUT, None).await
     }
 
     #[doc(hidden)]
@@ -26,7 +26,7 @@ impl Hub {
         pid: &Pid,
         message: C::Message,
     ) -> Result<C::Reply, CallError> {
-        self.call_child::<C>(id, Some(pid), message, CALL_TIMEOUT).await
+        self.call_child::<C>(id, Some(pid), message, CALL_TIMEOUT, None).await
     }
 
     #[doc(hidden)]
@@ -41,7 +41,7 @@ impl Hub {
             Target::Child(id) => (id, None),
             Target::Pid(id, pid) => (id, Some(pid)),
         };
-        self.call_child::<C>(id, pid, message, timeout).await
+        self.call_child::<C>(id, pid, message, timeout, None).await
     }
 
     #[doc(hidden)]
@@ -54,13 +54,13 @@ impl Hub {
     #[doc(hidden)]
     #[deprecated(note = "use `hub.child(id).typed::<C>().cast(message)`")]
     pub fn cast<C: Child>(&self, id: &ChildId, message: C::Message) -> impl Future<Output = Result<(), CallError>> {
-        self.cast_child::<C>(id, None, message)
+        self.cast_child::<C>(id, None, message, None)
     }
 
     #[doc(hidden)]
     #[deprecated(note = "use `hub.child(id).typed::<C>().with_pid(pid).cast(message)`")]
     pub async fn cast_pid<C: Child>(&self, id: &ChildId, pid: &Pid, message: C::Message) -> Result<(), CallError> {
-        self.cast_child::<C>(id, Some(pid), message).await
+        self.cast_child::<C>(id, Some(pid), message, None).await
     }
 
     #[doc(hidden)]

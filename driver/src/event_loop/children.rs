@@ -1,5 +1,6 @@
 //! The driver's table of the instances on this node.
 
+mod admission;
 mod inspection;
 
 use std::collections::BTreeMap;
@@ -347,6 +348,11 @@ impl Children {
             ChildEvent::Started => {
                 instance.started = true;
                 local.hub.shared().node.stats.children_started.one();
+            }
+            // A message may have arrived since the report. Once the route is closed, only the core can deliver another.
+            ChildEvent::Idle => {
+                local.close_route(sequence);
+                return local.instances.get(&sequence)?.mailbox.is_idle().then(Vec::new);
             }
             // This state is from an aborted handover attempt. The instance has resumed since, and handles its queued
             // messages itself.

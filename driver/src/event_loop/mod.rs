@@ -16,6 +16,7 @@ mod link_events;
 mod links;
 #[cfg(feature = "metrics")]
 mod measure;
+mod messages;
 mod metadata;
 mod mismatches;
 mod missing_peers;
@@ -363,6 +364,7 @@ impl Driver {
                     self.handle(now, Input::DeferMove { hub, sequence, limit: unread.take().unwrap_or_default() });
                     drop(hold);
                 }
+                Report::MonitorDropped(id) => self.cancel_monitor(now, hub, id),
                 Report::ShortcutUsed => self.shortcuts.used(now),
             }
         }
@@ -423,12 +425,13 @@ impl Driver {
             Command::Request { request: Request::Explain { hub, id }, answer } => {
                 self.request(now, Request::Explain { hub: hub.clone(), id }, Caller::Explain(hub, answer));
             }
-            Command::Message { request, ticket, hold, answer } => {
+            Command::Message { request, ticket, hold, admission, answer } => {
                 drop(ticket);
-                self.request(now, request, Caller::Handle(answer));
+                self.send_to_child(now, request, admission, answer);
                 drop(hold);
             }
             Command::Request { request, answer } => self.request(now, request, Caller::Handle(answer)),
+            Command::Monitor { hub, id, pid, answer } => drop(answer.send(self.monitor(now, hub, id, pid))),
             Command::LastCopies { answer } => drop(answer.send(self.last_copies())),
             Command::Checkup { answer } => drop(answer.send(self.checkup(now))),
             Command::Instance { hub, sequence, answer } => _ = answer.send(self.children.checkup(now, &hub, sequence)),

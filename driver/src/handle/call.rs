@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::Time;
-use process_hub_core::driver::{Reply, Request};
+use process_hub_core::driver::{Reply, Request, Trace};
 use process_hub_core::id::{ChildId, Pid};
 use process_hub_core::request::{CallError as Refusal, Target};
 use tokio::sync::oneshot;
@@ -17,44 +17,50 @@ use crate::codec;
 use crate::direct::message::{Answer, Call, Cast};
 use crate::direct::{Ticket, watchdog};
 use crate::error::{CallError, Closed};
+use crate::handle::resend::{Resend, Sending};
+use crate::instance::current::Current;
+use crate::instance::mailbox::Mailbox;
 use crate::instance::yield_now;
 use crate::runtime::BoxFuture;
-use crate::shared::{Command, Hub, answered};
+use crate::shared::{Admission, Command, Hub, answered};
 use crate::spans::current_trace;
 
 /// The default timeout of a call.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The outcome of a call's attempt on an open route.
+enum Direct<C: Child> {
+    /// With the position of the child's kind, and the mailbox if the watchdog must learn of it.
+    Queued(Arc<Call<C>>, u32, Option<Arc<Mailbox>>),
+    Full(Arc<Call<C>>),
+    ToItself,
+}
+
 impl Hub {
     /// Calls a child with an encoded message.
     pub(crate) async fn call_bytes(&self, to: Target, payload: Bytes, timeout: Duration) -> Result<Bytes, CallError> {
         let declared = cfg!(feature = "metrics").then(|| self.0.view.declared(to.id())).flatten();
-        self.call_kind(declared.as_ref().map_or("", |(spec, _)| spec.kind.as_str()), to, payload, timeout).await
-    }
-
-    /// Like [`Hub::call_bytes`], but takes the `kind` under which the metrics count the call.
-    async fn call_kind(&self, kind: &str, to: Target, payload: Bytes, timeout: Duration) -> Result<Bytes, CallError> {
+        let kind = declared.as_ref().map_or("", |(spec, _)| spec.kind.as_str());
         let (now, id) = (self.runtime().now(), to.id().clone());
         let result = self.call_target(to, payload, timeout, None).await;
         self.0.timing.called(self.runtime(), now, kind, &id, result.as_ref().err());
         result
     }
 
-    /// Casts to a child, or to its instance `pid` only.
+    /// Casts to a child, or to its instance `pid` only. With `resend`, offers the cast until that timeout.
     pub(crate) async fn cast_child<C: Child>(
         &self,
         id: &ChildId,
         pid: Option<&Pid>,
         message: C::Message,
+        resend: Option<(&Resend, Duration)>,
     ) -> Result<(), CallError> {
         if let Some(pid) = pid {
-            let payload = codec::encode(&message, C::ENCODING)?;
-            return Box::pin(self.cast_by_driver(Target::Pid(id.clone(), pid.clone()), payload, None)).await;
+            return Box::pin(self.cast_encoded::<C>(Target::Pid(id.clone(), pid.clone()), message, None, resend)).await;
         }
         // A full mailbox drops casts. Once it is half full, casts go through the driver, which slows their sender down.
-        let room = self.0.node.mailbox_capacity / 2;
         let sent = self.0.routes.send::<C, _>(id, self.runtime().now(), message, |mailbox, _, message| {
-            mailbox.push_cast(Box::new(Cast::<C>(message)), current_trace(), room)
+            mailbox.push_cast(Box::new(Cast::<C>(message)), current_trace(), self.0.node.mailbox_capacity)
         });
         let (message, ticket) = match sent {
             Ok(Ok(yields)) => {
@@ -66,13 +72,38 @@ impl Hub {
             Ok(Err(cast)) => (cast.0, None),
             Err((message, ticket)) => (message, Some(ticket)),
         };
+        Box::pin(self.cast_encoded::<C>(Target::Child(id.clone()), message, ticket, resend)).await
+    }
+
+    async fn cast_encoded<C: Child>(
+        &self,
+        to: Target,
+        message: C::Message,
+        ticket: Option<Ticket>,
+        resend: Option<(&Resend, Duration)>,
+    ) -> Result<(), CallError> {
         let payload = codec::encode(&message, C::ENCODING)?;
-        Box::pin(self.cast_by_driver(Target::Child(id.clone()), payload, ticket)).await
+        let Some((resend, timeout)) = resend else {
+            return self.cast_by_driver(to, payload, current_trace(), ticket, false).await;
+        };
+        let sending = Sending { resend, to, payload, is_call: false, deadline: self.runtime().now() + timeout };
+        Box::pin(sending.run::<C>(self, ticket)).await.map(drop)
     }
 
     /// Casts an encoded message, through the driver.
     pub(crate) async fn cast_bytes(&self, to: Target, payload: Bytes) -> Result<(), CallError> {
-        self.cast_by_driver(to, payload, None).await
+        self.cast_by_driver(to, payload, current_trace(), None, false).await
+    }
+
+    /// Puts a cast into a mailbox on this node. Fails if the child does not serve here, or its mailbox has no room.
+    pub(super) async fn offer_here(
+        &self,
+        to: Target,
+        payload: Bytes,
+        trace: Option<Trace>,
+        ticket: Option<Ticket>,
+    ) -> Result<(), CallError> {
+        self.cast_by_driver(to, payload, trace, ticket, true).await
     }
 
     /// Calls a child, or its instance `pid` only.
@@ -84,22 +115,28 @@ impl Hub {
         pid: Option<&Pid>,
         message: C::Message,
         timeout: Duration,
+        resend: Option<&Resend>,
     ) -> Result<C::Reply, CallError> {
-        if let Some(pid) = pid {
-            let payload = codec::encode(&message, C::ENCODING)?;
-            let to = Target::Pid(id.clone(), pid.clone());
-            let reply = Box::pin(self.call_kind(C::KIND, to, payload, timeout)).await?;
-            return Ok(codec::decode(&reply)?);
-        }
         let now = self.runtime().now();
         let deadline = now + timeout;
+        if let Some(pid) = pid {
+            let to = Target::Pid(id.clone(), pid.clone());
+            let result = Box::pin(self.call_encoded::<C>(to, message, deadline, None, resend)).await;
+            self.0.timing.called(self.runtime(), now, C::KIND, id, result.as_ref().err());
+            return result;
+        }
         let sent = self.0.routes.send::<C, _>(id, now, message, |mailbox, kind, message| {
+            if Current::get() == Some(Current::of(mailbox)) {
+                return Direct::ToItself;
+            }
             let call = Arc::new(Call::<C>::new(message, timeout <= watchdog::PERIOD));
-            let unwatched = mailbox.push_call(call.clone(), current_trace(), self.0.node.mailbox_capacity)?;
-            Some((call, kind, unwatched.then(|| mailbox.clone())))
+            match mailbox.push_call(call.clone(), current_trace(), self.0.node.mailbox_capacity) {
+                Some(unwatched) => Direct::Queued(call, kind, unwatched.then(|| mailbox.clone())),
+                None => Direct::Full(call),
+            }
         });
         let outcome = match sent {
-            Ok(Some((call, kind, unwatched))) => {
+            Ok(Direct::Queued(call, kind, unwatched)) => {
                 if let Some(mailbox) = unwatched {
                     self.0.watchdog.watch(mailbox, self.runtime(), now);
                 }
@@ -116,17 +153,21 @@ impl Hub {
                     None => Err(Refusal::Timeout(id.clone()).into()),
                 }
             }
-            Ok(None) => {
+            Ok(Direct::ToItself) => Err(CallError::SelfCall(id.clone())),
+            Ok(Direct::Full(call)) => {
                 self.0.node.stats.mailbox_full.one();
                 // Yield, so that a caller that retries at once does not starve the child.
                 yield_now().await;
-                Err(Refusal::Overloaded(id.clone()).into())
+                let message = call.take().filter(|_| resend.is_some_and(|resend| resend.waits_for_room));
+                message.map(|message| (message, None)).ok_or_else(|| Refusal::Overloaded(id.clone()).into())
             }
             Err((message, ticket)) => Ok((message, Some(ticket))),
         };
         let result = match outcome {
             // Boxed, to keep the future of a direct call small.
-            Ok((message, ticket)) => Box::pin(self.call_encoded::<C>(id, message, deadline, ticket)).await,
+            Ok((message, ticket)) => {
+                Box::pin(self.call_encoded::<C>(Target::Child(id.clone()), message, deadline, ticket, resend)).await
+            }
             Err(error) => Err(error),
         };
         self.0.timing.called(self.runtime(), now, C::KIND, id, result.as_ref().err());
@@ -151,17 +192,24 @@ impl Hub {
 
     async fn call_encoded<C: Child>(
         &self,
-        id: &ChildId,
+        to: Target,
         message: C::Message,
         deadline: Time,
         ticket: Option<Ticket>,
+        resend: Option<&Resend>,
     ) -> Result<C::Reply, CallError> {
         let (payload, timeout) = (codec::encode(&message, C::ENCODING)?, deadline.since(self.runtime().now()));
-        Ok(codec::decode(&self.call_target(Target::Child(id.clone()), payload, timeout, ticket).await?)?)
+        let reply = match resend {
+            None => self.call_target(to, payload, timeout, ticket).await,
+            Some(resend) => {
+                Box::pin(Sending { resend, to, payload, is_call: true, deadline }.run::<C>(self, ticket)).await
+            }
+        };
+        Ok(codec::decode(&reply?)?)
     }
 
     /// Sends an encoded call straight to the link to its child's node if a route is open, and otherwise to the driver.
-    async fn call_target(
+    pub(super) async fn call_target(
         &self,
         to: Target,
         payload: Bytes,
@@ -190,28 +238,44 @@ impl Hub {
             Some(trace) => Request::TracedCall { hub, to, payload, timeout, trace },
             None => Request::Call { hub, to, payload, timeout },
         };
-        match self.ask_driver(request, ticket, hold).await? {
+        match self.ask_driver(request, ticket, hold, Current::get().is_some()).await? {
             Reply::Call(reply) => Ok(reply?),
             _ => Err(Closed.into()),
         }
     }
 
-    async fn cast_by_driver(&self, to: Target, payload: Bytes, ticket: Option<Ticket>) -> Result<(), CallError> {
+    async fn cast_by_driver(
+        &self,
+        to: Target,
+        payload: Bytes,
+        trace: Option<Trace>,
+        ticket: Option<Ticket>,
+        is_offer: bool,
+    ) -> Result<(), CallError> {
         let (hub, hold) = (self.id().clone(), self.0.remote.hold_calls(to.id()));
-        let request = match current_trace() {
+        let request = match trace {
             Some(trace) => Request::TracedCast { hub, to, payload, trace },
             None => Request::Cast { hub, to, payload },
         };
-        match self.ask_driver(request, ticket, hold).await? {
+        match self.ask_driver(request, ticket, hold, is_offer).await? {
             Reply::Cast(sent) => Ok(sent?),
             _ => Err(Closed.into()),
         }
     }
 
-    async fn ask_driver(&self, request: Request, ticket: Option<Ticket>, hold: Ticket) -> Result<Reply, Closed> {
+    async fn ask_driver(
+        &self,
+        request: Request,
+        ticket: Option<Ticket>,
+        hold: Ticket,
+        needs_admission: bool,
+    ) -> Result<Reply, CallError> {
         let (answer, reply) = oneshot::channel();
         let permit = self.commands().reserve().await.map_err(|_| Closed)?;
-        permit.send(Command::Message { request, ticket, hold, answer });
-        answered(self.commands(), reply).await
+        let (refused, refusal) = needs_admission.then(oneshot::channel).unzip();
+        let admission = refused.map(|refused| Admission { sender: Current::get(), refused });
+        permit.send(Command::Message { request, ticket, hold, admission, answer });
+        let reply = answered(self.commands(), reply).await;
+        reply.map_err(|closed| refusal.and_then(|mut refusal| refusal.try_recv().ok()).unwrap_or(closed.into()))
     }
 }

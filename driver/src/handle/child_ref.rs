@@ -12,6 +12,7 @@ use crate::child::Child;
 use crate::codec::CodecError;
 use crate::error::CallError;
 use crate::handle::call::CALL_TIMEOUT;
+use crate::handle::resend::Resend;
 use crate::messages::MessageFor;
 use crate::shared::Hub;
 
@@ -19,10 +20,11 @@ use crate::shared::Hub;
 ///
 /// The child must be of the kind `C`: a message that it cannot decode is an error.
 pub struct ChildRef<C> {
-    hub: Hub,
+    pub(super) hub: Hub,
     id: ChildId,
     /// The only instance that may receive the messages.
-    pid: Option<Arc<Pid>>,
+    pub(super) pid: Option<Arc<Pid>>,
+    pub(super) resend: Option<Arc<Resend>>,
     timeout: Duration,
     kind: PhantomData<fn() -> C>,
 }
@@ -39,7 +41,7 @@ impl Hub {
 
 impl<C: Child> ChildRef<C> {
     pub(crate) fn new(hub: Hub, id: ChildId) -> Self {
-        Self { hub, id, pid: None, timeout: CALL_TIMEOUT, kind: PhantomData }
+        Self { hub, id, pid: None, resend: None, timeout: CALL_TIMEOUT, kind: PhantomData }
     }
 
     /// The child's name.
@@ -66,20 +68,30 @@ impl<C: Child> ChildRef<C> {
         Self { pid: Some(Arc::new(pid)), ..self }
     }
 
+    /// Makes messages wait for room in the child's mailbox, within the timeout. Then they fail with `Overloaded`. A cast
+    /// returns once it is in the mailbox. Senders that wait get their turns in no particular order.
+    #[must_use]
+    pub fn with_backpressure(mut self) -> Self {
+        Arc::make_mut(self.resend.get_or_insert_default()).waits_for_room = true;
+        self
+    }
+
     /// Sends a message and waits for the reply. The message is handled at most once.
     ///
     /// # Errors
     /// See [`CallError`]; each variant documents whether the message may have been handled.
     pub fn call(&self, message: C::Message) -> impl Future<Output = Result<C::Reply, CallError>> + Send {
-        self.hub.call_child::<C>(&self.id, self.pid.as_deref(), message, self.timeout)
+        self.hub.call_child::<C>(&self.id, self.pid.as_deref(), message, self.timeout, self.resend.as_deref())
     }
 
     /// Sends a message and waits only until it is sent. The message is handled at most once.
     ///
     /// # Errors
-    /// When the message was certainly not sent. Success means that it was sent, not that it arrived.
+    /// When the message was certainly not sent. Success means that it was sent, not that it arrived. A cast that
+    /// [waits for room](ChildRef::with_backpressure) has the errors of a call.
     pub async fn cast(&self, message: C::Message) -> Result<(), CallError> {
-        self.hub.cast_child::<C>(&self.id, self.pid.as_deref(), message).await
+        let resend = self.resend.as_deref().map(|resend| (resend, self.timeout));
+        self.hub.cast_child::<C>(&self.id, self.pid.as_deref(), message, resend).await
     }
 
     /// [`ChildRef::call`] for a message with its own reply type.
@@ -133,7 +145,7 @@ impl<C: Child> ChildRef<C> {
 
 impl<C> Clone for ChildRef<C> {
     fn clone(&self) -> Self {
-        Self { hub: self.hub.clone(), id: self.id.clone(), pid: self.pid.clone(), ..*self }
+        Self { hub: self.hub.clone(), id: self.id.clone(), pid: self.pid.clone(), resend: self.resend.clone(), ..*self }
     }
 }
 

@@ -11,6 +11,7 @@ use process_hub_core::spec::{ChildSpec, Restart};
 use crate::child::Child;
 use crate::error::{Closed, GetOrStartError, SpecError};
 use crate::handle::ChildRef;
+use crate::handle::resend::Resend;
 use crate::shared::{Hub, ask};
 use crate::spec::SpecExt;
 
@@ -36,6 +37,9 @@ impl Hub {
     /// the child and all get that instance; the other callers' arguments are dropped. For a child that is already
     /// running, this costs one local lookup.
     ///
+    /// If the kind has an [idle time](Child::IDLE_TIMEOUT), the handle keeps the arguments, and starts the child again
+    /// whenever a message finds none. Its casts [wait](ChildRef::with_backpressure) until they are in the mailbox.
+    ///
     /// # Errors
     /// See [`GetOrStartError`]. It is safe to try again.
     pub async fn get_or_start<C: Child>(
@@ -44,7 +48,7 @@ impl Hub {
         args: C::Args,
     ) -> Result<ChildRef<C>, GetOrStartError> {
         let id = ChildId::new(id).map_err(SpecError::from)?;
-        if self.runs::<C>(&id)? {
+        if C::IDLE_TIMEOUT.is_none() && self.runs::<C>(&id)? {
             return Ok(ChildRef::new(self.clone(), id));
         }
         Box::pin(self.get_or_start_spec(ChildSpec::of::<C>(id, args)?, StartOptions::default().timeout)).await
@@ -86,7 +90,9 @@ impl Hub {
                 _ => return Err(Closed.into()),
             }
         }
-        Ok(ChildRef::new(self.clone(), id))
+        let mut child = ChildRef::new(self.clone(), id);
+        child.resend = C::IDLE_TIMEOUT.map(|_| Resend { waits_for_room: false, spec: Some(spec) }.into());
+        Ok(child)
     }
 
     /// Whether the child exists and cannot end by itself, so that a get-or-start only waits for it.

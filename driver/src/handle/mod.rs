@@ -1,5 +1,6 @@
 //! The handles that a program holds for a node and its hubs, and the operations on them.
 
+mod address;
 mod builder;
 mod call;
 mod child_ref;
@@ -13,17 +14,20 @@ mod leave;
 mod lookup;
 mod members;
 mod metadata;
+mod monitor;
 mod node;
 mod operator;
 mod pending;
 mod raw_ref;
 mod readiness;
+pub(crate) mod resend;
 mod save;
 mod start;
 mod static_children;
 mod stop;
 mod weak_quorum;
 
+pub use address::ChildAddress;
 pub use builder::HubBuilder;
 pub use child_ref::ChildRef;
 pub use hooks::HookHandlers;
@@ -32,6 +36,7 @@ pub use json::JsonCodec;
 pub use lookup::{ChildEntry, ChildQuery};
 pub use members::WatchMembers;
 pub use metadata::MetadataError;
+pub use monitor::Monitor;
 pub use node::NodeHandle;
 pub use operator::Operator;
 pub use pending::Pending;

@@ -30,6 +30,8 @@ pub(crate) enum Event<C: Child> {
 }
 
 pub(crate) struct Background<C: Child> {
+    /// How many streamed replies are under way.
+    pub(crate) streamed_replies: u32,
     pub(crate) timers: Timers<Event<C>>,
     pub(crate) tasks: Option<Tasks<C>>,
     pub(crate) deferred: Option<Arc<Deferred<C>>>,
@@ -44,6 +46,7 @@ pub(crate) struct Background<C: Child> {
 impl<C: Child> Default for Background<C> {
     fn default() -> Self {
         Self {
+            streamed_replies: 0,
             timers: Timers::default(),
             tasks: None,
             deferred: None,

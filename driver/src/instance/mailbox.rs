@@ -1,7 +1,8 @@
 //! The mailbox of one instance: a bounded, ordered queue that allocates only for the messages it holds.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::num::NonZeroU32;
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
@@ -19,6 +20,11 @@ use crate::instance::progress::Progress;
 /// After this many direct casts (one-way messages from the same node) to one mailbox, the sender yields, so that the
 /// child gets a chance to run even if both share a thread.
 const CASTS_IN_A_ROW: u8 = 32;
+
+/// How far direct and offered casts fill a mailbox. The rest is left for calls, and for a predecessor's messages.
+pub(crate) fn room_for_casts(capacity: usize) -> usize {
+    (capacity / 2).max(1)
+}
 
 /// An entry of the queue: an encoded message from the driver or a link, or a [direct](crate::direct) call or cast.
 #[derive(Debug)]
@@ -79,6 +85,8 @@ pub(crate) struct Mailbox {
     state: Mutex<State>,
     // Checked before each poll of a callback, so it is kept outside the lock.
     killed: AtomicBool,
+    /// How often the idle timer has fired since the last message.
+    quiet: AtomicU8,
     pub(crate) progress: Progress,
 }
 
@@ -96,6 +104,8 @@ struct State {
     /// Whether this mailbox is on the list of the watchdog, which periodically looks for unanswered direct calls.
     watched: bool,
     casts: u8,
+    /// The capacity that the kind has chosen.
+    capacity: Option<NonZeroU32>,
 }
 
 /// Selects the events that wake the task. Each variant includes the events of the variants below it: a task that waits
@@ -121,11 +131,11 @@ struct PendingCommands {
 }
 
 impl Mailbox {
-    /// Appends a message, and returns the waker that the caller must wake. Returns the message as the error if
-    /// `capacity` messages are already queued.
+    /// Appends a message, and returns the waker that the caller must wake. Returns the message as the error if the
+    /// mailbox is full. `capacity` is the node's number, which the kind may have replaced.
     pub(crate) fn push(&self, envelope: Envelope, capacity: usize) -> Result<Option<Waker>, Envelope> {
         let mut state = self.state();
-        if state.queue.len() >= capacity {
+        if state.queue.len() >= state.capacity(capacity) {
             return Err(envelope);
         }
         state.queue.push_back(Letter::Encoded(envelope));
@@ -137,7 +147,7 @@ impl Mailbox {
     /// calls.
     pub(crate) fn push_call(&self, call: Arc<dyn AnyCall>, trace: Option<Trace>, capacity: usize) -> Option<bool> {
         let mut state = self.state();
-        if state.queue.len() >= capacity {
+        if state.queue.len() >= state.capacity(capacity) {
             return None;
         }
         state.queue.push_back(Letter::Call(call, trace));
@@ -146,8 +156,8 @@ impl Mailbox {
         Some(!watched)
     }
 
-    /// Appends a direct cast. Returns whether its sender should yield, or the cast as the error if `capacity` messages
-    /// are already queued.
+    /// Appends a direct cast. Returns whether its sender should yield, or the cast as the error if the mailbox is
+    /// half full.
     pub(crate) fn push_cast<T: AnyCast>(
         &self,
         cast: Box<T>,
@@ -155,7 +165,7 @@ impl Mailbox {
         capacity: usize,
     ) -> Result<bool, Box<T>> {
         let mut state = self.state();
-        if state.queue.len() >= capacity {
+        if state.queue.len() >= room_for_casts(state.capacity(capacity)) {
             return Err(cast);
         }
         state.queue.push_back(Letter::Cast(cast, trace));
@@ -246,6 +256,28 @@ impl Mailbox {
         self.state().queue.len()
     }
 
+    /// How many messages are queued, and how many fit.
+    pub(crate) fn usage(&self, capacity: usize) -> (usize, usize) {
+        let state = self.state();
+        (state.queue.len(), state.capacity(capacity))
+    }
+
+    pub(super) fn set_capacity(&self, capacity: u32) {
+        self.state().capacity = NonZeroU32::new(capacity.max(2));
+    }
+
+    /// Counts a period of the idle timer.
+    pub(super) fn count_look(&self, is_busy: bool) {
+        let looks = if is_busy { 0 } else { self.quiet.load(Ordering::Relaxed).saturating_add(1) };
+        self.quiet.store(looks, Ordering::Relaxed);
+    }
+
+    /// Whether the kind's idle time has passed since the last message, and no message waits.
+    pub(crate) fn is_idle(&self) -> bool {
+        let state = self.state();
+        state.queue.is_empty() && self.quiet.load(Ordering::Relaxed) > super::idle::LOOKS
+    }
+
     /// Takes the queued messages, oldest first. Direct calls go back to their callers, which send them again.
     pub(crate) fn drain(&self) -> Vec<QueuedMessage> {
         let queue = std::mem::take(&mut self.state().queue);
@@ -274,6 +306,7 @@ impl Mailbox {
         }
         state.commands = None;
         if serving && let Some(letter) = state.queue.pop_front() {
+            self.quiet.store(0, Ordering::Relaxed);
             if let Letter::Call(call, _) = &letter {
                 state.current_call = Some(call.clone());
             }
@@ -317,6 +350,10 @@ impl Mailbox {
 }
 
 impl State {
+    fn capacity(&self, of_node: usize) -> usize {
+        self.capacity.map_or(of_node, |capacity| capacity.get() as usize)
+    }
+
     /// The task's waker, if it waits for this kind of event.
     fn take_waker(&mut self, event: WaitsFor) -> Option<Waker> {
         self.waker.take_if(|_| event >= self.waits_for)

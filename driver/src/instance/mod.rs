@@ -1,8 +1,10 @@
 //! One running child: its mailbox, and the task that runs its callbacks.
 
 pub(crate) mod background;
+pub(crate) mod current;
 pub(crate) mod deferral;
 mod handover;
+mod idle;
 pub(crate) mod mailbox;
 mod progress;
 pub(crate) mod reply;
@@ -112,6 +114,9 @@ struct Alive<C: Child> {
 async fn begin<C: Child>(job: Job) -> Option<Alive<C>> {
     let Job { hub, spec, sequence, token, role, mailbox, standby, cause } = job;
     mailbox.progress.callback_begins();
+    if let Some(capacity) = C::MAILBOX_CAPACITY {
+        mailbox.set_capacity(capacity);
+    }
     let args = caught(|| codec::decode_args::<C>(&spec.args));
     let mut ctx = Context::<C>::new(hub, spec, sequence, token, role, cause);
     let started = match args {
@@ -124,6 +129,7 @@ async fn begin<C: Child>(job: Job) -> Option<Alive<C>> {
     };
     let reason = match started {
         Ok(Ok(child)) => {
+            idle::watch(&mut ctx, &mailbox);
             return Some(Alive {
                 child,
                 ctx,
@@ -447,7 +453,7 @@ async fn guarded<T>(mailbox: &Mailbox, callback: impl Future<Output = T>) -> Res
             return Poll::Ready(Err(Cut::Killed { panicked: false }));
         }
         let step = || callback.as_mut().as_pin_mut().map_or(Poll::Pending, |callback| callback.poll(cx));
-        match caught(step) {
+        match current::Current::of(mailbox).during(|| caught(step)) {
             Ok(Poll::Ready(value)) => Poll::Ready(Ok(value)),
             Ok(Poll::Pending) => mailbox.poll_killed(cx).map(|()| Err(Cut::Killed { panicked: false })),
             Err(text) => Poll::Ready(Err(Cut::Panicked(text))),

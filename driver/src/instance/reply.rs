@@ -174,6 +174,10 @@ impl<C: Child> Deferred<C> {
         Poll::Pending
     }
 
+    pub(crate) fn owes_replies(&self) -> bool {
+        !self.state().callers.is_empty()
+    }
+
     fn reply(&self, number: u64, outcome: Outcome<C::Reply>) {
         let mut state = self.state();
         if let Some(caller) = state.callers.remove(&number) {

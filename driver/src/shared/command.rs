@@ -2,12 +2,15 @@
 
 use process_hub_core::LastCopies;
 use process_hub_core::driver::{Reply, Request};
-use process_hub_core::id::HubId;
+use process_hub_core::id::{ChildId, HubId, Pid};
+use process_hub_core::monitor::MonitorError;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::direct::Ticket;
-use crate::error::{Closed, SaveError};
+use crate::error::{CallError, Closed, SaveError};
+use crate::handle::Monitor;
 use crate::hooks::{Change, HookError};
+use crate::instance::current::Current;
 use crate::shared::Hub;
 use crate::wait::unless;
 
@@ -18,7 +21,15 @@ pub(crate) enum Command {
     Request { request: Request, answer: oneshot::Sender<Reply> },
     /// A message to a child: a call, or a cast (which gets no reply). `ticket` holds back the local direct path, and
     /// `hold` the remote one.
-    Message { request: Request, ticket: Option<Ticket>, hold: Ticket, answer: oneshot::Sender<Reply> },
+    Message {
+        request: Request,
+        ticket: Option<Ticket>,
+        hold: Ticket,
+        admission: Option<Admission>,
+        answer: oneshot::Sender<Reply>,
+    },
+    /// Watch an instance.
+    Monitor { hub: HubId, id: ChildId, pid: Pid, answer: oneshot::Sender<Result<Monitor, MonitorError>> },
     /// Save a hub now.
     Save { hub: HubId, answer: oneshot::Sender<Result<(), SaveError>> },
     /// Open a new hub on this node.
@@ -38,9 +49,16 @@ pub(crate) enum Command {
     #[cfg(feature = "streams")]
     Datagram { hub: HubId, to: process_hub_core::id::NodeId, payload: bytes::Bytes },
     /// Report that this node cannot run a child.
-    CannotRun { hub: HubId, id: process_hub_core::id::ChildId, reason: smol_str::SmolStr },
+    CannotRun { hub: HubId, id: ChildId, reason: smol_str::SmolStr },
     /// Shut the node down at once.
     Shutdown,
+}
+
+/// Makes the driver check a message against its receiver's mailbox. A refused message gets no other answer.
+#[derive(Debug)]
+pub(crate) struct Admission {
+    pub(crate) sender: Option<Current>,
+    pub(crate) refused: oneshot::Sender<CallError>,
 }
 
 /// Sends a request and waits for its reply. Once the request is sent, dropping the future does not cancel it.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use process_hub_core::driver::{ChildEvent, ExitReason};
-use process_hub_core::id::HubId;
+use process_hub_core::id::{HubId, RequestId};
 use tokio::sync::mpsc;
 
 use crate::direct::Ticket;
@@ -26,6 +26,8 @@ pub(crate) enum Report {
     Deferral(PendingLimit, Ticket),
     /// A shortcut has taken a message. This report is about no instance.
     ShortcutUsed,
+    /// A monitor was dropped before its answer. This report is about no instance either.
+    MonitorDropped(RequestId),
     /// The instance is about to exit by itself. The `Arc` is a clone of `HubShared::endings`; the driver drops it once
     /// the read view (the copy of the registry that handles read) reflects the exit.
     Ending(ExitReason, Arc<()>),
@@ -39,4 +41,5 @@ impl From<ChildEvent> for Report {
 
 /// The channel from children to the driver. It needs no bound: an instance reports only its start, that it is ending,
 /// its end, one deferral at a time, and one reply per delivered message. One `ShortcutUsed` is under way at a time.
+/// Each monitor reports once at most, and an idle instance once for each period of its timer.
 pub(crate) type ChildReports = mpsc::UnboundedSender<ChildReport>;

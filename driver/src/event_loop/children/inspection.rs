@@ -129,8 +129,8 @@ impl Local {
         for (kind, id) in std::mem::take(&mut self.inspection.full) {
             let Some((kind, _)) = self.hub.shared().kinds.at(kind) else { continue };
             let message = format!("the mailbox of {id} ({kind}) was full, which drops casts and refuses calls");
-            let remedy = "`process-hub explain ID` shows whether the child hangs; if not, send less, use calls in \
-                          place of casts, or raise `mailbox_capacity`";
+            let remedy = "`process-hub explain ID` shows whether the child hangs; if not, send less, send \
+                          `with_backpressure`, or raise `mailbox_capacity`";
             Layer::of(&self.hub).warn(FULL_LASTS, Symptom::new("mailbox_full", kind.as_str(), &message, remedy));
         }
     }

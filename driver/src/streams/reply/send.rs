@@ -34,7 +34,10 @@ impl<C: Child> Context<C> {
     pub fn stream<T: Serialize + 'static>(&mut self, items: impl Stream<Item = T> + Send + 'static) -> Streamed<T> {
         let (hub, port) = (self.hub().clone(), Port::open(self.hub()));
         let sender = Address { node: hub.member().node.clone(), port: port.number() };
-        self.spawn(Sending { port, machine: Sender::new(self.now()) }.run(hub, items), |_, (), _| {});
+        self.background.get_or_insert_default().streamed_replies += 1;
+        self.spawn(Sending { port, machine: Sender::new(self.now()) }.run(hub, items), |_, (), ctx| {
+            ctx.background.get_or_insert_default().streamed_replies -= 1;
+        });
         Streamed { sender, item: PhantomData }
     }
 }

@@ -1,0 +1,41 @@
+//! Passes the handles' messages and monitors to the core.
+
+use process_hub_core::Time;
+use process_hub_core::driver::{Input, Reply, Request};
+use process_hub_core::id::{ChildId, HubId, Pid, RequestId};
+use process_hub_core::monitor::MonitorError;
+use tokio::sync::oneshot;
+
+use crate::event_loop::{Caller, Driver};
+use crate::handle::Monitor;
+use crate::shared::Admission;
+
+impl Driver {
+    pub(super) fn send_to_child(
+        &mut self,
+        now: Time,
+        request: Request,
+        admission: Option<Admission>,
+        answer: oneshot::Sender<Reply>,
+    ) {
+        if let Some(Admission { sender, refused }) = admission
+            && let Some(refusal) = self.children.refusal(&self.node, &request, sender)
+        {
+            return drop(refused.send(refusal));
+        }
+        self.request(now, request, Caller::Handle(answer));
+    }
+
+    pub(super) fn monitor(&mut self, now: Time, hub: HubId, id: ChildId, pid: Pid) -> Result<Monitor, MonitorError> {
+        let Some(handle) = self.children.hub(&hub).cloned() else { return Err(MonitorError::UnknownHub(hub)) };
+        let (request, (answer, reply)) = (RequestId(self.next_request), oneshot::channel());
+        self.request(now, Request::Monitor { hub, id, pid: pid.clone() }, Caller::Handle(answer));
+        Monitor::new(handle, request, pid, reply)
+    }
+
+    pub(super) fn cancel_monitor(&mut self, now: Time, hub: HubId, id: RequestId) {
+        if self.callers.contains_key(&id) {
+            self.handle(now, Input::Cancel { hub, id });
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Monitors: awaiting the end of an instance on any node.
+
+use std::pin::Pin;
+use std::task::{self, Poll};
+
+use process_hub_core::driver::Reply;
+use process_hub_core::id::{ChildId, Pid, RequestId};
+use process_hub_core::monitor::{EndReason, MonitorError};
+use tokio::sync::oneshot;
+
+use crate::shared::{Command, Hub, Report, answered};
+use crate::{Child, ChildRef, Context};
+
+/// A future for the end of one instance, from [`Hub::monitor`]. Dropping the monitor ends the watch.
+///
+/// When the future completes, this node's lookups no longer show the instance. If this node shuts down or leaves the
+/// hub first, the reason is [`EndReason::Lost`].
+#[derive(Debug)]
+#[must_use = "dropping a monitor ends the watch"]
+pub struct Monitor {
+    hub: Hub,
+    request: RequestId,
+    pid: Pid,
+    reply: oneshot::Receiver<Reply>,
+    reason: Option<EndReason>,
+}
+
+impl Monitor {
+    /// Wraps a request that the core has just handled.
+    pub(crate) fn new(
+        hub: Hub,
+        request: RequestId,
+        pid: Pid,
+        mut reply: oneshot::Receiver<Reply>,
+    ) -> Result<Self, MonitorError> {
+        let reason = if let Ok(Reply::Ended(outcome)) = reply.try_recv() { Some(outcome?) } else { None };
+        Ok(Self { hub, request, pid, reply, reason })
+    }
+
+    /// The watched instance.
+    #[must_use]
+    pub fn pid(&self) -> &Pid {
+        &self.pid
+    }
+}
+
+impl Future for Monitor {
+    type Output = EndReason;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<EndReason> {
+        if self.reason.is_none()
+            && let Poll::Ready(reply) = Pin::new(&mut self.reply).poll(cx)
+        {
+            self.reason = Some(if let Ok(Reply::Ended(Ok(reason))) = reply { reason } else { EndReason::Lost });
+        }
+        self.reason.clone().map_or(Poll::Pending, Poll::Ready)
+    }
+}
+
+impl Drop for Monitor {
+    fn drop(&mut self) {
+        if self.reason.is_none() {
+            self.hub.shared().report(0, Report::MonitorDropped(self.request));
+        }
+    }
+}
+
+impl Hub {
+    /// Watches the instance that serves a child now. A restart or a move ends that instance, and so the monitor.
+    ///
+    /// # Errors
+    /// When the child has no serving instance, and as [`Hub::monitor_pid`].
+    pub async fn monitor(&self, id: &ChildId) -> Result<Monitor, MonitorError> {
+        self.monitor_pid(id, self.child(id).pid().ok_or_else(|| MonitorError::NotRunning(id.clone()))?).await
+    }
+
+    /// Watches one instance of a child. The instance may have ended already, or may still be starting.
+    ///
+    /// # Errors
+    /// When this node has left the hub, or has too many monitors.
+    pub async fn monitor_pid(&self, id: &ChildId, pid: Pid) -> Result<Monitor, MonitorError> {
+        let (closed, (answer, monitor)) = (|| MonitorError::UnknownHub(self.id().clone()), oneshot::channel());
+        let command = Command::Monitor { hub: self.id().clone(), id: id.clone(), pid, answer };
+        self.commands().send(command).await.map_err(|_| closed())?;
+        answered(self.commands(), monitor).await.map_err(|_| closed())?
+    }
+}
+
+impl<C: Child> Context<C> {
+    /// Watches the instance that `other` addresses now, and runs `then` on this child once that instance has ended.
+    /// `then` also gets the errors of [`Hub::monitor`]. Like a task, the watch ends with this instance.
+    pub fn monitor<D: Child>(
+        &mut self,
+        other: &ChildRef<D>,
+        then: impl FnOnce(&mut C, Result<EndReason, MonitorError>, &mut Self) + Send + 'static,
+    ) {
+        let (hub, id) = (other.hub.clone(), other.id().clone());
+        let pid = other.pid.as_deref().cloned().or_else(|| other.pid());
+        let ended = async move {
+            let pid = pid.ok_or_else(|| MonitorError::NotRunning(id.clone()))?;
+            Ok::<_, MonitorError>(hub.monitor_pid(&id, pid).await?.await)
+        };
+        self.spawn(ended, then);
+    }
+}

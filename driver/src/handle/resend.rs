@@ -1,0 +1,133 @@
+//! Sends a refused message again: when its mailbox has room, or after a new start of its idle child.
+//!
+//! Only a message that was certainly not handled is sent again. A plain cast has no answer that could show that. So a
+//! cast becomes an *offer* here, which the child's node either puts into the mailbox or refuses.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use process_hub_core::config::limits;
+use process_hub_core::id::Pid;
+use process_hub_core::request::{CallError as Refusal, Target};
+use process_hub_core::spec::ChildSpec;
+use process_hub_core::{NotReady, Time};
+
+use crate::direct::Ticket;
+use crate::layer::{self, Layer};
+use crate::spans::current_trace;
+use crate::{CallError, Child, GetOrStartError, Hub, Responder, Runtime};
+
+/// The service that takes the offers of other nodes.
+pub(crate) const OFFER: &str = "offer";
+
+/// The second attempt follows at once. Then the pause doubles between these values.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
+const LONGEST_PAUSE: Duration = Duration::from_millis(16);
+
+/// The refusals after which a handle sends a message again.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Resend {
+    pub(super) waits_for_room: bool,
+    /// The spec from which a missing child starts again.
+    pub(super) spec: Option<ChildSpec>,
+}
+
+/// An encoded message on its way.
+pub(super) struct Sending<'a> {
+    pub(super) resend: &'a Resend,
+    pub(super) to: Target,
+    pub(super) payload: Bytes,
+    pub(super) is_call: bool,
+    pub(super) deadline: Time,
+}
+
+impl Sending<'_> {
+    /// Returns the reply to a call. At the deadline, returns the last refusal.
+    pub(super) async fn run<C: Child>(self, hub: &Hub, mut ticket: Option<Ticket>) -> Result<Bytes, CallError> {
+        let (runtime, mut pause, mut slowest) = (hub.runtime(), Duration::ZERO, Duration::ZERO);
+        loop {
+            let (began, ticket) = (runtime.now(), ticket.take());
+            let (to, payload, timeout) = (self.to.clone(), self.payload.clone(), self.deadline.since(began));
+            let sent = match self.is_call {
+                true => hub.call_target(to, payload, timeout, ticket).await,
+                false => hub.offer(to, payload, timeout, ticket).await.map(|()| Bytes::new()),
+            };
+            slowest = slowest.max(runtime.now().since(began));
+            let may_repeat = match &sent {
+                Err(CallError::Refused(Refusal::Overloaded(_))) => self.resend.waits_for_room || !self.is_call,
+                Err(CallError::Refused(Refusal::NotFound(_))) => self.expects_child::<C>(hub).await?,
+                _ => false,
+            };
+            // An attempt that times out would leave the caller in doubt, so begin none that is likely to.
+            if !may_repeat || runtime.now() + pause + slowest * 2 >= self.deadline {
+                return sent;
+            }
+            if !pause.is_zero() {
+                runtime.sleep_until(runtime.now() + pause).await;
+            }
+            pause = (pause * 2).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
+        }
+    }
+
+    /// Whether another instance is to come, after an attempt has found none. Starts the child if the handle may.
+    async fn expects_child<C: Child>(&self, hub: &Hub) -> Result<bool, Refusal> {
+        let Target::Child(id) = &self.to else { return Ok(false) };
+        let Some(spec) = &self.resend.spec else {
+            return Ok(hub.0.view.declared(id).is_some() || hub.readiness() == Err(NotReady::Joining));
+        };
+        match hub.get_or_start_spec::<C>(spec.clone(), self.deadline.since(hub.runtime().now())).await {
+            Err(GetOrStartError::Locked(hub)) => Err(Refusal::Locked(hub)),
+            started => Ok(started.is_ok()),
+        }
+    }
+}
+
+impl Hub {
+    async fn offer(
+        &self,
+        to: Target,
+        payload: Bytes,
+        timeout: Duration,
+        ticket: Option<Ticket>,
+    ) -> Result<(), CallError> {
+        let id = to.id().clone();
+        let pid = if let Target::Pid(_, pid) = &to { Some(pid.clone()) } else { self.0.view.pid(&id) };
+        let Some(Pid { node, .. }) = pid.filter(|pid| pid.node != self.member().node && !self.is_locked()) else {
+            return self.offer_here(to, payload, current_trace(), ticket).await;
+        };
+        drop(ticket);
+        let offer = layer::encode(&(&to, &payload), limits::FRAME)?;
+        match Layer::of(self).call_node(&node, OFFER, offer, timeout).await {
+            Ok(answer) => Ok(layer::decode::<Result<(), Refusal>>(&answer)??),
+            // An older or embedded node takes no offers, but the reply to a call confirms the message too.
+            Err(CallError::Refused(Refusal::NotFound(_) | Refusal::Failed(..) | Refusal::TooLarge { .. })) => {
+                self.call_target(to, payload, timeout, None).await.map(drop)
+            }
+            // These errors name the service.
+            Err(CallError::Refused(Refusal::Overloaded(_))) => Err(Refusal::Overloaded(id).into()),
+            Err(CallError::Refused(Refusal::Timeout(_))) => Err(Refusal::Timeout(id).into()),
+            Err(CallError::Refused(Refusal::Gone(_))) => Err(Refusal::Gone(id).into()),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// The handler of [`OFFER`].
+pub(crate) fn take_offer(layer: Layer, offer: Bytes, responder: Responder<Bytes>) {
+    let (to, payload): (Target, Bytes) = match layer::decode(&offer) {
+        Ok(offer) => offer,
+        Err(error) => return responder.fail(error),
+    };
+    let (hub, id, trace) = (layer.hub().clone(), to.id().clone(), current_trace());
+    layer.spawn(async move {
+        let taken = hub.offer_here(to, payload, trace, None).await.map_err(|error| match error {
+            // The sender's node is in order, and should look for the next instance.
+            CallError::Refused(Refusal::Locked(_) | Refusal::UnknownHub(_)) => Refusal::NotFound(id),
+            CallError::Refused(refusal) => refusal,
+            _ => Refusal::Gone(id),
+        });
+        if let Ok(answer) = layer::encode(&taken, limits::PAYLOAD) {
+            responder.send(answer);
+        }
+    });
+}
