@@ -22,6 +22,7 @@ mod pages {
         hooks = "docs/children/hooks.md",
         introduction = "docs/start/introduction.md",
         messaging = "docs/children/messaging.md",
+        monitors = "docs/children/monitors.md",
         postgres = "docs/operate/postgres.md",
         recipe_history = "docs/durable/recipe-history.md",
         recipe_payment = "docs/durable/recipe-payment.md",
