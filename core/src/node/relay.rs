@@ -34,7 +34,12 @@ impl Node {
             let Effect::Send { to, message: Packet(message), .. } = effect else { continue };
             if let Message::Hub { hub, body } = &*message {
                 let speaks = |relay: &NodeId| self.hubs.get(hub).map_or(version::OLDEST, |hub| hub.protocol_of(relay));
-                if let Route::Via(relay) = self.membership.route_among(to, |relay| speaks(relay) >= body.since()) {
+                // The hub repeats its hello when the link opens.
+                let waits =
+                    matches!(body, HubMessage::Hello(hello) if hello.answer) && self.membership.expects_link(to);
+                if !waits
+                    && let Route::Via(relay) = self.membership.route_among(to, |relay| speaks(relay) >= body.since())
+                {
                     let target = mem::replace(to, relay);
                     if let Message::Hub { hub, body } = mem::replace(message, Message::Keepalive) {
                         *message = Message::Relay { to: target, hub, body };

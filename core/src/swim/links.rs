@@ -130,6 +130,9 @@ impl Membership {
         self.sought.retain(|sought| *sought != addr && Some(sought) != dialled.as_ref());
         if let Some(name) = self.names.get_mut(&member.node) {
             name.linked(member.boot, self.now);
+            if let Some(since) = name.expected.take() {
+                self.meeting.link_opened(self.now, since);
+            }
             if name.id.addr != addr {
                 name.id.addr = addr;
                 self.changed = true;
@@ -294,8 +297,9 @@ impl Membership {
             return false;
         }
         let mut linked = false;
-        for (_, name) in self.names.iter().filter(|(_, name)| name.id.addr == *addr) {
-            if name.link.is_none() && !name.id.has_left() && !name.is_hidden() {
+        for (node, name) in self.names.iter().filter(|(_, name)| name.id.addr == *addr) {
+            let dials_first = name.expected.is_some() && *node < self.me.node;
+            if name.link.is_none() && !name.id.has_left() && !name.is_hidden() && !dials_first {
                 return true;
             }
             linked |= name.link.is_some();
@@ -310,8 +314,11 @@ impl Membership {
 
     fn dial_failed(&mut self, addr: &Addr, reason: DialFailure, node: Option<NodeId>, facts: &mut Vec<Fact>) {
         self.sought.remove(addr);
-        let here = self.names.iter().filter(|(_, name)| name.id.addr == *addr && name.link.is_none());
-        let here: Vec<NodeId> = here.map(|(node, _)| node.clone()).collect();
+        let mut here = Vec::new();
+        for (node, name) in self.names.iter_mut().filter(|(_, name)| name.id.addr == *addr && name.link.is_none()) {
+            name.expected.take_if(|_| matches!(reason, DialFailure::Refused | DialFailure::Unreachable));
+            here.push(node.clone());
+        }
         match reason {
             // Keep dialling a seed that led to this node itself: it may be a DNS name for all nodes, so another node
             // may answer next time.

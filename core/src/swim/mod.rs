@@ -10,6 +10,7 @@ mod identity;
 mod keepalive;
 mod library;
 mod links;
+mod meeting;
 mod names;
 mod queue;
 mod relay;
@@ -29,6 +30,7 @@ use self::dials::Dials;
 use self::health::Health;
 use self::identity::Id;
 use self::library::{Event, Swim};
+use self::meeting::Meeting;
 use self::names::Names;
 use self::queue::Queue;
 use crate::config::{MembershipConfig, NodeConfig};
@@ -38,8 +40,6 @@ use crate::node::{MemberInfo, MemberState};
 use crate::protocol::Message;
 use crate::time::Time;
 
-/// Of two nodes, the one whose name sorts later waits this long to be dialled before it dials the other.
-const GRACE: Duration = Duration::from_millis(300);
 /// The minimum interval between two broadcasts of this node's identity on all its links.
 const ANNOUNCE: Duration = Duration::from_millis(50);
 
@@ -97,6 +97,8 @@ enum Due {
     Swim(Timer<Id>),
     /// Dial an address, or time out the dial that is in flight.
     Dial(Addr),
+    /// Extend or end the wait for the link to a member that has just come up.
+    Grace(NodeId),
     /// Send keep-alives and pings, and close silent links.
     Beat,
     /// This node announces its identity on all links.
@@ -140,6 +142,7 @@ pub(crate) struct Membership {
     swim: Swim,
     names: Names,
     dials: Dials,
+    meeting: Meeting,
     /// The addresses at which [`Membership::dial_absent`] has no outcome yet.
     sought: BTreeSet<Addr>,
     queue: Queue<Due>,
@@ -182,6 +185,7 @@ impl Membership {
             swim: Swim::new(Id::new(&me, &config.advertise), &config.membership, seed),
             names: Names::new(),
             dials,
+            meeting: Meeting::default(),
             sought: BTreeSet::new(),
             queue,
             me,
@@ -356,6 +360,7 @@ impl Membership {
             match due {
                 Due::Swim(timer) => self.protocol_timer(timer),
                 Due::Dial(addr) => self.dial(&addr, facts),
+                Due::Grace(node) => self.review_grace(node),
                 Due::Beat => self.beat(facts),
                 Due::Doubt => self.resolve_doubt(facts),
                 Due::Announce => self.announce_all(),
@@ -477,9 +482,7 @@ impl Membership {
             facts.push(Fact::Up(id.member()));
         }
         if name.link.is_none() {
-            // The node with the smaller name dials at once. The other dials only if no link appears within `GRACE`.
-            let wait = if self.me.node < id.node { Duration::ZERO } else { GRACE };
-            self.dials.at(&id.addr, self.now + wait, &mut self.queue);
+            self.expect_link(&id.node);
         }
     }
 

@@ -44,6 +44,8 @@ pub(super) struct Name {
     /// When the node last came up or went down, or was first recorded.
     since: Time,
     pub(super) link: Option<Link>,
+    /// When the node came up without a link, while its grace period lasts.
+    pub(super) expected: Option<Time>,
     /// Whether the local node ever had a link to the recorded node.
     met: bool,
     /// Whether this node closed the last link because nothing arrived on it.
@@ -81,6 +83,7 @@ impl Name {
             up: None,
             since: now,
             link: None,
+            expected: None,
             met: false,
             fell_silent: false,
             probes: Vec::new(),

@@ -1,0 +1,83 @@
+//! Waits for the link to a member that has just come up.
+//!
+//! Of two nodes, the one with the smaller name dials at once. During a grace period the other node does not dial, and
+//! neither node sends its hello through a relay. Both would only repeat work, and most of all on busy machines. So the
+//! period follows the time that dials take, and restarts with each expected link that opens.
+
+use core::time::Duration;
+
+use super::{Due, Membership};
+use crate::id::{Member, NodeId};
+use crate::time::Time;
+
+/// The grace period among idle nodes.
+const GRACE: Duration = Duration::from_millis(300);
+/// The longest time from a member's coming up to the end of its grace period.
+const LONGEST: Duration = Duration::from_secs(10);
+
+/// The pace at which the expected links open.
+#[derive(Debug, Default)]
+pub(super) struct Meeting {
+    /// When the last expected link opened, and how long this node had waited for that link.
+    opened: Time,
+    took: Duration,
+}
+
+impl Meeting {
+    /// Records that a link has opened, which this node has expected `since` then.
+    pub(super) fn link_opened(&mut self, now: Time, since: Time) {
+        (self.opened, self.took) = (now, now.since(since));
+    }
+
+    /// The end of a grace period that began at `since`.
+    fn grace_until(&self, since: Time, factor: u32) -> Time {
+        (since.max(self.opened + self.took) + GRACE * factor).min(since + LONGEST)
+    }
+}
+
+impl Membership {
+    /// Whether the link to a member that has just come up is probably about to open.
+    pub(crate) fn expects_link(&self, member: &Member) -> bool {
+        self.names.get(&member.node).is_some_and(|name| name.expected.is_some())
+    }
+
+    /// Begins the grace period of a member that is up without a link.
+    pub(super) fn expect_link(&mut self, node: &NodeId) {
+        let Some(name) = self.names.get_mut(node) else { return };
+        if self.me.node < *node {
+            self.dials.at(&name.id.addr, self.now, &mut self.queue);
+        }
+        if name.expected.is_none() {
+            name.expected = Some(self.now);
+            self.queue.push(self.now + GRACE, Due::Grace(node.clone()));
+        }
+    }
+
+    /// Extends the grace period of a member, or ends the period and dials the member.
+    pub(super) fn review_grace(&mut self, node: NodeId) {
+        let factor = self.timeout_factor();
+        let Some(name) = self.names.get_mut(&node) else { return };
+        let Some(until) = name.expected.map(|since| self.meeting.grace_until(since, factor)) else { return };
+        if until > self.now {
+            self.queue.push(until, Due::Grace(node));
+        } else {
+            name.expected = None;
+            self.dials.at(&name.id.addr, self.now, &mut self.queue);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_links_extend_only_the_grace_periods_of_their_time() {
+        let (mut meeting, at) = (Meeting::default(), Time::from_millis);
+        assert_eq!([1, 4].map(|factor| meeting.grace_until(at(1_000), factor)), [at(1_300), at(2_200)]);
+        meeting.link_opened(at(1_200), at(1_000));
+        assert_eq!([1_000, 5_000].map(|since| meeting.grace_until(at(since), 1)), [at(1_700), at(5_300)]);
+        meeting.link_opened(at(9_000), at(1_000));
+        assert_eq!(meeting.grace_until(at(1_000), 1), at(1_000) + LONGEST);
+    }
+}
