@@ -363,6 +363,7 @@ impl Node {
         for member in others {
             hub.step(self.now, HubInput::MemberUp(member), effects);
         }
+        hub.note_links(|member| self.membership.has_link(member));
         self.hubs.insert(id, hub);
         Ok(())
     }
@@ -402,6 +403,7 @@ impl Node {
     fn step_hubs(&mut self, known: &[HubInput], effects: &mut Effects) {
         for hub in self.hubs.values_mut() {
             hub.step_all(self.now, known.iter().cloned(), effects);
+            hub.note_links(|member| self.membership.has_link(member));
         }
     }
 

@@ -10,7 +10,7 @@ use crate::peers::peer::Peer;
 use crate::protocol::{Hello, HubMessage, Phase, WireLife, WireTerms};
 use crate::registry::HostIx;
 use crate::settings::Difference;
-use crate::sync::stream::Inbound;
+use crate::sync::stream::{Inbound, Outbound};
 use crate::time::Time;
 
 impl Hub {
@@ -122,7 +122,7 @@ impl Hub {
             if greets {
                 self.send_hello(step, &node, true);
             }
-            if self.peers.channel_mut(&node).is_some_and(|channel| channel.expire(step.now)) {
+            if self.peers.channel_mut(&node).is_some_and(|channel| channel.expire(step.now) && !channel.remind(step)) {
                 self.retry(step, &node);
             }
         }
@@ -131,9 +131,8 @@ impl Hub {
     /// Handles a new route to a member: retransmits at once the messages that the old route may have lost.
     pub(super) fn reachable(&mut self, step: &mut Step<'_>, member: &Member) {
         let Some(peer) = self.peers.of(member) else { return };
-        // A member often comes up together with its link. A second hello would restart the streams and the comparisons.
-        // Only a hello of the same step is sure to take the new link.
-        let is_repeat = step.came_up.as_ref() == Some(&member.node) && self.peers.are_many(&self.config, step.now);
+        // A member often comes up together with its link. Only a hello of the same step is sure to take the new link.
+        let is_repeat = step.came_up.as_ref() == Some(&member.node);
         let (is_accepted, greets) = (peer.is_accepted(), peer.hello_deadline().is_some() && !is_repeat);
         if greets {
             self.send_hello(step, &member.node, true);
@@ -153,6 +152,11 @@ impl Hub {
         self.calls.recover(step, topology!(self), member);
     }
 
+    /// Records which peers have an open link. A hub that never learns this repeats its messages as if through relays.
+    pub(crate) fn note_links(&mut self, has_link: impl Fn(&Member) -> bool) {
+        self.peers.values_mut().for_each(|peer| peer.channel.set_linked(has_link(&peer.member)));
+    }
+
     /// Pauses the stream of changes to a member whose link is congested and drops messages.
     pub(super) fn congested(&mut self, member: &Member) {
         if let Some(peer) = self.peers.of_mut(member) {
@@ -160,10 +164,18 @@ impl Hub {
         }
     }
 
-    /// Resumes the stream to a member after congestion.
+    /// Resumes the stream to a member after congestion, and repeats the hello or the acknowledgement that the link may
+    /// have dropped.
     pub(super) fn drained(&mut self, step: &mut Step<'_>, member: &Member) {
         if let Some(peer) = self.peers.of_mut(member).filter(|peer| peer.channel.is_congested()) {
             peer.channel.set_congested(false);
+            if let Some((epoch, expected @ 1..)) = peer.channel.inbound().position() {
+                self.sync.acknowledge(peer, (epoch, expected - 1));
+            }
+            let asks = peer.hello_deadline().is_some();
+            if asks || peer.channel.outbound().is_some_and(Outbound::is_unanswered) {
+                self.send_hello(step, &member.node, asks);
+            }
             self.retry(step, &member.node);
         }
         self.calls.inquire(step, topology!(self), member);
@@ -218,27 +230,37 @@ impl Hub {
         }
         let Some(peer) = self.peers.get_mut(from) else { return };
         self.presence.accept(&self.supervisor, peer, &hello, delivery);
-        if hello.position.is_none() && peer.channel.replace_mark(None).is_some() {
+        let has_crossed = peer.channel.is_crossed_by(&hello) && !self.placement.grants().involve(from);
+        // The peer sent this answer as it accepted this node, so the peer takes all that follows on the link.
+        let lacks_nothing = has_crossed
+            && !hello.answer
+            && hello.told == (0, 0)
+            && delivery == Delivery::Direct
+            && peer.channel.is_linked();
+        if hello.position.is_none() && !has_crossed && peer.channel.replace_mark(None).is_some() {
             // The peer had accepted this node, and has dropped it since.
             self.doubt_view(step, from);
             self.presence.forget_lone_instances(&mut self.peers);
         }
-        let resumed = self.peers.channel_mut(from).is_some_and(|channel| channel.resume(step.now, &hello));
+        let resumed =
+            has_crossed || self.peers.channel_mut(from).is_some_and(|channel| channel.resume(step.now, &hello));
         if hello.answer {
             self.send_hello(step, from, false);
         }
-        if resumed {
-            self.settle_acks(from);
-            self.peers.channel_mut(from).into_iter().for_each(|channel| channel.resend(step));
-        } else {
+        if !resumed {
             self.begin_epoch(step, from, hello.position.map_or(0, |(epoch, _)| epoch));
             // The peer enters the view before its stream begins.
             self.sync.pulls_mut().note_gap(step.now, from);
+        } else if !lacks_nothing {
+            self.settle_acks(from);
+            self.peers.channel_mut(from).into_iter().for_each(|channel| channel.resend(step));
         }
-        // The peer has dropped any request for a registry comparison (pull) that arrived before it accepted this node,
-        // so ask again.
-        self.sync.restart_comparison(from);
-        self.sync.compare_with(from);
+        if !lacks_nothing {
+            // The peer has dropped any request for a registry comparison (pull) that arrived before it accepted this
+            // node, so ask again.
+            self.sync.restart_comparison(from);
+            self.sync.compare_with(from);
+        }
         if self.peers.get(from).is_some_and(|peer| self.settings.has_my_rule(peer)) {
             self.remember(step, from, &hello.memory);
         }

@@ -60,7 +60,13 @@ impl Migrations {
             None => source.next_parts(now),
         };
         let (key, attempt) = (source.key.clone(), source.attempt);
-        let Some(to) = source.sending.as_ref().map(|sending| sending.to.clone()) else { return };
+        let Some(sending) = &mut source.sending else { return };
+        let to = sending.to.clone();
+        // A busy receiver cannot answer sooner, and a repeated offer would send its chunks twice.
+        let lag = site.peers.of(&to.0).map(|peer| peer.channel.lag(now) * 2);
+        if let Some(lag) = lag.filter(|lag| *lag > REPEAT && !parts.is_empty()) {
+            sending.repeat_at = sending.repeat_at.max(now + lag.min(site.way(&key).kept_for / 4));
+        }
         if again && sabotaged!(site.config, SayOnce) {
             return;
         }

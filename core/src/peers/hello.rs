@@ -13,6 +13,7 @@ impl Peer {
     /// Records the protocol version in a hello. Returns the delivery as which to treat the hello.
     pub(crate) fn hello_arrived(&mut self, hello: &Hello, delivery: Delivery) -> Delivery {
         self.protocol = hello.terms.protocol.map_or(OLDEST, |version| version.max(OLDEST));
+        self.greeted = None;
         // Batches that are gossiped or relayed can overtake a direct hello. Such a hello may be stale, so treat it like
         // a relayed hello.
         let is_overtaken = self.channel.inbound().position().is_some_and(|position| position > hello.told);

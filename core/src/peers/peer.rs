@@ -64,6 +64,8 @@ pub(crate) struct Peer {
     pub(super) protocol: u16,
     hello_at: Time,
     hello_wait: Duration,
+    /// When this node sent its last hello, unless a hello has arrived since, or the content has changed.
+    pub(super) greeted: Option<Time>,
 }
 
 impl Peer {
@@ -85,6 +87,7 @@ impl Peer {
             protocol: crate::wire::version::OLDEST,
             hello_at: now + HELLO_MIN,
             hello_wait: HELLO_MIN,
+            greeted: None,
         }
     }
 
@@ -175,19 +178,19 @@ impl Peer {
             self.status = Status::Unknown;
         }
         self.since = now;
-        self.hello_at = now + HELLO_MIN;
-        self.hello_wait = HELLO_MIN;
+        self.greet_at(now + HELLO_MIN);
         self.channel.reset()
     }
 
     /// When to repeat the hello.
     pub(crate) fn hello_deadline(&self) -> Option<Time> {
-        (!self.is_accepted() || self.terms.as_ref().is_some_and(Terms::is_behind)).then_some(self.hello_at)
+        (!self.is_accepted() || self.terms.as_ref().is_some_and(Terms::is_behind))
+            .then(|| self.greeted.map_or(self.hello_at, |at| self.hello_at.max(at + self.channel.timeout())))
     }
 
-    /// Makes the next hello due at once and resets its back-off, because the hello's content has changed.
-    pub(super) fn greet_at(&mut self, now: Time) {
-        (self.hello_at, self.hello_wait) = (now, HELLO_MIN);
+    /// Makes the next hello due `at` that time and resets its back-off, because the hello's content has changed.
+    pub(super) fn greet_at(&mut self, at: Time) {
+        (self.hello_at, self.hello_wait, self.greeted) = (at, HELLO_MIN, None);
     }
 
     /// Resets the back-off of an unanswered hello that a relay could not deliver. The next hello goes through another
@@ -199,7 +202,7 @@ impl Peer {
     }
 
     pub(crate) fn hello_sent(&mut self, now: Time) {
-        self.hello_at = now + self.hello_wait;
+        (self.hello_at, self.greeted) = (now + self.hello_wait, Some(now));
         self.hello_wait = (self.hello_wait * 2).min(HELLO_MAX);
     }
 

@@ -2,12 +2,16 @@
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use crate::config::HubConfig;
 use crate::id::{Member, NodeId};
 use crate::peers::peer::{HELLO_MIN, Peer};
 use crate::sync::Channel;
 use crate::time::Time;
+
+/// How many round trips a new peer may need for its link and its hello.
+const ROUND_TRIPS: u32 = 8;
 
 /// The peers by name, one incarnation of each. Readers see a map.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -55,7 +59,16 @@ impl Peers {
 
     /// How many peers share the hub, or may yet answer this node's first hello.
     pub(crate) fn expected(&self, now: Time) -> usize {
-        self.values().filter(|peer| peer.is_accepted() || now < peer.since + HELLO_MIN).count()
+        let wait =
+            HELLO_MIN + if self.values().all(Peer::is_accepted) { Duration::ZERO } else { self.lag(now) * ROUND_TRIPS };
+        self.values().filter(|peer| peer.is_accepted() || now < peer.since + wait).count()
+    }
+
+    /// The median time that the peers take to answer. Load raises the median, and a single failure does not.
+    pub(crate) fn lag(&self, now: Time) -> Duration {
+        let mut lags: Vec<Duration> = self.accepted().map(|peer| peer.channel.lag(now)).collect();
+        lags.sort_unstable();
+        lags.get(lags.len().saturating_sub(1) / 2).copied().unwrap_or_default()
     }
 
     /// Whether these peers and this node make a large hub.

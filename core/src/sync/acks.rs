@@ -138,6 +138,8 @@ fn is_routine(batch: &Batch) -> bool {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct RoundTrip {
     took: Option<Duration>,
+    /// The last measurement, however far it is above the earlier ones.
+    pub(super) last: Duration,
     /// The stream position of the batch that is being timed, and when it was sent.
     timed: Option<((u32, u64), Time)>,
 }
@@ -151,12 +153,13 @@ impl RoundTrip {
     pub(super) fn acknowledged(&mut self, now: Time, position: (u32, u64)) {
         if let Some((_, sent)) = self.timed.take_if(|(timed, _)| *timed <= position) {
             let most = self.took.map_or(Duration::MAX, |took| took * 2 + Duration::from_millis(1));
-            self.took = Some(now.since(sent).min(most));
+            self.last = now.since(sent);
+            self.took = Some(self.last.min(most));
         }
     }
 
     /// The estimate grows while the peer is silent.
-    fn estimate(&self, now: Time) -> Duration {
+    pub(super) fn estimate(&self, now: Time) -> Duration {
         self.timed.map(|(_, sent)| now.since(sent)).max(self.took).unwrap_or_default()
     }
 }

@@ -15,6 +15,10 @@ use crate::time::{Time, earlier};
 /// How long new work waits for a peer whose send window stays half full.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The bounds of the time for which a node waits for an answer on an open link.
+const SHORTEST_TIMEOUT: Duration = Duration::from_secs(2);
+const LONGEST_TIMEOUT: Duration = Duration::from_secs(8);
+
 /// Both directions to one peer. The outbound stream exists only while the peer's hello is accepted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Channel {
@@ -24,6 +28,8 @@ pub(crate) struct Channel {
     /// The stream position to acknowledge next.
     pub(super) ack: Option<(u32, u64)>,
     pub(super) round_trip: RoundTrip,
+    /// Whether messages to the peer take an open link, and no relay.
+    is_linked: bool,
     /// The link to the peer drops messages, so the stream to it is paused.
     congested: bool,
     /// When traffic with the peer last made progress towards its confirmation (mark) of the next view. The
@@ -38,7 +44,18 @@ pub(crate) struct Channel {
 impl Channel {
     pub(crate) fn new(to: Member) -> Self {
         let (inb, round_trip, advanced_at) = (Inbound::default(), RoundTrip::default(), Time::ZERO);
-        Self { to, out: None, inb, ack: None, round_trip, congested: false, advanced_at, slow: false, missed: false }
+        Self {
+            to,
+            out: None,
+            inb,
+            ack: None,
+            round_trip,
+            is_linked: false,
+            congested: false,
+            advanced_at,
+            slow: false,
+            missed: false,
+        }
     }
 
     pub(crate) fn inbound(&self) -> &Inbound {
@@ -54,6 +71,32 @@ impl Channel {
     pub(crate) fn reset(&mut self) -> Inbound {
         (self.out, self.ack) = (None, None);
         core::mem::take(&mut self.inb)
+    }
+
+    pub(crate) fn is_linked(&self) -> bool {
+        self.is_linked
+    }
+
+    /// Records whether the peer has an open link. The round trip of another route no longer counts.
+    pub(crate) fn set_linked(&mut self, is_linked: bool) {
+        if core::mem::replace(&mut self.is_linked, is_linked) && !is_linked {
+            self.round_trip = RoundTrip::default();
+        }
+    }
+
+    /// How long the peer takes to answer on its link, with the backlogs of both nodes. Zero without a link.
+    pub(crate) fn lag(&self, now: Time) -> Duration {
+        if self.is_linked { self.round_trip.estimate(now).max(self.round_trip.last) } else { Duration::ZERO }
+    }
+
+    /// The least time to wait for an answer before a message is repeated. Zero without a link, since a relay may lose
+    /// any message. A link reports its losses, so there a late answer means load, to which a repeat would add.
+    pub(crate) fn timeout(&self) -> Duration {
+        if self.is_linked {
+            (self.round_trip.last * 2).clamp(SHORTEST_TIMEOUT, LONGEST_TIMEOUT)
+        } else {
+            Duration::ZERO
+        }
     }
 
     pub(crate) fn is_congested(&self) -> bool {
@@ -91,6 +134,14 @@ impl Channel {
     pub(crate) fn greet(&mut self, unsent: u64) -> (Option<(u32, u64)>, (u32, u64)) {
         self.missed = false;
         (self.inb.position(), self.outbound().map(|out| out.position_after(unsent)).unwrap_or_default())
+    }
+
+    /// Whether a hello lacks a position only because it has crossed the beginning of the outbound stream. A peer that
+    /// has dropped this node has also ended its own stream, so its hello names another epoch than the inbound one.
+    pub(crate) fn is_crossed_by(&self, hello: &Hello) -> bool {
+        hello.position.is_none()
+            && self.outbound().is_some_and(Outbound::is_unanswered)
+            && self.inb.position().is_none_or(|(epoch, _)| epoch == hello.told.0)
     }
 
     /// Resumes the outbound stream at the position in the peer's hello. Returns false if a new stream must begin.
@@ -139,6 +190,14 @@ impl Channel {
         }
         let batches = out.retry(step.now);
         self.send(step, batches);
+        true
+    }
+
+    /// Handles the first timeout on an open link by repeating a single batch. Returns false for any other timeout.
+    pub(crate) fn remind(&mut self, step: &mut Step<'_>) -> bool {
+        let out = self.out.as_mut().filter(|_| self.is_linked);
+        let Some(newest) = out.and_then(|out| out.remind(step.now)) else { return false };
+        self.send(step, [newest]);
         true
     }
 
@@ -233,7 +292,7 @@ impl Channel {
 
     /// When to retransmit the batches that the peer has not acknowledged.
     fn resend_deadline(&self) -> Option<Time> {
-        self.out.as_ref().filter(|_| !self.congested).and_then(Outbound::deadline)
+        self.out.as_ref().filter(|_| !self.congested).and_then(|out| out.deadline_after(self.timeout()))
     }
 
     /// When new work stops waiting for the peer's backlog; `None` if no work waits for it.

@@ -185,7 +185,7 @@ impl Synchronizer {
         presence: &Presence,
         peer: &NodeId,
     ) {
-        let to = peers.get(peer).filter(|peer| peer.is_accepted()).map(|peer| peer.member.clone());
+        let to = peers.get(peer).filter(|peer| peer.is_accepted());
         let (Some(to), Some(round)) = (to, self.pulls.of(peer)) else {
             return self.pulls.forget(peer);
         };
@@ -208,7 +208,8 @@ impl Synchronizer {
                 HubMessage::PullRange { round, from, to, context }
             }
         };
-        step.send(&to, body);
+        self.pulls.allow(peer, to.channel.timeout());
+        step.send(&to.member, body);
     }
 
     /// Whether a listing of this range answers the last request.

@@ -15,14 +15,11 @@ use crate::registry::{Context, Dot, Registry};
 use crate::time::Time;
 use crate::view::View;
 
-/// An unanswered request is repeated after this long. It keeps its number, so a late answer still counts.
+/// An unanswered request is repeated after at least this long. It keeps its number, so a late answer still counts.
 const REPEAT_AFTER: Duration = Duration::from_secs(2);
 
 /// If a peer does not answer for this long, the next comparison begins in parallel.
 const SILENCE: Duration = Duration::from_millis(200);
-
-/// Replaces [`SILENCE`] once a peer has answered. It is longer, to avoid fetching one listing from several peers.
-const PAUSE: Duration = Duration::from_secs(1);
 
 /// A difference of more buckets than this is fetched from one peer at a time, since the others probably have the same.
 const FEW_BUCKETS: usize = 32;
@@ -39,6 +36,8 @@ pub(crate) struct Round {
     pub(crate) ranges: VecDeque<(u64, u64)>,
     /// When the last request was sent.
     asked: Time,
+    /// How long after that the request is repeated.
+    timeout: Duration,
     /// Whether the last request was a retransmission.
     again: bool,
     /// Whether it began after the last gap in the peer's changes, and so finds all that the gap has hidden.
@@ -59,13 +58,14 @@ impl Round {
     fn is_silent_at(&self) -> Time {
         match &self.context {
             _ if self.again => self.asked,
-            Some(_) => self.asked + PAUSE,
+            // A peer that has answered gets longer, to avoid fetching one listing from several peers.
+            Some(_) => self.asked + self.timeout / 2,
             None => self.asked + SILENCE,
         }
     }
 
     fn is_overdue_at(&self) -> Time {
-        self.asked + REPEAT_AFTER
+        self.asked + self.timeout
     }
 }
 
@@ -224,6 +224,7 @@ impl Pulls {
             context: None,
             ranges: VecDeque::new(),
             asked: now,
+            timeout: REPEAT_AFTER,
             again: false,
             closes_gap,
             is_parked: false,
@@ -296,6 +297,13 @@ impl Pulls {
     /// Puts back a comparison that [`Pulls::take`] removed, and restarts its timer for the next request.
     pub(crate) fn go_on(&mut self, round: Round, now: Time) {
         self.rounds.insert(round.peer.clone(), Round { asked: now, again: false, ..round });
+    }
+
+    /// Waits at least `timeout` for the answer to the last request to a peer, and twice that for a repeated request.
+    pub(crate) fn allow(&mut self, peer: &NodeId, timeout: Duration) {
+        if let Some(round) = self.rounds.get_mut(peer) {
+            round.timeout = REPEAT_AFTER.max(timeout * (1 + u32::from(round.again)));
+        }
     }
 
     /// Returns the peers whose answers are overdue, and restarts their timers. The caller repeats the requests.

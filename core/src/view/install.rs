@@ -62,7 +62,7 @@ impl View {
         self.pause.clone_from(pause);
         let (before, was_held) = (self.epoch, self.is_held());
         let nodes = (peers.expected(now) + 1).max(self.members.len());
-        let pace = config.large_size(nodes).map(|nodes| Pace::new(nodes, config.barrier_timeout));
+        let pace = config.large_size(nodes).map(|nodes| Pace::new(nodes, peers.lag(now), config.barrier_timeout));
         let gone: Vec<NodeId> = self.members.keys().filter(|node| !members.contains_key(*node)).cloned().collect();
         self.install(members, deadline);
         self.merger.change(now, pace, tenure, &gone);

@@ -26,8 +26,10 @@ pub(super) struct Pace {
 
 impl Pace {
     /// A hold takes a quarter of `barrier_timeout` at most, so that no member drops this node for it.
-    pub(super) fn new(nodes: usize, barrier_timeout: Duration) -> Self {
+    pub(super) fn new(nodes: usize, lag: Duration, barrier_timeout: Duration) -> Self {
         let quiet = QUIET_PER_PAIR * u32::try_from(nodes.saturating_mul(nodes)).unwrap_or(u32::MAX);
+        // On busy machines, changes that belong together arrive a round trip (`lag`) apart.
+        let quiet = quiet.max(lag);
         let most = (quiet * MOST_QUIETS).min(barrier_timeout / 4);
         Self { quiet: quiet.min(most / 2), most }
     }
@@ -118,7 +120,12 @@ mod tests {
     /// Applies a change at `millis` in a hub of 20 nodes, whose quiet time is 20 ms. Returns the end of the hold.
     fn change_as(merger: &mut Merger, tenure: Tenure, millis: u64, gone: &[&str]) -> Option<u64> {
         let gone: alloc::vec::Vec<NodeId> = gone.iter().map(|name| NodeId::new(*name).unwrap()).collect();
-        merger.change(Time::from_millis(millis), Some(Pace::new(20, Duration::from_secs(5))), tenure, &gone);
+        merger.change(
+            Time::from_millis(millis),
+            Some(Pace::new(20, Duration::ZERO, Duration::from_secs(5))),
+            tenure,
+            &gone,
+        );
         merger.deadline().map(|until| until.0 / 1_000)
     }
 
@@ -158,7 +165,7 @@ mod tests {
 
     #[test]
     fn a_hold_ends_long_before_the_barrier() {
-        let pace = Pace::new(1_024, Duration::from_secs(1));
+        let pace = Pace::new(1_024, Duration::ZERO, Duration::from_secs(1));
         assert_eq!((pace.quiet, pace.most), (Duration::from_millis(125), Duration::from_millis(250)));
     }
 }

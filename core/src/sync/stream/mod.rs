@@ -11,7 +11,8 @@ use crate::protocol::{Batch, Mark, Prompt, Snapshot};
 use crate::registry::{HostIx, Key};
 use crate::time::Time;
 
-/// Unacknowledged batches are sent again after this long without progress, then after twice as long, and so on.
+/// Without an open link, unacknowledged batches are sent again after this long without progress, then after twice as
+/// long, and so on.
 pub(crate) const RETRANSMIT: Duration = Duration::from_millis(500);
 
 /// The retransmission timeout of a large batch is one [`RETRANSMIT`] for every `SLOW_BYTES` of its size, up to the
@@ -284,6 +285,11 @@ impl Outbound {
         self.unacked.front().is_none_or(|sent| sent.number == expected)
     }
 
+    /// Whether the peer has acknowledged nothing, so that the stream can be repeated from its beginning.
+    pub(crate) fn is_unanswered(&self) -> bool {
+        self.unacked.front().is_some_and(|sent| sent.number == 0)
+    }
+
     /// All unacknowledged batches, oldest first, for a retransmission after a reconnect.
     pub(crate) fn resend(&mut self, now: Time) -> Vec<(u64, Arc<Batch>)> {
         self.progress = now;
@@ -303,6 +309,21 @@ impl Outbound {
         let repeated = self.oldest(most);
         self.repeated = repeated.last().map(|(number, _)| (*number, self.next));
         repeated
+    }
+
+    /// Whether the stream only waits for the acknowledgement of batches that it has sent directly.
+    fn awaits_ack(&self) -> bool {
+        self.unacked.front().is_some_and(|sent| sent.is_sent)
+    }
+
+    /// The batch to repeat at the first timeout on an open link: the newest, whose acknowledgement covers all. `None`
+    /// if the stream needs a [retry](Self::retry).
+    pub(crate) fn remind(&mut self, now: Time) -> Option<(u64, Arc<Batch>)> {
+        if self.tries > 0 || !self.awaits_ack() {
+            return None;
+        }
+        (self.progress, self.tries) = (now, 1);
+        self.unacked.iter().rfind(|sent| sent.is_sent).map(|sent| (sent.number, sent.batch.clone()))
     }
 
     /// The next batches to resend, now that the peer has acknowledged a retransmission through `number`.
@@ -341,6 +362,11 @@ impl Outbound {
         let times = (1 << self.tries.min(DOUBLINGS)).max(by_size.min(1 << DOUBLINGS));
         let wait = if self.next_is_unsent() { GOSSIP_TIMEOUT } else { RETRANSMIT * times };
         (self.lagging || !self.unacked.is_empty()).then(|| self.progress + wait)
+    }
+
+    /// Like [`Outbound::deadline`], but waits at least `timeout` for an acknowledgement, and twice that after a retry.
+    pub(crate) fn deadline_after(&self, timeout: Duration) -> Option<Time> {
+        self.deadline().max(self.awaits_ack().then(|| self.progress + timeout * (1 + self.tries.min(1))))
     }
 
     /// Bytes sent and not acknowledged yet.
