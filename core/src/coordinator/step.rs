@@ -281,6 +281,7 @@ impl Hub {
         // Do this before new work. The other members wait for this node to confirm (mark) the view, and remove the node
         // from it if that takes too long.
         self.continue_claiming(step);
+        self.tabulate_ring();
         // Lease messages overtake the backlog. If each did a slice of it, they would hold each other up.
         if !is_urgent {
             self.request_slice(step);

@@ -50,6 +50,7 @@ impl Hub {
         self.view.replace(span, &self.config, &self.peers, members, self.placement.pause(), tenure);
         if site!(self).acts_alone() {
             // Autonomous nodes act on the new placement at once, without waiting for all members to install the view.
+            self.tabulate_ring();
             let ranges = self.view.moved_since(&ring, &self.registry.children(self.config.few()));
             self.work.add_ranges(ranges, Job::Reconcile);
         }
@@ -64,6 +65,13 @@ impl Hub {
         self.requests.recount();
         self.greet_admitted(step);
         true
+    }
+
+    /// Speeds up the ring of a view in which this node places children. A view whose mark is held will probably pass.
+    pub(super) fn tabulate_ring(&mut self) {
+        if !self.view.is_held() || site!(self).acts_alone() {
+            self.view.tabulate(self.registry.len() > self.config.few());
+        }
     }
 
     fn tenure(&self) -> Tenure {

@@ -28,7 +28,8 @@ pub fn moved(old: &Ring, new: &Ring) -> Vec<MovedRange> {
         return Vec::new();
     }
     let renamed = renamed(old, new);
-    let (mut before, mut after) = (Arcs::new(old), Arcs::new(new));
+    let (old, new) = (old.points(), new.points());
+    let (mut before, mut after) = (Arcs::new(&old), Arcs::new(&new));
     let mut ranges: Vec<MovedRange> = Vec::new();
     let mut from = 0;
     loop {
@@ -75,7 +76,8 @@ pub fn moved_owners(old: &Ring, was: usize, new: &Ring, is: usize) -> Vec<(u64, 
         return alloc::vec![(0, u64::MAX)];
     }
     let renamed = renamed(old, new);
-    let (mut before, mut after) = (Walk::new(old), Walk::new(new));
+    let (old, new) = (old.points(), new.points());
+    let (mut before, mut after) = (Walk::new(&old), Walk::new(&new));
     let mut ranges: Vec<(u64, u64)> = Vec::new();
     let mut from = 0;
     loop {
@@ -135,8 +137,8 @@ struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    fn new(ring: &'a Ring) -> Self {
-        Walk { points: ring.points(), at: 0 }
+    fn new(points: &'a [u64]) -> Self {
+        Walk { points, at: 0 }
     }
 
     /// The last hash that the current point owns.
@@ -182,9 +184,9 @@ struct Arcs<'a> {
 }
 
 impl<'a> Arcs<'a> {
-    fn new(ring: &'a Ring) -> Self {
-        let first = ring.points().first().map(|point| index_of(*point));
-        let mut arcs = Arcs { owner: first, to: 0, first, rest: ring.points() };
+    fn new(points: &'a [u64]) -> Self {
+        let first = points.first().map(|point| index_of(*point));
+        let mut arcs = Arcs { owner: first, to: 0, first, rest: points };
         arcs.take();
         arcs
     }

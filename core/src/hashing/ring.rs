@@ -4,7 +4,11 @@
 //! stratum, at positions that depend only on its name. All strata thus have the same number of points, so each can be
 //! sorted separately, its offset is found by multiplication, and a lookup searches only one stratum. A hash belongs to
 //! the node of the first point at or after it, wrapping around at the end.
+//!
+//! The table of all points costs as much as thousands of lookups without it. So a ring may also compute its points for
+//! each lookup, with the same result.
 
+use alloc::borrow::Cow;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
@@ -37,9 +41,22 @@ const INDEX_MASK: u64 = (1 << INDEX_BITS) - 1;
 pub struct Ring {
     nodes: Arc<Vec<NodeId>>,
     weights: Arc<Vec<u32>>,
-    points: Arc<Vec<u64>>,
+    points: Arc<Points>,
     /// The number of nodes with a weight above 0.
     owning: usize,
+    /// The number of points in each stratum.
+    width: usize,
+}
+
+enum Points {
+    Table(Vec<u64>),
+    Computed(Vec<Maker>),
+}
+
+impl Default for Points {
+    fn default() -> Self {
+        Self::Table(Vec::new())
+    }
 }
 
 impl Ring {
@@ -48,6 +65,13 @@ impl Ring {
     /// counts; names beyond the first 65,536 are left out.
     #[must_use]
     pub fn new(nodes: impl IntoIterator<Item = (NodeId, u32)>) -> Ring {
+        Ring::computed(nodes).tabulated()
+    }
+
+    /// Like [`Ring::new`], but without the table of points. Each lookup computes the points of a stratum or two, which
+    /// costs less for up to a few thousand lookups.
+    #[must_use]
+    pub fn computed(nodes: impl IntoIterator<Item = (NodeId, u32)>) -> Ring {
         let mut sorted: Vec<(NodeId, u32)> = nodes.into_iter().collect();
         sorted.sort_by(|(a, _), (b, _)| a.cmp(b));
         sorted.dedup_by(|later, first| later.0 == first.0);
@@ -55,19 +79,38 @@ impl Ring {
         let (nodes, weights): (Vec<NodeId>, Vec<u32>) =
             sorted.into_iter().map(|(node, weight)| (node, weight.min(MAX_WEIGHT))).unzip();
         let makers: Vec<Maker> = (0..).zip(&nodes).zip(&weights).map(|((i, n), w)| Maker::new(n, *w, i)).collect();
-        let width: usize = weights.iter().map(|weight| *weight as usize).sum();
-        let mut points = Vec::with_capacity(STRATA * width);
-        for stratum in 0..STRATA as u64 {
-            let start = points.len();
-            makers.iter().for_each(|maker| maker.push(stratum, &mut points));
-            points[start..].sort_unstable();
-        }
-        Ring::of(nodes, weights, points)
+        Ring::of(nodes, weights, Points::Computed(makers))
     }
 
-    fn of(nodes: Vec<NodeId>, weights: Vec<u32>, points: Vec<u64>) -> Ring {
+    fn of(nodes: Vec<NodeId>, weights: Vec<u32>, points: Points) -> Ring {
         let owning = weights.iter().filter(|weight| **weight > 0).count();
-        Ring { nodes: Arc::new(nodes), weights: Arc::new(weights), points: Arc::new(points), owning }
+        let width = weights.iter().map(|weight| *weight as usize).sum();
+        Ring { nodes: Arc::new(nodes), weights: Arc::new(weights), points: Arc::new(points), owning, width }
+    }
+
+    /// The same ring with a table.
+    fn tabulated(&self) -> Ring {
+        match self.points() {
+            Cow::Borrowed(_) => self.clone(),
+            Cow::Owned(points) => Ring { points: Arc::new(Points::Table(points)), ..self.clone() },
+        }
+    }
+
+    /// The same ring with a table, which is derived from the table of `earlier` if few nodes differ.
+    pub(crate) fn tabulated_from(&self, earlier: &Ring) -> Ring {
+        let gone = || earlier.nodes.iter().filter(|node| self.weight(node).is_none());
+        let new =
+            || self.nodes.iter().zip(&*self.weights).filter(|(node, weight)| earlier.weight(node) != Some(**weight));
+        if gone().count() + new().count() > FEW_CHANGES {
+            return self.tabulated();
+        }
+        let rest = gone().fold(earlier.tabulated(), |ring, node| ring.without(node));
+        new().fold(rest, |ring, (node, weight)| ring.with(node, *weight))
+    }
+
+    /// Whether the ring has no table, although its lookups are frequent or would each compute many points.
+    pub(crate) fn needs_table(&self, has_many_lookups: bool) -> bool {
+        (has_many_lookups || self.width > MANY) && matches!(*self.points, Points::Computed(_))
     }
 
     /// Returns the ring with `node` added, or with its weight changed. The result equals a ring built from scratch, and
@@ -89,8 +132,8 @@ impl Ring {
         nodes.insert(at, node.clone());
         let mut weights = Vec::clone(&self.weights);
         weights.insert(at, weight);
-        let points = insert(&self.points, &Maker::new(node, weight, at as u64));
-        Ring::of(nodes, weights, points)
+        let points = insert(&self.points(), &Maker::new(node, weight, at as u64));
+        Ring::of(nodes, weights, Points::Table(points))
     }
 
     /// Returns the ring without `node`. The result equals a ring built from scratch, and takes time linear in the
@@ -103,10 +146,10 @@ impl Ring {
         let mut weights = Vec::clone(&self.weights);
         let weight = weights.remove(at) as usize;
         let at = at as u64;
-        let mut points = Vec::with_capacity(self.points.len() - STRATA * weight);
-        let rest = self.points.iter().filter(|point| **point & INDEX_MASK != at);
+        let (old, mut points) = (self.points(), Vec::with_capacity(STRATA * (self.width - weight)));
+        let rest = old.iter().filter(|point| **point & INDEX_MASK != at);
         points.extend(rest.map(|point| point - u64::from(point & INDEX_MASK > at)));
-        Ring::of(nodes, weights, points)
+        Ring::of(nodes, weights, Points::Table(points))
     }
 
     /// The ring's nodes, sorted by name, including those of weight 0.
@@ -130,7 +173,7 @@ impl Ring {
     /// Whether no hash has an owner: there is no node, or none with a weight.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.points.is_empty()
+        self.owning == 0
     }
 
     /// The node that a hash belongs to; `None` only on an empty ring.
@@ -142,18 +185,20 @@ impl Ring {
     /// Like [`Ring::owner`], but returns an index into [`Ring::nodes`].
     #[must_use]
     pub fn owner_index(&self, hash: u64) -> Option<usize> {
-        (!self.is_empty()).then(|| index_of(self.points[self.first_point(hash)]))
+        match &*self.points {
+            Points::Table(points) => points.get(self.first_point(points, hash)).copied().map(index_of),
+            Points::Computed(makers) => nearest(makers, hash, |_| true),
+        }
     }
 
     /// The first `k` distinct nodes along the ring from `hash`, beginning with its owner. Yields fewer if fewer than
     /// `k` nodes own part of the ring.
     #[must_use]
     pub fn owners(&self, hash: u64, k: usize) -> Owners<'_> {
-        let at = if self.is_empty() { 0 } else { self.first_point(hash) };
         let words = self.nodes.len().div_ceil(64);
         // Without this bound, asking for more owners than exist would walk the whole ring.
         let left = k.min(self.owning);
-        Owners { ring: self, at, steps: self.points.len(), left, seen: SmallVec::from_elem(0, words) }
+        Owners { ring: self, hash, at: None, left, seen: SmallVec::from_elem(0, words) }
     }
 
     /// The ranges of hashes that belong to a node, both ends included, ascending.
@@ -161,8 +206,8 @@ impl Ring {
     pub fn arcs(&self, node: &NodeId) -> Vec<(u64, u64)> {
         let Ok(index) = self.nodes.binary_search(node) else { return Vec::new() };
         let mut arcs: Vec<(u64, u64)> = Vec::new();
-        let mut from = 0;
-        for &point in self.points.iter() {
+        let (points, mut from) = (self.points(), 0);
+        for &point in points.iter() {
             // If two points share a position, the first owns the arc before them.
             if index_of(point) == index && from <= last_hash(point) {
                 match arcs.last_mut() {
@@ -173,7 +218,7 @@ impl Ring {
             from = last_hash(point).saturating_add(1);
         }
         // The hashes after the last point wrap around to the first point.
-        if self.points.first().is_some_and(|first| index_of(*first) == index) && from > 0 {
+        if points.first().is_some_and(|first| index_of(*first) == index) && from > 0 {
             match arcs.last_mut() {
                 Some(last) if last.1 == from - 1 => last.1 = u64::MAX,
                 _ => arcs.push((from, u64::MAX)),
@@ -183,19 +228,28 @@ impl Ring {
     }
 
     /// The ring's points in ascending order: the position in the upper 48 bits, the node's index in the lower 16.
-    pub(super) fn points(&self) -> &[u64] {
-        &self.points
+    pub(super) fn points(&self) -> Cow<'_, [u64]> {
+        let makers = match &*self.points {
+            Points::Table(points) => return Cow::Borrowed(points),
+            Points::Computed(makers) => makers,
+        };
+        let mut points = Vec::with_capacity(STRATA * self.width);
+        for stratum in 0..STRATA as u64 {
+            let start = points.len();
+            makers.iter().for_each(|maker| points.extend(maker.points(stratum)));
+            points[start..].sort_unstable();
+        }
+        Cow::Owned(points)
     }
 
-    /// The index in `points` of the point that owns `hash`. The ring must not be empty.
-    fn first_point(&self, hash: u64) -> usize {
-        let width = self.points.len() / STRATA;
+    /// The index in the table `points` of the point that owns `hash`; 0 on an empty ring.
+    fn first_point(&self, points: &[u64], hash: u64) -> usize {
         let stratum = (hash >> (64 - STRATA_BITS)) as usize;
-        let start = stratum * width;
+        let start = stratum * self.width;
         let place = hash & !INDEX_MASK;
-        let within = self.points[start..start + width].partition_point(|point| *point < place);
+        let within = points[start..start + self.width].partition_point(|point| *point < place);
         let at = start + within;
-        if at == self.points.len() { 0 } else { at }
+        if at == points.len() { 0 } else { at }
     }
 }
 
@@ -221,21 +275,35 @@ impl Maker {
         Maker { seed: stable_hash(node.as_str().as_bytes()), weight: u64::from(weight), index }
     }
 
-    /// Appends the node's points in a stratum, in no order.
-    fn push(&self, stratum: u64, points: &mut Vec<u64>) {
-        for copy in 0..self.weight {
+    /// The node's points in a stratum, in no order.
+    fn points(&self, stratum: u64) -> impl Iterator<Item = u64> {
+        (0..self.weight).map(move |copy| {
             let number = (stratum << 32) | copy;
             let within = xxh3_64_with_seed(&number.to_le_bytes(), self.seed) >> STRATA_BITS;
             let place = (stratum << (64 - STRATA_BITS)) | within;
-            points.push((place & !INDEX_MASK) | self.index);
-        }
+            (place & !INDEX_MASK) | self.index
+        })
     }
 }
+
+/// The index of the node with the first point at or after `hash`, among the nodes that `counts` accepts. Each node has
+/// a point in each stratum, so the search ends in the next stratum at the latest.
+fn nearest(makers: &[Maker], hash: u64, counts: impl Fn(usize) -> bool) -> Option<usize> {
+    let first = |stratum: u64, place: u64| {
+        let makers = makers.iter().filter(|maker| counts(index_of(maker.index)));
+        makers.flat_map(|maker| maker.points(stratum)).filter(|point| *point >= place).min()
+    };
+    let stratum = hash >> (64 - STRATA_BITS);
+    first(stratum, hash & !INDEX_MASK).or_else(|| first((stratum + 1) % STRATA as u64, 0)).map(index_of)
+}
+
+/// Up to this many changes of a table cost less than a new table.
+const FEW_CHANGES: usize = 4;
 
 /// The stratum size up to which insertion is a branchless scan.
 const FEW: usize = 16;
 
-/// The stratum size above which insertion uses binary search.
+/// The stratum size above which insertion uses binary search, and even rare lookups need a table.
 const MANY: usize = 256;
 
 /// Merges a new node's points into `old`. Node indexes at or above the new node's index shift up by one.
@@ -249,7 +317,7 @@ fn insert(old: &[u64], maker: &Maker) -> Vec<u64> {
     let mut own = Vec::with_capacity(weight);
     for (stratum, mut place) in points.chunks_exact_mut(width + weight).enumerate() {
         own.clear();
-        maker.push(stratum as u64, &mut own);
+        own.extend(maker.points(stratum as u64));
         own.sort_unstable();
         let mut others = &old[stratum * width..(stratum + 1) * width];
         if let ([point], true) = (&own[..], width <= FEW) {
@@ -286,8 +354,9 @@ fn insert(old: &[u64], maker: &Maker) -> Vec<u64> {
 #[derive(Clone, Debug)]
 pub struct Owners<'a> {
     ring: &'a Ring,
-    at: usize,
-    steps: usize,
+    hash: u64,
+    /// Where the walk along the table continues.
+    at: Option<usize>,
     left: usize,
     seen: SmallVec<[u64; 16]>,
 }
@@ -296,18 +365,19 @@ impl<'a> Iterator for Owners<'a> {
     type Item = &'a NodeId;
 
     fn next(&mut self) -> Option<&'a NodeId> {
-        while self.left > 0 && self.steps > 0 {
-            let index = index_of(self.ring.points[self.at]);
-            self.steps -= 1;
-            self.at = if self.at + 1 == self.ring.points.len() { 0 } else { self.at + 1 };
-            let (word, bit) = (index / 64, 1 << (index % 64));
-            if self.seen[word] & bit == 0 {
-                self.seen[word] |= bit;
-                self.left -= 1;
-                return Some(&self.ring.nodes[index]);
+        self.left = self.left.checked_sub(1)?;
+        let is_new = |index: usize| self.seen[index / 64] & (1 << (index % 64)) == 0;
+        let index = match &*self.ring.points {
+            Points::Computed(makers) => nearest(makers, self.hash, is_new)?,
+            Points::Table(points) => {
+                let from = self.at.unwrap_or_else(|| self.ring.first_point(points, self.hash));
+                let at = (from..points.len()).chain(0..from).find(|at| is_new(index_of(points[*at])))?;
+                self.at = Some(at + 1);
+                index_of(points[at])
             }
-        }
-        None
+        };
+        self.seen[index / 64] |= 1 << (index % 64);
+        Some(&self.ring.nodes[index])
     }
 }
 
@@ -329,5 +399,36 @@ impl Hash for Ring {
 impl fmt::Debug for Ring {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.nodes.iter().zip(self.weights.iter())).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn named(nodes: &[(u8, u32)]) -> impl Iterator<Item = (NodeId, u32)> {
+        nodes.iter().map(|(at, weight)| (NodeId::new(alloc::format!("n{at}")).unwrap(), *weight))
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(24))]
+
+        #[test]
+        fn a_table_changes_no_owner(
+            nodes in prop::collection::vec((0..8_u8, 0..4_u32), 0..7),
+            earlier in prop::collection::vec((0..8_u8, 0..4_u32), 0..4),
+            hashes in prop::collection::vec(any::<u64>(), 200),
+        ) {
+            let (computed, table) = (Ring::computed(named(&nodes)), Ring::new(named(&nodes)));
+            let (points, derived) = (table.points(), computed.tabulated_from(&Ring::new(named(&earlier))));
+            prop_assert!(derived.points() == points);
+            let ends = points.iter().take(20).chain(points.iter().rev().take(20)).map(|point| last_hash(*point));
+            for hash in ends.flat_map(|end| [end, end.wrapping_add(1)]).chain([0, u64::MAX]).chain(hashes) {
+                prop_assert_eq!(computed.owner(hash), table.owner(hash));
+                prop_assert!(computed.owners(hash, usize::MAX).eq(table.owners(hash, usize::MAX)));
+            }
+        }
     }
 }

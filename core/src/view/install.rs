@@ -78,6 +78,16 @@ impl View {
         }
     }
 
+    /// Gives the ring a table of its points, if the table pays.
+    pub(crate) fn tabulate(&mut self, has_many_children: bool) {
+        if self.ring.needs_table(has_many_children) {
+            self.tabulated = self.ring.tabulated_from(&self.tabulated);
+            for ring in self.since.iter_mut().chain([&mut self.ring]).filter(|ring| **ring == self.tabulated) {
+                ring.clone_from(&self.tabulated);
+            }
+        }
+    }
+
     /// Whether this node holds its mark back, because it expects another change.
     pub(crate) fn is_held(&self) -> bool {
         self.merger.holds()

@@ -102,6 +102,8 @@ pub(crate) struct View {
     merger: Merger,
     /// The hash ring of the members that can own children. They have points on it only under consistent hashing.
     ring: Ring,
+    /// The last ring that got a table of its points.
+    tabulated: Ring,
     shards: Shards,
     /// This node's index among the ring's nodes, if it can own children.
     mine: Option<usize>,
@@ -135,7 +137,7 @@ const MAX_SINCE: usize = 8;
 
 impl View {
     pub(crate) fn new(me: NodeId, config: &HubConfig) -> Self {
-        let ring = Ring::new([]);
+        let ring = Ring::default();
         Self {
             me,
             distribution: config.distribution.clone(),
@@ -149,6 +151,7 @@ impl View {
             merger: Merger::default(),
             since: Vec::new(),
             ring,
+            tabulated: Ring::default(),
             shards: Shards::default(),
             mine: None,
             complete: false,
@@ -293,22 +296,20 @@ impl View {
     /// Installs a view of these members, under an epoch that this node has not marked. The view is not complete yet.
     pub(crate) fn install(&mut self, members: Members, deadline: Time) {
         let before = self.ring.clone();
-        let gone: Vec<NodeId> =
-            before.nodes().iter().filter(|node| !members.get(*node).is_some_and(Seat::owns)).cloned().collect();
-        for node in &gone {
-            self.ring = self.ring.without(node);
-        }
         // Only consistent hashing needs points on the ring. They are costly to compute, so other distributions get
         // none.
         let by_ring = self.distribution == Distribution::ConsistentHashing || sabotaged!(self.defect, IgnoreMapping);
-        for (node, seat) in members.iter().filter(|(_, seat)| seat.owns()) {
-            self.ring = self.ring.with(node, if by_ring { seat.attributes.weight } else { 0 });
+        let owners = members.iter().filter(|(_, seat)| seat.owns());
+        let ring =
+            Ring::computed(owners.map(|(node, seat)| (node.clone(), if by_ring { seat.attributes.weight } else { 0 })));
+        if ring != before {
+            self.ring = ring;
         }
         if sabotaged!(self.defect, MissLeader) {
             self.leaderless = self.leader().is_some_and(|leader| !members.contains_key(leader));
         }
         if sabotaged!(self.defect, RingInJoinOrder) {
-            self.met.retain(|node| !gone.contains(node));
+            self.met.retain(|node| self.ring.weight(node).is_some());
             self.met.extend(self.ring.nodes().iter().filter(|node| !before.nodes().contains(node)).cloned());
         }
         if matches!(self.distribution, Distribution::Custom(_)) {
@@ -547,9 +548,9 @@ impl View {
         self.continuous && !self.doubted && self.since.iter().all(|ring| ring.owner(hash) == Some(&self.me))
     }
 
-    /// The ranges that `node` is the first owner of in the installed ring.
+    /// The ranges that `node` is the first owner of in the last ring with a table.
     pub(crate) fn arcs_of(&self, node: &NodeId) -> Vec<(u64, u64)> {
-        self.ring.arcs(node)
+        self.tabulated.arcs(node)
     }
 }
 

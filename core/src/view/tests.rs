@@ -72,7 +72,7 @@ fn continuity_requires_an_unchanged_home() {
     let few = view.clone().completed(&Children::Few(alloc::vec![mine.hash, theirs.hash]));
     assert_eq!(few, [(theirs.hash, theirs.hash)]);
     let moved = view.completed(&Children::Many);
-    assert!(moved != [(0, u64::MAX)] && moved == view.arcs_of(&name("b")), "only b's arcs have moved");
+    assert!(moved != [(0, u64::MAX)] && moved == view.ring().arcs(&name("b")), "only b's arcs have moved");
 
     // A child that briefly belonged to b may have been started there.
     view.install(plain(&["a"]), Time::from_millis(7));

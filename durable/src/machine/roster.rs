@@ -130,7 +130,7 @@ impl Roster {
         let upgraded = view.seats.iter().filter(|(_, seat)| seat.is_upgraded);
         let weights: Vec<_> = upgraded.map(|(node, seat)| (node.clone(), seat.weight, seat.share)).collect();
         if weights != self.weights {
-            self.ring = Ring::new(weights.iter().map(|(node, weight, share)| (node.clone(), *weight.max(share))));
+            self.ring = Ring::computed(weights.iter().map(|(node, weight, share)| (node.clone(), *weight.max(share))));
             self.spread = Spread::new(&self.ring, self.kind, |node| view.seats[node].share > 0);
             self.weights = weights;
         }
