@@ -69,7 +69,7 @@ impl Channel {
     /// Ends both streams, and returns the inbound one. The peer misses all changes from here on, so neither can be
     /// resumed.
     pub(crate) fn reset(&mut self) -> Inbound {
-        (self.out, self.ack) = (None, None);
+        (self.out, self.ack, self.round_trip) = (None, None, RoundTrip::default());
         core::mem::take(&mut self.inb)
     }
 
@@ -146,6 +146,9 @@ impl Channel {
 
     /// Resumes the outbound stream at the position in the peer's hello. Returns false if a new stream must begin.
     pub(crate) fn resume(&mut self, now: Time, hello: &Hello) -> bool {
+        if let Some((epoch, expected @ 1..)) = hello.position {
+            self.round_trip.acknowledged(now, (epoch, expected - 1));
+        }
         self.out
             .as_mut()
             .zip(hello.position)
