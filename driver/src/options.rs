@@ -129,12 +129,13 @@ pub struct LinkLimits {
     /// The most unauthenticated connections that may be open at once from one IP address; loopback is exempt. Default
     /// 8.
     pub strangers_per_ip: usize,
-    /// The most connections accepted per second, not counting those that close at once. One network may use only half
-    /// of this limit. Further connections are dropped. Default 50.
+    /// The most connections accepted per second, not counting those that authenticate or close at once. One network may
+    /// use only half of this limit. Further connections are dropped. Default 50.
     pub accepts_per_second: u32,
     /// How long opening a stream may take, a security layer's handshake included. Default 5 s.
     pub connect_timeout: Duration,
-    /// How long the handshake on an open stream may take. Default 2 s.
+    /// How long the handshake on an open stream may take. An overloaded node allows up to four times as long. Default
+    /// 2 s.
     pub hello_timeout: Duration,
     /// How long a write may stall before the link is closed. Default 10 s.
     pub write_timeout: Duration,

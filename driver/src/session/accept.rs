@@ -1,7 +1,8 @@
 //! Accepts connections from other nodes, and turns them into authenticated links.
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -32,6 +33,9 @@ use crate::wait::{unless, within};
 /// The pause after a failed accept. The cause of the failure, such as a lack of file descriptors or memory, takes time
 /// to clear.
 const RETRY: Duration = Duration::from_millis(100);
+
+/// The longest handshake of a slow node, in multiples of `hello_timeout`. It ends before the core gives the dial up.
+const MOST_TIMEOUTS: u32 = 4;
 
 /// The state that all links of a node share.
 pub(crate) struct Links<R, T> {
@@ -82,6 +86,12 @@ impl<R: Runtime, T: Transport> Links<R, T> {
 
     pub(crate) fn now(&self) -> Time {
         self.runtime.now()
+    }
+
+    /// How much longer than `hello_timeout` a handshake may take, because this node is slow itself.
+    pub(super) fn handshake_extension(&self) -> Duration {
+        let factor = u32::try_from(self.node.stats.snapshot().timeout_factor).unwrap_or(u32::MAX);
+        self.limits.hello_timeout.saturating_mul(factor.clamp(1, MOST_TIMEOUTS) - 1)
     }
 
     pub(super) fn leads(&self) -> MutexGuard<'_, Leads> {
@@ -213,7 +223,7 @@ fn source(peer: &Peer) -> Addr {
 
 /// Handles a connection that closed without sending anything, as health checks do.
 fn hung_up(peer: &Peer, ticket: &Ticket) {
-    ticket.hung_up();
+    ticket.refund();
     tracing::debug!(%peer, "an unauthenticated connection closed without sending anything");
 }
 
@@ -263,8 +273,28 @@ async fn authenticate<R: Runtime, T: Transport>(
         }
     };
     let (mut stream, peer) = (connection.stream, connection.peer);
-    let proof = handshake::respond(runtime, &links.credentials, &links.node, &mut stream, connection.channel);
-    let outcome = within(runtime, limits.hello_timeout, proof).await;
+    let is_member = AtomicBool::new(false);
+    let on_proof = || {
+        if !is_member.swap(true, Ordering::Relaxed) {
+            ticket.refund();
+        }
+    };
+    let outcome = {
+        let mut proof = pin!(handshake::respond(
+            runtime,
+            &links.credentials,
+            &links.node,
+            &mut stream,
+            connection.channel,
+            on_proof
+        ));
+        match within(runtime, limits.hello_timeout, proof.as_mut()).await {
+            // A member confirms its link from behind its driver's backlog, where a new dial would wait just as long.
+            None if is_member.load(Ordering::Relaxed) => within(runtime, limits.write_timeout, proof).await,
+            None => within(runtime, links.handshake_extension(), proof).await,
+            outcome => outcome,
+        }
+    };
     match outcome {
         Some(Ok(proved)) => return Some((stream, proved)),
         Some(Err(Refusal::NotKept)) => tracing::debug!(%peer, "a member keeps another link"),

@@ -123,8 +123,9 @@ impl State {
 }
 
 impl Ticket {
-    /// Refunds the rate budget of a connection that closed without sending anything, since it cost almost nothing.
-    pub(crate) fn hung_up(&self) {
+    /// Refunds the rate budget of a connection that is a member's, or that closed without sending anything and so cost
+    /// almost nothing.
+    pub(crate) fn refund(&self) {
         let mut state = self.admission.state();
         if state.since != self.since {
             return;
@@ -227,12 +228,12 @@ mod tests {
         let admission = Admission::new(LinkLimits { accepts_per_second: 4, ..LinkLimits::default() });
         let at = Time::from_millis;
         for from in (0..100).map(|number| 1 + number % 2) {
-            admission.admit(at(0), &peer(from)).unwrap().0.hung_up();
+            admission.admit(at(0), &peer(from)).unwrap().0.refund();
         }
         let early: Vec<_> = (3..9).filter_map(|from| admission.admit(at(0), &peer(from)).ok()).collect();
         assert_eq!(early.len(), 4);
         let _late: Vec<_> = (3..9).filter_map(|from| admission.admit(at(1_000), &peer(from)).ok()).collect();
-        early.iter().for_each(|(ticket, _)| ticket.hung_up());
+        early.iter().for_each(|(ticket, _)| ticket.refund());
         assert!(
             admission.admit(at(1_001), &peer(9)).is_err(),
             "a ticket from the previous second must not be refunded now"

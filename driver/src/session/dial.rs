@@ -238,7 +238,17 @@ pub(super) async fn open<R: Runtime, T: Transport>(
         connection.channel,
         &mut has_answered,
     );
-    let outcome = within(runtime, limits.hello_timeout, proof).await;
+    let outcome = {
+        let mut proof = pin!(proof);
+        match (within(runtime, limits.hello_timeout, proof.as_mut()).await, links.handshake_extension()) {
+            (None, extension) if !extension.is_zero() => {
+                // The search would be over before the extension ends.
+                links.report(SearchEvent::Silent { at: at.clone() }).await;
+                within(runtime, extension, proof).await
+            }
+            (outcome, _) => outcome,
+        }
+    };
     let rejected = |why: String| {
         links.log_link_failure(&named, NOT_JOINED, &why);
         NoLink::Rejected

@@ -121,21 +121,23 @@ pub(crate) async fn initiate<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
     if first.starts_with(NOT_UNDERSTOOD) {
         return Err(Refusal::NotUnderstood);
     }
-    converse(&mut opening, node, stream, first).await
+    converse(&mut opening, node, stream, first, || ()).await
 }
 
-/// Opens a link on a stream that this node has accepted.
+/// Opens a link on a stream that this node has accepted. Calls `on_proof` once the peer has proved that it knows the
+/// cookie, and perhaps again.
 pub(crate) async fn respond<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
     runtime: &R,
     credentials: &Credentials,
     node: &NodeShared,
     stream: &mut S,
     channel: Channel,
+    on_proof: impl Fn(),
 ) -> Result<Proved, Refusal> {
     let config = credentials.config(&node.current_member(), channel)?.age(runtime.now().since(node.started));
     let mut opening = Opening::accepted(config, nonce(runtime));
     let first = receive(stream).await.map_err(|_| Refusal::Silent)?;
-    let proved = converse(&mut opening, node, stream, first).await;
+    let proved = converse(&mut opening, node, stream, first, on_proof).await;
     if matches!(proved, Err(Refusal::Open(OpenError::Frame(_) | OpenError::Handshake(HandshakeError::Stranger)))) {
         let _ = send(stream, NOT_UNDERSTOOD).await;
     }
@@ -147,6 +149,7 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
     node: &NodeShared,
     stream: &mut S,
     mut piece: Vec<u8>,
+    on_proof: impl Fn(),
 ) -> Result<Proved, Refusal> {
     loop {
         let (mut answer, members) = (Vec::new(), node.members.borrow().clone());
@@ -155,6 +158,9 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
         // A rejection comes first: the peer may have closed the stream because of it.
         let proved = proved?;
         sent?;
+        if opening.is_authenticated() {
+            on_proof();
+        }
         if let Some(proved) = proved {
             return Ok(proved);
         }
