@@ -41,13 +41,13 @@ impl<V> KeyMap<V> {
 
     pub(crate) fn get(&self, key: &Key) -> Option<&V> {
         let bucket = &self.buckets[self.bucket_of(key.hash).0];
-        search(bucket, key).ok().map(|at| &bucket[at].1).or_else(|| self.overflow.get(key))
+        bucket.iter().find(|(other, _)| other == key).map(|(_, value)| value).or_else(|| self.overflow.get(key))
     }
 
     pub(crate) fn get_mut(&mut self, key: &Key) -> Option<&mut V> {
         let at = self.bucket_of(key.hash).0;
         let bucket = &mut self.buckets[at];
-        search(bucket, key).ok().map(|at| &mut bucket[at].1).or_else(|| self.overflow.get_mut(key))
+        bucket.iter_mut().find(|(other, _)| other == key).map(|(_, value)| value).or_else(|| self.overflow.get_mut(key))
     }
 
     /// Loads the buckets of these hashes into the processor's cache. The processor can run these memory loads in
