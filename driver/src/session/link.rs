@@ -25,7 +25,7 @@ use crate::wait::{unless, within, write_all};
 /// The most bytes read or written at a time. This also limits how much data is written ahead of a newly queued
 /// failure-detection probe. A write is larger only if a single message exceeds this size.
 pub(crate) const CHUNK: usize = 64 << 10;
-/// A write buffer that has grown beyond this size is shrunk again.
+/// A write buffer that has grown beyond this size is freed. Shrinking would copy the buffer, and so would growing.
 const BUFFER: usize = 256 << 10;
 /// If a large write takes this long, the link counts as slow for [`SLOW_FOR`], and sends large messages in parts.
 const SLOW_WRITE: Duration = Duration::from_millis(20);
@@ -184,7 +184,9 @@ impl<R: Runtime> Link<R> {
                 }
             }
             buffer.clear();
-            buffer.shrink_to(BUFFER);
+            if buffer.capacity() > BUFFER {
+                buffer = Vec::new();
+            }
         }
     }
 
