@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::config::limits;
 
@@ -65,6 +65,17 @@ impl FrameReader {
         if self.failed.is_none() {
             self.buffer.extend_from_slice(piece);
         }
+    }
+
+    /// Room for the next bytes of a frame that has begun, and that still lacks at least `least` bytes. A read into this
+    /// room replaces [`FrameReader::push`] and its copy. The room ends with the frame at the latest.
+    pub fn rest_of_frame(&mut self, least: usize) -> Option<impl BufMut + '_> {
+        let len = u32::from_be_bytes(*self.buffer.first_chunk()?) as usize;
+        check(len, self.limit).ok()?;
+        let missing = (PREFIX + len).checked_sub(self.buffer.len()).filter(|missing| *missing >= least.max(1))?;
+        // Grow only in proportion to the bytes that have arrived.
+        self.buffer.reserve(missing.min(self.buffer.len()));
+        Some((&mut self.buffer).limit(missing))
     }
 
     /// The payload of the next frame, if it has arrived as a whole.

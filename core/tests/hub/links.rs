@@ -228,3 +228,24 @@ fn unauthenticated_links_are_limited_and_closed() {
     links.write(links.next_timeout().unwrap(), |_, bytes| bytes.len());
     assert_eq!(std::iter::from_fn(|| links.socket()).count(), 127);
 }
+
+#[test]
+fn the_rest_of_a_large_frame_is_read_in_place() {
+    use bytes::BufMut;
+    use process_hub_core::wire::FrameReader;
+
+    let (payload, mut frames) = (Vec::from_iter((0..=250).cycle().take(100_000)), FrameReader::new());
+    assert!(frames.rest_of_frame(0).is_none());
+    frames.push(&100_000_u32.to_be_bytes());
+    assert!(frames.rest_of_frame(100_001).is_none());
+    let mut read = 0;
+    while let Some(mut rest) = frames.rest_of_frame(0) {
+        let room = rest.chunk_mut().len();
+        assert!((1..=64 + 4 * read).contains(&room), "{room} bytes of room after {read}");
+        rest.put_slice(&payload[read..read + room]);
+        read += room;
+    }
+    assert!(frames.next().unwrap().unwrap() == payload);
+    frames.push(&u32::MAX.to_be_bytes());
+    assert!(frames.rest_of_frame(0).is_none());
+}

@@ -23,7 +23,7 @@ use crate::shared::NodeShared;
 use crate::wait::{unless, within, write_all};
 
 /// The most bytes read or written at a time. This also limits how much data is written ahead of a newly queued
-/// failure-detection probe. A write is larger only if a single message exceeds this size.
+/// failure-detection probe. Either is larger only if a single message exceeds this size.
 pub(crate) const CHUNK: usize = 64 << 10;
 /// A write buffer that has grown beyond this size is freed. Shrinking would copy the buffer, and so would growing.
 const BUFFER: usize = 256 << 10;
@@ -89,12 +89,19 @@ impl<R: Runtime> Link<R> {
                     return why;
                 }
             }
-            match stream.read(&mut chunk).await {
+            let direct = match frames.rest_of_frame(CHUNK) {
+                Some(mut rest) => Some(stream.read_buf(&mut rest).await),
+                None => None,
+            };
+            let read = match direct {
+                Some(read) => read,
+                None => stream.read(&mut chunk).await.inspect(|count| frames.push(&chunk[..*count])),
+            };
+            match read {
                 Ok(0) => return SmolStr::new_static("closed there"),
                 Ok(count) => {
                     self.urgent.heard(count);
                     self.node.stats.bytes_received.add(count as u64);
-                    frames.push(&chunk[..count]);
                 }
                 // Treat this error as an ordinary close: a peer that is killed does not shut down its TLS stream
                 // properly.
