@@ -2,6 +2,7 @@
 """Measures the orders a second of two shop programs, in turns. Each turn has a new node on a new SQLite file.
 
 Callers place orders through the gateway, and the provider answers at once. The clock stops when the ledger has all.
+With --hot, all callers instead add to the stock of one item, which is one hot durable child.
 """
 
 import argparse
@@ -49,11 +50,11 @@ class Gateway:
     async def __aexit__(self, *_: object) -> None:
         self.writer.close()
 
-    async def post(self, path: str, body: object) -> dict[str, int]:
+    async def post(self, path: str, body: object, key: str = "once") -> dict[str, int]:
         text = json.dumps(body)
-        key = "idempotency-key: once\r\n" if "/call/" in path else ""
+        header = f"idempotency-key: {key}\r\n" if "/call/" in path else ""
         request = (
-            f"POST /v1/{path} HTTP/1.1\r\nhost: 127.0.0.1:{self.port}\r\nauthorization: Bearer {TOKEN}\r\n{key}"
+            f"POST /v1/{path} HTTP/1.1\r\nhost: 127.0.0.1:{self.port}\r\nauthorization: Bearer {TOKEN}\r\n{header}"
             f"content-type: application/json\r\ncontent-length: {len(text)}\r\n\r\n{text}"
         )
         while True:
@@ -81,14 +82,26 @@ async def sell(port: int, orders: range) -> None:
             await asyncio.sleep(0.02)
 
 
+async def restock(port: int, calls: range) -> None:
+    """Makes these calls to one item, each under its own key."""
+
+    async def caller(numbers: Iterator[int]) -> None:
+        async with Gateway(port) as gateway:
+            for number in numbers:
+                await gateway.post("item/tea/call/add", {"stock": 1, "cents": 1}, f"k{number}")
+
+    await asyncio.gather(*map(caller, [iter(calls)] * CALLERS))
+
+
 def children_seconds() -> float:
     usage = resource.getrusage(resource.RUSAGE_CHILDREN)
     return usage.ru_utime + usage.ru_stime
 
 
-async def turn(program: str, provider_port: int, orders: int) -> tuple[float, float]:
+async def turn(program: str, provider_port: int, orders: int, is_hot: bool) -> tuple[float, float]:
     """Returns the orders a second, and the shop's processor time for each order in milliseconds, with its start."""
     before, total = children_seconds(), WARM_UP + orders
+    work = restock if is_hot else sell
     with tempfile.TemporaryDirectory() as directory:
         flags = ["--port=0", f"--provider=http://127.0.0.1:{provider_port}", f"--store=sqlite:{directory}/shop.db"]
         environment = {**os.environ, "SHOP_TOKEN": TOKEN, "RUST_LOG": "warn"}
@@ -100,9 +113,9 @@ async def turn(program: str, provider_port: int, orders: int) -> tuple[float, fl
             port = int(address[1])
             async with Gateway(port) as gateway:
                 await gateway.post("item/tea/call/add", {"stock": total, "cents": 1})
-            await sell(port, range(WARM_UP))
+            await work(port, range(WARM_UP))
             began = time.monotonic()
-            await sell(port, range(WARM_UP, total))
+            await work(port, range(WARM_UP, total))
             rate = orders / (time.monotonic() - began)
         finally:
             if shop.returncode is None:
@@ -117,7 +130,9 @@ async def main() -> None:
     parser.add_argument("now", help="the path of today's shop, built with the same profile")
     parser.add_argument("--orders", type=int, default=5_000)
     parser.add_argument("--pairs", type=int, default=5)
+    parser.add_argument("--hot", action="store_true", help="make --orders calls to one child instead")
     args = parser.parse_args()
+    what = "calls to one child" if args.hot else "orders"
     if min(args.orders, args.pairs) < 1:
         parser.error("--orders and --pairs must be at least 1")
     server = await asyncio.start_server(provider, "127.0.0.1", 0, backlog=4_096)
@@ -126,12 +141,13 @@ async def main() -> None:
         rates = {}
         for name in ("now", "before") if pair % 2 else ("before", "now"):
             try:
-                rates[name], cost = await asyncio.wait_for(turn(getattr(args, name), port, args.orders), TURN_LIMIT_S)
+                measured = turn(getattr(args, name), port, args.orders, args.hot)
+                rates[name], cost = await asyncio.wait_for(measured, TURN_LIMIT_S)
             except asyncio.TimeoutError:
                 raise SystemExit(f"{name}: not all orders are paid. If they have expired, lower --orders") from None
-            print(f"{name + ':':7} {rates[name]:.0f} orders a second, {cost:.2f} ms of processor time each", flush=True)
+            print(f"{name + ':':7} {rates[name]:.0f} {what} a second, {cost:.2f} ms of processor time each", flush=True)
         ratios.append(rates["now"] / rates["before"])
-    print(f"orders a second, now by before: {statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})")
+    print(f"{what} a second, now by before: {statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})")
 
 
 asyncio.run(main())

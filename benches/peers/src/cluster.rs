@@ -14,6 +14,8 @@ use crate::{Result, median, report};
 const CHILDREN: usize = 100_000;
 /// How long an idle cluster is left to settle. Its processor use is then measured for the same length of time.
 const REST: Duration = Duration::from_secs(5);
+/// The pause between two lone starts.
+pub const IDLE: Duration = Duration::from_millis(5);
 
 struct Cluster {
     nodes: Vec<Process>,
@@ -134,7 +136,7 @@ pub async fn visible() -> Result<()> {
         times.push(began.elapsed().as_secs_f64() * 1e6);
         hubs[2].get_pid(&id).ok_or("the child was not visible at its event")?;
         // Let the cluster become idle, because changes in quick succession are sent as one batch.
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        tokio::time::sleep(IDLE).await;
     }
     report("visible", median(times));
     Ok(())

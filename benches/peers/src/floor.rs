@@ -1,12 +1,13 @@
 //! The floors of remote calls: an echo from another process on bare tokio sockets, with one connection for each caller.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 use crate::calls::{LARGE, LARGE_CALLERS, SMALL, SPAN};
+use crate::cluster::IDLE;
 use crate::process::Process;
 use crate::{Result, median, report};
 
@@ -18,6 +19,14 @@ pub async fn client() -> Result<()> {
     let (small, large) = tokio::try_join!(times(addr.clone(), 1, SMALL), times(addr, LARGE_CALLERS, LARGE))?;
     report("floor-beside-large", median(small));
     report("floor-large", large.len() as f64 / SPAN.as_secs_f64());
+    Ok(())
+}
+
+/// Reports a round trip after the same pause as a lone start has, so that both meet cold caches.
+pub async fn cold() -> Result<()> {
+    let mut server = Process::spawn(&["floor-server"])?;
+    let stream = TcpStream::connect(server.line()?).await?;
+    report("floor-cold", median(call(stream, SMALL, Some(IDLE), Instant::now() + SPAN).await?));
     Ok(())
 }
 
@@ -42,7 +51,7 @@ async fn times(addr: String, callers: usize, len: usize) -> Result<Vec<f64>> {
     }
     let end = Instant::now() + SPAN;
     for stream in streams {
-        tasks.spawn(call(stream, len, end));
+        tasks.spawn(call(stream, len, None, end));
     }
     for its in tasks.join_all().await {
         times.extend(its?);
@@ -50,7 +59,7 @@ async fn times(addr: String, callers: usize, len: usize) -> Result<Vec<f64>> {
     Ok(times)
 }
 
-async fn call(mut stream: TcpStream, len: usize, end: Instant) -> Result<Vec<f64>> {
+async fn call(mut stream: TcpStream, len: usize, pause: Option<Duration>, end: Instant) -> Result<Vec<f64>> {
     stream.set_nodelay(true)?;
     let mut message = vec![7; len];
     message[..4].copy_from_slice(&u32::try_from(len)?.to_le_bytes());
@@ -60,6 +69,9 @@ async fn call(mut stream: TcpStream, len: usize, end: Instant) -> Result<Vec<f64
         stream.write_all(&message).await?;
         assert_eq!(read(&mut stream, &mut buffer).await?, len);
         times.push(began.elapsed().as_secs_f64() * 1e6);
+        if let Some(pause) = pause {
+            tokio::time::sleep(pause).await;
+        }
     }
     Ok(times)
 }

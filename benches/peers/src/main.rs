@@ -44,6 +44,7 @@ async fn measure(what: &[&str]) -> Result<()> {
         ["serial"] => serial::remote_calls().await,
         ["callers", callers, calls] => calls::fixed(callers.parse()?, calls.parse()?).await,
         ["floor"] => floor::client().await,
+        ["floor-cold"] => floor::cold().await,
         ["floor-server"] => floor::server().await,
         ["starts"] => cluster::starts_join_and_kill(),
         ["starts", count] => cluster::starts_only(count.parse()?),

@@ -29,6 +29,7 @@ const MEASUREMENTS: &[(&str, &str, &[Side])] = &[
     ("million", "starts 100000", NOW),
     ("million", "starts 1000000", NOW),
     ("visible", "visible", BOTH),
+    ("visible", "floor-cold", NOW),
     ("local", "local", BOTH),
     ("remote", "floor", NOW),
     ("remote", "remote", BOTH),
