@@ -144,9 +144,10 @@ impl Hub {
             Timer::Join => self.presence.join_deadline(self.phase, &self.quorum).filter(|_| !self.sync.is_restoring()),
             Timer::Steering => self.placement.moves().deadline(),
             Timer::Disk => self.disk.deadline(),
-            Timer::Broadcast => {
-                earlier(self.has_changes_to_send().then(|| self.sync.broadcast_at()), self.sync.acks_at())
-            }
+            Timer::Broadcast => earlier(
+                self.has_changes_to_send().then(|| self.sync.broadcast_at(&self.peers, &self.outbox)),
+                self.sync.acks_at(),
+            ),
         }
     }
 

@@ -140,6 +140,8 @@ pub(super) struct RoundTrip {
     took: Option<Duration>,
     /// The last measurement, however far it is above the earlier ones.
     pub(super) last: Duration,
+    /// The lowest measurement, which is the share of the network.
+    least: Option<Duration>,
     /// The stream position of the batch that is being timed, and when it was sent.
     timed: Option<((u32, u64), Time)>,
 }
@@ -154,8 +156,14 @@ impl RoundTrip {
         if let Some((_, sent)) = self.timed.take_if(|(timed, _)| *timed <= position) {
             let most = self.took.map_or(Duration::MAX, |took| took * 2 + Duration::from_millis(1));
             self.last = now.since(sent);
+            self.least = Some(self.least.map_or(self.last, |least| least.min(self.last)));
             self.took = Some(self.last.min(most));
         }
+    }
+
+    /// The time in which an idle peer acknowledges any batch.
+    pub(super) fn usual(&self) -> Duration {
+        self.least.unwrap_or_default() + DELAY
     }
 
     /// The estimate grows while the peer is silent.

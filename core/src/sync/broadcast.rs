@@ -49,7 +49,7 @@ impl Synchronizer {
     /// then sends acknowledgements. This order ensures that an acknowledgement never overtakes the changes that the
     /// acknowledged batch caused here.
     pub(crate) fn flush(&mut self, step: &mut Step<'_>, own: &Own<'_>, peers: &mut Peers, outbox: &mut Outbox) {
-        if (!outbox.is_empty() || self.has_rows_to_list(peers)) && step.now >= self.pace.next() {
+        if (!outbox.is_empty() || self.has_rows_to_list(peers)) && step.now >= self.broadcast_at(peers, outbox) {
             self.pace.record(step.now);
             self.broadcast(step, own, peers, outbox);
         }
@@ -122,9 +122,11 @@ impl Synchronizer {
         }
     }
 
-    /// The earliest time of the next broadcast.
-    pub(crate) fn broadcast_at(&self) -> Time {
-        self.pace.next()
+    /// The earliest time of the next broadcast. A slow node makes few changes between two ticks, and would send many
+    /// small batches. So changes gather while all peers lag.
+    pub(crate) fn broadcast_at(&self, peers: &Peers, outbox: &Outbox) -> Time {
+        let until = peers.accepted().map(|peer| peer.channel.gathers_until()).min().flatten();
+        until.filter(|_| !outbox.is_full() && !self.has_rows_to_list(peers)).unwrap_or_default().max(self.pace.next())
     }
 
     /// Acknowledges a peer's batches up to `position` with the next flush.

@@ -19,6 +19,9 @@ const BACKLOG_TIMEOUT: Duration = Duration::from_secs(5);
 const SHORTEST_TIMEOUT: Duration = Duration::from_secs(2);
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(8);
 
+/// The longest time for which changes gather in the outbox while all peers lag.
+const LONGEST_GATHERING: Duration = Duration::from_secs(1);
+
 /// Both directions to one peer. The outbound stream exists only while the peer's hello is accepted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Channel {
@@ -97,6 +100,13 @@ impl Channel {
         } else {
             Duration::ZERO
         }
+    }
+
+    /// Until when further changes may gather, since they would only queue behind earlier batches. The pause after a
+    /// batch is as long as the oldest acknowledgement was overdue at that batch. `None` if the peer keeps up.
+    pub(super) fn gathers_until(&self) -> Option<Time> {
+        let (oldest, newest) = self.outbound().filter(|_| self.is_linked)?.unacked_span()?;
+        Some(newest + newest.since(oldest).checked_sub(self.round_trip.usual())?.min(LONGEST_GATHERING))
     }
 
     pub(crate) fn is_congested(&self) -> bool {

@@ -45,6 +45,7 @@ struct Sent {
     batch: Arc<Batch>,
     bytes: usize,
     op: u64,
+    pushed: Time,
     /// Whether the batch was sent directly to the peer, rather than left to gossip.
     is_sent: bool,
 }
@@ -220,7 +221,7 @@ impl Outbound {
         let number = self.next;
         self.next += 1;
         self.bytes += bytes;
-        self.unacked.push_back(Sent { number, batch: batch.clone(), bytes, op, is_sent: false });
+        self.unacked.push_back(Sent { number, batch: batch.clone(), bytes, op, pushed: now, is_sent: false });
         if self.is_full() {
             self.full_since = self.full_since.or(Some(now));
         }
@@ -367,6 +368,11 @@ impl Outbound {
     /// Like [`Outbound::deadline`], but waits at least `timeout` for an acknowledgement, and twice that after a retry.
     pub(crate) fn deadline_after(&self, timeout: Duration) -> Option<Time> {
         self.deadline().max(self.awaits_ack().then(|| self.progress + timeout * (1 + self.tries.min(1))))
+    }
+
+    /// When the oldest and the newest unacknowledged batch were appended.
+    pub(crate) fn unacked_span(&self) -> Option<(Time, Time)> {
+        Some((self.unacked.front()?.pushed, self.unacked.back()?.pushed))
     }
 
     /// Bytes sent and not acknowledged yet.
