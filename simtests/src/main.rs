@@ -127,8 +127,11 @@ enum Command {
         /// The partition strategy, such as `majority:20`.
         #[arg(long, default_value = "divergence")]
         partition: Partition,
+        /// How many children.
+        #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u16).range(1..=10_000))]
+        children: u16,
         /// The microseconds that a slow host takes for an input.
-        #[arg(long, default_value_t = 5_000, value_parser = clap::value_parser!(u64).range(10..=100_000))]
+        #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u64).range(10..=100_000))]
         micros: u64,
     },
     /// Writes the trace hashes of some seeds of each profile.
@@ -287,8 +290,9 @@ fn main() -> ExitCode {
         Command::Traffic { nodes, partition } => {
             return known("traffic", &traffic_table(usize::from(*nodes), partition), None);
         }
-        Command::Load { nodes, partition, micros } => {
-            let load = Load::measure(usize::from(*nodes), partition, Duration::from_micros(*micros));
+        Command::Load { nodes, partition, children, micros } => {
+            let load =
+                Load::measure(usize::from(*nodes), usize::from(*children), partition, Duration::from_micros(*micros));
             println!("{}", load.table());
             load.violations().iter().for_each(|violation| println!("VIOLATION {violation}"));
             return verdict(load.violations().len() as u64, false);

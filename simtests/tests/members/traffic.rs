@@ -43,6 +43,6 @@ fn a_crash_ends_the_hold_of_marks() {
 
 #[test]
 fn slow_processors_do_not_multiply_dials_or_messages() {
-    let load = Load::measure(NODES, &Partition::Divergence, Duration::from_millis(5));
+    let load = Load::measure(NODES, 200, &Partition::Divergence, Duration::from_millis(2));
     assert!(load.violations().is_empty(), "{:?}\n{}", load.violations(), load.table());
 }

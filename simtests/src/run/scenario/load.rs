@@ -10,9 +10,10 @@ use super::traffic::{Cost, table};
 use crate::base::names::node_name;
 
 const SLOWDOWN: u32 = 10;
-const CHILDREN_PER_NODE: usize = 100;
-/// The time that a slow cluster may take to settle, beyond the bound for a fast one.
-const TIMEOUT: Duration = Duration::from_secs(120);
+/// The real driver's `connect_timeout`, in microseconds. A simulated handshake waits in its host's backlog.
+const DIAL_TIMEOUT: u64 = 5_000_000;
+/// The time that a slow cluster may take to settle.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug)]
 enum Event {
@@ -31,24 +32,27 @@ pub struct Load {
 
 impl Load {
     /// Runs the events on `nodes` hosts. A slow host takes `service` for an input, and a fast host a tenth of that.
+    /// A step with all `children` must stay below the failure timeouts.
     #[must_use]
-    pub fn measure(nodes: usize, partition: &Partition, service: Duration) -> Self {
+    pub fn measure(nodes: usize, children: usize, partition: &Partition, service: Duration) -> Self {
         let costs = [Event::Start, Event::Join, Event::Takeover, Event::Heal].map(|event| {
-            let cost = |service| Cluster::for_costs(nodes, partition).cost_under_load(event, service);
+            let cost = |service| Cluster::for_costs(nodes, partition).cost_under_load(event, children, service);
             (event, cost(service / SLOWDOWN), cost(service))
         });
         Self { nodes, costs }
     }
 
-    /// Describes each count that has more than doubled on the slow hosts.
+    /// Describes each count that has more than doubled on the slow hosts, and each event that has not ended.
     #[must_use]
     pub fn violations(&self) -> Vec<String> {
         let counts = self.costs.iter().flat_map(|(event, fast, slow)| {
             [(event, "dials", fast.dials(), slow.dials()), (event, "messages", fast.work(), slow.work())]
         });
+        let endless = self.costs.iter().filter(|(_, fast, slow)| fast.took().max(slow.took()) >= TIMEOUT);
         counts
             .filter(|(_, _, fast, slow)| *slow > 2 * fast)
             .map(|(event, what, fast, slow)| format!("{event:?}: {fast} {what} on fast hosts, {slow} on slow ones"))
+            .chain(endless.map(|(event, ..)| format!("{event:?}: the nodes do not agree within {TIMEOUT:?}")))
             .collect()
     }
 
@@ -63,7 +67,8 @@ impl Load {
 }
 
 impl Cluster {
-    fn cost_under_load(mut self, event: Event, service: Duration) -> Cost {
+    fn cost_under_load(mut self, event: Event, children: usize, service: Duration) -> Cost {
+        self.world.config.dial_timeout = DIAL_TIMEOUT;
         let names: Vec<_> = (0..self.world.hosts.len()).map(node_name).collect();
         let names: Vec<&str> = names.iter().map(|name| name.as_str()).collect();
         names.iter().for_each(|node| self.joins(node, if *node == "n1" { &[] } else { &["n1"] }));
@@ -74,7 +79,7 @@ impl Cluster {
         };
         if running > 0 {
             self.cost_of(|c| c.boot_in_turn(running));
-            self.start("n1", &(0..CHILDREN_PER_NODE * running).map(|child| format!("c{child}")).collect::<Vec<_>>());
+            self.start("n1", &(0..children).map(|child| format!("c{child}")).collect::<Vec<_>>());
             self.run_for_secs(2);
         }
         if let Event::Heal = event {
@@ -83,13 +88,16 @@ impl Cluster {
             self.run_for_secs(20);
         }
         names.iter().for_each(|node| self.slow(node, service));
-        self.cost_of(|c| {
+        self.count(|c| {
             match event {
                 Event::Start | Event::Join => names[running..].iter().for_each(|node| c.boot(node)),
                 Event::Takeover => c.crash("n2"),
                 Event::Heal => c.heal(),
             }
-            c.run_until(TIMEOUT, Self::is_settled);
+            let end = c.now() + TIMEOUT;
+            while c.now() < end && !c.is_settled() {
+                c.run_for(service * 10);
+            }
         })
     }
 }

@@ -64,14 +64,22 @@ impl Cluster {
 
     /// Causes an event, waits until the cluster has settled, and returns the cost.
     pub fn cost_of(&mut self, event: impl FnOnce(&mut Self)) -> Cost {
+        self.count(|c| {
+            event(c);
+            c.settle();
+        })
+    }
+
+    /// The cost of all that happens during `event`, with the dials that are under way at its beginning.
+    pub(super) fn count(&mut self, event: impl FnOnce(&mut Self)) -> Cost {
         let (began, dialled) = (self.now(), self.world.net.dials.len());
+        let pending = self.world.net.dials.iter().filter(|dial| !dial.done).count();
         self.world.traffic = Some(Traffic::new());
         event(self);
-        self.settle();
         let took = self.now() - began;
         self.run_for(TAIL);
         let dials = self.world.net.dials[dialled..].iter().filter_map(|dial| dial.to);
-        let dials = dials.filter(|to| self.world.is_up(*to)).count() as u64;
+        let dials = (pending + dials.filter(|to| self.world.is_up(*to)).count()) as u64;
         Cost { traffic: self.world.traffic.take().unwrap_or_default(), dials, took }
     }
 
