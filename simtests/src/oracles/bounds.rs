@@ -78,6 +78,8 @@ pub(crate) struct Bounds {
     pub(crate) merges: bool,
     /// Whether two copies briefly serve during a move, as under hot swap without handover or with autonomous nodes.
     pub(crate) overlaps: bool,
+    /// Whether the migration strategy is `Autonomous`.
+    pub(crate) autonomous: bool,
 }
 
 /// How many rounds of anti-entropy (the periodic comparison of registries) it takes until a change has reached all
@@ -215,6 +217,7 @@ pub(crate) fn bounds(
             Migration::HotSwap { handover, .. } => !handover || hub.redundancy != Redundancy::Singularity,
             way => *way == Migration::Autonomous,
         }),
+        autonomous: hub.migration == Migration::Autonomous,
     }
 }
 
@@ -277,6 +280,7 @@ impl Bounds {
             all_hand_over: self.all_hand_over && other.all_hand_over,
             merges: self.merges && other.merges,
             overlaps: self.overlaps || other.overlaps,
+            autonomous: self.autonomous && other.autonomous,
             ..self.with_times_of(other)
         }
     }

@@ -24,6 +24,8 @@ struct Caller {
     /// The operation of each open call, and the member and number under which that call may be handled.
     open: BTreeMap<RequestId, (u64, Option<(Member, u64)>)>,
     numbers: BTreeSet<u64>,
+    /// Whether this step handles a new call.
+    is_asked: bool,
     /// The call whose reply has arrived in this step.
     due: Option<(RequestId, Member)>,
 }
@@ -51,13 +53,17 @@ impl Caller {
         match event {
             Event::Input(Input::Request { id, request: Request::Call { payload, .. } }) => {
                 self.open.insert(*id, (operation_of(payload), None));
+                self.is_asked = true;
             }
             Event::Effect(Effect::Reply { id, .. }) => drop(self.open.remove(id)),
-            // RESEND: no number is used twice, and a call is sent again only after "not here" or "missed".
+            // RESEND: no number is used twice, and a call is sent again only after "not here" or "missed". A
+            // message that has waited gets a new highest number, since the host may count all lower ones as seen.
             Event::Sent(to, HubMessage::Call { number, payload, .. }) => {
                 let call = self.open.values_mut().find(|(operation, _)| *operation == operation_of(payload));
                 let before = call.and_then(|(_, sent)| sent.replace((to.clone(), *number)));
-                at.check("RESEND", self.numbers.insert(*number) && before.is_none(), || {
+                let is_new = self.numbers.insert(*number) && (self.is_asked || self.numbers.last() == Some(number));
+                at.check("RESEND", is_new, || format!("the node sends the old number {number} to {to}"));
+                at.check("RESEND", before.is_none(), || {
                     format!("the node sends number {number} to {to}, and that call is still with {before:?}")
                 });
             }
@@ -70,6 +76,7 @@ impl Caller {
             }
             // REPLY: a member's reply reaches its caller in the same step.
             Event::Done => {
+                self.is_asked = false;
                 if let Some((id, from)) = self.due.take().filter(|(_, from)| at.has_member(from)) {
                     at.check("REPLY", !self.open.contains_key(&id), || format!("the node drops a reply of {from}"));
                 }

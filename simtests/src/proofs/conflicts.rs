@@ -37,7 +37,7 @@ impl Checks {
             // PIN: a node lists no pin below one that it has sent before.
             Event::Sent(_, HubMessage::Listing { origins, entries, assigns, .. }) => {
                 self.sent(at, entries);
-                for pin in assigns {
+                for pin in &assigns.pins {
                     let highest = at.own(&mut self.nodes).raise(origins, pin);
                     at.check("PIN", pin.assignment.version == highest, || {
                         format!("the node lists {pin:?} after version {highest}")

@@ -1,9 +1,7 @@
 //! A host with too little processor time: what its steps cost, and what goes ahead of its backlog.
 
-use process_hub_core::Node;
-
 use super::World;
-use super::host::Arrival;
+use super::host::{Arrival, Life};
 use crate::base::HostId;
 
 /// Emitting this many effects, or looking at this many children, costs as much as taking one input.
@@ -31,7 +29,7 @@ impl World {
         let has_waited = |at| this.clock.when(at).max(this.ticked_at) + TURN <= self.now;
         this.service > 0
             && this.inbox.front().is_none_or(|next| !self.overtakes(host, next))
-            && self.node(host).and_then(Node::next_timeout).is_some_and(has_waited)
+            && self.hosts[host].life.as_ref().and_then(Life::next_timeout).is_some_and(has_waited)
     }
 
     /// Queues an arrival on a busy host.

@@ -77,6 +77,7 @@ fn bounds() -> Bounds {
         all_hand_over: false,
         merges: true,
         overlaps: false,
+        autonomous: false,
     }
 }
 
