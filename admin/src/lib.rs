@@ -39,6 +39,7 @@ mod large;
 mod leave_hub;
 mod listing;
 mod messages;
+mod metadata;
 mod page;
 mod peers;
 mod places;

@@ -29,8 +29,8 @@ pub enum Check {
     Rest,
     /// A node lists a successful start until the child is stopped. Premise: no node is forgotten.
     Listed,
-    /// At rest, a child is declared if its start has succeeded, and not if its stop has succeeded. Premise: nodes lose
-    /// their memory one at a time.
+    /// At rest, a child is declared if its start has succeeded, and not if its stop has succeeded. No key of its
+    /// metadata has a value that a successful change has replaced. Premise: nodes lose their memory one at a time.
     Survives,
     /// After a stop has succeeded, no instance of the stopped start serves or begins on any node. Premise: that of
     /// [`Survives`](Self::Survives), and a quorum or a healthy network.
@@ -51,6 +51,9 @@ pub enum Check {
     Moved,
     /// Each message to a started child is handled, and each call gets its reply. Premise: only planned acts.
     Served,
+    /// A monitor is answered once. It gives a reason other than `Lost` only after the end, and at rest every watched
+    /// end is reported. No premise.
+    Monitors,
 }
 
 impl Check {
@@ -58,13 +61,13 @@ impl Check {
     pub const ALL: &'static [Check] = {
         use Check::*;
         &[
-            Calls, Local, Started, Undone, State, Agree, Truth, Rest, Listed, Survives, Stopped, Single, Cold, Tokens,
-            Fresh, Moved, Served,
+            Calls, Local, Started, Undone, State, Agree, Truth, Rest, Monitors, Listed, Survives, Stopped, Single,
+            Cold, Tokens, Fresh, Moved, Served,
         ]
     };
 
     /// The checks without a premise.
-    pub const ALWAYS: &'static [Check] = Self::ALL.split_at(Check::Listed as usize).0;
+    pub const ALWAYS: &'static [Check] = Self::ALL.split_at(9).0;
 
     /// The check's name in reports and in the manual.
     #[must_use]
@@ -87,6 +90,7 @@ impl Check {
             Check::Fresh => "FRESH",
             Check::Moved => "MOVED",
             Check::Served => "SERVED",
+            Check::Monitors => "MONITORS",
         }
     }
 }

@@ -9,6 +9,8 @@ use crate::calls::Calls;
 use crate::check::{Check, Verdict, Violation};
 use crate::event::Event;
 use crate::instances::Instances;
+use crate::metadata::Changes;
+use crate::monitors::Monitors;
 use crate::rest::Part;
 use crate::starts::Starts;
 use crate::states::States;
@@ -28,6 +30,8 @@ struct Child {
     instances: Instances,
     states: States,
     calls: Calls,
+    changes: Changes,
+    monitors: Monitors,
     /// The last start that a node has listed or run.
     last_seen: Option<u64>,
 }
@@ -41,7 +45,7 @@ impl Child {
     }
 
     fn record(&mut self, event: Event<'_>, verdict: &mut Verdict) {
-        let Self { starts, instances, states, calls, .. } = self;
+        let Self { starts, instances, states, calls, monitors, .. } = self;
         match event {
             Event::Start { start } => starts.requested(start),
             Event::Started { node, start, outcome } => starts.answered(node, start, outcome, verdict),
@@ -57,7 +61,11 @@ impl Child {
             Event::Failed { operation, may_have_been_handled } => {
                 calls.failed(operation, may_have_been_handled, starts, verdict);
             }
+            Event::ListedMetadata { node, metadata } => self.changes.listed_metadata(node, metadata),
+            Event::Change { node, request, change } => self.changes.requested(node, request, change),
+            Event::Changed { node, request, outcome } => self.changes.answered(node, request, outcome),
             Event::Listed { node, start } => {
+                self.changes.listed(node, start);
                 starts.listed(node, start, verdict);
                 start.into_iter().for_each(|start| self.saw_start(start));
             }
@@ -75,6 +83,8 @@ impl Child {
                 }
             }
             Event::Frozen { instance } => instances.frozen(instance),
+            Event::Monitor { node, request, instance } => monitors.opened(node, request, instance),
+            Event::Reported { node, request, reason } => monitors.answered((node, request), reason, instances, verdict),
             Event::Handled { instance, operation } => {
                 calls.handled(instance, operation, verdict);
                 states.handled(instance, operation);
@@ -125,7 +135,9 @@ impl Checker {
     pub fn process_ended(&mut self, node: &NodeId, has_crashed: bool) {
         for child in self.children.values_mut() {
             child.starts.process_ended(node);
+            child.changes.listed(node, None);
             child.instances.process_ended(node);
+            child.monitors.process_ended(node);
             child.states.process_ended(node, has_crashed);
         }
     }
@@ -143,7 +155,11 @@ impl Checker {
             for node in &part.nodes {
                 child.starts.at_rest(node, listed, part.knows_all, &mut self.verdict);
             }
+            if let Some((start, metadata)) = listed.zip(part.metadata(id)).filter(|_| part.knows_all) {
+                child.changes.at_rest(start, metadata, &mut self.verdict);
+            }
             child.calls.at_rest(&child.starts, &mut self.verdict);
+            child.monitors.at_rest(&part.nodes, &child.instances, &mut self.verdict);
             self.verdict.on(id)?;
         }
         Ok(())

@@ -1,8 +1,10 @@
 //! The events of a history.
 
 use process_hub_core::id::{ChildId, NodeId, Pid, Token};
+use process_hub_core::metadata::MetadataChange;
+use process_hub_core::monitor::EndReason;
 use process_hub_core::request::{ChildFailure, StartError, StartOutcome, StopError, StopOutcome};
-use process_hub_core::spec::Role;
+use process_hub_core::spec::{Metadata, Role};
 
 /// Something that a caller, a reader of lookups or a child has seen. Each event concerns one child.
 ///
@@ -28,6 +30,12 @@ pub enum Event<'a> {
     Failed { operation: u64, may_have_been_handled: bool },
     /// A lookup on `node` shows this start as declared, or none.
     Listed { node: &'a NodeId, start: Option<u64> },
+    /// The start that `node` has just listed has this metadata.
+    ListedMetadata { node: &'a NodeId, metadata: &'a Metadata },
+    /// A caller requests a change of metadata. The test sets no value twice, and stays within the limits.
+    Change { node: &'a NodeId, request: u64, change: &'a MetadataChange },
+    /// The caller of a change of metadata has its answer.
+    Changed { node: &'a NodeId, request: u64, outcome: Outcome },
     /// An instance begins to start.
     Began { instance: &'a Pid, start: u64 },
     /// An instance gets a token with which it is to be active.
@@ -44,8 +52,12 @@ pub enum Event<'a> {
     Merged { instance: &'a Pid, from: &'a Pid, state: &'a [u64] },
     /// An instance has ended. `by_itself` is false if its node had asked it to.
     Ended { instance: &'a Pid, by_itself: bool },
-    /// The child has ended on `node` in such a way that its restart rule removes it from the hub.
+    /// The child has ended on `node` in such a way that its restart rule removes it from the hub, or is idle there.
     Finished { node: &'a NodeId },
+    /// A caller on `node` begins to watch an instance that has begun.
+    Monitor { node: &'a NodeId, request: u64, instance: &'a Pid },
+    /// A monitor has its answer. `reason` is `None` if the monitor was refused or cancelled.
+    Reported { node: &'a NodeId, request: u64, reason: Option<&'a EndReason> },
 }
 
 /// The answer to a start or a stop, for one child.

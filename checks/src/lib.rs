@@ -28,6 +28,8 @@ mod check;
 mod checker;
 mod event;
 mod instances;
+mod metadata;
+mod monitors;
 mod rest;
 mod starts;
 mod states;

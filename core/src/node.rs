@@ -19,6 +19,8 @@ use crate::disk::Disk;
 use crate::driver::{ChildEvent, DialFailure, Effect, Effects, Input, Lane, LinkEvent, Packet, Reply, Request};
 use crate::founding::{Contacts, Leads, NameConflict, Obstacles, SearchLog};
 use crate::id::{Addr, Boot, HubId, Member, NodeId, RequestId};
+use crate::metadata::MetadataError;
+use crate::monitor::MonitorError;
 use crate::overdue::{Overdue, OverdueStop, Watch};
 use crate::peers::forget;
 use crate::protocol::{Attributes, Message};
@@ -298,8 +300,12 @@ impl Node {
             Request::GetOrStart { ref hub, .. } => {
                 (hub, |hub| Reply::GetOrStart(Err(GetOrStartError::UnknownHub(hub))))
             }
+            Request::Monitor { ref hub, .. } => (hub, |hub| Reply::Ended(Err(MonitorError::UnknownHub(hub)))),
             Request::ResetClusterSize { ref hub, .. } => (hub, |hub| Reply::Reset(Err(ResetError::UnknownHub(hub)))),
             Request::Restore { ref hub, .. } => (hub, |hub| Reply::Restored(Err(RestoreError::UnknownHub(hub)))),
+            Request::ChangeMetadata { ref hub, .. } => {
+                (hub, |hub| Reply::MetadataChanged(Err(MetadataError::UnknownHub(hub))))
+            }
             Request::Steer { ref hub, .. } => (hub, |hub| Reply::Steered(Err(SteerError::UnknownHub(hub)))),
             Request::Explain { ref hub, .. } => (hub, |hub| Reply::Explained(Err(SteerError::UnknownHub(hub)))),
             Request::Plan { ref hub, .. } => (hub, |hub| Reply::Planned(Err(SteerError::UnknownHub(hub)))),
@@ -357,6 +363,7 @@ impl Node {
         for member in others {
             hub.step(self.now, HubInput::MemberUp(member), effects);
         }
+        hub.note_links(|member| self.membership.has_link(member));
         self.hubs.insert(id, hub);
         Ok(())
     }
@@ -396,6 +403,7 @@ impl Node {
     fn step_hubs(&mut self, known: &[HubInput], effects: &mut Effects) {
         for hub in self.hubs.values_mut() {
             hub.step_all(self.now, known.iter().cloned(), effects);
+            hub.note_links(|member| self.membership.has_link(member));
         }
     }
 

@@ -34,6 +34,8 @@ pub mod limits {
     pub const SPEC: usize = 64 << 10;
     /// The maximum size of a child's metadata, in bytes.
     pub const METADATA: usize = 16 << 10;
+    /// The maximum number of keys in a child's metadata after a change, and of the removed keys that it remembers.
+    pub const METADATA_KEYS: usize = 256;
     /// The maximum size of a message to a child, and of a child's reply, in bytes.
     pub const PAYLOAD: usize = 512 << 10;
     /// The maximum size of a child's state in a handover, in bytes.
@@ -63,6 +65,8 @@ pub mod limits {
     pub const HUBS: usize = 256;
     /// The maximum number of open requests and calls from this node's callers, per hub.
     pub const OPEN_REQUESTS: usize = 65_536;
+    /// The most monitors that one node has in a hub.
+    pub const MONITORS: usize = 1 << 20;
     /// The maximum number of messages that wait for one child to come up.
     pub const WAITING_MESSAGES: usize = 1_024;
     /// The budget for unacknowledged bytes sent to one member, per hub. New work waits once half of it is used. At

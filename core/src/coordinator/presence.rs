@@ -133,9 +133,11 @@ impl Hub {
             }
             self.expire_request(step, number);
         }
+        self.metadata.expire(step, site!(self), END_OF_TIME, usize::MAX);
         self.calls.expire(step, END_OF_TIME, usize::MAX);
         self.advance_getters(step);
         self.getters.abandon(step);
+        self.end_monitors(step.now, step.fx);
         self.placement.abandon_moves(step);
         self.disk.answer_due(step, END_OF_TIME);
         self.migrations.report_unproven(step, site!(self));
@@ -190,6 +192,7 @@ impl Hub {
         }
         self.work.reconcile_all();
         self.requests.starts_repeated(self.outbox.op());
+        self.metadata.send_again();
     }
 
     /// Compacts (closes) the past incarnations for which all nodes have acknowledged the same child starts, and frees

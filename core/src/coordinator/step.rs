@@ -20,7 +20,7 @@ use crate::registry::Key;
 use crate::requests::Caller;
 use crate::steering::{SteerError, Steered};
 use crate::supervision::announce_moves;
-use crate::sync::compare::{Listing, answer_pull};
+use crate::sync::compare::{Listing, answer_pull, compares_metadata};
 use crate::sync::receive_rumor;
 use crate::time::Time;
 
@@ -208,7 +208,10 @@ impl Hub {
                 HubInput::DeferMove { sequence, limit } => {
                     self.placement.set_deferral(step, &self.supervisor, sequence, limit)
                 }
-                HubInput::Cancel(id) => self.getters.cancel(step, id),
+                HubInput::Cancel(id) => {
+                    self.getters.cancel(step, id);
+                    self.monitors.cancel(step, id);
+                }
                 HubInput::Persisted(number) => self.confirm_write(step, number),
                 HubInput::Datagram { to, payload } => topology!(self).send_datagram(step, &to, payload),
             }
@@ -243,7 +246,11 @@ impl Hub {
             Request::Call { .. } | Request::Cast { .. } | Request::TracedCall { .. } | Request::TracedCast { .. } => {
                 self.calls.request(step, routes!(self), id, request);
             }
+            Request::Monitor { id: child, pid, .. } => self.monitors.open(step, &self.registry, id, &child, pid),
             Request::ResetClusterSize { size, .. } => self.reset_cluster_size(step, id, size),
+            Request::ChangeMetadata { id: child, change, timeout, .. } => {
+                self.metadata.open(step, id, &child, change, timeout)
+            }
             Request::Steer { act, .. } => self.steer(step, id, act),
             Request::Explain { id: child, .. } => {
                 step.fx.push(Effect::Reply { id, reply: Reply::Explained(self.explain(&child)) });
@@ -274,9 +281,11 @@ impl Hub {
         // Do this before new work. The other members wait for this node to confirm (mark) the view, and remove the node
         // from it if that takes too long.
         self.continue_claiming(step);
+        self.tabulate_ring();
         // Lease messages overtake the backlog. If each did a slice of it, they would hold each other up.
         if !is_urgent {
             self.request_slice(step);
+            self.advance_metadata(step);
             self.work_slice(step);
         }
         self.reconcile_named(step);
@@ -331,6 +340,7 @@ impl Hub {
             || self.work.locking.is_some()
             || self.presence.incarnations().has_news()
             || self.has_claims_to_publish()
+            || self.has_metadata_work()
             || self.placement.moves().on_the_way.has_unchecked_moves()
             || (waiting && !self.is_congested())
     }
@@ -379,6 +389,8 @@ impl Hub {
                 self.start_arrived(step, CallKey { caller: from, number }, spec, timeout);
             }
             HubMessage::Finishing { instances } => self.finishing_arrived(step, &from, &instances),
+            HubMessage::Watch { boot, sequences } => self.ends.asked(site!(self), &from.node, boot, &sequences),
+            HubMessage::Ended { boot, ends } => self.ends_arrived(step.now, &from.node, boot, ends),
             HubMessage::Datagram { payload } => {
                 step.fx.push(Effect::Datagram { hub: step.hub.clone(), from: from.node, payload });
             }
@@ -391,7 +403,8 @@ impl Hub {
             HubMessage::Pull { round, root, lives } => {
                 self.presence.ask_to_back_off(step, topology!(self), &self.quorum, &from);
                 self.quorum.send_leavers(step, topology!(self), &from);
-                answer_pull(step, &self.presence, &self.registry, &from, round, (root, lives))
+                let with_metadata = compares_metadata(own!(self), &self.peers, &from.node);
+                answer_pull(step, &self.presence, &self.registry, &from, round, (root, lives), with_metadata)
             }
             HubMessage::Same { round, context } => self.pull_same(step, &from, round, &context),
             HubMessage::Digests { round, context, buckets } => {

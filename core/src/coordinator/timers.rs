@@ -27,7 +27,7 @@ enum Timer {
     /// A part of a state handover times out: taking a snapshot, transferring it, keeping it for a successor, or waiting
     /// for a taker or after the hub was locked.
     Handover,
-    /// The deadline of a start or a stop.
+    /// The deadline of a start, a stop or a change of metadata.
     Request,
     /// The deadline of a call.
     Call,
@@ -38,6 +38,8 @@ enum Timer {
     /// It is time to announce to all members the instances that have not exited yet, and whose exit will stop their
     /// child for good.
     Finishing,
+    /// A watched instance needs a review, or the reasons for ends wait to be sent.
+    Monitors,
     /// A child that failed, or failed to move, may be tried again.
     BackOff,
     /// A busy instance reaches the limit for deferring its move.
@@ -62,7 +64,7 @@ enum Timer {
 impl Timer {
     /// All timers, in the order in which one tick handles them. `Quorum` is first, so nothing starts before the quorum
     /// is checked.
-    const ALL: [Self; 23] = [
+    const ALL: [Self; 24] = [
         Self::Quorum,
         Self::Mark,
         Self::Barrier,
@@ -77,6 +79,7 @@ impl Timer {
         Self::Inquiry,
         Self::GetOrStart,
         Self::Finishing,
+        Self::Monitors,
         Self::BackOff,
         Self::Deferral,
         Self::Notice,
@@ -127,11 +130,12 @@ impl Hub {
             Timer::Retransmit => self.peers.values().map(Peer::deadline).fold(None, earlier),
             Timer::Alter => self.supervisor.alter_deadline(),
             Timer::Handover => self.migrations.deadline(),
-            Timer::Request => self.requests.deadline(),
+            Timer::Request => earlier(self.requests.deadline(), self.metadata.deadline()),
             Timer::Call => self.calls.deadline(),
             Timer::Inquiry => self.calls.inquiry_at(),
             Timer::GetOrStart => self.getters.deadline(),
             Timer::Finishing => self.finishing.deadline(),
+            Timer::Monitors => earlier(self.monitors.deadline(), self.ends.deadline()),
             Timer::BackOff => self.supervisor.deadline(),
             Timer::Deferral => self.placement.deferrals().deadline(),
             Timer::Notice => self.placement.notices().deadline(),
@@ -140,9 +144,10 @@ impl Hub {
             Timer::Join => self.presence.join_deadline(self.phase, &self.quorum).filter(|_| !self.sync.is_restoring()),
             Timer::Steering => self.placement.moves().deadline(),
             Timer::Disk => self.disk.deadline(),
-            Timer::Broadcast => {
-                earlier(self.has_changes_to_send().then(|| self.sync.broadcast_at()), self.sync.acks_at())
-            }
+            Timer::Broadcast => earlier(
+                self.has_changes_to_send().then(|| self.sync.broadcast_at(&self.peers, &self.outbox)),
+                self.sync.acks_at(),
+            ),
         }
     }
 
@@ -173,6 +178,10 @@ impl Hub {
             Timer::Inquiry => self.calls.inquire_slow(step, topology!(self)),
             Timer::GetOrStart => self.expire_getters(step),
             Timer::Finishing => self.finishing.announce(step, topology!(self), &self.supervisor),
+            Timer::Monitors => {
+                self.ends.send(step, site!(self), self.config.slice());
+                self.monitors.review(step, site!(self), &self.ends);
+            }
             Timer::BackOff => {
                 for _ in 0..self.config.pass() {
                     let Some(key) = self.supervisor.next_due(step.now) else { break };

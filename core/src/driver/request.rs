@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use super::Trace;
 use crate::config::{ConfigError, HubConfig, HubOptions};
-use crate::id::{ChildId, HubId};
+use crate::id::{ChildId, HubId, Pid};
+use crate::metadata::{MetadataChange, MetadataError};
+use crate::monitor::{EndReason, MonitorError};
 use crate::peers::departure::Stayed;
 use crate::request::{
     CallError, GetOrStartError, GetOrStartOutcome, LeaveHubError, ResetError, StartError, StartOptions, StartOutcome,
@@ -178,6 +180,28 @@ pub enum Request {
         /// The caller's span.
         trace: Trace,
     },
+    /// Set and remove keys of a declared child's metadata. The child keeps running where it is. Answered by
+    /// [`Reply::MetadataChanged`] once all members have the change.
+    ChangeMetadata {
+        /// The hub.
+        hub: HubId,
+        /// The child.
+        id: ChildId,
+        /// The keys to set and to remove.
+        change: MetadataChange,
+        /// The total time to wait.
+        timeout: Duration,
+    },
+    /// Watch an instance on any node. Answered by [`Reply::Ended`] once the instance has ended or is lost from view,
+    /// even if that was before the request. There is no timeout: [`Input::Cancel`](super::Input::Cancel) ends the wait.
+    Monitor {
+        /// The hub.
+        hub: HubId,
+        /// The child.
+        id: ChildId,
+        /// The instance.
+        pid: Pid,
+    },
 }
 
 impl Request {
@@ -221,4 +245,8 @@ pub enum Reply {
     GetOrStart(Result<GetOrStartOutcome, GetOrStartError>),
     /// The answer to [`Request::TryLeave`] if the node has not left.
     Stayed(Stayed),
+    /// The answer to [`Request::ChangeMetadata`].
+    MetadataChanged(Result<(), MetadataError>),
+    /// The answer to [`Request::Monitor`].
+    Ended(Result<EndReason, MonitorError>),
 }

@@ -5,6 +5,7 @@
 
 #![cfg_attr(not(feature = "internals"), allow(unreachable_pub, reason = "the feature `internals` exports these types"))]
 
+mod attached;
 mod batch;
 mod call;
 mod grant;
@@ -27,10 +28,12 @@ use smol_str::SmolStr;
 
 use crate::driver::LoadSample;
 use crate::id::{Boot, ChildId, HubId, Member, NodeId};
+use crate::monitor::EndReason;
 use crate::request::CallError;
 use crate::spec::{ChildSpec, Role};
 use crate::wire::bounded;
 
+pub use attached::{VersionedKey, VersionedMetadata, WireAttached, WireMetadata};
 pub use batch::{Batch, Prompt, Snapshot, WireAck};
 pub use call::{CallInquiry, CallReport, WireTrace};
 pub use grant::{Act, Stamp, WireGrant};
@@ -209,9 +212,8 @@ pub enum HubMessage {
         /// The starts that the requester has not seen, with their specs.
         #[serde(with = "bounded::list")]
         entries: Vec<WireEntry>,
-        /// The assignments to nodes (pins) of the starts in `dots` and `entries`.
-        #[serde(with = "bounded::list")]
-        assigns: Vec<WireAssign>,
+        /// The pins and the changed metadata of the starts in `dots` and `entries`.
+        assigns: WireAttached,
     },
     /// A message to a child on the receiving node.
     Call {
@@ -388,6 +390,22 @@ pub enum HubMessage {
         epoch: u32,
         /// The size to which the cluster has yet to shrink, if any.
         size: Option<u32>,
+    },
+    /// Asks for a [`HubMessage::Ended`] when these instances of the receiver have ended.
+    Watch {
+        /// The boot in their pids.
+        boot: Boot,
+        /// Their sequence numbers.
+        #[serde(with = "bounded::list")]
+        sequences: Vec<u64>,
+    },
+    /// Reports why instances of the sender have ended.
+    Ended {
+        /// The boot in their pids.
+        boot: Boot,
+        /// Their sequence numbers and reasons.
+        #[serde(with = "bounded::list")]
+        ends: Vec<(u64, EndReason)>,
     },
 }
 

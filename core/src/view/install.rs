@@ -62,7 +62,7 @@ impl View {
         self.pause.clone_from(pause);
         let (before, was_held) = (self.epoch, self.is_held());
         let nodes = (peers.expected(now) + 1).max(self.members.len());
-        let pace = config.large_size(nodes).map(|nodes| Pace::new(nodes, config.barrier_timeout));
+        let pace = config.large_size(nodes).map(|nodes| Pace::new(nodes, peers.lag(now), config.barrier_timeout));
         let gone: Vec<NodeId> = self.members.keys().filter(|node| !members.contains_key(*node)).cloned().collect();
         self.install(members, deadline);
         self.merger.change(now, pace, tenure, &gone);
@@ -75,6 +75,16 @@ impl View {
         if meets {
             reached!(SidesMeet);
             self.doubt(deadline);
+        }
+    }
+
+    /// Gives the ring a table of its points, if the table pays.
+    pub(crate) fn tabulate(&mut self, has_many_children: bool) {
+        if self.ring.needs_table(has_many_children) {
+            self.tabulated = self.ring.tabulated_from(&self.tabulated);
+            for ring in self.since.iter_mut().chain([&mut self.ring]).filter(|ring| **ring == self.tabulated) {
+                ring.clone_from(&self.tabulated);
+            }
         }
     }
 

@@ -76,6 +76,8 @@ pub(crate) enum Stream {
     Chain = keyed(Purpose::Faults, u64::MAX - 60),
     /// Whether links lag before a cut, and whether hazards are made to meet requests.
     Hazards = keyed(Purpose::Faults, u64::MAX - 61),
+    /// How many instances are watched, and how many become idle.
+    Monitors = keyed(Purpose::Faults, u64::MAX - 83),
     /// The hub's restart and recovery settings.
     Recovery = keyed(Purpose::Strategies, u64::MAX),
     /// Whether the periodic comparison of the nodes' registries (anti-entropy) runs only rarely.
@@ -113,6 +115,8 @@ pub(crate) enum Stream {
     /// Whether network cuts and process stalls last about as long as the cluster's timeouts, and whether some faults
     /// are followed by a second fault.
     Outages = unkeyed(Purpose::Sequels),
+    /// The changes of metadata.
+    Metadata = keyed(Purpose::Getters, 7),
     /// Which get-or-start requests are cancelled by their callers.
     Cancels = keyed(Purpose::Getters, 0),
 }

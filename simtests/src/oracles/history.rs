@@ -30,7 +30,9 @@ enum Open {
     Start(Vec<(ChildId, u64)>),
     Stop(Vec<ChildId>),
     Call(ChildId, u64),
+    Change(ChildId),
     GetOrStart(ChildSpec),
+    Monitor(ChildId),
 }
 
 impl Violation {
@@ -57,6 +59,9 @@ impl History {
             Seen::Row { host, id, lookup, .. } => {
                 let start = lookup.and_then(|row| row.spec.as_deref()).map(version);
                 self.record(host, id, Event::Listed { node: node(host), start });
+                if let Some(spec) = lookup.and_then(|row| row.spec.as_deref()) {
+                    self.record(host, id, Event::ListedMetadata { node: node(host), metadata: &spec.metadata });
+                }
             }
             Seen::Died { host } => {
                 self.open.retain(|(at, _), _| *at != host);
@@ -92,7 +97,15 @@ impl History {
                 self.record(host, to.id(), Event::Send { node, operation });
                 Open::Call(to.id().clone(), operation)
             }
+            Request::ChangeMetadata { id: child, change, .. } => {
+                self.record(host, child, Event::Change { node, request: id.0, change });
+                Open::Change(child.clone())
+            }
             Request::GetOrStart { spec, .. } => Open::GetOrStart(spec.clone()),
+            Request::Monitor { id: child, pid, .. } => {
+                self.record(host, child, Event::Monitor { node, request: id.0, instance: pid });
+                Open::Monitor(child.clone())
+            }
             _ => return,
         };
         self.open.insert((host, id), open);
@@ -111,6 +124,11 @@ impl History {
                 let Some((&start, _)) = truth.ledger.starts.range(attempts(&spec)).next_back() else { return };
                 self.record(host, &spec.id, Event::Started { node, start, outcome: Outcome::Succeeded });
             }
+            // The premise that a change survives: no node is rolled back to a release that cannot keep the change.
+            (Some(Open::Change(child)), Reply::MetadataChanged(reply)) if !truth.older_release => {
+                let outcome = if reply.is_ok() { Outcome::Succeeded } else { Outcome::Unknown };
+                self.record(host, &child, Event::Changed { node, request: id.0, outcome });
+            }
             (Some(Open::Stop(children)), Reply::Stop(reply)) => {
                 for child in children {
                     let outcome = Outcome::of_stop(reply, &child);
@@ -123,6 +141,11 @@ impl History {
                     Err(error) => Event::Failed { operation, may_have_been_handled: error.may_have_been_handled() },
                 };
                 self.record(host, &child, event);
+            }
+            (Some(Open::Monitor(child)), Reply::Ended(outcome)) => {
+                self.record(host, &child, Event::Reported { node, request: id.0, reason: outcome.as_ref().ok() });
+                // Keep the request, so that the check sees a second answer.
+                self.open.insert((host, id), Open::Monitor(child));
             }
             (_, Reply::Left(_) | Reply::HubLeft(Ok(_))) => self.has_left = Some(host),
             _ => {}
@@ -162,6 +185,9 @@ impl History {
                 record(Event::Merged { instance, from: &from.pid, state: operations });
             }
             Seen::Ended { .. } => record(Event::Ended { instance, by_itself: this.stopping.is_none() }),
+            Seen::Input { input: Input::Child { event: ChildEvent::Idle, .. }, .. } => {
+                record(Event::Finished { node: &instance.node })
+            }
             Seen::Input { input: Input::Child { event, .. }, .. } => {
                 let (ChildEvent::Ending { reason } | ChildEvent::Exited { reason }) = event else { return };
                 if !matches!(reason, ExitReason::Shutdown | ExitReason::Killed) && this.ends_its_child(reason) {

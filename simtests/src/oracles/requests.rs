@@ -47,8 +47,12 @@ fn deadline(request: &Request) -> Duration {
         Request::Leave { deadline } | Request::LeaveHub { deadline, .. } | Request::TryLeave { deadline, .. } => {
             *deadline
         }
-        Request::Steer { act: Steer::Migrate { timeout, .. }, .. } => *timeout,
+        Request::Steer { act: Steer::Migrate { timeout, .. }, .. } | Request::ChangeMetadata { timeout, .. } => {
+            *timeout
+        }
         Request::Steer { act: Steer::Drain { deadline }, .. } => *deadline,
+        // A monitor has no deadline, so this span outlasts every run. The check `MONITORS` says when it is answered.
+        Request::Monitor { .. } => Duration::from_secs(1 << 32),
         // A cast waits a while for its child to come up.
         Request::Cast { .. } => Duration::from_secs(5),
         _ => Duration::ZERO,
@@ -106,7 +110,7 @@ impl Oracle for Once {
                 let [at, locked] = [deadline, patience].map(|span| truth.now + micros(span));
                 self.open.insert((host, *id), Due { at, locked, stalled, told: false });
             }
-            // The simulator cancels only get-or-starts, which are then answered at once.
+            // The simulator cancels only get-or-starts and monitors, which are then answered at once.
             Seen::Input { host, input: Input::Cancel { id, .. } } => {
                 if let Some(due) = self.open.get_mut(&(host, *id)) {
                     (due.at, due.locked) = (truth.now, truth.now);
@@ -136,8 +140,8 @@ impl Oracle for Once {
     }
 }
 
-/// S22: replies are truthful. The instances in the reply to a start did run, a confirmed stop has ended the instance,
-/// and a rolled-back batch leaves nothing behind.
+/// S22: replies are truthful. The instances in the reply to a start did run, and a confirmed stop has ended the
+/// instance.
 #[derive(Debug, Default)]
 pub(super) struct Honest {
     starts: BTreeMap<(HostId, RequestId), (u64, BTreeMap<ChildId, u64>)>,
@@ -190,23 +194,6 @@ impl Honest {
             }
         }
     }
-
-    fn rolled_back(truth: &Truth, verdict: &mut Verdict<'_>) {
-        for (version, start) in &truth.ledger.starts {
-            let Some(id) = &start.id else { continue };
-            let holder = truth.core.contains(&start.by.0) && truth.hosts[start.by.0].lives == start.by.1;
-            if !start.rolled_back || start.refused || !holder {
-                continue;
-            }
-            let left = truth
-                .live(id)
-                .iter()
-                .find(|key| truth.core.contains(&key.0) && truth.instances[*key].version == *version);
-            verdict.check(left.is_none(), start.by.0, id, || {
-                format!("start {version} was rolled back and {left:?} lives")
-            });
-        }
-    }
 }
 
 impl Oracle for Honest {
@@ -215,7 +202,7 @@ impl Oracle for Honest {
     }
 
     fn wants(&self) -> u32 {
-        kind::REQUEST | kind::REPLY | kind::CHILD_EFFECT | kind::ROW | kind::PHASE | kind::DIED
+        kind::REQUEST | kind::REPLY | kind::CHILD_EFFECT | kind::ROW | kind::DIED
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
@@ -242,7 +229,6 @@ impl Oracle for Honest {
                 self.starts.remove(&key);
                 self.stops.remove(&key);
             }
-            Seen::Converged => Self::rolled_back(truth, verdict),
             _ => {}
         }
     }

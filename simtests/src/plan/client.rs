@@ -3,6 +3,7 @@
 use process_hub_core::config::Distribution;
 
 use super::getters::Getters;
+use super::metadata::Editors;
 use super::{ClientPlan, Plan};
 use crate::base::HostId;
 use crate::base::random::{Purpose, Random, Stream};
@@ -41,7 +42,10 @@ pub(crate) struct Client {
     sooner: Option<(u64, HostId)>,
     /// The children that the current flurry (a quick series of requests) targets, and how many of its requests remain.
     flurry: (Vec<usize>, u64),
+    /// The host and the child of the last call.
+    called: Option<(HostId, usize)>,
     getters: Getters,
+    editors: Editors,
 }
 
 impl Client {
@@ -53,6 +57,7 @@ impl Client {
         let guided = plan.world.hub.distribution == Distribution::Guided;
         let mapped = if guided { plan.world.hub.redundancy.copies(nodes) } else { 0 };
         let getters = Getters::new(plan);
+        let editors = Editors::new(plan);
         let (plan, children, aims) = (plan.client.clone(), plan.children, plan.aim > 0);
         Self {
             aims,
@@ -68,17 +73,20 @@ impl Client {
             awaits: None,
             sooner: None,
             flurry: (Vec::new(), 0),
+            called: None,
             getters,
+            editors,
         }
     }
 
     /// When the next request comes.
     pub(crate) fn next_time(&self) -> u64 {
-        self.sooner.map_or(self.next, |(at, _)| at.min(self.next)).min(self.getters.next)
+        self.sooner.map_or(self.next, |(at, _)| at.min(self.next)).min(self.getters.next).min(self.editors.next)
     }
 
     /// Delays all further requests by `span` microseconds.
     pub(crate) fn postpone(&mut self, span: u64) {
+        self.editors.next = self.editors.next.saturating_add(span);
         for at in [&mut self.next, &mut self.getters.next].into_iter().chain(self.sooner.as_mut().map(|(at, _)| at)) {
             *at = at.saturating_add(span);
         }
@@ -100,6 +108,9 @@ impl Client {
 
     /// The next request, or a burst of them.
     pub(crate) fn run_one(&mut self, world: &mut World) -> Vec<Act> {
+        if self.editors.next == self.next_time() {
+            return self.editors.run_one(world).into_iter().collect();
+        }
         if self.getters.next == self.next_time() {
             return self.getters.run_one(&world.up()).into_iter().collect();
         }
@@ -187,7 +198,11 @@ impl Client {
                 // Some calls use the longest timeout. The oracles allow a serving child almost that long to answer, so
                 // they cannot judge calls that time out sooner.
                 let timeout = if operation.is_multiple_of(4) { self.plan.timeout } else { timeout };
-                Act::Call { host, child: self.child(), operation, timeout }
+                // Only a repeated call finds a shortcut.
+                let again = self.called.filter(|_| self.flurry.1 == 0 && self.random.coin());
+                let (host, child) = again.unwrap_or_else(|| (host, self.child()));
+                self.called = Some((host, child));
+                Act::Call { host, child, operation, timeout }
             }
             _ => Act::Cast { host, child: self.child(), operation: self.number() },
         }

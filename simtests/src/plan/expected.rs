@@ -3,7 +3,7 @@
 use super::drill::Drill;
 
 /// The faults that a sweep must have seen, by the names under which they are counted.
-pub(crate) const EXPECTED: [&str; 90] = [
+pub(crate) const EXPECTED: [&str; 103] = [
     "crash",
     "silent_crash",
     "restart",
@@ -17,6 +17,7 @@ pub(crate) const EXPECTED: [&str; 90] = [
     "star",
     "flap",
     "swizzle",
+    "request_metadata",
     "slow_link",
     "disconnect",
     "leave",
@@ -59,6 +60,12 @@ pub(crate) const EXPECTED: [&str; 90] = [
     "misdelivered",
     "acknowledged_late",
     "hook_asks",
+    "monitor_stopped",
+    "monitor_failed",
+    "monitor_moved",
+    "monitor_idle",
+    "monitor_lost",
+    "monitor_cancelled",
     "frames_one_by_one",
     "small_slice",
     "small_window",
@@ -81,6 +88,12 @@ pub(crate) const EXPECTED: [&str; 90] = [
     "getter_failed",
     "getter_cancelled",
     "sequel",
+    "relapse",
+    "shortcut_called",
+    "shortcut_delivered",
+    "shortcut_replied",
+    "shortcut_answered",
+    "shortcut_recalled",
     "name_server_lost",
     "timed_cut",
     "timed_stall",

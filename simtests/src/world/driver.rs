@@ -78,6 +78,10 @@ impl World {
     }
 
     fn replied(&mut self, host: HostId, id: process_hub_core::id::RequestId, reply: Reply) {
+        if matches!(reply, Reply::Start(Ok(_)) | Reply::Stop(Ok(_))) {
+            self.note_answer(host, matches!(reply, Reply::Stop(_)));
+        }
+        self.count_monitor(&reply);
         if matches!(reply, Reply::Left(_) | Reply::HubLeft(Ok(_))) {
             self.left.push(host);
         }
@@ -241,6 +245,12 @@ impl World {
             && matches!(body, HubMessage::Handover { step: HandoverStep::Commit, .. })
         {
             self.moments.extend(self.host_named(&to.node).map(|target| (target, Moment::Commit)));
+        }
+        if let Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } = effect
+            && let Some(moment) = Moment::of_exchange(body)
+        {
+            let receiver = self.host_named(&to.node).filter(|_| self.inputs.is_multiple_of(2));
+            self.moments.push((receiver.unwrap_or(host), moment));
         }
         let is_receipt = match effect {
             Effect::Send { message: Packet(Message::Hub { body: HubMessage::Handover { step, .. }, .. }), .. } => {

@@ -78,6 +78,9 @@ impl fmt::Display for Act {
             Act::Weight { host, weight } => write!(f, "{} weighs {weight}", Node(*host)),
             Act::Labels { host, labels } => write!(f, "{} has {labels} labels", Node(*host)),
             Act::Operate { host, what } => write!(f, "{} at {}", what.word(), Node(*host)),
+            Act::Metadata { host, child, key, value, .. } => {
+                write!(f, "change_metadata(c{child}, {key}, {value:?}) at {}", Node(*host))
+            }
             Act::Explain { host, child } => write!(f, "explain(c{child}) at {}", Node(*host)),
             Act::Plan { host, leaves } => write!(f, "plan({} leaves) at {}", Node(*leaves), Node(*host)),
         }
@@ -127,6 +130,8 @@ impl fmt::Display for Quirk {
             Oddity::Forged => write!(f, "message {time} of {at} to {of} is forged"),
             Oddity::Misdelivered => write!(f, "message {time} from {of} comes to {at} in a wrong envelope, too"),
             Oddity::AcknowledgedLate => write!(f, "{at} acknowledges {of} late, time {time}"),
+            Oddity::Watched => write!(f, "callers watch {of} on {at} at its event {time}"),
+            Oddity::Idles => write!(f, "instance {time} of {of} on {at} becomes idle"),
             Oddity::HookAsks => write!(f, "a handler at {at} asks for something at event {time} of {of}"),
             Oddity::ToldLate => write!(f, "{at} hears late what children say, time {time}"),
             Oddity::TailLost => write!(f, "{at} loses the tail to {of} as link {time} closes"),
