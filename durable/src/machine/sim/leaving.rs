@@ -1,7 +1,7 @@
 //! Nodes that leave in order, and nodes that only seem dead.
 
-use super::SECOND;
 use super::world::{Boot, GROUPS, World};
+use super::{MINUTE, SECOND};
 use crate::machine::{Input, Runners};
 use crate::requests::ActivityError;
 
@@ -13,17 +13,19 @@ impl World {
         let is_seen = |other: &Boot| *other == boot || cut_off.is_none_or(|node| node != boot && node != *other);
         let stopping = (0..self.setting.config.kinds.len()).filter(|_| node.is_stopping).collect();
         let alive = self.nodes.keys().copied().filter(is_seen).collect();
-        let runners = Runners { me: Some(boot), alive, stopping, is_ending: false };
+        let runners = Runners { me: Some(boot), alive, stopping, is_ending: node.is_ending };
         if !node.host.has_runners(&runners) {
             self.input(boot, Input::Runners(runners));
         }
     }
 
-    /// A node stops beginning attempts, gives its shards away, interrupts the remaining attempts, and is replaced.
+    /// A node stops beginning attempts, interrupts the remaining ones, writes its queued children as due, and is
+    /// replaced. Its shards move at any of these stages, or stay until its end.
     pub(super) fn leave(&mut self, boot: Boot) {
         self.nodes.entry(boot).and_modify(|node| node.is_stopping = true);
         self.show_runners(boot);
-        let (moves_after, timeout) = (self.pick(&[1, 300, 2 * SECOND]), self.pick(&[3 * SECOND, 10 * SECOND]));
+        let (moves_after, timeout) =
+            (self.pick(&[1, 300, 2 * SECOND, 6 * SECOND, MINUTE]), self.pick(&[3 * SECOND, 10 * SECOND]));
         self.after(moves_after, move |world| {
             let Some((&taker, _)) = world.nodes.iter().find(|(_, node)| !node.is_stopping) else { return };
             for group in 0..GROUPS.len() {
@@ -42,7 +44,12 @@ impl World {
                 world.end_attempt(attempt);
             }
         });
-        self.after(timeout + SECOND, move |world| {
+        self.after(timeout + SECOND / 2, move |world| {
+            world.nodes.entry(boot).and_modify(|node| node.is_ending = true);
+            world.show_runners(boot);
+        });
+        let ends_after = self.pick(&[timeout + SECOND, 13 * SECOND]);
+        self.after(ends_after, move |world| {
             if world.nodes.contains_key(&boot) {
                 world.replace(boot, 0);
             }

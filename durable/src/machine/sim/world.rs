@@ -52,6 +52,7 @@ pub(super) struct Node {
     pub(super) running: BTreeMap<&'static str, usize>,
     pub(super) paces: BTreeMap<&'static str, Pace>,
     pub(super) is_stopping: bool,
+    pub(super) is_ending: bool,
 }
 
 pub(super) struct World {
@@ -176,7 +177,7 @@ impl World {
         if self.setting.has_requests && !self.setting.is_mended && self.chance(10) {
             config.kinds.iter_mut().for_each(|kind| kind.activities.truncate(1));
         }
-        let (memory, running, paces, is_stopping) = Default::default();
+        let (memory, running, paces, is_stopping, is_ending) = Default::default();
         let (boot, host) = (self.unique(), Host::new(config, self.random.random()));
         let (controller, numbers) = (Controller::new("hub", boot.to_string()).unwrap(), Numbers::new(boot.into()));
         self.nodes.insert(
