@@ -38,7 +38,7 @@ impl Stopping {
     #[must_use]
     pub fn begin(hub: &Hub) -> Option<Self> {
         let node = DurableLayer::of(Layer::of(hub)).filter(DurableLayer::has_activities)?;
-        begin_leave(node);
+        begin_leave(&node);
         Some(Self(node))
     }
 

@@ -35,14 +35,14 @@ pub(super) async fn announce_idle(node: &DurableLayer) {
 fn busy_nodes(node: &DurableLayer) -> Vec<NodeId> {
     let (own, steering) = (&node.layer.hub().member().node, node.layer.hub().operator().steering());
     let store = node.state.condition.identity().map(|store| label(store, ""));
-    let busy = steering.nodes.iter().filter(|(node, it)| {
-        let is_idle = if *node == own { is_idle_for_move(node) } else { it.labels.iter().any(|it| it == IDLE) };
+    let busy = steering.nodes.iter().filter(|(name, it)| {
+        let is_idle = if *name == own { is_idle_for_move(node) } else { it.labels.iter().any(|it| it == IDLE) };
         let is_foreign = store
             .as_deref()
             .is_some_and(|store| it.labels.iter().any(|label| is_store_label(label) && !label.starts_with(store)));
         !is_idle && !is_foreign && it.labels.iter().any(|label| is_store_label(label) || label == LEAVING)
     });
-    busy.map(|(node, _)| node.clone()).collect()
+    busy.map(|(name, _)| name.clone()).collect()
 }
 
 /// Keeps all nodes from beginning attempts, and waits until they have stored their results. Calls go on meanwhile.
@@ -52,7 +52,7 @@ pub(crate) async fn finish_attempts_for_move(node: &DurableLayer) -> Result<(), 
     loop {
         let (busy, protocols) = (busy_nodes(node), hub.operator().protocols());
         let is_older = |node: &NodeId| *node != hub.member().node && protocols.get(node).is_some_and(|it| *it < SINCE);
-        let Some(node) = busy.iter().find(|node| !is_older(node)) else {
+        let Some(awaited) = busy.iter().find(|node| !is_older(node)) else {
             for node in &busy {
                 tracing::warn!(hub = %hub.id(), %node, "the move cannot wait for the activities of this older node, so they may run again");
             }
@@ -64,7 +64,7 @@ pub(crate) async fn finish_attempts_for_move(node: &DurableLayer) -> Result<(), 
                 "wait, or end the move's command",
             );
             node.layer.warn(2 * WAIT, Symptom::new("activity_paused", "a move", problem, remedy));
-            let text = format!("node {node} still runs activities, whose results a move would lose: try again");
+            let text = format!("node {awaited} still runs activities, whose results a move would lose: try again");
             return Err(DurableError::new(ErrorKind::Overloaded, text));
         }
         node.sleep(CHECK_EVERY).await;
