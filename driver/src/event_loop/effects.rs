@@ -1,11 +1,13 @@
 //! Applies the core's effects.
 
-use std::sync::{PoisonError, RwLockWriteGuard};
+use std::sync::{Arc, PoisonError, RwLockWriteGuard};
+use std::time::Duration;
 
-use process_hub_core::driver::{ChildEvent, Effect, Effects, Input, LinkEvent, Packet, Reply};
+use process_hub_core::driver::{ChildEvent, Effect, Effects, Input, LinkEvent, Packet, Reply, Trace};
 use process_hub_core::hook::HookEvent;
-use process_hub_core::id::{ChildId, HubId, Member, Pid, RequestId};
+use process_hub_core::id::{ChildId, HubId, Member, Pid, RequestId, Token};
 use process_hub_core::links::Pushed;
+use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::steering::Steered;
 use process_hub_core::{Lane, LoadSample, NotReady, Phase, StopReason, Time};
 
@@ -25,7 +27,23 @@ const LOG: &str = "process_hub::driver::effects";
 const MANY_EFFECTS: usize = 32;
 
 impl Driver {
-    pub(super) fn apply_effect(&mut self, now: Time, effect: Effect) {
+    pub(super) fn apply_effects(&mut self, now: Time, effects: &mut Effects) {
+        self.prefetch(effects);
+        let mut effects = effects.drain();
+        while let Some(effect) = effects.next() {
+            match effect {
+                // A trace belongs to the delivery that follows.
+                Effect::Trace(trace) => {
+                    if let Some(delivery) = effects.next() {
+                        self.apply_effect(now, delivery, Some(trace));
+                    }
+                }
+                effect => self.apply_effect(now, effect, None),
+            }
+        }
+    }
+
+    fn apply_effect(&mut self, now: Time, effect: Effect, trace: Option<Trace>) {
         match effect {
             Effect::Send { to, lane, message } => self.send(now, to, lane, message),
             Effect::Dial { addr } => self.dialler.dial(addr),
@@ -47,46 +65,14 @@ impl Driver {
                 self.children.serve(&hub, sequence, token);
             }
             Effect::Start { hub, spec, pid, token, role, standby } => {
-                let cause = self.start_cause(&hub, &spec.id, standby);
-                let awaits = self.awaited_node(&hub, &spec, cause);
-                if let Err(reason) = self.children.start(&hub, spec, &pid, (token, role), standby, (cause, awaits)) {
-                    self.follow_ups.push_back(Input::Child {
-                        hub,
-                        sequence: pid.sequence,
-                        event: ChildEvent::StartFailed { reason },
-                    });
-                }
+                self.start_instance(hub, spec, pid, token, role, standby)
             }
             Effect::Stop { hub, id, sequence, why, deadline } => {
-                self.journal.resumed(now, &self.children, &hub, sequence);
-                if why == StopReason::Leaving {
-                    self.count_unplaced(now, &hub, &id);
-                }
-                if let Some((core, counter)) = self.node.hub(&hub).zip(self.children.token_counter(&hub, sequence))
-                    && !self.is_stateless(&hub, &id)
-                {
-                    let loses_state =
-                        why == StopReason::Moved && self.children.moves_without_its_state(core.config(), sequence);
-                    self.journal.stopping(core, &id, why, counter, loses_state);
-                }
-                self.children.stop(&hub, id, sequence, why, now, deadline);
+                self.stop_instance(now, hub, id, sequence, why, deadline)
             }
             Effect::SetRole { hub, sequence, role, token, .. } => self.children.set_role(&hub, sequence, role, token),
-            Effect::Trace(trace) => self.next_trace = Some(trace),
-            Effect::Deliver { hub, id, sequence: Pid::SERVICES, call, payload } => {
-                if let (Some(hub), Some(call), trace) = (self.children.hub(&hub), call, self.next_trace.take()) {
-                    Layer::of(hub).service_called(&id, call, payload, trace);
-                }
-            }
             Effect::Deliver { hub, id, sequence, call, payload } => {
-                let envelope = Envelope { payload, call, trace: self.next_trace.take(), shortcut: None };
-                if let Err(Some(call)) = self.children.deliver(&hub, &id, sequence, envelope) {
-                    let event = ChildEvent::Refused { call };
-                    self.follow_ups.push_back(Input::Child { hub, sequence, event });
-                } else if self.recorder.is_none() {
-                    // Direct routes open only without a recorder, because direct messages would not be recorded.
-                    self.delivered.push((hub, sequence));
-                }
+                self.deliver(hub, &id, sequence, Envelope { payload, call, trace, shortcut: None })
             }
             Effect::Reply { id, reply } => {
                 if matches!(reply, Reply::Steered(Ok(Steered::Done))) {
@@ -97,21 +83,11 @@ impl Driver {
             Effect::Alter { hub, pid, spec } => self.before_start(&hub, pid.sequence, spec),
             Effect::BeforeMove { hub, cause, node, instances } => self.before_move(&hub, cause, node, instances),
             Effect::Hook { hub, event } => {
-                let has_no_state =
-                    matches!(&event, HookEvent::MigrationFailed { id, .. } if self.is_stateless(&hub, id));
-                match self.node.hub(&hub) {
-                    core if has_no_state => core.into_iter().for_each(|core| self.journal.skip_loss(core)),
-                    Some(core) => self.journal.hook(now, core, &event),
-                    None => self.journal.closing(&hub, &event),
-                }
+                self.log_hook(now, &hub, &event);
                 self.hook(&hub, event);
             }
             Effect::RegistryChanged { hub, id } => self.mirror(now, &hub, &id),
-            Effect::SampleLoad { hub } => {
-                let children = u32::try_from(self.children.count()).unwrap_or(u32::MAX);
-                let sample = LoadSample { children, ..self.shared.runtime.load() };
-                self.follow_ups.push_back(Input::Load { hub, sample });
-            }
+            Effect::SampleLoad { hub } => self.sample_load(hub),
             Effect::HubClosed { hub } => {
                 self.shortcuts.close_all();
                 self.journal.close(&hub);
@@ -129,14 +105,76 @@ impl Driver {
             }
             #[cfg(feature = "streams")]
             Effect::Datagram { hub, from, payload } => {
-                self.children
-                    .hub(&hub)
-                    .into_iter()
-                    .for_each(|hub| crate::streams::receive(hub, from.clone(), &payload));
+                if let Some(hub) = self.children.hub(&hub) {
+                    crate::streams::receive(hub, from, &payload);
+                }
             }
             #[cfg(not(feature = "streams"))]
             Effect::Datagram { .. } => {}
             other => tracing::error!(target: LOG, effect = ?other, "the driver does not know this effect of the core"),
+        }
+    }
+
+    fn start_instance(&mut self, hub: HubId, spec: Arc<ChildSpec>, pid: Pid, token: Token, role: Role, standby: bool) {
+        let cause = self.start_cause(&hub, &spec.id, standby);
+        let awaits = self.awaited_node(&hub, &spec, cause);
+        if let Err(reason) = self.children.start(&hub, spec, &pid, (token, role), standby, (cause, awaits)) {
+            self.follow_ups.push_back(Input::Child {
+                hub,
+                sequence: pid.sequence,
+                event: ChildEvent::StartFailed { reason },
+            });
+        }
+    }
+
+    fn stop_instance(
+        &mut self,
+        now: Time,
+        hub: HubId,
+        id: ChildId,
+        sequence: u64,
+        why: StopReason,
+        deadline: Duration,
+    ) {
+        self.journal.resumed(now, &self.children, &hub, sequence);
+        if why == StopReason::Leaving {
+            self.count_unplaced(now, &hub, &id);
+        }
+        if let Some((core, counter)) = self.node.hub(&hub).zip(self.children.token_counter(&hub, sequence))
+            && !self.is_stateless(&hub, &id)
+        {
+            let loses_state =
+                why == StopReason::Moved && self.children.moves_without_its_state(core.config(), sequence);
+            self.journal.stopping(core, &id, why, counter, loses_state);
+        }
+        self.children.stop(&hub, id, sequence, why, now, deadline);
+    }
+
+    fn deliver(&mut self, hub: HubId, id: &ChildId, sequence: u64, envelope: Envelope) {
+        if sequence == Pid::SERVICES {
+            if let Some((hub, call)) = self.children.hub(&hub).zip(envelope.call) {
+                Layer::of(hub).service_called(id, call, envelope.payload, envelope.trace);
+            }
+        } else if let Err(Some(call)) = self.children.deliver(&hub, id, sequence, envelope) {
+            self.follow_ups.push_back(Input::Child { hub, sequence, event: ChildEvent::Refused { call } });
+        } else if self.recorder.is_none() {
+            // Direct routes open only without a recorder, because direct messages would not be recorded.
+            self.delivered.push((hub, sequence));
+        }
+    }
+
+    fn sample_load(&mut self, hub: HubId) {
+        let children = u32::try_from(self.children.count()).unwrap_or(u32::MAX);
+        let sample = LoadSample { children, ..self.shared.runtime.load() };
+        self.follow_ups.push_back(Input::Load { hub, sample });
+    }
+
+    fn log_hook(&mut self, now: Time, hub: &HubId, event: &HookEvent) {
+        let has_no_state = matches!(event, HookEvent::MigrationFailed { id, .. } if self.is_stateless(hub, id));
+        match self.node.hub(hub) {
+            core if has_no_state => core.into_iter().for_each(|core| self.journal.skip_loss(core)),
+            Some(core) => self.journal.hook(now, core, event),
+            None => self.journal.closing(hub, event),
         }
     }
 
@@ -148,7 +186,7 @@ impl Driver {
 
     /// If a step has many effects, loads the changed children's entries in the read view (the handles' copy of the
     /// registry) into the CPU cache before they are updated.
-    pub(super) fn prefetch(&self, effects: &Effects) {
+    fn prefetch(&self, effects: &Effects) {
         if effects.len() < MANY_EFFECTS {
             return;
         }

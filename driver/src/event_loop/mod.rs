@@ -39,7 +39,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use process_hub_core::config::{HubOptions, limits};
-use process_hub_core::driver::{ChildEvent, Effects, Input, QueuedMessage, Reply, Request, Trace};
+use process_hub_core::driver::{ChildEvent, Effects, Input, QueuedMessage, Reply, Request};
 use process_hub_core::id::{HubId, RequestId};
 use process_hub_core::{Node, Time};
 use tokio::sync::oneshot;
@@ -103,8 +103,6 @@ struct Driver {
     follow_ups: VecDeque<Input>,
     // The instances that received a message in the current step. Direct routes to them may open after the step.
     delivered: Vec<(HubId, u64)>,
-    // The trace of the message that the next effect delivers.
-    next_trace: Option<Trace>,
     unseen: Unseen,
     // When the driver last checked timers and links, or last woke up.
     maintained_at: Time,
@@ -187,7 +185,6 @@ impl Driver {
             effects: Effects::new(),
             follow_ups: VecDeque::new(),
             delivered: Vec::new(),
-            next_trace: None,
             unseen: Unseen::default(),
             maintained_at: Time::ZERO,
             heard: Time::ZERO,
@@ -520,10 +517,7 @@ impl Driver {
         // name. Publish the boot before applying the effects, because links that they open must use the new number.
         self.shared.boot.store(self.node.member().boot.0, Ordering::Release);
         self.shared.stats.effects.add(effects.len() as u64);
-        self.prefetch(&effects);
-        for effect in effects.drain() {
-            self.apply_effect(now, effect);
-        }
+        self.apply_effects(now, &mut effects);
         self.effects = effects;
         for (hub, sequence) in self.delivered.drain(..) {
             if let Some(core) = self.node.hub(&hub) {

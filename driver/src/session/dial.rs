@@ -123,6 +123,23 @@ async fn reach<R: Runtime, T: Transport>(
         links.keep(stream, proved, Some(Dialled { asked: addr.clone(), at: addr.clone() })).await;
         return Ok(());
     }
+    let (strangers, failure) = choose(links, addr, found);
+    let (sender, mut outcomes) = mpsc::unbounded_channel();
+    for at in strangers {
+        links
+            .runtime
+            .spawn(attempt(links.clone(), Dialled { asked: addr.clone(), at }, sender.clone()).in_current_span());
+    }
+    drop(sender);
+    let mut result = Err(failure);
+    while let Some(outcome) = outcomes.recv().await {
+        result = result.or_else(|earlier: NoLink| outcome.map_err(|reason| earlier.max(reason)));
+    }
+    result
+}
+
+/// The addresses in `found` to dial, and the dial's result if there are none.
+fn choose<R: Runtime, T: Transport>(links: &Links<R, T>, addr: &Addr, found: Vec<Addr>) -> (Vec<Addr>, NoLink) {
     let mut failure = match found.is_empty() {
         true => NoLink::Unreachable,
         false => NoLink::Myself,
@@ -146,38 +163,30 @@ async fn reach<R: Runtime, T: Transport>(
         strangers.rotate_left(usize::try_from(first).unwrap_or_default());
         strangers.truncate(MAX_DIALS);
     }
-    let (tell, mut told) = mpsc::unbounded_channel();
-    for at in strangers {
-        let (own, addr, tell) = (links.clone(), addr.clone(), tell.clone());
-        let attempt = async move {
-            match open(&own, &addr, &at).await {
-                Ok((stream, proved)) => {
-                    let _ = tell.send(Ok(()));
-                    drop(tell);
-                    own.keep(stream, proved, Some(Dialled { asked: addr, at })).await;
-                }
-                Err(reason) => {
-                    // Report the rejection in a separate event: the dial has only one overall result, which would hide
-                    // the rejection if another of the name's addresses has a link.
-                    if reason == NoLink::Rejected {
-                        own.report(SearchEvent::Rejected { seed: addr, at }).await;
-                    }
-                    let _ = tell.send(Err(reason));
-                }
+    (strangers, failure)
+}
+
+/// Opens a link to one of a name's addresses, sends the outcome, and then runs the link.
+async fn attempt<R: Runtime, T: Transport>(
+    links: Arc<Links<R, T>>,
+    dialled: Dialled,
+    outcome: mpsc::UnboundedSender<Result<(), NoLink>>,
+) {
+    match open(&links, &dialled.asked, &dialled.at).await {
+        Ok((stream, proved)) => {
+            let _ = outcome.send(Ok(()));
+            drop(outcome);
+            links.keep(stream, proved, Some(dialled)).await;
+        }
+        Err(reason) => {
+            // Report the rejection in a separate event: the dial has only one overall result, which would hide the
+            // rejection if another of the name's addresses has a link.
+            if reason == NoLink::Rejected {
+                links.report(SearchEvent::Rejected { seed: dialled.asked, at: dialled.at }).await;
             }
-        };
-        links.runtime.spawn(attempt.in_current_span());
-    }
-    drop(tell);
-    let mut opened = false;
-    while let Some(outcome) = told.recv().await {
-        match outcome {
-            Ok(()) => opened = true,
-            Err(reason) if reason > failure => failure = reason,
-            Err(_) => {}
+            let _ = outcome.send(Err(reason));
         }
     }
-    if opened { Ok(()) } else { Err(failure) }
 }
 
 const ALONE: &str = "the name to join resolves only to this node so far: it is looked up again periodically";
