@@ -22,6 +22,8 @@ mod reindexing;
 #[cfg(madsim)]
 mod rules;
 #[cfg(madsim)]
+mod sessions;
+#[cfg(madsim)]
 mod stand_ins;
 #[cfg(madsim)]
 mod stopping;

@@ -10,7 +10,7 @@ use process_hub_checks::Checker;
 /// The checks that one checker makes for a whole hub. It counts an instance only once that has started.
 pub(super) const OF_HUB: [Check; 4] = [Local, Agree, Truth, Rest];
 /// The checks that hold even if two starts have one number.
-const OF_ANY_START: [Check; 3] = [Calls, State, Tokens];
+const OF_ANY_START: [Check; 4] = [Calls, State, Tokens, Monitors];
 /// Further checks that hold if concurrent starts have one number, as long as none of those starts is removed.
 const OF_LASTING_STARTS: [Check; 5] = [Started, Undone, Listed, Survives, Stopped];
 
@@ -20,6 +20,7 @@ pub(super) struct Child {
     starts: Vec<Start>,
     /// The machines that list the child.
     pub(super) listed_on: BTreeSet<usize>,
+    pub(super) begun: BTreeSet<Pid>,
     /// Whether a start may have been removed.
     is_removed: bool,
     pub(super) snapshots: Vec<Snapshot>,
@@ -42,7 +43,8 @@ pub(super) struct Snapshot {
 impl Default for Child {
     fn default() -> Self {
         let checker = Checker::new(Check::ALL.iter().copied().filter(|check| !OF_HUB.contains(check)));
-        Self { checker, starts: Vec::new(), listed_on: BTreeSet::new(), is_removed: false, snapshots: Vec::new() }
+        let (starts, listed_on, begun, snapshots) = Default::default();
+        Self { checker, starts, listed_on, begun, is_removed: false, snapshots }
     }
 }
 

@@ -128,7 +128,6 @@ impl HubHistory {
             {
                 self.contract.disturb();
             }
-            Input::Cancel { hub, .. } if *hub == self.id => self.contract.may_fail_messages = true,
             _ => {}
         }
     }
@@ -163,7 +162,7 @@ impl HubHistory {
             ChildEvent::State { .. } | ChildEvent::TracedState { .. } => self.contract.disturb(),
             ChildEvent::StateTaken { result } => self.took(world, key, result.is_ok()),
             ChildEvent::StartFailed { .. } => self.ended(world, key),
-            ChildEvent::Ending { .. } => return self.finished(world, key.0, id),
+            ChildEvent::Ending { .. } | ChildEvent::Idle => return self.finished(world, key.0, id),
             ChildEvent::Exited { reason } => {
                 if it.spec.restart != Restart::Permanent && !matches!(reason, ExitReason::Shutdown | ExitReason::Killed)
                 {
@@ -236,6 +235,7 @@ impl HubHistory {
                 // Hook handlers may have altered the instance's own spec.
                 let spec = self.look_up(world, machine, node, &spec.id).unwrap_or_else(|| spec.clone());
                 let start = self.child(&spec.id).start(&spec);
+                self.child(&spec.id).begun.insert(pid.clone());
                 self.record(world, &spec.id, Event::Began { instance: pid, start });
                 if *role == Role::Active && !standby {
                     self.record(world, &spec.id, Event::Granted { token });

@@ -35,6 +35,7 @@ pub(super) enum Open {
     GetOrStart(ChildId, u64),
     Stop(Vec<ChildId>),
     Message { child: ChildId, operation: u64, has_time: bool },
+    Monitor(ChildId),
     Leave,
 }
 
@@ -96,6 +97,10 @@ impl HubHistory {
                     self.record(world, child, Event::Stop { node: &node(machine), request: id.0 });
                 }
                 Open::Stop(ids.clone())
+            }
+            Request::Monitor { hub, id: child, pid } if *hub == self.id && self.child(child).begun.contains(pid) => {
+                self.record(world, child, Event::Monitor { node: &node(machine), request: id.0, instance: pid });
+                Open::Monitor(child.clone())
             }
             Request::LeaveHub { hub, .. } | Request::TryLeave { hub: Some(hub), .. } if *hub != self.id => return,
             Request::Leave { deadline } | Request::LeaveHub { deadline, .. } | Request::TryLeave { deadline, .. } => {
@@ -161,6 +166,11 @@ impl HubHistory {
                     || !has_time;
                 let may_have_been_handled = error.may_have_been_handled();
                 self.record(world, &child, Event::Failed { operation, may_have_been_handled });
+            }
+            (Open::Monitor(child), Reply::Ended(reply)) => {
+                self.record(world, &child, Event::Reported { node, request: id.0, reason: reply.as_ref().ok() });
+                // The check must see a second answer too.
+                self.requests.open.insert((machine, id), Open::Monitor(child));
             }
             (Open::Leave, Reply::Stayed(_)) => self.contract.disturb(),
             _ => {}

@@ -73,6 +73,7 @@ async fn trade(cluster: Arc<Cluster>) {
     cluster.until("the tills' hub is ready", || cluster.hub(0).readiness().is_ok()).await;
     let specs = TILLS.into_iter().chain(["spare"]).map(|id| ChildSpec::of::<Till>(id, ()).unwrap());
     cluster.hub(0).start_children(specs).await.unwrap();
+    let _monitor = cluster.hub(0).monitor(&"spare".parse().unwrap()).await;
     cluster.hub(1).stop_children(ChildId::new("spare")).await.unwrap();
     let charge = async |id| cluster.ask(cluster.pick(id, &TILLS), async |it: ChildRef<Till>| it.charge().await).await;
     cluster.workload(20, charge).await;
@@ -108,7 +109,8 @@ fn every_check_judges_planned_moves() {
         }
     });
     let judges = Vec::from_iter(judges.lock().unwrap().iter().copied()).join(" ");
-    let all = "AGREE CALLS COLD FRESH LISTED LOCAL MOVED REST SERVED SINGLE STARTED STATE STOPPED SURVIVES TOKENS TRUTH UNDONE";
+    let all = "AGREE CALLS COLD FRESH LISTED LOCAL MONITORS MOVED REST SERVED SINGLE STARTED \
+               STATE STOPPED SURVIVES TOKENS TRUTH UNDONE";
     assert_eq!(judges, all);
 }
 
