@@ -9,7 +9,7 @@ use process_hub_core::monitor::{EndReason, MonitorError};
 use tokio::sync::oneshot;
 
 use crate::shared::{Command, Hub, Report, answered};
-use crate::{Child, ChildRef, Context};
+use crate::{Child, ChildRef, Context, TaskKey};
 
 /// A future for the end of one instance, from [`Hub::monitor`]. Dropping the monitor ends the watch.
 ///
@@ -88,18 +88,19 @@ impl Hub {
 
 impl<C: Child> Context<C> {
     /// Watches the instance that `other` addresses now, and runs `then` on this child once that instance has ended.
-    /// `then` also gets the errors of [`Hub::monitor`]. Like a task, the watch ends with this instance.
+    /// `then` also gets the errors of [`Hub::monitor`]. The watch ends with this instance, or with
+    /// [`Context::cancel_task`].
     pub fn monitor<D: Child>(
         &mut self,
         other: &ChildRef<D>,
         then: impl FnOnce(&mut C, Result<EndReason, MonitorError>, &mut Self) + Send + 'static,
-    ) {
+    ) -> TaskKey {
         let (hub, id) = (other.hub.clone(), other.id().clone());
         let pid = other.pid.as_deref().cloned().or_else(|| other.pid());
         let ended = async move {
             let pid = pid.ok_or_else(|| MonitorError::NotRunning(id.clone()))?;
             Ok::<_, MonitorError>(hub.monitor_pid(&id, pid).await?.await)
         };
-        self.spawn(ended, then);
+        self.spawn_cancellable(ended, then)
     }
 }

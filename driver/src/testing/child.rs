@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 ///
 /// The child runs in the same task as on a node, and its arguments, messages, replies and states are encoded. Each method
 /// returns when the child and its tasks wait. Time passes in [`TestChild::advance`], and while a method waits for the
-/// child's answer. Requests to the hub and calls to other children fail.
+/// child's answer. Requests to the hub and calls to other children fail, and no hub removes an idle child.
 ///
 /// # Panics
 /// Each method panics if a value cannot be encoded, or if the child does not answer within a virtual minute.
@@ -238,6 +238,7 @@ impl Host {
         while let Ok(ChildReport { sequence, report, .. }) = self.reports.try_recv() {
             match report {
                 Report::Event(ChildEvent::Exited { reason }) => drop(self.exits.insert(sequence, reason)),
+                Report::Event(ChildEvent::Idle) => {}
                 Report::Event(event) => self.answer = Some(event),
                 _ => {}
             }

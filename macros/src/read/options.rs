@@ -71,6 +71,8 @@ impl Handover {
 pub(crate) struct KindOptions {
     pub(crate) kind: TokenStream,
     pub(crate) handover: Option<Handover>,
+    pub(crate) mailbox: Option<Expr>,
+    pub(crate) idle: Option<Expr>,
     pub(super) case: Case,
     /// The reply type of all methods.
     pub(crate) reply: Option<TokenStream>,
@@ -96,12 +98,16 @@ impl KindOptions {
 
     fn set(&mut self, sort: Sort, option: &ParseNestedMeta<'_>) -> syn::Result<()> {
         let known: &[_] = match sort {
-            Sort::Child => &["kind", "handover", "rename_all", "reply", "messages", "replies", "derive"],
+            Sort::Child => {
+                &["kind", "handover", "mailbox", "idle", "rename_all", "reply", "messages", "replies", "derive"]
+            }
             Sort::Durable => &["kind", "rename_all", "reply", "messages", "queries", "replies", "derive"],
         };
         match name_among(option, known)? {
             "kind" => self.kind = kind_name(sort, &option.value()?.parse()?)?,
             "handover" => self.handover = Some(Handover::read(option)?),
+            "mailbox" => self.mailbox = Some(option.value()?.parse()?),
+            "idle" => self.idle = Some(option.value()?.parse()?),
             "rename_all" => self.case = case(&option.value()?.parse()?)?,
             "reply" => self.reply = Some(option.value()?.parse::<Type>()?.into_token_stream()),
             "messages" => self.messages = Some(option.value()?.parse()?),

@@ -23,10 +23,13 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
         None => quote_spanned!(ty.span()=> <#ty as ::process_hub::__private::StartsByDefault>::start()),
     };
     let handover = super::handover::callbacks(kind);
+    let (mailbox, idle) = (kind.options.mailbox.iter(), kind.options.idle.iter());
     let arms = enums.messages.methods.iter().map(|method| arm(enums, method));
     quote! {
         impl ::process_hub::Child for #ty {
             const KIND: &'static str = #name;
+            #(const MAILBOX_CAPACITY: ::core::option::Option<u32> = ::core::option::Option::Some(#mailbox);)*
+            #(const IDLE_TIMEOUT: ::core::option::Option<::core::time::Duration> = ::core::option::Option::Some(#idle);)*
             type Args = #args;
             type Message = #message;
             type Reply = #reply;

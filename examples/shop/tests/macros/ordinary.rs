@@ -89,3 +89,20 @@ fn options_and_constants_apply() {
     assert_eq!(json(GameMessage::NextScore), r#""nextScore""#);
     assert_eq!(Game::RESTART, Restart::Transient);
 }
+
+#[derive(Default)]
+struct Session;
+
+#[process_hub::child(kind = "session", mailbox = 8, idle = Session::IDLE_TIMEOUT)]
+impl Session {
+    const IDLE_TIMEOUT: std::time::Duration = TIMEOUT;
+
+    #[call]
+    fn touch(&mut self) {}
+}
+
+#[test]
+fn options_set_the_mailbox_and_the_idle_time() {
+    assert_eq!((Session::MAILBOX_CAPACITY, <Session as Child>::IDLE_TIMEOUT), (Some(8), Some(TIMEOUT)));
+    assert_eq!((Game::MAILBOX_CAPACITY, Game::IDLE_TIMEOUT), (None, None));
+}
