@@ -233,7 +233,7 @@ mod tests {
         for (numbers, is_right) in [(&[1, 2][..], true), (&[2], false), (&[1, 1], false), (&[1, 2, 3], false)] {
             let (id, event) = (ChildId::new("a").unwrap(), Bytes::new());
             let (source, (machine, process, since, epoch, seen, is_waiting)) =
-                ((Some("kind".to_owned()), id.clone()), Default::default());
+                ((Scope::Kind("kind".to_owned()), id.clone()), Default::default());
             let subscribers = vec![Subscriber { source, machine, process, since, epoch, seen, is_waiting }];
             let mut oracle = Oracle { subscribers, ..Oracle::default() };
             (0..2).for_each(|_| oracle.stored(Duration::ZERO, "kind", &id, 1, &event));

@@ -193,6 +193,7 @@ impl World {
                 running,
                 paces,
                 is_stopping,
+                is_ending,
             },
         );
         self.probe(boot);
