@@ -163,6 +163,7 @@ impl Forger {
         (setting.has_rows, setting.has_wrong_clocks, setting.is_held_back) = (true, false, false);
         (setting.config.sizes.record, setting.config.sizes.queues) = (6_000, 1_000);
         setting.config.kinds[0].activities = POLICIES.into();
+        setting.config.is_observed = true;
         (world.ledger, world.weather.store_latency) = (Ledger::new(setting), 2);
         world.message(Script::default());
         let head = Record { state: Some(State { version: 0, bytes: Bytes::new() }), ..Record::default() };
