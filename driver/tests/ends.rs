@@ -5,13 +5,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use driver::core::driver::Packet;
 use driver::core::hook::HookKind;
-use driver::core::id::Addr;
+use driver::core::id::{Addr, Boot, Member};
+use driver::core::links::Opening;
 use driver::core::spec::ChildSpec;
+use driver::core::wire::HandshakeConfig;
 use driver::record::{Piece, RecordSink, Sink};
 use driver::{Child, ChildError, ConnectError, Connection, Context, HookHandler, Listener, Peer, SpecExt, Transport};
 use serde::{Deserialize, Deserializer, Serialize};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::{self, Network, TestRuntime, config, id, node, options, until};
 
@@ -283,4 +286,36 @@ async fn cancelled_leaves_still_end_the_node() {
     let waited = tokio::time::timeout(Duration::ZERO, node.leave(Duration::from_secs(5))).await;
     assert!(waited.is_err());
     tokio::time::timeout(Duration::from_secs(60), node.closed()).await.unwrap();
+}
+
+/// A busy member sends its first frame long after its proof. A discarded handshake would only be repeated.
+#[tokio::test(start_paused = true)]
+async fn busy_members_keep_their_handshakes_and_spend_no_accept_rate() {
+    let (network, mut options) = (Network::default(), options("n1", &[]));
+    options.limits.accepts_per_second = 2;
+    let cookie = options.cookies[0].clone();
+    let n1 = driver::start(options, TestRuntime::current(), network.clone()).await.unwrap();
+    let mut proved = Vec::new();
+    for name in ["n2", "n3", "n4", "n5"] {
+        let member = Member { node: name.parse().unwrap(), boot: Boot(1) };
+        let config = HandshakeConfig::new(member, name, "default", &cookie).unwrap();
+        let (mut stream, mut out) = (network.open("n1").unwrap(), Vec::new());
+        let mut opening = Opening::dialled(config, [7; 32], &mut out).unwrap();
+        loop {
+            stream.write_all(&std::mem::take(&mut out)).await.unwrap();
+            let mut piece = Vec::new();
+            assert_ne!(stream.read_buf(&mut piece).await.unwrap(), 0, "{name} is refused");
+            if let Some(link) = opening.receive(&piece, &[], &mut out).unwrap() {
+                Packet::KEEPALIVE.encode_frame(link.peer.version, &mut out).unwrap();
+                break;
+            }
+        }
+        proved.push((stream, out));
+    }
+    tokio::time::sleep(Duration::from_secs(8)).await;
+    for (stream, first_frame) in &mut proved[1..] {
+        stream.write_all(first_frame).await.unwrap();
+    }
+    until("three members have links", || n1.stats().links_up == 3).await;
+    until("the handshake of the silent member ends", || n1.stats().handshakes_failed == 1).await;
 }
