@@ -139,8 +139,9 @@ async fn waiting_casts_survive_moves_and_reach_nodes_that_take_no_offers() {
             }
         };
         let migrate = async {
-            for (_, to) in nodes.iter().cycle().take(8) {
+            for _ in 0..8 {
                 sleep(millis(300)).await;
+                let (_, to) = nodes.iter().find(|(_, to)| to.member().node != desk.pid().unwrap().node).unwrap();
                 hub.operator().migrate(desk.id(), &to.member().node, IDLE).await.unwrap();
             }
         };
