@@ -1,5 +1,6 @@
 //! Nodes that leave in order, and nodes that only seem dead.
 
+use super::callbacks::Script;
 use super::world::{Boot, GROUPS, World};
 use super::{MINUTE, SECOND};
 use crate::machine::{Input, Runners};
@@ -26,6 +27,10 @@ impl World {
         self.show_runners(boot);
         let (moves_after, timeout) =
             (self.pick(&[1, 300, 2 * SECOND, 6 * SECOND, MINUTE]), self.pick(&[3 * SECOND, 10 * SECOND]));
+        self.scatter(4, timeout, |world| {
+            let (child, runs) = (world.any_child(), vec![Script::default(); 2]);
+            world.run_script(&child, None, Script { runs, ..Script::default() });
+        });
         self.after(moves_after, move |world| {
             let Some((&taker, _)) = world.nodes.iter().find(|(_, node)| !node.is_stopping) else { return };
             for group in 0..GROUPS.len() {
