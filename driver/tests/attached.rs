@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use driver::prelude::*;
-use driver::{NodeHandle, TaskKey};
+use driver::{NodeHandle, ServeCause, TaskKey};
 use futures_util::stream;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;

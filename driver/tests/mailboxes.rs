@@ -68,7 +68,7 @@ impl Child for Desk {
             }
             Job::StreamAfter(span) => return Some(ctx.stream(futures_util::stream::once(sleep(span)))),
             Job::SendToItself => {
-                let me = ctx.address().open(ctx.hub()).unwrap().with_backpressure();
+                let me = ChildRef::with_backpressure(ctx.address().open(ctx.hub()).unwrap());
                 let refusal = Some(CallError::SelfCall(ctx.id().clone()));
                 assert_eq!(me.call(Job::Work(0, 0)).await.err(), refusal);
                 assert_eq!(me.clone().with_pid(ctx.pid()).call(Job::Work(0, 0)).await.err(), refusal);
@@ -104,7 +104,7 @@ async fn desk(hub: &Hub) -> ChildRef<Desk> {
 #[tokio::test(start_paused = true)]
 async fn a_full_mailbox_refuses_calls_unless_their_sender_waits() {
     for (_, hub) in &pair(true).await.0 {
-        for (desk, expected) in [(desk(hub).await, 4), (desk(hub).await.with_backpressure(), 9)] {
+        for (desk, expected) in [(desk(hub).await, 4), (ChildRef::with_backpressure(desk(hub).await), 9)] {
             desk.cast(Job::Work(0, 500)).await.unwrap();
             sleep(millis(50)).await;
             let replies = join_all((0..9).map(|_| desk.call(Job::Work(0, 10)))).await;
@@ -117,7 +117,7 @@ async fn a_full_mailbox_refuses_calls_unless_their_sender_waits() {
 async fn casts_wait_for_room_in_order_and_until_their_timeout() {
     let (nodes, handled) = pair(true).await;
     for (_, hub) in &nodes {
-        let desk = desk(hub).await.with_backpressure().with_timeout(millis(300));
+        let desk = ChildRef::with_backpressure(desk(hub).await).with_timeout(millis(300));
         for number in 0..50 {
             desk.cast(Job::Work(number, if number == 47 { 1_000 } else { 20 })).await.unwrap();
         }
@@ -132,7 +132,7 @@ async fn waiting_casts_survive_moves_and_reach_nodes_that_take_no_offers() {
     let (nodes, handled) = pair(true).await;
     Layer::of(&nodes[0].1).serve("offer", |_, _, responder| responder.fail(ChildError::new("no such service")));
     for (_, hub) in &nodes {
-        let desk = desk(hub).await.with_backpressure();
+        let desk = ChildRef::with_backpressure(desk(hub).await);
         let send = async {
             for number in 0..200 {
                 desk.cast(Job::Work(number, 20)).await.unwrap();

@@ -44,7 +44,9 @@ fn no_method_of_a_reference_hides_a_typed_method() {
             _ => Vec::new(),
         });
         let public = members.filter_map(|member| match member {
-            ImplItem::Fn(it) if matches!(it.vis, Visibility::Public(_)) => Some(it.sig.ident.to_string()),
+            ImplItem::Fn(it) if matches!(it.vis, Visibility::Public(_)) && it.sig.receiver().is_some() => {
+                Some(it.sig.ident.to_string())
+            }
             _ => None,
         });
         let public = BTreeSet::from_iter(public.chain(["clone".to_owned()]));
@@ -85,6 +87,7 @@ fn half_a_handover_or_a_misspelt_callback_gets_a_warning() {
     for (methods, words) in [
         ("fn prepare_handover(&mut self) {}", Some("without `accept_handover`")),
         ("fn accept_handover(&mut self, state: State) {}", Some("without `prepare_handover`")),
+        ("fn begin_serving(&mut self) {}", Some("add a `ServeCause`")),
         ("fn prepare_handoff(&mut self) {}", Some("name it `prepare_handover`")),
         ("fn prepare_handover(&mut self) {} fn accept_handover(&mut self, state: State) {}", None),
         ("fn role_change(&self) {} #[call] fn begin_service(&self) { self.role_change() }", None),

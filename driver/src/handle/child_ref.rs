@@ -70,10 +70,12 @@ impl<C: Child> ChildRef<C> {
 
     /// Makes messages wait for room in the child's mailbox, within the timeout. Then they fail with `Overloaded`. A cast
     /// returns once it is in the mailbox. Senders that wait get their turns in no particular order.
+    ///
+    /// Write `ChildRef::with_backpressure(child)`. A method would hide a kind's own call of this name.
     #[must_use]
-    pub fn with_backpressure(mut self) -> Self {
-        Arc::make_mut(self.resend.get_or_insert_default()).waits_for_room = true;
-        self
+    pub fn with_backpressure(mut child: Self) -> Self {
+        Arc::make_mut(child.resend.get_or_insert_default()).waits_for_room = true;
+        child
     }
 
     /// Sends a message and waits for the reply. The message is handled at most once.

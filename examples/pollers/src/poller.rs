@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use process_hub::ServeCause;
 use process_hub::prelude::*;
 use serde::{Deserialize, Serialize};
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use process_hub::Role;
 use process_hub::prelude::*;
 
 use super::feed::{self, TIMEOUT};

@@ -58,9 +58,16 @@ impl Kind {
         let mentions: usize = items.map(|item| item.to_token_stream().to_string().matches(&name).count()).sum();
         let is_marked = self.methods.iter().any(|method| method.ident == name);
         let is_used = mentions > 1 || is_marked || !matches!(function.vis, Visibility::Inherited);
-        (!is_used && self.overridden(meant).is_none())
-            .then(|| format!("the hub never calls `{name}`: name it `{meant}`"))
+        let advice = if name == meant { "add a `ServeCause`".to_owned() } else { format!("name it `{meant}`") };
+        (!is_used && self.overridden(meant).is_none()).then(|| format!("the hub never calls `{name}`: {advice}"))
     }
+}
+
+/// Whether the item has the name of the callback `begin_serving`, but takes no `ServeCause`. Existing kinds may have
+/// such a method of their own.
+pub(super) fn is_namesake(item: &ImplItem) -> bool {
+    let ImplItem::Fn(ImplItemFn { sig, .. }) = item else { return false };
+    sig.ident == "begin_serving" && !sig.inputs.to_token_stream().to_string().contains("ServeCause")
 }
 
 fn complete(signature: &mut Signature) {

@@ -45,9 +45,7 @@ impl Sort {
     /// The kind's reference, and the names of its own methods, which would hide a typed method.
     pub(crate) fn reference(self) -> (&'static str, impl Iterator<Item = &'static str>) {
         let (reference, names) = match self {
-            Self::Child => {
-                ("ChildRef", "id pid with_timeout with_pid with_backpressure call cast ask tell subscribe stream clone")
-            }
+            Self::Child => ("ChildRef", "id pid with_timeout with_pid call cast ask tell subscribe stream clone"),
             Self::Durable => (
                 "DurableRef",
                 "id with_timeout for_request on_behalf_of existing call call_once call_strict query query_cached \
@@ -136,6 +134,7 @@ impl Kind {
         match (method, name_of(&item)) {
             (Some(method), _) => self.methods.push(method),
             (None, Some(name)) if name == "Event" => return self.events.push(item),
+            (None, _) if callbacks::is_namesake(&item) => {}
             (None, Some(name)) if self.sort.overridable().any(|it| name == it) => return self.overrides.push(item),
             (None, _) => {}
         }

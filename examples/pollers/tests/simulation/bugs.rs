@@ -8,6 +8,7 @@ use pollers::BoxError;
 use pollers::feed::{Connection, Feed, Reading};
 use pollers::poller::{BACK_OFF, Totals};
 use pollers::site::Site;
+use process_hub::ServeCause;
 use process_hub::madsim::{Cluster, Failure, Fault, Faults, Simulation, note};
 use process_hub::prelude::*;
 

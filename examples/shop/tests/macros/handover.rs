@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use process_hub::ServeCause;
 use process_hub::prelude::*;
 use process_hub::testing::TestChild;
 use serde::{Deserialize, Serialize};

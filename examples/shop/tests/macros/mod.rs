@@ -5,6 +5,7 @@ mod attributes;
 mod durable;
 mod gateway;
 mod handover;
+mod names;
 mod ordinary;
 mod rejections;
 
