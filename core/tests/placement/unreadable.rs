@@ -162,3 +162,18 @@ fn state_survives_a_move_to_an_unreadable_custom_owner() {
         assert!(world.live.keys().all(|copy| world.states.as_ref().unwrap()[copy] == "work"));
     }
 }
+
+#[test]
+fn load_balancer_replaces_an_owner_that_cannot_read() {
+    let distribution = Distribution::CentralizedLoadBalancer(Default::default());
+    let mut world = World::with(&["n1", "n2", "n3"], HubConfig { distribution, ..HubConfig::new(hub_id()) });
+    world.start_ok("n1", 9);
+    assert!(world.count("n2") > 0);
+    world.failing.insert(node("n2"));
+    for (child, _) in world.live.clone().into_keys().filter(|(_, host)| *host == node("n2")) {
+        cannot_read(&mut world, "n2", &child);
+        world.exit("n2", child.as_str(), ExitReason::Killed);
+    }
+    world.run_for(20_000);
+    assert_eq!(world.count("n1") + world.count("n3"), 9);
+}

@@ -6,5 +6,6 @@ mod incarnations;
 mod leavers;
 mod recovery;
 mod rolling;
+mod second_faults;
 mod traffic;
 mod views;

@@ -1,5 +1,9 @@
 //! Holds the pages to the checks, and shows on hand-made traces that checks fire.
 
+mod calls;
+mod conflicts;
+mod streams;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +16,7 @@ use process_hub_core::id::{Boot, Member, Pid, RequestId, Token};
 use process_hub_core::internals::{
     Batch, HandoverStep, HubMessage, Known, Message, Standing, StateUse, WireContext, WireDot, WireEntry, WireSeen,
 };
+use process_hub_core::registry::Lookup;
 use process_hub_core::spec::{ChildSpec, Role};
 
 use super::{Proofs, STEPS};
@@ -23,9 +28,11 @@ use crate::oracles::truth::Truth;
 
 #[test]
 fn pages_name_the_checks_that_exist() {
-    let pages =
-        [include_str!("../../../docs/internals/ALGORITHM.md"), include_str!("../../../docs/internals/placement.md")]
-            .concat();
+    let pages = [
+        include_str!("../../../../docs/internals/ALGORITHM.md"),
+        include_str!("../../../../docs/internals/placement.md"),
+    ]
+    .concat();
     let in_braces = pages.split("`{").skip(1).filter_map(|rest| Some(rest.split_once("}`")?.0));
     assert_eq!(in_braces.collect::<BTreeSet<_>>(), STEPS.into());
 }
@@ -70,7 +77,28 @@ impl Trace {
         let view: Vec<_> = hosts.iter().copied().map(member).collect();
         let hash = hosts.iter().map(|host| 1 << host).sum();
         self.see(&Seen::View { host, member: &member(host), view: &view, hash, phase: Phase::Ready });
+        self.end_step(host);
+    }
+
+    fn end_step(&mut self, host: HostId) {
         self.see(&Seen::Step { host, size: StepSize::default() });
+    }
+
+    fn request(&mut self, host: HostId, request: Request) {
+        self.see(&Seen::Input { host, input: &Input::Request { id: RequestId(1), request } });
+    }
+
+    /// Lets a host list this start of child 1.
+    fn list(&mut self, host: HostId, spec: Option<Arc<ChildSpec>>) {
+        let lookup = Lookup { spec, placements: Default::default() };
+        self.see(&Seen::Row { host, id: &child_id(1), lookup: Some(&lookup), owners: &[] });
+    }
+
+    /// Lets a host begin an instance of child 1.
+    fn start(&mut self, host: HostId) {
+        let (pid, role) = (Pid { node: node_name(host), boot: Boot(1), sequence: 1 }, Role::Active);
+        let effect = &Effect::Start { hub: hub_id(), spec: spec(1), pid, token: token(1), role, standby: false };
+        self.see(&Seen::Effect { host, effect });
     }
 
     fn send(&mut self, host: HostId, to: HostId, body: HubMessage) {

@@ -1,0 +1,128 @@
+//! Traces of batches, and of the starts, marks and grants in them.
+
+use process_hub_core::driver::Reply;
+use process_hub_core::internals::{Act, Mark, Prompt, WireGrant};
+
+use super::*;
+
+/// The hash of the view of all three hosts.
+const VIEW: u64 = 7;
+
+fn numbered(number: u64, batch: Batch) -> HubMessage {
+    HubMessage::Batch { epoch: 1, number, batch: Arc::new(batch) }
+}
+
+fn ack(number: u64) -> HubMessage {
+    HubMessage::BatchAck { epoch: 1, number, told: (0, 0) }
+}
+
+fn mark(number: u64) -> Batch {
+    Batch { installed: Some(Mark { view: VIEW, number, ballot: 0 }), ..Batch::default() }
+}
+
+fn grant(number: u64, to: HostId, act: Option<Act>) -> HubMessage {
+    let (id, dot, to) = (child_id(1), WireDot { origin: 0, counter: 1 }, node_name(to));
+    let grants = vec![WireGrant { id, dot, to, view: (VIEW, 1), number, token: 0, claim: None, act }];
+    numbered(number, Batch { grants, ..Batch::default() })
+}
+
+fn same(round: u32) -> HubMessage {
+    HubMessage::Same { round, context: WireContext::default() }
+}
+
+fn marked() -> Trace {
+    let mut trace = Trace::new();
+    (0..3).for_each(|host| trace.send(host, (host + 1) % 3, numbered(0, mark(1))));
+    trace
+}
+
+#[test]
+fn acknowledgement_skips_no_batch() {
+    let mut trace = Trace::new();
+    for (number, fires) in [(0, false), (2, true)] {
+        trace.receive(0, 1, numbered(number, Batch::default()));
+        trace.send(0, 1, ack(number));
+        assert_eq!(trace.has_fired("ORDER"), fires);
+    }
+}
+
+#[test]
+fn marks_grow_and_are_acknowledged_at_once() {
+    let mut trace = marked();
+    for (number, epoch, prompt, fires) in [(1, 3, Prompt::All, false), (2, 2, Prompt::Nobody, true)] {
+        trace.send(0, 1, numbered(number, Batch { prompt, ..mark(epoch) }));
+        assert_eq!([trace.has_fired("EPOCH"), trace.has_fired("DEFER")], [fires; 2]);
+    }
+}
+
+#[test]
+fn only_a_comparison_after_the_gap_counts() {
+    for (answered, fires) in [(1, true), (2, false)] {
+        let mut trace = Trace::new();
+        trace.send(0, 1, HubMessage::Pull { round: 1, root: 0, lives: 0 });
+        trace.receive(0, 1, numbered(0, Batch::default()));
+        trace.send(0, 1, HubMessage::Pull { round: 2, root: 0, lives: 0 });
+        trace.receive(0, 1, same(answered));
+        trace.start(0);
+        trace.send(0, 1, ack(0));
+        assert_eq!(trace.has_fired("GAP"), fires);
+    }
+}
+
+#[test]
+fn node_starts_no_child_that_a_member_had_stopped_when_they_met() {
+    for (met, fires) in [(1, true), (2, false)] {
+        let mut trace = Trace::new();
+        trace.list(1, Some(spec(1)));
+        trace.list(1, None);
+        trace.receive(0, met, numbered(0, Batch::default()));
+        trace.send(0, met, ack(0));
+        trace.start(0);
+        assert_eq!(trace.has_fired("MET"), fires);
+    }
+}
+
+#[test]
+fn second_copy_has_neither_a_grant_nor_a_place() {
+    let mut trace = marked();
+    trace.send(0, 1, grant(1, 1, Some(Act::Run)));
+    trace.receive(1, 0, grant(1, 1, Some(Act::Run)));
+    for (host, fires) in [(1, false), (2, true)] {
+        trace.start(host);
+        assert_eq!([trace.has_fired("GRANTED"), trace.has_fired("COPIES")], [fires; 2]);
+    }
+}
+
+#[test]
+fn grant_waits_for_the_withdrawal() {
+    for (receiver, fires) in [(1, false), (2, true)] {
+        let mut trace = marked();
+        trace.send(0, 1, grant(1, 1, None));
+        trace.receive(receiver, 0, grant(1, 1, None));
+        trace.send(0, 2, grant(2, 2, Some(Act::Run)));
+        assert_eq!(trace.has_fired("WITHDRAWN"), fires);
+    }
+}
+
+#[test]
+fn comparison_removes_no_running_member() {
+    let mut trace = Trace::new();
+    trace.see(&Seen::Died { host: 2 });
+    for (view, fires) in [(&[0, 1][..], false), (&[0], true)] {
+        trace.receive(0, 1, same(1));
+        trace.view(0, view);
+        assert_eq!(trace.has_fired("STAYS"), fires);
+    }
+}
+
+#[test]
+fn leave_abandons_an_instance_only_at_its_deadline_and_reports_that() {
+    for (now, reported, fires) in [(SECOND, 1, false), (SECOND, 0, true), (0, 1, true)] {
+        let mut trace = Trace::new();
+        trace.start(0);
+        trace.request(0, Request::Leave { deadline: Duration::from_secs(1) });
+        trace.truth.now = now;
+        trace.see(&Seen::Effect { host: 0, effect: &Effect::Reply { id: RequestId(1), reply: Reply::Left(reported) } });
+        assert_eq!(trace.has_fired("LEAVE"), fires);
+    }
+}
