@@ -102,7 +102,6 @@ pub(crate) mod kind {
     pub(crate) const REQUEST: u32 = 1 << 4;
     pub(crate) const CHILD_EVENT: u32 = 1 << 5;
     pub(crate) const OTHER_INPUT: u32 = 1 << 6;
-    pub(crate) const INPUT: u32 = MESSAGE | REQUEST | CHILD_EVENT | OTHER_INPUT;
     /// Effects: messages, commands to children, replies, hooks, and all others.
     pub(crate) const SENT: u32 = 1 << 7;
     pub(crate) const CHILD_EFFECT: u32 = 1 << 8;
