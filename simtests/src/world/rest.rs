@@ -1,6 +1,8 @@
 //! Judges a world that should be at rest, also while its faults last. Each premise here is a sentence of
 //! "Coming to rest" in `docs/reference/guarantees.md`.
 
+use std::collections::BTreeSet;
+
 use process_hub_checks::{Check, Part};
 use process_hub_core::config::{Distribution, Model, Partition};
 use process_hub_core::id::{Member, NodeId};
@@ -79,6 +81,13 @@ impl World {
         if !part.iter().any(|host| self.is_held_back(*host) || self.lacks_custom_strategy(*host)) {
             return vec![serving];
         }
+        // A newcomer that sees both clusters stays unready, but takes its share of the children.
+        let truth = &self.watch.truth;
+        let members = serving.iter().flat_map(|host| &truth.hosts[*host].view).filter_map(|it| truth.host_of(it));
+        let is_unready =
+            |host: &HostId| self.hub(*host).is_some_and(|hub| hub.readiness() == Err(NotReady::ConfigMismatch));
+        let unready: BTreeSet<_> = members.filter(|host| part.contains(host) && is_unready(host)).collect();
+        serving.extend(unready);
         let settings = |host: &HostId| self.hub(*host).map(|hub| hub.config().shared_fields());
         serving.sort_by_key(settings);
         serving.chunk_by(|one, other| settings(one) == settings(other)).map(<[HostId]>::to_vec).collect()
