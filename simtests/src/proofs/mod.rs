@@ -19,6 +19,7 @@ mod settings;
 mod streams;
 #[cfg(test)]
 mod tests;
+mod unfit;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -34,7 +35,7 @@ use crate::oracles::seen::{Seen, Violation};
 use crate::oracles::truth::{Instance, Truth};
 
 /// The names of the checks.
-pub const STEPS: [&str; 45] = [
+pub const STEPS: [&str; 46] = [
     "ACK",
     "BALLOT",
     "CLAIMS",
@@ -76,6 +77,7 @@ pub const STEPS: [&str; 45] = [
     "STAYS",
     "TICKET",
     "TOKEN",
+    "UNFIT",
     "VOTE",
     "WINNER",
     "WISH",
@@ -83,13 +85,15 @@ pub const STEPS: [&str; 45] = [
 ];
 
 /// The checks that seldom have a case to judge, each with the smallest sweep, in seeds, that must give it one.
-pub(crate) const RARE_STEPS: [(&str, u64); 7] = [
+pub(crate) const RARE_STEPS: [(&str, u64); 9] = [
     ("CLOSE", 1_000),
     ("GROW", 1_000),
+    ("LONE", 1_000),
     ("PROVEN", 1_000),
     ("REPORT", 1_000),
     ("RESUME", 5_000),
     ("SHRINK", 1_000),
+    ("UNFIT", 1_000),
     ("WISH", 1_000),
 ];
 
@@ -216,6 +220,7 @@ pub(crate) struct Proofs {
     grants: grants::Checks,
     members: members::Checks,
     streams: streams::Checks,
+    unfit: unfit::Checks,
 }
 
 impl Proofs {
@@ -231,6 +236,7 @@ impl Proofs {
         self.calls.see(at, event);
         self.members.see(at, event);
         self.grants.see(at, event);
+        self.unfit.see(at, event);
         self.requests.see(at, event);
         self.quorum.see(at, event);
         self.roster.see(at, event);

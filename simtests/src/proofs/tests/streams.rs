@@ -1,7 +1,7 @@
 //! Traces of batches, and of the starts, marks and grants in them.
 
 use process_hub_core::driver::Reply;
-use process_hub_core::internals::{Act, Mark, Prompt, WireGrant};
+use process_hub_core::internals::{Act, Mark, Prompt, Snapshot, WireFailure, WireGrant};
 
 use super::*;
 
@@ -124,5 +124,19 @@ fn leave_abandons_an_instance_only_at_its_deadline_and_reports_that() {
         trace.truth.now = now;
         trace.see(&Seen::Effect { host: 0, effect: &Effect::Reply { id: RequestId(1), reply: Reply::Left(reported) } });
         assert_eq!(trace.has_fired("LEAVE"), fires);
+    }
+}
+
+#[test]
+fn new_stream_repeats_a_report() {
+    let mut trace = Trace::new();
+    trace.list(0, Some(spec(1)));
+    trace
+        .see(&Seen::Input { host: 0, input: &Input::Unreadable { hub: hub_id(), id: child_id(1), reason: "".into() } });
+    for (epoch, child, fires) in [(1, 1, false), (2, 1, false), (3, 2, true)] {
+        let report = WireFailure { id: child_id(child), dot: WireDot { origin: 0, counter: 1 }, reason: "".into() };
+        let batch = Arc::new(Batch { unreadable: vec![report], snapshot: Snapshot::Last, ..Batch::default() });
+        trace.send(0, 1, HubMessage::Batch { epoch, number: 0, batch });
+        assert_eq!(trace.has_fired("UNFIT"), fires);
     }
 }
