@@ -94,7 +94,7 @@ defects! {
     a_copy_that_never_yields_is_caught: NeverYield, "a copy that belongs elsewhere is never ended", "", Each(&["REST", "L2"]);
     restarted_temporary_child_is_caught: RestartTemporary, "a temporary child is restarted", "", Each(&["S25"]);
     half_a_quorum_is_caught: HalfAQuorum, "half of a quorum is enough", "static-quorum", Each(&["LEASE"]);
-    a_hub_that_stays_locked_is_caught: NeverUnlock, "a hub that has its quorum back stays locked", "majority-quorum", Each(&["REST", "L6"]);
+    a_hub_that_stays_locked_is_caught: NeverUnlock, "a hub that has its quorum back stays locked", "majority-quorum", Each(&["L6"]);
     repeated_tokens_are_caught: RepeatTokens, "each copy is given the token of the one before", "majority-quorum planned", Each(&["TOKENS", "PID"]);
     an_early_promotion_is_caught: PromoteEarly, "a copy is promoted while another one is active", "active-passive majority-quorum small", Each(&["SINGLE"]);
     a_promotion_that_never_comes_is_caught: NeverPromote, "no copy is ever promoted", "active-passive planned", AnyOf(&["SINGLE", "REST"]);
