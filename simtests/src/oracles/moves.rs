@@ -197,8 +197,8 @@ impl Oracle for PureOwner {
                 verdict.check(same, host, id, || format!("the owners among {names:?} are {owners:?}, were {known:?}"));
             }
             None => {
-                // One node more or less moves a child only to or from that node.
-                for node in truth.names.iter().filter(|_| !id.as_str().contains(".shard.")) {
+                // One node more or less moves a child only to or from that node. A custom strategy need not do so.
+                for node in truth.names.iter().filter(|_| !truth.bounds.by_recipe && !id.as_str().contains(".shard.")) {
                     let mut others = names.clone();
                     match others.binary_search(node) {
                         Ok(at) => drop(others.remove(at)),
