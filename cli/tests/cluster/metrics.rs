@@ -14,7 +14,7 @@ use crate::support::cluster::{add, agreed, cluster_with, settled, start_counters
 use crate::support::process::{Node, eventually_says};
 use crate::support::{PATIENCE, http, until, when};
 
-const PAGE: &str = include_str!("../../../docs/operate/monitoring.md");
+const PAGE: &str = include_str!("../../../docs/reference/metrics.md");
 
 /// A node's scraped metrics: the value of each series and the type of each metric.
 #[derive(Debug)]
@@ -95,9 +95,9 @@ fn manual_lists_exactly_the_exported_metrics() {
     let (missing, invented) = (&names(&told) - &names(&listed), &names(&listed) - &names(&told));
     assert!(
         missing.is_empty() && invented.is_empty(),
-        "docs/operate/monitoring.md lacks {missing:#?} and invents {invented:#?}"
+        "docs/reference/metrics.md lacks {missing:#?} and invents {invented:#?}"
     );
-    assert_eq!(told, listed, "docs/operate/monitoring.md says another kind");
+    assert_eq!(told, listed, "docs/reference/metrics.md says another kind");
 }
 
 #[test]

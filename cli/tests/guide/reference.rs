@@ -37,12 +37,12 @@ fn every_error_code_is_explained() {
 
 #[test]
 fn every_durable_metric_is_listed_with_its_kind() {
-    let (page, code) = (read("docs/operate/monitoring.md"), source("durable/src"));
+    let (page, code) = (read("docs/reference/metrics.md"), source("durable/src"));
     let is_durable = |(name, _): &(&str, &str)| name.starts_with("process_hub_durable_");
     let rows = page.lines().filter_map(|row| row.strip_prefix("| `")?.split_once("` | "));
     let listed: BTreeSet<_> = rows.filter(is_durable).map(|(name, rest)| (name, rest.split(' ').next())).collect();
     let macros = literals(&code).filter_map(|(before, name)| Some((name, before.strip_suffix("!(")?)));
     let used: BTreeSet<_> = macros.filter(is_durable).map(|(name, line)| (name, line.rsplit(' ').next())).collect();
     assert!(!used.is_empty());
-    assert_eq!(listed, used, "docs/operate/monitoring.md");
+    assert_eq!(listed, used, "docs/reference/metrics.md");
 }
