@@ -36,7 +36,7 @@ impl Hub {
         if let Some(key) = self.supervisor.key_of(sequence).filter(|_| !is_busy)
             && let Some(dots) = idle_starts(site!(self), &key)
         {
-            self.ends.note_idle(sequence);
+            self.ends.note_idle(site!(self), &key.id, sequence);
             self.retract(step, &key, &dots);
         }
     }

@@ -57,6 +57,9 @@ impl Hub {
         step.installed = true;
         self.resume_postponed();
         self.note_members(step, &lost);
+        if !lost.is_empty() {
+            self.ends.note_lost_member();
+        }
         // The quorum has given these members' places to other nodes. Their updates are now dropped, so without a reset
         // their rows (records of instances) would stay in the registry for ever.
         unseated.iter().for_each(|node| self.reset_peer(step.now, node));

@@ -7,7 +7,7 @@ use super::SINCE;
 use crate::config::limits;
 use crate::coordinator::Step;
 use crate::driver::{ExitReason, StopReason};
-use crate::id::{Boot, NodeId};
+use crate::id::{Boot, ChildId, NodeId};
 use crate::monitor::EndReason;
 use crate::protocol::HubMessage;
 use crate::site::Site;
@@ -26,6 +26,8 @@ pub(crate) struct Ends {
     watchers: BTreeMap<u64, Vec<NodeId>>,
     /// The instances that are stopping because they were idle.
     idle: BTreeSet<u64>,
+    /// Whether an idle removal has caused a warning since the last loss of a member.
+    has_warned: bool,
     unsent: BTreeMap<(NodeId, u64), EndReason>,
     recent: Recent,
 }
@@ -59,8 +61,25 @@ impl Ends {
         has_ended.then(|| recent.map_or(EndReason::Unknown, |(_, reason)| reason.clone()))
     }
 
-    pub(crate) fn note_idle(&mut self, sequence: u64) {
+    /// Records an idle removal, and warns if a lost member may serve another copy. To refuse the removal would let idle
+    /// children pile up after each crash of a node that never returns.
+    pub(crate) fn note_idle(&mut self, site: &Site<'_>, child: &ChildId, sequence: u64) {
         self.idle.insert(sequence);
+        if !self.has_warned
+            && !site.quorum.is_leased()
+            && let Some(lost) = site.quorum.lost_members().pop()
+        {
+            self.has_warned = true;
+            tracing::warn!(
+                hub = %site.config.id, child = %child, lost = %lost.node,
+                "idle children are removed while a member is lost, so busy copies behind a partition will stop when \
+                 the sides meet: give the hub a majority quorum, or forget the member if it is gone for good"
+            );
+        }
+    }
+
+    pub(crate) fn note_lost_member(&mut self) {
+        self.has_warned = false;
     }
 
     /// Records the end of an instance, and returns the reason. `stop` is the order that has caused the end, if any.

@@ -4,6 +4,7 @@
 #![allow(dead_code, reason = "each test file uses a part of it")]
 
 pub(crate) mod build;
+pub(crate) mod log;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
