@@ -34,8 +34,8 @@ impl Node {
             let Effect::Send { to, message: Packet(message), .. } = effect else { continue };
             if let Message::Hub { hub, body } = &*message {
                 let speaks = |relay: &NodeId| self.hubs.get(hub).map_or(version::OLDEST, |hub| hub.protocol_of(relay));
-                // The hub repeats its hello when the link opens. A hub without peers cannot wait that long: its search
-                // would end, and the hub would found a second cluster.
+                // The hub repeats its hello when the link opens. A hub that knows only joiners cannot wait that long:
+                // its search would end, and the hub would found a second cluster.
                 let waits = matches!(body, HubMessage::Hello(hello) if hello.answer)
                     && self.membership.expects_link(to)
                     && !self.hubs.get(hub).is_some_and(|hub| hub.peers().is_sought(to, self.now));

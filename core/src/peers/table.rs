@@ -64,9 +64,10 @@ impl Peers {
         self.values().filter(|peer| peer.is_accepted() || now < peer.since + wait).count()
     }
 
-    /// Whether no peer shares the hub, and the first hello to `member` has timed out.
+    /// Whether no accepted peer has the registry, and the first hello to `member` has timed out.
     pub(crate) fn is_sought(&self, member: &Member, now: Time) -> bool {
-        self.of(member).is_some_and(|peer| now >= peer.since + HELLO_MIN) && !self.values().any(Peer::is_accepted)
+        self.of(member).is_some_and(|peer| now >= peer.since + HELLO_MIN)
+            && !self.accepted().any(Peer::has_declared_set)
     }
 
     /// The median time that the peers take to answer. Load raises the median, and a single failure does not.
