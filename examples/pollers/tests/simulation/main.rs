@@ -16,7 +16,7 @@ const SITE: &str = "site:4000";
 const DEVICES: [&str; 3] = ["dev0", "dev1", "dev2"];
 
 async fn site(host: Host) -> std::io::Result<()> {
-    Site::clone(&host.shared()).serve(TcpListener::bind("0.0.0.0:4000").await?).await
+    Site::clone(&host.shared::<Site>()).serve(TcpListener::bind("0.0.0.0:4000").await?).await
 }
 
 fn service() -> Simulation {
