@@ -109,6 +109,10 @@ impl Contract {
         }
     }
 
+    pub(super) fn is_whole(&self) -> bool {
+        self.is_whole
+    }
+
     pub(super) fn is_ready(&self, machine: usize) -> bool {
         matches!(self.seats[machine], Seat::Ready(..))
     }

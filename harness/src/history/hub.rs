@@ -41,6 +41,7 @@ pub(crate) struct HubHistory {
     judges_children: bool,
     /// Since when a node has waited for a callback of each instance.
     awaited: BTreeMap<Key, Duration>,
+    view_hashes: BTreeMap<usize, u64>,
     states: States,
 }
 
@@ -68,9 +69,21 @@ pub(super) fn node(machine: usize) -> NodeId {
 
 impl HubHistory {
     pub(super) fn new(id: HubId, size: usize, judges_children: bool) -> Self {
-        let (requests, instances, ordinary, children, awaited, states) = Default::default();
+        let (requests, instances, ordinary, children, awaited, view_hashes, states) = Default::default();
         let (contract, checker) = (Contract::new(size), Checker::new(OF_HUB));
-        Self { id, contract, requests, instances, ordinary, checker, children, judges_children, awaited, states }
+        Self {
+            id,
+            contract,
+            requests,
+            instances,
+            ordinary,
+            checker,
+            children,
+            judges_children,
+            awaited,
+            view_hashes,
+            states,
+        }
     }
 
     pub(super) fn has_judged(&self, check: Check) -> bool {
@@ -211,6 +224,7 @@ impl HubHistory {
     }
 
     pub(super) fn effects(&mut self, world: &World, machine: usize, node: &Node, effects: &Effects) {
+        self.mind_suspicions(world, machine, node);
         for effect in effects.iter() {
             self.states.effect(world, machine, node, &self.id, effect);
             self.effect(world, machine, node, effect);
@@ -346,6 +360,16 @@ impl HubHistory {
     fn checks(&mut self, world: &World) -> Vec<Check> {
         self.mind_slow_callbacks(world);
         if self.judges_children { self.contract.checks(world.now()) } else { Vec::new() }
+    }
+
+    /// A node that drops a live member shows an unhealthy network, also if the test has used the simulator's own faults.
+    fn mind_suspicions(&mut self, world: &World, machine: usize, of: &Node) {
+        let Some(core) = of.hub(&self.id).filter(|_| self.contract.is_whole()) else { return };
+        if self.view_hashes.insert(machine, core.view_hash()) != Some(core.view_hash())
+            && core.view().len() < world.size
+        {
+            self.contract.disturb();
+        }
     }
 
     fn mind_slow_callbacks(&mut self, world: &World) {
