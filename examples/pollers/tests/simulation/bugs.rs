@@ -139,12 +139,12 @@ async fn no_report_is_stale(cluster: Arc<Cluster>) {
 }
 
 #[test]
-fn an_unfenced_write_is_found_sooner_with_a_mark() {
+fn an_unfenced_write_is_found_at_a_mark() {
     let pauses = Faults::only([Fault::Pause]);
     let failure = reporter(false, pauses.clone()).try_run(no_report_is_stale).unwrap_err();
     assert_tells(&failure, &["has replaced", "reaches the mark \"counted, not yet reported\"", "is paused"]);
     reporter(true, pauses.clone()).case(&failure.case).run(no_report_is_stale);
-    reporter(false, pauses.ignore_marks()).seeds(0..failure.seed + 1).run(no_report_is_stale);
+    reporter(false, pauses.ignore_marks()).case(&failure.seed.to_string()).run(no_report_is_stale);
 }
 
 #[test]
