@@ -27,7 +27,7 @@ impl Waiter {
 
 #[tokio::test]
 async fn a_call_and_a_helper_may_have_names_of_the_library() {
-    let (_node, hub) = super::start(process_hub::HubBuilder::child::<Waiter>).await;
+    let (_node, hub): (_, Hub) = super::start(process_hub::HubBuilder::child::<Waiter>).await;
     let waiter = hub.get_or_start::<Waiter>("w", ()).await.unwrap().with_timeout(super::TIMEOUT);
     assert_eq!(waiter.with_backpressure().await.unwrap(), 3);
 }
