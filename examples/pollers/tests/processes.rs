@@ -1,6 +1,7 @@
 //! Three processes on loopback: through moves, aborted moves and a roll, no reading is lost and no connection is refused.
 
 #![cfg(unix)]
+#![allow(clippy::disallowed_types, reason = "real processes run on the real clock")]
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
