@@ -169,8 +169,9 @@ impl Draft {
     pub(super) fn has_room_for_result(&self, output: &[u8], step: &Step<'_>) -> bool {
         let growth = Pending::growth(output);
         if self.may_spill(step) {
-            // Rule 39: replies arrive even while no turn may begin.
-            return growth == 0 || self.unwritten.0 < step.sizes().unwritten + step.sizes().record;
+            // Rule 39: replies arrive even while no turn may begin, up to a record's size beyond the limit of turns.
+            let (size, sizes) = (self.unwritten.0, step.sizes());
+            return growth == 0 || size < sizes.unwritten || size + growth <= sizes.unwritten + sizes.record;
         }
         let limit = if self.has_large_result() { Claimant::Explanation.limit(step) } else { 2 * step.sizes().record };
         growth == 0 || self.record.size() + growth <= limit
