@@ -142,8 +142,8 @@ impl Hub {
         self.disk.answer_due(step, END_OF_TIME);
         self.migrations.report_unproven(step, site!(self));
         self.reconcile_named(step);
-        // The stops of a rollback must precede `Bye`, whatever the rate limit.
-        self.sync.hurry();
+        // The stops of a rollback must precede `Bye`, however long the next broadcast would wait.
+        self.sync.broadcast(step, own!(self), &mut self.peers, &mut self.outbox);
         self.sync.hurry_acks();
         self.sync.flush(step, own!(self), &mut self.peers, &mut self.outbox);
         // Even a locked node may have been granted a lease, for which the members would otherwise wait.

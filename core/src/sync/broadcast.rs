@@ -63,7 +63,8 @@ impl Synchronizer {
         self.acks.send(step, peers);
     }
 
-    fn broadcast(&mut self, step: &mut Step<'_>, own: &Own<'_>, peers: &mut Peers, outbox: &mut Outbox) {
+    /// Sends the pending changes at once, and the next part of each listing.
+    pub(crate) fn broadcast(&mut self, step: &mut Step<'_>, own: &Own<'_>, peers: &mut Peers, outbox: &mut Outbox) {
         if !outbox.is_empty() {
             let gossip = own.config.synchronization.passes_on();
             let (awaited, mut batches) = (outbox.is_awaited(), outbox.take());

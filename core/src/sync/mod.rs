@@ -94,11 +94,6 @@ impl Synchronizer {
         self.acks.hurry();
     }
 
-    /// Resets the rate limit, so that the next broadcast is sent at once.
-    pub(crate) fn hurry(&mut self) {
-        self.pace = outbox::Pace::default();
-    }
-
     /// Drops the comparisons with a member that is gone, and stops sending it the listing of this node's instances.
     pub(crate) fn forget(&mut self, node: &NodeId) {
         self.pulls.forget(node);

@@ -164,6 +164,21 @@ fn leave_deadline_rolls_back_open_starts() {
     assert_eq!((net.0.machines[1].live().count(), net.0.machines[1].killed), (0, 0));
 }
 
+/// Changes gather while the only peer lags, and the leave's deadline comes first.
+#[test]
+fn a_rollback_at_the_leave_deadline_reaches_a_slow_peer() {
+    let mut net = Net::new(&["n1", "n2"]);
+    net.open("n1");
+    net.open("n2");
+    net.0.pause(1, Duration::from_millis(1_200));
+    let options = StartOptions { on_failure: OnFailure::Rollback, ..StartOptions::default() };
+    net.request("n1", Request::Start { hub: hub_id(), children: vec![spec("c"), spec(HANGS)], options });
+    net.0.run(Duration::from_millis(600));
+    net.request("n1", Request::Leave { deadline: Duration::from_millis(300) });
+    net.0.run(Duration::from_secs(20));
+    assert_eq!(net.node("n2").hub(&hub_id()).unwrap().registry().lookup(&id("c")), None);
+}
+
 /// `last_copies` reports how many children a leave would stop, and why each other node cannot take them.
 #[test]
 fn last_copies_are_reported_before_a_node_leaves() {
