@@ -427,7 +427,9 @@ impl Node {
                 self.own_boots = [boot, self.own_boots[0], self.own_boots[1]];
                 return Some(HubInput::Raised(self.member().clone()));
             }
-            Fact::LinkUp(member) | Fact::DoubtEnded(member) => return Some(HubInput::Reachable(member)),
+            Fact::LinkUp(member) | Fact::DoubtEnded(member) | Fact::GraceEnded(member) => {
+                return Some(HubInput::Reachable(member));
+            }
             Fact::Congested(member) => return Some(HubInput::Congested(member)),
             Fact::Drained(member) => return Some(HubInput::Drained(member)),
             // A lost link also ends its congestion, since a relay may offer another route.

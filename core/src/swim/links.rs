@@ -316,7 +316,9 @@ impl Membership {
         self.sought.remove(addr);
         let mut here = Vec::new();
         for (node, name) in self.names.iter_mut().filter(|(_, name)| name.id.addr == *addr && name.link.is_none()) {
-            name.expected.take_if(|_| matches!(reason, DialFailure::Refused | DialFailure::Unreachable));
+            if matches!(reason, DialFailure::Refused | DialFailure::Unreachable) {
+                facts.extend(name.end_grace());
+            }
             here.push(node.clone());
         }
         match reason {

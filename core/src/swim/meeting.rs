@@ -4,9 +4,11 @@
 //! neither node sends its hello through a relay. Both would only repeat work, and most of all on busy machines. So the
 //! period follows the time that dials take, and restarts with each expected link that opens.
 
+use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Due, Membership};
+use super::names::Name;
+use super::{Due, Fact, Membership};
 use crate::id::{Member, NodeId};
 use crate::time::Time;
 
@@ -35,6 +37,13 @@ impl Meeting {
     }
 }
 
+impl Name {
+    /// Ends the grace period, although no link has opened.
+    pub(super) fn end_grace(&mut self) -> Option<Fact> {
+        self.expected.take().map(|_| Fact::GraceEnded(self.id.member()))
+    }
+}
+
 impl Membership {
     /// Whether the link to a member that has just come up is probably about to open.
     pub(crate) fn expects_link(&self, member: &Member) -> bool {
@@ -54,14 +63,14 @@ impl Membership {
     }
 
     /// Extends the grace period of a member, or ends the period and dials the member.
-    pub(super) fn review_grace(&mut self, node: NodeId) {
+    pub(super) fn review_grace(&mut self, node: NodeId, facts: &mut Vec<Fact>) {
         let factor = self.timeout_factor();
         let Some(name) = self.names.get_mut(&node) else { return };
         let Some(until) = name.expected.map(|since| self.meeting.grace_until(since, factor)) else { return };
         if until > self.now {
             self.queue.push(until, Due::Grace(node));
         } else {
-            name.expected = None;
+            facts.extend(name.end_grace());
             self.dials.at(&name.id.addr, self.now, &mut self.queue);
         }
     }

@@ -65,6 +65,8 @@ pub(crate) enum Fact {
     LinkUp(Member),
     /// This node no longer doubts its boot. Its hubs have missed the messages on the open link to this member.
     DoubtEnded(Member),
+    /// The expected link to a member has not opened. The hellos that have waited for the link may now take a relay.
+    GraceEnded(Member),
     /// The link to a member has closed. The last messages sent on it may be lost.
     LinkDown(Member),
     /// The link to a member is congested and drops outgoing messages for now.
@@ -360,7 +362,7 @@ impl Membership {
             match due {
                 Due::Swim(timer) => self.protocol_timer(timer),
                 Due::Dial(addr) => self.dial(&addr, facts),
-                Due::Grace(node) => self.review_grace(node),
+                Due::Grace(node) => self.review_grace(node, facts),
                 Due::Beat => self.beat(facts),
                 Due::Doubt => self.resolve_doubt(facts),
                 Due::Announce => self.announce_all(),

@@ -84,6 +84,7 @@ impl Detector {
             }
             Fact::LinkUp(member) => assert!(self.linked.insert(member.clone()), "{me}: {member} linked twice"),
             Fact::DoubtEnded(member) => assert!(self.linked.contains(&member), "{me}: {member} is not linked"),
+            Fact::GraceEnded(member) => assert!(!self.linked.contains(&member), "{me}: {member} is linked"),
             Fact::LinkDown(member) => assert!(self.linked.remove(&member), "{me}: {member} was not linked"),
             Fact::Raised(boot) => {
                 assert_eq!(me.boot, boot);
