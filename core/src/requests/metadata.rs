@@ -128,6 +128,11 @@ impl MetadataChanges {
         let number = self.queued.pop_first()?;
         let decided = self.open.get(&number)?.decide(site);
         let (dot, metadata) = decided.map_err(|error| self.answer(step, number, |_| Err(error))).ok()?;
+        // Unchanged metadata stays in the form that older releases can read.
+        if metadata.floor == 0 && metadata.entries.iter().all(|entry| entry.version == 0) {
+            self.answer(step, number, |_| Ok(()));
+            return None;
+        }
         let open = self.open.get_mut(&number)?;
         outbox.count_op();
         outbox.metadata(site.registry, &open.key.id, dot, metadata.clone().into());

@@ -248,3 +248,11 @@ proptest! {
         prop_assert!(world.hubs.values().all(|hub| hub.registry().digest(true) == world.hubs["n1"].registry().digest(true)));
     }
 }
+
+#[test]
+fn a_change_without_effect_leaves_the_way_back_open() {
+    let mut world = cluster();
+    change(&mut world, "n1", remove("absent")).unwrap();
+    assert_eq!(agreed(&world), tag("red"));
+    assert!(world.hubs.values().all(|hub| !hub.registry().has_changed_metadata()));
+}
