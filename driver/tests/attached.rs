@@ -208,6 +208,7 @@ mod alone {
 
     impl Child for Idle {
         const KIND: &'static str = "idle";
+        const MAILBOX_CAPACITY: Option<u32> = Some(2);
         type Args = ();
         type Message = ();
         type Reply = ();
@@ -231,6 +232,13 @@ mod alone {
 
     fn items(child: &mut TestChild<Idle>) -> Vec<Option<u64>> {
         child.with(|idle, _| idle.items.clone())
+    }
+
+    #[test]
+    #[should_panic(expected = "the mailbox is full")]
+    fn a_cast_to_a_full_mailbox_fails_the_test() {
+        let mut child = idle();
+        (0..4).for_each(|_| child.cast(()));
     }
 
     #[test]

@@ -128,6 +128,24 @@ async fn casts_wait_for_room_in_order_and_until_their_timeout() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn steady_calls_do_not_starve_a_waiting_cast() {
+    let (nodes, _) = pair(true).await;
+    let host = desk(&nodes[0].1).await.pid().unwrap().node;
+    let (_, hub) = nodes.iter().find(|(_, hub)| hub.member().node == host).unwrap();
+    let desk = ChildRef::with_backpressure(desk(hub).await).with_timeout(millis(500));
+    let calls = join_all((0..4).map(|_| async {
+        for _ in 0..50 {
+            desk.call(Job::Work(0, 10)).await.unwrap();
+        }
+    }));
+    let cast = async {
+        sleep(millis(55)).await;
+        desk.cast(Job::Work(1, 0)).await.unwrap();
+    };
+    tokio::join!(calls, cast);
+}
+
+#[tokio::test(start_paused = true)]
 async fn waiting_casts_survive_moves_and_reach_nodes_that_take_no_offers() {
     let (nodes, handled) = pair(true).await;
     Layer::of(&nodes[0].1).serve("offer", |_, _, responder| responder.fail(ChildError::new("no such service")));

@@ -111,6 +111,8 @@ impl<C> Instances<C> {
             Effect::SetRole { hub, sequence, role, token, .. } => {
                 let running = self.all.get_mut(&(hub, sequence))?;
                 (running.instance.role, running.instance.token) = (role, token);
+                // A passive copy has seen none of the child's messages.
+                running.quiet = 0;
                 if running.serves {
                     children.serve(&mut running.child, &running.instance);
                 }

@@ -22,7 +22,7 @@ use crate::instance::progress::Progress;
 const CASTS_IN_A_ROW: u8 = 32;
 
 /// How far direct and offered casts fill a mailbox. The rest is left for calls, and for a predecessor's messages.
-pub(crate) fn room_for_casts(capacity: usize) -> usize {
+fn room_for_casts(capacity: usize) -> usize {
     (capacity / 2).max(1)
 }
 
@@ -211,7 +211,11 @@ impl Mailbox {
 
     /// Notifies the instance of its role, ahead of any queued message.
     pub(crate) fn set_role(&self, role: Role, token: Token) {
-        self.command(|commands| commands.role = Some((role, token)));
+        self.command(|commands| {
+            // A passive copy has seen none of the child's messages, so its idle time begins again.
+            self.quiet.store(0, Ordering::Relaxed);
+            commands.role = Some((role, token));
+        });
     }
 
     /// Makes the instance prepare its state after the current callback, and handle no more messages.
@@ -262,12 +266,23 @@ impl Mailbox {
         (state.queue.len(), state.capacity(capacity))
     }
 
+    /// Whether an offered cast fits. Calls do not count against the casts' half, or steady calls would keep all casts out.
+    pub(crate) fn takes_offer(&self, capacity: usize) -> bool {
+        let state = self.state();
+        let (queued, capacity) = (state.queue.len(), state.capacity(capacity));
+        let is_cast = |it: &&Letter| matches!(it, Letter::Cast(..) | Letter::Encoded(Envelope { call: None, .. }));
+        let room = room_for_casts(capacity);
+        queued < room || queued < capacity && state.queue.iter().filter(is_cast).count() < room
+    }
+
     pub(super) fn set_capacity(&self, capacity: u32) {
         self.state().capacity = NonZeroU32::new(capacity.max(2));
     }
 
     /// Counts a period of the idle timer.
     pub(super) fn count_look(&self, is_busy: bool) {
+        // Without the lock, this count could overwrite the reset of `set_role`.
+        let _state = self.state();
         let looks = if is_busy { 0 } else { self.quiet.load(Ordering::Relaxed).saturating_add(1) };
         self.quiet.store(looks, Ordering::Relaxed);
     }

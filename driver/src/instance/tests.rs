@@ -285,3 +285,12 @@ fn a_minimal_child_is_small() {
     let size = runtime.block_on(async { Alone::new().size::<Puppet>(Begin::Well) });
     assert!(size <= 384, "{size} bytes");
 }
+
+#[test]
+fn a_new_role_begins_the_idle_time_again() {
+    let mailbox = super::mailbox::Mailbox::default();
+    (0..=super::idle::LOOKS).for_each(|_| mailbox.count_look(false));
+    assert!(mailbox.is_idle());
+    mailbox.set_role(Role::Active, crate::testing::token(7));
+    assert!(!mailbox.is_idle());
+}

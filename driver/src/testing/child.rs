@@ -184,8 +184,10 @@ impl<C: Child> TestChild<C> {
         self.push(or_panic("the message cannot be sent", codec::encode(message, C::ENCODING)), call);
     }
 
+    #[track_caller]
     fn push(&self, payload: bytes::Bytes, call: Option<CallKey>) {
         let pushed = self.instance.mailbox.push(Envelope { payload, call, trace: None, shortcut: None }, usize::MAX);
+        assert!(pushed.is_ok(), "the mailbox is full: let the child work with `advance`");
         pushed.into_iter().flatten().for_each(Waker::wake);
     }
 

@@ -7,7 +7,6 @@ use process_hub_core::request::CallError as Refusal;
 use super::Children;
 use crate::error::CallError;
 use crate::instance::current::Current;
-use crate::instance::mailbox::room_for_casts;
 
 impl Children {
     /// Checks a call, or a cast that is offered. `sender` is the instance whose callback awaits the answer.
@@ -26,11 +25,12 @@ impl Children {
             local.close_route(sequence);
         }
         let instance = local.instances.get(&sequence)?;
-        let (queued, capacity) = instance.mailbox.usage(local.hub.shared().node.mailbox_capacity);
+        let usual_capacity = local.hub.shared().node.mailbox_capacity;
         if sender == Some(Current::of(&instance.mailbox)) {
+            let (queued, capacity) = instance.mailbox.usage(usual_capacity);
             return (is_call || queued >= capacity).then(|| CallError::SelfCall(to.id().clone()));
         }
-        let has_room = instance.started && instance.frozen.is_none() && queued < room_for_casts(capacity);
-        (!is_call && !has_room).then(|| Refusal::Overloaded(to.id().clone()).into())
+        let has_room = || instance.started && instance.frozen.is_none() && instance.mailbox.takes_offer(usual_capacity);
+        (!is_call && !has_room()).then(|| Refusal::Overloaded(to.id().clone()).into())
     }
 }
