@@ -105,6 +105,18 @@ fn sigterm_is_a_graceful_leave() {
     assert_eq!(with_state(&n1, "down"), Vec::<String>::new());
 }
 
+/// The leave's deadline is longer than a test waits for an exit.
+#[test]
+fn an_empty_joiner_leaves_at_once() {
+    let n1 = Node::start("n1", &[]);
+    let n2 = Node::start("n2", &["--join", &n1.listen, "--leave-timeout", "600"]);
+    n2.signal(Signal::TERM);
+    let (status, log) = n2.ended();
+    assert!(status.success(), "{status}: {log:#?}");
+    n1.ready();
+    sees(&n1, &["n1"]);
+}
+
 /// Closing a terminal sends two SIGHUPs, from the shell and the kernel. The second must not abort the leave.
 #[test]
 fn a_closed_terminal_is_a_graceful_leave() {

@@ -73,6 +73,8 @@ const STEPS: &[Step] = &[
         metadata::changes(nodes);
     }),
     ("back to protocol 6", Release::Protocol(6), |nodes| speak(nodes, 6)),
+    ("the new release, limited to protocol 6", Release::This("--max-protocol 6"), |nodes| speak(nodes, 6)),
+    ("back from the limited release", Release::Protocol(6), |nodes| speak(nodes, 6)),
     ("from protocol 6 to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
     ("back to protocol 5", Release::Protocol(5), |nodes| speak(nodes, 5)),
     ("from protocol 5 to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
