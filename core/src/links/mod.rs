@@ -11,6 +11,7 @@ mod bulk;
 mod opening;
 mod queue;
 mod stream;
+mod survey;
 mod table;
 mod weight;
 
@@ -18,12 +19,15 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::fmt;
+use core::time::Duration;
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha20Rng;
 
 pub use opening::{OpenError, Opening, Proved, holder};
 pub use queue::{Pushed, SendQueue};
+#[doc(hidden)]
+pub use survey::Survey;
 pub use table::{LinkId, OpenLink, Table};
 pub(crate) use weight::body_weight;
 
@@ -31,7 +35,7 @@ use crate::driver::{ChildEvent, DialFailure, Effect, Input, Lane, LinkEvent, Pac
 use crate::id::{Addr, Member, Pid};
 use crate::log_backoff::Troubles;
 use crate::wire::{HandshakeConfig, HandshakeError, Nonce, Peer};
-use crate::{Node, Time};
+use crate::{Node, Phase, Time};
 use stream::{Progress, Stage, Stream};
 
 /// The limit on queued outgoing bytes for one peer.
@@ -66,6 +70,9 @@ pub struct Links {
     events: VecDeque<Event>,
     jobs: VecDeque<Socket>,
     failures: Troubles,
+    survey: Survey,
+    /// The time of the survey's next dial, or of its end.
+    survey_at: Option<Time>,
     /// The time of the latest write, for the back-off of warnings.
     now: Time,
 }
@@ -105,6 +112,8 @@ impl Links {
             events: VecDeque::new(),
             jobs: VecDeque::new(),
             failures: Troubles::default(),
+            survey: Survey::default(),
+            survey_at: None,
             now: Time::ZERO,
         }
     }
@@ -118,7 +127,8 @@ impl Links {
             let (&slow, _) = strangers.find(|(_, stream)| stream.is_slow(now))?;
             self.closed(slow);
         }
-        let (config, nonce) = self.credentials(now, node);
+        self.config.set_member(node.member());
+        let (config, nonce) = self.credentials(now);
         Some(self.add(Stream::new(now, Opening::accepted(config, nonce), None, Vec::new())))
     }
 
@@ -135,17 +145,23 @@ impl Links {
                         // The handshake of the peer's next dial gives the reason.
                         return self.end(link, DialFailure::Duplicate);
                     }
-                    self.events.push_back(Event::Proved(link, peer.clone(), stream.dialled.take()));
-                    stream.stage = Stage::Open { peer, frames, queue: SendQueue::new(OUTBOUND_BYTES) };
+                    let dialled = stream.dialled.take();
+                    let queue = SendQueue::new(OUTBOUND_BYTES);
+                    stream.stage = Stage::Open { peer: peer.clone(), frames, queue };
+                    self.answered(node, dialled.as_ref().filter(|at| **at != peer.addr));
+                    self.events.push_back(Event::Proved(link, peer, dialled));
                 }
                 Err(error) => {
                     stream.closing = true;
                     let dialled = stream.dialled.take();
+                    if matches!(error, OpenError::Handshake(HandshakeError::Myself)) {
+                        self.answered(node, dialled.as_ref().filter(|at| *at != self.config.addr()));
+                    }
                     return self.rejected(dialled, &error);
                 }
             },
         }
-        let Stage::Open { peer, frames, .. } = &mut stream.stage else { return };
+        let Some(Stream { stage: Stage::Open { peer, frames, .. }, .. }) = self.streams.get_mut(&link) else { return };
         while let Some(frame) = frames.next().transpose() {
             let Ok(bytes) = frame else { return self.closed(link) };
             let from = peer.member.clone();
@@ -187,18 +203,10 @@ impl Links {
     /// Carries out [`Effect::Send`], [`Effect::Dial`] and [`Effect::Hangup`], and hands all other effects back. The
     /// exception is a call from another node's admin API, which it fails: `doctor` would take silence for a stall.
     pub fn apply(&mut self, now: Time, node: &Node, effect: Effect) -> Option<Effect> {
+        self.config.set_member(node.member());
         match effect {
             Effect::Send { to, lane, message } => self.send(to, lane, message),
-            Effect::Dial { addr } => {
-                let ((config, nonce), mut hello) = (self.credentials(now, node), Vec::new());
-                match Opening::dialled(config, nonce, &mut hello) {
-                    Ok(opening) => {
-                        let link = self.add(Stream::new(now, opening, Some(addr.clone()), hello));
-                        self.jobs.push_back(Socket::Connect(link, addr));
-                    }
-                    Err(error) => self.rejected(Some(addr), &error),
-                }
-            }
+            Effect::Dial { addr } => self.dial(now, addr),
             Effect::Hangup { member, .. } => {
                 if let Some(link) = self.table.remove(&member) {
                     self.close_when_written(link.id);
@@ -220,6 +228,9 @@ impl Links {
     /// full or not established yet. Also closes connections that have timed out.
     pub fn write(&mut self, now: Time, mut socket: impl FnMut(LinkId, &[u8]) -> usize) {
         self.now = now;
+        if self.survey_at.take_if(|at| *at <= now).is_some() {
+            self.continue_survey(now);
+        }
         let mut ended = Vec::new();
         for (link, stream) in self.streams.iter_mut() {
             if let (true, Stage::Open { peer, .. }) = (stream.write(now, |bytes| socket(*link, bytes)), &stream.stage) {
@@ -257,15 +268,47 @@ impl Links {
     #[must_use]
     pub fn next_timeout(&self) -> Option<Time> {
         let at_once = (!self.events.is_empty() || !self.jobs.is_empty()).then_some(Time::ZERO);
-        at_once.or_else(|| self.streams.values().filter_map(|stream| stream.silent_at().or(stream.deadline())).min())
+        let deadlines = self.streams.values().filter_map(|stream| stream.silent_at().or(stream.deadline()));
+        at_once.or_else(|| deadlines.chain(self.survey_at).min())
     }
 
     /// The configuration and a fresh nonce for one handshake. The driver's clock starts with its process, so `now` also
     /// gives the process's age, which decides between two processes with the same node name.
-    fn credentials(&mut self, now: Time, node: &Node) -> (HandshakeConfig, Nonce) {
+    fn credentials(&mut self, now: Time) -> (HandshakeConfig, Nonce) {
         let mut nonce = Nonce::default();
         self.nonces.fill_bytes(&mut nonce);
-        (self.config.for_member(node.member()).age(now.since(Time::ZERO)), nonce)
+        (self.config.clone().age(now.since(Time::ZERO)), nonce)
+    }
+
+    fn dial(&mut self, now: Time, addr: Addr) {
+        let ((config, nonce), mut hello) = (self.credentials(now), Vec::new());
+        match Opening::dialled(config, nonce, &mut hello) {
+            Ok(opening) => {
+                let link = self.add(Stream::new(now, opening, Some(addr.clone()), hello));
+                self.jobs.push_back(Socket::Connect(link, addr));
+            }
+            Err(error) => self.rejected(Some(addr), &error),
+        }
+    }
+
+    /// A handshake has reached a node. If that node does not advertise the dialled address, which is then `indirect`, a
+    /// joining node looks for further nodes there.
+    fn answered(&mut self, node: &Node, indirect: Option<&Addr>) {
+        if node.hubs().all(|hub| hub.phase() != Phase::Joining) {
+            self.survey = Survey::default();
+        } else if indirect.is_some_and(|at| self.survey.answered_indirectly(at, at, true)) {
+            self.survey_at = Some(Time::ZERO);
+            self.events.push_back(Event::Input(Input::Search(SearchEvent::Survey { is_running: true })));
+        }
+    }
+
+    fn continue_survey(&mut self, now: Time) {
+        let Some((_, at)) = self.survey.next_dial().filter(|_| self.survey.is_running()) else {
+            return self.events.push_back(Event::Input(Input::Search(SearchEvent::Survey { is_running: false })));
+        };
+        self.survey_at = Some(now + self.survey.pause(Duration::ZERO, self.nonces.next_u64()));
+        self.survey.dialled();
+        self.dial(now, at);
     }
 
     fn add(&mut self, stream: Stream) -> LinkId {

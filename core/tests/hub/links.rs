@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::config::NodeConfig;
-use process_hub_core::driver::{Effect, Effects, Input, LinkEvent, Packet};
-use process_hub_core::id::Boot;
+use process_hub_core::driver::{Effect, Effects, Input, LinkEvent, Packet, Request};
+use process_hub_core::id::{Boot, RequestId};
 use process_hub_core::internals::{HubMessage, Message};
 use process_hub_core::links::{LinkId, Links, Socket};
 use process_hub_core::wire::{Cookie, HandshakeConfig};
-use process_hub_core::{DialFailure, Lane, MemberState, Node, Time};
+use process_hub_core::{DialFailure, Lane, MemberState, Node, Phase, Time};
 
+use crate::world::build::config;
 use crate::world::{hub_id, node};
 
 /// One end of a stream: the address of its process, and the link id in that process.
@@ -33,6 +34,8 @@ struct Net {
     /// If set, the maximum number of bytes that a socket accepts per write.
     piece: Option<usize>,
     started: u8,
+    /// The processes to which the address `balancer` passes its next connections. The last one gets all further ones.
+    balanced: Vec<&'static str>,
 }
 
 impl Net {
@@ -109,6 +112,11 @@ impl Net {
     }
 
     fn connect(&mut self, from: End, to: &str) {
+        let to = match (to, self.balanced.len()) {
+            ("balancer", 1) => self.balanced[0],
+            ("balancer", _) => self.balanced.remove(0),
+            _ => to,
+        };
         match self.processes.get_mut(to).and_then(|there| there.links.accepted(self.now, &there.node)) {
             Some(link) => self.streams.extend([(from.clone(), (to.into(), link)), ((to.into(), link), from)]),
             None => self.processes.get_mut(&from.0).unwrap().links.refused(from.1),
@@ -189,6 +197,22 @@ fn only_one_of_two_simultaneous_namesakes_gets_a_link() {
         net.run_for(2_000);
         assert_eq!(net.saw("a", |event| matches!(event, LinkEvent::Up { .. })), 1, "{delay}");
     }
+}
+
+#[test]
+fn a_joiner_that_reaches_itself_through_a_balancer_looks_further() {
+    let mut net = Net { balanced: [["b"; 15].as_slice(), &["a"]].concat(), ..Net::default() };
+    net.start("a", "a", 5, SECRET, &[]);
+    net.start("b", "b", 5, SECRET, &["balancer"]);
+    let Process { node, links, .. } = net.processes.get_mut("b").unwrap();
+    let request = Request::open_hub(config(&[]));
+    let mut effects = Effects::new();
+    node.step(net.now, Input::Request { id: RequestId(1), request }, &mut effects);
+    effects.into_iter().for_each(|effect| drop(links.apply(net.now, node, effect)));
+    net.run_for(2_500);
+    assert_eq!(net.up("b"), 2, "the search would end without the cluster");
+    net.run_for(10_000);
+    assert_eq!((net.processes["b"].node.hub(&hub_id()).unwrap().phase(), net.streams.len()), (Phase::Ready, 2));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::time::Duration;
 use process_hub_core::Time;
 use process_hub_core::driver::SearchEvent;
 use process_hub_core::id::Addr;
-use process_hub_core::links::{OpenError, Proved};
+use process_hub_core::links::{OpenError, Proved, Survey};
 use process_hub_core::log_backoff::Troubles;
 use process_hub_core::wire::{self, HandshakeError};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -21,7 +21,6 @@ use crate::runtime::Runtime;
 use crate::session::addresses::Addresses;
 use crate::session::admission::{Admission, Eviction, Ticket};
 use crate::session::handshake::{self, Credentials, Refusal};
-use crate::session::leads::Leads;
 use crate::session::link::Link;
 use crate::session::outbox::Outbox;
 use crate::session::urgent::Urgent;
@@ -48,7 +47,7 @@ pub(crate) struct Links<R, T> {
     pub(crate) addresses: Addresses,
     /// The addresses to join.
     pub(super) seeds: Vec<Addr>,
-    leads: Mutex<Leads>,
+    survey: Mutex<Survey>,
     /// Wakes the survey when there is a new indirect address.
     pub(super) new_lead: Notify,
     next: AtomicU64,
@@ -77,7 +76,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
             news,
             addresses,
             seeds: options.join.clone(),
-            leads: Mutex::default(),
+            survey: Mutex::default(),
             new_lead: Notify::new(),
             next: AtomicU64::new(0),
             complaints: Mutex::default(),
@@ -94,8 +93,8 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         self.limits.hello_timeout.saturating_mul(factor.clamp(1, MOST_TIMEOUTS) - 1)
     }
 
-    pub(super) fn leads(&self) -> MutexGuard<'_, Leads> {
-        self.leads.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn survey(&self) -> MutexGuard<'_, Survey> {
+        self.survey.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Logs why a link with `addr` failed. If the same reason repeats, it is logged as a warning only at growing

@@ -336,7 +336,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
     async fn answered(&self, addr: &Addr, at: &Addr, own: &[&Addr]) {
         let is_direct = own.contains(&addr) || own.contains(&at) || !self.seeds.contains(addr);
         let is_searching = self.is_searching();
-        if !is_direct && self.leads().answered_indirectly(addr, at, is_searching) {
+        if !is_direct && self.survey().answered_indirectly(addr, at, is_searching) {
             // The survey must count before the answer ends a silence at this address.
             if is_searching {
                 self.report(SearchEvent::Survey { is_running: true }).await;
@@ -369,7 +369,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
 
     async fn looked_up(&self, name: &Addr, found: &io::Result<Vec<Addr>>) {
         if let Ok(found) = found {
-            let gone = self.leads().resolved(name, found);
+            let gone = self.survey().resolved(name, found);
             gone.iter().for_each(|at| self.addresses.forget(at));
         }
         let (seed, is_resolved) = (name.clone(), found.as_ref().is_ok_and(|found| !found.is_empty()));

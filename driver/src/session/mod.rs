@@ -10,7 +10,6 @@ mod admission;
 mod dial;
 mod handshake;
 pub(crate) mod keepalive;
-mod leads;
 mod link;
 pub(crate) mod outbox;
 mod shortcuts;

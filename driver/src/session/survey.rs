@@ -1,4 +1,4 @@
-//! Dials the [indirect](super::leads) addresses again and again, to find the other nodes behind a load balancer.
+//! Dials the [indirect](process_hub_core::links::Survey) addresses again and again, to find the other nodes behind a load balancer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,17 +23,17 @@ const PAUSE_UNREADY: Duration = Duration::from_secs(1);
 pub(crate) async fn survey<R: Runtime, T: Transport>(links: &Arc<Links<R, T>>) {
     links.new_lead.notified().await;
     loop {
-        let is_running = links.leads().is_surveying();
+        let is_running = links.survey().is_running();
         links.report(SearchEvent::Survey { is_running }).await;
         let usual = if links.is_ready() { links.search_period() } else { PAUSE_UNREADY };
-        let pause = links.leads().pause(usual, links.runtime.random_u64());
+        let pause = links.survey().pause(usual, links.runtime.random_u64());
         if within(&links.runtime, pause, links.new_lead.notified()).await.is_some() {
             continue;
         }
-        let next = links.leads().next_dial();
+        let next = links.survey().next_dial();
         if let Some((seed, at)) = next {
             visit(links, seed, at).await;
-            links.leads().dialled();
+            links.survey().dialled();
         }
     }
 }

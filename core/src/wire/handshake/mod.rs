@@ -124,8 +124,12 @@ impl HandshakeConfig {
     }
 
     /// A copy of this configuration for the node's current incarnation.
-    pub(crate) fn for_member(&self, member: &Member) -> Self {
-        Self { member: member.clone(), ..self.clone() }
+    pub(crate) fn set_member(&mut self, member: &Member) {
+        self.member.clone_from(member);
+    }
+
+    pub(crate) fn addr(&self) -> &Addr {
+        &self.addr
     }
 
     pub(crate) fn node(&self) -> &NodeId {
