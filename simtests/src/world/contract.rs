@@ -4,9 +4,10 @@
 //! A drawn run *signs* its contract, and the world then refuses every act that would break it. So a shrunk run keeps
 //! the premises too. A script signs none, and keeps the strongest contract that its acts allow.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use process_hub_checks::Check;
+use process_hub_core::config::Partition;
 use process_hub_core::{Hub, Phase};
 use serde::{Deserialize, Serialize};
 
@@ -87,16 +88,30 @@ pub(crate) struct Terms {
     has_formed: bool,
     /// The host that left or crashed while the cluster was whole. The others know all that it knew.
     spare: Option<HostId>,
-    /// The hosts that count towards the quorum, and have not lost the quorum's state.
-    pub(super) voters: BTreeSet<HostId>,
+    /// The hosts that counted when the cluster was last whole, each with its rule. A host is removed when it loses the
+    /// quorum's state, is forgotten or follows another rule.
+    pub(super) voters: BTreeMap<HostId, Partition>,
+    /// The number of voters that this rule needs.
+    pub(super) quorum: usize,
 }
 
 impl Terms {
     pub(super) fn new(signed: Option<Contract>, bounds: Bounds, nodes: usize) -> Self {
         let contract = signed.unwrap_or(Contract { faults: Faults::Remembered, quorum: true });
-        let (checks, voters) = (contract.checks(&bounds, nodes), BTreeSet::new());
+        let (checks, voters) = (contract.checks(&bounds, nodes), BTreeMap::new());
         let is_signed = signed.is_some();
-        Self { contract, is_signed, checks, bounds, nodes, is_whole: false, has_formed: false, spare: None, voters }
+        Self {
+            contract,
+            is_signed,
+            checks,
+            bounds,
+            nodes,
+            is_whole: false,
+            has_formed: false,
+            spare: None,
+            voters,
+            quorum: 0,
+        }
     }
 }
 
@@ -129,7 +144,7 @@ impl World {
                     self.terms.voters.remove(&host);
                 }
             }
-            Act::Forget { .. } | Act::ResetSize { .. } => self.terms.voters.clear(),
+            Act::Forget { gone, .. } => drop(self.terms.voters.remove(&gone)),
             _ => {}
         }
     }
@@ -167,8 +182,10 @@ impl World {
         };
         let is_in = |host: &HostId| self.takes_requests(*host) && self.hub(*host).is_some_and(agrees);
         if booted.len() > 1 && booted.iter().all(is_in) && first.view().len() == booted.len() {
+            let voters = booted.into_iter().filter(|host| !self.is_forgotten(*host));
+            let voters = voters.map(|host| (host, first.config().partition.clone())).collect();
+            (self.terms.voters, self.terms.quorum) = (voters, self.bounds_of(first.config()).quorum);
             (self.terms.is_whole, self.terms.has_formed, self.terms.spare) = (true, true, None);
-            self.terms.voters = booted.into_iter().collect();
         }
     }
 

@@ -76,9 +76,16 @@ impl World {
         Ok(clusters.into_iter().next().unwrap_or_default())
     }
 
-    /// Splits the serving hosts by their settings, if a host of the part cannot adopt the settings of the others.
+    /// Whether the hosts of a part have different settings in effect, and one host cannot adopt those of the others.
+    fn is_divided(&self, part: &[HostId]) -> bool {
+        let settings = part.iter().filter_map(|host| Some(self.hub(*host)?.config().shared_fields()));
+        part.iter().any(|host| self.is_held_back(*host) || self.lacks_custom_strategy(*host))
+            && settings.collect::<BTreeSet<_>>().len() > 1
+    }
+
+    /// Splits the serving hosts of a divided part by their settings.
     fn clusters(&self, part: &[HostId], mut serving: Vec<HostId>) -> Vec<Vec<HostId>> {
-        if !part.iter().any(|host| self.is_held_back(*host) || self.lacks_custom_strategy(*host)) {
+        if !self.is_divided(part) {
             return vec![serving];
         }
         // A newcomer that sees both clusters stays unready, but takes its share of the children.
@@ -97,13 +104,12 @@ impl World {
     fn is_true(&self, reason: NotReady, host: HostId, part: &[HostId]) -> bool {
         let has_quorum = || match self.hub(host).map(|hub| &hub.config().partition) {
             Some(Partition::Divergence) => true,
-            _ if self.may_have_other_settings() => false,
-            _ => (1..=part.iter().filter(|it| self.terms.voters.contains(it)).count())
-                .contains(&self.terms.bounds.quorum),
+            _ if self.is_divided(part) => false,
+            _ => (1..=part.iter().filter(|it| self.terms.voters.contains_key(it)).count()).contains(&self.terms.quorum),
         };
         match reason {
             NotReady::Leaving => self.is_forgotten(host),
-            NotReady::ConfigMismatch => self.may_have_other_settings(),
+            NotReady::ConfigMismatch => self.is_divided(part),
             NotReady::Rejected => self.hosts.iter().any(|other| other.encoding != self.hosts[host].encoding),
             NotReady::BackingOff => self.hosts[host].lives > 2,
             NotReady::Joining if self.awaits_lost_member(host, part) => true,

@@ -130,6 +130,7 @@ impl World {
         let config = viewed.then(|| hub.config().clone());
         self.watch.truth.hosts[host].is_settled = is_settled;
         let Some(config) = config else { return };
+        self.terms.voters.retain(|voter, rule| *voter != host || *rule == config.partition);
         if self.settings.last.get(&host) != Some(&config) {
             let history = &mut self.watch.truth.hosts[host].settings;
             let has_switched = history.last().is_some_and(|last| *last != digest(&config));
