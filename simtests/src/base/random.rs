@@ -20,6 +20,7 @@ pub(crate) enum Purpose {
     Trial = 14,
     Getters = 15,
     Sequels = 16,
+    Joiners = 17,
 }
 
 /// The random streams that exist once per seed; each variant's comment lists the choices that it decides. The

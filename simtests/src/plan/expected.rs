@@ -3,7 +3,7 @@
 use super::drill::Drill;
 
 /// The faults that a sweep must have seen, by the names under which they are counted.
-pub(crate) const EXPECTED: [&str; 103] = [
+pub(crate) const EXPECTED: [&str; 106] = [
     "crash",
     "silent_crash",
     "restart",
@@ -23,6 +23,9 @@ pub(crate) const EXPECTED: [&str; 103] = [
     "leave",
     "left",
     "leave_killed_midway",
+    "leave_while_searching",
+    "leave_while_founding",
+    "leave_while_awaiting_quorum",
     "slow_node",
     "congestion",
     "frame_dropped_by_congestion",
@@ -131,7 +134,10 @@ pub(crate) const EXPECTED_OF_STRATEGIES: [&str; 17] = [
 ];
 
 /// Expected faults that occur in only one of several hundred seeds. They are required only in long sweeps.
-pub(crate) const EXPECTED_IN_LONG_SWEEPS: [&str; 35] = [
+pub(crate) const EXPECTED_IN_LONG_SWEEPS: [&str; 38] = [
+    "leave_while_comparing",
+    "leave_while_looking_up",
+    "relayed_call_after_return",
     "child_defers_move",
     "lag",
     "state_write_stalled",

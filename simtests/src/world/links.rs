@@ -2,7 +2,7 @@
 
 use process_hub_core::driver::{Input, LinkEvent};
 use process_hub_core::id::{Addr, Member};
-use process_hub_core::internals::Message;
+use process_hub_core::internals::{HubMessage, Message};
 use process_hub_core::{DialFailure, Lane};
 
 use super::World;
@@ -166,6 +166,9 @@ impl World {
     /// Draws whether a relayed frame is duplicated or delayed. Returns true if it is delayed.
     fn goes_astray(&mut self, from: HostId, to: HostId, letter: &Letter) -> bool {
         self.count("relayed_frame");
+        if let Message::Relayed { origin, body: HubMessage::Call { .. }, .. } = &letter.message {
+            self.relayed_calls.insert((to, self.hosts[to].lives, origin.clone()), (from, letter.clone()));
+        }
         let mut roll = self.dice.roll(Occasion::Relay, to, node_name(from).as_str());
         let late = self.dice.is_odd(&roll, Oddity::RelayedLate, self.net_faults.relayed_late);
         if !late && !self.dice.is_odd(&roll, Oddity::RelayedTwice, self.net_faults.relayed_twice) {
@@ -174,6 +177,19 @@ impl World {
         self.count(if late { "relayed_frame_late" } else { "relayed_frame_twice" });
         self.arrives_after(roll.span(1_000, 20_000_000), to, from, letter.clone());
         late
+    }
+
+    /// Repeats the last relayed call of each caller that has returned to a host's view. Drawn repeats seldom come then.
+    pub(super) fn repeat_calls(&mut self, host: HostId, view: &[Member]) {
+        for caller in view {
+            if !self.watch.truth.hosts[host].view.contains(caller)
+                && let Some((relay, letter)) =
+                    self.relayed_calls.remove(&(host, self.hosts[host].lives, caller.clone()))
+            {
+                self.count("relayed_call_after_return");
+                self.arrives_after(1_000, host, relay, letter);
+            }
+        }
     }
 
     /// Delivers a message after `wait`, outside the link's order. Only the receiver's current incarnation gets it,

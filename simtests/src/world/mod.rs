@@ -162,6 +162,8 @@ pub(crate) struct World {
     pub(crate) history: Option<Box<Tap>>,
     /// Delayed relayed frames: receiver, its incarnation, sender and message.
     pub(crate) late: Vec<Option<(HostId, u32, HostId, Letter)>>,
+    /// The last relayed call of each caller to each host and incarnation, with its relay.
+    relayed_calls: BTreeMap<(HostId, u32, Member), (HostId, Letter)>,
     pub(crate) replies: BTreeMap<(HostId, RequestId), Reply>,
     pub(crate) keep_replies: bool,
     pub(crate) hooks: Vec<(u64, HostId, HookEvent)>,
@@ -226,6 +228,7 @@ impl World {
             trace: Trace::new(seed),
             history: None,
             late: Vec::new(),
+            relayed_calls: BTreeMap::new(),
             replies: BTreeMap::new(),
             keep_replies: false,
             hooks: Vec::new(),
@@ -309,6 +312,9 @@ impl World {
                 self.host_named(node).into_iter().for_each(|gone| self.note_act(&Act::Forget { host, gone }));
             }
             _ => {}
+        }
+        if leaves && let Some(joining) = self.joining(host) {
+            self.count(joining.counter());
         }
         if let Some(life) = self.hosts[host].life.as_mut().filter(|_| leaves) {
             life.leaving = Some(id);

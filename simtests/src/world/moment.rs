@@ -1,6 +1,7 @@
 //! Protocol steps at which a fault or a request is most likely to expose a bug.
 
 use process_hub_core::internals::HubMessage;
+use process_hub_core::{Hub, NotReady, Phase};
 
 /// A protocol step that a fault can be timed to hit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +29,46 @@ pub(crate) enum Moment {
     Call,
     /// A message of a recovery is on its way from or to this node.
     Recovery(Recovery),
+    /// The node is in this phase of joining.
+    Joining(Joining),
+}
+
+/// A phase of joining.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Joining {
+    LookingUp,
+    Searching,
+    /// The node has met only other joiners, and waits out the search with them.
+    Founding,
+    Comparing,
+    AwaitingQuorum,
+}
+
+impl Joining {
+    pub(crate) const ALL: [Self; 5] =
+        [Self::LookingUp, Self::Searching, Self::Founding, Self::Comparing, Self::AwaitingQuorum];
+
+    /// The phase of a hub that joins. `has_met` is whether its node has a link.
+    pub(super) fn of(hub: &Hub, has_met: bool) -> Option<Self> {
+        Some(match hub.readiness().err().filter(|_| hub.phase() == Phase::Joining)? {
+            NotReady::LookingUp | NotReady::LookUpFailed => Self::LookingUp,
+            NotReady::Joining if has_met => Self::Founding,
+            NotReady::Joining | NotReady::Rejected => Self::Searching,
+            NotReady::Locked | NotReady::BackingOff => Self::AwaitingQuorum,
+            _ => Self::Comparing,
+        })
+    }
+
+    /// The name under which a leave in this phase is counted.
+    pub(super) fn counter(self) -> &'static str {
+        match self {
+            Self::LookingUp => "leave_while_looking_up",
+            Self::Searching => "leave_while_searching",
+            Self::Founding => "leave_while_founding",
+            Self::Comparing => "leave_while_comparing",
+            Self::AwaitingQuorum => "leave_while_awaiting_quorum",
+        }
+    }
 }
 
 /// An exchange that follows a fault, and is over within a round trip.
@@ -82,6 +123,9 @@ impl Moment {
     pub(crate) fn lasts(self) -> u64 {
         match self {
             Moment::Boot | Moment::Leave => 2_000_000,
+            Moment::Joining(Joining::Comparing) => 1_000,
+            // The search for a cluster lasts this long.
+            Moment::Joining(_) => 3_000_000,
             Moment::Part => 200,
             Moment::Receipt | Moment::Commit => 50,
             _ => 5_000,

@@ -1,9 +1,10 @@
 //! Passes a node's state to the oracles (the simulator's checks) after each step and before each stop request.
 
+use process_hub_core::Phase;
 use process_hub_core::id::{ChildId, NodeId, RequestId};
 
 use super::World;
-use super::moment::Moment;
+use super::moment::{Joining, Moment};
 use crate::base::HostId;
 use crate::oracles::ledger;
 use crate::oracles::seen::Seen;
@@ -54,6 +55,9 @@ impl World {
         self.watch.truth.hosts[host].locked = locked;
         let is_resized = std::mem::replace(&mut life.size, size) != size;
         self.look_at_settings(host, viewed);
+        if self.want_moments && phase == Phase::Joining {
+            self.moments.extend(self.joining(host).map(|joining| (host, Moment::Joining(joining))));
+        }
         if is_resized {
             self.watch.see(self.now, &Seen::Size { host, size });
         }
@@ -63,7 +67,9 @@ impl World {
             self.watch.see(self.now, &Seen::Configured { host, config, protocol, ppm });
             let view = hub.view();
             self.terms.is_whole &= view == self.watch.truth.hosts[host].view;
-            let seen = Seen::View { host, member: life.node.member(), view: &view, hash, phase };
+            let member = &life.node.member().clone();
+            self.repeat_calls(host, &view);
+            let seen = Seen::View { host, member, view: &view, hash, phase };
             self.watch.see(self.now, &seen);
             if self.want_moments {
                 self.moments.push((host, Moment::View));
@@ -71,6 +77,11 @@ impl World {
             self.check_protocols(host);
         }
         viewed
+    }
+
+    /// The phase of joining that a host is in.
+    pub(super) fn joining(&self, host: HostId) -> Option<Joining> {
+        Joining::of(self.hub(host)?, (0..self.hosts.len()).any(|other| self.net.slot(host, other).is_some()))
     }
 
     /// Shows the oracles a lease that a step has renewed, and a view that it has confirmed.

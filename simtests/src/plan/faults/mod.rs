@@ -204,7 +204,12 @@ impl Chaos {
     pub(crate) fn run_one(&mut self, world: &mut World) -> Option<Decision> {
         let ((time, _), (fault, planned)) = self.plan.pop_first()?;
         match planned {
-            Planned::Do(act) => Some(Decision { at: time, fault, act }),
+            Planned::Do(act) => {
+                if matches!(act, Act::Boot { .. }) {
+                    self.plan_early_leave(fault);
+                }
+                Some(Decision { at: time, fault, act })
+            }
             Planned::StallAtLeaseExpiry { host, sooner } => {
                 self.fault = fault;
                 self.stall_at_lease_expiry(world, time, host, sooner);

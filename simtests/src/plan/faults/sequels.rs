@@ -6,7 +6,7 @@ use crate::base::HostId;
 use crate::base::random::{Purpose, Random};
 use crate::plan::Family;
 use crate::world::World;
-use crate::world::moment::{Moment, Recovery};
+use crate::world::moment::{Joining, Moment, Recovery};
 
 /// The fault families that may follow another fault. The last one needs disks.
 const SEQUELS: [Family; 7] = [
@@ -22,7 +22,19 @@ const SEQUELS: [Family; 7] = [
 /// The share of faults whose recovery is interrupted, in millionths. Only small runs and runs with sequels have any.
 const RELAPSES: u32 = 300_000;
 
+/// The share of boots after which a joining node leaves, in millionths. Only runs with leaves have any.
+const EARLY_LEAVES: u32 = 100_000;
+
 impl Chaos {
+    /// After a boot, sometimes lets the next node that reaches a drawn phase of joining leave in that phase.
+    pub(super) fn plan_early_leave(&mut self, fault: u32) {
+        let mut random = Random::keyed(self.seed, Purpose::Joiners, [u64::from(fault)]);
+        let leaves = self.families.contains_key(&Family::Leave) && random.chance(EARLY_LEAVES);
+        if let Some(joining) = random.pick(&Joining::ALL).filter(|_| leaves) {
+            self.await_moment(Family::Leave, Moment::Joining(joining));
+        }
+    }
+
     /// Strikes one end of an exchange by which the cluster recovers.
     pub(super) fn relapse(&mut self, world: &mut World, now: u64, host: HostId, until: u64) {
         world.count("relapse");
