@@ -34,6 +34,10 @@ struct Caller {
 struct Host {
     /// When each call was first delivered; `None` for a call that was reported as missed.
     calls: BTreeMap<CallKey, Option<u64>>,
+    /// The calls that the node has delivered or returned, also of callers outside the view.
+    delivered: BTreeSet<CallKey>,
+    /// The call among these whose frame arrives again in this step.
+    repeated: Option<CallKey>,
     /// The instance that has each unanswered call.
     owed: BTreeMap<CallKey, u64>,
     /// The calls that this step must answer.
@@ -92,7 +96,29 @@ impl Caller {
 }
 
 impl Host {
+    /// REPEAT: the frame of a delivered call has no effect when it arrives again, even after its caller was down.
+    fn see_repeats(&mut self, at: &At<'_>, event: Event<'_>) {
+        let call = match event {
+            Event::Received(from, &HubMessage::Call { number, .. }) => {
+                self.repeated = self.delivered.get(&CallKey { caller: from.clone(), number }).cloned();
+                return self.repeated.iter().for_each(|_| at.check("REPEAT", true, String::new));
+            }
+            Event::Done => return self.repeated = None,
+            Event::Effect(Effect::Deliver { call: Some(call), .. }) => call.clone(),
+            // The caller would take "not here" as a reason to send the call to another instance.
+            Event::Sent(to, &HubMessage::CallReply { number, reply: Err(CallError::NotFound(_)) }) => {
+                CallKey { caller: to.clone(), number }
+            }
+            _ => return,
+        };
+        if self.repeated.as_ref() == Some(&call) {
+            at.check("REPEAT", false, || format!("the node takes the repeated frame of {call:?} for a new call"));
+        }
+        self.delivered.insert(call);
+    }
+
     fn see(&mut self, at: &At<'_>, event: Event<'_>) {
+        self.see_repeats(at, event);
         match event {
             Event::Effect(Effect::Deliver { sequence, call: Some(call), .. }) if at.has_member(&call.caller) => {
                 let is_missed = self.calls.entry(call.clone()).or_insert(Some(at.truth.now)).is_none();

@@ -26,6 +26,8 @@ struct Party {
     received: BTreeMap<(u64, ChildId), (BTreeSet<u64>, usize)>,
     /// The sequence number of each child's last instance.
     last: BTreeMap<ChildId, u64>,
+    /// The highest sequence number of each child's rows that the node has sent, and of those that it has removed.
+    rows: BTreeMap<ChildId, (u64, u64)>,
     /// The tick at which the node last sent a change of its claim on each child.
     claimed: BTreeMap<ChildId, u64>,
     /// The number of the last grant that the node has sent, and its withdrawals that have not arrived yet.
@@ -80,12 +82,13 @@ impl Checks {
         });
     }
 
-    /// GRANTED: a grant begins one instance. A restart needs no grant, since its claim has lasted.
+    /// GRANTED: a grant begins one instance. A restart needs no grant, if its claim has lasted.
     fn begins(&mut self, at: &At<'_>, spec: &ChildSpec) {
         let (own, id) = (at.own(&mut self.nodes), &spec.id);
         let restarts =
             |last: &u64| at.instance(*last).is_none_or(|it| it.stopping.is_none() || it.standby && it.up.is_none());
-        if own.last.get(id).is_some_and(restarts) {
+        let has_lapsed = |last: &u64| own.rows.get(id).is_some_and(|(sent, gone)| gone >= sent.max(last));
+        if own.last.get(id).is_some_and(|last| restarts(last) && !has_lapsed(last)) {
             return;
         }
         match own.received.get_mut(&(at.node.hash, id.clone())) {
@@ -98,6 +101,11 @@ impl Checks {
     fn sent(&mut self, at: &At<'_>, batch: &Batch) {
         let changed = batch.rows.iter().map(|row| &row.id).chain(batch.gone.iter().map(|gone| &gone.id));
         at.own(&mut self.nodes).claimed.extend(changed.map(|id| (id.clone(), at.record.tick)));
+        let rows = batch.rows.iter().map(|row| (&row.id, row.sequence, 0));
+        for (id, sent, gone) in rows.chain(batch.gone.iter().map(|gone| (&gone.id, 0, gone.sequence))) {
+            let highest = at.own(&mut self.nodes).rows.entry(id.clone()).or_default();
+            *highest = (highest.0.max(sent), highest.1.max(gone));
+        }
         for grant in &batch.grants {
             let own = at.own(&mut self.nodes);
             if grant.number <= own.issued {

@@ -5,12 +5,9 @@ use process_hub_core::driver::{Effect, Input, Reply, Request};
 use process_hub_core::id::Member;
 use process_hub_core::internals::HubMessage;
 
-use super::{At, Event};
+use super::{At, Event, RECENT};
 use crate::base::{SECOND, micros};
 use crate::oracles::seen::Seen;
-
-/// No failure detector gives a peer up this soon after its message.
-const RECENT: u64 = SECOND / 10;
 
 #[derive(Debug, Default)]
 pub(super) struct Checks {

@@ -8,6 +8,7 @@ mod declared;
 mod gaps;
 mod grants;
 mod handover;
+mod joiners;
 mod locked;
 mod members;
 mod placement;
@@ -30,22 +31,25 @@ use process_hub_core::internals::{HubMessage, Message};
 use process_hub_core::spec::ChildSpec;
 use record::{Node, Record};
 
-use crate::base::HostId;
+use crate::base::{HostId, SECOND};
 use crate::oracles::seen::{Seen, Violation};
 use crate::oracles::truth::{Instance, Truth};
 
 /// The names of the checks.
-pub const STEPS: [&str; 46] = [
+pub const STEPS: [&str; 51] = [
     "ACK",
     "BALLOT",
     "CLAIMS",
     "CLOSE",
     "COMMIT",
     "COPIES",
+    "CROSSED",
     "DEFER",
     "DOT",
+    "EMPTY",
     "EPOCH",
     "FENCE",
+    "FIRST",
     "GAP",
     "GENERATION",
     "GOODBYE",
@@ -67,6 +71,7 @@ pub const STEPS: [&str; 46] = [
     "RECORDED",
     "RELEASE",
     "REMOVED",
+    "REPEAT",
     "REPLY",
     "REPORT",
     "RESEND",
@@ -75,6 +80,7 @@ pub const STEPS: [&str; 46] = [
     "ROUND",
     "SHRINK",
     "STAYS",
+    "STREAM",
     "TICKET",
     "TOKEN",
     "UNFIT",
@@ -85,17 +91,21 @@ pub const STEPS: [&str; 46] = [
 ];
 
 /// The checks that seldom have a case to judge, each with the smallest sweep, in seeds, that must give it one.
-pub(crate) const RARE_STEPS: [(&str, u64); 9] = [
+pub(crate) const RARE_STEPS: [(&str, u64); 10] = [
     ("CLOSE", 1_000),
     ("GROW", 1_000),
     ("LONE", 1_000),
     ("PROVEN", 1_000),
+    ("REPEAT", 1_000),
     ("REPORT", 1_000),
     ("RESUME", 5_000),
     ("SHRINK", 1_000),
     ("UNFIT", 1_000),
     ("WISH", 1_000),
 ];
+
+/// No failure detector gives a peer up this soon after its message.
+const RECENT: u64 = SECOND / 10;
 
 /// An event at one node. A relayed message counts as sent by its origin, and as received by its last receiver.
 #[derive(Clone, Copy, Debug)]
@@ -218,6 +228,7 @@ pub(crate) struct Proofs {
     conflicts: conflicts::Checks,
     gaps: gaps::Checks,
     grants: grants::Checks,
+    joiners: joiners::Checks,
     members: members::Checks,
     streams: streams::Checks,
     unfit: unfit::Checks,
@@ -234,6 +245,7 @@ impl Proofs {
         self.declared.see(at, event);
         self.streams.see(at, event);
         self.calls.see(at, event);
+        self.joiners.see(at, event);
         self.members.see(at, event);
         self.grants.see(at, event);
         self.unfit.see(at, event);

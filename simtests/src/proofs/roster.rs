@@ -36,6 +36,8 @@ struct Entry {
     /// The members that have voted for the node.
     witnesses: BTreeSet<Process>,
     has_voted: bool,
+    /// The epoch on the node's disk, until the node first asks for a lease.
+    saved_epoch: Option<u32>,
     /// The last list of names that the node has sent, and the highest epoch that it has sent or received.
     memory: WireMemory,
     highest_epoch: u32,
@@ -74,12 +76,19 @@ fn count<'a>(answers: impl Iterator<Item = &'a Answer>) -> usize {
 }
 
 impl Checks {
+    /// Stands for a disk with promises, which only a real node can write.
+    #[cfg(test)]
+    pub(super) fn inherit(&mut self, process: Process) {
+        self.nodes[process].saved_epoch = Some(0);
+    }
+
     pub(super) fn see(&mut self, at: &At<'_>, event: Event<'_>) {
         let (node, own) = (at.node, at.own(&mut self.nodes));
         own.departure.see(at, event);
         match event {
             Event::Input(Input::Disk { last: Some(state), .. }) => {
                 own.inherits = state.promised_by();
+                own.saved_epoch = state.promised().map(|(known, _)| known.epoch);
             }
             Event::Input(Input::Request { request: Request::ResetClusterSize { .. }, .. }) => own.may_found = true,
             Event::Input(&Input::Link(LinkEvent::Up { known: Some(boot), .. })) if !own.has_joined => {
@@ -99,6 +108,9 @@ impl Checks {
                     } else if !std::mem::replace(&mut own.has_voted, true) {
                         own.check_first_vote(at, to);
                     }
+                }
+                if let &HubMessage::LeaseAsk { ballot, known, .. } = body {
+                    own.check_first_round(at, ballot, known.epoch);
                 }
                 own.sent(at, body);
             }
@@ -184,6 +196,15 @@ impl Entry {
             at.check("GROW", self.witnesses.len() >= needed || node.rules.len() > 1, || {
                 format!("it votes for {to}, and {} of {needed} members know its name", self.witnesses.len())
             });
+        }
+    }
+
+    /// FIRST: a node that has its promises from its disk asks for its first lease in a confirming round. A node that
+    /// finds its name dropped in a later epoch, or its disk stale after F, reads from a quorum instead.
+    fn check_first_round(&mut self, at: &At<'_>, ballot: u64, epoch: u32) {
+        let counts = self.saved_epoch.take() == Some(epoch) && at.truth.now < at.node.booted + at.node.fence();
+        if counts && at.node.is_guarded() && at.node.rules.len() == 1 {
+            at.check("FIRST", ballot > 0, || "the restarted node asks for a lease before a confirming round".into());
         }
     }
 

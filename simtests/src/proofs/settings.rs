@@ -1,17 +1,21 @@
-//! "Settings": when a node writes a new generation.
+//! "Settings": which settings prevail, and when a node writes a new generation.
 
 use std::collections::BTreeSet;
 
+use process_hub_core::Phase;
 use process_hub_core::driver::{Input, Request};
 use process_hub_core::hashing::stable_hash;
 use process_hub_core::id::Member;
-use process_hub_core::internals::HubMessage;
+use process_hub_core::internals::{HubMessage, WireTerms};
+use process_hub_core::steering::Steer;
 
 use super::{At, Event};
 
 #[derive(Debug, Default)]
 pub(super) struct Checks {
     nodes: Vec<Register>,
+    /// Whether an operator has forgotten a node or reset the size, after which a lost node need not count.
+    has_written_off: bool,
 }
 
 #[derive(Debug, Default)]
@@ -20,7 +24,18 @@ struct Register {
     wishes: BTreeSet<(Member, u64)>,
     /// Whether this step handles a hello or an operator's order, which may bring other settings.
     may_adopt: bool,
-    generation: Option<u64>,
+    /// The highest rank that the node has sent, or has received from a member.
+    rank: Option<Rank>,
+    offered: Option<(Member, Option<Rank>)>,
+    /// The ready members of the node's views so far.
+    met: BTreeSet<Member>,
+}
+
+/// The generation of settings, how many members have had them, and how many nodes wish for them.
+type Rank = (u64, u32, u32);
+
+fn rank(terms: &WireTerms) -> Option<Rank> {
+    Some((terms.generation?, terms.reach, terms.votes))
 }
 
 fn digest(fields: &[(impl AsRef<str>, impl AsRef<str>)]) -> u64 {
@@ -29,7 +44,8 @@ fn digest(fields: &[(impl AsRef<str>, impl AsRef<str>)]) -> u64 {
 }
 
 impl Checks {
-    /// WISH: a node changes the settings by itself only to values that all members have wished for.
+    /// WISH: a node changes the settings by itself only to values that all members have wished for, and only if
+    /// the members outnumber the nodes that the node has lost.
     pub(super) fn see(&mut self, at: &At<'_>, event: Event<'_>) {
         let (node, own) = (at.node, at.own(&mut self.nodes));
         match event {
@@ -40,20 +56,40 @@ impl Checks {
                     digest(if terms.wished.is_empty() { &terms.shared } else { &terms.wished }),
                 ));
                 own.may_adopt = true;
+                own.offered = hello.known.is_none().then(|| (from.clone(), rank(terms)));
             }
-            Event::Input(Input::Request { request: Request::Steer { .. }, .. }) => own.may_adopt = true,
-            // GENERATION: the generation in a node's hellos never falls.
+            Event::Input(Input::Request { request: Request::Steer { act, .. }, .. }) => {
+                own.may_adopt = true;
+                self.has_written_off |= matches!(act, Steer::Forget { .. });
+            }
+            Event::Input(Input::Request { request: Request::ResetClusterSize { .. }, .. }) => {
+                self.has_written_off = true
+            }
+            // GENERATION: a node's hellos have no lower rank than its earlier ones, or than those of its members.
             Event::Sent(_, HubMessage::Hello(hello)) => {
-                let before = std::mem::replace(&mut own.generation, hello.terms.generation);
-                at.check("GENERATION", before <= own.generation, || {
-                    format!("the node goes back from generation {before:?}")
+                let before = std::mem::replace(&mut own.rank, rank(&hello.terms));
+                at.check("GENERATION", before <= own.rank, || {
+                    format!("the node goes from {before:?} to {:?}", own.rank)
                 });
             }
             Event::Done => {
+                if let Some((_, rank)) = own.offered.take().filter(|(from, _)| at.has_member(from)) {
+                    own.rank = own.rank.map(|own| own.max(rank.unwrap_or(own)));
+                }
+                let is_ready = |it: &&Member| {
+                    at.truth.host_of(it).is_some_and(|it| at.truth.hosts[it].phase == Some(Phase::Ready))
+                };
+                if node.hash != node.hash_before {
+                    own.met.extend(node.view.iter().filter(is_ready).cloned());
+                }
                 let is_author = !std::mem::take(&mut own.may_adopt) && node.has_switched;
                 let Some(next) = node.config.as_ref().filter(|_| is_author).map(|it| it.shared_fields()) else {
                     return;
                 };
+                let lost = own.met.iter().filter(is_ready).filter(|member| !node.view.contains(member)).count();
+                at.check("WISH", lost < node.view.len() || self.has_written_off, || {
+                    format!("the node changes the settings in {:?}, without {lost} nodes", node.view)
+                });
                 for (member, _) in node.others(at.record) {
                     let has_wished = own.wishes.contains(&(member.clone(), digest(&next)));
                     at.check("WISH", has_wished, || format!("it imposes {next:?} on {member}"));

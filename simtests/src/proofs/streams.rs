@@ -1,16 +1,38 @@
-//! "Streams": the order of batches, and the batches whose acknowledgement may wait.
+//! "Streams": when a stream begins again, the order of batches, and the batches whose acknowledgement may wait.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use process_hub_core::id::Member;
-use process_hub_core::internals::{Batch, HubMessage, Prompt};
+use process_hub_core::internals::{Batch, Hello, HubMessage, Prompt, Snapshot};
 
 use super::record::Process;
-use super::{At, Event};
+use super::{At, Event, RECENT};
 
 #[derive(Debug, Default)]
 pub(super) struct Checks {
     nodes: Vec<BTreeMap<Process, Inbound>>,
+    outbound: Vec<BTreeMap<Member, Outbound>>,
+    /// The sender of the hello without a position that this step handles, and the epoch of the stream to that sender.
+    greeted: Option<(Member, Greeted)>,
+}
+
+#[derive(Debug)]
+enum Greeted {
+    Keeps(u32),
+    Ends(u32),
+}
+
+/// The newest stream to one member.
+#[derive(Debug, Default)]
+struct Outbound {
+    epoch: u32,
+    began: u64,
+    /// The highest epoch that the member has acknowledged in any way, and in a message of its own.
+    answered: u32,
+    acknowledged: u32,
+    /// The highest epoch that must not continue.
+    ended: u32,
+    has_grants: bool,
 }
 
 /// The batches that have arrived from one process.
@@ -28,6 +50,7 @@ impl Checks {
     }
 
     pub(super) fn see(&mut self, at: &At<'_>, event: Event<'_>) {
+        self.see_beginnings(at, event);
         match event {
             Event::Received(from, &HubMessage::Batch { epoch, number, .. }) => {
                 let Some(inbound) = self.inbound(at, from) else { return };
@@ -42,6 +65,65 @@ impl Checks {
             }
             Event::Sent(to, &HubMessage::BatchAck { epoch, number, .. }) => self.check_order(at, to, epoch, number),
             Event::Sent(_, HubMessage::Batch { batch, .. }) if batch.prompt != Prompt::All => check_deferral(at, batch),
+            _ => {}
+        }
+    }
+
+    /// STREAM: a stream begins with a listing. A stream ends when its receiver has acknowledged a part, and then shows
+    /// no position. CROSSED: a hello that has only crossed the beginning of a stream ends nothing.
+    fn see_beginnings(&mut self, at: &At<'_>, event: Event<'_>) {
+        let streams = at.own(&mut self.outbound);
+        match event {
+            Event::Sent(to, HubMessage::Batch { epoch, number, batch }) => {
+                let out = streams.entry(to.clone()).or_default();
+                let is_listing = *number > 0 || batch.snapshot != Snapshot::Not;
+                at.check("STREAM", is_listing, || format!("the stream to {to} begins without a listing"));
+                at.check("STREAM", *epoch > out.ended, || format!("the node continues a stream that {to} has dropped"));
+                out.has_grants |= !batch.grants.is_empty();
+                if out.epoch < *epoch {
+                    (out.epoch, out.began) = (*epoch, at.truth.now);
+                }
+            }
+            // The node has dropped the member itself, and with the member its stream.
+            Event::Sent(to, HubMessage::Hello(hello)) if hello.told == (0, 0) => {
+                streams.get_mut(to).into_iter().for_each(|out| out.answered = out.epoch);
+            }
+            Event::Received(from, body) => {
+                let Some(out) = streams.get_mut(from) else { return };
+                match body {
+                    &HubMessage::BatchAck { epoch, .. } => out.acknowledged = out.acknowledged.max(epoch),
+                    HubMessage::Batch { batch, .. } => {
+                        out.has_grants |= !batch.grants.is_empty();
+                        out.answered = if batch.acks.is_empty() { out.answered } else { out.epoch };
+                    }
+                    HubMessage::Hello(hello) => match **hello {
+                        Hello { position: Some((epoch, _)), .. } => out.answered = out.answered.max(epoch),
+                        Hello { known: Some(_), .. } => {}
+                        _ if out.acknowledged == out.epoch => {
+                            self.greeted = Some((from.clone(), Greeted::Ends(out.epoch)))
+                        }
+                        Hello { told: (told, _), .. } => {
+                            let epoch = out.epoch;
+                            let is_fresh = out.answered < epoch && !out.has_grants && at.truth.now < out.began + RECENT;
+                            let has_own =
+                                self.inbound(at, from).is_some_and(|it| it.streams.keys().all(|it| *it == told));
+                            self.greeted = (is_fresh && has_own).then(|| (from.clone(), Greeted::Keeps(epoch)));
+                        }
+                    },
+                    _ => {}
+                }
+            }
+            Event::Done => {
+                let Some((member, greeted)) = self.greeted.take() else { return };
+                let Some(out) = streams.get_mut(&member) else { return };
+                match greeted {
+                    Greeted::Ends(epoch) => out.ended = epoch,
+                    Greeted::Keeps(_) if at.node.has_switched => {}
+                    Greeted::Keeps(epoch) => at.check("CROSSED", out.epoch == epoch, || {
+                        format!("a crossed hello of {member} begins a new stream")
+                    }),
+                }
+            }
             _ => {}
         }
     }

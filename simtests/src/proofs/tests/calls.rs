@@ -52,3 +52,14 @@ fn calls_of_an_ended_instance_are_answered() {
         assert_eq!(trace.has_fired("REPLY"), fires);
     }
 }
+
+#[test]
+fn repeated_frame_is_not_returned_even_after_its_caller_was_down() {
+    for (number, fires) in [(2, false), (1, true)] {
+        let mut trace = delivered();
+        trace.view(1, &[1, 2]);
+        trace.receive(1, 0, call(number));
+        trace.send(1, 0, HubMessage::CallReply { number, reply: Err(CallError::NotFound(child_id(1))) });
+        assert_eq!(trace.has_fired("REPEAT"), fires);
+    }
+}

@@ -14,7 +14,8 @@ use process_hub_core::config::{HubConfig, Partition};
 use process_hub_core::driver::{ChildEvent, Effect, Input, Lane, Packet, Request};
 use process_hub_core::id::{Boot, Member, Pid, RequestId, Token};
 use process_hub_core::internals::{
-    Batch, HandoverStep, HubMessage, Known, Message, Standing, StateUse, WireContext, WireDot, WireEntry, WireSeen,
+    Batch, HandoverStep, Hello, HubMessage, Known, Message, Standing, StateUse, WireContext, WireDot, WireEntry,
+    WireSeen, WireTerms,
 };
 use process_hub_core::registry::Lookup;
 use process_hub_core::spec::{ChildSpec, Role};
@@ -260,5 +261,57 @@ fn state_is_given_once() {
             trace.see(&Seen::Input { host: 0, input });
             assert_eq!(trace.has_fired("MERGE"), fires);
         }
+    }
+}
+
+/// A hello without a position.
+fn hello(terms: WireTerms) -> HubMessage {
+    HubMessage::Hello(Box::new(Hello {
+        config: 0,
+        terms,
+        phase: Phase::Ready,
+        minted: Boot(1),
+        position: None,
+        told: (0, 0),
+        answer: false,
+        attributes: Default::default(),
+        memory: Default::default(),
+        known: None,
+    }))
+}
+
+#[test]
+fn settings_yield_by_generation_then_reach_then_votes() {
+    let ranked = |(generation, reach, votes)| {
+        hello(WireTerms { generation: Some(generation), reach, votes, ..WireTerms::default() })
+    };
+    for (theirs, fires) in
+        [((0, 9, 9), false), ((1, 1, 9), false), ((2, 0, 0), true), ((1, 3, 0), true), ((1, 2, 3), true)]
+    {
+        let mut trace = Trace::new();
+        trace.send(0, 1, ranked((1, 2, 2)));
+        trace.receive(0, 1, ranked(theirs));
+        trace.end_step(0);
+        trace.send(0, 1, ranked((1, 2, 2)));
+        assert_eq!(trace.has_fired("GENERATION"), fires);
+    }
+}
+
+#[test]
+fn minority_imposes_no_settings() {
+    let mut trace = Trace::new();
+    [&[0][..], &[0, 1, 2], &[0]].into_iter().for_each(|view| trace.view(0, view));
+    trace.configure(0, false);
+    trace.end_step(0);
+    assert!(trace.has_fired("WISH"));
+}
+
+#[test]
+fn restarted_node_asks_first_in_a_confirming_round() {
+    for (ballot, fires) in [(1, false), (0, true)] {
+        let mut trace = Trace::new();
+        trace.proofs.roster.inherit(0);
+        trace.send(0, 1, HubMessage::LeaseAsk { round: 1, ballot, known: Known::default() });
+        assert_eq!(trace.has_fired("FIRST"), fires);
     }
 }

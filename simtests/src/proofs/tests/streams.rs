@@ -1,7 +1,7 @@
 //! Traces of batches, and of the starts, marks and grants in them.
 
 use process_hub_core::driver::Reply;
-use process_hub_core::internals::{Act, Mark, Prompt, Snapshot, WireFailure, WireGrant};
+use process_hub_core::internals::{Act, Mark, Prompt, Snapshot, WireFailure, WireGone, WireGrant};
 
 use super::*;
 
@@ -138,5 +138,53 @@ fn new_stream_repeats_a_report() {
         let batch = Arc::new(Batch { unreadable: vec![report], snapshot: Snapshot::Last, ..Batch::default() });
         trace.send(0, 1, HubMessage::Batch { epoch, number: 0, batch });
         assert_eq!(trace.has_fired("UNFIT"), fires);
+    }
+}
+
+fn listing(epoch: u32) -> HubMessage {
+    HubMessage::Batch { epoch, number: 0, batch: Arc::new(Batch { snapshot: Snapshot::Last, ..Batch::default() }) }
+}
+
+#[test]
+fn hello_without_a_position_ends_only_an_acknowledged_stream() {
+    for (is_acknowledged, epoch, fires) in
+        [(false, 1, [false; 2]), (true, 2, [false; 2]), (true, 1, [true, false]), (false, 2, [false, true])]
+    {
+        let mut trace = Trace::new();
+        trace.send(0, 1, listing(1));
+        if is_acknowledged {
+            trace.receive(0, 1, ack(0));
+        }
+        trace.receive(0, 1, hello(WireTerms::default()));
+        for _ in 0..2 {
+            trace.send(0, 1, listing(epoch));
+            trace.end_step(0);
+        }
+        assert_eq!([trace.has_fired("STREAM"), trace.has_fired("CROSSED")], fires);
+    }
+}
+
+#[test]
+fn restart_needs_a_grant_once_its_claim_has_lapsed() {
+    for (gone, fires) in [(vec![], false), (vec![WireGone { id: child_id(1), sequence: 1 }], true)] {
+        let mut trace = marked();
+        trace.send(0, 1, grant(1, 1, Some(Act::Run)));
+        trace.receive(1, 0, grant(1, 1, Some(Act::Run)));
+        trace.start(1);
+        trace.send(1, 0, numbered(1, Batch { gone, ..Batch::default() }));
+        trace.start(1);
+        assert_eq!(trace.has_fired("GRANTED"), fires);
+    }
+}
+
+#[test]
+fn empty_joiner_does_not_wait_for_its_deadline() {
+    for (took, fires) in [(SECOND, false), (15 * SECOND, true)] {
+        let mut trace = Trace::new();
+        trace.see(&Seen::Booted { host: 0, member: &member(0) });
+        trace.request(0, Request::Leave { deadline: Duration::from_secs(15) });
+        trace.truth.now = took;
+        trace.see(&Seen::Effect { host: 0, effect: &Effect::Reply { id: RequestId(1), reply: Reply::Left(0) } });
+        assert_eq!(trace.has_fired("EMPTY"), fires);
     }
 }
