@@ -14,6 +14,8 @@ pub(super) struct Checks {
     outbound: Vec<BTreeMap<Member, Outbound>>,
     /// The sender of the hello without a position that this step handles, and the epoch of the stream to that sender.
     greeted: Option<(Member, Greeted)>,
+    /// Whether the node has reacted to that hello. A node drops the frames of a relay that is down.
+    has_reacted: bool,
 }
 
 #[derive(Debug)]
@@ -73,6 +75,7 @@ impl Checks {
     /// no position. CROSSED: a hello that has only crossed the beginning of a stream ends nothing.
     fn see_beginnings(&mut self, at: &At<'_>, event: Event<'_>) {
         let streams = at.own(&mut self.outbound);
+        self.has_reacted |= matches!((event, &self.greeted), (Event::Sent(to, _), Some((from, _))) if to == from);
         match event {
             Event::Sent(to, HubMessage::Batch { epoch, number, batch }) => {
                 let out = streams.entry(to.clone()).or_default();
@@ -114,9 +117,11 @@ impl Checks {
                 }
             }
             Event::Done => {
+                let has_reacted = std::mem::take(&mut self.has_reacted);
                 let Some((member, greeted)) = self.greeted.take() else { return };
                 let Some(out) = streams.get_mut(&member) else { return };
                 match greeted {
+                    Greeted::Ends(_) if !has_reacted => {}
                     Greeted::Ends(epoch) => out.ended = epoch,
                     Greeted::Keeps(_) if at.node.has_switched => {}
                     Greeted::Keeps(epoch) => at.check("CROSSED", out.epoch == epoch, || {
