@@ -118,7 +118,7 @@ impl Hub {
     /// after the marks.
     pub(super) fn confirms_view(&mut self, step: &mut Step<'_>) -> bool {
         if !self.quorum.must_confirm() {
-            return true;
+            return !self.quorum.owes_mark();
         }
         let Some(confirm) = self.quorum.to_confirm(step.now, topology!(self)) else { return false };
         if !self.quorum.is_confirming(confirm) {

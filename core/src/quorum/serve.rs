@@ -85,6 +85,12 @@ impl Quorum {
         Some(self.take_owed())
     }
 
+    /// Whether this node may yet place children, and its own mark still waits for a fence. A node that needs no lease
+    /// itself may have granted leases to others.
+    pub(crate) fn owes_mark(&self) -> bool {
+        self.mark_at.is_some() && !self.lease.is_released()
+    }
+
     pub(crate) fn is_mark_due(&self, now: Time) -> bool {
         self.mark_at.is_some_and(|at| at <= now)
     }
