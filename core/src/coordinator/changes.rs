@@ -102,6 +102,7 @@ impl Hub {
                     self.warn_if_closed_unseen(theirs, &key, dot);
                     self.registry.remove(&key, dot);
                 }
+                self.sync.pulls_mut().note_arrival(key.hash);
                 self.declare(step, &key, dot, start.spec.clone());
             }
         }
@@ -123,7 +124,9 @@ impl Hub {
         let mut early = false;
         for assign in assigns.iter().filter(|assign| assign.assignment.version < 1 << 48) {
             if let Some(dot) = resolve(origins, assign.dot) {
-                early |= self.assigned(step, &Key::new(&assign.id), dot, assign.assignment.clone()) == Assigned::Early;
+                let key = Key::new(&assign.id);
+                self.sync.pulls_mut().note_arrival(key.hash);
+                early |= self.assigned(step, &key, dot, assign.assignment.clone()) == Assigned::Early;
             }
         }
         for changed in metadata {

@@ -37,7 +37,8 @@ impl Hub {
 
     pub(super) fn pull_same(&mut self, step: &mut Step<'_>, from: &Member, round: u32, context: &WireContext) {
         let context = self.answer_context(&from.node, context);
-        if self.sync.pulls_mut().answered(step.now, &from.node, round, context, Vec::new()) {
+        let ranges = self.sync.pulls().unsure_ranges(&from.node);
+        if self.sync.pulls_mut().answered(step.now, &from.node, round, context, ranges) {
             if let Some(peer) = self.peers.get_mut(&from.node) {
                 peer.found_in_sync();
             }

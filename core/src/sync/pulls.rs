@@ -34,6 +34,9 @@ pub(crate) struct Round {
     pub(crate) context: Option<Context>,
     /// The ranges that differ and were not compared yet, in order.
     pub(crate) ranges: VecDeque<(u64, u64)>,
+    /// The buckets that got a start or a pin before the first answer. The digest that this node has sent omits those
+    /// changes, so "same" does not hold for these buckets.
+    unsure: BTreeSet<usize>,
     /// When the last request was sent.
     asked: Time,
     /// How long after that the request is repeated.
@@ -179,6 +182,18 @@ impl Pulls {
         self.gaps_in(view).any(|peer| !self.of(peer).is_some_and(|round| round.closes_gap && round.has_compared(hash)))
     }
 
+    /// Records that a start or a pin has arrived for this hash. A peer with a gap may already have replaced either.
+    pub(crate) fn note_arrival(&mut self, hash: u64) {
+        for round in self.rounds.values_mut().filter(|round| round.closes_gap && round.context.is_none()) {
+            round.unsure.insert(Registry::bucket_of(hash));
+        }
+    }
+
+    /// The ranges that remain to be compared if the peer answers that the digests were the same.
+    pub(crate) fn unsure_ranges(&self, peer: &NodeId) -> Vec<(u64, u64)> {
+        self.of(peer).into_iter().flat_map(|round| &round.unsure).map(|at| Registry::bucket_range(*at)).collect()
+    }
+
     /// The context of a comparison under way which shows that a start, unseen by this node, is removed: the peer has
     /// seen the start, and did not list it.
     pub(crate) fn showing_removed(&self, hash: u64, dot: Dot) -> Option<&Context> {
@@ -223,6 +238,7 @@ impl Pulls {
             number: self.series.get_mut(&peer).map_or(self.number, Series::begin),
             context: None,
             ranges: VecDeque::new(),
+            unsure: BTreeSet::new(),
             asked: now,
             timeout: REPEAT_AFTER,
             again: false,
