@@ -202,14 +202,16 @@ impl Holder {
             let protocol = || at.record.node(&answer.from).map_or(0, |voter| voter.protocol.min(node.protocol));
             answer.known.epoch >= node.known.epoch || protocol() < CURRENT
         };
-        let asked = until.saturating_sub(node.lease());
+        // The step that switches to a shorter lease may first have got a lease of the former length.
+        let former = node.rules.iter().nth_back(1).and_then(Option::as_ref);
+        let before = former.filter(|_| node.has_switched).map_or(0, |rule| node.lasts(micros(rule.lease)));
+        let asked = until.saturating_sub(node.lease().max(before));
         let votes = node.answers.iter().filter(|it| it.round.began >= asked && it.is_vote() && is_in_epoch(it));
         let voters: BTreeSet<_> = votes.map(|answer| &answer.from.node).collect();
         let is_me = |member| at.record.node(member).is_some_and(|it| it.id == node.id);
         let is_saved = self.disk.as_ref().is_some_and(|(_, grantees)| grantees.iter().any(is_me));
         let own = is_saved || !(at.truth.saves_states && node.is_guarded()) || node.has_switched;
         // A node that served without a lease takes its first one unasked.
-        let former = node.rules.iter().nth_back(1).and_then(Option::as_ref);
         let needed = if node.has_switched && !former.is_some_and(Rule::is_guarded) { 1 } else { node.quorum().0 };
         at.check("LEASE", asked <= now && voters.len() + usize::from(own) >= needed, || {
             format!("its lease lasts until {until} on the votes of {voters:?} (its own: {own}), and needs {needed}")
