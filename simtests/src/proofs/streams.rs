@@ -7,6 +7,7 @@ use process_hub_core::internals::{Batch, Hello, HubMessage, Prompt, Snapshot};
 
 use super::record::Process;
 use super::{At, Event, RECENT};
+use crate::oracles::seen::Seen;
 
 #[derive(Debug, Default)]
 pub(super) struct Checks {
@@ -90,6 +91,10 @@ impl Checks {
             // The node has dropped the member itself, and with the member its stream.
             Event::Sent(to, HubMessage::Hello(hello)) if hello.told == (0, 0) => {
                 streams.get_mut(to).into_iter().for_each(|out| out.answered = out.epoch);
+            }
+            Event::Other(Seen::View { view, .. }) => {
+                let is_dropped = |member: &Member| !view.contains(member) && at.node.view_before().contains(member);
+                streams.iter_mut().filter(|(to, _)| is_dropped(to)).for_each(|(_, out)| out.answered = out.epoch);
             }
             Event::Received(from, body) => {
                 let Some(out) = streams.get_mut(from) else { return };
