@@ -162,7 +162,12 @@ impl World {
         // Without leases each node counts its own losses, so a part may be locked on some nodes only.
         let is_locked =
             |member: &Member| self.host_named(&member.node).and_then(|it| self.hub(it)).is_some_and(Hub::is_locked);
-        let has_locked_member = !config.partition.is_leased() && hub.view().iter().any(is_locked);
+        // Below such a quorum, only the nodes that have once seen the quorum are locked.
+        let judges_alone = match config.partition {
+            Partition::StaticQuorum { quorum_size, startup_confirm: false } => hub.view().len() < quorum_size as usize,
+            _ => !config.partition.is_leased(),
+        };
+        let has_locked_member = judges_alone && hub.view().iter().any(is_locked);
         let is_minority = hub.is_locked() && !(1..=hosts.len()).contains(&self.watch.truth.bounds.quorum);
         let copies = |nodes| if is_minority { 0 } else { config.redundancy.copies(nodes).min(nodes) };
         // Protocol 2 cannot report an unreadable child.
