@@ -4,8 +4,10 @@ use std::env::var;
 use std::fmt;
 use std::ops::Range;
 use std::str::FromStr;
+use std::sync::Once;
 
 use crate::faults::Drawn;
+use crate::progress::print;
 
 /// The seed in `MADSIM_TEST_SEED`, or 1.
 ///
@@ -14,6 +16,27 @@ use crate::faults::Drawn;
 #[must_use]
 pub fn seed() -> u64 {
     number("MADSIM_TEST_SEED").unwrap_or(1)
+}
+
+/// The variables that a simulation reads.
+const VARIABLES: [&str; 4] = ["SIM_SEEDS", "SIM_CASE", "SIM_THREADS", "SIM_SECONDS"];
+
+/// Warns once of mistyped variables. The usual seeds would run and pass, which looks like a mended failure.
+fn warn_of_typos() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        for name in std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
+            if let Some(meant) = meant_by(&name) {
+                print(format_args!("the variable {name} has no effect on simulations: did you mean {meant}?"));
+            }
+        }
+    });
+}
+
+/// The variable from which `name` differs only in case or by a final `S`.
+fn meant_by(name: &str) -> Option<&'static str> {
+    let stem = |name: &str| name.to_ascii_uppercase().trim_end_matches('S').to_owned();
+    VARIABLES.into_iter().find(|known| *known != name && stem(known) == stem(name))
 }
 
 /// The number in an environment variable. Panics if the variable is set to anything else.
@@ -28,6 +51,7 @@ pub(crate) fn number<T: FromStr>(name: &str) -> Option<T> {
 /// When a variable is set and invalid.
 #[must_use]
 pub fn seeds(usual: Range<u64>) -> Range<u64> {
+    warn_of_typos();
     if std::env::var_os("MADSIM_TEST_SEED").is_some() {
         return seed()..seed().saturating_add(1);
     }
@@ -93,7 +117,13 @@ impl fmt::Display for Case {
 
 #[cfg(test)]
 mod tests {
-    use super::Case;
+    use super::{Case, meant_by};
+
+    #[test]
+    fn near_misses_of_variables_are_noticed() {
+        let meant = ["SIM_SEED", "SIM_CASES", "sim_threads", "SIM_SEEDS", "SIM_LONG"].map(meant_by);
+        assert_eq!(meant, [Some("SIM_SEEDS"), Some("SIM_CASE"), Some("SIM_THREADS"), None, None]);
+    }
 
     #[test]
     fn cases_round_trip_through_text() {
