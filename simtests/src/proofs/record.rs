@@ -22,7 +22,7 @@ pub(super) const CURRENT: u16 = 4;
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Rule {
     pub(super) partition: Partition,
-    lease: Duration,
+    pub(super) lease: Duration,
     /// How long instances may outlast their node's lease.
     pub(super) after_lease: Duration,
     drift: u32,
