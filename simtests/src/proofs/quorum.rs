@@ -33,6 +33,8 @@ struct Holder {
     lineage: Option<u32>,
     /// The promises that this incarnation has on its disk.
     disk: Option<(Known, Vec<Member>)>,
+    /// The lease request that this step handles: its sender, its round and its quorum state.
+    asked: Option<(Member, u64, Known)>,
 }
 
 #[derive(Debug)]
@@ -72,7 +74,12 @@ impl Checks {
             {
                 own.confirming = Some((ballot, at.record.tick));
             }
+            Event::Received(from, &HubMessage::LeaseAsk { round, known, .. }) => {
+                own.asked = Some((from.clone(), round, known));
+            }
+            Event::Done => own.asked = None,
             Event::Sent(to, &HubMessage::LeaseGrant { round, granted: true, mark, standing, known }) => {
+                own.check_size(at, to, round, known);
                 own.granted(at, to, standing, known);
                 if standing != Standing::Waited {
                     self.voted(at, to, round, mark, known.ballot);
@@ -216,6 +223,16 @@ impl Holder {
         at.check("LEASE", asked <= now && voters.len() + usize::from(own) >= needed, || {
             format!("its lease lasts until {until} on the votes of {voters:?} (its own: {own}), and needs {needed}")
         });
+    }
+
+    /// GRANT: a node that grants a request of its own epoch has adopted the asker's size, if that is larger.
+    fn check_size(&self, at: &At<'_>, to: &Member, round: u64, known: Known) {
+        let Some((from, asked, theirs)) = &self.asked else { return };
+        if (from, *asked, theirs.epoch) == (to, round, known.epoch) && !at.node.has_switched {
+            at.check("GRANT", known.size >= theirs.size, || {
+                format!("it grants a lease with size {} to {to}, which has size {}", known.size, theirs.size)
+            });
+        }
     }
 
     /// GRANT: a node grants a lease only within its view, and to a node that has had its rule. VOTE: with a disk, it

@@ -315,3 +315,14 @@ fn restarted_node_asks_first_in_a_confirming_round() {
         assert_eq!(trace.has_fired("FIRST"), fires);
     }
 }
+
+#[test]
+fn voter_adopts_a_larger_size_of_its_epoch() {
+    for (epoch, size, fires) in [(0, 3, true), (0, 5, false), (1, 3, false)] {
+        let (mut trace, theirs) = (Trace::new(), Known { size: 5, ..Known::default() });
+        trace.receive(0, 1, HubMessage::LeaseAsk { round: 1, ballot: 0, known: theirs });
+        let (standing, known) = (Standing::Counted, Known { epoch, size, ..theirs });
+        trace.send(0, 1, HubMessage::LeaseGrant { round: 1, granted: true, mark: 0, standing, known });
+        assert_eq!(trace.has_fired("GRANT"), fires);
+    }
+}
