@@ -36,7 +36,7 @@ use crate::oracles::seen::{Seen, Violation};
 use crate::oracles::truth::{Instance, Truth};
 
 /// The names of the checks.
-pub const STEPS: [&str; 51] = [
+pub const STEPS: [&str; 52] = [
     "ACK",
     "BALLOT",
     "CLAIMS",
@@ -75,6 +75,7 @@ pub const STEPS: [&str; 51] = [
     "REPLY",
     "REPORT",
     "RESEND",
+    "RESET",
     "RESTART",
     "RESUME",
     "ROUND",

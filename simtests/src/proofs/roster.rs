@@ -31,6 +31,8 @@ struct Entry {
     read_from: Option<usize>,
     /// Whether the node may begin a lineage: all possible names have answered, or an operator has reset the size.
     may_found: bool,
+    /// Whether this step handles an operator's reset.
+    is_resetting: bool,
     /// The names in all lists that the node has received, and of the other members of its views.
     listed: BTreeSet<NodeId>,
     /// The members that have voted for the node.
@@ -75,6 +77,14 @@ fn count<'a>(answers: impl Iterator<Item = &'a Answer>) -> usize {
     answers.map(|answer| &answer.from.node).collect::<BTreeSet<_>>().len()
 }
 
+/// RESET: a reset names each ready member of the view in which the operator ordered it.
+fn check_reset(at: &At<'_>, to: &Member, memory: &WireMemory) {
+    let is_ready = at.truth.host_of(to).is_some_and(|host| at.truth.hosts[host].phase == Some(Phase::Ready));
+    if is_ready && at.node.view_before().contains(to) {
+        at.check("RESET", memory.names.contains(&to.node), || format!("its reset omits {to}: {:?}", memory.names));
+    }
+}
+
 impl Checks {
     /// Stands for a disk with promises, which only a real node can write.
     #[cfg(test)]
@@ -90,7 +100,9 @@ impl Checks {
                 own.inherits = state.promised_by();
                 own.saved_epoch = state.promised().map(|(known, _)| known.epoch);
             }
-            Event::Input(Input::Request { request: Request::ResetClusterSize { .. }, .. }) => own.may_found = true,
+            Event::Input(Input::Request { request: Request::ResetClusterSize { .. }, .. }) => {
+                (own.may_found, own.is_resetting) = (true, true);
+            }
             Event::Input(&Input::Link(LinkEvent::Up { known: Some(boot), .. })) if !own.has_joined => {
                 let Some(disk) = &own.inherits else { return };
                 let shown = at.record.node(&Member { node: disk.node.clone(), boot });
@@ -112,6 +124,11 @@ impl Checks {
                 if let &HubMessage::LeaseAsk { ballot, known, .. } = body {
                     own.check_first_round(at, ballot, known.epoch);
                 }
+                if let HubMessage::Reset(memory) = body
+                    && own.is_resetting
+                {
+                    check_reset(at, to, memory);
+                }
                 own.sent(at, body);
             }
             Event::Done => {
@@ -120,7 +137,7 @@ impl Checks {
                         format!("it follows a step to size {}, with {names} old and new names", node.size)
                     });
                 }
-                own.is_tallying = false;
+                (own.is_tallying, own.is_resetting) = (false, false);
                 own.note_reading(at);
                 own.has_joined = at.truth.hosts[node.host].phase.is_some_and(|phase| phase != Phase::Joining);
             }

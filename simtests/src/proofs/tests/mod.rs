@@ -15,7 +15,7 @@ use process_hub_core::driver::{ChildEvent, Effect, Input, Lane, Packet, Request}
 use process_hub_core::id::{Boot, Member, Pid, RequestId, Token};
 use process_hub_core::internals::{
     Batch, HandoverStep, Hello, HubMessage, Known, Message, Standing, StateUse, WireContext, WireDot, WireEntry,
-    WireSeen, WireTerms,
+    WireMemory, WireSeen, WireTerms,
 };
 use process_hub_core::registry::Lookup;
 use process_hub_core::spec::{ChildSpec, Role};
@@ -324,5 +324,16 @@ fn voter_adopts_a_larger_size_of_its_epoch() {
         let (standing, known) = (Standing::Counted, Known { epoch, size, ..theirs });
         trace.send(0, 1, HubMessage::LeaseGrant { round: 1, granted: true, mark: 0, standing, known });
         assert_eq!(trace.has_fired("GRANT"), fires);
+    }
+}
+
+#[test]
+fn reset_names_the_ready_members() {
+    for (named, fires) in [(2, true), (3, false)] {
+        let mut trace = Trace::new();
+        trace.request(0, Request::ResetClusterSize { hub: hub_id(), size: 3 });
+        let memory = WireMemory { names: (0..named).map(node_name).collect(), ..WireMemory::default() };
+        [1, 2].into_iter().for_each(|to| trace.send(0, to, HubMessage::Reset(memory.clone())));
+        assert_eq!(trace.has_fired("RESET"), fires);
     }
 }
