@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use process_hub_core::driver::Effect;
 use process_hub_core::id::Member;
 use process_hub_core::internals::{Batch, HubMessage, Snapshot};
+use process_hub_core::spec::Role;
 
+use super::record::{Process, batch_of};
 use super::{At, Event};
 
 #[derive(Debug, Default)]
@@ -20,13 +22,34 @@ struct Claimer {
     /// For each receiver and epoch, how many batches were sent without a gap, whether they end the listing, and the
     /// epoch of their last mark.
     streams: BTreeMap<(Member, u32), (u64, bool, u64)>,
+    /// The sequence numbers of the passive instances.
+    passive: BTreeSet<u64>,
+    /// The highest epoch of the marks that have arrived, by their author and the hash of their view.
+    arrived: BTreeMap<(Process, u64), u64>,
 }
 
 impl Checks {
     pub(super) fn see(&mut self, at: &At<'_>, event: Event<'_>) {
         match event {
-            Event::Effect(Effect::Start { pid, .. }) => {
-                at.own(&mut self.nodes).unclaimed.entry(pid.sequence).or_insert(at.record.tick);
+            Event::Effect(Effect::Start { pid, role, .. }) => {
+                let own = at.own(&mut self.nodes);
+                own.unclaimed.entry(pid.sequence).or_insert(at.record.tick);
+                own.passive.extend((*role == Role::Passive).then_some(pid.sequence));
+            }
+            Event::Effect(&Effect::SetRole { sequence, role, .. }) => {
+                let own = at.own(&mut self.nodes);
+                if role == Role::Passive {
+                    own.passive.insert(sequence);
+                } else if own.passive.remove(&sequence) && at.node.hash == at.node.hash_before {
+                    own.check_promotion(at, sequence);
+                }
+            }
+            Event::Received(from, body) => {
+                let Some((batch, origin)) = batch_of(body) else { return };
+                let Some(mark) = batch.installed else { return };
+                let Some(author) = at.record.node(origin.unwrap_or(from)) else { return };
+                let highest = at.own(&mut self.nodes).arrived.entry((author.id, mark.view)).or_default();
+                *highest = mark.number.max(*highest);
             }
             Event::Sent(to, body) => {
                 let Some(batch) = at.record.own_batch(at.node.id, body) else { return };
@@ -57,6 +80,18 @@ fn check_grants(at: &At<'_>, batch: &Batch) {
 }
 
 impl Claimer {
+    /// HOME: a node promotes a copy only once each member's mark of its view has arrived, under no earlier epoch than
+    /// that of its own last mark.
+    fn check_promotion(&self, at: &At<'_>, sequence: u64) {
+        let node = at.node;
+        let epoch = node.marks.keys().next_back().copied().unwrap_or(0);
+        let has_marked = |other: Process| self.arrived.get(&(other, node.hash)).is_some_and(|it| *it >= epoch);
+        let silent: Vec<_> = node.others(at.record).filter(|(_, it)| !has_marked(it.id)).map(|it| it.0).collect();
+        at.check("HOME", silent.is_empty(), || {
+            format!("it promotes instance {sequence} without the marks of {silent:?}")
+        });
+    }
+
     /// CLAIMS: behind a stream's listing, a mark follows the rows of all instances that began before its view.
     fn sent(&mut self, at: &At<'_>, to: &Member, body: &HubMessage, batch: &Batch) {
         batch.rows.iter().for_each(|row| _ = self.unclaimed.insert(row.sequence, u64::MAX));

@@ -14,7 +14,7 @@ use process_hub_core::config::{HubConfig, Partition};
 use process_hub_core::driver::{ChildEvent, Effect, Input, Lane, Packet, Request};
 use process_hub_core::id::{Boot, Member, Pid, RequestId, Token};
 use process_hub_core::internals::{
-    Batch, HandoverStep, Hello, HubMessage, Known, Message, Standing, StateUse, WireContext, WireDot, WireEntry,
+    Batch, HandoverStep, Hello, HubMessage, Known, Mark, Message, Standing, StateUse, WireContext, WireDot, WireEntry,
     WireMemory, WireSeen, WireTerms,
 };
 use process_hub_core::registry::Lookup;
@@ -335,5 +335,25 @@ fn reset_names_the_ready_members() {
         let memory = WireMemory { names: (0..named).map(node_name).collect(), ..WireMemory::default() };
         [1, 2].into_iter().for_each(|to| trace.send(0, to, HubMessage::Reset(memory.clone())));
         assert_eq!(trace.has_fired("RESET"), fires);
+    }
+}
+
+#[test]
+fn promotion_waits_for_all_marks_of_the_epoch() {
+    let marking = |view, number| {
+        let batch = Batch { installed: Some(Mark { view, number, ballot: 0 }), ..Batch::default() };
+        HubMessage::Batch { epoch: 1, number: 0, batch: Arc::new(batch) }
+    };
+    for (view, epoch, fires) in [(7, 2, false), (7, 1, true), (6, 2, true)] {
+        let mut trace = Trace::new();
+        trace.start(0);
+        trace.send(0, 1, marking(7, 2));
+        trace.receive(0, 1, marking(7, 2));
+        trace.receive(0, 2, marking(view, epoch));
+        for role in [Role::Passive, Role::Active] {
+            let effect = &Effect::SetRole { hub: hub_id(), id: child_id(1), sequence: 1, role, token: token(2) };
+            trace.see(&Seen::Effect { host: 0, effect });
+        }
+        assert_eq!(trace.has_fired("HOME"), fires);
     }
 }
