@@ -45,6 +45,8 @@ struct Replica {
     learned: Highest,
     /// The round and the context of the last comparison with each member in which ranges differed.
     comparing: BTreeMap<Member, (u32, Vec<WireSeen>)>,
+    /// The question that this step handles: its sender, its round and its digest of incarnations.
+    asked: Option<(Member, u32, u64)>,
     /// The dots that each name has acknowledged. The other members of all views so far have an entry.
     acknowledged: BTreeMap<NodeId, Highest>,
     /// The names that had an entry when the node sent `context`.
@@ -79,9 +81,16 @@ impl Checks {
     pub(super) fn see(&mut self, at: &At<'_>, event: Event<'_>) {
         let (own, host) = (at.own(&mut self.nodes), at.node.host);
         match event {
-            Event::Received(from, body) => own.received(from, body),
+            Event::Received(from, body) => {
+                if let HubMessage::Pull { round, lives, .. } = *body {
+                    own.asked = Some((from.clone(), round, lives));
+                }
+                own.received(from, body);
+            }
+            Event::Done => own.asked = None,
             Event::Sent(to, body) => {
                 if let Some(context) = context_of(body) {
+                    own.check_names(at, to, body);
                     own.check_join(at, to, body);
                     own.check_closing(at, &context.seen, &self.forgotten);
                 }
@@ -130,6 +139,15 @@ impl Checks {
 }
 
 impl Replica {
+    /// NAMES: the answer to a question with another digest of incarnations lists incarnations.
+    fn check_names(&self, at: &At<'_>, to: &Member, body: &HubMessage) {
+        let (HubMessage::Same { round, context } | HubMessage::Digests { round, context, .. }) = body else { return };
+        let Some((from, asked, digest)) = &self.asked else { return };
+        if (from, asked) == (to, round) && *digest != context.lives {
+            at.check("NAMES", !context.names.is_empty(), || format!("it lists no names to {to}, which knows others"));
+        }
+    }
+
     fn note_closed(&mut self, seen: &[WireSeen]) {
         for Member { node, boot } in seen.iter().filter(|it| it.upto == CLOSED).map(|it| &it.origin) {
             self.closed.entry(node.clone()).and_modify(|last| *last = *boot.max(last)).or_insert(*boot);

@@ -36,7 +36,7 @@ use crate::oracles::seen::{Seen, Violation};
 use crate::oracles::truth::{Instance, Truth};
 
 /// The names of the checks.
-pub const STEPS: [&str; 52] = [
+pub const STEPS: [&str; 53] = [
     "ACK",
     "BALLOT",
     "CLAIMS",
@@ -64,6 +64,7 @@ pub const STEPS: [&str; 52] = [
     "MERGE",
     "MET",
     "MISSED",
+    "NAMES",
     "ORDER",
     "PIN",
     "PLACE",

@@ -15,7 +15,7 @@ use process_hub_core::driver::{ChildEvent, Effect, Input, Lane, Packet, Request}
 use process_hub_core::id::{Boot, Member, Pid, RequestId, Token};
 use process_hub_core::internals::{
     Batch, HandoverStep, Hello, HubMessage, Known, Mark, Message, Standing, StateUse, WireContext, WireDot, WireEntry,
-    WireMemory, WireSeen, WireTerms,
+    WireLife, WireMemory, WireSeen, WireTerms,
 };
 use process_hub_core::registry::Lookup;
 use process_hub_core::spec::{ChildSpec, Role};
@@ -355,5 +355,16 @@ fn promotion_waits_for_all_marks_of_the_epoch() {
             trace.see(&Seen::Effect { host: 0, effect });
         }
         assert_eq!(trace.has_fired("HOME"), fires);
+    }
+}
+
+#[test]
+fn answer_lists_names_if_the_digests_differ() {
+    for (lives, lists, fires) in [(1, false, false), (2, true, false), (2, false, true)] {
+        let mut trace = Trace::new();
+        trace.receive(0, 1, HubMessage::Pull { round: 1, root: 0, lives: 1 });
+        let names = Vec::from_iter(lists.then(|| WireLife { member: member(0), mints: Boot(1), forgotten: false }));
+        trace.send(0, 1, HubMessage::Same { round: 1, context: WireContext { lives, names, seen: Vec::new() } });
+        assert_eq!(trace.has_fired("NAMES"), fires);
     }
 }
