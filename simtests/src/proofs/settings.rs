@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use process_hub_core::Phase;
-use process_hub_core::driver::{Input, Request};
+use process_hub_core::driver::{Effect, Input, Request};
 use process_hub_core::hashing::stable_hash;
+use process_hub_core::hook::HookEvent;
 use process_hub_core::id::Member;
 use process_hub_core::internals::{HubMessage, WireTerms};
 use process_hub_core::steering::Steer;
@@ -70,6 +71,12 @@ impl Checks {
                 let before = std::mem::replace(&mut own.rank, rank(&hello.terms));
                 at.check("GENERATION", before <= own.rank, || {
                     format!("the node goes from {before:?} to {:?}", own.rank)
+                });
+            }
+            // GENERATION: a node that rejects a member's settings has dropped that member from its view.
+            Event::Effect(Effect::Hook { event: HookEvent::ConfigMismatch { node: other, .. }, .. }) => {
+                at.check("GENERATION", !node.view.contains(other), || {
+                    format!("the node rejects the settings of {other}, which stays in its view")
                 });
             }
             Event::Done => {

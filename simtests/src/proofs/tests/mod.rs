@@ -12,6 +12,7 @@ use bytes::Bytes;
 use process_hub_core::Phase;
 use process_hub_core::config::{HubConfig, Partition};
 use process_hub_core::driver::{ChildEvent, Effect, Input, Lane, Packet, Request};
+use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{Boot, Member, Pid, RequestId, Token};
 use process_hub_core::internals::{
     Batch, HandoverStep, Hello, HubMessage, Known, Mark, Message, Standing, StateUse, WireContext, WireDot, WireEntry,
@@ -366,5 +367,16 @@ fn answer_lists_names_if_the_digests_differ() {
         let names = Vec::from_iter(lists.then(|| WireLife { member: member(0), mints: Boot(1), forgotten: false }));
         trace.send(0, 1, HubMessage::Same { round: 1, context: WireContext { lives, names, seen: Vec::new() } });
         assert_eq!(trace.has_fired("NAMES"), fires);
+    }
+}
+
+#[test]
+fn rejected_member_leaves_the_view() {
+    for (view, fires) in [(&[0, 1, 2][..], true), (&[0, 1], false)] {
+        let mut trace = Trace::new();
+        trace.view(0, view);
+        let event = HookEvent::ConfigMismatch { node: member(2), fields: Vec::new() };
+        trace.see(&Seen::Effect { host: 0, effect: &Effect::Hook { hub: hub_id(), event } });
+        assert_eq!(trace.has_fired("GENERATION"), fires);
     }
 }
