@@ -182,6 +182,7 @@ impl World {
             let able = if may_wait { 0 } else { steering.nodes.iter().filter(is_able).count() };
             part.expects(id, copies(able)..=copies(hosts.len()));
         }
-        part.one_active(config.redundancy.model() == Model::ActivePassive)
+        // The copy that waits for a locked member may be the active one.
+        part.one_active(config.redundancy.model() == Model::ActivePassive && !has_locked_member)
     }
 }
