@@ -140,12 +140,14 @@ impl World {
                 let truth = &self.watch.truth;
                 // A disk that its last incarnation has not written is taken for a backup.
                 let is_written = self.hosts[host].state.written_in == self.hosts[host].lives && !truth.joins(host);
-                if !is_written || !truth.disks || truth.older_release || matches!(act, Act::RestoreBackup { .. }) {
+                if !is_written || !truth.disks || truth.older_release {
                     self.terms.voters.remove(&host);
                 }
             }
-            Act::Forget { gone, .. } => drop(self.terms.voters.remove(&gone)),
             _ => {}
+        }
+        if let Act::RestoreBackup { host } | Act::Forget { gone: host, .. } = act {
+            self.terms.voters.remove(host);
         }
     }
 
