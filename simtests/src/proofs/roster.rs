@@ -245,19 +245,23 @@ impl Entry {
     /// author's own step in this view.
     fn check_step(&mut self, at: &At<'_>, next: &WireMemory) {
         let (node, last) = (at.node, next.known.epoch - 1);
-        let is_within = |answer: &&Answer| {
-            answer.granted && at.record.node(&answer.from).is_some_and(|it| it.marked(node.hash, answer.mark).is_some())
+        let within = |hash| {
+            let has_marked =
+                move |it: &Answer| at.record.node(&it.from).is_some_and(|by| by.marked(hash, it.mark).is_some());
+            node.answers.iter().filter(move |answer| answer.granted && has_marked(answer))
         };
-        let answers = || node.answers.iter().filter(is_within);
-        let votes = count(answers().filter(|answer| answer.is_vote() && answer.known.epoch == last));
-        let has_waited = count(answers()) + 1 == node.view.len() && votes + 1 >= node.quorum().0;
+        // The input that completes a round can also change the view, after the quorum's step.
+        let is_before = count(within(node.hash_before)) + 1 == node.view_before().len();
+        let (hash, view) = if is_before { (node.hash_before, node.view_before()) } else { (node.hash, &node.view[..]) };
+        let votes = count(within(hash).filter(|answer| answer.is_vote() && answer.known.epoch == last));
+        let has_waited = count(within(hash)) + 1 == view.len() && votes + 1 >= node.quorum().0;
         let keeps_names = self.memory.known.epoch != last || self.memory.names.iter().all(|it| next.names.contains(it));
-        let may_lower = keeps_names && self.stepped == Some((node.hash, last));
+        let may_lower = keeps_names && self.stepped == Some((hash, last));
         let is_small = next.known.size + u32::from(may_lower) >= node.size_before;
         at.check("SHRINK", has_waited && is_small, || {
             format!("it steps from {:?} to {next:?} with {votes} votes, after {:?}", self.memory, self.stepped)
         });
-        self.stepped = Some((node.hash, next.known.epoch));
+        self.stepped = Some((hash, next.known.epoch));
     }
 }
 
