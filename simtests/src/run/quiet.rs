@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::request::Target;
+use process_hub_core::spec::Role;
 
 use super::{PROBE, Run, Source};
 use crate::base::{HostId, SECOND, micros};
@@ -64,7 +65,8 @@ impl Run {
     /// Calls one of the children that run among `hosts`, which must answer.
     fn call_a_child(&mut self, hosts: &[HostId]) -> Option<()> {
         let (host, now) = (*hosts.last()?, self.world.now);
-        let running = self.world.hub(host)?.registry().iter().filter(|(_, row)| !row.placements.is_empty());
+        let rows = self.world.hub(host)?.registry().iter();
+        let running = rows.filter(|(_, row)| row.placements.iter().any(|copy| copy.role == Role::Active));
         let running: Vec<_> = running.map(|(id, _)| id.clone()).collect();
         let to = Target::Child(running.get((now / PROBE) as usize % running.len().max(1))?.clone());
         let payload = bytes::Bytes::copy_from_slice(&(OPERATION + now).to_le_bytes());
