@@ -18,6 +18,13 @@ pub(super) fn next_attempt(mut retry: Schedule, wall_ms: u64) -> Schedule {
     Schedule { at_ms: retry.at_ms.min(wall_ms.saturating_add(millis(LONGEST_PAUSE))), ..retry }
 }
 
+/// Brings a repeated retry forward by up to an eighth of its pause, by the hash of its sender. Senders that have kept
+/// their receivers from waking would otherwise meet again at each retry.
+pub(super) fn staggered(retry: Schedule, wall_ms: u64, sender: u64) -> Schedule {
+    let most = if retry.attempts > 1 { retry.at_ms.saturating_sub(wall_ms) / 8 } else { 0 };
+    Schedule { at_ms: retry.at_ms - sender % (most + 1), ..retry }
+}
+
 /// Whether a refusal parks a message of this age. A first attempt never does.
 pub(super) fn refusal_parks(receiver: Option<&KindConfig>, earlier_attempts: u32, age_ms: u64) -> bool {
     earlier_attempts > 0 && is_too_old(receiver, age_ms)
@@ -26,4 +33,18 @@ pub(super) fn refusal_parks(receiver: Option<&KindConfig>, earlier_attempts: u32
 pub(super) fn is_too_old(receiver: Option<&KindConfig>, age_ms: u64) -> bool {
     let blocks = receiver.is_some_and(|kind| kind.attempts.is_none());
     age_ms >= millis(if blocks { LONGEST_WAIT } else { REFUSED_FOR })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn senders_that_fail_together_twice_retry_apart() {
+        let first = next_attempt(Schedule::default(), 0);
+        let second = next_attempt(first, 5_000);
+        let times = |retry, wall_ms| [0, 700, u64::MAX].map(|sender| staggered(retry, wall_ms, sender).at_ms);
+        assert_eq!(times(first, 0), [5_000; 3]);
+        assert_eq!(times(second, 5_000), [15_000, 14_300, 15_000 - u64::MAX % 1_251]);
+    }
 }

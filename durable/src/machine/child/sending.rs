@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use driver::core::hashing::stable_hash;
+
 use super::draft::{Draft, Found};
 use super::room::Claimant;
 use super::slots::{Deliveries, Queue};
@@ -167,8 +169,14 @@ impl Draft {
         let age_ms = wall_ms.saturating_sub(sent.since_ms);
         let is_lasting = parking::refusal_parks(kind_of(&sent.to, step), sent.retry.attempts, age_ms);
         sent.retry = parking::next_attempt(sent.retry, wall_ms);
-        if let Stop::Failing(wait_ms) = stop {
-            sent.retry.at_ms = wall_ms.saturating_add(wait_ms);
+        match stop {
+            Stop::Failing(wait_ms) => sent.retry.at_ms = wall_ms.saturating_add(wait_ms),
+            Stop::Unanswered => {
+                let sender =
+                    stable_hash(step.address.id.as_str().as_bytes()) ^ stable_hash(step.kind().name.as_bytes());
+                sent.retry = parking::staggered(sent.retry, wall_ms, sender);
+            }
+            Stop::Failed | Stop::Refused => {}
         }
         sent.error = is_explained.then(|| error.clone());
         let to = sent.to.clone();
