@@ -19,6 +19,9 @@ const OF_RELEASE: [&str; 5] = ["CUT", "FRESH", "KEPT", "READY", "STOPPED"];
 /// The oracles that report no defect, because an earlier check ends each such run. Hand-made traces show that they fire.
 const PRECEDED: [&str; 5] = ["L9", "MIR", "S6", "STATE", "SURVIVES"];
 
+/// The checks of features that are younger than the last defect. Hand-made histories in `checks/` show that they fire.
+const WITHOUT_DEFECT: [&str; 1] = ["MONITORS"];
+
 /// The oracles (invariant checks) that must report a defect.
 enum By {
     /// Each of these oracles finds it.
@@ -214,7 +217,7 @@ fn table_covers_all_defects_and_oracles() {
     });
     let shown: BTreeSet<&str> = certain.flatten().collect();
     let is_shown = |oracle: &str| {
-        let is_by_hand = PRECEDED.contains(&oracle) || process_hub_simtests::STEPS.contains(&oracle);
+        let is_by_hand = [&PRECEDED[..], &WITHOUT_DEFECT, &process_hub_simtests::STEPS].concat().contains(&oracle);
         shown.contains(oracle) || OF_RELEASE.contains(&oracle) || is_by_hand
     };
     let missing: Vec<_> = oracles().into_iter().filter(|oracle| !is_shown(oracle)).collect();
