@@ -18,11 +18,11 @@ pub(super) fn next_attempt(mut retry: Schedule, wall_ms: u64) -> Schedule {
     Schedule { at_ms: retry.at_ms.min(wall_ms.saturating_add(millis(LONGEST_PAUSE))), ..retry }
 }
 
-/// Brings a repeated retry forward by up to an eighth of its pause, by the hash of its sender. Senders that have kept
-/// their receivers from waking would otherwise meet again at each retry.
-pub(super) fn staggered(retry: Schedule, wall_ms: u64, sender: u64) -> Schedule {
+/// Brings a repeated retry forward by up to an eighth of its pause, by a hash of its message. Deliveries that
+/// have competed for a node's budget would otherwise meet again at each retry.
+pub(super) fn staggered(retry: Schedule, wall_ms: u64, hash: u64) -> Schedule {
     let most = if retry.attempts > 1 { retry.at_ms.saturating_sub(wall_ms) / 8 } else { 0 };
-    Schedule { at_ms: retry.at_ms - sender % (most + 1), ..retry }
+    Schedule { at_ms: retry.at_ms - hash % (most + 1), ..retry }
 }
 
 /// Whether a refusal parks a message of this age. A first attempt never does.
@@ -40,10 +40,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn senders_that_fail_together_twice_retry_apart() {
+    fn deliveries_that_fail_together_twice_retry_apart() {
         let first = next_attempt(Schedule::default(), 0);
         let second = next_attempt(first, 5_000);
-        let times = |retry, wall_ms| [0, 700, u64::MAX].map(|sender| staggered(retry, wall_ms, sender).at_ms);
+        let times = |retry, wall_ms| [0, 700, u64::MAX].map(|hash| staggered(retry, wall_ms, hash).at_ms);
         assert_eq!(times(first, 0), [5_000; 3]);
         assert_eq!(times(second, 5_000), [15_000, 14_300, 15_000 - u64::MAX % 1_251]);
     }

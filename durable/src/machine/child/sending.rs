@@ -172,9 +172,8 @@ impl Draft {
         match stop {
             Stop::Failing(wait_ms) => sent.retry.at_ms = wall_ms.saturating_add(wait_ms),
             Stop::Unanswered => {
-                let sender =
-                    stable_hash(step.address.id.as_str().as_bytes()) ^ stable_hash(step.kind().name.as_bytes());
-                sent.retry = parking::staggered(sent.retry, wall_ms, sender);
+                let hash = stable_hash(step.address.id.as_str().as_bytes()) ^ stable_hash(&number.to_le_bytes());
+                sent.retry = parking::staggered(sent.retry, wall_ms, hash);
             }
             Stop::Failed | Stop::Refused => {}
         }
