@@ -116,8 +116,11 @@ impl Usage {
         has_too_many || is_beyond(kind.sending_bytes, self.sending_bytes, config.budget.bytes)
     }
 
-    /// Whether more senders wait than may wake at once, or they take a quarter of the budget.
+    /// Whether more senders wait than may wake at once, or they take a quarter of the budget. A lone sender that leaves
+    /// room for a receiver is not many: its receivers only wait for each other, which is no reason for a long pause.
     pub(super) fn has_many_senders(&self, config: &Config) -> bool {
-        self.sending > config.sizes.alarms || self.has_senders_beyond(self, 1, config)
+        let budget = config.budget;
+        let leaves_room = self.sending == 1 && budget.children > 1 && self.sending_bytes <= budget.bytes / 4;
+        self.sending > config.sizes.alarms || !leaves_room && self.has_senders_beyond(self, 1, config)
     }
 }
