@@ -2,7 +2,7 @@
 
 use process_hub_core::Lane;
 use process_hub_core::driver::Packet;
-use process_hub_core::internals::{Batch, HubMessage, Message, RowState, WireDot, WireRow};
+use process_hub_core::internals::{Batch, HubMessage, Message, RowState, Snapshot, WireDot, WireRow};
 
 use super::*;
 
@@ -36,7 +36,7 @@ fn s10_node_reports_nonexistent_instance() {
     let told = |sequence| {
         let (dot, role) = (WireDot { origin: 0, counter: 1 }, Role::Active);
         let row = WireRow { id: child(), dot, sequence, lineage: 0, token: 1, role, state: RowState::Running };
-        let batch = Arc::new(Batch { rows: vec![row], ..Batch::default() });
+        let batch = Arc::new(Batch { rows: vec![row], snapshot: Snapshot::Part, ..Batch::default() });
         let body = HubMessage::Batch { epoch: 1, number: 0, batch };
         let message = Message::Hub { hub: hub_id(), body };
         Effect::Send { to: member(1), lane: Lane::Bulk, message: Packet(message) }
