@@ -3,7 +3,7 @@
 //!
 //! This crate needs no compiler flag. [`Simulation`] is the same harness as in `process-hub-madsim`, and its guide is
 //! `docs/core/simulate-your-cluster.md`, in the project's source. To run nodes in your own `turmoil::Sim`, pass [`Turmoil`]
-//! and [`TurmoilTcp`] to [`process_hub::start`]. Without durable children, turn off the default feature `durable`.
+//! and [`TurmoilTcp`] to `process_hub::start`. Without durable children, turn off the default feature `durable`.
 //!
 //! ```
 //! use process_hub_turmoil::{Faults, Simulation};
