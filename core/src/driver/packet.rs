@@ -3,11 +3,12 @@
 use alloc::vec::Vec;
 use core::fmt;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::id::Member;
 use crate::protocol::Message;
-use crate::wire::{DecodeError, EncodeError, codec};
+use crate::wire::{DecodeError, EncodeError, codec, tail};
 
 /// A message from one node to another. It is opaque: a driver queues, encodes and decodes it, and only nodes read it.
 ///
@@ -62,6 +63,18 @@ impl Packet {
     /// As for [`Packet::encode`].
     pub fn encode_frame(&self, version: u16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         codec::encode_frame(version, &self.0, out)
+    }
+
+    /// Like [`Packet::decode`], but a large payload shares the memory of `frame`.
+    #[doc(hidden)]
+    pub fn decode_shared(frame: &Bytes) -> Result<Self, DecodeError> {
+        tail::decode(frame).map(Self)
+    }
+
+    /// Like [`Packet::encode_frame`], but returns a large payload instead of copying it. Write the payload after `out`.
+    #[doc(hidden)]
+    pub fn encode_frame_head(self, version: u16, out: &mut Vec<u8>) -> Result<Option<Bytes>, EncodeError> {
+        tail::encode_frame(version, self.0, out)
     }
 
     /// Whether the receiver may handle this packet ahead of its backlog, so that a busy node neither looks dead nor

@@ -1,4 +1,4 @@
-//! Encodes messages to bytes and decodes them. This is the only module that knows which format is used.
+//! Encodes messages to bytes and decodes them. Only this module and `tail` know which format is used.
 
 #![cfg_attr(
     not(feature = "internals"),

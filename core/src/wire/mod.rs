@@ -8,6 +8,7 @@ pub(crate) mod codec;
 mod frame;
 mod handshake;
 pub mod record;
+pub(crate) mod tail;
 pub(crate) mod version;
 
 #[doc(hidden)]

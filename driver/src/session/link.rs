@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use process_hub_core::Time;
 use process_hub_core::driver::Packet;
 use process_hub_core::id::Member;
@@ -137,7 +138,7 @@ impl<R: Runtime> Link<R> {
     fn decode(&self, frames: &mut FrameReader) -> Result<Vec<Packet>, SmolStr> {
         let mut messages = Vec::new();
         while let Some(payload) = frames.next().map_err(|error| format_smolstr!("bad frame: {error}"))? {
-            messages.push(Packet::decode(&payload).map_err(|error| format_smolstr!("bad frame: {error}"))?);
+            messages.push(Packet::decode_shared(&payload).map_err(|error| format_smolstr!("bad frame: {error}"))?);
         }
         self.node.stats.frames_received.add(messages.len() as u64);
         Ok(messages)
@@ -175,15 +176,21 @@ impl<R: Runtime> Link<R> {
             match poll_fn(|cx| self.outbox.poll_take(cx, CHUNK, &mut messages)).await {
                 Work::Close => return Ok(()),
                 Work::Write { drained } => {
-                    self.encode(&mut messages, &mut buffer, &mut unsent);
-                    let began = (buffer.len() >= CHUNK).then(|| self.runtime.now());
-                    write_all(&self.runtime, self.write_timeout, stream, &buffer).await?;
+                    let payloads = self.encode(&mut messages, &mut buffer, &mut unsent);
+                    let len = buffer.len() + payloads.iter().map(|(_, payload)| payload.len()).sum::<usize>();
+                    let (began, mut written) = ((len >= CHUNK).then(|| self.runtime.now()), 0);
+                    for (at, payload) in payloads {
+                        write_all(&self.runtime, self.write_timeout, stream, &buffer[written..at]).await?;
+                        write_all(&self.runtime, self.write_timeout, stream, &payload).await?;
+                        written = at;
+                    }
+                    write_all(&self.runtime, self.write_timeout, stream, &buffer[written..]).await?;
                     if let Some(began) = began {
                         let now = self.runtime.now();
                         slow_until = if now.since(began) >= SLOW_WRITE { now + SLOW_FOR } else { slow_until };
                         self.outbox.allow_parts((now < slow_until).then_some(self.version));
                     }
-                    self.node.stats.bytes_sent.add(buffer.len() as u64);
+                    self.node.stats.bytes_sent.add(len as u64);
                     if drained {
                         let news = SessionEvent::Drained { link: self.id, member: self.member.clone() };
                         let _ = self.news.send(news).await;
@@ -197,16 +204,23 @@ impl<R: Runtime> Link<R> {
         }
     }
 
-    /// Moves `messages` into `buffer`, as frames.
-    fn encode(&self, messages: &mut Vec<Packet>, buffer: &mut Vec<u8>, unsent: &mut Trouble) {
+    /// Moves `messages` into `buffer`, as frames. Returns the large payloads instead of copying them, each with the
+    /// position in `buffer` at which it belongs.
+    fn encode(&self, messages: &mut Vec<Packet>, buffer: &mut Vec<u8>, unsent: &mut Trouble) -> Vec<(usize, Bytes)> {
         self.node.stats.frames_sent.add(messages.len() as u64);
+        let mut payloads = Vec::new();
         for message in messages.drain(..) {
-            // The core keeps resending a message that cannot be encoded, so limit the log rate.
-            if let Err(error) = message.encode_frame(self.version, buffer)
-                && let Some(times) = unsent.happened(self.runtime.now())
-            {
-                tracing::error!(peer = %self.member, error = error.to_string(), times, "a message could not be sent");
+            match message.encode_frame_head(self.version, buffer) {
+                Ok(None) => {}
+                Ok(Some(payload)) => payloads.push((buffer.len(), payload)),
+                // The core keeps resending a message that cannot be encoded, so limit the log rate.
+                Err(error) => {
+                    if let Some(times) = unsent.happened(self.runtime.now()) {
+                        tracing::error!(peer = %self.member, error = error.to_string(), times, "a message could not be sent");
+                    }
+                }
             }
         }
+        payloads
     }
 }
