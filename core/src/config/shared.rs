@@ -153,12 +153,19 @@ impl Partition {
 }
 
 /// The values of the settings that nodes must agree on, as text. Cheap to clone and to compare.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, Eq, Hash)]
+#[expect(clippy::derived_hash_with_manual_eq, reason = "the comparison only takes a shortcut")]
 pub(crate) struct Shared {
-    /// A hash of all fields, and a hash of the fields that decide which side serves in a partition. Declared first, so
-    /// that the derived comparison of unequal settings ends early.
+    /// A hash of all fields, and a hash of the fields that decide which side serves in a partition.
     digests: (u64, u64),
     fields: Arc<[Field]>,
+}
+
+/// Each step compares two values, which are usually clones.
+impl PartialEq for Shared {
+    fn eq(&self, other: &Self) -> bool {
+        self.digests == other.digests && (Arc::ptr_eq(&self.fields, &other.fields) || self.fields == other.fields)
+    }
 }
 
 type Field = (SmolStr, SmolStr);

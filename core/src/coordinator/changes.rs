@@ -178,7 +178,8 @@ impl Hub {
 
     /// Applies a start from a local caller or from another member.
     pub(super) fn declare(&mut self, step: &mut Step<'_>, key: &Key, dot: Dot, spec: Arc<ChildSpec>) {
-        if self.registry.declare(key, dot, spec) == Declared::Known {
+        let declared = self.registry.declare(key, dot, spec);
+        if declared == Declared::Known {
             return;
         }
         self.placement.declared(key);
@@ -187,7 +188,10 @@ impl Hub {
             // same boot number. Raise the counter, so that the start's id is never reused.
             self.sync.skip_to(dot.counter());
         }
-        if self.requests.supersede(cluster!(self), key) && self.phase == Phase::Ready {
+        if declared == Declared::Concurrent
+            && self.requests.supersede(cluster!(self), key)
+            && self.phase == Phase::Ready
+        {
             // No row of the losing start will bring the acknowledgement that its answer waits for.
             self.outbox.probe(self.phase);
         }

@@ -9,7 +9,7 @@ use crate::coordinator::{Hub, Step};
 use crate::driver::StopReason;
 use crate::id::NodeId;
 use crate::migration::Room;
-use crate::placement::disobeys;
+use crate::placement::{Decision, disobeys};
 use crate::protocol::{Act, Assignment, RowState, WireGrant};
 use crate::registry::{Dot, HostIx, Key, Record, Row};
 use crate::spec::Role;
@@ -41,7 +41,8 @@ impl Hub {
 
         let is_home = self.view.is_home(key.hash);
         let mut act = if is_home {
-            self.direct(step, key, is_stale)
+            let decision = self.placement.decision_on(site!(self), key, record);
+            self.direct(step, key, decision, is_stale)
         } else {
             self.placement.granted(&self.view, key, winner, mine.as_ref())
         };
@@ -58,10 +59,9 @@ impl Hub {
         }
     }
 
-    /// Makes the placement decision for a child that this node is responsible for (as its home). Sends other members
-    /// their orders, and returns the action for this node itself.
-    fn direct(&mut self, step: &mut Step<'_>, key: &Key, is_stale: bool) -> Option<Act> {
-        let mut decision = self.placement.decision(site!(self), key);
+    /// Carries out the placement decision for a child that this node is responsible for (as its home). Sends other
+    /// members their orders, and returns the action for this node itself.
+    fn direct(&mut self, step: &mut Step<'_>, key: &Key, mut decision: Decision, is_stale: bool) -> Option<Act> {
         if is_stale || self.migrations.awaits_return(site!(self), &mut self.work, key) {
             decision.postpone();
         }

@@ -10,7 +10,7 @@ use crate::coordinator::{Hub, Step};
 use crate::driver::{CallKey, ExitReason};
 use crate::id::{ChildId, Member, NodeId};
 use crate::protocol::{Assignment, Decision, Phase, RowState, WireGone};
-use crate::registry::{Dot, Key, Row};
+use crate::registry::{Dot, Key, Lookup, Row};
 use crate::request::{ChildFailure, StartOptions};
 use crate::requests::finishing::Finishing;
 use crate::requests::{Caller, Number, Slice};
@@ -190,6 +190,16 @@ impl Hub {
     #[must_use]
     pub fn is_running(&self, id: &ChildId) -> bool {
         cluster!(self).is_running(id)
+    }
+
+    /// The results of [`Registry::lookup`](crate::registry::Registry::lookup) and [`Hub::is_running`], from one search.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lookup_running(&self, id: &ChildId) -> Option<(Lookup, bool)> {
+        let record = self.registry.record(&Key::new(id))?;
+        let lookup = self.registry.lookup_of(record)?;
+        let is_running = !lookup.placements.is_empty() && cluster!(self).runs(record);
+        Some((lookup, is_running))
     }
 
     /// Asks the child's starter for the start that a get-or-start needs, if it needs one.

@@ -131,7 +131,7 @@ impl<'a> Child<'a> {
             (true, false) => 0,
         };
         let act = if replaced > 0 { Act::Replace } else { Act::Run };
-        for node in self.free().into_iter().take(wanted.saturating_sub(taken)) {
+        for node in self.free().take(wanted.saturating_sub(taken)) {
             self.grant(node, act.clone());
         }
     }
@@ -177,7 +177,7 @@ impl<'a> Child<'a> {
     /// Handles a child with no serving copy and no kept state. A standby may already have received a state.
     fn start_without_state(&mut self) {
         match (&self.all(Standby)[..], self.all(Starting).is_empty()) {
-            ([], _) => self.free().into_iter().for_each(|node| self.grant(node, Act::Run)),
+            ([], _) => self.free().for_each(|node| self.grant(node, Act::Run)),
             ([heir], true) => self.grant(heir.node, Act::Serve),
             ([_, others @ ..], true) | (others, false) => self.end(others.iter().copied(), StopReason::NotNeeded),
         }
@@ -252,6 +252,9 @@ impl<'a> Child<'a> {
     /// that includes a copy that is due to move, since its replacement may never come up.
     fn activate(&mut self) {
         let is_passive = |claim: &&Claim<'_>| claim.stamp.role == Role::Passive;
+        if !self.claims.iter().any(|claim| is_passive(&claim)) {
+            return;
+        }
         // Under hot swap a copy may be promoted while its replacement starts. The exception is a child's only copy when
         // leases are in use: it must not get a later fencing token than its replacement.
         let overlaps = self.how.hot && !(self.how.leased && self.targets.len() == 1);
@@ -265,7 +268,7 @@ impl<'a> Child<'a> {
 
     /// The stop reason for a misplaced copy.
     fn why(&self) -> StopReason {
-        match (self.targets.is_empty(), self.free().is_empty()) {
+        match (self.targets.is_empty(), self.free().next().is_none()) {
             (true, _) => StopReason::Leaving,
             (false, true) => StopReason::Superseded,
             (false, false) => StopReason::Moved,
@@ -281,8 +284,9 @@ impl<'a> Child<'a> {
         claims
     }
 
-    fn misplaced(&self, state: RowState) -> Several<&'a Claim<'a>> {
-        self.claims.iter().filter(|claim| claim.is(state) && !self.is_placed(claim)).collect()
+    fn misplaced(&self, state: RowState) -> impl Iterator<Item = &'a Claim<'a>> + use<'a> {
+        let targets = self.targets;
+        self.claims.iter().filter(move |claim| claim.is(state) && !targets.contains(&claim.node))
     }
 
     fn is_placed(&self, claim: &Claim<'_>) -> bool {
@@ -290,8 +294,9 @@ impl<'a> Child<'a> {
     }
 
     /// The target nodes that have no instance or kept state of the child.
-    fn free(&self) -> Several<&'a NodeId> {
-        self.targets.iter().copied().filter(|node| self.claim(node).is_none()).collect()
+    fn free(&self) -> impl Iterator<Item = &'a NodeId> + use<'a> {
+        let claims = self.claims;
+        self.targets.iter().copied().filter(move |node| claims.iter().all(|claim| claim.node != *node))
     }
 
     fn claim(&self, node: &NodeId) -> Option<&'a Claim<'a>> {

@@ -172,7 +172,12 @@ impl Placement {
     /// Computes the placement decision for a child from this node's registry and view, as the child's deciding member
     /// (home) would.
     pub(crate) fn decision(&self, site: &Site<'_>, key: &Key) -> Decision {
-        let Some(record) = site.registry.record(key) else { return Decision::default() };
+        self.decision_on(site, key, site.registry.record(key))
+    }
+
+    /// Like [`Placement::decision`], for a caller that has the child's record already.
+    pub(crate) fn decision_on(&self, site: &Site<'_>, key: &Key, record: Option<&Record>) -> Decision {
+        let Some(record) = record else { return Decision::default() };
         let is_unknown = |row: &&Row| !record.has(row.dot()) && !site.registry.context().covers(row.dot());
         let unseen_start_on =
             record.theirs(site.registry).find(is_unknown).map(|row| site.registry.node_of(row).clone());

@@ -31,6 +31,7 @@ mod unfit;
 
 #[cfg(any(test, feature = "buggify"))]
 pub use decide::Grant;
+pub(crate) use home::Decision;
 pub(crate) use sabotage::disobeys;
 pub(crate) use unfit::{Cause, Report};
 

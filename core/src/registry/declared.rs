@@ -20,8 +20,10 @@ pub(crate) const MAX_STARTS: usize = 1_024;
 /// The result of applying a start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Declared {
-    /// The start is new.
+    /// The start is new, and the child's only one.
     Added,
+    /// The start is new, and the child has others.
+    Concurrent,
     /// The start was seen before. It is either still declared or has been removed.
     Known,
 }
@@ -56,20 +58,16 @@ impl Registry {
             return Declared::Known;
         }
         self.seen.insert(dot);
-        let rank = self.rank(dot);
-        let before = |start: &Start| self.rank(start.dot) <= rank;
-        let at = self.records.get(key).map_or(0, |record| record.starts().partition_point(before));
         let (pin, metadata) = self.early.take(key, dot).map_or((None, None), |early| (early.pin, early.metadata));
         let start = Start { dot, spec, attached: pin.is_some().then(|| Box::new(Attached { pin, metadata: None })) };
         self.exceptions += usize::from(start.is_exception());
         self.origins.carry(dot);
-        let (starts, last) = self.edit(key, |record| {
-            record.starts.insert(at, start);
-            (record.starts.len(), record.starts.last().map(|start| start.dot))
+        let starts = self.edit(key, |record| {
+            record.starts.push(start);
+            record.starts.len()
         });
-        if starts == 1 {
-            self.declared += 1;
-        }
+        let last = if starts == 1 { None } else { self.rank_newest(key) };
+        self.declared += usize::from(starts == 1);
         self.toggle(key, dot, true);
         if let Some(metadata) = metadata {
             self.merge_metadata(key, dot, &metadata);
@@ -77,7 +75,16 @@ impl Registry {
         if let Some(last) = last.filter(|_| starts > MAX_STARTS) {
             self.drop_start(key, last);
         }
-        Declared::Added
+        if starts == 1 { Declared::Added } else { Declared::Concurrent }
+    }
+
+    /// Moves a child's last start to the place that its rank gives it. Returns the start that is then last.
+    fn rank_newest(&mut self, key: &Key) -> Option<Dot> {
+        let (newest, others) = self.records.get(key)?.starts.split_last()?;
+        let at = others.partition_point(|start| self.rank(start.dot) <= self.rank(newest.dot));
+        let starts = &mut self.records.get_mut(key)?.starts;
+        starts[at..].rotate_right(1);
+        starts.last().map(|start| start.dot)
     }
 
     /// Whether to treat a removed start as new. Always false, except under the `sabotage` feature's deliberate defect.

@@ -173,9 +173,7 @@ impl Registry {
     /// Looks up a child. Returns `None` if it is neither declared nor running.
     #[must_use]
     pub fn lookup(&self, id: &ChildId) -> Option<Lookup> {
-        let record = self.record(&Key::new(id))?;
-        let lookup = self.view_of(record);
-        (lookup.spec.is_some() || !lookup.placements.is_empty()).then_some(lookup)
+        self.lookup_of(self.record(&Key::new(id))?)
     }
 
     /// The specs of all declared starts of a child, the winner first. The others are concurrent starts, such as those
@@ -191,8 +189,7 @@ impl Registry {
         self.records
             .iter()
             .inspect(|_| self.looks.add(1))
-            .map(|(key, record)| (&key.id, self.view_of(record)))
-            .filter(|(_, lookup)| lookup.spec.is_some() || !lookup.placements.is_empty())
+            .filter_map(|(key, record)| Some((&key.id, self.lookup_of(record)?)))
     }
 
     /// How many children are declared.
@@ -247,15 +244,15 @@ impl Registry {
         records.inspect(|_| self.looks.add(1))
     }
 
-    fn view_of(&self, record: &Record) -> Lookup {
-        let mut placements: Vec<Placement> = record
-            .rows
-            .iter()
-            .filter(|row| row.state == RowState::Running && self.is_visible(row.host))
-            .map(|row| self.placement(row))
-            .collect();
+    /// `None` if the child is neither declared nor running.
+    pub(crate) fn lookup_of(&self, record: &Record) -> Option<Lookup> {
+        let mut placements = Vec::with_capacity(record.rows.len());
+        for row in record.rows.iter().filter(|row| row.state == RowState::Running && self.is_visible(row.host)) {
+            placements.push(self.placement(row));
+        }
         placements.sort_unstable_by(|a, b| (a.role, &a.pid).cmp(&(b.role, &b.pid)));
-        Lookup { spec: record.winner().map(|start| start.current_spec().clone()), placements }
+        let spec = record.winner().map(|start| start.current_spec().clone());
+        (spec.is_some() || !placements.is_empty()).then_some(Lookup { spec, placements })
     }
 
     /// Runs `change` on the record of `key`. Creates the record if it is missing, and removes it if it ends up empty.

@@ -27,7 +27,7 @@ fn dot(registry: &mut Registry, by: &Member, counter: u64) -> Dot {
 
 fn declare(registry: &mut Registry, by: &Member, counter: u64, id: &str) -> (Key, Dot) {
     let dot = dot(registry, by, counter);
-    assert_eq!(registry.declare(&key(id), dot, Arc::new(spec(id))), Declared::Added);
+    assert_ne!(registry.declare(&key(id), dot, Arc::new(spec(id))), Declared::Known);
     (key(id), dot)
 }
 

@@ -261,8 +261,11 @@ impl Getters {
 impl Cluster<'_> {
     /// Whether a get-or-start of this child would find it at once.
     pub(crate) fn is_running(&self, id: &ChildId) -> bool {
-        let record = self.registry.record(&Key::new(id));
-        record.is_some_and(|record| record.winner().is_some_and(|start| self.runs_as(record, &start.spec.kind)))
+        self.registry.record(&Key::new(id)).is_some_and(|record| self.runs(record))
+    }
+
+    pub(crate) fn runs(&self, record: &Record) -> bool {
+        record.winner().is_some_and(|start| self.runs_as(record, &start.spec.kind))
     }
 
     /// Whether a declared start of this kind has a running copy, and no copy is ending the child. An instance of a

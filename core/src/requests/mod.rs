@@ -60,7 +60,7 @@ impl Cluster<'_> {
     /// Whether this node has issued the start.
     pub(crate) fn is_mine(&self, dot: Dot) -> bool {
         let origin = self.registry.origin_of(dot);
-        origin.node == self.topology.me.node && origin.boot == self.start_boot
+        origin.boot == self.start_boot && origin.node == self.topology.me.node
     }
 }
 

@@ -67,14 +67,14 @@ impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for List<T, MAX> {
 
 /// Bytes stored without spare capacity. That saves memory, since every child's spec holds such a value.
 pub(crate) mod boxed {
-    use super::{Box, Deserializer, Serializer, Vec};
+    use super::{Box, Deserializer, Raw, Serializer, Vec, limits};
 
     pub(crate) fn serialize<S: Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
         to.serialize_bytes(bytes)
     }
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Box<[u8]>, D::Error> {
-        super::bytes(from).map(|bytes| Vec::from(bytes).into_boxed_slice())
+        from.deserialize_bytes(Raw::<{ limits::FRAME }>).map(Vec::into_boxed_slice)
     }
 }
 
@@ -85,7 +85,7 @@ pub(crate) fn shared<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) ->
 
 /// Decodes a byte string of at most [`limits::FRAME`] bytes.
 pub(crate) fn bytes<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
-    from.deserialize_bytes(Raw::<{ limits::FRAME }>)
+    from.deserialize_bytes(Raw::<{ limits::FRAME }>).map(Bytes::from)
 }
 
 /// A message to a child: at most [`limits::PAYLOAD`] bytes, checked when encoding and when decoding.
@@ -100,14 +100,14 @@ pub(crate) mod payload {
     }
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
-        from.deserialize_bytes(Raw::<{ limits::PAYLOAD }>)
+        from.deserialize_bytes(Raw::<{ limits::PAYLOAD }>).map(Bytes::from)
     }
 }
 
 /// Decodes a byte string of any length, for this node's own flight records (its recorded inputs). The core checks the
 /// limits when it handles the input.
 pub(crate) fn any<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
-    from.deserialize_bytes(Raw::<{ usize::MAX }>)
+    from.deserialize_bytes(Raw::<{ usize::MAX }>).map(Bytes::from)
 }
 
 /// Decodes a `Result` that holds either a byte string of any length or an error text.
@@ -121,21 +121,21 @@ pub(crate) fn any_or_error<'de, D: Deserializer<'de>>(from: D) -> Result<Result<
 struct Raw<const MAX: usize>;
 
 impl<'de, const MAX: usize> Visitor<'de> for Raw<MAX> {
-    type Value = Bytes;
+    type Value = Vec<u8>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "at most {MAX} bytes")
     }
 
-    fn visit_bytes<E: Error>(self, bytes: &[u8]) -> Result<Bytes, E> {
+    fn visit_bytes<E: Error>(self, bytes: &[u8]) -> Result<Vec<u8>, E> {
         if bytes.len() > MAX {
             return Err(Error::invalid_length(bytes.len(), &self));
         }
-        Ok(Bytes::copy_from_slice(bytes))
+        Ok(bytes.to_vec())
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, bytes: A) -> Result<Bytes, A::Error> {
-        List::<u8, MAX>(PhantomData).visit_seq(bytes).map(Bytes::from)
+    fn visit_seq<A: SeqAccess<'de>>(self, bytes: A) -> Result<Vec<u8>, A::Error> {
+        List::<u8, MAX>(PhantomData).visit_seq(bytes)
     }
 }
 
@@ -182,7 +182,7 @@ pub(crate) fn metadata<'de, D: Deserializer<'de>>(from: D) -> Result<Metadata, D
 /// Decodes a list of at most [`limits::BATCH`] labels.
 pub(crate) fn labels<'de, D: Deserializer<'de>>(from: D) -> Result<Labels, D::Error> {
     let labels = from.deserialize_seq(List::<SmolStr, { limits::BATCH }>(PhantomData))?;
-    Ok(labels.into_iter().collect())
+    Ok(if labels.is_empty() { Labels::new() } else { labels.into_iter().collect() })
 }
 
 /// A spec of at most [`limits::SPEC`] bytes, checked when encoding and when decoding.

@@ -19,6 +19,7 @@ use crate::child::StartCause;
 use crate::event_loop::blocked::Blocked;
 use crate::event_loop::id_map::IdMap;
 use crate::event_loop::takeovers::Takeovers;
+use crate::events::HubEvent;
 use crate::hooks::Dispatcher;
 use crate::instance::mailbox::{Envelope, Freeze, Mailbox, Take};
 use crate::instance::{Job, KILLED_EARLY};
@@ -129,13 +130,14 @@ impl Children {
         self.hubs.remove(id);
     }
 
-    /// Queues an event for the hub's hook handlers.
-    pub(crate) fn hook(&mut self, id: &HubId, event: &HookEvent) {
-        if let Some(Local { hooks, takeovers, .. }) = self.hubs.get_mut(id) {
-            if let HookEvent::PostNodeJoin { node } = event {
+    /// Queues an event for the hub's hook handlers, and for the readers of its events.
+    pub(crate) fn hook(&mut self, id: &HubId, event: HookEvent) {
+        if let Some(Local { hub, hooks, takeovers, .. }) = self.hubs.get_mut(id) {
+            if let HookEvent::PostNodeJoin { node } = &event {
                 takeovers.joined(node);
             }
-            hooks.emit(event);
+            hooks.emit(&event);
+            hub.shared().emit(|| HubEvent::Hook(event));
         }
     }
 
@@ -309,13 +311,15 @@ impl Children {
     }
 
     /// Closes the direct route to a child whose registry entry has changed, so that the core decides where its next
-    /// message goes.
-    pub(crate) fn close_route_to(&mut self, hub: &HubId, id: &ChildId) {
-        if let Some(local) = self.hubs.get_mut(hub).filter(|local| !local.routed.is_empty())
+    /// message goes. Returns the child's hub.
+    pub(crate) fn close_route_to(&mut self, hub: &HubId, id: &ChildId) -> Option<&Hub> {
+        let local = self.hubs.get_mut(hub)?;
+        if !local.routed.is_empty()
             && let Some(sequence) = local.hub.shared().routes.close(id)
         {
             local.routed.remove(&sequence);
         }
+        Some(&local.hub)
     }
 
     fn close_route(&mut self, hub: &HubId, sequence: u64) {

@@ -19,7 +19,7 @@ use crate::events::HubEvent;
 use crate::instance::mailbox::{Envelope, Take};
 use crate::layer::Layer;
 use crate::shared::HubSlot;
-use crate::view::ReadView;
+use crate::view::{Applied, ReadView};
 
 const LOG: &str = "process_hub::driver::effects";
 
@@ -29,22 +29,16 @@ const MANY_EFFECTS: usize = 32;
 impl Driver {
     pub(super) fn apply_effects(&mut self, now: Time, effects: &mut Effects) {
         self.prefetch(effects);
-        let mut effects = effects.drain();
-        while let Some(effect) = effects.next() {
-            match effect {
-                // A trace belongs to the delivery that follows.
-                Effect::Trace(trace) => {
-                    if let Some(delivery) = effects.next() {
-                        self.apply_effect(now, delivery, Some(trace));
-                    }
-                }
-                effect => self.apply_effect(now, effect, None),
-            }
+        let mut trace = None;
+        for effect in effects.drain() {
+            self.apply_effect(now, effect, &mut trace);
         }
     }
 
-    fn apply_effect(&mut self, now: Time, effect: Effect, trace: Option<Trace>) {
+    fn apply_effect(&mut self, now: Time, effect: Effect, trace: &mut Option<Trace>) {
         match effect {
+            // A trace belongs to the delivery that follows.
+            Effect::Trace(next) => *trace = Some(next),
             Effect::Send { to, lane, message } => self.send(now, to, lane, message),
             Effect::Dial { addr } => self.dialler.dial(addr),
             Effect::Hangup { member, reason } => {
@@ -72,7 +66,7 @@ impl Driver {
             }
             Effect::SetRole { hub, sequence, role, token, .. } => self.children.set_role(&hub, sequence, role, token),
             Effect::Deliver { hub, id, sequence, call, payload } => {
-                self.deliver(hub, &id, sequence, Envelope { payload, call, trace, shortcut: None })
+                self.deliver(hub, &id, sequence, Envelope { payload, call, trace: trace.take(), shortcut: None })
             }
             Effect::Reply { id, reply } => {
                 if matches!(reply, Reply::Steered(Ok(Steered::Done))) {
@@ -202,24 +196,22 @@ impl Driver {
 
     /// Copies a child's registry entry into the read view, the copy of the registry that handles read.
     fn mirror(&mut self, now: Time, id: &HubId, child: &ChildId) {
-        self.children.close_route_to(id, child);
-        let (Some(hub), Some(core)) = (self.children.hub(id), self.node.hub(id)) else { return };
+        let (Some(hub), Some(core)) = (self.children.close_route_to(id, child), self.node.hub(id)) else { return };
         hub.shared().remote.close_route(child);
         let view = &hub.shared().view;
         if core.is_locked() {
             view.lock(true);
         }
-        let lookup = core.registry().lookup(child);
+        let (lookup, found) = core.lookup_running(child).unzip();
         if lookup.is_none() {
             self.journal.forget(id, child);
         }
         self.unseen.update(hub, child, lookup.as_ref());
         let spec = lookup.as_ref().and_then(|lookup| lookup.spec.as_ref());
         self.declared_specs.mirror(core, view, child, spec);
-        let unfit = spec.and_then(|spec| super::unfit::check(hub, spec).map(|unfit| (spec.clone(), unfit)));
-        let found = lookup.as_ref().is_some_and(|lookup| !lookup.placements.is_empty()) && core.is_running(child);
         let is_stateless = spec.is_some_and(|spec| hub.shared().is_stateless(spec));
-        if let Some(from) = view.apply(child, lookup, found) {
+        let Applied { came_from, new_spec } = view.apply(child, lookup, found == Some(true));
+        if let Some(from) = came_from {
             self.journal.came(now, id, from);
         }
         if is_stateless {
@@ -227,7 +219,9 @@ impl Driver {
         }
         #[cfg(feature = "streams")]
         hub.shared().streams.registry_changed(Some(child));
-        if let Some((spec, unfit)) = unfit {
+        if let Some(spec) = new_spec
+            && let Some(unfit) = super::unfit::check(hub, &spec)
+        {
             self.cannot_run(now, id, &spec, unfit);
         }
     }
@@ -310,14 +304,15 @@ impl Driver {
     }
 
     fn hook(&mut self, hub: &HubId, event: HookEvent) {
-        if let (HookEvent::ChildUnregistered { id, pid }, Some(hub)) = (&event, self.children.hub(hub)) {
+        if let HookEvent::ChildUnregistered { id, pid } = &event
+            && let Some(hub) = self.children.hub(hub)
+        {
             hub.shared().view.was_on(id, pid);
         }
         if matches!(event, HookEvent::ConfigMismatch { .. }) {
             self.mismatches.check_now();
         }
-        self.children.hook(hub, &event);
-        self.emit(hub, || HubEvent::Hook(event));
+        self.children.hook(hub, event);
     }
 
     /// Ends all hubs at shutdown. Emits `CoordinatorShutdown` for those that have not emitted it by leaving.

@@ -1,8 +1,6 @@
 //! Checks that this node can run each new spec: that it knows the kind, can decode the arguments, and meets the kind's
 //! precondition. Otherwise a running child could be stopped for a move to this node, and then fail to start here.
 
-use std::sync::Arc;
-
 use process_hub_core::Time;
 use process_hub_core::driver::Input;
 use process_hub_core::hook::HookKind;
@@ -21,13 +19,9 @@ pub(super) enum Unfit {
     Precondition(SmolStr),
 }
 
-/// Returns why this node cannot run `spec`, if it cannot. Skips a spec that is already in the read view (the handles'
-/// copy of the registry).
-pub(super) fn check(hub: &Hub, spec: &Arc<ChildSpec>) -> Option<Unfit> {
+/// Returns why this node cannot run `spec`, if it cannot.
+pub(super) fn check(hub: &Hub, spec: &ChildSpec) -> Option<Unfit> {
     let shared = hub.shared();
-    if shared.view.declared(&spec.id).is_some_and(|(known, _)| Arc::ptr_eq(&known, spec)) {
-        return None;
-    }
     let unfit = match shared.kinds.find(&spec.kind).and_then(|kind| kind.check_args(&spec.args)) {
         Err(reason) => Unfit::Unreadable(reason),
         Ok(()) => Unfit::Precondition(shared.health.check(spec).err()?),

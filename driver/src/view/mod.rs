@@ -57,6 +57,14 @@ pub(crate) struct ReadView {
     protocols: RwLock<Arc<BTreeMap<NodeId, u16>>>,
 }
 
+/// How a child's entry has changed.
+pub(crate) struct Applied {
+    /// The child's previous node, if the child has just moved to this one.
+    pub(crate) came_from: Option<NodeId>,
+    /// The child's spec, unless the view had that spec before.
+    pub(crate) new_spec: Option<Arc<ChildSpec>>,
+}
+
 struct Row {
     id: ChildId,
     spec: Option<Arc<ChildSpec>>,
@@ -154,31 +162,33 @@ impl ReadView {
     }
 
     /// Mirrors the core's registry entry for `id`. `found` is true if a get-or-start request would find the child
-    /// already running. If the child has just moved to this node, returns its previous node.
-    pub(crate) fn apply(&self, id: &ChildId, lookup: Option<Lookup>, found: bool) -> Option<NodeId> {
+    /// already running.
+    pub(crate) fn apply(&self, id: &ChildId, lookup: Option<Lookup>, found: bool) -> Applied {
         let hash = self.hash(id);
-        let row = lookup.map(|lookup| Row {
-            id: id.clone(),
-            spec: lookup.spec,
-            placed: lookup.placements.into_iter().map(|placement| self.placed(placement, found)).collect(),
-        });
+        let mut row = None;
+        if let Some(Lookup { spec, placements }) = lookup {
+            let row = row.insert(Row { id: id.clone(), spec, placed: SmallVec::new() });
+            placements.into_iter().for_each(|placement| row.placed.push(self.placed(placement, found)));
+        }
         let mut shard = self.shard(hash).write().unwrap_or_else(PoisonError::into_inner);
         let old = shard.get_mut(hash, id);
         recount(old.as_deref(), row.as_ref());
+        let known = old.as_ref().and_then(|old| old.spec.as_ref()).map(Arc::as_ptr);
+        let new_spec = row.as_ref().and_then(|row| row.spec.as_ref()).filter(|spec| known != Some(Arc::as_ptr(spec)));
+        let mut applied = Applied { came_from: None, new_spec: new_spec.cloned() };
         match (old, row) {
             (Some(old), Some(mut new)) => {
                 let wanted = self.wanted.load(Ordering::Relaxed);
-                let before = old.left_by(&new, &self.local, wanted);
+                applied.came_from = old.left_by(&new, &self.local, wanted);
                 new.mark_former(old);
                 new.remember(old, wanted);
                 *old = new;
-                return before;
             }
             (None, Some(new)) => shard.insert(hash, new),
             (Some(_), None) => shard.remove(id, |id| self.hash(id)),
             (None, None) => {}
         }
-        None
+        applied
     }
 
     /// Replaces a child's spec with another spec of the same start.

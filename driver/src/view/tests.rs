@@ -117,7 +117,7 @@ fn comes_from(wanted: usize, steps: &[&[&str]]) -> Vec<String> {
     view.want(wanted);
     let apply = |on: &&[&str]| {
         let on: Vec<_> = members.iter().filter(|member| on.contains(&member.node.as_str())).map(|on| (on, 7)).collect();
-        let from = view.apply(&id("a"), lookup("a", &on), true);
+        let from = view.apply(&id("a"), lookup("a", &on), true).came_from;
         assert_eq!(view.pids(&id("a")).len(), on.len(), "ended copies must be hidden");
         from.map(|node| node.to_string())
     };
@@ -147,7 +147,7 @@ fn unseen_copy_still_counts_as_predecessor() {
     view.apply(&id("a"), lookup("a", &[]), true);
     view.was_on(&id("a"), &Pid { node: n2.node.clone(), boot: n2.boot, sequence: 4 });
     assert_eq!((view.pid(&id("a")), view.copies().len()), (None, 0));
-    assert_eq!(view.apply(&id("a"), lookup("a", &[(&n1, 1)]), true), Some(n2.node));
+    assert_eq!(view.apply(&id("a"), lookup("a", &[(&n1, 1)]), true).came_from, Some(n2.node));
 }
 
 #[test]
