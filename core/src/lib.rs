@@ -95,6 +95,7 @@ mod requests;
 mod sabotage;
 mod settings;
 mod site;
+mod small_map;
 mod supervision;
 mod swim;
 mod sync;

@@ -1,10 +1,10 @@
 //! Rate limiting for log lines about a lasting problem.
 
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use core::time::Duration;
 
 use crate::id::Addr;
+use crate::small_map::SmallMap;
 use crate::time::Time;
 
 /// The minimum interval between the first two log lines. Each further interval is twice as long.
@@ -68,7 +68,7 @@ impl Trouble {
 
 /// One [`Trouble`] for each address and reason: connection attempts repeat for ever, and must not flood the log.
 #[derive(Debug, Default)]
-pub struct Troubles(BTreeMap<(Addr, String), Trouble>);
+pub struct Troubles(SmallMap<(Addr, String), Trouble>);
 
 impl Troubles {
     /// Failures can come from any number of addresses, so a further pair of address and reason is not logged.

@@ -8,7 +8,7 @@ mod relay;
 mod search;
 mod shortcuts;
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 pub use self::breaches::{Breach, BreachKind};
@@ -26,6 +26,7 @@ use crate::peers::forget;
 use crate::protocol::{Attributes, Message};
 use crate::request::{CallError, GetOrStartError, LeaveHubError, ResetError, StartError, StopError};
 use crate::saved::RestoreError;
+use crate::small_map::SmallMap;
 use crate::steering::{Steer, SteerError};
 use crate::swim::{Fact, Membership, Route};
 use crate::time::Time;
@@ -61,7 +62,7 @@ pub struct MemberInfo {
 #[derive(Debug)]
 pub struct Node {
     membership: Membership,
-    hubs: BTreeMap<HubId, Hub>,
+    hubs: SmallMap<HubId, Hub>,
     /// The highest boot (incarnation number) that a peer has reported for another incarnation of this node.
     earlier_boot: Option<Boot>,
     /// The latest boots (incarnation numbers) that this process has used. A peer that reports one of them refers to
@@ -91,7 +92,7 @@ pub struct Node {
     /// nothing has changed. `None` if membership has changed since.
     forgotten: Option<u64>,
     /// Hubs that this node is leaving (`closing`) or has left (`closed`). This incarnation cannot rejoin them.
-    closing: BTreeMap<HubId, Leaving>,
+    closing: SmallMap<HubId, Leaving>,
     closed: BTreeSet<HubId>,
     /// A cap on [`HubOptions::max_protocol`], which only drivers of the deprecated interface (`compat`) lower.
     max_protocol: u16,
@@ -118,7 +119,7 @@ impl Node {
         }
         Ok(Node {
             membership: Membership::new(&config, boot, seed),
-            hubs: BTreeMap::new(),
+            hubs: SmallMap::new(),
             earlier_boot: None,
             own_boots: [boot; 3],
             disk: None,
@@ -134,12 +135,12 @@ impl Node {
             seeks_heir_until: None,
             attempts: Vec::new(),
             forgotten: None,
-            closing: BTreeMap::new(),
+            closing: SmallMap::new(),
             closed: BTreeSet::new(),
             max_protocol: version::PROTOCOL,
             watch: Watch::default(),
             breaches: Vec::new(),
-            parts: BTreeMap::new(),
+            parts: SmallMap::new(),
             only_calls: false,
             now: Time::ZERO,
         })

@@ -12,6 +12,7 @@ use core::time::Duration;
 use crate::coordinator::Hub;
 use crate::driver::{CallKey, ChildEvent, Effect, Input, LinkEvent};
 use crate::id::{Addr, ChildId, HubId};
+use crate::small_map::SmallMap;
 use crate::time::Time;
 
 /// One step checks this many earlier effects, and one more for each effect that it emits. The list of overdue effects
@@ -103,7 +104,7 @@ impl fmt::Display for Overdue {
     }
 }
 
-type Hubs = BTreeMap<HubId, Hub>;
+type Hubs = SmallMap<HubId, Hub>;
 type Key = (Awaited, Subject);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -137,9 +138,9 @@ pub(crate) struct Watch {
     deadlines: BTreeSet<(Time, Key)>,
     late: BTreeMap<Key, (Sign, Overdue)>,
     /// How many effects of each kind have been late. Only the first, second, fourth and so on are logged.
-    counts: BTreeMap<Awaited, u64>,
+    counts: SmallMap<Awaited, u64>,
     /// The limits of each hub's handlers, before starts and before moves.
-    limits: BTreeMap<HubId, (Duration, Duration)>,
+    limits: SmallMap<HubId, (Duration, Duration)>,
     samples_at: Time,
 }
 

@@ -5,7 +5,6 @@
 //! to handle the original. It asks for a reply again only if a report shows that the reply was sent before it, yet the
 //! reply has not arrived. So a slow link carries nothing twice.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -18,6 +17,7 @@ use crate::peers::Topology;
 use crate::protocol::{CallInquiry, CallReport, HubMessage};
 use crate::request::CallError;
 use crate::requests::Caller;
+use crate::small_map::SmallMap;
 use crate::time::Time;
 
 /// The first protocol version in which a node can ask about its unanswered calls.
@@ -65,7 +65,7 @@ impl Calls {
         if self.in_doubt(u64::MAX).next().is_some() {
             self.plan_inquiry(step.now);
         }
-        let mut by_host: BTreeMap<&Member, Vec<u64>> = BTreeMap::new();
+        let mut by_host: SmallMap<&Member, Vec<u64>> = SmallMap::new();
         for (number, host) in self.in_doubt(upto) {
             by_host.entry(host).or_default().push(number);
         }

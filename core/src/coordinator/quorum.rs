@@ -1,7 +1,6 @@
 //! Routes messages, timers and disk writes to the quorum, and carries its decisions to the view, the disk, the open
 //! requests and the instances.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use crate::coordinator::{Hub, Step};
@@ -12,6 +11,7 @@ use crate::protocol::{Known, Phase, WireMemory};
 use crate::quorum::margin::{Lock, Margin};
 use crate::quorum::{Answer, Epoch, Gained, LockChange, Merged};
 use crate::registry::Key;
+use crate::small_map::SmallMap;
 use crate::time::Time;
 
 impl Hub {
@@ -304,7 +304,7 @@ impl Hub {
 
     /// Answers again the lease requests that waited for the disk or for a fence, and counts this node's vote in its own
     /// round.
-    fn answer_again(&mut self, step: &mut Step<'_>, owed: BTreeMap<Member, u64>) {
+    fn answer_again(&mut self, step: &mut Step<'_>, owed: SmallMap<Member, u64>) {
         for (member, round) in owed {
             if self.quorum.needed().is_some()
                 && self.peers.of(&member).is_some_and(|peer| self.settings.has_my_rule(peer))

@@ -3,7 +3,7 @@
 //! A hub founds a cluster if it has no active peer when its search ends. The hub does not remember a peer whose link
 //! has broken meanwhile.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -11,6 +11,7 @@ use super::{BROKEN, Doubt};
 use crate::driver::{DialFailure, Input, LinkEvent, SearchEvent};
 use crate::id::{HubId, Member};
 use crate::node::{MemberInfo, MemberState};
+use crate::small_map::SmallMap;
 use crate::time::Time;
 
 const SEARCH: Duration = SearchEvent::PERIOD;
@@ -28,7 +29,7 @@ pub(crate) struct Contacts {
     /// The earliest time at which the search can end.
     ends: Time,
     /// The peers that may have a registry which this node lacks. Each end of the search drops all but members.
-    contacts: BTreeMap<Member, Contact>,
+    contacts: SmallMap<Member, Contact>,
     /// Whether the node has stalled since the search began or was last extended.
     has_stalled: bool,
     stalls_left: u8,
@@ -78,7 +79,7 @@ impl Contact {
 
 impl Contacts {
     pub(crate) fn new(ends: Time) -> Self {
-        Self { ends, contacts: BTreeMap::new(), has_stalled: false, stalls_left: MOST_STALLS }
+        Self { ends, contacts: SmallMap::new(), has_stalled: false, stalls_left: MOST_STALLS }
     }
 
     /// Records that `member` can send the registry of a joining hub.

@@ -1,12 +1,13 @@
 //! Collects the signs, from this node's dials, that a cluster may exist which the node has not reached yet.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use core::time::Duration;
 
 use super::{BROKEN, Doubt};
 use crate::config::limits;
 use crate::driver::{DialFailure, LinkEvent, SearchEvent};
 use crate::id::Addr;
+use crate::small_map::SmallMap;
 use crate::time::Time;
 
 /// How long after the first silent connection a node keeps searching. A proxy needs some health checks before it
@@ -22,7 +23,7 @@ pub(crate) struct Leads {
     /// The address of the latest silent connection, and the time at which the address is forgotten.
     last_silent: Option<(Addr, Time)>,
     /// The addresses at which a handshake has broken off, each with the time at which the address is forgotten.
-    broken: BTreeMap<Addr, Time>,
+    broken: SmallMap<Addr, Time>,
 }
 
 impl Leads {

@@ -1,12 +1,13 @@
 //! A node that was rejected, or could not look a name up, must not found a second cluster.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use core::time::Duration;
 
 use crate::config::NodeConfig;
 use crate::driver::{DialFailure, LinkEvent, SearchEvent};
 use crate::id::Addr;
 use crate::peers::readiness::NotReady;
+use crate::small_map::SmallMap;
 use crate::time::Time;
 
 /// How long a rejected handshake keeps this node from founding a cluster, unless the rejection is repeated. This is
@@ -23,16 +24,16 @@ pub(crate) struct Obstacles {
     /// The join addresses, except this node's own.
     seeds: BTreeSet<Addr>,
     /// The join addresses whose host names are not resolved, each with the reason.
-    unresolved: BTreeMap<Addr, NotReady>,
+    unresolved: SmallMap<Addr, NotReady>,
     /// The addresses of the processes with which a handshake has failed, each with the time at which that failure
     /// expires.
-    rejections: BTreeMap<Addr, Time>,
+    rejections: SmallMap<Addr, Time>,
 }
 
 impl Obstacles {
     pub(crate) fn new(config: &NodeConfig) -> Self {
         let seeds = config.join.iter().filter(|addr| **addr != config.advertise).cloned().collect();
-        Self { seeds, unresolved: BTreeMap::new(), rejections: BTreeMap::new() }
+        Self { seeds, unresolved: SmallMap::new(), rejections: SmallMap::new() }
     }
 
     /// Applies the driver's report about the search. `is_up` returns whether a member is up at an address; failures at

@@ -1,12 +1,13 @@
 //! The load balancer's arithmetic: it turns load samples into scores, and scores into each node's share of new
 //! children. It uses integers, so that every platform gets the same results.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use crate::config::LoadBalancer;
 use crate::driver::LoadSample;
 use crate::id::NodeId;
+use crate::small_map::SmallMap;
 
 /// A score in millionths: 0 is idle, 1,000,000 is full.
 pub type Score = u32;
@@ -37,9 +38,9 @@ impl LoadSample {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Balancer {
     /// Scores of each node, newest first.
-    history: BTreeMap<NodeId, VecDeque<Score>>,
+    history: SmallMap<NodeId, VecDeque<Score>>,
     /// Each node's credit. The node with the most is chosen next.
-    owed: BTreeMap<NodeId, i64>,
+    owed: SmallMap<NodeId, i64>,
 }
 
 impl Balancer {
@@ -157,7 +158,7 @@ mod tests {
                 balancer.sample(name, &LoadSample { cpu_permille: *load, run_queue: load / 26, ..sample(0) }, &options);
             }
             let refs: Vec<&NodeId> = names.iter().collect();
-            let mut counts: BTreeMap<NodeId, i64> = BTreeMap::new();
+            let mut counts: SmallMap<NodeId, i64> = SmallMap::new();
             for _ in 0..choices {
                 *counts.entry(balancer.choose(&refs, &options).unwrap()).or_default() += 1;
             }

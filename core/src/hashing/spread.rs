@@ -12,6 +12,7 @@ use smol_str::format_smolstr;
 
 use super::{Ring, stable_hash};
 use crate::id::NodeId;
+use crate::small_map::SmallMap;
 
 /// The number of a kind's shards. They are the children `KIND.shard.0` to `KIND.shard.255`.
 const SHARDS: u32 = 256;
@@ -31,13 +32,13 @@ impl Spread {
     #[must_use]
     pub fn new(ring: &Ring, kind: &str, can_host: impl Fn(&NodeId) -> bool) -> Self {
         let hosts = ring.nodes().iter().filter(|node| can_host(node));
-        let weights: BTreeMap<&NodeId, u32> = hosts.map(|node| (node, ring.weight(node).unwrap_or(0))).collect();
+        let weights: SmallMap<&NodeId, u32> = hosts.map(|node| (node, ring.weight(node).unwrap_or(0))).collect();
         let total: u32 = weights.values().sum();
         let mut diverted = BTreeMap::new();
         if total == 0 || weights.len() == 1 {
             return Self { diverted };
         }
-        let mut room: BTreeMap<&NodeId, u32> =
+        let mut room: SmallMap<&NodeId, u32> =
             weights.iter().map(|(node, weight)| (*node, capacity(*weight, total))).collect();
         let hashes = (0..SHARDS).map(|number| stable_hash(format_smolstr!("{kind}.shard.{number}").as_bytes()));
         let mut waiting: Vec<_> = hashes.map(|hash| (hash, ring.owners(hash, usize::MAX))).collect();

@@ -14,6 +14,7 @@ use super::Target;
 use crate::config::limits;
 use crate::id::{Member, NodeId};
 use crate::protocol::WireHistory;
+use crate::small_map::SmallMap;
 
 /// How many views (lists of members) the history remembers. Successive views with the same members count as one.
 const VIEWS: usize = 64;
@@ -139,7 +140,7 @@ pub(super) struct Basis {
     pub(super) ballot: u64,
     pub(super) rule: Rule,
     /// The other members, each with its term (how often its hub has lost its quorum).
-    pub(super) others: BTreeMap<Member, u32>,
+    pub(super) others: SmallMap<Member, u32>,
 }
 
 /// The quorum that is in effect.
@@ -158,7 +159,7 @@ pub(super) struct Finding {
     is_whole: bool,
     started: BTreeSet<u64>,
     /// The standbys that never served, for each member that has reported.
-    unserved: BTreeMap<Member, BTreeSet<u64>>,
+    unserved: SmallMap<Member, BTreeSet<u64>>,
 }
 
 /// Whether a state that this node kept while the hub had no quorum is still the newest.
@@ -178,7 +179,7 @@ pub(super) enum Judgement {
 
 impl Finding {
     /// Draws the conclusion from the reports of all members that are able to report. `rule` is the current quorum.
-    pub(super) fn of(basis: &Basis, rule: Rule, reports: &BTreeMap<Member, WireHistory>) -> Self {
+    pub(super) fn of(basis: &Basis, rule: Rule, reports: &SmallMap<Member, WireHistory>) -> Self {
         let is_witness = |member: &&Member| reports.get(*member).is_some_and(|report| report.reaches_back);
         let is_witnessed = if rule.epoch == basis.rule.epoch {
             // A quorum of witnesses (members whose history reaches back far enough) is needed. The 1 is this node,

@@ -10,13 +10,14 @@ use crate::coordinator::work::Work;
 use crate::id::{Member, NodeId};
 use crate::registry::{Dot, Key, Record, Row};
 use crate::site::Site;
+use crate::small_map::SmallMap;
 use crate::time::Time;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Outage {
     /// The other members before the quorum was lost, each with its term (how often it had lost its quorum). Empty
     /// unless this node is waiting for members to return.
-    members: BTreeMap<Member, u32>,
+    members: SmallMap<Member, u32>,
     /// When the wait for missing members ends; `None` while the hub has no quorum.
     until: Option<Time>,
     /// The children that use handover and had an instance or a kept state on a lost member. Each has that member's name

@@ -16,6 +16,7 @@ use crate::protocol::{HubMessage, WireHistory};
 use crate::quorum::{Quorum, Verdict};
 use crate::registry::Key;
 use crate::site::Site;
+use crate::small_map::SmallMap;
 use crate::time::Time;
 
 /// The first protocol version in which members report their history.
@@ -44,14 +45,14 @@ pub(crate) struct Proof {
     inquiry: Option<Inquiry>,
     /// Each member's unanswered request for this node's history: the member's current view, and the ballot (view
     /// number) after which to report. It is answered once this node, too, has seen all members confirm that view.
-    asked: BTreeMap<NodeId, ((u64, u64), u64)>,
+    asked: SmallMap<NodeId, ((u64, u64), u64)>,
 }
 
 /// This node's question to the members of one view: which children did they start in its absence?
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Inquiry {
     view: (u64, u64),
-    reports: BTreeMap<Member, WireHistory>,
+    reports: SmallMap<Member, WireHistory>,
     ask_at: Time,
     until: Time,
     finding: Option<Finding>,
@@ -216,7 +217,7 @@ impl Migrations {
         let (view, now) = (site.view.name(), step.now);
         let begun = self.proof.inquiry.take().filter(|inquiry| inquiry.view == view);
         let until = now + site.config.stop_timeout + REPORT_TIMEOUT;
-        let new = || Inquiry { view, reports: BTreeMap::new(), ask_at: now, until, finding: None };
+        let new = || Inquiry { view, reports: SmallMap::new(), ask_at: now, until, finding: None };
         let mut inquiry = begun.unwrap_or_else(new);
         if inquiry.finding.is_none() {
             inquiry.finding = self.collect_reports(step, site, &mut inquiry);

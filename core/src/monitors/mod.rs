@@ -19,6 +19,7 @@ use crate::monitor::{EndReason, MonitorError};
 use crate::protocol::{HubMessage, RowState};
 use crate::registry::{Key, Record, Registry, Row};
 use crate::site::Site;
+use crate::small_map::SmallMap;
 use crate::time::Time;
 pub(crate) use ends::Ends;
 
@@ -122,7 +123,7 @@ impl Monitors {
 
     /// Reviews a bounded number of the instances that are due.
     pub(crate) fn review(&mut self, step: &mut Step<'_>, site: &Site<'_>, ends: &Ends) {
-        let mut questions: BTreeMap<(&Member, Boot), Vec<u64>> = BTreeMap::new();
+        let mut questions: SmallMap<(&Member, Boot), Vec<u64>> = SmallMap::new();
         for _ in 0..site.config.pass() {
             let Some(due) = self.due.first().filter(|(at, _)| *at <= step.now).cloned() else { break };
             let pid = &due.1;

@@ -1,6 +1,5 @@
 //! Reassembles large messages, which a link splits into parts so that small messages can be sent in between.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::Node;
@@ -8,10 +7,11 @@ use crate::config::limits;
 use crate::driver::{Effect, Effects};
 use crate::id::Member;
 use crate::protocol::Message;
+use crate::small_map::SmallMap;
 use crate::wire::codec;
 
 /// For each link, the bytes received so far of a message that arrives in parts. They are dropped with the link.
-pub(super) type Unfinished = BTreeMap<Member, Vec<u8>>;
+pub(super) type Unfinished = SmallMap<Member, Vec<u8>>;
 
 impl Node {
     /// Appends a part that begins at `offset` in the encoded message. After the last part, handles the whole message.

@@ -6,7 +6,6 @@
 //! the last of several nodes to leave has counted none of the others. If every member wishes to leave, the hub is being
 //! stopped on purpose, and all leave.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
@@ -21,6 +20,7 @@ use crate::peers::{Peers, Presence, Topology};
 use crate::protocol::{HubMessage, Phase};
 use crate::quorum::Quorum;
 use crate::quorum::margin::list;
+use crate::small_map::SmallMap;
 use crate::time::Time;
 
 /// How often a node that waits to leave announces that again, since messages may be lost and members may join.
@@ -86,7 +86,7 @@ struct Wish {
     was_held: bool,
     /// The members that have answered, each with its ticket (its position in the order of leaving) if it also wishes to
     /// leave.
-    answers: BTreeMap<Member, Option<u64>>,
+    answers: SmallMap<Member, Option<u64>>,
 }
 
 impl Presence {
@@ -112,7 +112,7 @@ impl Presence {
         quorum: &Quorum,
         ticket: Option<u64>,
     ) {
-        let (ask_at, was_held, answers) = (step.now + REPEAT, has_enough_members(quorum), BTreeMap::new());
+        let (ask_at, was_held, answers) = (step.now + REPEAT, has_enough_members(quorum), SmallMap::new());
         let departure = &mut self.departure;
         departure.clock = departure.clock.max(ticket.unwrap_or(0));
         departure.wish = ticket.map(|ticket| Wish { ticket, ask_at, is_repeated: false, was_held, answers });

@@ -4,7 +4,6 @@
 //! The members count the crashes, since the node may have no disk. They tell it to back off when it asks for the
 //! registry, which it does before it joins. No guarantee depends on this, so a lost message does no harm.
 
-use alloc::collections::BTreeMap;
 use core::time::Duration;
 
 use crate::config::limits;
@@ -14,6 +13,7 @@ use crate::peers::peer::Peer;
 use crate::peers::{Peers, Presence, Topology};
 use crate::protocol::{HubMessage, Phase};
 use crate::quorum::Quorum;
+use crate::small_map::SmallMap;
 use crate::time::{Time, earlier};
 
 /// The longest back-off, in fences.
@@ -27,7 +27,7 @@ const MEETING: Duration = Duration::from_secs(1);
 
 /// The recent crashes of other nodes, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Crashes(BTreeMap<NodeId, Streak>);
+pub(super) struct Crashes(SmallMap<NodeId, Streak>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Streak {

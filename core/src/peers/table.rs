@@ -1,12 +1,12 @@
 //! The other members of the cluster that are up.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::config::HubConfig;
 use crate::id::{Member, NodeId};
 use crate::peers::peer::{HELLO_MIN, Peer};
+use crate::small_map::SmallMap;
 use crate::sync::Channel;
 use crate::time::Time;
 
@@ -15,10 +15,10 @@ const ROUND_TRIPS: u32 = 8;
 
 /// The peers by name, one incarnation of each. Readers see a map.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Peers(BTreeMap<NodeId, Peer>);
+pub(crate) struct Peers(SmallMap<NodeId, Peer>);
 
 impl core::ops::Deref for Peers {
-    type Target = BTreeMap<NodeId, Peer>;
+    type Target = SmallMap<NodeId, Peer>;
 
     fn deref(&self) -> &Self::Target {
         &self.0

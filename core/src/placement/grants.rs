@@ -15,6 +15,7 @@ use crate::config::limits;
 use crate::id::NodeId;
 use crate::protocol::{Act, Stamp};
 use crate::registry::{Dot, Key};
+use crate::small_map::SmallMap;
 
 /// A placement order (grant) that this node has sent. The receiver may still carry it out, or may have done so without
 /// this node knowing yet.
@@ -47,7 +48,7 @@ struct Party {
 pub(crate) struct Grants {
     pending: BTreeMap<Key, SmallVec<[Pending; 1]>>,
     received: BTreeMap<Key, Received>,
-    parties: BTreeMap<NodeId, Party>,
+    parties: SmallMap<NodeId, Party>,
     /// Local children that must move in this view, but for which the deciding member (home) has not sent the order yet.
     expected: BTreeSet<Key>,
 }

@@ -13,6 +13,7 @@ use crate::placement::Placement;
 use crate::protocol::Act;
 use crate::registry::Key;
 use crate::site::Site;
+use crate::small_map::SmallMap;
 use crate::supervision::Supervisor;
 use crate::time::Time;
 
@@ -26,7 +27,7 @@ pub(crate) struct Notices {
     given: BTreeMap<u64, Notice>,
     due: BTreeSet<(Time, u64)>,
     /// The notices of this step, by target and cause.
-    unsent: BTreeMap<(NodeId, Option<TopologyChange>), Instances>,
+    unsent: SmallMap<(NodeId, Option<TopologyChange>), Instances>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -93,7 +94,7 @@ impl Placement {
 
     /// Emits the notices of this step.
     pub(crate) fn emit_notices(&mut self, step: &mut Step<'_>) {
-        while let Some(((node, cause), instances)) = self.notices.unsent.pop_first() {
+        for ((node, cause), instances) in core::mem::take(&mut self.notices.unsent) {
             step.fx.push(Effect::BeforeMove { hub: step.hub.clone(), cause, node, instances });
         }
     }

@@ -5,13 +5,14 @@
 //! *fence*, by the end of which all instances that relied on the grant have ended. Until then it does not agree to a
 //! view without that node.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::config::HubConfig;
 use crate::id::{Member, NodeId};
 use crate::protocol::{Known, Standing};
+use crate::small_map::SmallMap;
 use crate::sync::stream::RETRANSMIT;
 use crate::time::Time;
 
@@ -113,7 +114,7 @@ struct Grant {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Lease {
     spans: Spans,
-    given: BTreeMap<Member, Grant>,
+    given: SmallMap<Member, Grant>,
     round: u64,
     /// The start times of the rounds within the last lease duration. The last entry is that of `round`.
     asked: VecDeque<Time>,
@@ -123,9 +124,9 @@ pub(super) struct Lease {
     /// Whether a view still awaits confirmation. If so, rounds repeat sooner, in case an answer is lost.
     unconfirmed: bool,
     /// Each member's latest answer to a round from `since` on.
-    answers: BTreeMap<NodeId, Answer>,
+    answers: SmallMap<NodeId, Answer>,
     /// For each member, the start time of the latest round in which it voted for this node's lease.
-    votes: BTreeMap<Member, Time>,
+    votes: SmallMap<Member, Time>,
     until: Option<Time>,
     /// This node has released its lease for good.
     released: bool,
@@ -135,14 +136,14 @@ impl Lease {
     pub(super) fn new(spans: Spans) -> Self {
         Self {
             spans,
-            given: BTreeMap::new(),
+            given: SmallMap::new(),
             round: 0,
             asked: VecDeque::new(),
             purpose: Purpose::Renew,
             since: 0,
             unconfirmed: false,
-            answers: BTreeMap::new(),
-            votes: BTreeMap::new(),
+            answers: SmallMap::new(),
+            votes: SmallMap::new(),
             until: None,
             released: false,
         }
@@ -222,7 +223,7 @@ impl Lease {
     }
 
     /// Each member's latest answer to the rounds with the current purpose.
-    pub(super) fn answers(&self) -> &BTreeMap<NodeId, Answer> {
+    pub(super) fn answers(&self) -> &SmallMap<NodeId, Answer> {
         &self.answers
     }
 

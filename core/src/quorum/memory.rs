@@ -8,6 +8,7 @@ use core::time::Duration;
 use super::shrink::Shrinking;
 use crate::id::{Boot, Member, NodeId};
 use crate::protocol::Known;
+use crate::small_map::SmallMap;
 use crate::time::Time;
 
 /// One node's record of the cluster's history. Merging two memories takes the maximum of each value. Values shrink only
@@ -20,10 +21,10 @@ pub(super) struct Memory {
     names: BTreeSet<NodeId>,
     /// The number of node names can be limited. These are the newcomers to which this node has promised a place within
     /// that limit, each with its boot and the last lease round in which it asked.
-    promised: BTreeMap<NodeId, (Boot, u64)>,
+    promised: SmallMap<NodeId, (Boot, u64)>,
     /// The names of lost members, each with the time at which its loss stops counting. The time of the loss itself is
     /// not stored, since it may lie before this node's clock began.
-    lost: BTreeMap<NodeId, Time>,
+    lost: SmallMap<NodeId, Time>,
     /// The boot that each lost member had when it was lost.
     lost_boots: BTreeMap<NodeId, Boot>,
     /// The names that are to be removed, and the size that the cluster is to have then.

@@ -6,7 +6,7 @@
 //! its ballot (the part of fencing tokens that grows with each view). A node whose disk fails keeps answering, so it
 //! delays no view, and its votes still count for the members already saved on the disk.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -16,6 +16,7 @@ use smol_str::{SmolStr, ToSmolStr};
 use super::Quorum;
 use crate::id::{Boot, Member, NodeId};
 use crate::protocol::{Known, Standing};
+use crate::small_map::SmallMap;
 use crate::time::Time;
 use crate::wire::bounded;
 
@@ -77,7 +78,7 @@ pub(super) struct Writes {
     held: Option<Promises>,
     /// For each member whose lease request depends on a pending write or on the end of an abstention, the round to
     /// answer again then.
-    owed: BTreeMap<Member, u64>,
+    owed: SmallMap<Member, u64>,
     /// The incarnation whose promises this node has taken over.
     restored_from: Option<Boot>,
     /// The ballot (a part of fencing tokens) in the restored promises.
@@ -96,7 +97,7 @@ impl Quorum {
         self.writes.owed.retain(|member, round| member != to || *round > upto);
     }
 
-    pub(super) fn take_owed(&mut self) -> BTreeMap<Member, u64> {
+    pub(super) fn take_owed(&mut self) -> SmallMap<Member, u64> {
         core::mem::take(&mut self.writes.owed)
     }
 
@@ -234,7 +235,7 @@ impl Quorum {
 
     /// Records that the disk holds the writes up to `upto`. Returns the members whose lease requests waited for the
     /// disk, each with its round; `None` if no write of promises was pending.
-    pub(crate) fn write_confirmed(&mut self, upto: u64) -> Option<BTreeMap<Member, u64>> {
+    pub(crate) fn write_confirmed(&mut self, upto: u64) -> Option<SmallMap<Member, u64>> {
         let Writes { pending, held, owed, .. } = &mut self.writes;
         if pending.is_empty() {
             return None;

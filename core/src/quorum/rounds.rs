@@ -97,8 +97,8 @@ impl Quorum {
     }
 
     fn recover(&mut self, topology: &Topology<'_>) -> Option<Gained> {
-        let before_me = topology.peers.range(..topology.me.node.clone()).filter(|(_, peer)| peer.is_accepted());
-        let before_me: Vec<&NodeId> = before_me.map(|(node, _)| node).collect();
+        let accepted = topology.peers.accepted().map(|peer| &peer.member.node);
+        let before_me: Vec<&NodeId> = accepted.take_while(|node| **node < topology.me.node).collect();
         let recovery = self.recovers(&topology.me.node, &before_me)?;
         reached!(LineageBegun, if recovery == Recovery::AllThere);
         reached!(RecoveredFromQuorum, if recovery == Recovery::FromQuorum);

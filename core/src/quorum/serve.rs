@@ -1,11 +1,10 @@
 //! Decides when the hub locks and unlocks, and when this node may announce (mark) the view that it has installed.
 
-use alloc::collections::BTreeMap;
-
 use super::Quorum;
 use crate::config::Partition;
 use crate::id::Member;
 use crate::protocol::{Mark, Standing};
+use crate::small_map::SmallMap;
 use crate::time::Time;
 use crate::view::View;
 
@@ -77,7 +76,7 @@ impl Quorum {
 
     /// Ends the abstention once it is due. Returns the members whose lease requests are to be answered again, each with
     /// its round.
-    pub(crate) fn end_abstention(&mut self, now: Time, view: &View) -> Option<BTreeMap<Member, u64>> {
+    pub(crate) fn end_abstention(&mut self, now: Time, view: &View) -> Option<SmallMap<Member, u64>> {
         self.abstains_until.take_if(|until| *until <= now)?;
         // This drops the grants that have run out. A change of settings may have made the others last longer.
         self.lease.fenced_at(now, |member| view.has(member));

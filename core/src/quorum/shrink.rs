@@ -5,7 +5,7 @@
 //! quorum's `Memory`, and either drops names and keeps the size, or lowers the size by one. So the quorums before and
 //! after a step share a member. The next step waits until a quorum has recorded the previous one.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 
 use super::Quorum;
 use crate::coordinator::Step;
@@ -13,6 +13,7 @@ use crate::id::NodeId;
 use crate::peers::Topology;
 use crate::peers::incarnations::Incarnations;
 use crate::protocol::{HubMessage, Known, Phase, Standing};
+use crate::small_map::SmallMap;
 use crate::time::Time;
 
 /// The work that is left to make the cluster smaller. The first member of a view does this work, but every member keeps
@@ -21,7 +22,7 @@ use crate::time::Time;
 pub(super) struct Shrinking {
     /// The node names to drop. The flag is true if the operator made the request at this node, which then repeats it to
     /// the other members.
-    names: BTreeMap<NodeId, bool>,
+    names: SmallMap<NodeId, bool>,
     /// The cluster size to shrink to. The size never falls below the number of names that remain.
     pub(super) size: Option<u32>,
     /// The view's epoch and the `Memory`'s epoch at this node's last shrinking step.

@@ -6,7 +6,7 @@
 //! restart. A node with any other configured value wishes for that value as usual. An order ends when its setting
 //! changes, when an operator withdraws it, or when all members are configured with its value.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
@@ -14,6 +14,7 @@ use smol_str::SmolStr;
 
 use super::Agreement;
 use crate::config::{HubConfig, Shared};
+use crate::small_map::SmallMap;
 
 /// The maximum number of configured values that one operator's order replaces. It limits the memory that hostile input
 /// can use.
@@ -21,7 +22,7 @@ const MOST_REPLACED: usize = 16;
 
 /// For each setting that an operator has overridden, the configured values that the override (the order) replaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Orders(BTreeMap<SmolStr, BTreeSet<SmolStr>>);
+pub(crate) struct Orders(SmallMap<SmolStr, BTreeSet<SmolStr>>);
 
 impl Orders {
     pub(super) fn names(&self) -> impl Iterator<Item = &SmolStr> {

@@ -1,6 +1,5 @@
 //! Schedules dials: at most one in flight for each address, with exponential back-off after failures.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -11,6 +10,7 @@ use super::Due;
 use super::queue::{Queue, Ticket};
 use crate::config::MembershipConfig;
 use crate::id::{Addr, NodeId};
+use crate::small_map::SmallMap;
 use crate::time::Time;
 
 /// The timeout of a dial.
@@ -31,7 +31,7 @@ struct Dial {
 
 #[derive(Debug)]
 pub(super) struct Dials {
-    dials: BTreeMap<Addr, Dial>,
+    dials: SmallMap<Addr, Dial>,
     shortest: Duration,
     longest: Duration,
     rng: ChaCha8Rng,
@@ -40,7 +40,7 @@ pub(super) struct Dials {
 impl Dials {
     pub(super) fn new(config: &MembershipConfig, seed: u64) -> Self {
         Self {
-            dials: BTreeMap::new(),
+            dials: SmallMap::new(),
             shortest: config.redial_min,
             longest: config.redial_max,
             rng: ChaCha8Rng::seed_from_u64(seed),

@@ -1,6 +1,5 @@
 //! The bounded table of other nodes, by name. When it is full, a node that is down is evicted.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -9,6 +8,7 @@ use super::identity::Id;
 use crate::config::limits;
 use crate::hashing::stable_hash;
 use crate::id::{Boot, Member, NodeId};
+use crate::small_map::SmallMap;
 use crate::time::Time;
 
 /// An open link.
@@ -55,7 +55,7 @@ pub(super) struct Name {
     /// When the recorded node's machine last refused a connection from the local node.
     pub(super) refused: Option<Time>,
     /// The members that have reported a refused dial of the node since its last link opened, and when.
-    pub(super) reports: BTreeMap<NodeId, Time>,
+    pub(super) reports: SmallMap<NodeId, Time>,
     /// Whether the loss of the last link has already caused a suspicion. Also true if there never was a link.
     pub(super) suspected: bool,
     /// The member that last probed the recorded node successfully on the local node's behalf, and when.
@@ -66,7 +66,7 @@ pub(super) struct Name {
     /// messages.
     pub(super) contested: Option<Time>,
     /// The relays that failed to reach the node, and when.
-    pub(super) dead_ends: BTreeMap<NodeId, Time>,
+    pub(super) dead_ends: SmallMap<NodeId, Time>,
     /// A relay that has reached the node after another relay failed to. It is used until it fails too.
     pub(super) proven_relay: Option<NodeId>,
     /// The incarnation of the recorded node that the local hubs have forgotten. While absent, it is neither listed nor
@@ -88,12 +88,12 @@ impl Name {
             fell_silent: false,
             probes: Vec::new(),
             refused: None,
-            reports: BTreeMap::new(),
+            reports: SmallMap::new(),
             suspected: true,
             vouched: None,
             called: false,
             contested: None,
-            dead_ends: BTreeMap::new(),
+            dead_ends: SmallMap::new(),
             proven_relay: None,
             forgotten: None,
         }
@@ -156,12 +156,12 @@ impl Name {
 /// The records of all other nodes, by name.
 #[derive(Debug)]
 pub(super) struct Names {
-    names: BTreeMap<NodeId, Name>,
+    names: SmallMap<NodeId, Name>,
 }
 
 impl Names {
     pub(super) fn new() -> Self {
-        Self { names: BTreeMap::new() }
+        Self { names: SmallMap::new() }
     }
 
     pub(super) fn get(&self, node: &NodeId) -> Option<&Name> {

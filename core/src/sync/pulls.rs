@@ -5,13 +5,14 @@
 //! node is *stale* in the ranges that may differ, and decides nothing there. So the peers with a gap are all asked at
 //! once.
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::id::NodeId;
 use crate::ordered::{OrderedMap, OrderedSet};
 use crate::registry::{Context, Dot, Registry};
+use crate::small_map::SmallMap;
 use crate::time::Time;
 use crate::view::View;
 
@@ -116,7 +117,7 @@ pub(crate) struct Pulls {
     met: BTreeSet<NodeId>,
     /// The hash of the view after whose marks the peers in `met` were last compared again.
     rechecked: Option<u64>,
-    series: BTreeMap<NodeId, Series>,
+    series: SmallMap<NodeId, Series>,
 }
 
 impl Pulls {

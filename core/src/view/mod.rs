@@ -6,7 +6,7 @@ mod install;
 mod merge;
 mod shards;
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Write as _;
@@ -24,6 +24,7 @@ use crate::id::{Boot, Member, NodeId};
 use crate::protocol::{Attributes, Mark, Pause, Phase};
 use crate::registry::Key;
 use crate::sabotage::Injected;
+use crate::small_map::SmallMap;
 use crate::spec::Labels;
 use crate::strategy::Candidate;
 use crate::time::Time;
@@ -41,7 +42,7 @@ pub(crate) struct Marked {
 pub(crate) const LAST_EPOCH: u64 = u64::MAX / 2;
 
 /// The members of a view, by name. A view has one incarnation of each name.
-pub(crate) type Members = BTreeMap<NodeId, Seat>;
+pub(crate) type Members = SmallMap<NodeId, Seat>;
 
 /// One member's entry in a view.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -1,7 +1,7 @@
 //! The owners of shards, which host durable children (rule H6 in `docs/internals/placement.md`). The shards of a kind require one
 //! label, `store:IDENTITY:KIND`, which the members that can host them have.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 
 use smol_str::SmolStr;
 
@@ -9,13 +9,14 @@ use super::Members;
 use crate::hashing::{Ring, Spread, Subject};
 use crate::id::NodeId;
 use crate::peers::Peers;
+use crate::small_map::SmallMap;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Shards {
     /// The nodes whose protocol has no [`Spread`].
     older: BTreeSet<NodeId>,
     /// The spread of each kind, by its label. Empty while an older node is a member.
-    spreads: BTreeMap<SmolStr, Spread>,
+    spreads: SmallMap<SmolStr, Spread>,
 }
 
 /// The kind in a label of shards. A store's identity has 16 hexadecimal digits, so an application's own label, such as
@@ -40,7 +41,7 @@ impl Shards {
         if self.older.iter().any(|node| members.contains_key(node)) {
             return;
         }
-        let mut hosts: BTreeMap<(&SmolStr, &str), BTreeSet<&NodeId>> = BTreeMap::new();
+        let mut hosts: SmallMap<(&SmolStr, &str), BTreeSet<&NodeId>> = SmallMap::new();
         for (node, seat) in members {
             for label in seat.attributes.labels.iter() {
                 if let Some(kind) = kind_of(label) {

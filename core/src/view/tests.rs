@@ -114,7 +114,7 @@ fn unowned_child_still_has_a_home() {
     let guided = view(&HubConfig { distribution: Distribution::Guided, ..config() }, plain(&["a", "b"]));
     assert_eq!([0, 1].map(|hash| guided.is_home(hash)), [true, false]);
     let leaving = ["a", "b"].map(|node| (name(node), seat(|seat| seat.phase = Phase::Leaving)));
-    assert_eq!(view(&config(), leaving.into()).home(1), Some(&name("a")));
+    assert_eq!(view(&config(), leaving.into_iter().collect()).home(1), Some(&name("a")));
 }
 
 #[test]
@@ -256,7 +256,7 @@ fn view_hash_covers_member_attributes() {
         |seat| seat.attributes.term = 1,
         |seat| seat.attributes.labels = ["x"].into_iter().collect(),
     ];
-    let hash = |special: fn(&mut Seat)| view(&config(), Members::from([(name("a"), seat(special))])).hash();
+    let hash = |special: fn(&mut Seat)| view(&config(), Members::from_iter([(name("a"), seat(special))])).hash();
     let hashes: BTreeSet<u64> = specials.iter().map(|special| hash(*special)).collect();
     assert_eq!(hashes.len(), specials.len());
     assert_eq!(hash(specials[0]), view(&config(), plain(&["a"])).hash());

@@ -148,7 +148,7 @@ fn grant_is_a_vote_only_once_it_is_saved() {
     let mut a = Node::ready();
     a.quorum.mount(None, a.now);
     assert_eq!(a.asked_by("b"), (true, Standing::Waited));
-    assert_eq!(a.quorum.write_confirmed(1), Some([(member("b"), 1)].into()));
+    assert_eq!(a.quorum.write_confirmed(1), Some([(member("b"), 1)].into_iter().collect()));
     assert_eq!(a.asked_by("b"), (true, Standing::Counted));
 
     // The next incarnation counts at once, and marks at once. But it confirms no view before that lease has run out.
