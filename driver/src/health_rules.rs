@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use litemap::LiteMap;
 use process_hub_core::id::Kind;
 use process_hub_core::spec::ChildSpec;
 use smol_str::{SmolStr, ToSmolStr, format_smolstr};
@@ -16,8 +17,8 @@ type Precondition = Box<dyn Fn(&[u8]) -> Result<(), ChildError> + Send + Sync>;
 
 #[derive(Default)]
 pub(crate) struct HealthRules {
-    limits: BTreeMap<&'static str, u32>,
-    preconditions: BTreeMap<&'static str, Precondition>,
+    limits: LiteMap<&'static str, u32>,
+    preconditions: LiteMap<&'static str, Precondition>,
 }
 
 impl HealthRules {
@@ -55,7 +56,8 @@ impl HealthRules {
 
 impl fmt::Debug for HealthRules {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let preconditions = self.preconditions.keys();
-        f.debug_struct("HealthRules").field("limits", &self.limits).field("preconditions", &preconditions).finish()
+        let limits = fmt::from_fn(|f| f.debug_map().entries(&self.limits).finish());
+        let preconditions = Vec::from_iter(self.preconditions.keys());
+        f.debug_struct("HealthRules").field("limits", &limits).field("preconditions", &preconditions).finish()
     }
 }

@@ -1,10 +1,10 @@
 //! Services: named handlers through which a crate's parts on different nodes call each other.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use litemap::LiteMap;
 use process_hub_core::CallKey;
 use process_hub_core::driver::{ChildEvent, Trace};
 use process_hub_core::id::{ChildId, NodeId, Pid};
@@ -17,11 +17,13 @@ use crate::{CallError, ChildError, CodecError, Responder, Runtime};
 
 type Handler = dyn Fn(Layer, Bytes, Responder<Bytes>) + Send + Sync;
 
-pub(crate) struct Services(RwLock<BTreeMap<&'static str, Arc<Handler>>>);
+pub(crate) struct Services(RwLock<LiteMap<&'static str, Arc<Handler>>>);
 
 impl Default for Services {
     fn default() -> Self {
-        Self(RwLock::new([(OFFER, Arc::new(take_offer) as Arc<Handler>)].into()))
+        let mut handlers = LiteMap::new_vec();
+        handlers.insert(OFFER, Arc::new(take_offer) as Arc<Handler>);
+        Self(RwLock::new(handlers))
     }
 }
 

@@ -3,13 +3,13 @@
 //! The core's [`Shortcut`] decides, and `session/shortcuts.rs` is the receiving end. The driver opens a route after the
 //! core has sent a call to a child's remote copy, and closes the route when the child's registry entry changes.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use hashbrown::HashTable;
+use litemap::LiteMap;
 use process_hub_core::CallKey;
 use process_hub_core::driver::{ChildEvent, Input, Reply};
 use process_hub_core::id::{ChildId, HubId, Member};
@@ -30,7 +30,7 @@ pub(crate) struct Remote {
     shards: Box<[Shard]>,
     /// Whether a route was ever opened. Until then, a change of the registry needs no lookup.
     has_routes: AtomicBool,
-    shortcuts: RwLock<BTreeMap<LinkId, Arc<SharedShortcut>>>,
+    shortcuts: RwLock<LiteMap<LinkId, Arc<SharedShortcut>>>,
     /// Counts the tickets of [`Remote::hold_replies`].
     reports: Arc<()>,
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use process_hub_core::driver::{ChildEvent, QueuedMessage};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, HubId, Member, NodeId, Pid, Token};
@@ -31,7 +32,7 @@ use crate::wakeups::Wakeups;
 /// stopping.
 #[derive(Debug)]
 pub(crate) struct Children {
-    hubs: BTreeMap<HubId, Local>,
+    hubs: LiteMap<HubId, Local>,
     deadlines: BTreeMap<(Time, HubId, u64), ChildId>,
     pub(super) wakeups: Wakeups,
 }
@@ -113,7 +114,7 @@ impl Local {
 
 impl Children {
     pub(crate) fn new(runtime: AnyRuntime) -> Self {
-        Self { hubs: BTreeMap::new(), deadlines: BTreeMap::new(), wakeups: Wakeups::new(runtime) }
+        Self { hubs: LiteMap::new(), deadlines: BTreeMap::new(), wakeups: Wakeups::new(runtime) }
     }
 
     pub(crate) fn open(&mut self, hub: Hub) {
@@ -152,7 +153,7 @@ impl Children {
 
     /// Starts the instances that have waited long enough for a lost node to return.
     pub(crate) fn take_over(&mut self, now: Time) {
-        for Local { hub, takeovers, .. } in self.hubs.values_mut() {
+        for (_, Local { hub, takeovers, .. }) in &mut self.hubs {
             std::iter::from_fn(|| takeovers.next_due(now))
                 .take(TAKEOVERS)
                 .for_each(|job| spawn(&mut self.wakeups, hub, job));
@@ -414,7 +415,7 @@ impl Children {
 
     /// Kills every instance, without waiting for it to end.
     pub(crate) fn kill_all(&mut self) {
-        while let Some((_, local)) = self.hubs.pop_first() {
+        for (_, local) in std::mem::take(&mut self.hubs) {
             local.kill();
         }
         self.deadlines.clear();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use litemap::LiteMap;
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::{Hub, LastCopies, Phase, Time};
@@ -13,7 +14,7 @@ const LOG: &str = "process_hub::driver::leave";
 
 /// Per hub, the children that ended with this node because no other node took them over.
 #[derive(Debug, Default)]
-pub(super) struct LeaveLosses(BTreeMap<HubId, Ended>);
+pub(super) struct LeaveLosses(LiteMap<HubId, Ended>);
 
 #[derive(Debug, Default)]
 struct Ended {

@@ -3,9 +3,9 @@
 //! A hub also remembers the nodes that have left in order. So the last node of a scale-down marks its disk, and expects
 //! no peer after a restart, unless the node has a new address to join.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use process_hub_core::id::{HubId, NodeId};
 use process_hub_core::{MemberState, Phase, Time};
 
@@ -22,7 +22,7 @@ pub(super) struct MissingPeers {
     pub(super) next: Time,
     /// The addresses to join, as configured.
     pub(super) seeds: Vec<String>,
-    hubs: BTreeMap<HubId, Peers>,
+    hubs: LiteMap<HubId, Peers>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! Passes each hub's saved state (a small record of operators' decisions and the like) to the store. Repeats failed
 //! writes, and confirms successful ones to the core.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use process_hub_core::Time;
 use process_hub_core::driver::Input;
 use process_hub_core::id::{HubId, NodeId};
@@ -29,8 +29,8 @@ pub(super) struct Persister {
     store: Store,
     results: mpsc::UnboundedSender<WriteResult>,
     /// The latest write of each hub, until the store confirms it. An entry stays even if its hub closes.
-    unconfirmed: BTreeMap<HubId, Unconfirmed>,
-    troubles: BTreeMap<HubId, Trouble>,
+    unconfirmed: LiteMap<HubId, Unconfirmed>,
+    troubles: LiteMap<HubId, Trouble>,
 }
 
 struct Unconfirmed {
@@ -45,7 +45,7 @@ impl Persister {
     /// Creates a persister. Returns `None` if the store cannot keep the hubs' states.
     pub(super) fn new(store: Store, results: mpsc::UnboundedSender<WriteResult>) -> Option<Self> {
         store.0.states()?;
-        Some(Self { store, results, unconfirmed: BTreeMap::new(), troubles: BTreeMap::new() })
+        Some(Self { store, results, unconfirmed: LiteMap::new(), troubles: LiteMap::new() })
     }
 
     pub(super) fn states(&self) -> Option<&dyn SavedStateStore> {

@@ -2,9 +2,9 @@
 //! when a hub stays locked, when a leave must wait for a quorum or for a node that takes its children, and when a hub
 //! remembers too many nodes.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use process_hub_core::id::HubId;
 use process_hub_core::{Hub, LastCopies, NotReady, Phase, Time};
 
@@ -28,7 +28,7 @@ const TAKER_GRACE: Duration = Duration::from_secs(1);
 pub(super) struct QuorumMonitor {
     next: Time,
     next_history: Time,
-    hubs: BTreeMap<HubId, Troubles>,
+    hubs: LiteMap<HubId, Troubles>,
 }
 
 #[derive(Debug, Default)]

@@ -1,9 +1,10 @@
 //! Restores newly opened hubs from the store, one part of the saved data in each pass of the driver's loop. The node
 //! serves its links and its other hubs in between. A hub is saved again only once it is completely restored.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::fmt::Display;
 
+use litemap::LiteMap;
 use process_hub_core::Time;
 use process_hub_core::driver::Request;
 use process_hub_core::id::HubId;
@@ -16,7 +17,7 @@ use crate::event_loop::{Caller, Driver};
 const LOG: &str = "process_hub::driver::restoring";
 
 /// The restores under way.
-pub(super) type Restores = BTreeMap<HubId, Restore>;
+pub(super) type Restores = LiteMap<HubId, Restore>;
 
 pub(super) struct Restore {
     parts: VecDeque<SavedPart>,

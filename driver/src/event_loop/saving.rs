@@ -1,8 +1,9 @@
 //! Saves the list of children that each hub should run to the store, part by part, between the driver's other work.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use process_hub_core::id::HubId;
 use process_hub_core::saved::{SavedPart, Saving};
 use process_hub_core::{Hub, Node, Time};
@@ -29,7 +30,7 @@ pub(super) type Answer = oneshot::Sender<Result<(), SaveError>>;
 /// Saves the hubs of one node.
 pub(super) struct Saver {
     store: Store,
-    hubs: BTreeMap<HubId, HubSaveState>,
+    hubs: LiteMap<HubId, HubSaveState>,
     /// Hubs that were not restored completely. Their saved data must not be overwritten.
     unrestored: BTreeSet<HubId>,
 }
@@ -88,7 +89,7 @@ enum Offered {
 
 impl Saver {
     pub(super) fn new(store: Store) -> Self {
-        Self { store, hubs: BTreeMap::new(), unrestored: BTreeSet::new() }
+        Self { store, hubs: LiteMap::new(), unrestored: BTreeSet::new() }
     }
 
     /// Statistics on the saves of `hub`; `None` if it is not being saved.

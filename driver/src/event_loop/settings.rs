@@ -1,9 +1,10 @@
 //! Publishes to handles the settings that all members of a hub share. Logs while a change that this node proposes is
 //! pending, and when operators' decisions override this node's configuration.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use process_hub_core::driver::Request;
 use process_hub_core::id::{HubId, NodeId};
 use process_hub_core::spec::Labels;
@@ -27,9 +28,9 @@ pub(super) struct SettingsMonitor {
     /// The labels that crates built on the hub have added to this node through `Steer::Offer`. They are not logged as
     /// an operator's override.
     offered: BTreeSet<SmolStr>,
-    waiting: BTreeMap<HubId, Trouble>,
+    waiting: LiteMap<HubId, Trouble>,
     /// The overrides of this node's configuration that were logged last.
-    overrides: BTreeMap<HubId, String>,
+    overrides: LiteMap<HubId, String>,
     /// The hubs for which the operators' decisions that were restored from disk have been logged.
     reported: BTreeSet<HubId>,
 }

@@ -1,7 +1,8 @@
 //! Derives an instance's [`StartCause`] from the child's history as this node has seen it.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 
+use litemap::LiteMap;
 use process_hub_core::id::{ChildId, HubId, Member};
 use process_hub_core::registry::Lookup;
 use process_hub_core::{MemberState, Phase};
@@ -14,7 +15,7 @@ use crate::shared::Hub;
 /// [`StartCause::Recovered`]. Other children need no entry, because the read view (the handles' copy of the registry)
 /// knows their previous instance.
 #[derive(Debug, Default)]
-pub(super) struct Unseen(BTreeMap<HubId, HashSet<ChildId>>);
+pub(super) struct Unseen(LiteMap<HubId, HashSet<ChildId>>);
 
 impl Unseen {
     pub(super) fn update(&mut self, hub: &Hub, id: &ChildId, lookup: Option<&Lookup>) {

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use litemap::LiteMap;
 use process_hub_core::config::Model;
 use process_hub_core::id::{HubId, Member, NodeId};
 use process_hub_core::spec::ChildSpec;
@@ -23,7 +24,7 @@ const LOG: &str = "process_hub::driver::takeovers";
 #[derive(Debug, Default)]
 pub(super) struct Takeovers {
     members: Vec<Member>,
-    lost: BTreeMap<NodeId, Loss>,
+    lost: LiteMap<NodeId, Loss>,
     waiting: BTreeMap<u64, Waiting>,
     due: BTreeSet<(Time, u64)>,
 }

@@ -1,6 +1,8 @@
 //! Decides which member of a group gets its message next.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
+
+use litemap::LiteMap;
 
 /// Items that wait for one of a limited number of slots, in several queues called lanes. A free slot goes to the lane
 /// that holds the fewest slots, so a stalled lane gets more than its share only once the other lanes are empty.
@@ -16,9 +18,9 @@ struct Lane<T> {
 
 impl<T> Lanes<T> {
     pub(super) fn new<K: Ord>(items: impl IntoIterator<Item = (K, T)>, slots: usize) -> Self {
-        let mut queues: BTreeMap<K, VecDeque<T>> = BTreeMap::new();
+        let mut queues: LiteMap<K, VecDeque<T>> = LiteMap::new();
         items.into_iter().for_each(|(lane, item)| queues.entry(lane).or_default().push_back(item));
-        Self { lanes: queues.into_values().map(|waiting| Lane { waiting, open: 0 }).collect(), free: slots }
+        Self { lanes: queues.into_iter().map(|(_, waiting)| Lane { waiting, open: 0 }).collect(), free: slots }
     }
 
     /// Gives a free slot to an item. Returns the item with its lane, for [`Lanes::release`].

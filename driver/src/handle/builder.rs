@@ -1,10 +1,10 @@
 //! Opening a hub on a node.
 
 use std::any::Any;
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use litemap::LiteMap;
 use process_hub_core::config::HubConfig;
 use process_hub_core::hook::HookKind;
 use process_hub_core::spec::ChildSpec;
@@ -46,7 +46,7 @@ pub struct HubBuilder {
     startup_nodes: u32,
     direct: bool,
     on_blocked: OnBlocked,
-    takeover_delays: BTreeMap<&'static str, Duration>,
+    takeover_delays: LiteMap<&'static str, Duration>,
     health: HealthRules,
     extensions: Extensions,
     stateless: Vec<&'static str>,
@@ -69,7 +69,7 @@ impl HubBuilder {
             startup_nodes: 1,
             direct: true,
             on_blocked: OnBlocked::default(),
-            takeover_delays: BTreeMap::new(),
+            takeover_delays: LiteMap::new(),
             health: HealthRules::default(),
             extensions: Extensions::default(),
             stateless: Vec::new(),

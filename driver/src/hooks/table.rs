@@ -1,10 +1,11 @@
 //! The table of registered handlers. Once the hub is open, only the driver writes it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
+use litemap::LiteMap;
 use process_hub_core::hook::HookKind;
 
 use crate::hooks::{Change, HandlerInfo, HookError, HookHandler};
@@ -14,7 +15,7 @@ use crate::instance::caught;
 #[derive(Default)]
 pub(crate) struct Hooks {
     /// The handlers of each kind, in the order in which they run.
-    handlers: RwLock<BTreeMap<HookKind, Arc<[HookHandler]>>>,
+    handlers: RwLock<LiteMap<HookKind, Arc<[HookHandler]>>>,
     /// One bit for each kind that has handlers.
     wanted: AtomicU64,
     /// Whether the driver has taken the table over.

@@ -4,11 +4,11 @@
 pub(crate) mod json;
 
 use std::any::TypeId;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
+use litemap::LiteMap;
 use process_hub_core::id::Kind;
 use process_hub_core::spec::Restart;
 use smol_str::{SmolStr, format_smolstr};
@@ -74,7 +74,7 @@ impl<C: Child> AnyKind for Typed<C> {
 
 /// The registered kinds of a hub on this node.
 #[derive(Clone, Default)]
-pub(crate) struct Kinds(BTreeMap<Kind, Arc<dyn AnyKind>>);
+pub(crate) struct Kinds(LiteMap<Kind, Arc<dyn AnyKind>>);
 
 impl Kinds {
     pub(crate) fn with<C: Child>(mut self) -> Result<Self, OpenHubError> {

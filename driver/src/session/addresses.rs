@@ -2,9 +2,10 @@
 //! nodes to which it has no link yet. An address behind which there may be further nodes is left to the
 //! [survey](super::survey()).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use litemap::LiteMap;
 use process_hub_core::id::{Addr, Member, NodeId};
 
 use crate::session::LinkId;
@@ -18,8 +19,8 @@ pub(crate) struct Addresses {
 
 #[derive(Debug, Default)]
 struct State {
-    links: BTreeMap<LinkId, Member>,
-    listeners: BTreeMap<Addr, Member>,
+    links: LiteMap<LinkId, Member>,
+    listeners: LiteMap<Addr, Member>,
     looked_up: BTreeSet<Addr>,
 }
 
@@ -33,8 +34,11 @@ pub(crate) enum Listener {
 impl Addresses {
     /// Creates the table with `own`, the addresses of the `local` node.
     pub(crate) fn new(local: &Member, own: impl IntoIterator<Item = Addr>) -> Self {
-        let listeners = own.into_iter().map(|addr| (addr, local.clone())).collect();
-        Self { local: local.node.clone(), state: Mutex::new(State { listeners, ..State::default() }) }
+        let mut state = State::default();
+        for addr in own {
+            state.listeners.insert(addr, local.clone());
+        }
+        Self { local: local.node.clone(), state: Mutex::new(state) }
     }
 
     /// Records that `member` answered at `addr`.

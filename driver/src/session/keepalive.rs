@@ -1,11 +1,11 @@
 //! Sends keep-alives on behalf of the driver (the node's event loop) while the driver is too busy to send them or to
 //! answer pings.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use litemap::LiteMap;
 use process_hub_core::driver::Packet;
 use process_hub_core::{Lane, Time};
 
@@ -23,7 +23,7 @@ const MAX_DRIVER_STALL: Duration = Duration::from_secs(10);
 pub(crate) struct StallGuard {
     /// When the driver last ran an iteration of its loop.
     turned: AtomicU64,
-    outboxes: Mutex<BTreeMap<LinkId, Arc<Outbox>>>,
+    outboxes: Mutex<LiteMap<LinkId, Arc<Outbox>>>,
 }
 
 impl StallGuard {
@@ -55,7 +55,7 @@ impl StallGuard {
         }
     }
 
-    fn outboxes(&self) -> MutexGuard<'_, BTreeMap<LinkId, Arc<Outbox>>> {
+    fn outboxes(&self) -> MutexGuard<'_, LiteMap<LinkId, Arc<Outbox>>> {
         self.outboxes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,11 +1,11 @@
 //! The state of one hub that handles, children and the driver share. `handle` adds the operations to [`Hub`].
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{Ordering, fence};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use litemap::LiteMap;
 use process_hub_core::config::HubConfig;
 use process_hub_core::id::{HubId, Member};
 use process_hub_core::{NotReady, Phase};
@@ -54,7 +54,7 @@ pub(crate) struct HubShared {
     pub(crate) direct: bool,
     pub(crate) on_blocked: OnBlocked,
     /// For each kind of child, how long a takeover waits for a lost node to return.
-    pub(crate) takeover_delays: BTreeMap<&'static str, Duration>,
+    pub(crate) takeover_delays: LiteMap<&'static str, Duration>,
     pub(crate) health: crate::health_rules::HealthRules,
     pub(crate) startup_nodes: u32,
     pub(crate) events: broadcast::Sender<HubEvent>,
@@ -196,7 +196,7 @@ impl fmt::Debug for Hub {
 
 /// The hubs of a node by name.
 #[derive(Debug, Default)]
-pub(crate) struct HubSlot(BTreeMap<HubId, Hub>);
+pub(crate) struct HubSlot(LiteMap<HubId, Hub>);
 
 impl HubSlot {
     pub(crate) fn get(&self, id: &HubId) -> Option<&Hub> {

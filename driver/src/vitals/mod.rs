@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use litemap::LiteMap;
 pub use meter::{Meter, Period, Traffic};
 use process_hub_core::Time;
 use serde::{Deserialize, Serialize};
@@ -25,11 +26,11 @@ pub struct Vitals(Mutex<Inner>);
 #[derive(Debug, Default)]
 struct Inner {
     is_metering: bool,
-    meters: BTreeMap<String, Arc<Meter>>,
+    meters: LiteMap<String, Arc<Meter>>,
     /// The latest symptom of each check and cause, and when it expires.
-    symptoms: BTreeMap<(String, String), (Time, Symptom)>,
+    symptoms: LiteMap<(String, String), (Time, Symptom)>,
     /// The back-off of the log lines of each check and cause.
-    logged: BTreeMap<(String, String), Trouble>,
+    logged: LiteMap<(String, String), Trouble>,
     /// The kinds whose starts wait on purpose.
     slow_starters: BTreeSet<&'static str>,
 }

@@ -3,7 +3,6 @@
 
 mod states;
 
-use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
@@ -16,6 +15,7 @@ use driver::Trouble;
 use driver::saved::{
     Outcome, SavedFile, SavedFileError, SavedPart, SavedState, SavedStateStore, SavedStore, SavedWriter, StateFileError,
 };
+use litemap::LiteMap;
 use process_hub_core::Time;
 use process_hub_core::id::HubId;
 use process_hub_core::saved::files::{self, name as file_name};
@@ -41,7 +41,7 @@ const LOCK: &str = "lock";
 /// old or the new file intact. Writing happens on separate threads, which end with the node.
 #[derive(Debug)]
 pub struct DataDir {
-    saved: Mutex<BTreeMap<HubId, Vec<SavedPart>>>,
+    saved: Mutex<LiteMap<HubId, Vec<SavedPart>>>,
     progress: Progress,
     to_writer: Option<SyncSender<Box<SavedPart>>>,
     writer: Option<JoinHandle<()>>,
@@ -49,7 +49,7 @@ pub struct DataDir {
 }
 
 /// The writer thread's progress for each hub.
-type Progress = Arc<Mutex<BTreeMap<HubId, Written>>>;
+type Progress = Arc<Mutex<LiteMap<HubId, Written>>>;
 
 #[derive(Debug, Default)]
 struct Written {
@@ -156,8 +156,8 @@ impl DataDir {
             dir: dir.clone(),
             cluster,
             progress: told,
-            files: BTreeMap::new(),
-            troubles: BTreeMap::new(),
+            files: LiteMap::new(),
+            troubles: LiteMap::new(),
             began: Instant::now(),
             _lock: lock,
         };
@@ -219,8 +219,8 @@ impl SavedStore for DataDir {
 /// The content of a data directory.
 #[derive(Default)]
 struct Found {
-    saved: BTreeMap<HubId, Vec<SavedPart>>,
-    states: BTreeMap<HubId, SavedState>,
+    saved: LiteMap<HubId, Vec<SavedPart>>,
+    states: LiteMap<HubId, SavedState>,
 }
 
 /// Reads all saved files in `dir`, then deletes the leftovers of unfinished saves.
@@ -268,9 +268,9 @@ struct Writer {
     cluster: String,
     progress: Progress,
     /// The files that are being written.
-    files: BTreeMap<HubId, SavedWriter<BufWriter<File>>>,
+    files: LiteMap<HubId, SavedWriter<BufWriter<File>>>,
     /// The save failures of each hub, for rate-limited logging. Their times are relative to `began`.
-    troubles: BTreeMap<HubId, Trouble>,
+    troubles: LiteMap<HubId, Trouble>,
     began: Instant,
     _lock: Arc<File>,
 }

@@ -1,7 +1,6 @@
 //! The state files of a data directory, which hold each hub's own saved state. A separate thread writes them, so that
 //! a large save of the hub's children does not delay them.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
@@ -11,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
 use driver::saved::{SavedState, SavedStateStore, StateFile, StateFileError, StateWrite};
+use litemap::LiteMap;
 use process_hub_core::id::HubId;
 
 use super::{DataDirError, UNFINISHED, check_place, file_name, last_writes, locked, sync_dir};
@@ -23,15 +23,15 @@ pub(super) const EXTENSION: &str = super::files::STATE;
 const LAST: &str = "phlast";
 
 /// The next pending state write of each hub.
-type Queue = Arc<Mutex<BTreeMap<HubId, StateWrite>>>;
+type Queue = Arc<Mutex<LiteMap<HubId, StateWrite>>>;
 
 #[derive(Debug)]
 pub(super) struct States {
     /// The states that the directory held when it was opened.
-    found: BTreeMap<HubId, SavedState>,
+    found: LiteMap<HubId, SavedState>,
     /// The `LAST` files that the directory held, and the pending changes to such files.
-    found_last: BTreeMap<OsString, String>,
-    last: Arc<Mutex<BTreeMap<HubId, Option<String>>>>,
+    found_last: LiteMap<OsString, String>,
+    last: Arc<Mutex<LiteMap<HubId, Option<String>>>>,
     queue: Queue,
     wake: Option<SyncSender<()>>,
     writer: Option<JoinHandle<()>>,
@@ -42,21 +42,24 @@ impl States {
     pub(super) fn start(
         dir: PathBuf,
         cluster: String,
-        found: BTreeMap<HubId, SavedState>,
+        found: LiteMap<HubId, SavedState>,
         lock: Arc<File>,
     ) -> io::Result<Self> {
         let (queue, (wake, woken)) = (Queue::default(), sync_channel(1));
         let names = fs::read_dir(&dir)?.flatten().map(|entry| entry.file_name());
-        let names = names.filter(|name| Path::new(name).extension().is_some_and(|it| it == LAST));
-        let found_last =
-            names.filter_map(|name| fs::read_to_string(dir.join(&name)).ok().map(|seeds| (name, seeds))).collect();
-        let last = Arc::<Mutex<BTreeMap<HubId, Option<String>>>>::default();
+        let mut found_last = LiteMap::new_vec();
+        for name in names.filter(|name| Path::new(name).extension().is_some_and(|it| it == LAST)) {
+            if let Ok(seeds) = fs::read_to_string(dir.join(&name)) {
+                found_last.insert(name, seeds);
+            }
+        }
+        let last = Arc::<Mutex<LiteMap<HubId, Option<String>>>>::default();
         let (writes, marks) = (queue.clone(), last.clone());
         let writer = thread::Builder::new().name("state".to_owned()).spawn(move || {
             let _lock = lock;
             for () in woken {
                 let batch = std::mem::take(&mut *locked(&writes));
-                for write in batch.into_values() {
+                for (_, write) in batch {
                     let result = replace(&dir, &cluster, write.state());
                     write.finish(result);
                 }

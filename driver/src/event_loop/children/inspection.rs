@@ -1,9 +1,10 @@
 //! Finds the faults of instances that no caller reports: hanging callbacks, full mailboxes, and handover callbacks
 //! that the hub never calls.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use process_hub_core::config::{HubConfig, Redundancy};
 use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::{Node, Time};
@@ -32,7 +33,7 @@ pub(super) struct Inspection {
     /// How many instances the current pass has covered.
     covered: usize,
     /// For each kind, the last child whose mailbox has refused a message since the last inspection.
-    pub(super) full: BTreeMap<u32, ChildId>,
+    pub(super) full: LiteMap<u32, ChildId>,
     /// The kinds whose unused handover callbacks are logged.
     logged: BTreeSet<u32>,
 }
@@ -83,7 +84,7 @@ impl Local {
         let (slice, uptime) = (SLICE.max(all.div_ceil(MOST_SLICES)), now.since(self.hub.shared().node.started));
         self.inspection.covered = if from + slice < all { from + slice } else { 0 };
         let lasts = Duration::from_secs(all.div_ceil(slice) as u64) + MARGIN;
-        let (mut kinds, mut oldest) = (BTreeSet::new(), BTreeMap::new());
+        let (mut kinds, mut oldest) = (BTreeSet::new(), LiteMap::new_vec());
         for (sequence, instance) in self.instances.iter().skip(from).take(slice) {
             kinds.insert(instance.kind);
             // An instance that was asked to stop has no id here. Its stop timeout ends the callback.

@@ -9,6 +9,7 @@ mod stalls;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use process_hub_core::driver::ChildEvent;
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, HubId, Member, NodeId};
@@ -37,9 +38,9 @@ const LONGEST_SLEEP: Duration = Duration::from_secs(1);
 /// Logs and counts the events of one node.
 pub(super) struct Journal {
     me: NodeId,
-    hubs: BTreeMap<HubId, HubLog>,
+    hubs: LiteMap<HubId, HubLog>,
     /// Peers whose send queue has overflowed.
-    slow: BTreeMap<NodeId, Trouble>,
+    slow: LiteMap<NodeId, Trouble>,
     looked: Time,
     pub(super) stalls: Stalls,
 }
@@ -89,7 +90,7 @@ pub(super) struct Counts {
 
 impl Journal {
     pub(super) fn new(me: NodeId) -> Self {
-        Self { me, hubs: BTreeMap::new(), slow: BTreeMap::new(), looked: Time::ZERO, stalls: Stalls::default() }
+        Self { me, hubs: LiteMap::new(), slow: LiteMap::new(), looked: Time::ZERO, stalls: Stalls::default() }
     }
 
     fn hub_log(&mut self, hub: &HubId) -> &mut HubLog {
@@ -319,7 +320,7 @@ impl Journal {
 
     /// Logs the unfinished moves when the node shuts down.
     pub(super) fn finish(&mut self) {
-        while let Some((hub, hub_log)) = self.hubs.pop_first() {
+        for (hub, hub_log) in std::mem::take(&mut self.hubs) {
             hub_log.finish(&hub);
         }
     }
