@@ -1,6 +1,6 @@
 //! An operator's view of the activities' limits, and the way to change them.
 
-use std::collections::BTreeMap;
+use litemap::LiteMap;
 
 use super::Durables;
 use super::catalog::require_own_store;
@@ -26,8 +26,10 @@ impl Durables {
     #[must_use]
     pub fn activities(&self) -> Vec<ActivityInfo> {
         let Some(node) = self.node() else { return Vec::new() };
-        let policies = node.state.config.kinds.iter().flat_map(|kind| &kind.activities);
-        let own: BTreeMap<_, _> = policies.map(|policy| (policy.name, policy.limits)).collect();
+        let mut own = LiteMap::new_vec();
+        for policy in node.state.config.kinds.iter().flat_map(|kind| &kind.activities) {
+            own.insert(policy.name, policy.limits);
+        }
         let info = |(name, own): (&'static str, Limits)| {
             let overrides = node.state.host.settings().overrides(name);
             ActivityInfo { name, limits: overrides.or(own), overrides }

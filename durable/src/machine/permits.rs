@@ -5,10 +5,11 @@
 //!
 //! A waiting child may sleep. Its record is due again after a while, so the queue can be bounded, or lost in a crash.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Mutex;
 
 use driver::core::Time;
+use litemap::LiteMap;
 
 use super::throttle::Throttle;
 use super::{Address, Config, Settings};
@@ -57,7 +58,7 @@ pub(crate) struct Runners {
 #[derive(Debug, Default)]
 pub(super) struct Permits {
     pub(super) runners: Runners,
-    activities: BTreeMap<&'static str, Pool>,
+    activities: LiteMap<&'static str, Pool>,
     /// The shards that this node serves, each after its kind.
     hosted: BTreeSet<(usize, u8)>,
     /// The attempts that run here, or whose results are on their way to the store.
@@ -76,7 +77,7 @@ struct Pool {
     throttle: Throttle,
     taken: usize,
     /// The waiting children of each kind.
-    queues: BTreeMap<usize, VecDeque<Waiter>>,
+    queues: LiteMap<usize, VecDeque<Waiter>>,
     queued: BTreeSet<Address>,
 }
 
@@ -118,7 +119,7 @@ impl Pool {
 
 impl Permits {
     pub(super) fn new(config: &Config) -> Self {
-        let mut activities = BTreeMap::<_, Pool>::new();
+        let mut activities = LiteMap::<_, Pool>::new();
         for (index, kind) in config.kinds.iter().enumerate() {
             for policy in &kind.activities {
                 let pool = activities.entry(policy.name).or_default();
@@ -133,7 +134,7 @@ impl Permits {
     /// Locks the permits for a change, and lets time pass first.
     pub(super) fn at(permits: &Mutex<Self>, now: Time) -> Guard<'_, Self> {
         let mut permits = lock(permits);
-        permits.activities.values_mut().for_each(|pool| pool.throttle.advance(now));
+        permits.activities.iter_mut().for_each(|(_, pool)| pool.throttle.advance(now));
         permits
     }
 
@@ -154,7 +155,7 @@ impl Permits {
     pub(super) fn set_hosted(&mut self, kind: usize, shard: u8, is_hosted: bool) {
         let has_changed =
             if is_hosted { self.hosted.insert((kind, shard)) } else { self.hosted.remove(&(kind, shard)) };
-        for pool in self.activities.values_mut().filter(|pool| has_changed && pool.kinds.contains(&kind)) {
+        for (_, pool) in self.activities.iter_mut().filter(|(_, pool)| has_changed && pool.kinds.contains(&kind)) {
             pool.shards = if is_hosted { pool.shards + 1 } else { pool.shards - 1 };
             pool.share_rate();
         }
@@ -237,8 +238,8 @@ impl Permits {
     /// One that stays then delays no referral.
     pub(super) fn prefer_moved(&mut self, kind: usize) {
         let (is_stopping, hosted) = (self.runners.stopping.contains(&kind), &self.hosted);
-        let held = self.activities.values_mut().filter(|pool| is_stopping || pool.limits != Limits::default());
-        for queue in held.filter_map(|pool| pool.queues.get_mut(&kind)) {
+        let held = self.activities.iter_mut().filter(|(_, pool)| is_stopping || pool.limits != Limits::default());
+        for queue in held.filter_map(|(_, pool)| pool.queues.get_mut(&kind)) {
             queue.make_contiguous().sort_by_key(|waiter| hosted.contains(&(kind, waiter.child.shard)));
         }
     }
@@ -262,7 +263,7 @@ mod tests {
     #[test]
     fn a_full_and_paused_pool_still_serves_the_referrals_of_a_stopping_kind() {
         let limits = Limits { is_paused: true, ..Limits::default() };
-        let activities = BTreeMap::from([("pay", Pool { at_once: 1, taken: 1, limits, ..Pool::default() })]);
+        let activities = LiteMap::from_iter([("pay", Pool { at_once: 1, taken: 1, limits, ..Pool::default() })]);
         let mut permits = Permits { activities, ..Permits::default() };
         for number in 0..=REFERRALS {
             let child = Address::new(0, ChildId::new(format!("c{number}").as_str()).unwrap());
@@ -281,7 +282,7 @@ mod tests {
     #[test]
     fn a_child_that_a_limit_holds_up_delays_no_referral() {
         let limits = Limits { is_paused: true, ..Limits::default() };
-        let activities = BTreeMap::from([("pay", Pool { at_once: 1, limits, ..Pool::default() })]);
+        let activities = LiteMap::from_iter([("pay", Pool { at_once: 1, limits, ..Pool::default() })]);
         let mut permits = Permits { activities, hosted: [(0, 1)].into(), ..Permits::default() };
         for shard in [1, 2] {
             permits.queue("pay", &Address { kind: 0, shard, id: ChildId::new("c").unwrap() }, 0, 0, usize::MAX);
@@ -295,7 +296,7 @@ mod tests {
         for (concurrency, shards, expected) in [(30, 256, 15), (30, 86, 6), (1, 1, 1), (30, 0, 0), (1_000, 512, 20)] {
             let limits = Limits { concurrency: Some(concurrency), ..Limits::default() };
             let pool = Pool { at_once: 20, limits, kinds: [0, 1].into(), shards, ..Pool::default() };
-            let mut permits = Permits { activities: [("pay", pool)].into(), ..Permits::default() };
+            let mut permits = Permits { activities: LiteMap::from_iter([("pay", pool)]), ..Permits::default() };
             assert_eq!(std::iter::from_fn(|| permits.take("pay")).count(), expected);
             assert_eq!(permits.for_one_child("pay", 20), expected.div_ceil(2));
         }

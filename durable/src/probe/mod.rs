@@ -8,12 +8,12 @@ mod answers;
 
 use std::any::type_name;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use driver::core::hashing::stable_hash;
+use litemap::LiteMap;
 use serde::de::{self, DeserializeOwned};
 
 use self::answers::Probe;
@@ -88,13 +88,13 @@ impl de::Error for Halt {
 pub(crate) struct Prober {
     /// Values to use in place of invented ones, by the name of their type. Such a type is opaque.
     #[cfg(feature = "json")]
-    pub(crate) samples: BTreeMap<&'static str, serde_json::Value>,
+    pub(crate) samples: LiteMap<&'static str, serde_json::Value>,
     /// Gives a type only the names that it has listed, and never a value. Parts that follow a value stay hidden.
     invents_nothing: bool,
     /// The fields that each struct has missed so far.
-    required: RefCell<BTreeMap<(&'static str, Names), Vec<&'static str>>>,
+    required: RefCell<LiteMap<(&'static str, Names), Vec<&'static str>>>,
     /// How many invented values each type has refused.
-    refusals: RefCell<BTreeMap<&'static str, usize>>,
+    refusals: RefCell<LiteMap<&'static str, usize>>,
     looks: Cell<usize>,
     /// Whether this run goes on after the end of its path.
     builds: Cell<bool>,
@@ -177,6 +177,7 @@ pub(crate) fn fingerprint<T: DeserializeOwned>(versions: (u32, u32)) -> u64 {
 mod tests {
     #![expect(dead_code, reason = "only the types matter")]
 
+    use std::collections::BTreeMap;
     use std::net::IpAddr;
     use std::sync::atomic::{AtomicBool, Ordering};
 

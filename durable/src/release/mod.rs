@@ -8,13 +8,13 @@ mod store;
 mod values;
 
 use std::any::type_name;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use driver::layer;
+use litemap::LiteMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -38,7 +38,7 @@ use crate::tasks::{AnyKind, Typed, read_state};
 pub struct Release {
     kinds: Vec<&'static str>,
     /// By place.
-    parts: BTreeMap<String, Part>,
+    parts: LiteMap<String, Part>,
     samples: Given,
     waivers: Vec<Waiver>,
     mistakes: Vec<Problem>,
@@ -54,7 +54,7 @@ struct Waiver {
 /// The types of the kind `D`. List its maps, logs and activities, which the trait does not reveal.
 #[must_use]
 pub struct Types<D> {
-    parts: BTreeMap<String, Part>,
+    parts: LiteMap<String, Part>,
     kind: PhantomData<fn() -> D>,
 }
 
@@ -116,7 +116,9 @@ impl Release {
         self.mistakes.extend(unlisted.map(|place| Problem::new(place, "list it with `Types::activity`".to_owned())));
         self.mistakes.extend(Typed::<D>(PhantomData).check().err().map(|text| Problem::new(D::KIND, text)));
         self.kinds.push(D::KIND);
-        self.parts.extend(types.parts);
+        for (place, part) in types.parts {
+            self.parts.insert(place, part);
+        }
         self
     }
 
@@ -191,7 +193,7 @@ impl<D: Durable> Types<D> {
             index: Some((Typed::<D>(PhantomData).declared_index(), index)),
             ..Part::of::<D>()
         };
-        let types = Self { parts: BTreeMap::new(), kind: PhantomData }.with("state", state);
+        let types = Self { parts: LiteMap::new(), kind: PhantomData }.with("state", state);
         let types = types.with("message", Part::of::<D::Message>()).with("query", Part::of::<D::Query>());
         let types = types.with("reply", Part::of::<D::Reply>());
         let types =

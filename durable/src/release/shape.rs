@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use driver::layer;
+use litemap::LiteMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -76,7 +77,9 @@ pub(super) struct Found {
 
 pub(super) fn describe<T: Serialize + DeserializeOwned>(given: &Given) -> (Shape, Found) {
     let mut walk = Walk { prober: Prober::default(), given, found: Found::default() };
-    walk.prober.samples.extend(given.iter().filter_map(|(name, it)| Some((*name, it.values.first()?.clone()))));
+    for (name, sample) in given.iter().filter_map(|(name, it)| Some((*name, it.values.first()?))) {
+        walk.prober.samples.insert(name, sample.clone());
+    }
     (walk.shape::<T>(&[]), walk.found)
 }
 
@@ -168,7 +171,7 @@ impl Walk<'_> {
     fn members<T: Serialize + DeserializeOwned>(
         &mut self,
         path: &[Step],
-        groups: BTreeMap<String, Vec<&'static str>>,
+        groups: LiteMap<String, Vec<&'static str>>,
         step: fn(&'static str) -> Step,
     ) -> Members {
         let accepts_others = self.prober.look::<T>(&then(path, step(UNKNOWN))).is_some();
@@ -182,8 +185,8 @@ impl Walk<'_> {
     }
 }
 
-fn grouped(names: Names, own_name: impl Fn(&'static str) -> String) -> BTreeMap<String, Vec<&'static str>> {
-    let mut groups = BTreeMap::<_, Vec<_>>::new();
+fn grouped(names: Names, own_name: impl Fn(&'static str) -> String) -> LiteMap<String, Vec<&'static str>> {
+    let mut groups = LiteMap::<_, Vec<_>>::new();
     names.iter().for_each(|name| groups.entry(own_name(name)).or_default().push(*name));
     groups
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use driver::layer::Symptom;
 use futures_util::future::BoxFuture;
+use litemap::LiteMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Key, StoreError};
@@ -195,13 +196,13 @@ impl InboxTable {
     }
 
     pub fn backlog(&self, hub: &str) -> Vec<InboxBacklog> {
-        let mut kinds = BTreeMap::new();
+        let mut kinds = LiteMap::new_vec();
         for it in self.of(hub) {
             let sum = kinds.entry(&it.kind).or_insert(InboxBacklog { kind: it.kind.clone(), ..Default::default() });
             (sum.waiting, sum.parked) = (sum.waiting + u64::from(!it.parked), sum.parked + u64::from(it.parked));
             sum.oldest_ms = sum.oldest_ms.into_iter().chain((!it.parked).then_some(it.sent_ms)).min();
         }
-        kinds.into_values().collect()
+        kinds.into_iter().map(|(_, sum)| sum).collect()
     }
 
     pub fn change(&mut self, hub: &str, change: &InboxChange) -> usize {

@@ -1,10 +1,10 @@
 //! Takes a child's activities from attempt to attempt. An attempt gets a permit, is written with its deadline, and then
 //! runs without the child, which may sleep or move. Its result returns like a call, to whichever node has the child then.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use litemap::LiteMap;
 
 use super::draft::Draft;
 use super::queue::Needs;
@@ -194,7 +194,7 @@ impl Claims {
     /// Advances all activities, and returns whether any has changed. New attempts wait for this count of `changes`.
     fn advance(&mut self, record: &mut Record, is_behind: bool, changes: u64, step: &mut Step<'_>) -> bool {
         let wall_ms = step.now.wall_ms;
-        let (mut ready, mut running, mut has_changed) = (Vec::new(), BTreeMap::new(), false);
+        let (mut ready, mut running, mut has_changed) = (Vec::new(), LiteMap::new_vec(), false);
         for (&request, pending) in record.pending.iter_mut().filter(|(_, pending)| is_under_way(pending)) {
             let is_due = pending.due_ms() <= wall_ms;
             // An attempt whose write has outlasted its deadline is taken back after that write.

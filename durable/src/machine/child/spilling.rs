@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use litemap::LiteMap;
 
 use super::Step;
 use super::draft::Draft;
@@ -42,8 +43,8 @@ pub(super) fn memory(item: Option<&Item>) -> usize {
 
 impl Window {
     /// The items of each agenda, with their places.
-    pub(super) fn agendas(&self) -> BTreeMap<Agenda, Vec<(Place, &Item)>> {
-        let mut agendas = BTreeMap::<_, Vec<_>>::new();
+    pub(super) fn agendas(&self) -> LiteMap<Agenda, Vec<(Place, &Item)>> {
+        let mut agendas = LiteMap::<_, Vec<_>>::new();
         for (name, item) in self.rows.iter().filter_map(|(name, item)| Some((name, item.as_ref()?))) {
             if let Some((agenda, at_ms)) = item.agenda() {
                 agendas.entry(agenda).or_default().push(((at_ms, name.clone()), item));

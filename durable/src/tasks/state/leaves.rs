@@ -1,12 +1,13 @@
 //! The progress of this node's leaves and of its drain, and the kinds that the node gives away meanwhile.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Mutex;
 
 use driver::Runtime;
 use driver::core::hashing::stable_hash;
 use driver::core::{MemberInfo, MemberState, Time};
 use driver::layer::Layer;
+use litemap::LiteMap;
 use tokio::sync::Notify;
 
 use crate::locks::lock;
@@ -26,7 +27,7 @@ struct State {
     /// The kinds whose shards belong on other nodes, because this node leaves.
     ceded: BTreeSet<usize>,
     /// The kinds that another node can host, while this node leaves or drains.
-    movable: BTreeMap<usize, Vacating>,
+    movable: LiteMap<usize, Vacating>,
     /// How often a leave has interrupted the running attempts.
     cuts: u64,
     /// Whether leaves interrupt the running attempts at once.

@@ -9,6 +9,7 @@ use driver::core::spec::Labels;
 use driver::core::steering::NodeSteering;
 use driver::layer::Layer;
 use driver::{ChildId, NodeId, Runtime};
+use litemap::LiteMap;
 
 use super::{Condition, Leaves, Routes};
 use crate::error::{DurableError, ErrorKind};
@@ -28,7 +29,7 @@ pub(crate) struct StandIns(Mutex<Table>);
 
 #[derive(Default)]
 struct Table {
-    rosters: BTreeMap<usize, Roster>,
+    rosters: LiteMap<usize, Roster>,
     /// The shards of all kinds. Empty until the store has been opened.
     posts: BTreeMap<(usize, Range), Post>,
 }

@@ -1,6 +1,5 @@
 //! Counts the turns, alarms and attempts that run on this node, for the admin API and the metrics.
 
-use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +7,7 @@ use std::time::Duration;
 use driver::Runtime;
 use driver::core::Time;
 use driver::layer::{Layer, Meter, Traffic, Vitals};
+use litemap::LiteMap;
 use serde::{Deserialize, Serialize};
 
 use crate::machine::{Address, Config, Host, Now, Ran};
@@ -44,7 +44,7 @@ pub(crate) struct WorkMeters {
     /// Apart from the hub's vitals, whose meters count calls.
     vitals: Vitals,
     /// The meter of each kind and sort, with its name in `vitals`.
-    meters: BTreeMap<(usize, Sort), (String, Arc<Meter>)>,
+    meters: LiteMap<(usize, Sort), (String, Arc<Meter>)>,
     counters: Vec<Counters>,
 }
 
@@ -54,7 +54,7 @@ fn age(now: Now, since_ms: Option<u64>) -> Duration {
 
 impl WorkMeters {
     pub(crate) fn new(layer: &Layer, config: &Config) -> Self {
-        let (vitals, mut meters) = (Vitals::default(), BTreeMap::new());
+        let (vitals, mut meters) = (Vitals::default(), LiteMap::new_vec());
         vitals.start_meters();
         for (index, kind) in config.kinds.iter().enumerate() {
             let attempts = kind.activities.iter().map(|policy| Sort::Attempts(policy.name));
