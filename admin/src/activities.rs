@@ -2,13 +2,13 @@
 
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
-use axum::routing::{get, post};
 use axum::{Json, Router};
 use driver::NodeHandle;
 use process_hub_durable::{Durables, Limits, Rate};
 
 use crate::body::Sent;
 use crate::durable::{Answer, durables, failed};
+use crate::handler::{get, post};
 use crate::shared::api::activities::{ActivitiesRow, LimitsBody};
 
 pub(crate) fn routes() -> Router<NodeHandle> {

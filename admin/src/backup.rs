@@ -5,7 +5,6 @@ use std::time::Duration;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
-use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use data_encoding::BASE64URL_NOPAD;
 use driver::NodeHandle;
@@ -18,6 +17,7 @@ use crate::body::{Batch, Sent};
 use crate::durable::{Answer, KindPath, durables, failed, ok};
 use crate::error::ApiError;
 use crate::events::Streams;
+use crate::handler::{delete, get, post};
 use crate::routes::{child_id, hub};
 use crate::shared::api::backup::{
     ArchiveRow, BeginBody, EndBody, EraseBody, ExportRow, HoldBody, MaintenanceRow, PauseRow, Reason, RetireBody,
@@ -32,13 +32,13 @@ const ERASE_FOR: Duration = Duration::from_secs(20);
 
 pub(crate) fn routes(streams: Streams) -> Router<NodeHandle> {
     Router::new()
-        .route("/v1/hubs/{hub}/maintenance", get(maintenance).post(begin).delete(end))
+        .route("/v1/hubs/{hub}/maintenance", get(maintenance).merge(post(begin)).merge(delete(end)))
         .route("/v1/hubs/{hub}/maintenance/hold", post(hold))
         .route("/v1/hubs/{hub}/maintenance/finish-attempts", post(finish_attempts))
         .route("/v1/hubs/{hub}/snapshot", get(crate::snapshot::snapshot).layer(Extension(streams)))
         .route("/v1/hubs/{hub}/retire/{kind}", post(retire))
-        .route("/v1/hubs/{hub}/archive", get(kinds).post(add_settings))
-        .route("/v1/hubs/{hub}/archive/{kind}", get(export).delete(erase))
+        .route("/v1/hubs/{hub}/archive", get(kinds).merge(post(add_settings)))
+        .route("/v1/hubs/{hub}/archive/{kind}", get(export).merge(delete(erase)))
         .route("/v1/hubs/{hub}/archive/{kind}/versions", get(versions))
         .route("/v1/hubs/{hub}/archive/{kind}/check", post(check))
 }

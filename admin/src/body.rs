@@ -33,34 +33,38 @@ impl<T: DeserializeOwned, S: Send + Sync, const BYTES: usize, const PARSED: usiz
 {
     type Rejection = ApiError;
 
-    async fn from_request(mut request: Request, state: &S) -> Result<Self, ApiError> {
-        DefaultBodyLimit::max(BYTES).apply(&mut request);
-        let (parts, body) = request.into_parts();
-        let length = parts.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
-        // Reject before reading the body, so that a client that waits for `100 Continue` need not send it.
-        if let Some(length) = length.filter(|length| *length > BYTES) {
-            return Err(too_large(
-                "unreadable_body",
-                format!("the body has {length} bytes, and at most {BYTES} are read"),
-            ));
-        }
-        let bytes = Bytes::from_request(Request::from_parts(parts.clone(), body), state).await;
-        let bytes = bytes.map_err(|rejection| ApiError::from(JsonRejection::from(rejection)))?;
-        let text = text::decode(&bytes)
-            .map_err(|problem| ApiError::bad("malformed_json", format!("the body is not JSON: {problem}"), ""))?;
-        let parsed = size::in_memory(text);
-        if parsed > PARSED {
-            let (parsed, most) = (parsed.div_ceil(1 << 20), PARSED >> 20);
-            let message =
-                format!("the body has so many values that it would take {parsed} MiB, and the limit is {most}");
-            return Err(too_large("too_large", message));
-        }
-        if let Some(number) = exact::beyond_64_bits(text) {
-            return Err(ApiError::bad("inexact_number", exact::problem(number), "send it as text; nothing was done"));
-        }
-        // Skip the byte order mark, if there is one.
-        let text = bytes.slice(bytes.len() - text.len()..);
-        let Json(value) = Json::from_request(Request::from_parts(parts, Body::from(text)), state).await?;
-        Ok(Self(value))
+    async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
+        Ok(Self(Json::from_bytes(&read(request, BYTES, PARSED).await?)?.0))
     }
+}
+
+/// Reads and checks the body. This function is not generic, so that it is compiled once.
+async fn read(mut request: Request, most_bytes: usize, most_parsed: usize) -> Result<Bytes, ApiError> {
+    DefaultBodyLimit::max(most_bytes).apply(&mut request);
+    let (parts, body) = request.into_parts();
+    let length = parts.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
+    // Reject before reading the body, so that a client that waits for `100 Continue` need not send it.
+    if let Some(length) = length.filter(|length| *length > most_bytes) {
+        return Err(too_large(
+            "unreadable_body",
+            format!("the body has {length} bytes, and at most {most_bytes} are read"),
+        ));
+    }
+    let bytes = Bytes::from_request(Request::from_parts(parts.clone(), body), &()).await;
+    let bytes = bytes.map_err(|rejection| ApiError::from(JsonRejection::from(rejection)))?;
+    let text = text::decode(&bytes)
+        .map_err(|problem| ApiError::bad("malformed_json", format!("the body is not JSON: {problem}"), ""))?;
+    let parsed = size::in_memory(text);
+    if parsed > most_parsed {
+        let (parsed, most) = (parsed.div_ceil(1 << 20), most_parsed >> 20);
+        let message = format!("the body has so many values that it would take {parsed} MiB, and the limit is {most}");
+        return Err(too_large("too_large", message));
+    }
+    if let Some(number) = exact::beyond_64_bits(text) {
+        return Err(ApiError::bad("inexact_number", exact::problem(number), "send it as text; nothing was done"));
+    }
+    // Axum checks the content type only while it extracts a body, so give axum a trivial one.
+    let Json(()) = Json::from_request(Request::from_parts(parts, Body::from("null")), &()).await?;
+    // Skip the byte order mark, if there is one.
+    Ok(bytes.slice(bytes.len() - text.len()..))
 }

@@ -8,7 +8,6 @@ use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::from_fn;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
 use axum::{Json, Router};
 use driver::{ChildId, NodeHandle};
 use process_hub_durable::{AlarmInfo, DurableError, DurableHub, Durables, ErrorKind, Selector};
@@ -18,6 +17,7 @@ use serde_json::{Value, json};
 use crate::body::{Batch, Message, Sent};
 use crate::data::bad_prefix;
 use crate::error::ApiError;
+use crate::handler::{delete, get, post};
 use crate::idempotency::idempotency_key;
 use crate::routes::{child_id, hub};
 use crate::shared::api::durable::{
@@ -41,8 +41,8 @@ pub(crate) type ChildPath = Result<Path<(String, String, String)>, PathRejection
 pub(crate) fn routes() -> Router<NodeHandle> {
     Router::new()
         .route("/v1/hubs/{hub}/durable", get(kinds))
-        .route("/v1/hubs/{hub}/durable/{kind}", get(list).post(import))
-        .route("/v1/hubs/{hub}/durable/{kind}/{id}", get(show).delete(delete))
+        .route("/v1/hubs/{hub}/durable/{kind}", get(list).merge(post(import)))
+        .route("/v1/hubs/{hub}/durable/{kind}/{id}", get(show).merge(delete(erase)))
         .route("/v1/hubs/{hub}/durable/{kind}/{id}/call", post(call).layer(from_fn(continue_trace)))
         .route("/v1/hubs/{hub}/durable/{kind}/{id}/query", post(query).layer(from_fn(continue_trace)))
         .route("/v1/hubs/{hub}/durable/{kind}/{id}/explain", get(explain))
@@ -244,7 +244,7 @@ async fn explain(State(node): State<NodeHandle>, path: ChildPath) -> Answer<Expl
     Ok(Json(ExplanationRow { served_by: durables.detour(&kind, &id).map(|node| node.to_string()), ..why }))
 }
 
-async fn delete(State(node): State<NodeHandle>, path: ChildPath) -> Answer<Value> {
+async fn erase(State(node): State<NodeHandle>, path: ChildPath) -> Answer<Value> {
     let Path((name, kind, id)) = path?;
     durables(&node, &name)?.delete(&kind, &id).await.map(ok).map_err(failed)
 }

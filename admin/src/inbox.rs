@@ -2,7 +2,6 @@
 
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query, State};
-use axum::routing::get;
 use axum::{Json, Router};
 use driver::NodeHandle;
 use serde::Deserialize;
@@ -10,11 +9,12 @@ use serde::Deserialize;
 use crate::backup::HubPath;
 use crate::body::Sent;
 use crate::durable::{Answer, KindPath, durables, failed};
+use crate::handler::{delete, get, post};
 use crate::shared::api::inbox::{InboxChangedRow, InboxPageRow, InboxRow, InboxSchemaRow, NumbersBody};
 
 pub(crate) fn routes() -> Router<NodeHandle> {
     Router::new()
-        .route("/v1/hubs/{hub}/inbox", get(backlog).post(retry).delete(remove))
+        .route("/v1/hubs/{hub}/inbox", get(backlog).merge(post(retry)).merge(delete(remove)))
         .route("/v1/hubs/{hub}/inbox-schema", get(schema))
         .route("/v1/hubs/{hub}/inbox/{kind}", get(messages))
 }

@@ -31,6 +31,7 @@ mod findings;
 #[cfg(feature = "gateway")]
 pub mod gateway;
 mod guard;
+mod handler;
 mod health;
 mod idempotency;
 mod inbox;

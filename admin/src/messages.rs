@@ -2,7 +2,6 @@
 
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
-use axum::routing::{delete, get, post};
 use axum::{Json, Router};
 use driver::{ChildId, NodeHandle};
 use process_hub_durable::store::Due;
@@ -12,6 +11,7 @@ use serde_json::Value;
 
 use crate::durable::{Answer, ChildPath, KindPath, durables, failed, ok};
 use crate::error::ApiError;
+use crate::handler::{delete, get, post};
 use crate::shared::api::durable::{MessageRow, MessagesRow, SenderRow, SendersRow};
 
 /// The hub, the sender's kind and id, and the message's number.

@@ -11,8 +11,10 @@ use axum::http::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
 };
 use axum::response::{IntoResponse, Redirect};
-use axum::routing::{MethodRouter, get};
+use axum::routing::MethodRouter;
 use driver::NodeHandle;
+
+use crate::handler::get;
 
 /// The page lies under `/v1`, where it cannot collide with the routes of a user's router.
 const FOLDER: &str = "/v1/page";

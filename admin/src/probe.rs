@@ -11,12 +11,13 @@ use axum::extract::{Extension, Request, State};
 use axum::http::header::AUTHORIZATION;
 use axum::http::{Extensions, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
-use axum::{Json, Router, routing};
+use axum::{Json, Router};
 use driver::{NodeHandle, NotReady};
 use process_hub_durable::{DurableError, DurableHub, ErrorKind};
 use serde_json::json;
 
 use crate::error::ApiError;
+use crate::handler::get;
 use crate::shared::api::Health;
 
 const HEALTH: &str = "/v1/health";
@@ -98,9 +99,9 @@ pub(crate) fn admit(request: &mut Request, refused: ApiError) -> Result<(), ApiE
 
 pub(crate) fn routes(probes: Arc<Probes>) -> Router<NodeHandle> {
     Router::new()
-        .route(HEALTH, routing::get(health))
-        .route(READY, routing::get(ready))
-        .route(DURABLE, routing::get(durable))
+        .route(HEALTH, get(health))
+        .route(READY, get(ready))
+        .route(DURABLE, get(durable))
         .layer(Extension(probes))
 }
 
@@ -161,7 +162,7 @@ pub(crate) fn of_gateway(hub: driver::Hub, probes: Arc<Probes>) -> Router {
         }
         hub.durables().readiness().map(crate::durable::ok).map_err(unserved)
     };
-    Router::new().route(READY, routing::get(ready).fallback(crate::routes::wrong_method))
+    Router::new().route(READY, axum::routing::get(ready).fallback(crate::routes::wrong_method))
 }
 
 pub(crate) fn hint(why: NotReady) -> &'static str {

@@ -4,13 +4,13 @@ use axum::Router;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::routing::{delete, post};
 use driver::NodeHandle;
 use process_hub_durable::{DurableError, ErrorKind};
 use serde_json::Value;
 
 use crate::durable::{Answer, durables, failed, ok};
 use crate::error::ApiError;
+use crate::handler::{delete, post};
 use crate::routes::child_id;
 
 /// The hub, the child's kind and id, and the request's id or the alarm's name.

@@ -12,7 +12,6 @@ use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::IntoResponse;
-use axum::routing::{get, post};
 use axum::{Extension, Router, middleware};
 use driver::{Hub, NodeHandle};
 use process_hub_core::id::{ChildId, HubId};
@@ -21,6 +20,7 @@ use tokio::time::timeout;
 use crate::error::ApiError;
 use crate::events::{Streams, events};
 use crate::guard::{Guard, guard};
+use crate::handler::{delete, get, layer, layer_with, post};
 use crate::{Admin, Metrics, checkup, connections, health, large, listing, page, places, probe, read, steer, write};
 
 /// How long a busy node may take to refresh its gauges. After that, a scrape gets their last values.
@@ -33,7 +33,7 @@ pub(crate) const SLASH_IN_ID: &str =
 
 /// The router for a dedicated listener. The guard and the JSON errors also cover unknown paths.
 pub(crate) fn standalone(admin: &Admin, checks: Guard) -> Router {
-    let checks = middleware::from_fn_with_state(Arc::new(checks), guard);
+    let checks = layer_with(Arc::new(checks), guard);
     routes(admin)
         .route("/", page::from_root().fallback(wrong_method))
         .fallback(no_such_route)
@@ -44,13 +44,13 @@ pub(crate) fn standalone(admin: &Admin, checks: Guard) -> Router {
 
 /// The routes to merge into a user's router. Other paths are not affected.
 pub(crate) fn embedded<S>(admin: &Admin, checks: Guard) -> Router<S> {
-    routes(admin).route_layer(middleware::from_fn_with_state(Arc::new(checks), guard)).with_state(admin.node.clone())
+    routes(admin).route_layer(layer_with(Arc::new(checks), guard)).with_state(admin.node.clone())
 }
 
 fn routes(admin: &Admin) -> Router<NodeHandle> {
     crate::peers::answer_peers(&admin.node);
-    let children = get(listing::children).post(write::start).delete(write::stop);
-    let child = get(read::child).delete(write::stop_one);
+    let children = get(listing::children).merge(post(write::start)).merge(delete(write::stop));
+    let child = get(read::child).merge(delete(write::stop_one));
     let streams = Streams::new(admin.stop.clone());
     let mut router = Router::new();
     if let Some(render) = &admin.metrics {
@@ -75,7 +75,7 @@ fn routes(admin: &Admin) -> Router<NodeHandle> {
         .route("/v1/hubs/{hub}/children/{id}/explain", get(steer::explain))
         .route("/v1/hubs/{hub}/children/{id}/migrate", post(steer::migrate))
         .route("/v1/hubs/{hub}/children/{id}/metadata", post(crate::metadata::change))
-        .merge(steering().route_layer(middleware::from_fn_with_state(admin.node.clone(), steer::check_boot)))
+        .merge(steering().route_layer(layer_with(admin.node.clone(), steer::check_boot)))
         .merge(page::routes())
         .merge(crate::durable::routes())
         .merge(crate::backup::routes(streams.clone()))
@@ -89,8 +89,8 @@ fn routes(admin: &Admin) -> Router<NodeHandle> {
         .merge(probe::routes(admin.probes()))
         .method_not_allowed_fallback(wrong_method)
         .route_layer(middleware::from_fn_with_state(admin.node.clone(), crate::quorum::explain_locks))
-        .route_layer(middleware::from_fn(connections::limit_body_time))
-        .route_layer(middleware::from_fn(large::off_the_workers))
+        .route_layer(layer(connections::limit_body_time))
+        .route_layer(layer(large::off_the_workers))
 }
 
 async fn metrics(State(node): State<NodeHandle>, Extension(render): Extension<Metrics>) -> impl IntoResponse {
@@ -122,7 +122,7 @@ fn without_forgotten(metrics: &str, node: &NodeHandle) -> String {
 fn steering() -> Router<NodeHandle> {
     Router::new()
         .route("/v1/hubs/{hub}/steering", get(steer::steering))
-        .route("/v1/hubs/{hub}/settings", get(steer::settings).post(steer::change_setting))
+        .route("/v1/hubs/{hub}/settings", get(steer::settings).merge(post(steer::change_setting)))
         .route("/v1/hubs/{hub}/settings/unset", post(steer::unset_setting))
         .route("/v1/hubs/{hub}/plan", post(steer::plan))
         .route("/v1/hubs/{hub}/cordon", post(steer::cordon))

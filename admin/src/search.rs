@@ -2,7 +2,6 @@
 
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use axum::routing::post;
 use axum::{Json, Router};
 use driver::NodeHandle;
 use process_hub_durable::{DurableError, ErrorKind, Reindexed, Search, SearchPage};
@@ -11,6 +10,7 @@ use serde::Deserialize;
 use crate::body::Sent;
 use crate::durable::{Answer, KindPath, durables, failed};
 use crate::error::ApiError;
+use crate::handler::post;
 use crate::routes::child_id;
 
 pub(crate) fn routes() -> Router<NodeHandle> {

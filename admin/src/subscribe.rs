@@ -8,7 +8,6 @@ use axum::extract::{Extension, Path, Query, State};
 use axum::http::HeaderMap;
 use axum::response::Response;
 use axum::response::sse::Event;
-use axum::routing::get;
 use driver::{EventId, NodeHandle, Subscription, Update};
 use futures_util::{Stream, StreamExt, stream};
 use process_hub_durable::{AnyJson, DurableError, Durables};
@@ -20,6 +19,7 @@ use crate::departure::Client;
 use crate::durable::{durables, failed};
 use crate::error::ApiError;
 use crate::events::Streams;
+use crate::handler::get;
 use crate::routes::{child_id, hub};
 use crate::write::{DEFAULT_CALL_TIMEOUT, call_failed, kind_of};
 
