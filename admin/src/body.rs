@@ -45,6 +45,7 @@ async fn read(mut request: Request, most_bytes: usize, most_parsed: usize) -> Re
     let length = parts.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<usize>().ok());
     // Reject before reading the body, so that a client that waits for `100 Continue` need not send it.
     if let Some(length) = length.filter(|length| *length > most_bytes) {
+        // Error `unreadable_body` (413): the body is over its limit
         return Err(too_large(
             "unreadable_body",
             format!("the body has {length} bytes, and at most {most_bytes} are read"),
@@ -58,9 +59,11 @@ async fn read(mut request: Request, most_bytes: usize, most_parsed: usize) -> Re
     if parsed > most_parsed {
         let (parsed, most) = (parsed.div_ceil(1 << 20), most_parsed >> 20);
         let message = format!("the body has so many values that it would take {parsed} MiB, and the limit is {most}");
+        // Error `too_large` (413): the message or the body is over its limit
         return Err(too_large("too_large", message));
     }
     if let Some(number) = exact::beyond_64_bits(text) {
+        // Error `inexact_number` (400): a number would lose digits; send it as text
         return Err(ApiError::bad("inexact_number", exact::problem(number), "send it as text; nothing was done"));
     }
     // Axum checks the content type only while it extracts a body, so give axum a trivial one.

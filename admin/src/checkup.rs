@@ -102,8 +102,11 @@ fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
     let rows_held_by = checkup.nodes_below(5).filter(|_| durables.is_held_back()).map(ToString::to_string).collect();
     let (layer, store_failure) = (Layer::of(hub), durables.store_failure());
     let mut symptoms = layer.vitals().symptoms(layer.now());
+    // Finding `store_down` (error): while a node's probe of the store fails. After a failed write, the probe writes too
     symptoms.extend(store_failure.iter().map(|error| error.symptom("store_down")));
     symptoms.extend(durables.store_risks());
+    // Finding `store_bloated` (warning): while old versions pile up in [PostgreSQL](../operate/postgres.md#vacuum), or
+    //   in [SQLite's log](../operate/stores.md#sqlite)
     symptoms.extend(durables.store_bloat().map(|bloat| bloat.symptom("store_bloated")));
     HubCheckupRow {
         not_ready,

@@ -149,6 +149,7 @@ async fn visit(stream: TcpStream, router: Router, visitor: Arc<Visitor>, protoco
 /// hyper cannot format such a time for the `Date` header.
 async fn without_a_clock(mut client: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
     let error = ErrorRow {
+        // Error `no_clock` (503): the machine's clock is before 1970
         code: "no_clock".to_owned(),
         message: "the clock of this node's machine is before 1970".to_owned(),
         hint: "set the clock; the node keeps running and then answers again".to_owned(),

@@ -45,6 +45,7 @@ async fn rows(
     let invalid = |_| ApiError::bad("malformed_request", "`after` is invalid", "give the `next` of the previous page");
     let from = HEXLOWER.decode(choice.after.unwrap_or_default().as_bytes()).map_err(invalid)?;
     let page = durables(&node, &name)?.rows(&kind, &id, choice.name.as_deref(), &from).await.map_err(failed)?;
+    // Error `no_record` (404): the durable child was never stored
     let absent = || ApiError::not_found("no_record", format!("{kind} `{id}` has no record"), "correct the id");
     let (lines, next) = page.ok_or_else(absent)?;
     Ok(Json(LinesRow { lines, next: next.map(|next| HEXLOWER.encode(&next)) }))

@@ -54,6 +54,7 @@ pub(crate) fn durables(node: &NodeHandle, name: &str) -> Result<Durables, ApiErr
     let durables = hub(node, name)?.durables();
     if durables.kinds().is_empty() {
         let message = format!("hub `{name}` has no durable children on this node");
+        // Error `no_store` (404): the hub has no store or no durable kind on this node
         return Err(ApiError::not_found("no_store", message, "give the nodes a store, and register a durable kind"));
     }
     Ok(durables)
@@ -61,17 +62,27 @@ pub(crate) fn durables(node: &NodeHandle, name: &str) -> Result<Durables, ApiErr
 
 pub(crate) fn failed(error: DurableError) -> ApiError {
     let (status, code) = match error.kind() {
+        // Error `unknown_kind` (404): this node has no such durable kind or activity
         ErrorKind::UnknownKind => (StatusCode::NOT_FOUND, "unknown_kind"),
         ErrorKind::NotFound => (StatusCode::NOT_FOUND, "unknown_child"),
         ErrorKind::Invalid => (StatusCode::BAD_REQUEST, "bad_message"),
         ErrorKind::Failed => (StatusCode::INTERNAL_SERVER_ERROR, "child_failed"),
+        // Error `unreadable` (500): the durable child's record cannot be read, and stays as it is
         ErrorKind::Unreadable => (StatusCode::INTERNAL_SERVER_ERROR, "unreadable"),
+        // Error `newer` (409): a node cannot read a durable child's state, a message or a reply, and probably runs
+        //   another release; try again after the rollout, under the same key
         ErrorKind::Newer => (StatusCode::CONFLICT, "newer"),
+        // Error `index_outdated` (409): the search needs a [reindex](../durable/indexes.md)
         ErrorKind::IndexOutdated => (StatusCode::CONFLICT, "index_outdated"),
+        // Error `record_full` (507): the durable child's record has reached its [limit](limits.md#a-childs-record)
         ErrorKind::Full => (StatusCode::INSUFFICIENT_STORAGE, "record_full"),
+        // Error `key_reused` (422): the idempotency key was used for another message
         ErrorKind::KeyReused => (StatusCode::UNPROCESSABLE_ENTITY, "key_reused"),
+        // Error `overloaded` (503): too many requests wait at the node or the child
         ErrorKind::Overloaded => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
+        // Error `store_failed` (503): the store kept failing until the deadline
         ErrorKind::Store => (StatusCode::SERVICE_UNAVAILABLE, "store_failed"),
+        // Error `maintenance` (503): a [backup, restore or move](../operate/backup.md) holds calls back
         ErrorKind::Maintenance => (StatusCode::SERVICE_UNAVAILABLE, "maintenance"),
         ErrorKind::OtherStore => (StatusCode::SERVICE_UNAVAILABLE, "other_store"),
         ErrorKind::Closed => (StatusCode::SERVICE_UNAVAILABLE, "closed"),

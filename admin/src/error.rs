@@ -120,8 +120,11 @@ impl IntoResponse for ApiError {
 impl From<JsonRejection> for ApiError {
     fn from(rejection: JsonRejection) -> Self {
         let (code, hint) = match &rejection {
+            // Error `wrong_content_type` (415): the body is not marked as `application/json`
             JsonRejection::MissingJsonContentType(_) => ("wrong_content_type", "send content-type: application/json"),
+            // Error `malformed_json` (400): the body is not JSON
             JsonRejection::JsonSyntaxError(_) => ("malformed_json", "send one JSON value"),
+            // Error `malformed_request` (400): the body has the wrong shape
             JsonRejection::JsonDataError(_) => ("malformed_request", "see the admin API's page for the shape"),
             _ => ("unreadable_body", "send a smaller, complete body"),
         };
@@ -136,12 +139,14 @@ impl From<JsonRejection> for ApiError {
 
 impl From<PathRejection> for ApiError {
     fn from(rejection: PathRejection) -> Self {
+        // Error `malformed_path` (400): the path is invalid
         Self::bad("malformed_path", rejection.body_text(), "percent-encode ids as UTF-8")
     }
 }
 
 impl From<QueryRejection> for ApiError {
     fn from(rejection: QueryRejection) -> Self {
+        // Error `malformed_query` (400): a query parameter is invalid, repeated or missing
         Self::bad("malformed_query", rejection.body_text(), "see the admin API's page for the parameters")
     }
 }

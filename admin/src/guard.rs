@@ -55,6 +55,7 @@ impl Guard {
     fn check_proxy(&self, request: &Request) -> Result<(), ApiError> {
         let Some(sign) = self.is_local_only.then(|| sign_of_a_proxy(request)).flatten() else { return Ok(()) };
         let hint = "start the node with --admin-token-file FILE (in a program: Admin::token), and send that token";
+        // Error `proxied` (403): a proxy has reached a node that has no token
         Err(forbidden(
             "proxied",
             &format!("this node has no token, and the request came through a proxy ({sign})"),
@@ -69,6 +70,7 @@ impl Guard {
 
     fn check_site(&self, headers: &HeaderMap) -> Result<(), ApiError> {
         let host = one(headers, HOST.as_str())?.ok_or_else(|| {
+            // Error `missing_host` (400): the `Host` header is missing
             ApiError::bad("missing_host", "the request has no Host header", "send HTTP/1.1 with a Host header")
         })?;
         // Prevents DNS rebinding: a site that points its own name at this machine sends that name as `Host`. IP
@@ -76,6 +78,7 @@ impl Guard {
         if !self.knows(host) {
             let hint =
                 "use localhost or an IP address, or start the node with --admin-host NAME (in a program: Admin::hosts)";
+            // Error `foreign_host` (403): the `Host` is [not allowed](admin-api.md#who-may-ask)
             return Err(forbidden(
                 "foreign_host",
                 &format!("this node does not accept the host name in `{host}`"),
@@ -91,6 +94,7 @@ impl Guard {
                 let hint = "pages of other sites may not use the admin API; behind a proxy, set a token and name the \
                             proxy with --admin-host";
                 let message = format!("the header `Origin: {origin}` names another site than `Host: {host}`");
+                // Error `foreign_origin` (403): the `Origin` is [not allowed](admin-api.md#who-may-ask)
                 return Err(forbidden("foreign_origin", &message, hint));
             }
         }
@@ -102,6 +106,7 @@ impl Guard {
         let Some(token) = current.as_deref().map(str::trim).or(self.token.as_deref()) else { return Ok(()) };
         let is_usable = self.source.as_ref().is_none_or(|(_, shortest)| token.len() >= *shortest);
         let hint = "send `authorization: Bearer TOKEN` (process-hub: --token-file FILE)";
+        // Error `unauthorized` (401): the token is missing or wrong
         let unauthorized = |message| ApiError::new(StatusCode::UNAUTHORIZED, "unauthorized", message, hint);
         let shown = shown.ok_or_else(|| unauthorized("this node asks for a token"))?;
         let (scheme, shown) = shown.split_once(' ').unwrap_or_default();
@@ -143,6 +148,7 @@ pub(crate) fn one<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a s
     match (first, values.next()) {
         (None, _) => Ok(None),
         (Some(Ok(value)), None) => Ok(Some(value)),
+        // Error `malformed_header` (400): a header is invalid or repeated
         _ => Err(ApiError::bad(
             "malformed_header",
             format!("the header `{name}` is not one line of ASCII"),

@@ -80,5 +80,7 @@ pub(crate) fn as_metric(node: &str, report: Option<Report>) -> String {
     // The other members export their own findings.
     let own = check(report.as_slice(), silence.as_slice(), &[]).into_iter().filter(|it| it.check != "unchecked");
     let lines = BTreeSet::from_iter(own.filter_map(series));
-    format!("# TYPE process_hub_finding gauge\n{}\n", String::from_iter(lines))
+    // Manual: The labels are `hub`, `level`, `check` and `cause`. Only at the admin API's `/metrics`
+    let (name, kind, help) = ("process_hub_finding", "gauge", "1 for each error or warning of this node");
+    format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{}\n", String::from_iter(lines))
 }

@@ -31,6 +31,7 @@ impl Key {
 /// text is itself the key, apart from surrounding quotes.
 pub(crate) fn idempotency_key(headers: &HeaderMap) -> Result<Option<Key>, ApiError> {
     let bad = || {
+        // Error `bad_key` (400): the `Idempotency-Key` is invalid
         ApiError::bad("bad_key", "the Idempotency-Key header is invalid", "send one, of 1 to 256 bytes of UTF-8")
             .of_call(false)
     };

@@ -72,6 +72,7 @@ pub(crate) async fn once_empty(hub: Hub, limit: Duration) -> Result<u64, ApiErro
         format!("{name} stays in hub `{}`: {unmoved} children or activities remain after {limit:?}", hub.id());
     let hint = "give a longer timeout, such as 60s, and migrate or stop the children that no other node can take; or end \
                 them: leave-hub --force, or ?force=true";
+    // Error `not_moved` (409): children remain at the deadline of a leave, so the node stays
     Err(ApiError::new(StatusCode::CONFLICT, "not_moved", message, hint))
 }
 
@@ -98,6 +99,7 @@ async fn holds_by(deadline: Instant, condition: impl Fn() -> bool) -> bool {
 
 fn needed_for_quorum(message: String) -> ApiError {
     let hint = "start another node first, or leave anyway: leave-hub --force, or ?force=true";
+    // Error `needed_for_quorum` (409): the leave would end the quorum
     ApiError::new(StatusCode::CONFLICT, "needed_for_quorum", message, hint)
 }
 
@@ -107,6 +109,7 @@ impl From<LeaveHubError> for ApiError {
             LeaveHubError::Refused(why) => Self::worded(StatusCode::NOT_FOUND, "unknown_hub", why),
             LeaveHubError::LastCopies(last) => {
                 let hint = "fix the other nodes, or leave anyway: leave-hub --force, or ?force=true";
+                // Error `last_copies` (409): the leave would lose children
                 Self::new(StatusCode::CONFLICT, "last_copies", last, hint)
             }
             LeaveHubError::Quorum(needed) => needed_for_quorum(needed.to_string()),

@@ -148,5 +148,6 @@ pub(crate) async fn scan<T: Send + 'static>(
     pass: impl FnOnce(Layer) -> T + Send + 'static,
 ) -> Result<T, ApiError> {
     let passed = tokio::task::spawn_blocking(move || pass(Layer::of(&hub))).await;
+    // Error `no_dump` (500): the node could not list its registry
     passed.map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "no_dump", error, "try again"))
 }

@@ -86,5 +86,6 @@ async fn drop_message(State(node): State<NodeHandle>, path: MessagePath) -> Answ
 }
 
 fn found(is_found: bool, problem: String) -> Answer<Value> {
+    // Error `no_message` (404): the durable child has no such message
     is_found.then(|| ok(())).ok_or_else(|| ApiError::not_found("no_message", problem, "list its messages again"))
 }

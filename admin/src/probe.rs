@@ -120,6 +120,7 @@ async fn ready(
         return Err(error);
     }
     let place = if marks.get::<Unauthenticated>().is_some() { String::new() } else { place };
+    // Error `NotReady::code` (503): the node is [not ready](../operate/running.md#is-it-ready)
     Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why.code(), format!("{place}{why}"), hint(why)))
 }
 
@@ -144,6 +145,8 @@ async fn durable(
 }
 
 fn unserved_code(error: &DurableError) -> &'static str {
+    // Error `unserved` (503): a shard of durable children has
+    //   [neither a host nor a stand-in](../durable/availability.md#the-probe)
     if error.kind() == ErrorKind::Timeout { "unserved" } else { crate::durable::failed(error.clone()).code() }
 }
 

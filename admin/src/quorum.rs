@@ -37,6 +37,7 @@ pub(crate) fn check_size(hub: &Hub, size: u32) -> Result<(), ApiError> {
     }
     let message = format!("a size of {size} would lock hub `{}`: its {up} nodes would be no majority", hub.id());
     let hint = "correct the size, or stop all children anyway: reset-cluster-size --force, or ?force=true";
+    // Error `would_lock` (409): the new cluster size would lock the hub
     Err(ApiError::new(StatusCode::CONFLICT, "would_lock", message, hint))
 }
 

@@ -34,6 +34,7 @@ async fn end(State(node): State<NodeHandle>, path: RequestPath, fails: bool) -> 
         false => durables.drop_request(&kind, &id, &request).await,
     };
     let problem = format!("{kind} `{id}` has no pending request {request}");
+    // Error `no_request` (404): the durable child has no such activity or ask
     let absent = || ApiError::not_found("no_request", problem, "it may have ended meanwhile, so show the child again");
     // These errors end with their own remedies.
     let refused = |error: DurableError| match error.kind() {
@@ -54,5 +55,6 @@ async fn fire(State(node): State<NodeHandle>, path: RequestPath) -> Answer<Value
     let Path((name, kind, id, alarm)) = path?;
     let is_found = durables(&node, &name)?.fire_alarm(&kind, &id, &alarm).await.map_err(failed)?;
     let problem = format!("{kind} `{id}` has no alarm `{alarm}`");
+    // Error `no_alarm` (404): the durable child has no such alarm
     is_found.then(|| ok(())).ok_or_else(|| ApiError::not_found("no_alarm", problem, "show the child again"))
 }

@@ -146,11 +146,13 @@ async fn no_such_route(uri: Uri) -> ApiError {
                 /v1/hubs/{hub}; /call, /events, /explain, /migrate, /metadata under /v1/hubs/{hub}/children/{id}; /call, /query, /events, /explain, /rows, /messages, /requests/{request}, /alarms/{alarm}/fire under \
                 /v1/hubs/{hub}/durable/{kind}/{id}";
     let hint = format!("{hint}; {SLASH_IN_ID}");
+    // Error `unknown_route` (404): this node has no such route
     ApiError::not_found("unknown_route", format!("there is nothing at {}", uri.path()), hint)
 }
 
 pub(crate) async fn wrong_method(method: Method, uri: Uri) -> ApiError {
     let message = format!("{} does not support the method {method}", uri.path());
+    // Error `wrong_method` (405): the route takes another method
     ApiError::new(
         StatusCode::METHOD_NOT_ALLOWED,
         "wrong_method",
@@ -161,6 +163,7 @@ pub(crate) async fn wrong_method(method: Method, uri: Uri) -> ApiError {
 
 /// Looks up one of this node's hubs by name.
 pub(crate) fn hub(node: &NodeHandle, name: &str) -> Result<Hub, ApiError> {
+    // Error `bad_name` (400): the name of a hub or node is invalid
     let id = HubId::new(name).map_err(|error| ApiError::worded(StatusCode::BAD_REQUEST, "bad_name", &error))?;
     let hub = node.get_hub(&id);
     // A node that is shutting down has no hubs. Answer that the node is closed rather than that the hub is unknown, so
@@ -171,12 +174,14 @@ pub(crate) fn hub(node: &NodeHandle, name: &str) -> Result<Hub, ApiError> {
     hub.ok_or_else(|| {
         let names: Vec<String> = node.hubs().iter().map(|hub| hub.id().to_string()).collect();
         let hint = format!("its hubs are: {}", names.join(", "));
+        // Error `unknown_hub` (404): this node has no such hub
         ApiError::not_found("unknown_hub", format!("this node is not in hub `{name}`"), hint)
     })
 }
 
 /// Parses a child id.
 pub(crate) fn child_id(text: &str) -> Result<ChildId, ApiError> {
+    // Error `bad_id` (400): a child's id or a prefix of ids is invalid
     ChildId::new(text).map_err(|error| ApiError::worded(StatusCode::BAD_REQUEST, "bad_id", &error))
 }
 
@@ -191,5 +196,6 @@ pub(crate) fn unknown_child(hub: &Hub, id: &ChildId) -> ApiError {
     } else {
         "start it first"
     };
+    // Error `unknown_child` (404): this node has no such child
     ApiError::not_found("unknown_child", format!("hub `{}` has no child `{id}`", hub.id()), hint)
 }

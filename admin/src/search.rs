@@ -21,6 +21,7 @@ pub(crate) fn routes() -> Router<NodeHandle> {
 
 pub(crate) fn refused(error: DurableError) -> ApiError {
     match error.kind() {
+        // Error `bad_search` (400): the search is invalid
         ErrorKind::Invalid => ApiError::worded(StatusCode::BAD_REQUEST, "bad_search", &error),
         _ => failed(error),
     }

@@ -48,6 +48,7 @@ pub(crate) async fn check_boot(
     if request.headers().get("process-hub-boot").is_some_and(|boot| *boot != member.boot.to_string()) {
         let message = format!("the request reached node `{}`, and was meant for another node or boot", member.node);
         let hint = "use the node's own address, not a load balancer's; nothing was done";
+        // Error `other_node` (409): the request was meant for another node or incarnation
         return Err(ApiError::new(StatusCode::CONFLICT, "other_node", message, hint));
     }
     Ok(next.run(request).await)
@@ -387,24 +388,37 @@ impl From<SteerError> for ApiError {
         let (status, code) = match &why {
             Why::UnknownHub(_) => (StatusCode::NOT_FOUND, "unknown_hub"),
             Why::NotFound(_) => (StatusCode::NOT_FOUND, "unknown_child"),
+            // Error `unknown_name` (404): the node to forget was never a member, or is already forgotten
             Why::UnknownName(_) => (StatusCode::NOT_FOUND, "unknown_name"),
+            // Error `bad_weight`, `bad_labels`, `bad_setting` (400): an operator's value is invalid
             Why::TooHeavy(_) => (StatusCode::BAD_REQUEST, "bad_weight"),
             Why::BadLabels => (StatusCode::BAD_REQUEST, "bad_labels"),
             Why::BadSetting(_) => (StatusCode::BAD_REQUEST, "bad_setting"),
+            // Error `hindered` (409): the setting cannot take effect now
             Why::Hindered(_) => (StatusCode::CONFLICT, "hindered"),
+            // Error `not_a_member` (409): a migration's target is not eligible for the child
             Why::NotAMember(_) => (StatusCode::CONFLICT, "not_a_member"),
+            // Error `same_node` (409): a migration's target already has the child
             Why::SameNode { .. } => (StatusCode::CONFLICT, "same_node"),
+            // Error `unreadable` (409): a migration's target cannot read the child's spec
             Why::Unreadable { .. } => (StatusCode::CONFLICT, "unreadable"),
+            // Error `still_here` (409): the node to forget is up
             Why::StillHere(_) => (StatusCode::CONFLICT, "still_here"),
+            // Error `draining` (409): the node is already draining
             Why::Draining => (StatusCode::CONFLICT, "draining"),
+            // Error `no_target_nodes` (409): no other node can take this node's children
             Why::NoTargetNodes => (StatusCode::CONFLICT, "no_target_nodes"),
+            // Error `superseded` (409): another request has moved or stopped the child meanwhile
             Why::Superseded(_) => (StatusCode::CONFLICT, "superseded"),
             Why::Joining(_) => (StatusCode::SERVICE_UNAVAILABLE, "joining"),
             Why::Leaving => (StatusCode::SERVICE_UNAVAILABLE, "leaving"),
             Why::Locked(_) => (StatusCode::SERVICE_UNAVAILABLE, "locked"),
             Why::Overloaded(_) => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
+            // Error `not_saved` (507): the command is in effect, but not yet on disk, so a restart may undo it
             Why::NotSaved => (StatusCode::INSUFFICIENT_STORAGE, "not_saved"),
+            // Error `unanswered` (504): some members did not agree to a migration in time; nothing has changed
             Why::Unanswered(_) => (StatusCode::GATEWAY_TIMEOUT, "unanswered"),
+            // Error `timeout` (504): the deadline has passed, but the request may still take effect
             Why::Timeout(_) => (StatusCode::GATEWAY_TIMEOUT, "timeout"),
             _ => (StatusCode::CONFLICT, "refused"),
         };
@@ -417,7 +431,9 @@ impl From<ResetError> for ApiError {
         let ResetError::Refused(why) = error else { return closed() };
         let (status, code) = match &why {
             NoReset::UnknownHub(_) => (StatusCode::NOT_FOUND, "unknown_hub"),
+            // Error `bad_size` (400): an operator's cluster size is invalid
             NoReset::OutOfRange(_) => (StatusCode::BAD_REQUEST, "bad_size"),
+            // Error `no_quorum` (409): the hub's strategy has no cluster size to reset
             NoReset::NoQuorum(_) => (StatusCode::CONFLICT, "no_quorum"),
             _ => (StatusCode::CONFLICT, "refused"),
         };

@@ -66,6 +66,7 @@ pub(crate) fn resumes_after(headers: &HeaderMap, in_url: Option<&str>) -> Result
     // A browser that reconnects repeats its URL, so the header is the more recent.
     let header = headers.get("last-event-id").filter(|value| !value.is_empty());
     let after = header.map(|value| value.to_str().unwrap_or_default()).or(in_url);
+    // Error `bad_event_id` (400): the place to resume a stream is invalid
     let bad = |error| ApiError::worded(axum::http::StatusCode::BAD_REQUEST, "bad_event_id", &error);
     after.map(str::parse::<EventId>).transpose().map_err(bad)
 }

@@ -79,6 +79,7 @@ pub(crate) async fn stop(
     let id = |(at, id): (usize, &String)| child_id(id).map_err(|error| error.about(format_args!("ids[{at}]")));
     let ids = body.ids.iter().enumerate().map(id).collect::<Result<Vec<_>, _>>()?;
     if let Some(id) = first_repeated(&ids) {
+        // Error `duplicate_id` (400): a batch names a child twice
         return Err(ApiError::bad("duplicate_id", format!("`{id}` occurs twice in the batch"), "name each child once"));
     }
     known(&hub, &ids).await;
@@ -116,6 +117,7 @@ pub(crate) async fn call(
         let (hub, id) = (hub(&node, &name)?, child_id(&id)?);
         let timeout = wait_of(wait.timeout_ms, DEFAULT_CALL_TIMEOUT);
         let kind = kind_of(&hub, &id, timeout).await?;
+        // Error `bad_message` (400): the value is too large, or does not fit the kind's type on the node that you ask
         let payload =
             hub.json().encode_message(&kind, &message).map_err(|error| json_refused("bad_message", &error))?;
         Ok::<_, ApiError>((hub.child(&id).raw().with_timeout(timeout), hub, kind, payload))
@@ -125,6 +127,7 @@ pub(crate) async fn call(
         child.call(payload).await.map_err(|error| call_failed(&error).of_call(error.may_have_been_handled()))?;
     hub.json().decode_reply(&kind, &reply).map(Json).map_err(|error| {
         let hint = "the child's node and this one know different versions of its kind; it has handled the message";
+        // Error `bad_reply` (502): the child has handled the message, but this node cannot decode the reply
         ApiError::new(StatusCode::BAD_GATEWAY, "bad_reply", error, hint).of_call(true)
     })
 }
@@ -181,6 +184,7 @@ pub fn mapping(mapping: &Mapping) -> Result<Vec<(ChildId, Vec<NodeId>)>, ApiErro
 /// Converts one child to a spec. `at` is its index in the batch, for error messages.
 fn spec(hub: &Hub, at: usize, child: &NewChild) -> Result<ChildSpec, ApiError> {
     let id = child_id(&child.id).map_err(|error| error.about(format_args!("children[{at}].id")))?;
+    // Error `bad_kind` (400): a kind's name is invalid
     let kind = Kind::new(&child.kind)
         .map_err(|error| ApiError::worded(StatusCode::BAD_REQUEST, "bad_kind", &error).about("kind"))?;
     let args = args(hub, &kind, child)?;
@@ -193,6 +197,7 @@ fn args(hub: &Hub, kind: &Kind, child: &NewChild) -> Result<Vec<u8>, ApiError> {
     let Some(hex) = &child.args_hex else {
         return hub.json().encode_args(kind, &child.args).map(Vec::from).map_err(|error| {
             let field = if matches!(error, JsonError::UnknownKind { .. }) { "kind" } else { "args" };
+            // Error `bad_args` (400): the value is too large, or does not fit the kind's type on the node that you ask
             json_refused("bad_args", &error).about(field)
         });
     };
@@ -231,6 +236,7 @@ fn initiated() -> Response {
 }
 
 pub(crate) fn closed() -> ApiError {
+    // Error `closed` (503): the node has shut down
     ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "closed", "this node was shut down", "ask another one")
 }
 
@@ -238,16 +244,25 @@ fn start_refused(error: &StartError) -> ApiError {
     use request::StartError as Why;
     let why = match error {
         StartError::Refused(why) => why,
+        // Error `refused` (409): any other refusal, such as by a
+        //   [custom distribution](../strategies/custom-strategies.md#setting-up-and-refusing-starts)
         StartError::Distribution(_) => return ApiError::worded(status_of("refused"), "refused", error),
         _ => return closed(),
     };
     let code = match why {
+        // Error `no_children` (400): a batch is empty
         Why::NoChildren => "no_children",
+        // Error `already_started` (409): a child with this id exists
         Why::AlreadyStarted(_) => "already_started",
+        // Error `too_large` (400): a spec or its metadata is over the [limit](limits.md#ordinary-children)
         Why::TooLarge { .. } => "too_large",
+        // Error `missing_child_mapping` (400): a start in a guided hub names no nodes
         Why::MissingChildMapping(_) => "missing_child_mapping",
+        // Error `invalid_child_mapping` (400): the mapping of a start in a guided hub cannot be used
         Why::InvalidChildMapping(_) => "invalid_child_mapping",
+        // Error `child_mapping_mismatch` (400): the mapping omits a child
         Why::ChildMappingMismatch(_) => "child_mapping_mismatch",
+        // Error `child_replication_mismatch` (400): the mapping does not name one node for each copy
         Why::ChildReplicationMismatch { .. } => "child_replication_mismatch",
         Why::UnknownHub(_) => "unknown_hub",
         Why::Locked(_) => "locked",
@@ -304,8 +319,11 @@ pub(crate) fn call_failed(error: &CallError) -> ApiError {
         Why::Overloaded(_) => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
         Why::TooLarge { .. } => (StatusCode::PAYLOAD_TOO_LARGE, "too_large"),
         Why::Timeout(_) => (StatusCode::GATEWAY_TIMEOUT, "timeout"),
+        // Error `gone` (502): the child ended before it replied
         Why::Gone(_) => (StatusCode::BAD_GATEWAY, "gone"),
+        // Error `child_failed` (500): the child's callback failed; see the log of its node
         Why::Failed(..) => (StatusCode::INTERNAL_SERVER_ERROR, "child_failed"),
+        // Error `failed` (500): any other failure
         _ => (StatusCode::INTERNAL_SERVER_ERROR, "failed"),
     };
     match why {
@@ -322,6 +340,7 @@ fn json_refused(code: &'static str, error: &JsonError) -> ApiError {
     match error {
         JsonError::UnknownKind { kind, known } => {
             let hint = format!("this node knows {known}; nothing was done");
+            // Error `unknown_kind` (400): this node has not registered the kind
             ApiError::bad("unknown_kind", format!("unknown kind `{kind}`"), hint)
         }
         other => ApiError::bad(code, other, "see the kind's manual for what it takes; nothing was done"),

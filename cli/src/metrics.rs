@@ -60,7 +60,9 @@ fn process(text: &mut String, began: SystemTime) {
     #[cfg(unix)]
     if let Some(open) = crate::descriptors::open() {
         let most = usize::try_from(crate::descriptors::most()).unwrap_or(usize::MAX);
+        // Manual: Only on Linux and macOS
         tell("process_open_fds", "gauge", "File descriptors that are open", number(open));
+        // Manual: Only on Linux and macOS
         tell("process_max_fds", "gauge", "File descriptors that may be open", number(most));
     }
 }

@@ -51,6 +51,7 @@ macro_rules! counters {
 }
 
 counters! {
+    // Section: Links
     /// Frames written to links.
     frames_sent,
     /// Frames read from links.
@@ -61,6 +62,7 @@ counters! {
     bytes_received as received_bytes,
     /// Frames that did not decode or broke a limit; each closed its link.
     frames_bad,
+    // Manual: The nodes repair the loss later
     /// Messages dropped because the queue of their link was full.
     messages_dropped,
     /// Messages dropped because there was no link to their receiver.
@@ -69,16 +71,19 @@ counters! {
     links_up,
     /// Links that were lost or closed.
     links_down,
+    // Manual: Unanswered handshakes count too
     /// Handshakes that failed, on either side.
     handshakes_failed,
     /// Connections dropped because too many were still unauthenticated.
     strangers_refused,
     /// Instances started.
     children_started,
+    // Section: The node itself
     /// Instances ended, for any reason.
     children_ended,
     /// Panics in callbacks and tasks of children.
     children_panicked,
+    // Manual: See [blocking a thread](../children/children.md#blocking-a-thread) and `stop_timeout`
     /// Instances that still ran after their stop timeout, because they blocked their thread.
     children_blocked,
     /// Messages refused because a mailbox was full.
@@ -89,6 +94,7 @@ counters! {
     hook_handlers_panicked,
     /// Hook events that were dropped, and children that started unaltered, because handlers are too slow.
     hook_events_dropped,
+    // Manual: These are messages, requests and timers
     /// Inputs handled by the core.
     inputs,
     /// Actions that the node carried out for the protocol core, such as sending a message.

@@ -27,6 +27,7 @@ pub fn check(nodes: &[Report], silent: &[Silence], without_admin: &[String]) -> 
     let mut findings = Findings::default();
     let cluster = &mut findings.about(None, None);
     for Silence { name, problem, remedy } in silent {
+        // Finding `no_answer` (error): if a node or an address was asked for its report in vain
         cluster.add(Error, "no_answer", format!("{name} was not checked: {problem}"), remedy);
     }
     coverage(nodes, silent, without_admin, cluster);
@@ -43,6 +44,7 @@ pub fn check(nodes: &[Report], silent: &[Silence], without_admin: &[String]) -> 
                 security(checkup, about);
                 process(node, checkup, about);
             }
+            // Finding `old_release` (warning): if a node's release does not report its certificate, disk and flags
             None => about.add(
                 Warning,
                 "old_release",
@@ -52,6 +54,7 @@ pub fn check(nodes: &[Report], silent: &[Silence], without_admin: &[String]) -> 
         }
         if node.health.hubs.is_empty() {
             let remedy = "stop or restart a node that has left its hubs; in a program, start them before the admin API";
+            // Finding `no_hub` (warning): while a node is in no hub
             about.add(Warning, "no_hub", "the node is in no hub, so it counts as ready but serves nothing", remedy);
         }
         for hub in &node.hubs {
@@ -68,6 +71,7 @@ fn coverage(nodes: &[Report], silent: &[Silence], without_admin: &[String], abou
     let (embedded, unchecked): (BTreeSet<_>, BTreeSet<_>) = unasked.partition(|name| without_admin.contains(name));
     if !embedded.is_empty() {
         let (have, were) = if embedded.len() == 1 { ("has", "was") } else { ("have", "were") };
+        // Finding `no_admin_service` (note): if a member has no admin service, and was not checked
         about.add(
             Note,
             "no_admin_service",
@@ -82,6 +86,8 @@ fn coverage(nodes: &[Report], silent: &[Silence], without_admin: &[String], abou
             .flat_map(|node| &node.hubs)
             .flat_map(|hub| &hub.row.nodes)
             .any(|name| unchecked.contains(&name));
+        // Finding `unchecked` (warning or note): if a member that is up was not asked; a note if the member shares no
+        //   hub with the checked nodes
         about.add(
             if shares_hub { Warning } else { Note },
             "unchecked",
@@ -108,9 +114,11 @@ fn identities(nodes: &[Report], about: &mut About<'_>) {
     let clusters = grouped(nodes, |node| Some(&node.health.cluster));
     if clusters.len() > 1 {
         let message = format!("the nodes have different cluster names: {}", describe(&clusters));
+        // Finding `other_cluster` (error): if the nodes have different cluster names
         about.add(Error, "other_cluster", message, "give all the same --cluster, or check each cluster by itself");
     }
     for (name, all) in grouped(nodes, |node| Some(&node.health.node)).into_iter().filter(|(_, all)| all.len() > 1) {
+        // Finding `same_name` (error): if several processes have one node name
         about.add(
             Error,
             "same_name",
@@ -134,6 +142,7 @@ fn versions(nodes: &[Report], about: &mut About<'_>) {
         } else {
             "finish the upgrade, or go back, node by node"
         };
+        // Finding `mixed_versions` (warning): while the nodes run different versions
         about.add(Warning, "mixed_versions", message, remedy);
     }
     let Some(highest) = nodes.iter().filter_map(|node| Some(node.checkup.as_ref()?.protocol)).max() else { return };
@@ -141,6 +150,7 @@ fn versions(nodes: &[Report], about: &mut About<'_>) {
     let older: BTreeSet<&String> =
         members.filter(|member| member.protocol.is_some_and(|it| it < highest)).map(|member| &member.name).collect();
     if !older.is_empty() {
+        // Finding `old_protocol` (note): while a member's older protocol keeps newer features off
         about.add(
             Note,
             "old_protocol",
@@ -157,7 +167,9 @@ fn options(nodes: &[Report], findings: &mut Findings) {
         let values = grouped(nodes, |node| Some(node.checkup.as_ref()?.hubs.get(hub)?.options.get(name)?));
         if values.len() > 1 {
             let (level, check, remedy) = match name.as_str() {
+                // Finding `kinds_differ` (note): if the nodes of a hub have different kinds
                 "kinds" => (Note, "kinds_differ", "let ordinary children require a label of the nodes with their kind"),
+                // Finding `options_differ` (warning): if the nodes of a hub have different builder options
                 _ => (Warning, "options_differ", "give all nodes the same value"),
             };
             let message = format!("the nodes differ in {name}: {}", describe(&values));
@@ -173,6 +185,7 @@ fn clocks(nodes: &[Report], about: &mut About<'_>) {
     if let Some(((least, ahead), (most, behind))) = ahead.zip(behind)
         && least - most > SKEW_MS
     {
+        // Finding `clocks_differ` (warning): while two nodes' clocks are over 5 s apart
         about.add(
             Warning,
             "clocks_differ",
@@ -187,10 +200,12 @@ fn members(node: &Report, about: &mut About<'_>) {
     let (down, suspect) = (with(MemberState::Down), with(MemberState::Suspect));
     if !down.is_empty() {
         let remedy = "restart or reconnect them; remove one that is gone for good with `process-hub forget NAME`";
+        // Finding `node_down` (error): while a member is down
         about.add(Error, "node_down", format!("nodes are down: {down}"), remedy);
     }
     if !suspect.is_empty() {
         let remedy = "look for stalls in their logs; if nodes must stall, raise `suspicion`";
+        // Finding `node_suspect` (warning): while a member does not answer probes
         about.add(Warning, "node_suspect", format!("nodes do not answer probes: {suspect}"), remedy);
     }
 }
@@ -203,20 +218,25 @@ fn security(checkup: &CheckupRow, about: &mut About<'_>) {
         Some(CertificateRow { from_ms, until_ms }) => match until_ms.checked_sub(checkup.clock_ms) {
             None => {
                 let message = "the certificate has expired, so a link that breaks stays down";
+                // Finding `certificate_expired` (error): once a node's certificate has expired
                 about.add(Error, "certificate_expired", message, RENEW);
             }
             Some(left) if left < NOTICE_MS.min(until_ms.saturating_sub(from_ms) / 4) => {
                 let message = format!("the certificate expires in {} hours", left / HOUR_MS);
+                // Finding `certificate_expiring` (warning): in a certificate's last two weeks, or in the last quarter
+                //   of its validity if that is shorter
                 about.add(Warning, "certificate_expiring", message, RENEW);
             }
             Some(_) => {}
         },
+        // Finding `weak_cookie` (warning): if a node listens beyond loopback without TLS, and the cookie is short
         None if is_reachable && checkup.weak_cookie => about.add(
             Warning,
             "weak_cookie",
             "links have no TLS and the cookie is short, so others on the network can guess the cookie and join",
             "change to a cookie of 32 random bytes",
         ),
+        // Finding `plaintext` (note): if a node listens beyond loopback without TLS, and the cookie is not short
         None if is_reachable => about.add(
             Note,
             "plaintext",
@@ -226,6 +246,7 @@ fn security(checkup: &CheckupRow, about: &mut About<'_>) {
         None => {}
     }
     if checkup.previous_cookie {
+        // Finding `previous_cookie` (warning): while the previous cookie still admits nodes
         about.add(
             Warning,
             "previous_cookie",
@@ -237,6 +258,7 @@ fn security(checkup: &CheckupRow, about: &mut About<'_>) {
 
 fn process(node: &Report, checkup: &CheckupRow, about: &mut About<'_>) {
     if !checkup.joins && node.members.iter().any(|member| member.name != node.health.node) {
+        // Finding `no_join` (warning): if a node knows other members, but has no address to join
         about.add(
             Warning,
             "no_join",
@@ -247,6 +269,8 @@ fn process(node: &Report, checkup: &CheckupRow, about: &mut About<'_>) {
     // A member that is down has a finding of its own.
     let is_alone = node.members.iter().all(|it| it.name == node.health.node || it.state == MemberState::Left);
     if let Some(addr) = checkup.silent_address.as_ref().filter(|_| is_alone) {
+        // Finding `silent_address` (warning): while a node is alone, and an address accepts its connections but sends
+        //   nothing
         about.add(
             Warning,
             "silent_address",
@@ -256,9 +280,11 @@ fn process(node: &Report, checkup: &CheckupRow, about: &mut About<'_>) {
     }
     if checkup.timeout_factor > CALM_FACTOR {
         let message = format!("the node is so busy that it notices failures {} times later", checkup.timeout_factor);
+        // Finding `overloaded` (warning): while a busy node stretches its timeouts by a factor above 2
         about.add(Warning, "overloaded", message, "give it more processor time, or fewer children");
     }
     if checkup.stalls > 0 {
+        // Finding `stalls` (note): if a node has stalled since its start
         about.add(
             Note,
             "stalls",
@@ -270,6 +296,7 @@ fn process(node: &Report, checkup: &CheckupRow, about: &mut About<'_>) {
         );
     }
     if checkup.blocked_children > 0 {
+        // Finding `blocked_children` (warning): if an instance has blocked its thread beyond `stop_timeout`
         about.add(
             Warning,
             "blocked_children",

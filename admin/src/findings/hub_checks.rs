@@ -19,6 +19,7 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
     let partition = effective("partition").and_then(|text| text.parse::<Partition>().ok());
     if let Some(name) = effective("partition").filter(|_| partition.is_none()) {
         let message = format!("the partition strategy `{name}` is not built in, and was not checked");
+        // Finding `unchecked_strategy` (note): if the partition strategy is not built in
         about.add(Note, "unchecked_strategy", message, "make sure that only one side of a partition can serve");
     }
     let own = node.checkup.as_ref().and_then(|it| Some((it, it.hubs.get(&row.name)?)));
@@ -43,6 +44,7 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
         && !is_all_durable
     {
         let message = "ordinary children lose their state whenever they move, as in each rolling restart";
+        // Finding `no_handover` (note): if ordinary children without replicas can move, and lose their state in a move
         about.add(Note, "no_handover", message, "if they have one: process-hub settings --set migration=hot:handover");
     }
     settings.iter().for_each(|settings| shared_settings(settings, about));
@@ -55,6 +57,7 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
     steering.iter().for_each(|steering| operators(steering, about));
     let Some((checkup, own)) = own else { return };
     if own.first_start && row.nodes.len() > 1 {
+        // Finding `first_start` (warning): if a node has `first_start`, and the hub has several nodes
         about.add(
             Warning,
             "first_start",
@@ -70,6 +73,8 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
             _ => (Note, "no data directory: if all nodes stop, the children and operators' decisions are lost"),
         };
         if level == Warning || !is_all_durable {
+            // Finding `no_data_dir` (warning or note): if a node has no data directory; a warning under a quorum with
+            //   leases
             about.add(level, "no_data_dir", message, "give each node a --data-dir");
         }
     }
@@ -96,6 +101,7 @@ fn view(all: &[Report], node: &Report, row: &HubRow, about: &mut About<'_>) {
     let names = names.filter(|name| !waits(name.as_str()));
     let unseen = list(names.filter(|name| !row.nodes.contains(name) && !row.other_settings.contains_key(*name)));
     if !unseen.is_empty() {
+        // Finding `split` (error): while a node runs the hub, but is missing from another node's view
         about.add(
             Error,
             "split",
@@ -105,6 +111,7 @@ fn view(all: &[Report], node: &Report, row: &HubRow, about: &mut About<'_>) {
     }
     for (other, differs) in &row.other_settings {
         let message = format!("{other} does not share the hub: {}", differences(differs));
+        // Finding `other_settings` (error): while a node's settings keep the node out of the hub
         about.add(Error, "other_settings", message, "restart it with the strategies and the release of the others");
     }
 }
@@ -115,14 +122,17 @@ fn quorum(row: &HubRow, about: &mut About<'_>) {
             Some(lock) => (lock.message.as_str(), lock.hint.as_str()),
             None => ("it lacks its quorum", "start or reconnect the other nodes"),
         };
+        // Finding `locked` (error): while the hub is locked
         return about.add(Error, "locked", format!("the hub is locked: {message}"), remedy);
     }
     let Some(quorum) = &row.quorum else { return };
     if quorum.margin < 1 {
         let message = format!("the next failure locks the hub: it needs {} nodes, and has no more", quorum.needed);
+        // Finding `no_margin` (warning): while the next failure would lock the hub
         about.add(Warning, "no_margin", message, "bring absent nodes back, or add nodes, before you restart any");
     }
     if !quorum.absent.is_empty() {
+        // Finding `absent_nodes` (warning): while the quorum's size includes absent nodes
         about.add(
             Warning,
             "absent_nodes",
@@ -138,9 +148,12 @@ fn partition_strategy(partition: &Partition, nodes: usize, has_disk: bool, about
     match *partition {
         Partition::Divergence if nodes > 1 => {
             let message = "in a partition or a long stall, children run twice";
+            // Finding `no_quorum` (note): if a hub of several nodes has no quorum, so that children can run twice
             about.add(Note, "no_quorum", message, format!("if they must not: {majority}"));
         }
         Partition::DynamicQuorum { quorum_size: ..=50, .. } => {
+            // Finding `weak_quorum` (warning or note): if both sides of a partition could serve; a note for a dynamic
+            //   quorum above 50 %
             about.add(Warning, "weak_quorum", "both halves of a split cluster keep this dynamic quorum", majority);
         }
         Partition::DynamicQuorum { .. } => {
@@ -164,6 +177,8 @@ fn partition_strategy(partition: &Partition, nodes: usize, has_disk: bool, about
             } else {
                 let message = format!("{size} nodes without saved state that meet only each other found a new cluster");
                 let remedy = format!("let all nodes join only the same {size}, as the Helm chart does; or {majority}");
+                // Finding `founding_size` (note): if some of the nodes, without saved state, could found a second
+                //   cluster
                 about.add(Note, "founding_size", message, remedy);
             }
         }
@@ -174,6 +189,7 @@ fn partition_strategy(partition: &Partition, nodes: usize, has_disk: bool, about
 fn shared_settings(settings: &SettingsRow, about: &mut About<'_>) {
     for (node, wishes) in &settings.waiting {
         let wishes = list(wishes.iter().map(|(name, value)| format!("{name}={value}")));
+        // Finding `settings_wait` (warning): while a node's configured setting is not in effect
         about.add(
             Warning,
             "settings_wait",
@@ -183,6 +199,7 @@ fn shared_settings(settings: &SettingsRow, about: &mut About<'_>) {
     }
     if !settings.overridden.is_empty() {
         let (names, nodes) = (list(&settings.ordered), list(settings.overridden.keys()));
+        // Finding `settings_overridden` (warning): while an operator's order overrides a node's flags
         about.add(
             Warning,
             "settings_overridden",
@@ -194,9 +211,11 @@ fn shared_settings(settings: &SettingsRow, about: &mut About<'_>) {
 
 fn operators(steering: &SteeringRow, about: &mut About<'_>) {
     if steering.paused {
+        // Finding `paused` (warning): while rebalancing is paused
         about.add(Warning, "paused", "rebalancing is paused", "process-hub resume");
     }
     let with = |is: fn(&NodeRow) -> bool| list(steering.nodes.iter().filter(|(_, row)| is(row)).map(|(name, _)| name));
+    // Finding `cordoned`, `drained` (warning): while a node is cordoned or drained
     for (check, nodes, undo) in
         [("cordoned", with(|row| row.cordoned), "uncordon"), ("drained", with(|row| row.draining), "undrain")]
     {
@@ -211,6 +230,8 @@ fn condition(own: &HubCheckupRow, about: &mut About<'_>) {
     // Skip a locked hub (one without its quorum) and mismatched settings here, because separate checks report them.
     if let Some(why) = own.not_ready.as_ref().filter(|why| !["locked", "config_mismatch"].contains(&&*why.code)) {
         let level = if ["joining", "comparing", "leaving"].contains(&&*why.code) { Warning } else { Error };
+        // Finding `not_ready` (error or warning): while a node is not ready, unless `locked` or `other_settings` covers
+        //   the reason; a warning while the node joins, compares or leaves
         about.add(level, "not_ready", format!("not ready: {}", why.message), &why.hint);
     }
     // In maintenance, or without a store, no shard runs.
@@ -218,10 +239,12 @@ fn condition(own: &HubCheckupRow, about: &mut About<'_>) {
         let message = format!("shards, which host durable children, run nowhere: {}", own.down_shards);
         let remedy = "`process-hub ls --shards --not-running` lists them, and `process-hub explain ID` shows why; \
                       if no node has their kind any more, run `process-hub durable retire KIND`";
+        // Finding `shards_down` (error): while shards run nowhere, unless maintenance or a failing store is the cause
         about.add(Error, "shards_down", message, remedy);
     }
     if own.down_children > own.down_shards {
         let id = own.down_child.as_deref().unwrap_or_default();
+        // Finding `children_down` (error): while ordinary children run nowhere
         about.add(
             Error,
             "children_down",
@@ -231,10 +254,12 @@ fn condition(own: &HubCheckupRow, about: &mut About<'_>) {
     }
     if own.unsaved_ms > UNSAVED_MS {
         let message = format!("changes have not been saved for {} s", own.unsaved_ms / 1_000);
+        // Finding `not_saved` (error): while changes have been unsaved for over 10 s
         about.add(Error, "not_saved", message, "free or repair the disk of the data directory; the log has the error");
     }
     if let Some(crowded) = &own.crowded {
         let (message, remedy) = crowded.split_once(": ").unwrap_or((crowded, "`forget` the nodes that are gone"));
+        // Finding `many_names` (warning): while the hub remembers many nodes
         about.add(Warning, "many_names", format!("the hub remembers many nodes: {message}"), remedy);
     }
 }
@@ -243,9 +268,13 @@ fn history(own: &HubCheckupRow, about: &mut About<'_>) {
     if let Some(count) = own.many_forgotten {
         let message = format!("a new node may be ready before it knows all {count} forgotten names");
         let remedy = "erase the disks of forgotten nodes, which could bring stopped children back; reuse node names";
+        // Finding `many_forgotten` (note): if so many names are forgotten that a new node may be ready before it knows
+        //   them all
         about.add(Note, "many_forgotten", message, remedy);
     }
     for (check, count, text, remedy) in [
+        // Finding `past_locks`, `lost_states`, `duplicates` (note): if, since a node's start, the hub has lost its
+        //   quorum, children have lost states, or children have run twice
         ("past_locks", own.locks, "losses of the quorum", "the log lines `the hub is locked` name the causes"),
         (
             "lost_states",

@@ -73,6 +73,8 @@ fn calls(own: &HubCheckupRow, about: &mut About<'_>) {
         let example = recent.last_error.as_deref().unwrap_or_default();
         let message = format!("over a tenth of the recent calls to {kind} have failed, such as: {example}");
         let remedy = format!("`process-hub top {kind}` shows how many, and since when");
+        // Finding `calls_failing` (error): if over a tenth of a node's calls to a kind, and at least three, failed in
+        //   the last 10 s; for a quiet kind, in up to two minutes
         about.add_symptom(Error, Symptom::new("calls_failing", kind, &message, &remedy));
     }
 }
@@ -84,6 +86,9 @@ fn failing_work(
     about: &mut About<'_>,
 ) {
     let (check, is_covered) = match sort.as_str() {
+        // Finding `turns_failing`, `alarms_failing`, `attempts_failing` (warning): if over a tenth of that
+        //   [work](metrics.md#how-calls-and-work-are-counted) fails on a node, counted as for `calls_failing`. This
+        //   needs no retries, so it works with `ATTEMPTS = 1`
         "turns" => ("turns_failing", own.calls.get(kind).is_some_and(is_failing)),
         "alarms" => ("alarms_failing", own.symptoms.iter().any(|it| it.check == "alarms_failing" && it.cause == *kind)),
         "attempts" => ("attempts_failing", false),
@@ -103,29 +108,36 @@ fn waiting_activities(work: &RecentWork, about: &mut About<'_>) {
     let Some(name) = &work.activity else { return };
     if work.paused {
         let message = format!("the activity {name} is paused, but queued ones still time out after `RETRY_FOR`");
+        // Finding `activity_paused` (warning): while an operator has
+        //   [paused](../durable/retries.md#changing-them-at-run-time) an activity
         about.add(Warning, "activity_paused", message, format!("process-hub durable limit {name} --resume"));
     } else if work.waiting_ms > QUEUED_MS {
         let message = format!("an activity {name} has waited for {} s to begin an attempt", work.waiting_ms / 1_000);
         let remedy = format!("raise its limits, which `process-hub durable limit {name}` shows, or its `AT_ONCE`");
+        // Finding `activities_waiting` (warning): while an activity has been queued for over ten minutes
         about.add_symptom(Warning, Symptom::new("activities_waiting", name, &message, &remedy));
     }
 }
 
 fn durable_children(own: &HubCheckupRow, about: &mut About<'_>) {
     if let Some(evidence) = &own.lost_writes {
+        // Finding `store_rewound` (error): for an hour after a node noticed that the store has lost writes
         about.add(Error, "store_rewound", evidence, "check the recent calls; this finding ends after an hour");
     }
     if own.overdue_ms > OVERDUE_MS.max(own.oldest_unsent_ms) {
         let message = format!("an alarm of a durable child is {} s late", own.overdue_ms / 1_000);
+        // Finding `alarms_overdue` (error): while an alarm is over two minutes late
         about.add(Error, "alarms_overdue", message, "look in the log for failed writes and unreadable records");
     }
     if own.oldest_unsent_ms > OVERDUE_MS {
         let message = format!("a message between durable children is unsent after {} s", own.oldest_unsent_ms / 1_000);
+        // Finding `messages_unsent` (error): while a message is over two minutes late
         about.add(Error, "messages_unsent", message, "`process-hub durable messages KIND [ID]` shows the error");
     }
     if own.parked_messages > 0 {
         let message = format!("parked messages between durable children: {}", own.parked_messages);
         let remedy = "list them with `process-hub durable messages KIND`, then `redeliver` or `drop-message`";
+        // Finding `messages_parked` (warning): until the parked messages are redelivered or dropped
         about.add(Warning, "messages_parked", message, remedy);
     }
     if let Some(reason) = own.maintenance {
@@ -140,6 +152,8 @@ fn durable_children(own: &HubCheckupRow, about: &mut About<'_>) {
             ),
             Reason::Held => (Warning, "a restore holds them", "release them: process-hub durable maintenance --end"),
         };
+        // Finding `maintenance` (note to error): while durable children take no calls: a note for a backup, a warning
+        //   while a restore holds them, and an error for an unfinished restore or a move
         about.add(level, "maintenance", format!("durable children take no calls, because {cause}"), remedy);
     }
     // A node that is not ready may not know the protocols of the others yet.
@@ -148,6 +162,9 @@ fn durable_children(own: &HubCheckupRow, about: &mut About<'_>) {
         let message =
             format!("durable children get no rows and park no message while these are down or older: {nodes}");
         let remedy = "start or `forget` the nodes that are down; upgrade older ones, and remove --max-protocol";
+        // Finding `rows_held_back` (warning): while [rows have not begun](../internals/older-builds.md#protocol-4),
+        //   because a node is down or runs an older build. A new cluster has this finding too if it loses a node in its
+        //   first seconds
         about.add(Warning, "rows_held_back", message, remedy);
     }
 }

@@ -168,6 +168,7 @@ impl Grant {
         };
         let route = name.map_or_else(|| verb.name().to_owned(), |name| format!("{}/{name}", verb.name()));
         let message = format!("the token does not allow `{route}` on {kind} {id:?}");
+        // Error `forbidden` (403): the gateway's token does not cover this child or operation
         Err(ApiError::new(StatusCode::FORBIDDEN, "forbidden", message, hint))
     }
 

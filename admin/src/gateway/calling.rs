@@ -69,6 +69,8 @@ fn answer(status: StatusCode, value: impl Serialize, part: Option<&'static str>)
 /// `None` if the status is invalid, or the error has no JSON form.
 fn rejection(status: u16, detail: impl Serialize, has_effect: bool) -> Option<Response> {
     let status = StatusCode::from_u16(status).ok().filter(|_| is_error_status(&status))?;
+    // Error `rejected` (400 to 599): the child has replied with an
+    //   [error of its own](../durable/gateway.md#statuses-schemas-and-existing-children), which is in `detail`
     let error = ApiError::new(status, "rejected", "the child has rejected the request", "`detail` has the reason");
     let row = error.of_call(has_effect).row();
     answer(status, RejectedBody { error: Rejected { row, detail } }, Some("err"))

@@ -114,6 +114,8 @@ impl Quota {
             (self, self.used.lock().unwrap_or_else(PoisonError::into_inner));
         let refusal = if used.by.get(principal).unwrap_or(&0) >= per_principal {
             let message = format!("this principal has reached its limit of {per_principal} {name}");
+            // Error `too_many` (429): the token's principal has used up its
+            //   [share of the gateway](../durable/gateway.md#limits)
             ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too_many", message, "keep fewer open at a time")
         } else if used.all >= *most {
             let message = format!("the gateway has reached its limit of {most} {name}");

@@ -218,6 +218,7 @@ impl Service {
         if body.size_hint().lower() > most as u64 {
             return Err(too_large());
         }
+        // Error `unreadable_body` (400): the body is incomplete, or has arrived too slowly
         let slow = |_| ApiError::bad("unreadable_body", "the body has not arrived in time", "send it at once");
         tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, most)).await.map_err(slow)?.map_err(|_| too_large())
     }

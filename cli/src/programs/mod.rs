@@ -33,6 +33,7 @@ pub(crate) use unsupported::{Programs, act_as_helper};
 pub(crate) use {keeper::act_as_helper, linux::Programs};
 
 pub(crate) const KIND: &str = "program";
+// Finding `program_missing` (warning): while a new child waits for its program's file, interpreter or directory
 /// The check under which a node reports that a child waits for its program's files.
 pub(crate) const MISSING: &str = "program_missing";
 

@@ -211,13 +211,18 @@ fn number(value: u64) -> f64 {
     value as f64
 }
 
-/// Registers the unit and help text of each metric.
+/// Registers the unit and help text of each metric. The manual shows the help text, and then the `Manual:` comment.
 fn describe() {
     let gauges = [
+        // Section: Links
+        // Manual: `state` is `up`, `suspect`, `down` or `left`
         ("process_hub_members", Unit::Count, "Nodes of the cluster that this node knows of, by state"),
         ("process_hub_links", Unit::Count, "Open links to other nodes"),
         ("process_hub_link_queue_bytes", Unit::Bytes, "Bytes queued on all links, estimated"),
+        // Section: The node itself
+        // Manual: Beyond 1,024, callers wait
         ("process_hub_queued_requests", Unit::Count, "Requests of callers on this node that it has yet to look at"),
+        // Manual: 1 when calm, up to 8 when [busy](../strategies/membership.md#a-busy-machine-is-not-a-dead-one)
         (
             "process_hub_timeout_factor",
             Unit::Count,
@@ -228,19 +233,26 @@ fn describe() {
             Unit::Seconds,
             "The longest time in which the node did not get to its timers",
         ),
+        // Manual: The label is `version`
         ("process_hub_build_info", Unit::Count, "Always 1; the label has the version of ProcessHub"),
+        // Manual: NaN without TLS
         ("process_hub_certificate_expiry_timestamp_seconds", Unit::Seconds, "When the certificate expires, since 1970"),
         ("process_hub_certificate_lifetime_seconds", Unit::Seconds, "For how long the certificate is valid in all"),
+        // Section: Hubs
+        // Manual: See [readiness](../operate/running.md#is-it-ready)
         ("process_hub_ready", Unit::Count, "1 while this node is ready in the hub, else 0"),
         ("process_hub_paused", Unit::Count, "1 while an operator has paused rebalancing, else 0"),
         ("process_hub_protocol", Unit::Count, "The protocol version that the hub uses"),
         ("process_hub_down_children", Unit::Count, "Declared children that have run nowhere for about ten seconds"),
         ("process_hub_locked", Unit::Count, "1 while the hub has no quorum on this node, else 0"),
+        // Manual: NaN if no quorum counts nodes
         ("process_hub_quorum_margin", Unit::Count, "How many more nodes may fail before the hub loses its quorum"),
         ("process_hub_quorum_absent_nodes", Unit::Count, "Nodes that count in the quorum's size and are not connected"),
         ("process_hub_nodes", Unit::Count, "Nodes of the hub, as this node sees it"),
         ("process_hub_declared_children", Unit::Count, "Children that should run somewhere in the hub"),
+        // Manual: `state` is `running`, `starting`, or `waiting` to retry
         ("process_hub_children", Unit::Count, "Children of this node, by state"),
+        // Manual: The label `on` names the node. Starting and stopping instances count too
         ("process_hub_instances", Unit::Count, "Instances on each node of the hub, as this node knows"),
         ("process_hub_moving_children", Unit::Count, "Moves of children that are under way here or wait to be"),
         ("process_hub_open_requests", Unit::Count, "Requests and calls of callers on this node without an answer yet"),
@@ -250,6 +262,7 @@ fn describe() {
             Unit::Count,
             "Of all children, the most messages that wait for one to come up",
         ),
+        // Manual: Unchanged hubs are not saved
         ("process_hub_last_save_timestamp_seconds", Unit::Seconds, "When the hub was saved last, since 1970"),
         ("process_hub_last_save_duration_seconds", Unit::Seconds, "How long it took to save the hub"),
         ("process_hub_unsaved_seconds", Unit::Seconds, "For how long a change of the hub has waited to be saved"),
@@ -260,16 +273,26 @@ fn describe() {
         ("process_hub_child_failures_total", "Instances that ended by an error or a panic"),
         ("process_hub_restarts_total", "Instances that came up after the one before them had ended by itself"),
         ("process_hub_locks_total", "Times that the hub has lost its quorum on this node"),
+        // Manual: See [locked hubs](../children/handover.md#while-a-hub-is-locked)
         ("process_hub_lost_states_total", "States of children with handover that this node has had to drop"),
+        // Manual: Counted when the instances meet; replicas do not count
         ("process_hub_duplicates_total", "Instances that ended here because their child served on another node too"),
+        // Section: The node itself
         ("process_hub_stalls_total", "Times that this node has stood still for a second or more"),
+        // Manual: `process_hub_stalls_total` counts the stalls
         ("process_hub_stalled_seconds_total", "The length of all these stalls"),
+        // Section: Hubs
+        // Manual: `direction` is `in` or `out`
         ("process_hub_moves_total", "Children that came to this node from others, and went to others"),
+        // Manual: In bytes, by `direction`
         ("process_hub_handover_bytes_total", "States that children here were given, and gave"),
         ("process_hub_save_failures_total", "Attempts to save the hub that failed"),
+        // Manual: `error` is `not_found`, `overloaded`, `too_large`, `timeout`, `gone`, `failed`, `locked`, `codec` or
+        //   `closed`
         ("process_hub_call_failures_total", "Calls that had no reply, by kind and error"),
     ];
     let histograms = [
+        // Manual: `kind` is empty if unknown. For a durable kind, each attempt counts
         ("process_hub_call_duration_seconds", "How long calls from this node took, by kind"),
         ("process_hub_handover_pause_seconds", "How long children here stood still to hand over their state"),
         ("process_hub_redistribution_duration_seconds", "How long children moved after a change of the nodes"),

@@ -12,6 +12,8 @@ use process_hub_core::{MemberState, Phase, Time};
 use crate::event_loop::Driver;
 use crate::layer::{Layer, Symptom};
 
+// Finding `peers_missing` (warning): while a node serves, and has met none of the peers that its data directory names.
+//   The last node of an orderly scale-down expects none, unless it gets a new address to join
 const CHECK: &str = "peers_missing";
 const PERIOD: Duration = Duration::from_secs(1);
 /// How many of the missing peers the finding names.

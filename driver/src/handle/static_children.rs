@@ -16,6 +16,8 @@ use crate::layer::{Layer, Symptom};
 use crate::shared::{Hub, answered, ask, submit};
 use crate::wait::unless;
 
+// Finding `static_child_failing` (error): while a node repeats the start of a
+//   [static child](../children/starting.md#static-children)
 const CHECK: &str = "static_child_failing";
 const POLL_PERIOD: Duration = Duration::from_millis(100);
 /// The pause between two attempts doubles from the first to the longest.

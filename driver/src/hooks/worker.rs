@@ -216,6 +216,8 @@ fn report_unaltered(hub: &Hub, spec: &ChildSpec, handler: &HookHandler, why: &st
 
 fn report_skip(hub: &Hub, cause: &str, message: &str) {
     let remedy = "mend the slow or failing handler, then stop and start the children that need its changes";
+    // Finding `handler_skipped` (warning): for ten minutes after a child started without the changes of an
+    //   [alter handler](../children/hooks.md#altering-a-spec), or a hook event was dropped
     let symptom = Symptom::new("handler_skipped", cause, message, remedy);
     hub.shared().timing.vitals.report(hub.runtime().now(), SKIP_LASTS, symptom);
 }

@@ -360,6 +360,8 @@ impl StoreError {
 
     pub(crate) fn unchecked(&self, subject: &str) -> Symptom {
         let problem = format!("the store's {subject} could not be checked ({})", self.detail);
+        // Finding `store_unchecked` (warning): while the store refuses a check of its settings, bloat or inbox, or has
+        //   missed two in a row
         Symptom::new("store_unchecked", subject, &problem, self.words.1)
     }
 

@@ -39,6 +39,8 @@ pub(super) async fn survey_inbox(node: DurableLayer) {
             let waited_ms = oldest_ms.map_or(0, |at_ms| node.layer.wall_clock_ms().saturating_sub(at_ms));
             if waited_ms > OVERDUE_MS {
                 let problem = format!("has {waiting} messages for {kind}, the oldest for {} s", waited_ms / 1_000);
+                // Finding `inbox_waiting`, `inbox_parked` (warning): while the [inbox](../durable/inbox.md#failures)
+                //   has a parked message, or one that has waited for two minutes, and for 30 s afterwards
                 report_inbox(&node, "inbox_waiting", &kind, &problem);
             }
             if parked > 0 {
@@ -81,6 +83,8 @@ async fn check_inbox(node: &DurableLayer, last: &mut Surveyed, counts: bool) -> 
 fn report_schema(node: &DurableLayer, found: Inspection, last: &mut Inspection) {
     let (hub, Inspection { flaw, sql, senders }) = (node.layer.hub().id(), &found);
     if let Some(flaw) = flaw {
+        // Finding `store_schema` (warning): while the [inbox's schema](../durable/inbox.md#roles-and-schemas) has a
+        //   flaw
         report_unless_down(node, Symptom::new("store_schema", "the inbox", flaw, REPAIR));
         if *sql != last.sql {
             // A field would be escaped, and could not be pasted.
@@ -106,6 +110,7 @@ pub(super) fn report_refused_relay(node: &DurableLayer, error: &StoreError, is_l
         tracing::warn!(target: LOG, %hub, error, "this node takes no messages from the inbox");
     }
     let problem = format!("the node takes no messages from the inbox: {error}");
+    // Finding `inbox_failing` (warning): while a node cannot take the inbox's messages
     report_unless_down(node, Symptom::new("inbox_failing", "a refusal", &problem, REPAIR));
 }
 
@@ -129,8 +134,12 @@ fn measure_inbox(node: &DurableLayer, backlog: &[InboxBacklog]) {
         let oldest_ms = own.filter_map(|it| it.oldest_ms).min().unwrap_or(u64::MAX);
         let age = Duration::from_millis(node.layer.wall_clock_ms().saturating_sub(oldest_ms));
         let labels = node.layer.metric_labels(&[("kind", kind)]);
+        // Manual: Unparked messages in the [inbox](../durable/inbox.md). One node counts every 15 s, and the others
+        //   report 0. The kind `~inbox` stands for the kinds that this node lacks
         gauge!("process_hub_durable_inbox_waiting", labels.iter()).set(waiting as f64);
+        // Manual: Parked messages in the inbox
         gauge!("process_hub_durable_inbox_parked", labels.iter()).set(parked as f64);
+        // Manual: Age of the oldest unparked message in the inbox
         gauge!("process_hub_durable_inbox_oldest_seconds", labels.iter()).set(age.as_secs_f64());
     }
 }

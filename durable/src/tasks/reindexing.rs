@@ -176,6 +176,8 @@ impl Reindexer {
         self.node.layer.vitals().report(
             self.node.layer.now(),
             REPORT_LASTS,
+            // Finding `reindexing` (note): while a [reindex](../durable/indexes.md#adding-or-changing-an-index) waits
+            //   for a deployment or runs, with its progress, and for 15 s afterwards
             Symptom::new("reindexing", name, &message, remedy),
         );
     }
@@ -187,6 +189,8 @@ impl Reindexer {
         self.node.layer.vitals().report(
             self.node.layer.now(),
             REPORT_LASTS,
+            // Finding `index_outdated` (warning): while children have an outdated index that no node will renew: they
+            //   cannot be indexed, or `AUTO_REINDEX` is off
             Symptom::new("index_outdated", name, &message, &remedy),
         );
     }

@@ -185,6 +185,8 @@ impl Launch {
         tracing::error!(%hub, %id, remedy, "the program has processes that outlast their kill");
         let message = format!("the program of `{id}` cannot stop or restart: it has processes that outlast their kill");
         loop {
+            // Finding `kill_unfinished` (error): while processes of a [program](../children/programs.md) outlast their
+            //   kill
             layer.vitals().report(layer.now(), 3 * EVERY, Symptom::new("kill_unfinished", KIND, &message, &remedy));
             sleep(EVERY).await;
         }

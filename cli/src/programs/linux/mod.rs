@@ -151,7 +151,11 @@ async fn report_conflicts(hub: Hub, name: String, program: Allowed) {
         let config = in_effect(&hub);
         if let Err(problem) = program.check_hub(&config) {
             let (check, message) = match program.check_shared(&config) {
+                // Finding `grace_shortened` (warning): while the hub's `stop_timeout` is too short for a program's
+                //   grace
                 Ok(()) => ("grace_shortened", format!("`{name}` gets less than its grace: {problem}")),
+                // Finding `program_ruled_out` (error): while a setting of the hub keeps an allowed program from
+                //   starting
                 Err(_) => ("program_ruled_out", format!("`{name}` cannot start or be taken over: {problem}")),
             };
             let remedy = "change the setting back with `process-hub settings`";

@@ -98,6 +98,9 @@ impl Local {
         }
         for ((kind, has_started), (age, id)) in oldest {
             let Some((kind, _)) = self.hub.shared().kinds.at(kind) else { continue };
+            // Finding `callback_hanging`, `start_hanging` (warning): while a callback of an ordinary child has run for
+            //   over 30 s. A node with 100,000 children notices up to two minutes later. `explain` shows the callback's
+            //   age and the mailbox's length
             let (check, callback) =
                 if has_started { ("callback_hanging", "a callback") } else { ("start_hanging", "the start") };
             let message = format!("{callback} of {id} ({kind}) has run for {age} s, and the child handles no message");
@@ -122,6 +125,8 @@ impl Local {
         if !names.is_empty() && self.hub.members().len() > 1 {
             let names = names.join(", ");
             let message = format!("the hub never calls `prepare_handover` of {names}, so each move loses a state");
+            // Finding `handover_unused` (warning): while children with `prepare_handover` run on several nodes without
+            //   [handover](../children/handover.md). Their moves count as lost states
             shared.timing.vitals.report(now, lasts, Symptom::new("handover_unused", "", &message, ENABLE_HANDOVER));
         }
     }
@@ -132,6 +137,8 @@ impl Local {
             let message = format!("the mailbox of {id} ({kind}) was full, which drops casts and refuses calls");
             let remedy = "`process-hub explain ID` shows whether the child hangs; if not, send less, send \
                           `with_backpressure`, or raise `mailbox_capacity`";
+            // Finding `mailbox_full` (warning): for two minutes after a full mailbox dropped a cast, or refused another
+            //   node's call
             Layer::of(&self.hub).warn(FULL_LASTS, Symptom::new("mailbox_full", kind.as_str(), &message, remedy));
         }
     }

@@ -120,6 +120,8 @@ impl Postgres {
                  REVOKE ALL ON {schema}.process_hub_inbox FROM ROLE`, or confirm the role with \
                  `GRANT SELECT (hub) ON {schema}.process_hub_inboxes TO ROLE`"
             );
+            // Finding `inbox_senders` (warning): while default privileges may let a role send to the
+            //   [inbox](../durable/inbox.md#roles-and-schemas)
             Symptom::new("inbox_senders", "default privileges", &problem, &remedy)
         });
         Ok(Inspection { flaw: repairs.first().map(|repair| repair.flaw), sql: script(&repairs), senders })

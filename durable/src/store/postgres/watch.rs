@@ -49,8 +49,12 @@ fn standby_risk(setting: &str, standbys: &[&str], hosts: usize) -> Option<Sympto
     let safe = standbys.iter().copied().filter(is_named).count().min(number.unwrap_or(1));
     let check = match () {
         () if safe == standbys.len() => return None,
+        // Finding `store_unsafe` (warning): while PostgreSQL has `fsync = off`, or has only
+        //   [asynchronous standbys](../operate/postgres.md#failover) and the connection string has several hosts
         () if safe == 0 && hosts > 1 => "store_unsafe",
         // The standby may be a replica for reads, or a failover manager may promote only a synchronous one.
+        // Finding `standby_asynchronous` (note): while all standbys are asynchronous, and the connection string has one
+        //   host; or while some are, and it has more hosts than the primary and its synchronous standbys
         () if safe == 0 || hosts > safe + 1 => "standby_asynchronous",
         () => return None,
     };

@@ -130,8 +130,12 @@ impl Reporter {
             Note::Retries(work, name, attempts, error) => {
                 let pause = Duration::from_millis(Schedule::back_off_ms(attempts - 1));
                 let (check, work, pause) = match work {
+                    // Finding `alarms_failing`, `results_failing` (warning): from the third failure of one such
+                    //   handler, until a minute after its next attempt is due
                     Retried::Alarm => ("alarms_failing", "its alarm", pause),
                     Retried::Result => ("results_failing", "the result of", pause),
+                    // Finding `activities_failing` (warning): for six minutes after an activity's third or later
+                    //   attempt failed
                     Retried::Activity => ("activities_failing", "its activity", LONGEST_ACTIVITY_PAUSE),
                 };
                 let remedy = "mend the cause; `process-hub durable show KIND ID` shows whether it is still retried";
@@ -144,6 +148,9 @@ impl Reporter {
             }
             Note::Unreadable(Refusal { why, text: error }) => {
                 if let Some(remedy) = unreadable_remedy(*why) {
+                    // Finding `record_unreadable` (error): for two minutes after a child could not be loaded. While a
+                    //   member speaks an [older protocol](../operate/compatibility.md#development-builds), the remedy
+                    //   is to upgrade or stop that member
                     report("record_unreadable", RECORD_LASTS, &format!("cannot be loaded: {error}"), remedy);
                 }
                 if let Some(times) = self.times(Problem::Record, now) {
@@ -153,6 +160,8 @@ impl Reporter {
             Note::NearlyFull(problem) => {
                 meters.count(Count::NearlyFull);
                 let (part, remedy) = problem.split_once(": ").unwrap_or((problem, "keep less in it"));
+                // Finding `record_nearly_full` (warning): for two minutes after a write of a record that is over half
+                //   full, or of a child with over 500,000 [queued items](limits.md#queues)
                 report("record_nearly_full", RECORD_LASTS, &format!("is more than half full: {part}"), remedy);
                 if let Some(times) = self.times(Problem::NearlyFull, now) {
                     tracing::warn!(target: LOG, %hub, kind, id, problem, times, "the record of a durable child is more than half full");
@@ -161,6 +170,8 @@ impl Reporter {
             Note::KeyReused(key) => {
                 meters.count(Count::ReusedKeys);
                 let problem = "has ignored a call whose key was used for another message";
+                // Finding `key_reused` (warning): for two minutes after a call got the reply to another message under
+                //   the same [key](../durable/durable.md#keys)
                 report("key_reused", RECORD_LASTS, problem, "give each call a key of its own, or use `call_strict`");
                 if let Some(times) = self.times(Problem::KeyReused, now) {
                     let key = key.as_str();
@@ -186,6 +197,8 @@ impl Reporter {
                 meters.count(Count::Dropped);
                 let remedy =
                     "retry or drop the parked messages, and mark a method whose `Err` is routine with `final_err`";
+                // Finding `messages_dropped` (warning): for two minutes after a
+                //   [rejected message](../durable/messages.md#rejections) could not be parked
                 report("messages_dropped", RECORD_LASTS, &format!("has dropped a message, because {cause}"), remedy);
                 if let Some(times) = self.times(Problem::Dropped, now) {
                     tracing::error!(target: LOG, %hub, kind, id, cause, times, "a rejected message is dropped");
@@ -209,6 +222,8 @@ impl Reporter {
                 count.into_iter().for_each(|count| meters.count(count));
                 if *mishap == Mishap::Undeclared {
                     let problem = format!("waits for the activity `{name}`, which this release lacks");
+                    // Finding `activity_undeclared` (warning): for eleven minutes after a child waited for an activity
+                    //   that this release lacks
                     report("activity_undeclared", UNDECLARED_LASTS, &problem, "declare it in `results` again");
                 }
                 if let Some(times) = lock(&self.mishaps)[*mishap as usize].happened(now) {
@@ -229,6 +244,7 @@ impl Reporter {
     }
 
     fn store_failed(&self, now: Time, work: &str, error: &StoreError) {
+        // Finding `store_failing` (error): for 20 s after a failed write, load or scan, even of one child
         let mut symptom = error.symptom("store_failing");
         symptom.message = format!("{work} have failed in the last {STORE_LASTS:?}: {}", symptom.message);
         self.vitals.report(now, STORE_LASTS, symptom);
@@ -301,6 +317,8 @@ impl Reporter {
         let remedy = "unless this release has removed that part on purpose, upgrade or stop the node; raise `VERSION` \
                       in a release that uses a new field";
         meters[address.kind].count(Count::ErasedValues);
+        // Finding `values_erased` (warning): for an hour after a turn dropped a stored field or variant that
+        //   [its release does not know](../durable/recipe-state.md)
         vitals.report(now, ERASED_LASTS, Symptom::new("values_erased", kind, &problem, remedy));
         if let Some(times) = lock(erased).happened(now) {
             tracing::warn!(target: LOG, %hub, kind, id, part, times, remedy, "a turn erases a value that this release does not know");
@@ -345,6 +363,7 @@ impl Metered<'_> {
         calls[address.kind].count(began, now, &address.id, error.map(|error| error as _));
         if let Some(text) = error.filter(|error| error.kind() == ErrorKind::Full).map(ToString::to_string) {
             let remedy = "make room in its record: until then it refuses calls";
+            // Finding `record_full` (error): for two minutes after a child with a full record refused a call
             vitals.report(now, RECORD_LASTS, Symptom::new("record_full", names[address.kind], &text, remedy));
         }
     }
@@ -370,27 +389,48 @@ impl Meters {
         let labels = layer.metric_labels(&[("kind", kind)]);
         Self {
             counters: [
+                // Manual: Loads from the store
                 counter!("process_hub_durable_wakes_total", labels.iter()),
+                // Manual: Two nodes wrote one child; expected in partitions
                 counter!("process_hub_durable_conflicts_total", labels.iter()),
+                // Manual: Turns that dropped a stored field or variant that their release does not know
                 counter!("process_hub_durable_erased_values_total", labels.iter()),
+                // Manual: Failed handlers of alarms
                 counter!("process_hub_durable_alarm_failures_total", labels.iter()),
+                // Manual: Failed writes
                 counter!("process_hub_durable_write_failures_total", labels.iter()),
+                // Manual: Failed deliveries of messages
                 counter!("process_hub_durable_delivery_failures_total", labels.iter()),
+                // Manual: Turns that have [rejected](../durable/messages.md#rejections) a message from a child or the
+                //   inbox
                 counter!("process_hub_durable_rejected_messages_total", labels.iter()),
+                // Manual: Rejected messages that could not be parked
                 counter!("process_hub_durable_dropped_messages_total", labels.iter()),
+                // Manual: Calls that got the reply to another message under the same key
                 counter!("process_hub_durable_reused_keys_total", labels.iter()),
+                // Manual: Writes of records that are more than half full
                 counter!("process_hub_durable_nearly_full_writes_total", labels.iter()),
+                // Manual: Asks without a reply, by the asker's kind
                 counter!("process_hub_durable_ask_failures_total", labels.iter()),
+                // Manual: Failed handlers of results, and undeclared activities
                 counter!("process_hub_durable_result_failures_total", labels.iter()),
             ],
+            // Manual: Writes to the store
             write_time: histogram!("process_hub_durable_write_duration_seconds", labels.iter()),
             gauges: [
+                // Manual: Children in memory
                 gauge!("process_hub_durable_awake", labels.iter()),
+                // Manual: Size of the children in memory
                 gauge!("process_hub_durable_awake_bytes", labels.iter()),
+                // Manual: Delay of the oldest overdue alarm
                 gauge!("process_hub_durable_overdue_seconds", labels.iter()),
+                // Manual: Age of the oldest message whose delivery has failed
                 gauge!("process_hub_durable_oldest_unsent_seconds", labels.iter()),
+                // Manual: Parked messages; after a restart they count again within an hour
                 gauge!("process_hub_durable_parked_messages", labels.iter()),
+                // Manual: Age of the oldest parked message
                 gauge!("process_hub_durable_oldest_parked_seconds", labels.iter()),
+                // Manual: 1 while the store works
                 gauge!("process_hub_durable_store_up", labels.iter()),
             ],
         }

@@ -119,16 +119,22 @@ use driver::metrics::{Counter, counter, gauge, histogram};
 impl WorkMeters {
     pub(crate) fn measure_attempt(layer: &Layer, name: &str, took: Duration, has_succeeded: bool) {
         let labels = layer.metric_labels(&[("activity", name)]);
+        // Manual: By `activity`: attempts of activities that have ended
         histogram!("process_hub_durable_attempt_duration_seconds", labels.iter()).record(took);
+        // Manual: By `activity`: failed attempts
         counter!("process_hub_durable_attempt_failures_total", labels.iter()).increment((!has_succeeded).into());
     }
 
     pub(crate) fn measure_permits(&self, layer: &Layer, now: Now, host: &Host) {
         for (name, taken, queued) in host.permits() {
             let labels = layer.metric_labels(&[("activity", name)]);
+            // Manual: By `activity`: the use of `AT_ONCE`
             gauge!("process_hub_durable_attempts_running", labels.iter()).set(taken as f64);
+            // Manual: By `activity`: children that wait for `AT_ONCE`, or for a
+            //   [limit of the cluster](../durable/retries.md#rate-and-concurrency)
             gauge!("process_hub_durable_activity_queue", labels.iter()).set(queued as f64);
             let oldest = age(now, (0..self.counters.len()).filter_map(|kind| host.queued_since_ms(kind, name)).min());
+            // Manual: By `activity`: for how long the oldest queued activity has waited
             gauge!("process_hub_durable_oldest_queued_seconds", labels.iter()).set(oldest.as_secs_f64());
         }
     }
@@ -146,8 +152,11 @@ impl Counters {
     fn new(layer: &Layer, kind: &str) -> Self {
         let labels = layer.metric_labels(&[("kind", kind)]);
         Self {
+            // Manual: [Turns](#how-calls-and-work-are-counted) that have run
             turns: counter!("process_hub_durable_turns_total", labels.iter()),
+            // Manual: Failed turns
             turn_failures: counter!("process_hub_durable_turn_failures_total", labels.iter()),
+            // Manual: Handlers of alarms that have run
             alarms: counter!("process_hub_durable_alarms_total", labels.iter()),
         }
     }
