@@ -2,7 +2,7 @@
 """Starts many nodes of a `process-hub` program at once, and prints what their agreement costs.
 
 With --children, the nodes then hold that many children through a kill of some nodes and their return. Several programs
-form one mixed cluster. The nodes run in a network namespace of their own, whose connections the kernel counts. Linux only.
+form one mixed cluster. The nodes run in their own network namespace, whose connections the kernel counts. Linux only.
 """
 
 import argparse
@@ -65,7 +65,7 @@ class Cluster:
             return reply.read().decode()
 
     def agrees(self, node: int, children: int) -> bool:
-        """Whether the node is ready, and sees all nodes and one instance of each child, with a fair share on each node."""
+        """Whether the node is ready, and sees all nodes and one instance of each child, in fair shares."""
         if self.nodes[node].poll() is not None:
             raise SystemExit(f"n{node} has ended: run with --logs to see why")
         try:
@@ -80,11 +80,15 @@ class Cluster:
 
     def processor(self) -> float:
         stats = (Path(f"/proc/{process.pid}/stat").read_text() for process in self.nodes.values())
-        return sum(int(ticks) for stat in stats for ticks in stat.rsplit(")")[-1].split()[11:13]) / os.sysconf("SC_CLK_TCK")
+        return sum(int(ticks) for stat in stats for ticks in stat.rsplit(")")[-1].split()[11:13]) / os.sysconf(
+            "SC_CLK_TCK"
+        )
 
     def frames(self) -> int:
         pages = (self.ask(node, "/metrics") for node in self.nodes)
-        return sum(int(count) for page in pages for count in re.findall(r"(?m)^process_hub_frames_sent_total.* (\d+)", page))
+        return sum(
+            int(count) for page in pages for count in re.findall(r"(?m)^process_hub_frames_sent_total.* (\d+)", page)
+        )
 
     def dials(self) -> int:
         names, values = (line.split() for line in Path("/proc/net/snmp").read_text().splitlines() if line[:4] == "Tcp:")
@@ -103,7 +107,9 @@ class Cluster:
         # A node updates its metrics once a second.
         time.sleep(1)
         frames, pairs = self.frames() - frames, len(self.nodes) * (len(self.nodes) - 1) / 2
-        print(f"| {event} | {took:.1f} s | {processor:.1f} s | {frames / pairs:.0f} | {dials / pairs:.2f} |", flush=True)
+        print(
+            f"| {event} | {took:.1f} s | {processor:.1f} s | {frames / pairs:.0f} | {dials / pairs:.2f} |", flush=True
+        )
         if not agreed:
             raise SystemExit("the nodes do not agree yet: raise --limit, or run with --logs")
 

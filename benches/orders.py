@@ -2,7 +2,7 @@
 """Measures the orders a second of two shop programs, in turns. Each turn has a new node on a new SQLite file.
 
 Callers place orders through the gateway, and the provider answers at once. The clock stops when the ledger has all.
-With --hot, all callers instead add to the stock of one item, which is one hot durable child.
+With --hot, the programs are builds of `process-hub`, and all callers add to one tally: one hot durable child.
 """
 
 import argparse
@@ -11,10 +11,12 @@ import json
 import os
 import re
 import resource
+import socket
 import statistics
 import tempfile
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 TOKEN = "only-for-benchmarks-only-for-benchmarks"
 CALLERS = 64
@@ -50,9 +52,9 @@ class Gateway:
     async def __aexit__(self, *_: object) -> None:
         self.writer.close()
 
-    async def post(self, path: str, body: object, key: str = "once") -> dict[str, int]:
+    async def post(self, path: str, body: object, key: str | None = None) -> dict[str, int]:
         text = json.dumps(body)
-        header = f"idempotency-key: {key}\r\n" if "/call/" in path else ""
+        header = f"idempotency-key: {key}\r\n" if key else ""
         request = (
             f"POST /v1/{path} HTTP/1.1\r\nhost: 127.0.0.1:{self.port}\r\nauthorization: Bearer {TOKEN}\r\n{header}"
             f"content-type: application/json\r\ncontent-length: {len(text)}\r\n\r\n{text}"
@@ -63,9 +65,11 @@ class Gateway:
             if head[9:12] not in (b"429", b"503", b"504"):
                 break
             await asyncio.sleep(0.05)
-        if head[9:12] != b"200" or "Ok" not in json.loads(reply):
+        answer = json.loads(reply)
+        if head[9:12] != b"200" or "Err" in answer:
             raise SystemExit(f"{path}: {head[9:12].decode()} {reply.decode()}")
-        return json.loads(reply)["Ok"]
+        result: dict[str, int] = answer.get("Ok", answer)
+        return result
 
 
 async def sell(port: int, orders: range) -> None:
@@ -74,23 +78,43 @@ async def sell(port: int, orders: range) -> None:
     async def caller(numbers: Iterator[int]) -> None:
         async with Gateway(port) as gateway:
             for number in numbers:
-                await gateway.post(f"order/o{number}/call/place", {"item": "tea", "count": 1, "card": "good"})
+                await gateway.post(f"order/o{number}/call/place", {"item": "tea", "count": 1, "card": "good"}, "once")
 
+    async with Gateway(port) as gateway:
+        await gateway.post("item/tea/call/add", {"stock": len(orders), "cents": 1}, f"from-{orders.start}")
     await asyncio.gather(*map(caller, [iter(orders)] * CALLERS))
     async with Gateway(port) as gateway:
         while (await gateway.post("ledger/main/query/show", None))["cents"] < orders.stop:
             await asyncio.sleep(0.02)
 
 
-async def restock(port: int, calls: range) -> None:
-    """Makes these calls to one item, each under its own key."""
+async def add(port: int, calls: range) -> None:
+    """Makes these calls to one tally, and checks its sum."""
 
     async def caller(numbers: Iterator[int]) -> None:
         async with Gateway(port) as gateway:
-            for number in numbers:
-                await gateway.post("item/tea/call/add", {"stock": 1, "cents": 1}, f"k{number}")
+            for _ in numbers:
+                await gateway.post("tally/hot/call/add", 1)
 
     await asyncio.gather(*map(caller, [iter(calls)] * CALLERS))
+    async with Gateway(port) as gateway:
+        if (value := (await gateway.post("tally/hot/query/get", None))["value"]) != calls.stop:
+            raise SystemExit(f"the tally is {value} after {calls.stop} calls")
+
+
+def free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        return int(listener.getsockname()[1])
+
+
+def node_flags(directory: str, port: int) -> list[str]:
+    """Writes the file of a gateway, and returns the flags of a `process-hub` node that serves the gateway."""
+    file = Path(directory, "gateway.toml")
+    file.touch(0o600)
+    allow = '[{ kind = "tally", id = "hot", verbs = ["call", "query"] }]'
+    token = f'[[token]]\nsecret = "{TOKEN}"\nprincipal = "bench"\nallow = {allow}'
+    file.write_text(f'listen = "127.0.0.1:{port}"\n{token}\n')
+    return ["node", "--name=n1", "--listen=127.0.0.1:0", "--admin=127.0.0.1:0", "--log=error", f"--gateway={file}"]
 
 
 def children_seconds() -> float:
@@ -101,18 +125,17 @@ def children_seconds() -> float:
 async def turn(program: str, provider_port: int, orders: int, is_hot: bool) -> tuple[float, float]:
     """Returns the orders a second, and the shop's processor time for each order in milliseconds, with its start."""
     before, total = children_seconds(), WARM_UP + orders
-    work = restock if is_hot else sell
+    work = add if is_hot else sell
     with tempfile.TemporaryDirectory() as directory:
-        flags = ["--port=0", f"--provider=http://127.0.0.1:{provider_port}", f"--store=sqlite:{directory}/shop.db"]
+        port = free_port()
+        flags = [f"--port={port}", f"--provider=http://127.0.0.1:{provider_port}"]
+        flags = node_flags(directory, port) if is_hot else flags
+        flags.append(f"--store=sqlite:{directory}/shop.db")
         environment = {**os.environ, "SHOP_TOKEN": TOKEN, "RUST_LOG": "warn"}
         shop = await asyncio.create_subprocess_exec(program, *flags, env=environment, stdout=asyncio.subprocess.PIPE)
         try:
-            address = shop.stdout and re.search(rb"127\.0\.0\.1:(\d+)", await shop.stdout.readline())
-            if not address:
-                raise SystemExit(f"{program} has not printed its address: give the path of a shop")
-            port = int(address[1])
-            async with Gateway(port) as gateway:
-                await gateway.post("item/tea/call/add", {"stock": total, "cents": 1})
+            if not shop.stdout or b"127.0.0.1:" not in await shop.stdout.readline():
+                raise SystemExit(f"{program} has printed no address: give a shop, or with --hot a `process-hub`")
             await work(port, range(WARM_UP))
             began = time.monotonic()
             await work(port, range(WARM_UP, total))
@@ -126,8 +149,8 @@ async def turn(program: str, provider_port: int, orders: int, is_hot: bool) -> t
 
 async def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("before", help="the path of the earlier shop")
-    parser.add_argument("now", help="the path of today's shop, built with the same profile")
+    parser.add_argument("before", help="the path of the earlier program")
+    parser.add_argument("now", help="the path of today's program, built with the same profile")
     parser.add_argument("--orders", type=int, default=5_000)
     parser.add_argument("--pairs", type=int, default=5)
     parser.add_argument("--hot", action="store_true", help="make --orders calls to one child instead")
@@ -143,7 +166,7 @@ async def main() -> None:
             try:
                 measured = turn(getattr(args, name), port, args.orders, args.hot)
                 rates[name], cost = await asyncio.wait_for(measured, TURN_LIMIT_S)
-            except asyncio.TimeoutError:
+            except TimeoutError:
                 raise SystemExit(f"{name}: not all orders are paid. If they have expired, lower --orders") from None
             print(f"{name + ':':7} {rates[name]:.0f} {what} a second, {cost:.2f} ms of processor time each", flush=True)
         ratios.append(rates["now"] / rates["before"])
