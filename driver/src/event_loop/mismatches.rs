@@ -1,9 +1,9 @@
 //! Finds members that cannot share a hub because their settings differ. Logs them while the conflict lasts, and
 //! publishes them in the read view.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use litemap::LiteMap;
 use process_hub_core::id::{HubId, NodeId};
 use process_hub_core::{Mismatch, Time};
 
@@ -18,7 +18,7 @@ const EVERY: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Mismatches {
     next: Time,
-    troubles: LiteMap<(HubId, NodeId), Trouble>,
+    troubles: BTreeMap<(HubId, NodeId), Trouble>,
 }
 
 impl Mismatches {

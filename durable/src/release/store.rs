@@ -1,10 +1,10 @@
 //! Decodes everything in a store with the types of a release, and writes nothing.
 
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use driver::ChildId;
-use litemap::LiteMap;
 
 use super::{Part, Problem, Problems, Release};
 use crate::error::{DurableError, ErrorKind};
@@ -36,7 +36,7 @@ struct Scan<'a> {
     /// The store's clock. Replies that have expired do not matter.
     clock_ms: u64,
     /// The number of failures at each place, and the first.
-    failures: LiteMap<String, (u64, String)>,
+    failures: BTreeMap<String, (u64, String)>,
 }
 
 /// The kind and the id of the child that is being read.
@@ -53,7 +53,7 @@ impl Release {
         let absent =
             || DurableError::new(ErrorKind::Invalid, format!("the store has no hub `{hub}`: check both names"));
         let clock_ms = stored_control(store, hub).await?.ok_or_else(absent)?.clock_ms;
-        let (mut scan, mut records, mut rows) = (Scan { release: self, clock_ms, failures: LiteMap::new() }, 0, 0);
+        let (mut scan, mut records, mut rows) = (Scan { release: self, clock_ms, failures: BTreeMap::new() }, 0, 0);
         for kind in &self.kinds {
             let mut listing = Listing { space: space(hub, kind), after: None, limit: BATCH, with_deleted: true };
             loop {
