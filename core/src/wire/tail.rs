@@ -1,6 +1,6 @@
 //! Encodes and decodes the large payload of a call, reply or datagram without copying it.
 //!
-//! Such a payload is the tail of its frame. So the head of the frame is the same message with an empty payload, except
+//! Such a payload is the tail of its frame. So the head of the frame is the same message with a short payload, except
 //! for the payload's length. The bytes on the wire are those of [`codec`].
 
 use alloc::vec::Vec;
@@ -62,9 +62,10 @@ pub(crate) fn decode(frame: &Bytes) -> Result<Message, DecodeError> {
 fn decode_large(frame: &Bytes) -> Option<Message> {
     let mut heads = frame.get(..LARGE)?.windows(LENGTH).take(HEAD).enumerate();
     let (at, _) = heads.find(|(at, bytes)| length(frame.len() - at - LENGTH).is_some_and(|length| length == *bytes))?;
-    // If those bytes only look like a payload's length, the head is no whole message that ends with a payload.
-    let mut message = codec::decode(&[&frame[..at], &[0]].concat()).ok()?;
-    *tail(&mut message).filter(|payload| payload.is_empty())? = frame.slice(at + LENGTH..);
+    // Try the head with a payload of one byte, which fails if those bytes only look like a length. The length of an
+    // empty payload could complete a number that has begun in the head.
+    let mut message = codec::decode(&[&frame[..at], &[1, 0]].concat()).ok()?;
+    *tail(&mut message).filter(|payload| payload.len() == 1)? = frame.slice(at + LENGTH..);
     Some(message.restored())
 }
 
@@ -128,6 +129,11 @@ mod tests {
                 let mut damaged = frame.clone();
                 damaged[at] ^= 0x81;
                 assert!(codec::decode(&damaged) == decode(&damaged.into()), "byte {at}");
+            }
+            let (head, rest) = frame.split_at(frame.len() - LARGE - LENGTH);
+            for extra in [&[0][..], &[1], &[2], &[251], &[251, 0], &[251, 1], &[252, 0, 0, 0], &[252, 1, 0]] {
+                let padded = [head, extra, rest].concat();
+                assert!(codec::decode(&padded) == decode(&padded.into()), "{extra:?}");
             }
             frame.push(0);
             assert_eq!(decode(&frame.into()).err(), Some(DecodeError::Trailing(1)));
