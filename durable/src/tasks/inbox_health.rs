@@ -39,7 +39,7 @@ pub(super) async fn survey_inbox(node: DurableLayer) {
             let waited_ms = oldest_ms.map_or(0, |at_ms| node.layer.wall_clock_ms().saturating_sub(at_ms));
             if waited_ms > OVERDUE_MS {
                 let problem = format!("has {waiting} messages for {kind}, the oldest for {} s", waited_ms / 1_000);
-                // Finding `inbox_waiting`, `inbox_parked` (warning): while the [inbox](../durable/inbox.md#failures)
+                // Finding `inbox_parked`, `inbox_waiting` (warning): while the [inbox](../durable/inbox.md#failures)
                 //   has a parked message, or one that has waited for two minutes, and for 30 s afterwards
                 report_inbox(&node, "inbox_waiting", &kind, &problem);
             }
