@@ -6,8 +6,9 @@ use driver::core::config::limits;
 use driver::core::spec::{ChildSpec, MetaValue, Metadata};
 use driver::core::{request, wire};
 use driver::{CallError, Child, ChildError, Context, Hub, NodeHandle, NodeOptions, SpecExt};
+use futures_util::FutureExt;
 
-use crate::support::{Counter, Network, TestRuntime, config, options, until};
+use crate::support::{Counter, Network, TestRuntime, config, hub, node, options, until};
 
 /// Two nodes that each queue at most `outbound` bytes for the other, and have the given write timeout.
 async fn pair(network: &Network, outbound: usize, write_timeout: Duration) -> [(NodeHandle, Hub); 2] {
@@ -113,6 +114,33 @@ async fn queues_for_slow_peers_are_bounded() {
     agree(&nodes, 120).await;
     assert_eq!(nodes[0].1.child(&there).typed::<Meter>().call("x".into()).await, Ok(1));
     assert_eq!(nodes.each_ref().map(|(node, _)| node.stats().links_up), links, "no link was lost");
+}
+
+/// A dialler that got no frame would hang up and dial again, and each new link would add to the backlog.
+#[tokio::test(start_paused = true)]
+async fn a_node_with_a_long_backlog_keeps_a_new_link() {
+    let network = Network::slow(Duration::from_millis(1));
+    let (first, busy) = (node(&network, "n1", &[]).await, node(&network, "n2", &["n1"]).await);
+    let takes_time = |_| {
+        tokio::time::advance(Duration::from_millis(20)).now_or_never();
+        Ok(())
+    };
+    let busy_hub = busy.hub(config()).child::<Counter>().precondition::<Counter>(takes_time).start().await.unwrap();
+    let first_hub = hub(&first).await;
+    until("both are ready", || [&first_hub, &busy_hub].iter().all(|hub| hub.members().len() == 2)).await;
+    network.stall(true);
+    for batch in 0..150 {
+        first_hub.start_children(large(batch, 2)).initiate().await.unwrap();
+        tokio::time::sleep(Duration::from_millis(2)).await;
+    }
+    network.stall(false);
+    until("the backlog has begun", || busy_hub.children().lookups().len() > 20).await;
+
+    let joiner = node(&network, "n3", &["n2"]).await;
+    until("the link is kept", || busy.stats().links_up == 2).await;
+    assert!(busy_hub.children().lookups().len() < 200, "the link has overtaken the backlog");
+    until("the backlog is over", || busy_hub.children().lookups().len() == 300).await;
+    assert_eq!(joiner.stats().links_down, 0);
 }
 
 /// A peer that reads nothing for longer than the write timeout loses its link. The nodes reconnect when they can.

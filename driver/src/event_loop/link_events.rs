@@ -46,8 +46,11 @@ impl Driver {
         }
     }
 
-    /// Handles the links' urgent messages, ahead of all queued inputs.
+    /// Handles accepted links and the links' urgent messages, ahead of all queued inputs.
     pub(super) fn handle_urgent(&mut self) {
+        while let Ok(opened) = self.accepted.try_recv() {
+            self.link_opened(self.now(), opened);
+        }
         let Some(members) = self.shared.urgent.take() else { return };
         for from in members {
             let Some((link, messages)) = self.links.urgent(&from) else { continue };

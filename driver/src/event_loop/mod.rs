@@ -42,7 +42,7 @@ use process_hub_core::config::{HubOptions, limits};
 use process_hub_core::driver::{ChildEvent, Effects, Input, QueuedMessage, Reply, Request};
 use process_hub_core::id::{HubId, RequestId};
 use process_hub_core::{Node, Time};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::error::OpenHubError;
 use crate::event_loop::children::Children;
@@ -60,7 +60,7 @@ use crate::event_loop::start_cause::Unseen;
 use crate::instance::yield_now;
 use crate::record::Recorder;
 use crate::saved::WriteResult;
-use crate::session::{SessionEvent, Stop};
+use crate::session::{Opened, SessionEvent, Stop};
 use crate::shared::{ChildReport, Command, Hub, NodeShared, Report};
 
 pub(crate) use self::spawn::spawn;
@@ -93,6 +93,7 @@ struct Driver {
     dialler: Box<dyn Dial>,
     // Dropped to stop listening.
     listening: Option<Stop>,
+    accepted: mpsc::UnboundedReceiver<Opened>,
     callers: IdMap<RequestId, Caller>,
     journal: Journal,
     #[cfg(feature = "metrics")]
@@ -167,7 +168,13 @@ impl Drop for Driver {
 }
 
 impl Driver {
-    fn new(node: Node, shared: Arc<NodeShared>, dialler: Box<dyn Dial>, stop: Stop) -> Self {
+    fn new(
+        node: Node,
+        shared: Arc<NodeShared>,
+        dialler: Box<dyn Dial>,
+        stop: Stop,
+        accepted: mpsc::UnboundedReceiver<Opened>,
+    ) -> Self {
         Self {
             node,
             hub_options: HubOptions::default(),
@@ -179,6 +186,7 @@ impl Driver {
             meter: measure::Meter::new(),
             dialler,
             listening: Some(stop),
+            accepted,
             shared,
             callers: IdMap::default(),
             next_request: 0,
@@ -548,6 +556,8 @@ impl Driver {
         self.shortcuts.close_all();
         self.links.close_all();
         self.listening = None;
+        self.accepted.close();
+        while self.accepted.try_recv().is_ok() {}
         let mut listening = true;
         let until = self.now() + FLUSH_TIMEOUT;
         if let Some(saver) = self.saver.take() {

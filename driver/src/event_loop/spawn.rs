@@ -87,12 +87,14 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
         stats: Stats::default(),
     });
     let (news, from_links) = mpsc::channel(SESSION_EVENTS);
+    let (accepted, accepted_links) = mpsc::unbounded_channel();
     let (stop, stopped) = oneshot::channel();
-    let links = session::Links::new(runtime.clone(), transport, shared.clone(), &options, credentials, news);
+    let links =
+        session::Links::new(runtime.clone(), transport, shared.clone(), &options, credentials, (news, accepted));
     let links = Arc::new(links);
     let span = tracing::info_span!(target: LOG, "node", node = %shared.member.node, boot = shared.member.boot.0);
     let dialler = Dialler { links: links.clone(), span: span.clone() };
-    let mut driver = Driver::new(node, shared.clone(), Box::new(dialler), stop);
+    let mut driver = Driver::new(node, shared.clone(), Box::new(dialler), stop, accepted_links);
     let (written, from_store) = mpsc::unbounded_channel();
     driver.persister = options.store.clone().and_then(|store| Persister::new(store, written));
     driver.saver = options.store.map(Saver::new);

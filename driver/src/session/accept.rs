@@ -24,7 +24,7 @@ use crate::session::handshake::{self, Credentials, Refusal};
 use crate::session::link::Link;
 use crate::session::outbox::Outbox;
 use crate::session::urgent::Urgent;
-use crate::session::{Dialled, LinkId, Opened, SessionEvent, SessionEventSender};
+use crate::session::{AcceptedSender, Dialled, LinkId, Opened, SessionEvent, SessionEventSender};
 use crate::shared::NodeShared;
 use crate::transport::{Listener, Peer, Transport};
 use crate::wait::{unless, within};
@@ -44,6 +44,7 @@ pub(crate) struct Links<R, T> {
     pub(crate) limits: LinkLimits,
     pub(crate) credentials: Credentials,
     pub(crate) news: SessionEventSender,
+    accepted: AcceptedSender,
     pub(crate) addresses: Addresses,
     /// The addresses to join.
     pub(super) seeds: Vec<Addr>,
@@ -64,7 +65,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         node: Arc<NodeShared>,
         options: &NodeOptions,
         credentials: Credentials,
-        news: SessionEventSender,
+        (news, accepted): (SessionEventSender, AcceptedSender),
     ) -> Self {
         let addresses = Addresses::new(&node.member, [node.listens_at.clone(), node.advertises.clone()]);
         Self {
@@ -74,6 +75,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
             limits: options.limits.clone(),
             credentials,
             news,
+            accepted,
             addresses,
             seeds: options.join.clone(),
             survey: Mutex::default(),
@@ -147,7 +149,15 @@ impl<R: Runtime, T: Transport> Links<R, T> {
             urgent: urgent.clone(),
             keep,
         };
-        if self.news.send(SessionEvent::Opened(opened)).await.is_err() || !kept.await.unwrap_or(false) {
+        // An offer to a driver that has ended is dropped, which answers `kept`.
+        if opened.dialled.is_some() {
+            // A dialled link stays behind the dial's reports. Its peer waits for the first frame.
+            let _ = self.news.send(SessionEvent::Opened(opened)).await;
+        } else if self.accepted.send(opened).is_ok() {
+            // If the channel is full, the driver is busy and checks for accepted links anyway.
+            let _ = self.news.try_send(SessionEvent::Urgent);
+        }
+        if !kept.await.unwrap_or(false) {
             return;
         }
         self.addresses.linked(id, &member, &addr);

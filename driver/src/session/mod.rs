@@ -37,11 +37,11 @@ pub(crate) use crate::session::survey::survey;
 /// An event that a link sends to the driver.
 #[derive(Debug)]
 pub(crate) enum SessionEvent {
-    /// A link is authenticated, and waits for the driver to decide whether to keep it.
+    /// A dialled link is authenticated, and waits for the driver to decide whether to keep it.
     Opened(Opened),
     /// Messages arrived. Until the driver drops `handled`, the link sends all later messages to the driver too.
     Messages { link: LinkId, from: Member, messages: Vec<Packet>, handled: Option<oneshot::Sender<()>> },
-    /// Urgent messages arrived, and wait in the link's [`Urgent`] queue.
+    /// Urgent messages wait in a link's [`Urgent`] queue, or an accepted link waits in its own channel.
     Urgent,
     /// The congested outbox of the link to this member has fallen below its low-water mark.
     Drained { link: LinkId, member: Member },
@@ -92,3 +92,7 @@ impl Dialled {
 
 /// The channel from links to the driver. It is bounded, so that a busy driver slows its peers down.
 pub(crate) type SessionEventSender = mpsc::Sender<SessionEvent>;
+
+/// The channel of accepted links, which overtake the driver's backlog: the peer has kept such a link already, and hangs
+/// up unless a frame arrives soon. Each entry has an authenticated connection that waits for the decision.
+pub(crate) type AcceptedSender = mpsc::UnboundedSender<Opened>;
