@@ -53,7 +53,8 @@ pub struct HubConfig {
     /// How long an instance may take to stop. Default 5 s.
     pub stop_timeout: Duration,
     /// How long the hub waits for a member to confirm a new view (the hub's list of members). After that, the member is
-    /// left out of the view until it answers again. Default 5 s.
+    /// left out of the view until it answers again. A large hub waits up to eight times as long while most of its members
+    /// answer slowly. Default 5 s.
     pub barrier_timeout: Duration,
     /// How long a lease (a quorum's permission for a node to serve) lasts, counted from when it was requested. Default
     /// 3 s. A network round trip must fit into a third of this time. A lost member's children are taken over after

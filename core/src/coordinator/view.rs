@@ -219,6 +219,9 @@ impl Hub {
     /// dropped from it until their next hello, unless their marks may still be in transit.
     pub(super) fn expire_view(&mut self, step: &mut Step<'_>) {
         self.presence.end_founding();
+        if self.view.stretch_barrier(step.now, &self.config, &self.peers) {
+            return;
+        }
         let next_round = step.now + self.barrier();
         let (late, spared) = self.view.find_late(step.now, &self.config, &self.peers, &self.settings, next_round);
         for node in late {

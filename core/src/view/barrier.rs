@@ -5,9 +5,13 @@
 //! the timeout this node sends a probe through its stream. A member's acknowledgement of the probe arrives after all
 //! its earlier messages: if no mark was among them, the member is late. Until the acknowledgement arrives, the member
 //! stays in the view as long as its link makes progress.
+//!
+//! Busy members notice a loss at very different times, and so mark the same view far apart. Dropping some would give
+//! each node another view, and more load. So a large hub stretches the timeout while most members answer slowly.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use crate::config::HubConfig;
 use crate::id::NodeId;
@@ -24,6 +28,11 @@ use crate::view::View;
 /// `barrier_timeout`.
 const MOST_TIMEOUTS: u32 = 120;
 
+/// Each such time in the members' median round trip adds one `barrier_timeout`.
+const SLOW_ROUND_TRIP: Duration = Duration::from_millis(200);
+/// The most timeouts that slow members add. Membership stretches its timeouts as far.
+const MOST_ADDED: u32 = 7;
+
 /// Any message of at least this many bytes counts as progress by its sender, whose mark (the announcement that it has
 /// installed the view) may be queued behind the message.
 const BULKY: usize = 16 << 10;
@@ -34,6 +43,8 @@ const BULKY: usize = 16 << 10;
 pub(super) struct Barrier {
     /// When this node next checks the members that have not announced that they installed the view.
     pub(super) deadline: Time,
+    /// How many timeouts were added for slow members.
+    added: u32,
     probe: Option<Probe>,
 }
 
@@ -50,7 +61,7 @@ struct Probe {
 
 impl Barrier {
     pub(super) fn until(deadline: Time) -> Self {
-        Self { deadline, probe: None }
+        Self { deadline, added: 0, probe: None }
     }
 }
 
@@ -70,6 +81,17 @@ fn spared_until(config: &HubConfig, peer: &Peer, probe: Option<&Probe>) -> Optio
 }
 
 impl View {
+    /// Waits another timeout for the marks if the members are slow. Returns whether it does.
+    pub(crate) fn stretch_barrier(&mut self, now: Time, config: &HubConfig, peers: &Peers) -> bool {
+        let Barrier { deadline, added, probe } = &mut self.barrier;
+        let is_slow = peers.are_many(config, now) && peers.lag(now) >= SLOW_ROUND_TRIP * (*added + 1);
+        let stretches = is_slow && probe.is_none() && *added < MOST_ADDED;
+        if stretches {
+            (*deadline, *added) = (now + config.barrier_timeout, *added + 1);
+        }
+        stretches
+    }
+
     /// Divides the members that have not marked the view in time into those to drop and those to wait for.
     pub(crate) fn find_late(
         &mut self,
@@ -105,7 +127,7 @@ impl View {
     ) {
         let send = || (outbox.probe(phase), now + config.barrier_timeout * MOST_TIMEOUTS);
         let (op, until) = probe.map_or_else(send, |probe| (probe.op, probe.until));
-        self.barrier = Barrier { deadline, probe: Some(Probe { op, awaited, until }) };
+        self.barrier = Barrier { deadline, added: 0, probe: Some(Probe { op, awaited, until }) };
     }
 
     /// Whether a message counts as progress by its sender. A large message or a handover message is not part of the
@@ -124,7 +146,7 @@ impl View {
 
     /// Moves the next check for late members to now, if `node` is awaited and has acknowledged the probe.
     pub(crate) fn check_probe(&mut self, node: &NodeId, acked_op: u64) {
-        let Barrier { deadline, probe } = &mut self.barrier;
+        let Barrier { deadline, probe, .. } = &mut self.barrier;
         if probe.as_ref().is_some_and(|probe| probe.op <= acked_op && probe.awaited.contains(node)) {
             *deadline = Time::ZERO;
         }

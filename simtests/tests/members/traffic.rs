@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use process_hub_core::config::Partition;
+use process_hub_core::config::{HubConfig, Partition};
+use process_hub_core::hook::HookKind;
 use process_hub_simtests::scenario::{Cluster, Cost, Load};
 
 /// In a smaller hub, a newcomer's hold can end before the newcomer has met all members.
@@ -45,4 +46,24 @@ fn a_crash_ends_the_hold_of_marks() {
 fn slow_processors_do_not_multiply_dials_or_messages() {
     let load = Load::measure(NODES, 200, &Partition::Divergence, Duration::from_millis(2));
     assert!(load.violations().is_empty(), "{:?}\n{}", load.violations(), load.table());
+}
+
+/// The survivors' marks come more than `barrier_timeout` apart.
+#[test]
+fn slow_members_drop_no_survivor_of_several_crashes() {
+    let mut c = Cluster::unbooted(NODES, |hub| {
+        let usual = HubConfig::new(hub.id.clone());
+        (hub.synchronization, hub.barrier_timeout) = (usual.synchronization, usual.barrier_timeout);
+    });
+    c.cost_of(|c| c.boot_in_turn(NODES));
+    c.start("n1", &(0..100).map(|child| format!("c{child}")).collect::<Vec<_>>());
+    c.run_for_secs(2);
+    let nodes = c.up();
+    let (survivors, victims) = nodes.split_at(NODES - 4);
+    nodes.iter().for_each(|node| c.slow(node, Duration::from_millis(16)));
+    victims.iter().for_each(|node| c.crash(node));
+    c.run_for_secs(60);
+    for node in survivors {
+        assert_eq!(c.hooks(node).filter(|hook| hook.kind() == HookKind::PreNodeLeave).count(), victims.len(), "{node}");
+    }
 }
