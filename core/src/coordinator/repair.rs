@@ -59,9 +59,29 @@ impl Hub {
         }
         let context = self.answer_context(&from.node, context);
         let ranges = differing(&self.registry, theirs, compares_metadata(own!(self), &self.peers, &from.node));
+        let may_defer = self.serves_during_join_of(&from.node) && self.peers.are_many(&self.config, step.now);
+        if may_defer && self.sync.pulls_mut().defer(&from.node, round, &ranges) {
+            return;
+        }
         if self.sync.pulls_mut().answered(step.now, &from.node, round, context, ranges) {
             self.next_range(step, from);
         }
+    }
+
+    /// Whether this node serves while `peer` joins. A large difference then means that the peer still fetches the
+    /// children, and it would have to list them for each member.
+    fn serves_during_join_of(&self, peer: &NodeId) -> bool {
+        let is_joining = self.peers.get(peer).is_some_and(|peer| peer.phase() == Some(Phase::Joining));
+        is_joining && self.phase == Phase::Ready && !self.quorum.is_locked()
+    }
+
+    /// Begins the comparisons that are due.
+    pub(super) fn begin_comparisons(&mut self, step: &mut Step<'_>) {
+        let is_due = |hub: &Self| hub.sync.pulls().deferred().find(|peer| !hub.serves_during_join_of(peer)).cloned();
+        while let Some(peer) = is_due(self) {
+            self.sync.pulls_mut().resume(&peer);
+        }
+        self.sync.begin_pull(step, own!(self), &self.peers, &self.presence);
     }
 
     /// Requests the next hash range that differs. After the last range, merges the peer's context (the set of starts

@@ -324,7 +324,7 @@ impl Hub {
         // Check whether the goodbye is due only after `flush` has sent the changes: a node without peers gets no
         // acknowledgement that would trigger another step.
         self.send_goodbye();
-        self.sync.begin_pull(step, own!(self), &self.peers, &self.presence);
+        self.begin_comparisons(step);
         self.migrations.count();
     }
 

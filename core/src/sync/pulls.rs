@@ -25,6 +25,10 @@ const SILENCE: Duration = Duration::from_millis(200);
 /// A difference of more buckets than this is fetched from one peer at a time, since the others probably have the same.
 const FEW_BUCKETS: usize = 32;
 
+fn is_large(ranges: &[(u64, u64)]) -> bool {
+    ranges.iter().map(|(first, last)| Registry::bucket_of(last - first) + 1).sum::<usize>() > FEW_BUCKETS
+}
+
 /// A comparison under way.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Round {
@@ -111,8 +115,10 @@ pub(crate) struct Pulls {
     /// The comparisons under way, by peer.
     rounds: OrderedMap<NodeId, Round>,
     number: u32,
-    /// The peers of which this node may have missed changes. Each has a comparison queued or under way.
+    /// The peers of which this node may have missed changes. Each has a comparison queued, deferred or under way.
     gaps: BTreeSet<NodeId>,
+    /// The joining peers whose comparisons wait until they have fetched the children.
+    deferred: BTreeSet<NodeId>,
     /// The peers that have had a gap since this node was last up to date in a complete view with them.
     met: BTreeSet<NodeId>,
     /// The hash of the view after whose marks the peers in `met` were last compared again.
@@ -214,6 +220,7 @@ impl Pulls {
     pub(crate) fn forget(&mut self, peer: &NodeId) {
         self.queue.shift_remove(peer);
         self.gaps.remove(peer);
+        self.deferred.remove(peer);
         self.met.remove(peer);
         self.series.remove(peer);
         self.take(peer);
@@ -268,6 +275,27 @@ impl Pulls {
         self.asking().filter(fetches).map(Round::is_silent_at).max()
     }
 
+    /// Gives up a comparison with a joining peer if its first answer shows a large difference. Returns whether it does.
+    pub(crate) fn defer(&mut self, peer: &NodeId, number: u32, ranges: &[(u64, u64)]) -> bool {
+        let defers = is_large(ranges) && self.round(peer, number).is_some_and(|round| round.context.is_none());
+        if defers {
+            self.take(peer);
+            self.deferred.insert(peer.clone());
+        }
+        defers
+    }
+
+    /// The peers whose comparisons are deferred.
+    pub(crate) fn deferred(&self) -> impl Iterator<Item = &NodeId> {
+        self.deferred.iter()
+    }
+
+    /// Queues a deferred comparison again.
+    pub(crate) fn resume(&mut self, peer: &NodeId) {
+        self.deferred.remove(peer);
+        self.want(peer);
+    }
+
     /// Records a peer's first answer: its context, and the ranges that differ. Returns false if none is awaited.
     pub(crate) fn answered(
         &mut self,
@@ -277,8 +305,7 @@ impl Pulls {
         context: Context,
         ranges: Vec<(u64, u64)>,
     ) -> bool {
-        let buckets = ranges.iter().map(|(first, last)| Registry::bucket_of(last - first) + 1).sum::<usize>();
-        let is_parked = buckets > FEW_BUCKETS && self.fetches_until().is_some_and(|until| until > now);
+        let is_parked = is_large(&ranges) && self.fetches_until().is_some_and(|until| until > now);
         let Some(round) = self.round(peer, number).filter(|round| round.context.is_none()) else { return false };
         (round.context, round.ranges, round.is_parked) = (Some(context), ranges.into(), is_parked);
         true
@@ -377,6 +404,20 @@ mod tests {
             assert_eq!(pulls.gaps.contains(&peer), is_left);
             pulls.begin(Time::ZERO, true);
         }
+    }
+
+    #[test]
+    fn a_deferred_comparison_keeps_its_gap() {
+        let (mut pulls, peer) = (Pulls::default(), NodeId::new("n1").unwrap());
+        pulls.note_gap(Time::ZERO, &peer);
+        pulls.begin(Time::ZERO, true);
+        assert!(!pulls.defer(&peer, 1, &[Registry::bucket_range(0)]), "the difference is small");
+        assert!(!pulls.defer(&peer, 2, &[(0, u64::MAX)]), "the answer belongs to another comparison");
+        assert!(pulls.defer(&peer, 1, &[(0, u64::MAX)]));
+        assert_eq!((pulls.begin(Time::ZERO, true), pulls.deadline()), (None, None));
+        pulls.resume(&peer);
+        assert_eq!(pulls.begin(Time::ZERO, true), Some(peer.clone()));
+        assert!(pulls.of(&peer).unwrap().closes_gap && pulls.deferred().next().is_none());
     }
 
     /// Ends the comparison with a peer, and returns its number.
