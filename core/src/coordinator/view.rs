@@ -220,6 +220,8 @@ impl Hub {
     pub(super) fn expire_view(&mut self, step: &mut Step<'_>) {
         self.presence.end_founding();
         if self.view.stretch_barrier(step.now, &self.config, &self.peers) {
+            // The acknowledgements renew the round trips, so that the stretch ends with the load.
+            self.outbox.probe(self.phase);
             return;
         }
         let next_round = step.now + self.barrier();
