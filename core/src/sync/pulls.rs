@@ -280,6 +280,7 @@ impl Pulls {
         let defers = is_large(ranges) && self.round(peer, number).is_some_and(|round| round.context.is_none());
         if defers {
             self.take(peer);
+            self.queue.shift_remove(peer);
             self.deferred.insert(peer.clone());
         }
         defers
@@ -413,6 +414,7 @@ mod tests {
         pulls.begin(Time::ZERO, true);
         assert!(!pulls.defer(&peer, 1, &[Registry::bucket_range(0)]), "the difference is small");
         assert!(!pulls.defer(&peer, 2, &[(0, u64::MAX)]), "the answer belongs to another comparison");
+        pulls.want(&peer);
         assert!(pulls.defer(&peer, 1, &[(0, u64::MAX)]));
         assert_eq!((pulls.begin(Time::ZERO, true), pulls.deadline()), (None, None));
         pulls.resume(&peer);
