@@ -46,11 +46,19 @@ impl Driver {
         }
     }
 
-    /// Handles accepted links and the links' urgent messages, ahead of all queued inputs.
+    /// Handles the links' urgent messages and then accepted links, ahead of all queued inputs.
     pub(super) fn handle_urgent(&mut self) {
+        self.handle_urgent_messages();
         while let Ok(opened) = self.accepted.try_recv() {
             self.link_opened(self.now(), opened);
+            // Many links may wait, and their first frames and the leases must not.
+            self.handle_urgent_messages();
+            self.tick(self.now());
+            self.links.flush();
         }
+    }
+
+    fn handle_urgent_messages(&mut self) {
         let Some(members) = self.shared.urgent.take() else { return };
         for from in members {
             let Some((link, messages)) = self.links.urgent(&from) else { continue };
