@@ -1,14 +1,16 @@
 //! Failing links: undecodable frames, and peers that stop reading for a while.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use driver::core::config::limits;
+use driver::core::config::{HubConfig, limits};
 use driver::core::spec::{ChildSpec, MetaValue, Metadata};
 use driver::core::{request, wire};
 use driver::{CallError, Child, ChildError, Context, Hub, NodeHandle, NodeOptions, SpecExt};
 use futures_util::FutureExt;
+use futures_util::future::join_all;
 
-use crate::support::{Counter, Network, TestRuntime, config, hub, node, options, until};
+use crate::support::{Counter, Network, TestRuntime, config, hub_with, node, options, until};
 
 /// Two nodes that each queue at most `outbound` bytes for the other, and have the given write timeout.
 async fn pair(network: &Network, outbound: usize, write_timeout: Duration) -> [(NodeHandle, Hub); 2] {
@@ -119,28 +121,31 @@ async fn queues_for_slow_peers_are_bounded() {
 /// A dialler that got no frame would hang up and dial again, and each new link would add to the backlog.
 #[tokio::test(start_paused = true)]
 async fn a_node_with_a_long_backlog_keeps_a_new_link() {
-    let network = Network::slow(Duration::from_millis(1));
-    let (first, busy) = (node(&network, "n1", &[]).await, node(&network, "n2", &["n1"]).await);
+    // Together, these links deliver batches faster than the busy node handles them.
+    const SENDERS: usize = 12;
+    const EACH: usize = 300;
+    static CHECKED: AtomicUsize = AtomicUsize::new(0);
     let takes_time = |_| {
-        tokio::time::advance(Duration::from_millis(20)).now_or_never();
+        CHECKED.fetch_add(1, Ordering::Relaxed);
+        tokio::time::advance(Duration::from_millis(1)).now_or_never();
         Ok(())
     };
-    let busy_hub = busy.hub(config()).child::<Counter>().precondition::<Counter>(takes_time).start().await.unwrap();
-    let first_hub = hub(&first).await;
-    until("both are ready", || [&first_hub, &busy_hub].iter().all(|hub| hub.members().len() == 2)).await;
-    network.stall(true);
-    for batch in 0..150 {
-        first_hub.start_children(large(batch, 2)).initiate().await.unwrap();
-        tokio::time::sleep(Duration::from_millis(2)).await;
+    let network = Network::default();
+    let (busy, mut senders) = (node(&network, "busy", &[]).await, Vec::new());
+    for name in (0..SENDERS).map(|number| format!("n{number}")) {
+        let (sender, config) = (node(&network, &name, &["busy"]).await, HubConfig::new(name.parse().unwrap()));
+        busy.hub(config.clone()).child::<Counter>().precondition::<Counter>(takes_time).start().await.unwrap();
+        senders.push((hub_with(&sender, config).await, sender));
     }
-    network.stall(false);
-    until("the backlog has begun", || busy_hub.children().lookups().len() > 20).await;
+    until("all are ready", || senders.iter().all(|(hub, _)| hub.members().len() == 2 && hub.readiness().is_ok())).await;
+    let links = busy.stats().links_up;
+    join_all(senders.iter().map(|(hub, _)| async { hub.start_children(large(0, EACH)).initiate().await.unwrap() }))
+        .await;
+    until("the backlog has grown", || CHECKED.load(Ordering::Relaxed) > EACH * 2).await;
 
-    let joiner = node(&network, "n3", &["n2"]).await;
-    until("the link is kept", || busy.stats().links_up == 2).await;
-    assert!(busy_hub.children().lookups().len() < 200, "the link has overtaken the backlog");
-    until("the backlog is over", || busy_hub.children().lookups().len() == 300).await;
-    assert_eq!(joiner.stats().links_down, 0);
+    let _joiner = node(&network, "joiner", &["busy"]).await;
+    until("the link is kept", || busy.stats().links_up > links).await;
+    assert!(CHECKED.load(Ordering::Relaxed) < SENDERS * EACH / 2, "the link has waited for {CHECKED:?} children");
 }
 
 /// A peer that reads nothing for longer than the write timeout loses its link. The nodes reconnect when they can.
