@@ -147,7 +147,8 @@ pub(crate) async fn kind_of(hub: &Hub, id: &ChildId, timeout: Duration) -> Resul
 pub(crate) async fn known(hub: &Hub, ids: &[ChildId]) {
     let come = async {
         for id in ids {
-            while hub.child(id).lookup().is_none() {
+            // The report of a running copy can overtake the child's start, which comes from another node.
+            while hub.child(id).lookup().is_none_or(|lookup| lookup.spec.is_none()) {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
