@@ -50,6 +50,7 @@ pub(crate) async fn checkup(State(node): State<NodeHandle>) -> Result<Json<Check
         addresses: up.map(|info| (info.member.node.to_string(), info.addr.to_string())).collect(),
         certificate: certificate.map(|it| CertificateRow { from_ms: unix_ms(it.start), until_ms: unix_ms(it.end) }),
         joins: checkup.joins,
+        join_addresses: checkup.join_addresses.iter().map(ToString::to_string).collect(),
         silent_address: checkup.silent_address.map(|addr| addr.to_string()),
         previous_cookie: checkup.has_previous_cookie,
         weak_cookie: checkup.has_weak_cookie,

@@ -180,8 +180,8 @@ pub(crate) fn hint(why: NotReady) -> &'static str {
         }
         NotReady::OtherStore => "give it the store of the others: the log names both",
         NotReady::Rejected => {
-            "its log names the address, and how the handshake fails there; to found a new cluster on purpose, start \
-             it once with `--set first_start=true` (`HubConfig::first_start`)"
+            "mend the cause that its log names, such as another cookie, a name in use or another service's port; only \
+             to found a new cluster on purpose, start it once with `--set first_start=true` (`HubConfig::first_start`)"
         }
         NotReady::Joining => "ask again soon; if it waits for a node that it has met, its log names the address",
         _ => why.search_hint().unwrap_or("ask again soon"),

@@ -18,6 +18,8 @@ pub struct Checkup {
     pub certificate: Option<Range<SystemTime>>,
     /// Whether the node is configured with at least one address at which to join a cluster.
     pub joins: bool,
+    /// The addresses at which the node joins a cluster, as configured.
+    pub join_addresses: Vec<Addr>,
     /// An address that has accepted a connection from this node in the last 20 s, and has sent nothing.
     pub silent_address: Option<Addr>,
     /// Whether the node also accepts the previous cookie (the cluster's secret), as it does while the secret is being

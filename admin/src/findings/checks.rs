@@ -277,6 +277,14 @@ fn process(node: &Report, checkup: &CheckupRow, about: &mut About<'_>) {
             format!("the node is alone, but {addr} accepts connections and sends nothing: a cluster may run there"),
             "check the node or proxy at that address, and that all nodes or none have --tls",
         );
+    } else if node.members.len() == 1 && !checkup.join_addresses.is_empty() {
+        // Finding `alone` (note): if a node has an address to join, and has met no other node
+        about.add(
+            Note,
+            "alone",
+            format!("the node has found no other node at {}", list(&checkup.join_addresses)),
+            "if a cluster runs, this node is outside it: make --join name the --listen address of a member",
+        );
     }
     if checkup.timeout_factor > CALM_FACTOR {
         let message = format!("the node is so busy that it notices failures {} times later", checkup.timeout_factor);

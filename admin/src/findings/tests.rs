@@ -324,6 +324,18 @@ fn a_lone_node_beside_a_silent_address_gets_a_warning() {
 }
 
 #[test]
+fn a_node_that_has_met_no_other_names_its_addresses_to_join() {
+    let changes = json!({
+        "members": [{"name": "n1", "boot": "1", "state": "up"}], "hub.nodes": ["n1"], "hub.quorum": null,
+        "checkup.join_addresses": ["10.0.0.2:7410"], "settings.effective.partition": "divergence",
+    });
+    let findings = check(&[node("n1", &changes)], &[], &[]);
+    assert_eq!(names(&findings), "note alone");
+    assert!(findings[0].message.ends_with("10.0.0.2:7410"), "{findings:#?}");
+    assert_rows(&[(json!({"checkup.join_addresses": ["10.0.0.2:7410"]}), "")]);
+}
+
+#[test]
 fn equal_findings_merge_and_errors_come_first() {
     let nodes = ["n1", "n2"].map(|name| node(name, &json!({"steering.paused": true})));
     let findings = check(&nodes, &[Silence::of_member("n4".to_owned())], &[]);

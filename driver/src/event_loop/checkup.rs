@@ -21,7 +21,8 @@ impl Driver {
         Checkup {
             clock: SystemTime::UNIX_EPOCH + Duration::from_millis(self.shared.runtime.wall_clock_ms()),
             certificate: self.dialler.certificate_validity(),
-            joins: self.has_seeds,
+            joins: !self.seeds.is_empty(),
+            join_addresses: self.seeds.clone(),
             silent_address: self.node.silent_address().cloned(),
             has_previous_cookie: self.dialler.has_previous_cookie(),
             has_weak_cookie: self.dialler.has_weak_cookie(),

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use litemap::LiteMap;
-use process_hub_core::id::{HubId, NodeId};
+use process_hub_core::id::{Addr, HubId, NodeId};
 use process_hub_core::{MemberState, Phase, Time};
 
 use crate::event_loop::Driver;
@@ -22,8 +22,6 @@ const NAMED: usize = 8;
 #[derive(Debug, Default)]
 pub(super) struct MissingPeers {
     pub(super) next: Time,
-    /// The addresses to join, as configured.
-    pub(super) seeds: Vec<String>,
     hubs: LiteMap<HubId, Peers>,
 }
 
@@ -47,11 +45,9 @@ impl Driver {
         for core in self.node.hubs() {
             let id = &core.config().id;
             let Some(layer) = self.children.hub(id).map(Layer::of) else { continue };
-            let seeds = &self.missing_peers.seeds;
+            let seeds = || self.seeds.iter().map(Addr::as_str);
             let saved = || match disk.and_then(|disk| Some((disk, disk.last_seeds(id)?))) {
-                Some((_, known)) if seeds.iter().all(|seed| known.lines().any(|line| line == seed.as_str())) => {
-                    Peers::Left
-                }
+                Some((_, known)) if seeds().all(|seed| known.lines().any(|line| line == seed)) => Peers::Left,
                 Some((disk, _)) => {
                     disk.set_last(id, None);
                     Peers::Awaited
@@ -66,7 +62,7 @@ impl Driver {
                 *peers = Peers::Left;
             }
             if let Some(disk) = disk.filter(|_| was_last != (*peers == Peers::Left)) {
-                disk.set_last(id, (!was_last).then(|| seeds.join("\n")));
+                disk.set_last(id, (!was_last).then(|| Vec::from_iter(seeds()).join("\n")));
             }
             let missing =
                 Vec::from_iter(core.remembered_nodes().filter(|it| *it != me).map(NodeId::as_str).take(NAMED));

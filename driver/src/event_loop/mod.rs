@@ -134,8 +134,8 @@ struct Driver {
     missing_peers: missing_peers::MissingPeers,
     settings_monitor: settings::SettingsMonitor,
     quorum_monitor: quorum::QuorumMonitor,
-    /// Whether the node has an address to join.
-    has_seeds: bool,
+    /// The addresses to join, as configured.
+    seeds: Vec<Addr>,
     /// Limits the rate of log lines about specs that this node cannot read.
     unreadable: crate::log_backoff::Trouble,
     declared_specs: metadata::DeclaredSpecs,
@@ -210,7 +210,7 @@ impl Driver {
             missing_peers: Default::default(),
             settings_monitor: settings::SettingsMonitor::default(),
             quorum_monitor: quorum::QuorumMonitor::default(),
-            has_seeds: false,
+            seeds: Vec::new(),
             unreadable: Default::default(),
             declared_specs: Default::default(),
         }

@@ -12,8 +12,7 @@ const LOG: &str = "process_hub::driver::name_conflict";
 impl Driver {
     /// Reports that the seeds (the addresses to join) are not resolved yet. Call this before any hub is opened.
     pub(super) fn begin_search(&mut self, seeds: &[Addr]) {
-        self.has_seeds = !seeds.is_empty();
-        self.missing_peers.seeds = seeds.iter().map(ToString::to_string).collect();
+        self.seeds = seeds.to_vec();
         for seed in seeds {
             self.search_event(self.now(), SearchEvent::LookingUp { seed: seed.clone() });
         }

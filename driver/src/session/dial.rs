@@ -84,6 +84,7 @@ pub(crate) async fn dial<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, addr
         Err(error) => Err(links.not_found(&addr, &error)),
     };
     if let Err(reason) = reached {
+        links.log_vacant_seed(&addr, reason);
         links.failed(&addr, reason).await;
     }
 }
@@ -330,6 +331,19 @@ impl<R: Runtime, T: Transport> Links<R, T> {
     /// How often the node looks for nodes to which it has no link.
     pub(super) fn search_period(&self) -> Duration {
         if self.is_searching() { RESOLVE_PERIOD_ALONE } else { RESOLVE_PERIOD }
+    }
+
+    /// Names an address to join at which a lone node finds no process. The first node of a cluster does so too, so the
+    /// line is no warning.
+    fn log_vacant_seed(&self, addr: &Addr, reason: NoLink) {
+        let why = match reason {
+            NoLink::Refused => "the host refuses connections to this port",
+            NoLink::Unreachable => "the host is not reached",
+            _ => return,
+        };
+        if self.seeds.contains(addr) && !self.addresses.has_link() && self.news(addr, why).is_some() {
+            tracing::info!(%addr, why, "no node is found at this address to join");
+        }
     }
 
     /// Records that a dial of `addr` has reached, at `at`, a node with the addresses `own`.

@@ -58,6 +58,7 @@ pub struct CheckupRow {
     pub certificate: Option<CertificateRow>,
     /// Whether the node has an address to join.
     pub joins: bool,
+    pub join_addresses: Vec<String>,
     /// An address that accepts the node's connections, and sends nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub silent_address: Option<String>,
