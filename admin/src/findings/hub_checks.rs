@@ -1,5 +1,7 @@
 //! The checks of one hub, as one node sees it.
 
+use std::collections::BTreeSet;
+
 use process_hub_core::MemberState;
 use process_hub_core::config::{Migration, Partition};
 
@@ -31,7 +33,7 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
         quorum(row, about);
     }
     if let Some(partition) = partition.as_ref().filter(|it| !(is_all_durable && matches!(it, Partition::Divergence))) {
-        partition_strategy(partition, row.nodes.len(), node.checkup.as_ref().is_some_and(|it| it.data_dir), about);
+        partition_strategy(partition, node, row, about);
     }
     // Programs have no state to hand over, and cannot start under hot swap.
     let mut labels = steering.iter().flat_map(|steering| steering.nodes.values()).flat_map(|node| &node.labels);
@@ -142,8 +144,13 @@ fn quorum(row: &HubRow, about: &mut About<'_>) {
     }
 }
 
-fn partition_strategy(partition: &Partition, nodes: usize, has_disk: bool, about: &mut About<'_>) {
-    let majority = format!("give all nodes --partition majority:{}, and restart them node by node", nodes.max(3));
+fn partition_strategy(partition: &Partition, node: &Report, row: &HubRow, about: &mut About<'_>) {
+    let (nodes, has_disk) = (row.nodes.len(), node.checkup.as_ref().is_some_and(|it| it.data_dir));
+    // The advised size must still fit when the missing nodes are back.
+    let down = node.members.iter().filter(|member| member.state == MemberState::Down).map(|member| &member.name);
+    let absent = row.quorum.iter().flat_map(|quorum| &quorum.absent);
+    let size = BTreeSet::from_iter(row.nodes.iter().chain(down).chain(absent)).len().max(3);
+    let majority = format!("give all nodes --partition majority:{size}, and restart them node by node");
     let admits_two = |quorum: u32| u64::from(quorum) * 2 <= nodes as u64;
     match *partition {
         Partition::Divergence if nodes > 1 => {

@@ -154,6 +154,17 @@ fn an_unreadable_record_is_kept_while_a_member_has_an_older_protocol() {
 }
 
 #[test]
+fn the_advised_majority_counts_missing_nodes() {
+    let changes = json!({
+        "settings.effective.partition": "dynamic:50", "hub.nodes": ["n1", "n2", "n4"], "members.2.state": "down",
+        "hub.quorum.absent": ["n3", "n5"],
+    });
+    let findings = check(&[node("n1", &changes)], &[], &[]);
+    let weak = findings.iter().find(|it| it.check == "weak_quorum").unwrap();
+    assert!(weak.remedy.contains("majority:5,"), "{weak:?}");
+}
+
+#[test]
 fn strategies_are_checked() {
     let partition = |text| json!({ "settings.effective.partition": text });
     let grown = |size, has_disk| json!({"hub.nodes": Vec::from_iter((1..=size).map(|n| format!("n{n}"))), "checkup.data_dir": has_disk});
