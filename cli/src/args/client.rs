@@ -166,7 +166,7 @@ pub(crate) struct StopArgs {
 pub(crate) struct CallArgs {
     /// The child
     pub(crate) id: String,
-    /// The message, as JSON, such as '{"add":3}'
+    /// The message, as JSON, such as '{"add":3}'; - reads standard input
     #[arg(value_name = "JSON", allow_hyphen_values = true)]
     pub(crate) message: String,
     /// How long to wait; a bare number is milliseconds

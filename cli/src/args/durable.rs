@@ -279,7 +279,7 @@ pub(crate) struct NewStore {
 pub(crate) struct DurableRequest {
     #[command(flatten)]
     pub(crate) child: DurableId,
-    /// The message or the question, as JSON, such as '{"add":3}' or '{"get":null}'
+    /// The message or the question, as JSON, such as '{"add":3}' or '{"get":null}'; - reads standard input
     #[arg(value_name = "JSON", allow_hyphen_values = true)]
     pub(crate) message: String,
     /// How long to keep trying; a bare number is milliseconds

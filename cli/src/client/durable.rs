@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::follow::print_events;
 use super::http::segment;
 use super::{
-    At, at, durable_data, durable_export, durable_messages, durable_retries, durable_search, given_json, if_served,
+    At, at, durable_data, durable_export, durable_messages, durable_retries, durable_search, given_message, if_served,
     print_json, selectors,
 };
 use crate::api::durable::{AdoptedRow, IdsRow, KeepKeysBody, KindsRow, MessagesRow, PendingRow, StoredRow};
@@ -96,7 +96,7 @@ pub(super) fn check_key(key: &str) -> Outcome {
 }
 
 fn ask(request: &DurableRequest, verb: &str, key: Option<&str>) -> Outcome {
-    let message = given_json("the message", &request.message)?;
+    let message = given_message(&request.message)?;
     key.map_or(Ok(()), check_key)?;
     let mut hub = at(&request.child.at)?;
     hub.client = hub.client.with_idempotency_key(key);

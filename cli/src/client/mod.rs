@@ -246,12 +246,22 @@ fn with_tag(hub: &At, tag: &str) -> Outcome<Vec<String>> {
 
 /// Runs `process-hub call`: sends a message to a child and prints the reply.
 pub(crate) fn call(args: &CallArgs) -> Outcome {
-    let message = given_json("the message", &args.message)?;
+    let message = given_message(&args.message)?;
     let hub = at(&args.at)?;
     let path = format!("/children/{}/call?timeout_ms={}", segment(&args.id), args.timeout);
     let answer: Value = hub.post(&path, &message, Duration::from_millis(args.timeout))?;
     line(answer);
     Ok(())
+}
+
+/// The message of a call. `-` stands for standard input, since the system limits the size of an argument.
+fn given_message(argument: &str) -> Outcome<Value> {
+    if argument != "-" {
+        return given_json("the message", argument);
+    }
+    let text = input::read(argument.as_ref())
+        .map_err(|problem| Failure::usage(format!("cannot read standard input: {problem}")))?;
+    given_json("standard input", &text).map_err(|failure| failure.hint("pipe in one JSON value, such as {\"add\":3}"))
 }
 
 fn given_json(what: &str, text: &str) -> Outcome<Value> {

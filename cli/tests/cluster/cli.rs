@@ -92,6 +92,27 @@ fn disable_logging_hides_failed_starts() {
 }
 
 #[test]
+fn a_call_reads_a_large_message_from_standard_input() {
+    let [node] = cluster(["n1"]);
+    assert_eq!(client(&node, &["start", "e1", "--kind", "echo"]).0, 0);
+    let dir = tempfile::tempdir().unwrap();
+    let call = |text: &str| {
+        let path = dir.path().join("message.json");
+        std::fs::write(&path, text).unwrap();
+        run_with(&["call", "e1", "-", "--timeout", "60s", "--admin", &node.admin], |command| {
+            command.stdin(std::fs::File::open(&path).unwrap());
+        })
+    };
+    let message = json!({"text": "x".repeat(200_000)});
+    let echoed = call(&format!("\u{feff}{message}\r\n"));
+    assert!(echoed.status.success(), "{}", String::from_utf8_lossy(&echoed.stderr));
+    assert!(json_of(&String::from_utf8_lossy(&echoed.stdout)) == message);
+    let empty = call("");
+    assert_eq!(empty.status.code(), Some(2));
+    assert!(String::from_utf8_lossy(&empty.stderr).contains("standard input is not JSON"));
+}
+
+#[test]
 fn exit_status_identifies_the_failure() {
     let node = Node::start("n1", &["--hub", "one", "--hub", "two"]);
     let ends = |args: &[&str], status: i32, words: &str| {
