@@ -196,6 +196,6 @@ pub(crate) fn unknown_child(hub: &Hub, id: &ChildId) -> ApiError {
     } else {
         "start it first"
     };
-    // Error `unknown_child` (404): this node has no such child
+    // Error `unknown_child` (404): the hub has no child with this id
     ApiError::not_found("unknown_child", format!("hub `{}` has no child `{id}`", hub.id()), hint)
 }
