@@ -242,6 +242,7 @@ impl Layer {
         let is_set = |is_set: bool| or_unset(is_set.then(|| "set".to_owned()));
         let mut options = BTreeMap::from([
             ("kinds".to_owned(), shared.kinds.known()),
+            ("barrier_timeout".to_owned(), format!("{:?}", self.0.config().barrier_timeout)),
             ("startup_nodes".to_owned(), shared.startup_nodes.to_string()),
             ("HubBuilder::distribution".to_owned(), is_set(shared.distributor.is_some())),
         ]);

@@ -195,6 +195,22 @@ async fn serve(flags: &str) {
 }
 
 #[test]
+fn a_wrong_port_to_join_is_named() {
+    let node = Node::start("n1", &["--join", "127.0.0.1:1"]);
+    node.logs(&["INFO", "no node is found at this address to join", "127.0.0.1:1", "refuses"]);
+    node.ready();
+    says(&node, &["doctor"], "has found no other node at 127.0.0.1:1");
+}
+
+#[test]
+fn unequal_barrier_timeouts_are_reported() {
+    let n1 = Node::start("n1", &[]);
+    let n2 = Node::start("n2", &["--join", &n1.listen, "--set", "barrier_timeout=20s"]);
+    meet(&[&n1, &n2]);
+    doctor_says(&n1, &["warning options_differ", "barrier_timeout: 20s on n2; 5s on n1"]);
+}
+
+#[test]
 fn hanging_children_full_mailboxes_and_unequal_options_are_reported() {
     if let Ok(flags) = std::env::var("NODE_FLAGS") {
         tokio::runtime::Runtime::new().unwrap().block_on(serve(&flags));

@@ -40,7 +40,7 @@ use std::time::Duration;
 
 use process_hub_core::config::{HubOptions, limits};
 use process_hub_core::driver::{ChildEvent, Effects, Input, QueuedMessage, Reply, Request};
-use process_hub_core::id::{HubId, RequestId};
+use process_hub_core::id::{Addr, HubId, RequestId};
 use process_hub_core::{Node, Time};
 use tokio::sync::{mpsc, oneshot};
 
