@@ -35,24 +35,24 @@ pub struct StartedChild {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum HookEvent {
-    /// A member is about to enter the view (the hub's current set of members).
+    /// A member is about to own children, because that member joins or is undrained.
     PreNodeJoin {
         /// The member.
         node: Member,
     },
-    /// A member has entered the view (the hub's current set of members), and the resulting moves of children have been
-    /// planned.
+    /// A member has begun to own children, because that member has joined or was undrained. The resulting moves of
+    /// children have been planned.
     PostNodeJoin {
         /// The member.
         node: Member,
     },
-    /// A member is about to leave the view (the hub's current set of members).
+    /// A member is about to stop owning children, because that member leaves, is lost or drains.
     PreNodeLeave {
         /// The member.
         node: Member,
     },
-    /// A member has left the view (the hub's current set of members), and the resulting moves of children have been
-    /// planned.
+    /// A member has stopped owning children, because that member leaves, is lost or drains. The resulting moves of
+    /// children have been planned.
     PostNodeLeave {
         /// The member.
         node: Member,
