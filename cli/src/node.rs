@@ -264,6 +264,9 @@ async fn start_children(node: NodeHandle, hub: Hub, manifest: Manifest, limit: O
                     }
                 }
             }
+            Err(driver::StartError::Closed(_)) => {
+                return tracing::info!(hub = %hub.id(), "the node stops before all of the manifest's children run");
+            }
             Err(error) => {
                 failed += batch.len();
                 tracing::error!(%error, "a batch of the manifest was refused");
