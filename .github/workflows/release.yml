@@ -34,7 +34,8 @@ jobs:
       - run: .ci/licenses licenses
       - run: >-
           tar -czf "process-hub-$GITHUB_REF_NAME-$(rustc --print host-tuple).tar.gz"
-          README.md LICENSE-APACHE LICENSE-MIT licenses -C target/release process-hub
+          README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md docs deploy
+          LICENSE-APACHE LICENSE-MIT licenses -C target/release process-hub
       - uses: actions/upload-artifact@v7
         with:
           name: binary-${{ matrix.runner }}
