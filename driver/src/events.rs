@@ -47,6 +47,10 @@ pub struct Events {
     wake_up: Option<Pending<(), Closed>>,
 }
 
+// The boxed future would take these away. That future is this crate's own, and only waits for a channel.
+impl std::panic::UnwindSafe for Events {}
+impl std::panic::RefUnwindSafe for Events {}
+
 impl Events {
     pub(crate) fn new(
         events: broadcast::Receiver<HubEvent>,
