@@ -4,6 +4,8 @@
 
 #![forbid(unsafe_code)]
 
+mod leaving;
+
 use std::process::{ExitCode, Termination};
 
 use promise_4e9edfe::Program;
