@@ -30,12 +30,6 @@ pub enum Event<'a> {
     Failed { operation: u64, may_have_been_handled: bool },
     /// A lookup on `node` shows this start as declared, or none.
     Listed { node: &'a NodeId, start: Option<u64> },
-    /// The start that `node` has just listed has this metadata.
-    ListedMetadata { node: &'a NodeId, metadata: &'a Metadata },
-    /// A caller requests a change of metadata. The test sets no value twice, and stays within the limits.
-    Change { node: &'a NodeId, request: u64, change: &'a MetadataChange },
-    /// The caller of a change of metadata has its answer.
-    Changed { node: &'a NodeId, request: u64, outcome: Outcome },
     /// An instance begins to start.
     Began { instance: &'a Pid, start: u64 },
     /// An instance gets a token with which it is to be active.
@@ -58,6 +52,12 @@ pub enum Event<'a> {
     Monitor { node: &'a NodeId, request: u64, instance: &'a Pid },
     /// A monitor has its answer. `reason` is `None` if the monitor was refused or cancelled.
     Reported { node: &'a NodeId, request: u64, reason: Option<&'a EndReason> },
+    /// The start that `node` has just listed has this metadata.
+    ListedMetadata { node: &'a NodeId, metadata: &'a Metadata },
+    /// A caller requests a change of metadata. The test sets no value twice, and stays within the limits.
+    Change { node: &'a NodeId, request: u64, change: &'a MetadataChange },
+    /// The caller of a change of metadata has its answer.
+    Changed { node: &'a NodeId, request: u64, outcome: Outcome },
 }
 
 /// The answer to a start or a stop, for one child.
