@@ -316,7 +316,7 @@ impl Run {
         self.stage = Stage::Convergence;
         let Some(core) = self.heal() else { return };
         let healed = self.world.now;
-        let bound = self.converges_within(&core);
+        let bound = self.converges_within(&core) + self.search_after_loss(&core);
         self.bound = bound;
         self.converged_after = self.converge(&core, bound);
         if self.is_over() {
@@ -345,6 +345,12 @@ impl Run {
         }
         let core = self.join(core);
         self.trial(&core);
+    }
+
+    /// Joiners that lose a link search for another 20 s, and finish their round of 3 s, before they found a cluster.
+    fn search_after_loss(&self, core: &[HostId]) -> u64 {
+        let are_joining = core.iter().all(|host| self.world.watch.truth.joins(*host));
+        if are_joining && core.len() < self.world.hosts.len() { 23 * crate::base::SECOND } else { 0 }
     }
 
     /// Waits up to `bound` for `core` to agree, then runs the convergence checks. Returns the time that convergence
