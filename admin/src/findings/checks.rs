@@ -169,7 +169,8 @@ fn options(nodes: &[Report], findings: &mut Findings) {
             let (level, check, remedy) = match name.as_str() {
                 // Finding `kinds_differ` (note): if the nodes of a hub have different kinds
                 "kinds" => (Note, "kinds_differ", "let ordinary children require a label of the nodes with their kind"),
-                // Finding `options_differ` (warning): if the nodes of a hub differ in a builder option or in `barrier_timeout`
+                // Finding `options_differ` (warning): if the nodes of a hub differ in a builder option or in
+                //   `barrier_timeout`
                 _ => (Warning, "options_differ", "give all nodes the same value"),
             };
             let message = format!("the nodes differ in {name}: {}", describe(&values));
