@@ -6,7 +6,7 @@ use axum::{Json, Router};
 use driver::NodeHandle;
 use process_hub_durable::{Durables, Limits, Rate};
 
-use crate::body::Sent;
+use crate::body::LimitedJson;
 use crate::durable::{Answer, durables, failed};
 use crate::handler::{get, post};
 use crate::shared::api::activities::{ActivitiesRow, LimitsBody};
@@ -28,7 +28,7 @@ async fn list(State(node): State<NodeHandle>, path: Result<Path<String>, PathRej
 async fn change(
     State(node): State<NodeHandle>,
     path: Result<Path<(String, String)>, PathRejection>,
-    body: Sent<LimitsBody>,
+    body: LimitedJson<LimitsBody>,
 ) -> Answer<ActivitiesRow> {
     let (Path((name, activity)), LimitsBody { per_hour, concurrency, paused, reset }) = (path?, body.0);
     let durables = durables(&node, &name)?;

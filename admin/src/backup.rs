@@ -13,7 +13,7 @@ use process_hub_durable::{DurableError, ErrorKind};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::body::{Batch, Sent};
+use crate::body::{Batch, LimitedJson};
 use crate::durable::{Answer, KindPath, durables, failed, ok};
 use crate::error::ApiError;
 use crate::events::Streams;
@@ -77,11 +77,11 @@ async fn maintenance(State(node): State<NodeHandle>, path: HubPath) -> Answer<Ma
     Ok(Json(MaintenanceRow { reason: durables(&node, &path?.0)?.maintenance().map(Reason::from) }))
 }
 
-async fn finish_attempts(State(node): State<NodeHandle>, path: HubPath, _: Sent<Value>) -> Answer<Value> {
+async fn finish_attempts(State(node): State<NodeHandle>, path: HubPath, _: LimitedJson<Value>) -> Answer<Value> {
     durables(&node, &path?.0)?.finish_attempts().await.map(ok).map_err(failed)
 }
 
-async fn begin(State(node): State<NodeHandle>, path: HubPath, body: Sent<BeginBody>) -> Answer<PauseRow> {
+async fn begin(State(node): State<NodeHandle>, path: HubPath, body: LimitedJson<BeginBody>) -> Answer<PauseRow> {
     let pause = durables(&node, &path?.0)?.begin_maintenance(body.0.purpose.into()).await.map_err(failed)?;
     Ok(Json(PauseRow {
         token: pause.token,
@@ -92,11 +92,11 @@ async fn begin(State(node): State<NodeHandle>, path: HubPath, body: Sent<BeginBo
     }))
 }
 
-async fn hold(State(node): State<NodeHandle>, path: HubPath, body: Sent<HoldBody>) -> Answer<Value> {
+async fn hold(State(node): State<NodeHandle>, path: HubPath, body: LimitedJson<HoldBody>) -> Answer<Value> {
     durables(&node, &path?.0)?.hold_maintenance(body.0.token, body.0.reason.into()).await.map(ok).map_err(failed)
 }
 
-async fn end(State(node): State<NodeHandle>, path: HubPath, body: Sent<EndBody>) -> Answer<Value> {
+async fn end(State(node): State<NodeHandle>, path: HubPath, body: LimitedJson<EndBody>) -> Answer<Value> {
     durables(&node, &path?.0)?.end_maintenance(body.0.token).await.map(ok).map_err(failed)
 }
 
@@ -114,7 +114,8 @@ async fn export(
     page: Result<Query<Page>, QueryRejection>,
 ) -> Answer<ExportRow> {
     let (Path((name, kind)), Query(page)) = (path?, page?);
-    let malformed = |_| ApiError::bad("malformed_request", "`after` is no place in an export", "give a page's `next`");
+    let malformed =
+        |_| ApiError::bad_request("malformed_request", "`after` is no place in an export", "give a page's `next`");
     let after = page.after.map(|after| BASE64URL_NOPAD.decode(after.as_bytes())).transpose().map_err(malformed)?;
     let archive = archive(&node, &name).map(|it| if page.events { it.with_events() } else { it })?;
     archive.export(&kind, after.as_deref()).await.map(|page| Json(export_row(&page))).map_err(failed)
@@ -135,7 +136,11 @@ async fn kinds(State(node): State<NodeHandle>, path: HubPath) -> Answer<ArchiveR
     Ok(Json(ArchiveRow { kinds, store: archive.identity().map(|identity| identity.to_string()), settings }))
 }
 
-async fn add_settings(State(node): State<NodeHandle>, path: HubPath, body: Sent<OperatorSettings>) -> Answer<Value> {
+async fn add_settings(
+    State(node): State<NodeHandle>,
+    path: HubPath,
+    body: LimitedJson<OperatorSettings>,
+) -> Answer<Value> {
     archive(&node, &path?.0)?.add_settings(&body.0).await.map(ok).map_err(failed)
 }
 
@@ -170,10 +175,10 @@ async fn erase(State(node): State<NodeHandle>, path: KindPath, body: Batch<Erase
     archive(&node, &name)?.erase(&kind, &ids).await.map(ok).map_err(failed)
 }
 
-async fn retire(State(node): State<NodeHandle>, path: KindPath, body: Sent<RetireBody>) -> Answer<RetiredRow> {
+async fn retire(State(node): State<NodeHandle>, path: KindPath, body: LimitedJson<RetireBody>) -> Answer<RetiredRow> {
     let Path((name, kind)) = path?;
     let refused = |error: DurableError| match error.kind() {
-        ErrorKind::Invalid => ApiError::worded(StatusCode::CONFLICT, "refused", &error),
+        ErrorKind::Invalid => ApiError::from_text(StatusCode::CONFLICT, "refused", &error),
         _ => failed(error),
     };
     let after = body.0.after.as_deref().map(child_id).transpose()?;

@@ -15,21 +15,21 @@ use crate::shared::api::{LARGEST_BODY, LARGEST_PARSED, LARGEST_PARSED_VALUE};
 use crate::shared::{exact, size, text};
 
 /// An extractor for a JSON request body of at most `BYTES` bytes, which takes at most `PARSED` bytes once parsed.
-pub(crate) struct Sent<T, const BYTES: usize = { 1 << 20 }, const PARSED: usize = { 16 << 20 }>(pub(crate) T);
+pub(crate) struct LimitedJson<T, const BYTES: usize = { 1 << 20 }, const PARSED: usize = { 16 << 20 }>(pub(crate) T);
 
 /// A body that lists children.
-pub(crate) type Batch<T> = Sent<T, LARGEST_BODY, LARGEST_PARSED>;
+pub(crate) type Batch<T> = LimitedJson<T, LARGEST_BODY, LARGEST_PARSED>;
 
 /// A request body with a message to a child. The size limit is a multiple of `limits::PAYLOAD`, because the JSON may be
 /// many times as long as the encoded message.
-pub(crate) type Message = Sent<serde_json::Value, { 16 * limits::PAYLOAD }, LARGEST_PARSED_VALUE>;
+pub(crate) type Message = LimitedJson<serde_json::Value, { 16 * limits::PAYLOAD }, LARGEST_PARSED_VALUE>;
 
 fn too_large(code: &'static str, message: String) -> ApiError {
     ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, code, message, "send less in one request; nothing was done")
 }
 
 impl<T: DeserializeOwned, S: Send + Sync, const BYTES: usize, const PARSED: usize> FromRequest<S>
-    for Sent<T, BYTES, PARSED>
+    for LimitedJson<T, BYTES, PARSED>
 {
     type Rejection = ApiError;
 
@@ -54,7 +54,7 @@ async fn read(mut request: Request, most_bytes: usize, most_parsed: usize) -> Re
     let bytes = Bytes::from_request(Request::from_parts(parts.clone(), body), &()).await;
     let bytes = bytes.map_err(|rejection| ApiError::from(JsonRejection::from(rejection)))?;
     let text = text::decode(&bytes)
-        .map_err(|problem| ApiError::bad("malformed_json", format!("the body is not JSON: {problem}"), ""))?;
+        .map_err(|problem| ApiError::bad_request("malformed_json", format!("the body is not JSON: {problem}"), ""))?;
     let parsed = size::in_memory(text);
     if parsed > most_parsed {
         let (parsed, most) = (parsed.div_ceil(1 << 20), most_parsed >> 20);
@@ -64,7 +64,11 @@ async fn read(mut request: Request, most_bytes: usize, most_parsed: usize) -> Re
     }
     if let Some(number) = exact::beyond_64_bits(text) {
         // Error `inexact_number` (400): a number would lose digits; send it as text
-        return Err(ApiError::bad("inexact_number", exact::problem(number), "send it as text; nothing was done"));
+        return Err(ApiError::bad_request(
+            "inexact_number",
+            exact::problem(number),
+            "send it as text; nothing was done",
+        ));
     }
     // Axum checks the content type only while it extracts a body, so give axum a trivial one.
     let Json(()) = Json::from_request(Request::from_parts(parts, Body::from("null")), &()).await?;

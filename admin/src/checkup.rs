@@ -18,8 +18,8 @@ use crate::traffic::Sum;
 use crate::{listing, probe, read, steer, write};
 
 /// The recent calls of a quiet kind reach back until there are enough, or for two minutes.
-const ENOUGH_CALLS: u64 = 10;
-const MOST_PERIODS: usize = 24;
+const MIN_RECENT_CALLS: u64 = 10;
+const MAX_PERIODS: usize = 24;
 const SHARDS_PER_KIND: usize = 256;
 
 pub(crate) async fn report(node: &NodeHandle) -> Result<Report, ApiError> {
@@ -138,8 +138,8 @@ fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
 
 fn recent(traffic: Traffic) -> RecentCalls {
     let sum = |periods| Sum::from_iter(traffic.periods.iter().take(periods));
-    let enough = (Traffic::RECENT..MOST_PERIODS).find(|periods| sum(*periods).calls >= ENOUGH_CALLS);
-    let Sum { calls, errors, .. } = sum(enough.unwrap_or(MOST_PERIODS));
+    let enough = (Traffic::RECENT..MAX_PERIODS).find(|periods| sum(*periods).calls >= MIN_RECENT_CALLS);
+    let Sum { calls, errors, .. } = sum(enough.unwrap_or(MAX_PERIODS));
     RecentCalls { calls, errors, last_error: traffic.last_error }
 }
 

@@ -27,18 +27,18 @@ use tokio_io_timeout::TimeoutStream;
 use tower_http::timeout::{DeadlineBody, TimeoutBody};
 
 use crate::departure::Client;
-use crate::places::{Lobby, Visitor};
+use crate::places::{Lobby, OpenConnection};
 use crate::shared::api::{ErrorBody, ErrorRow};
 
 /// The timeout for a client's first request, and for a stalled request body or response.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a connection may be idle between requests. This is longer than clients and proxies keep idle connections
 /// (Go 90 s, nginx 60 s), because a request that is sent just as the server closes is lost.
-pub(crate) const IDLE: Duration = Duration::from_secs(120);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 /// The total time allowed for a request body, even if the client keeps sending.
 const BODY_DEADLINE: Duration = Duration::from_secs(120);
 /// The delay after a failed `accept`: a shortage of descriptors or memory takes time to pass.
-const RETRY: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 pub(crate) trait Duplex: AsyncRead + AsyncWrite + Send {}
 impl<T: AsyncRead + AsyncWrite + Send> Duplex for T {}
@@ -51,13 +51,13 @@ pub(crate) type Handshake = Arc<dyn Fn(Io, SocketAddr) -> BoxFuture<'static, io:
 #[derive(Clone)]
 pub(crate) struct Protocol {
     pub(crate) handshake: Option<Handshake>,
-    pub(crate) longest_head: Option<usize>,
+    pub(crate) max_head_bytes: Option<usize>,
     pub(crate) idle: Duration,
 }
 
 impl Default for Protocol {
     fn default() -> Self {
-        Self { handshake: None, longest_head: None, idle: IDLE }
+        Self { handshake: None, max_head_bytes: None, idle: IDLE_TIMEOUT }
     }
 }
 
@@ -76,11 +76,11 @@ pub(crate) async fn serve(
             visitor = accept(&listener, &mut lobby) => visitor,
             () = &mut stopped => break,
         };
-        let visit = visit(stream, router.clone(), visitor.clone(), protocol.clone(), visits.watcher());
+        let visit = serve_connection(stream, router.clone(), visitor.clone(), protocol.clone(), visits.watcher());
         tokio::spawn(async move {
             tokio::select! {
                 () = visit => {}
-                () = visitor.dismissed() => {}
+                () = visitor.evicted() => {}
             }
         });
     }
@@ -89,7 +89,13 @@ pub(crate) async fn serve(
 }
 
 /// Serves one connection.
-async fn visit(stream: TcpStream, router: Router, visitor: Arc<Visitor>, protocol: Protocol, shutdown: Watcher) {
+async fn serve_connection(
+    stream: TcpStream,
+    router: Router,
+    visitor: Arc<OpenConnection>,
+    protocol: Protocol,
+    shutdown: Watcher,
+) {
     let (client, socket) = Client::of(stream);
     let mut socket = TimeoutStream::new(socket);
     socket.set_write_timeout(Some(CLIENT_TIMEOUT));
@@ -101,7 +107,7 @@ async fn visit(stream: TcpStream, router: Router, visitor: Arc<Visitor>, protoco
         socket = encrypted;
     }
     if SystemTime::now() < SystemTime::UNIX_EPOCH {
-        let _ = timeout(CLIENT_TIMEOUT, Box::pin(without_a_clock(socket))).await;
+        let _ = timeout(CLIENT_TIMEOUT, Box::pin(reject_for_unset_clock(socket))).await;
         return;
     }
     let (router, has_asked) = (TowerToHyperService::new(router), AtomicBool::new(false));
@@ -112,7 +118,7 @@ async fn visit(stream: TcpStream, router: Router, visitor: Arc<Visitor>, protoco
         let (handler, client, visitor) = (router.call(request), client.clone(), visitor.clone());
         async move {
             // The first bytes of an encrypted answer are not known, so they cannot be sent early.
-            let answer = if is_plain { client.waits_for(handler).await } else { handler.await };
+            let answer = if is_plain { client.run_handler(handler).await } else { handler.await };
             answer.map(|mut answer| {
                 if !visitor.stays_open() {
                     answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -125,7 +131,7 @@ async fn visit(stream: TcpStream, router: Router, visitor: Arc<Visitor>, protoco
     // Allow half-closed connections: a client may close its sending side after its request and still wait for the
     // answer.
     http.timer(TokioTimer::new()).header_read_timeout(protocol.idle).half_close(true);
-    if let Some(bytes) = protocol.longest_head {
+    if let Some(bytes) = protocol.max_head_bytes {
         http.max_buf_size(bytes);
     }
     let mut served = pin!(shutdown.watch(http.serve_connection(TokioIo::new(socket), service)));
@@ -141,13 +147,13 @@ async fn visit(stream: TcpStream, router: Router, visitor: Arc<Visitor>, protoco
         ended = served => if let Err(error) = ended {
             tracing::debug!(error = error.to_string(), "an admin API connection timed out or was closed");
         },
-        () = client.gone() => tracing::debug!("a client of the admin API has gone: its request is cancelled"),
+        () = client.disconnected() => tracing::debug!("a client of the admin API has gone: its request is cancelled"),
     }
 }
 
 /// Answers one request with 503 while the clock is before 1970, as on a machine that has not synchronized its time yet.
 /// hyper cannot format such a time for the `Date` header.
-async fn without_a_clock(mut client: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
+async fn reject_for_unset_clock(mut client: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
     let error = ErrorRow {
         // Error `no_clock` (503): the machine's clock is before 1970
         code: "no_clock".to_owned(),
@@ -169,7 +175,7 @@ pub(crate) async fn limit_body_time(request: Request, next: Next) -> Response {
         .await
 }
 
-async fn accept(listener: &TcpListener, lobby: &mut Lobby) -> (TcpStream, Arc<Visitor>) {
+async fn accept(listener: &TcpListener, lobby: &mut Lobby) -> (TcpStream, Arc<OpenConnection>) {
     loop {
         match listener.accept().await {
             Ok((stream, from)) => {
@@ -180,7 +186,7 @@ async fn accept(listener: &TcpListener, lobby: &mut Lobby) -> (TcpStream, Arc<Vi
             }
             Err(error) => {
                 tracing::debug!(error = error.to_string(), "a client of the admin API could not be accepted");
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
@@ -197,19 +203,19 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::places::take_place;
+    use crate::places::acquire_slot;
 
-    const ASKS: &str = "GET /hi HTTP/1.1\r\nhost: here\r\n\r\n";
+    const REQUEST: &str = "GET /hi HTTP/1.1\r\nhost: here\r\n\r\n";
 
     /// Serves `router`, `/hi` and `/v1/health`. Apart from probes, only one connection is served at a time (see the
     /// module `places`).
-    async fn serving(router: Router) -> SocketAddr {
+    async fn start_server(router: Router) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
         let router = router.route("/hi", get(|| async { "hi" })).route("/v1/health", get(|| async { "ok" }));
         tokio::spawn(serve(
             listener,
-            router.layer(from_fn(take_place)),
+            router.layer(from_fn(acquire_slot)),
             Lobby::new(4, 1),
             Protocol::default(),
             std::future::pending(),
@@ -218,29 +224,29 @@ mod tests {
     }
 
     /// Connects and sends a request for `path`.
-    async fn asking(addr: SocketAddr, path: &str) -> TcpStream {
+    async fn send_request(addr: SocketAddr, path: &str) -> TcpStream {
         let mut client = TcpStream::connect(addr).await.unwrap();
-        client.write_all(ASKS.replace("GET /hi", &format!("GET {path}")).as_bytes()).await.unwrap();
+        client.write_all(REQUEST.replace("GET /hi", &format!("GET {path}")).as_bytes()).await.unwrap();
         client
     }
 
-    /// Sends `says` and returns everything that the server writes until it closes the connection.
-    async fn told(addr: SocketAddr, says: &str) -> String {
+    /// Sends `request` and returns everything that the server writes until it closes the connection.
+    async fn exchange(addr: SocketAddr, request: &str) -> String {
         let mut client = TcpStream::connect(addr).await.unwrap();
-        client.write_all(says.as_bytes()).await.unwrap();
-        let mut told = String::new();
-        client.read_to_string(&mut told).await.unwrap();
-        told
+        client.write_all(request.as_bytes()).await.unwrap();
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.unwrap();
+        response
     }
 
     #[tokio::test(start_paused = true)]
-    async fn clients_wait_for_a_place_and_probes_do_not() {
-        let addr = serving(Router::new()).await;
-        let mut first = asking(addr, "/hi").await;
+    async fn clients_wait_for_a_slot_and_probes_do_not() {
+        let addr = start_server(Router::new()).await;
+        let mut first = send_request(addr, "/hi").await;
         first.read_u8().await.unwrap();
-        let mut next = tokio::spawn(async move { told(addr, ASKS).await });
+        let mut next = tokio::spawn(async move { exchange(addr, REQUEST).await });
         assert!(timeout(CLIENT_TIMEOUT / 2, &mut next).await.is_err());
-        let probed = told(addr, &ASKS.replace("GET /hi", "GET /v1/health")).await;
+        let probed = exchange(addr, &REQUEST.replace("GET /hi", "GET /v1/health")).await;
         assert!(probed.contains("connection: close") && probed.ends_with("ok") && !next.is_finished(), "{probed}");
         drop(first);
         assert!(next.await.unwrap().ends_with("hi"));
@@ -250,24 +256,26 @@ mod tests {
     /// before any token check.
     #[tokio::test(start_paused = true)]
     async fn idle_connections_time_out() {
-        let addr = serving(Router::new()).await;
-        for (says, is_told, after) in [("", "", CLIENT_TIMEOUT), ("G", "", CLIENT_TIMEOUT), (ASKS, "hi", IDLE)] {
+        let addr = start_server(Router::new()).await;
+        for (request, expected_end, after) in
+            [("", "", CLIENT_TIMEOUT), ("G", "", CLIENT_TIMEOUT), (REQUEST, "hi", IDLE_TIMEOUT)]
+        {
             let began = Instant::now();
-            assert!(told(addr, says).await.ends_with(is_told));
-            assert!((after..after + CLIENT_TIMEOUT).contains(&began.elapsed()), "{says:?}: {:?}", began.elapsed());
+            assert!(exchange(addr, request).await.ends_with(expected_end));
+            assert!((after..after + CLIENT_TIMEOUT).contains(&began.elapsed()), "{request:?}: {:?}", began.elapsed());
         }
     }
 
     #[tokio::test(start_paused = true)]
     async fn briefly_idle_connections_stay_open() {
-        let addr = serving(Router::new()).await;
+        let addr = start_server(Router::new()).await;
         let mut client = TcpStream::connect(addr).await.unwrap();
         for _ in 0..3 {
-            client.write_all(ASKS.as_bytes()).await.unwrap();
-            let mut told = [0; 1_024];
+            client.write_all(REQUEST.as_bytes()).await.unwrap();
+            let mut response = [0; 1_024];
             let mut length = 0;
-            while !told[..length].ends_with(b"hi") {
-                let read = client.read(&mut told[length..]).await.unwrap();
+            while !response[..length].ends_with(b"hi") {
+                let read = client.read(&mut response[length..]).await.unwrap();
                 assert_ne!(read, 0, "the connection was closed");
                 length += read;
             }
@@ -282,36 +290,39 @@ mod tests {
             tokio::time::sleep(Duration::from_secs(seconds)).await;
             "done"
         };
-        let addr = serving(Router::new().route("/{seconds}", get(slow))).await;
+        let addr = start_server(Router::new().route("/{seconds}", get(slow))).await;
         for path in ["/0", "/2", "/600"] {
-            let mut client = asking(addr, path).await;
-            client.write_all(ASKS.replace("GET /hi", "GET /20").as_bytes()).await.unwrap();
+            let mut client = send_request(addr, path).await;
+            client.write_all(REQUEST.replace("GET /hi", "GET /20").as_bytes()).await.unwrap();
             client.shutdown().await.unwrap();
-            let mut told = String::new();
-            client.read_to_string(&mut told).await.unwrap();
-            let answers = Vec::from_iter(told.split_terminator("done"));
-            assert!(answers.len() == 2 && answers.iter().all(|it| it.starts_with("HTTP/1.1 200 OK\r\n")), "{told:?}");
+            let mut response = String::new();
+            client.read_to_string(&mut response).await.unwrap();
+            let answers = Vec::from_iter(response.split_terminator("done"));
+            assert!(
+                answers.len() == 2 && answers.iter().all(|it| it.starts_with("HTTP/1.1 200 OK\r\n")),
+                "{response:?}"
+            );
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn departed_clients_lose_their_place() {
-        let addr = serving(Router::new().route("/never", get(std::future::pending::<()>))).await;
-        let client = asking(addr, "/never").await;
+    async fn disconnected_clients_free_their_slot() {
+        let addr = start_server(Router::new().route("/never", get(std::future::pending::<()>))).await;
+        let client = send_request(addr, "/never").await;
         tokio::time::sleep(Duration::from_secs(1)).await;
         drop(client);
-        let once = ASKS.replace("here", "here\r\nconnection: close");
-        assert!(timeout(CLIENT_TIMEOUT, told(addr, &once)).await.unwrap().ends_with("hi"));
+        let once = REQUEST.replace("here", "here\r\nconnection: close");
+        assert!(timeout(CLIENT_TIMEOUT, exchange(addr, &once)).await.unwrap().ends_with("hi"));
     }
 
     #[tokio::test]
     async fn unset_clock_gives_503() {
         let (mut client, server) = tokio::io::duplex(1 << 10);
-        client.write_all(ASKS.as_bytes()).await.unwrap();
-        without_a_clock(server).await.unwrap();
-        let mut told = String::new();
-        client.read_to_string(&mut told).await.unwrap();
-        let (head, body) = told.split_once("\r\n\r\n").unwrap();
+        client.write_all(REQUEST.as_bytes()).await.unwrap();
+        reject_for_unset_clock(server).await.unwrap();
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.unwrap();
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
         assert!(head.starts_with("HTTP/1.1 503 ") && head.ends_with(&format!("content-length: {}", body.len())));
         assert_eq!(serde_json::from_str::<serde_json::Value>(body).unwrap()["error"]["code"], "no_clock");
     }
@@ -320,11 +331,11 @@ mod tests {
     /// forever.
     #[tokio::test(start_paused = true)]
     async fn stalled_readers_are_disconnected() {
-        let addr = serving(Router::new().route("/all", get(|| async { vec![7; 64 << 20] }))).await;
-        let mut idle = asking(addr, "/all").await;
+        let addr = start_server(Router::new().route("/all", get(|| async { vec![7; 64 << 20] }))).await;
+        let mut idle = send_request(addr, "/all").await;
         idle.read_u8().await.unwrap();
-        let once = ASKS.replace("here", "here\r\nconnection: close");
-        assert!(timeout(3 * CLIENT_TIMEOUT, told(addr, &once)).await.unwrap().ends_with("hi"));
+        let once = REQUEST.replace("here", "here\r\nconnection: close");
+        assert!(timeout(3 * CLIENT_TIMEOUT, exchange(addr, &once)).await.unwrap().ends_with("hi"));
         drop(idle);
     }
 
@@ -333,8 +344,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn stalled_request_bodies_time_out() {
         let router = Router::new().route("/echo", post(|body: String| async { body })).layer(from_fn(limit_body_time));
-        let addr = serving(router).await;
+        let addr = start_server(router).await;
         let head = "POST /echo HTTP/1.1\r\nhost: here\r\ncontent-length: 9\r\n\r\nab";
-        assert!(told(addr, head).await.starts_with("HTTP/1.1 4"));
+        assert!(exchange(addr, head).await.starts_with("HTTP/1.1 4"));
     }
 }

@@ -12,7 +12,7 @@ use process_hub_durable::{DurableError, Erasure, ErasurePage, ErrorKind};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::body::Sent;
+use crate::body::LimitedJson;
 use crate::durable::{Answer, ChildPath, KindPath, durables, failed};
 use crate::error::ApiError;
 use crate::handler::{get, post};
@@ -42,7 +42,8 @@ async fn rows(
 ) -> Answer<LinesRow<Value>> {
     let (Path((name, kind, id)), Query(choice)) = (path?, choice?);
     child_id(&id)?;
-    let invalid = |_| ApiError::bad("malformed_request", "`after` is invalid", "give the `next` of the previous page");
+    let invalid =
+        |_| ApiError::bad_request("malformed_request", "`after` is invalid", "give the `next` of the previous page");
     let from = HEXLOWER.decode(choice.after.unwrap_or_default().as_bytes()).map_err(invalid)?;
     let page = durables(&node, &name)?.rows(&kind, &id, choice.name.as_deref(), &from).await.map_err(failed)?;
     // Error `no_record` (404): the durable child was never stored
@@ -68,12 +69,20 @@ struct Each {
     timeout_ms: Option<u64>,
 }
 
-async fn call_each(State(node): State<NodeHandle>, path: KindPath, body: Sent<Calls>) -> Answer<LinesRow<Value>> {
+async fn call_each(
+    State(node): State<NodeHandle>,
+    path: KindPath,
+    body: LimitedJson<Calls>,
+) -> Answer<LinesRow<Value>> {
     let Calls { ids, key, message, timeout_ms } = body.0;
     change_each(node, path, Each { ids, key, timeout_ms }, Some(message)).await
 }
 
-async fn delete_each(State(node): State<NodeHandle>, path: KindPath, body: Sent<Each>) -> Answer<LinesRow<Value>> {
+async fn delete_each(
+    State(node): State<NodeHandle>,
+    path: KindPath,
+    body: LimitedJson<Each>,
+) -> Answer<LinesRow<Value>> {
     change_each(node, path, body.0, None).await
 }
 
@@ -91,12 +100,12 @@ async fn change_each(node: NodeHandle, path: KindPath, each: Each, message: Opti
 /// The answer to an error of an operation that takes a prefix of ids.
 pub(crate) fn bad_prefix(error: DurableError) -> ApiError {
     match error.kind() {
-        ErrorKind::Invalid => ApiError::worded(StatusCode::BAD_REQUEST, "bad_id", &error),
+        ErrorKind::Invalid => ApiError::from_text(StatusCode::BAD_REQUEST, "bad_id", &error),
         _ => failed(error),
     }
 }
 
-async fn erase(State(node): State<NodeHandle>, path: KindPath, body: Sent<Erasure>) -> Answer<ErasurePage> {
+async fn erase(State(node): State<NodeHandle>, path: KindPath, body: LimitedJson<Erasure>) -> Answer<ErasurePage> {
     let Path((name, kind)) = path?;
     durables(&node, &name)?.erase(&kind, &body.0).await.map(Json).map_err(bad_prefix)
 }

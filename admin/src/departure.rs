@@ -18,12 +18,12 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 /// How every answer begins.
-const BEGINNING: &[u8] = b"HTTP/1.";
+const RESPONSE_PREFIX: &[u8] = b"HTTP/1.";
 /// How long a request keeps running after its client's input has ended. Quick requests therefore finish even if the
 /// client does not wait for the answer.
 const GRACE: Duration = Duration::from_secs(1);
 /// How often to check whether the client has closed its side, while unread input is pending.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The client of one connection.
 pub(crate) struct Client {
@@ -39,7 +39,7 @@ struct Answer {
     /// hyper may still hold bytes of the previous answer.
     is_unflushed: bool,
     /// How many bytes of the next answer were sent early.
-    sent: usize,
+    bytes_sent_early: usize,
 }
 
 /// The client's socket, as hyper uses it. When it writes an answer, it skips the leading bytes that were already sent
@@ -57,7 +57,7 @@ impl Client {
     }
 
     /// Runs the handler of a request.
-    pub(crate) async fn waits_for<T>(&self, handler: impl Future<Output = T>) -> T {
+    pub(crate) async fn run_handler<T>(&self, handler: impl Future<Output = T>) -> T {
         self.answer().is_due = true;
         let answer = handler.await;
         self.answer().is_due = false;
@@ -71,14 +71,14 @@ impl Client {
     }
 
     /// Completes when the client has gone. The task that writes to the [`Socket`] must poll this.
-    pub(crate) async fn gone(&self) {
+    pub(crate) async fn disconnected(&self) {
         while self.input.ready(Interest::READABLE).await.is_ok_and(|ready| !ready.is_read_closed()) {
-            sleep(LOOK_EVERY).await;
+            sleep(CLOSE_POLL_INTERVAL).await;
         }
         self.input_ended.notify_one();
         // Send one byte at a time, over several rounds: the client may disconnect later, and a TCP proxy notices a
         // disconnected client only when it writes to that client.
-        for round in 0..BEGINNING.len() {
+        for round in 0..RESPONSE_PREFIX.len() {
             if timeout(GRACE * (1 << round), self.input.ready(Interest::ERROR)).await.is_ok() {
                 return;
             }
@@ -91,8 +91,10 @@ impl Client {
 
     fn send_early(&self) -> io::Result<()> {
         let mut answer = self.answer();
-        if let Some(byte) = BEGINNING.get(answer.sent).filter(|_| answer.is_due && !answer.is_unflushed) {
-            answer.sent += self.input.as_ref().try_write(&[*byte])?;
+        if let Some(byte) =
+            RESPONSE_PREFIX.get(answer.bytes_sent_early).filter(|_| answer.is_due && !answer.is_unflushed)
+        {
+            answer.bytes_sent_early += self.input.as_ref().try_write(&[*byte])?;
         }
         Ok(())
     }
@@ -128,11 +130,11 @@ impl AsyncWrite for Socket {
         let Self { client, output } = self.get_mut();
         let mut answer = client.answer();
         answer.is_unflushed = true;
-        if answer.sent == 0 {
+        if answer.bytes_sent_early == 0 {
             return Pin::new(output).poll_write_vectored(cx, parts);
         }
-        let skipped = answer.sent.min(parts.iter().map(|part| part.len()).sum());
-        answer.sent -= skipped;
+        let skipped = answer.bytes_sent_early.min(parts.iter().map(|part| part.len()).sum());
+        answer.bytes_sent_early -= skipped;
         Poll::Ready(Ok(skipped))
     }
 

@@ -14,7 +14,7 @@ use process_hub_durable::{AlarmInfo, DurableError, DurableHub, Durables, ErrorKi
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::body::{Batch, Message, Sent};
+use crate::body::{Batch, LimitedJson, Message};
 use crate::data::bad_prefix;
 use crate::error::ApiError;
 use crate::handler::{delete, get, post};
@@ -93,9 +93,9 @@ pub(crate) fn failed(error: DurableError) -> ApiError {
     let answer = match error.kind() {
         ErrorKind::Invalid => ApiError::new(status, code, &error, "see the kind's manual for what it takes"),
         ErrorKind::Failed => ApiError::new(status, code, &error, "see the log of the child's node"),
-        _ => ApiError::worded(status, code, &error),
+        _ => ApiError::from_text(status, code, &error),
     };
-    answer.of_call(error.may_have_taken_effect())
+    answer.with_handled(error.may_have_taken_effect())
 }
 
 async fn kinds(State(node): State<NodeHandle>, path: Result<Path<String>, PathRejection>) -> Answer<KindsRow> {
@@ -124,7 +124,7 @@ async fn list(
     let (Path((name, kind)), Query(page)) = (path?, page?);
     let (durables, after) = (durables(&node, &name)?, page.after.as_deref().map(child_id).transpose()?);
     if page.records && (page.states || !page.prefix.is_empty()) {
-        return Err(ApiError::bad(
+        return Err(ApiError::bad_request(
             "malformed_request",
             "an export takes no prefix and has no states",
             "ask for one form",
@@ -169,7 +169,7 @@ async fn ids_starting_with(
     after: Option<ChildId>,
     limit: usize,
 ) -> Result<Vec<ChildId>, ApiError> {
-    let invalid = |problem| ApiError::worded(StatusCode::BAD_REQUEST, "bad_id", &problem);
+    let invalid = |problem| ApiError::from_text(StatusCode::BAD_REQUEST, "bad_id", &problem);
     let prefix_id = Selector::Prefix(prefix).first().map_err(invalid)?;
     let mut ids = Vec::new();
     // Look up the child whose id is exactly `prefix` separately, because `list` returns only the ids after a given id.
@@ -208,8 +208,8 @@ async fn import(
 pub(crate) fn records(body: &RecordsRow) -> Result<Vec<(ChildId, Bytes)>, ApiError> {
     let decode = |row: &RecordRow| {
         let damaged = || {
-            ApiError::bad("malformed_request", "its record is not Base64", "send it as it was exported")
-                .of_child(&row.id)
+            ApiError::bad_request("malformed_request", "its record is not Base64", "send it as it was exported")
+                .with_child(&row.id)
         };
         Ok((child_id(&row.id)?, row.bytes().ok_or_else(damaged)?.into()))
     };
@@ -264,7 +264,7 @@ pub(crate) fn ok((): ()) -> Json<Value> {
     Json(json!({"status": "ok"}))
 }
 
-async fn keep_keys(State(node): State<NodeHandle>, path: KindPath, body: Sent<KeepKeysBody>) -> Answer<Value> {
+async fn keep_keys(State(node): State<NodeHandle>, path: KindPath, body: LimitedJson<KeepKeysBody>) -> Answer<Value> {
     let (Path((name, kind)), span) = (path?, body.0.keep_ms.map(Duration::from_millis));
     durables(&node, &name)?.keep_keys(&kind, span).await.map(ok).map_err(failed)
 }

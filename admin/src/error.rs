@@ -13,7 +13,7 @@ use crate::shared::text::shortened;
 
 /// The maximum length of a text in an error, in bytes. A limit is needed because parsers quote their input, however
 /// large it is.
-const LONGEST: usize = 4 << 10;
+const MAX_TEXT_BYTES: usize = 4 << 10;
 
 /// An error response: any status other than 2xx.
 #[derive(Debug)]
@@ -34,7 +34,7 @@ impl ApiError {
     }
 
     /// 400: the request is invalid.
-    pub(crate) fn bad(code: &'static str, message: impl ToString, hint: impl ToString) -> Self {
+    pub(crate) fn bad_request(code: &'static str, message: impl ToString, hint: impl ToString) -> Self {
         Self::new(StatusCode::BAD_REQUEST, code, message, hint)
     }
 
@@ -49,7 +49,7 @@ impl ApiError {
     }
 
     /// Builds an error from a text of the form `message: hint`, split at the last colon.
-    pub(crate) fn worded(status: StatusCode, code: &'static str, error: &impl ToString) -> Self {
+    pub(crate) fn from_text(status: StatusCode, code: &'static str, error: &impl ToString) -> Self {
         let text = error.to_string();
         match text.rsplit_once(": ") {
             Some((message, hint)) => Self::new(status, code, message, hint),
@@ -58,18 +58,18 @@ impl ApiError {
     }
 
     /// Attributes the error to one child of a batch.
-    pub(crate) fn of_child(self, id: &str) -> Self {
-        Self { child: Some(id.to_owned()), ..self.about(format_args!("child `{id}`")) }
+    pub(crate) fn with_child(self, id: &str) -> Self {
+        Self { child: Some(id.to_owned()), ..self.with_context(format_args!("child `{id}`")) }
     }
 
     /// Records in a call's error whether the child may have handled the message.
-    pub(crate) fn of_call(self, may_have_been_handled: bool) -> Self {
+    pub(crate) fn with_handled(self, may_have_been_handled: bool) -> Self {
         Self { handled: Some(may_have_been_handled), ..self }
     }
 
     /// Prefixes the message with the part of the request that caused the error.
-    pub(crate) fn about(self, what: impl fmt::Display) -> Self {
-        Self { message: format!("{what}: {}", self.message), ..self }
+    pub(crate) fn with_context(self, context: impl fmt::Display) -> Self {
+        Self { message: format!("{context}: {}", self.message), ..self }
     }
 
     #[cfg(feature = "gateway")]
@@ -89,9 +89,9 @@ impl ApiError {
     pub(crate) fn row(&self) -> ErrorRow {
         ErrorRow {
             code: self.code.to_owned(),
-            message: shortened(&self.message, LONGEST),
-            hint: shortened(&self.hint, LONGEST),
-            child: self.child.as_ref().map(|id| shortened(id, LONGEST)),
+            message: shortened(&self.message, MAX_TEXT_BYTES),
+            hint: shortened(&self.hint, MAX_TEXT_BYTES),
+            child: self.child.as_ref().map(|id| shortened(id, MAX_TEXT_BYTES)),
             may_have_been_handled: self.handled,
         }
     }
@@ -140,13 +140,13 @@ impl From<JsonRejection> for ApiError {
 impl From<PathRejection> for ApiError {
     fn from(rejection: PathRejection) -> Self {
         // Error `malformed_path` (400): the path is invalid
-        Self::bad("malformed_path", rejection.body_text(), "percent-encode ids as UTF-8")
+        Self::bad_request("malformed_path", rejection.body_text(), "percent-encode ids as UTF-8")
     }
 }
 
 impl From<QueryRejection> for ApiError {
     fn from(rejection: QueryRejection) -> Self {
         // Error `malformed_query` (400): a query parameter is invalid, repeated or missing
-        Self::bad("malformed_query", rejection.body_text(), "see the admin API's page for the parameters")
+        Self::bad_request("malformed_query", rejection.body_text(), "see the admin API's page for the parameters")
     }
 }

@@ -24,10 +24,10 @@ use crate::{MAX_CONNECTIONS, encode, stopped};
 
 /// The maximum number of open event streams. Each stream holds a connection, and the remaining connections are needed
 /// for probes and commands.
-const STREAMS: usize = MAX_CONNECTIONS / 4;
+const MAX_STREAMS: usize = MAX_CONNECTIONS / 4;
 
-/// How long a new stream waits when `STREAMS` are open, since it takes a moment to notice that a client has gone.
-const WAIT_FOR_ROOM: Duration = Duration::from_millis(500);
+/// How long a new stream waits when `MAX_STREAMS` are open, since it takes a moment to notice that a client has gone.
+const PERMIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// State shared by all event streams of one admin API.
 #[derive(Clone)]
@@ -38,7 +38,7 @@ pub(crate) struct Streams {
 
 impl Streams {
     pub(crate) fn new(stop: watch::Sender<bool>) -> Self {
-        Self { permits: Arc::new(Semaphore::new(STREAMS)), stop }
+        Self { permits: Arc::new(Semaphore::new(MAX_STREAMS)), stop }
     }
 
     /// For a server that counts its streams itself.
@@ -61,8 +61,8 @@ impl Streams {
         client: Option<Extension<Arc<Client>>>,
         values: impl Stream<Item = Event> + Send + 'static,
     ) -> Result<Response, ApiError> {
-        let permit = tokio::time::timeout(WAIT_FOR_ROOM, self.permits.acquire_owned()).await.map_err(|_| {
-            let message = format!("this node already serves {STREAMS} event streams");
+        let permit = tokio::time::timeout(PERMIT_TIMEOUT, self.permits.acquire_owned()).await.map_err(|_| {
+            let message = format!("this node already serves {MAX_STREAMS} event streams");
             ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", message, "close one, or ask another node")
         })?;
         let state = (Box::pin(values), self.stop, permit, client);

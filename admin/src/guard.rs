@@ -31,7 +31,7 @@ pub(crate) struct Guard {
     /// a proxy on this machine would open the API to everyone.
     is_local_only: bool,
     /// Replaces `token`, if the token can change. The number is the length of the shortest token that is accepted.
-    source: Option<(TokenSource, usize)>,
+    token_source: Option<(TokenSource, usize)>,
 }
 
 impl Guard {
@@ -39,13 +39,13 @@ impl Guard {
         Self {
             hosts: hosts.iter().map(|host| host.to_ascii_lowercase()).collect(),
             token,
-            source: None,
+            token_source: None,
             is_local_only: false,
         }
     }
 
-    pub(crate) fn following(self, source: Option<TokenSource>, shortest: usize) -> Self {
-        Self { source: source.map(|source| (source, shortest)), ..self }
+    pub(crate) fn with_token_source(self, source: Option<TokenSource>, shortest: usize) -> Self {
+        Self { token_source: source.map(|source| (source, shortest)), ..self }
     }
 
     pub(crate) fn local_only(self, is_local_only: bool) -> Self {
@@ -65,17 +65,17 @@ impl Guard {
 
     fn check(&self, headers: &HeaderMap) -> Result<(), ApiError> {
         self.check_site(headers)?;
-        self.check_token(one(headers, AUTHORIZATION.as_str())?)
+        self.check_token(single_header(headers, AUTHORIZATION.as_str())?)
     }
 
     fn check_site(&self, headers: &HeaderMap) -> Result<(), ApiError> {
-        let host = one(headers, HOST.as_str())?.ok_or_else(|| {
+        let host = single_header(headers, HOST.as_str())?.ok_or_else(|| {
             // Error `missing_host` (400): the `Host` header is missing
-            ApiError::bad("missing_host", "the request has no Host header", "send HTTP/1.1 with a Host header")
+            ApiError::bad_request("missing_host", "the request has no Host header", "send HTTP/1.1 with a Host header")
         })?;
         // Prevents DNS rebinding: a site that points its own name at this machine sends that name as `Host`. IP
         // addresses cannot be rebound, so they are accepted.
-        if !self.knows(host) {
+        if !self.accepts_host(host) {
             let hint =
                 "use localhost or an IP address, or start the node with --admin-host NAME (in a program: Admin::hosts)";
             // Error `foreign_host` (403): the `Host` is [not allowed](admin-api.md#who-may-ask)
@@ -85,10 +85,10 @@ impl Guard {
                 hint,
             ));
         }
-        if let Some(origin) = one(headers, ORIGIN.as_str())? {
+        if let Some(origin) = single_header(headers, ORIGIN.as_str())? {
             let site = origin.split_once("://").map_or("", |(_, authority)| authority);
             // A plain proxy replaces `Host`. Another port of its name may be another site, but that lacks the token.
-            let has_token = self.token.is_some() || self.source.is_some();
+            let has_token = self.token.is_some() || self.token_source.is_some();
             let is_proxy = has_token && self.hosts.contains(&host_of(site).to_ascii_lowercase());
             if !site.eq_ignore_ascii_case(host) && !is_proxy {
                 let hint = "pages of other sites may not use the admin API; behind a proxy, set a token and name the \
@@ -102,9 +102,9 @@ impl Guard {
     }
 
     fn check_token(&self, shown: Option<&str>) -> Result<(), ApiError> {
-        let current = self.source.as_ref().map(|(source, _)| source());
+        let current = self.token_source.as_ref().map(|(source, _)| source());
         let Some(token) = current.as_deref().map(str::trim).or(self.token.as_deref()) else { return Ok(()) };
-        let is_usable = self.source.as_ref().is_none_or(|(_, shortest)| token.len() >= *shortest);
+        let is_usable = self.token_source.as_ref().is_none_or(|(_, shortest)| token.len() >= *shortest);
         let hint = "send `authorization: Bearer TOKEN` (process-hub: --token-file FILE)";
         // Error `unauthorized` (401): the token is missing or wrong
         let unauthorized = |message| ApiError::new(StatusCode::UNAUTHORIZED, "unauthorized", message, hint);
@@ -117,7 +117,7 @@ impl Guard {
         Err(unauthorized("the token is not this node's"))
     }
 
-    fn knows(&self, authority: &str) -> bool {
+    fn accepts_host(&self, authority: &str) -> bool {
         let host = host_of(authority).to_ascii_lowercase();
         host == "localhost" || host.parse::<IpAddr>().is_ok() || self.hosts.contains(&host)
     }
@@ -142,14 +142,14 @@ fn host_of(authority: &str) -> &str {
     authority.rsplit_once(':').map_or(authority, |(host, _)| host)
 }
 
-pub(crate) fn one<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, ApiError> {
+pub(crate) fn single_header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, ApiError> {
     let mut values = headers.get_all(name).iter();
     let first = values.next().map(|value| value.to_str());
     match (first, values.next()) {
         (None, _) => Ok(None),
         (Some(Ok(value)), None) => Ok(Some(value)),
         // Error `malformed_header` (400): a header is invalid or repeated
-        _ => Err(ApiError::bad(
+        _ => Err(ApiError::bad_request(
             "malformed_header",
             format!("the header `{name}` is not one line of ASCII"),
             "send it once",
@@ -179,9 +179,9 @@ pub(crate) async fn guard(
     if let Err(refused) = checked.and_then(|()| guard.check_proxy(&request)) {
         probe::admit(&mut request, refused)?;
     }
-    let shown = one(request.headers(), AUTHORIZATION.as_str()).ok().flatten().map(str::to_owned);
+    let shown = single_header(request.headers(), AUTHORIZATION.as_str()).ok().flatten().map(str::to_owned);
     let response = next.run(request).await;
-    if guard.source.is_none() || response.headers().get(CONTENT_TYPE).is_none_or(|it| it != "text/event-stream") {
+    if guard.token_source.is_none() || response.headers().get(CONTENT_TYPE).is_none_or(|it| it != "text/event-stream") {
         return Ok(response);
     }
     // A stream ends with the token that has opened it, before its next event or keep-alive.
@@ -251,7 +251,7 @@ mod tests {
     fn an_unusable_replacement_token_admits_no_request() {
         for (current, shortest, answer) in [("new", 1, "ok"), ("new", 32, "unauthorized"), ("", 1, "unauthorized")] {
             let source: TokenSource = Arc::new(move || current.to_owned());
-            let guard = Guard::new(&[], Some("old".to_owned())).following(Some(source), shortest);
+            let guard = Guard::new(&[], Some("old".to_owned())).with_token_source(Some(source), shortest);
             let with = |token| verdict(&guard, &[("host", "localhost"), ("authorization", &format!("Bearer {token}"))]);
             assert_eq!((with(current), with("old")), (answer, "unauthorized"));
         }

@@ -32,8 +32,12 @@ impl Key {
 pub(crate) fn idempotency_key(headers: &HeaderMap) -> Result<Option<Key>, ApiError> {
     let bad = || {
         // Error `bad_key` (400): the `Idempotency-Key` is invalid
-        ApiError::bad("bad_key", "the Idempotency-Key header is invalid", "send one, of 1 to 256 bytes of UTF-8")
-            .of_call(false)
+        ApiError::bad_request(
+            "bad_key",
+            "the Idempotency-Key header is invalid",
+            "send one, of 1 to 256 bytes of UTF-8",
+        )
+        .with_handled(false)
     };
     let mut values = headers.get_all("idempotency-key").iter();
     let Some(value) = values.next() else { return Ok(None) };

@@ -7,7 +7,7 @@ use driver::NodeHandle;
 use serde::Deserialize;
 
 use crate::backup::HubPath;
-use crate::body::Sent;
+use crate::body::LimitedJson;
 use crate::durable::{Answer, KindPath, durables, failed};
 use crate::handler::{delete, get, post};
 use crate::shared::api::inbox::{InboxChangedRow, InboxPageRow, InboxRow, InboxSchemaRow, NumbersBody};
@@ -47,12 +47,20 @@ async fn messages(
     Ok(Json(InboxPageRow { messages }))
 }
 
-async fn retry(State(node): State<NodeHandle>, path: HubPath, body: Sent<NumbersBody>) -> Answer<InboxChangedRow> {
+async fn retry(
+    State(node): State<NodeHandle>,
+    path: HubPath,
+    body: LimitedJson<NumbersBody>,
+) -> Answer<InboxChangedRow> {
     let changed = durables(&node, &path?.0)?.retry_inbox_messages(&body.0.numbers).await.map_err(failed)?;
     Ok(Json(InboxChangedRow { changed }))
 }
 
-async fn remove(State(node): State<NodeHandle>, path: HubPath, body: Sent<NumbersBody>) -> Answer<InboxChangedRow> {
+async fn remove(
+    State(node): State<NodeHandle>,
+    path: HubPath,
+    body: LimitedJson<NumbersBody>,
+) -> Answer<InboxChangedRow> {
     let changed = durables(&node, &path?.0)?.drop_inbox_messages(&body.0.numbers).await.map_err(failed)?;
     Ok(Json(InboxChangedRow { changed }))
 }

@@ -15,7 +15,7 @@ pub(crate) async fn add(hub: &Hub, why: &Explanation, row: &mut ExplanationRow) 
     let nodes = BTreeSet::from_iter(why.copies.iter().map(|copy| &copy.pid.node).chain(&why.owners));
     let answers = join_all(nodes.iter().map(|node| async move {
         if **node == hub.member().node {
-            return Ok(here(hub, why.id.as_str().as_bytes()).await);
+            return Ok(local_instance(hub, why.id.as_str().as_bytes()).await);
         }
         peers::ask_about(hub, node, peers::INSTANCE, &why.id).await
     }));
@@ -29,7 +29,7 @@ pub(crate) async fn add(hub: &Hub, why: &Explanation, row: &mut ExplanationRow) 
 }
 
 /// This node's instance of the child `id`.
-pub(crate) async fn here(hub: &Hub, id: &[u8]) -> Option<InstanceCheckup> {
+pub(crate) async fn local_instance(hub: &Hub, id: &[u8]) -> Option<InstanceCheckup> {
     let why = hub.operator().explain(&str::from_utf8(id).ok()?.parse().ok()?).await.ok()?;
     let own = why.copies.iter().find(|copy| copy.pid.node == hub.member().node)?;
     Layer::of(hub).instance(own.pid.sequence).await

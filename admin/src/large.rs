@@ -12,17 +12,17 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// The largest body, in bytes, that is handled directly on a worker thread. Handling a body of this size takes a few
 /// milliseconds.
-const SMALL: u64 = 256 << 10;
+const MAX_INLINE_BYTES: u64 = 256 << 10;
 
-/// Middleware that runs a request through [`aside`] if its body is large or of unknown size.
-pub(crate) async fn off_the_workers(request: Request, next: Next) -> Response {
-    let is_small = request.body().size_hint().upper().is_some_and(|bytes| bytes <= SMALL);
-    if is_small { next.run(request).await } else { aside(next.run(request)).await }
+/// Middleware that runs a request through [`run_blocking`] if its body is large or of unknown size.
+pub(crate) async fn offload_large_requests(request: Request, next: Next) -> Response {
+    let is_small = request.body().size_hint().upper().is_some_and(|bytes| bytes <= MAX_INLINE_BYTES);
+    if is_small { next.run(request).await } else { run_blocking(next.run(request)).await }
 }
 
 /// Polls a CPU-heavy future in `block_in_place`, so that another thread takes over this worker's tasks and sockets. On
 /// a single-threaded runtime, simply awaits the future.
-async fn aside<T>(work: impl Future<Output = T>) -> T {
+async fn run_blocking<T>(work: impl Future<Output = T>) -> T {
     if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
         return work.await;
     }
@@ -36,7 +36,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn other_tasks_run_while_a_large_request_computes() {
-        let request = tokio::spawn(super::aside(async {
+        let request = tokio::spawn(super::run_blocking(async {
             let (link, answer) = std::sync::mpsc::channel();
             tokio::spawn(async move { link.send(()) });
             answer.recv_timeout(Duration::from_secs(30))
@@ -46,6 +46,6 @@ mod tests {
 
     #[tokio::test]
     async fn single_threaded_runtime_runs_work_inline() {
-        assert_eq!(super::aside(async { 1 }).await, 1);
+        assert_eq!(super::run_blocking(async { 1 }).await, 1);
     }
 }

@@ -18,7 +18,7 @@ use crate::write::closed;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Leaves the hub if all children move away within `limit`. Otherwise the node stays, and takes children as before.
-pub(crate) async fn once_empty(hub: Hub, limit: Duration) -> Result<u64, ApiError> {
+pub(crate) async fn leave_when_empty(hub: Hub, limit: Duration) -> Result<u64, ApiError> {
     let (deadline, operator, name) = (Instant::now() + limit, || hub.operator(), &hub.member().node);
     let running = || hub.children().local().running().len() as u64;
     let is_needed = || hub.members().len() > 1 && operator().margin().is_some_and(|it| it.spare_without(name) < 0);
@@ -27,7 +27,7 @@ pub(crate) async fn once_empty(hub: Hub, limit: Duration) -> Result<u64, ApiErro
     }
     let refusal = || needed_for_quorum(format!("hub `{}` needs {name} for its quorum", hub.id()));
     // A leave that the quorum would refuse moves no child.
-    if !holds_by(deadline, || !is_needed()).await {
+    if !poll_until(deadline, || !is_needed()).await {
         return Err(refusal());
     }
     let time_left = || deadline.saturating_duration_since(Instant::now());
@@ -44,7 +44,7 @@ pub(crate) async fn once_empty(hub: Hub, limit: Duration) -> Result<u64, ApiErro
         break match drained {
             Ok(unmoved) => (unmoved, true),
             Err(SteerError::Refused(why @ (Why::Draining | Why::NotSaved))) => {
-                let is_busy = holds_by(deadline, || running() == 0).await && !attempts_end_by(&hub, deadline).await;
+                let is_busy = poll_until(deadline, || running() == 0).await && !attempts_end_by(&hub, deadline).await;
                 (running() + u64::from(is_busy), why == Why::NotSaved)
             }
             // No move can begin. `try_leave` names the reason, or lets the hub's last node leave.
@@ -60,7 +60,7 @@ pub(crate) async fn once_empty(hub: Hub, limit: Duration) -> Result<u64, ApiErro
     };
     if unmoved == 0 {
         // Another node may have left meanwhile. During this wait, the drain keeps the children away.
-        if !holds_by(deadline, || !is_needed()).await {
+        if !poll_until(deadline, || !is_needed()).await {
             undrain.await;
             return Err(refusal());
         }
@@ -87,7 +87,7 @@ async fn attempts_end_by(hub: &Hub, deadline: Instant) -> bool {
     timeout_at(deadline, stopping.attempts_end()).await.is_ok()
 }
 
-async fn holds_by(deadline: Instant, condition: impl Fn() -> bool) -> bool {
+async fn poll_until(deadline: Instant, condition: impl Fn() -> bool) -> bool {
     while !condition() {
         if Instant::now() >= deadline {
             return false;
@@ -106,7 +106,7 @@ fn needed_for_quorum(message: String) -> ApiError {
 impl From<LeaveHubError> for ApiError {
     fn from(error: LeaveHubError) -> Self {
         match &error {
-            LeaveHubError::Refused(why) => Self::worded(StatusCode::NOT_FOUND, "unknown_hub", why),
+            LeaveHubError::Refused(why) => Self::from_text(StatusCode::NOT_FOUND, "unknown_hub", why),
             LeaveHubError::LastCopies(last) => {
                 let hint = "fix the other nodes, or leave anyway: leave-hub --force, or ?force=true";
                 // Error `last_copies` (409): the leave would lose children

@@ -211,7 +211,7 @@ impl Admin {
         }
         let shortest = if is_exposed { MIN_SECRET_BYTES } else { 1 };
         Ok(Guard::new(&self.hosts, self.token.clone())
-            .following(self.token_source.clone(), shortest)
+            .with_token_source(self.token_source.clone(), shortest)
             .local_only(self.needs_token && token.is_none()))
     }
 }

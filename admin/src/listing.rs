@@ -17,8 +17,8 @@ use crate::routes::{child_id, hub};
 use crate::shared::api::Counts;
 use crate::steer::node_id;
 
-const DEFAULT_PAGE: usize = 100;
-const LONGEST_PAGE: usize = 1_000;
+const DEFAULT_PAGE_SIZE: usize = 100;
+const MAX_PAGE_SIZE: usize = 1_000;
 
 /// The parameters of `GET /v1/hubs/{hub}/children`.
 #[derive(Deserialize)]
@@ -72,11 +72,11 @@ pub(crate) async fn children(
 ) -> Result<Json<Listing>, ApiError> {
     let (Path(name), Query(search)) = (path?, search?);
     let (hub, after) = (hub(&node, &name)?, search.after.as_deref().map(child_id).transpose()?);
-    let limit = search.limit.unwrap_or(DEFAULT_PAGE).clamp(1, LONGEST_PAGE);
+    let limit = search.limit.unwrap_or(DEFAULT_PAGE_SIZE).clamp(1, MAX_PAGE_SIZE);
     let Some(kind) = &search.durable else { return registered(hub, search, after, limit).await.map(Json) };
     if search.node.is_some() || search.running.is_some() || search.shards.is_some() {
         let message = "a store cannot select durable children by `node`, `running` or `shards`";
-        return Err(ApiError::bad(
+        return Err(ApiError::bad_request(
             "malformed_query",
             message,
             "leave these out, or list the shards with `shards=true`",

@@ -40,7 +40,7 @@ async fn senders(
     let due = |text: String| {
         let due = text.split_once(':').and_then(|(at, id)| Some(Due(at.parse::<u64>().ok()?, id.parse().ok()?)));
         due.filter(|due| i64::try_from(due.0).is_ok()).ok_or_else(|| {
-            ApiError::bad("malformed_request", "`after` is no place in the list", "give a page's `next`")
+            ApiError::bad_request("malformed_request", "`after` is no place in the list", "give a page's `next`")
         })
     };
     let page = durables(&node, &name)?.senders(&kind, page.after.map(due).transpose()?).await.map_err(failed)?;

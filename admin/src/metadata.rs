@@ -6,22 +6,22 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use driver::{MetadataChange, MetadataError, MetadataRefusal as Why, NodeHandle};
 
-use crate::body::Sent;
+use crate::body::LimitedJson;
 use crate::encode;
 use crate::error::ApiError;
 use crate::routes::{child_id, hub, unknown_child};
 use crate::shared::api::{ChildRow, MetadataBody};
-use crate::write::{closed, known};
+use crate::write::{closed, wait_until_registered};
 
 pub(crate) async fn change(
     State(node): State<NodeHandle>,
     path: Result<Path<(String, String)>, PathRejection>,
-    body: Result<Sent<MetadataBody>, ApiError>,
+    body: Result<LimitedJson<MetadataBody>, ApiError>,
 ) -> Result<Json<ChildRow>, ApiError> {
-    let (Path((name, id)), Sent(body)) = (path?, body?);
+    let (Path((name, id)), LimitedJson(body)) = (path?, body?);
     let (hub, id) = (hub(&node, &name)?, child_id(&id)?);
     if let Some(key) = body.remove.iter().find(|key| body.set.contains_key(*key)) {
-        return Err(ApiError::bad(
+        return Err(ApiError::bad_request(
             "malformed_request",
             format!("key `{key}` is both set and removed"),
             "name the key once",
@@ -31,7 +31,7 @@ pub(crate) async fn change(
     for (key, value) in encode::metadata_in(&body.set).iter() {
         change = change.set_value(key, value.clone());
     }
-    known(&hub, std::slice::from_ref(&id)).await;
+    wait_until_registered(&hub, std::slice::from_ref(&id)).await;
     hub.child(&id).change_metadata(change).await.map_err(refusal)?;
     let lookup = hub.child(&id).lookup().ok_or_else(|| unknown_child(&hub, &id))?;
     Ok(Json(encode::child(&hub, &lookup, false)))
@@ -50,5 +50,5 @@ fn refusal(error: MetadataError) -> ApiError {
         Why::Unconfirmed(_) => (StatusCode::GATEWAY_TIMEOUT, "timeout"),
         _ => (StatusCode::CONFLICT, "refused"),
     };
-    ApiError::worded(status, code, &why)
+    ApiError::from_text(status, code, &why)
 }

@@ -21,7 +21,7 @@ const FOLDER: &str = "/v1/page";
 
 /// The content security policy. The page may load only its own files and connect only to its own node. It cannot turn
 /// text into markup, submit a form or be shown in a frame.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+const SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
                       require-trusted-types-for 'script'; trusted-types 'none'";
 
@@ -56,7 +56,7 @@ pub(crate) fn routes() -> Router<NodeHandle> {
 }
 
 /// Redirects from the root of a dedicated listener to the page.
-pub(crate) fn from_root() -> MethodRouter<NodeHandle> {
+pub(crate) fn redirect_from_root() -> MethodRouter<NodeHandle> {
     get(async || Redirect::temporary("v1/page/"))
 }
 
@@ -71,7 +71,7 @@ pub(crate) fn is_requested(request: &Request) -> bool {
 fn file(media_type: &'static str, content: &'static str) -> impl IntoResponse {
     let headers = [
         (CONTENT_TYPE, media_type),
-        (CONTENT_SECURITY_POLICY, POLICY),
+        (CONTENT_SECURITY_POLICY, SECURITY_POLICY),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (REFERRER_POLICY, "no-referrer"),
         // Make browsers revalidate every file, so that they do not mix the files of two releases after an upgrade.

@@ -50,7 +50,7 @@ pub fn answer_peers(node: &NodeHandle) {
         layer.serve(INSTANCE, |layer, id, responder| {
             let hub = layer.hub().clone();
             layer.spawn(async move {
-                let instance = instances::here(&hub, &id).await;
+                let instance = instances::local_instance(&hub, &id).await;
                 responder.send(serde_json::to_vec(&instance).unwrap_or_default().into());
             });
         });
@@ -67,15 +67,17 @@ pub fn answer_peers(node: &NodeHandle) {
 }
 
 fn traffic(layer: &Layer) -> Bytes {
-    fitted(layer.vitals().traffic(layer.now()), |kinds| kinds.values_mut().collect())
+    json_within_limit(layer.vitals().traffic(layer.now()), |kinds| kinds.values_mut().collect())
 }
 
 fn work(layer: &Layer) -> Bytes {
-    fitted(layer.hub().durables().workloads(), |all| all.iter_mut().filter_map(|it| it.traffic.as_mut()).collect())
+    json_within_limit(layer.hub().durables().workloads(), |all| {
+        all.iter_mut().filter_map(|it| it.traffic.as_mut()).collect()
+    })
 }
 
 /// A reply in JSON. If dozens of kinds are busy, their histories are cut to fit.
-fn fitted<T: Serialize>(mut reply: T, histories: fn(&mut T) -> Vec<&mut Traffic>) -> Bytes {
+fn json_within_limit<T: Serialize>(mut reply: T, histories: fn(&mut T) -> Vec<&mut Traffic>) -> Bytes {
     let mut keep = Traffic::PERIODS;
     loop {
         let json = serde_json::to_vec(&reply).unwrap_or_default();

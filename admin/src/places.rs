@@ -1,9 +1,9 @@
 //! Limits the number of connections, in such a way that a health or readiness probe always gets through.
 //!
-//! There are two pools of connection slots: *seats* in the *lobby*, and *places*. A new connection takes a seat. On a
-//! seat it can get one response (a probe's answer, a file of the live page, or a refusal), and is then closed. Any
-//! other request that passes the access checks moves the connection to a place, where it may stay open. If the lobby is
-//! full, a connection that has not asked for a place is closed to make room for the new connection.
+//! A new connection begins in the *lobby*, which has a limit of its own. There it can get one response (a probe's
+//! answer, a file of the live page, or a refusal), and is then closed. Any other request that passes the access checks
+//! moves the connection to one of the `MAX_CONNECTIONS` *slots*, where it may stay open. If the lobby is full, a
+//! connection that has not asked for a slot is closed to make room for the new connection.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -36,17 +36,16 @@ const MAX_PER_NETWORK: usize = 32;
 /// How long a new connection has to send its request before it may be closed to make room for another connection.
 const GRACE: Duration = Duration::from_millis(250);
 
-/// The connections that do not hold a place (one of the `MAX_CONNECTIONS` slots) yet. Each holds a temporary slot,
-/// called a seat.
+/// The connections that do not hold a slot yet. Each holds a temporary lobby slot.
 pub(crate) struct Lobby {
-    seats: Arc<Semaphore>,
+    lobby_slots: Arc<Semaphore>,
     /// The connections that have sent no authorized request yet, oldest first. They may be closed to make room for new
     /// connections.
-    strangers: Vec<Weak<Visitor>>,
-    places: Arc<Places>,
+    unauthenticated: Vec<Weak<OpenConnection>>,
+    slots: Arc<Slots>,
 }
 
-struct Places {
+struct Slots {
     free: Arc<Semaphore>,
     /// Limits how many connections may wait for a permit of `free`. Waiting connections keep their lobby slots, so the
     /// limit must leave some of those slots for probes.
@@ -54,106 +53,110 @@ struct Places {
     remote: Mutex<RemoteClients>,
 }
 
-/// An open connection. Dropping it frees its connection slot (a seat in the lobby, or a place).
-pub(crate) struct Visitor {
+/// An open connection. Dropping it frees its slot or lobby slot.
+pub(crate) struct OpenConnection {
     from: SocketAddr,
-    since: Instant,
-    standing: Mutex<Standing>,
+    opened_at: Instant,
+    state: Mutex<SlotState>,
     /// How many more answers may leave the connection open.
-    answers: AtomicU64,
+    responses_left: AtomicU64,
     /// Each request or stream of the gateway holds a clone.
     #[cfg(feature = "gateway")]
     uses: Arc<()>,
-    dismissed: Notify,
-    places: Arc<Places>,
+    evicted: Notify,
+    slots: Arc<Slots>,
 }
 
-enum Standing {
-    Stranger(Option<OwnedSemaphorePermit>),
-    Waiting { _seat: Option<OwnedSemaphorePermit> },
-    Placed { _place: Box<dyn Send> },
-    Dismissed,
+enum SlotState {
+    Unauthenticated(Option<OwnedSemaphorePermit>),
+    Waiting { _lobby_slot: Option<OwnedSemaphorePermit> },
+    Admitted { _slot: Box<dyn Send> },
+    Evicted,
 }
 
 impl Lobby {
     pub(crate) fn new(seats: usize, places: usize) -> Self {
-        let remote = Mutex::new(RemoteClients { from: HashMap::new(), most: places.div_ceil(2) });
-        let places = Places { free: Arc::new(Semaphore::new(places)), queue: Semaphore::new(seats * 3 / 4), remote };
-        Self { seats: Arc::new(Semaphore::new(seats)), strangers: Vec::new(), places: Arc::new(places) }
+        let remote = Mutex::new(RemoteClients { by_network: HashMap::new(), max_total: places.div_ceil(2) });
+        let places = Slots { free: Arc::new(Semaphore::new(places)), queue: Semaphore::new(seats * 3 / 4), remote };
+        Self { lobby_slots: Arc::new(Semaphore::new(seats)), unauthenticated: Vec::new(), slots: Arc::new(places) }
     }
 
     /// Gives a new connection a slot in the lobby, closing another connection if the lobby is full. Waits for at most
     /// about [`GRACE`].
-    pub(crate) async fn enter(&mut self, from: SocketAddr) -> Arc<Visitor> {
-        self.strangers.retain(|visitor| visitor.upgrade().is_some_and(|visitor| visitor.is_stranger()));
-        let seat = loop {
-            if self.seats.available_permits() == 0 {
-                self.dismiss_one();
+    pub(crate) async fn enter(&mut self, from: SocketAddr) -> Arc<OpenConnection> {
+        self.unauthenticated
+            .retain(|connection| connection.upgrade().is_some_and(|connection| connection.is_unauthenticated()));
+        let lobby_slot = loop {
+            if self.lobby_slots.available_permits() == 0 {
+                self.evict_one();
             }
             // `acquire_owned` cannot fail: the semaphore is never closed.
-            if let Ok(seat) = timeout(GRACE / 10, self.seats.clone().acquire_owned()).await {
-                break seat.ok();
+            if let Ok(lobby_slot) = timeout(GRACE / 10, self.lobby_slots.clone().acquire_owned()).await {
+                break lobby_slot.ok();
             }
         };
-        let (standing, places) = (Mutex::new(Standing::Stranger(seat)), self.places.clone());
-        let visitor = Arc::new(Visitor {
+        let (state, places) = (Mutex::new(SlotState::Unauthenticated(lobby_slot)), self.slots.clone());
+        let connection = Arc::new(OpenConnection {
             from,
-            since: Instant::now(),
-            standing,
-            answers: u64::MAX.into(),
+            opened_at: Instant::now(),
+            state,
+            responses_left: u64::MAX.into(),
             #[cfg(feature = "gateway")]
             uses: Arc::default(),
-            dismissed: Notify::new(),
-            places,
+            evicted: Notify::new(),
+            slots: places,
         });
-        self.strangers.push(Arc::downgrade(&visitor));
-        visitor
+        self.unauthenticated.push(Arc::downgrade(&connection));
+        connection
     }
 
-    /// Closes the oldest connection of the network with the most entries in `strangers`. Connections younger than
+    /// Closes the oldest connection of the network with the most entries in `unauthenticated`. Connections younger than
     /// `GRACE` are skipped, unless their network is remote and has more than `MAX_PER_NETWORK` entries.
-    fn dismiss_one(&self) {
-        let strangers = Vec::from_iter(self.strangers.iter().filter_map(Weak::upgrade).filter(|it| it.is_stranger()));
+    fn evict_one(&self) {
+        let strangers =
+            Vec::from_iter(self.unauthenticated.iter().filter_map(Weak::upgrade).filter(|it| it.is_unauthenticated()));
         let mut crowds = HashMap::<_, usize>::new();
-        strangers.iter().for_each(|visitor| *crowds.entry(Peer::network(visitor.from.ip())).or_default() += 1);
-        let crowd = |visitor: &Visitor| crowds.get(&Peer::network(visitor.from.ip())).copied().unwrap_or(0);
-        let is_due =
-            |it: &&Arc<Visitor>| it.since.elapsed() >= GRACE || !is_loopback(&it.from) && crowd(it) > MAX_PER_NETWORK;
-        if let Some(visitor) = strangers.iter().filter(is_due).min_by_key(|visitor| Reverse(crowd(visitor))) {
-            let mut standing = locked(&visitor.standing);
-            if matches!(*standing, Standing::Stranger(_)) {
-                *standing = Standing::Dismissed;
-                visitor.dismissed.notify_one();
+        strangers.iter().for_each(|connection| *crowds.entry(Peer::network(connection.from.ip())).or_default() += 1);
+        let crowd =
+            |connection: &OpenConnection| crowds.get(&Peer::network(connection.from.ip())).copied().unwrap_or(0);
+        let is_due = |it: &&Arc<OpenConnection>| {
+            it.opened_at.elapsed() >= GRACE || !is_loopback(&it.from) && crowd(it) > MAX_PER_NETWORK
+        };
+        if let Some(connection) = strangers.iter().filter(is_due).min_by_key(|connection| Reverse(crowd(connection))) {
+            let mut state = locked(&connection.state);
+            if matches!(*state, SlotState::Unauthenticated(_)) {
+                *state = SlotState::Evicted;
+                connection.evicted.notify_one();
             }
         }
     }
 }
 
-impl Visitor {
+impl OpenConnection {
     /// Counts an answer, and returns whether the connection may stay open after it.
     pub(crate) fn stays_open(&self) -> bool {
-        self.has_place() && self.answers.fetch_sub(1, Ordering::Relaxed) > 0
+        self.has_slot() && self.responses_left.fetch_sub(1, Ordering::Relaxed) > 0
     }
 
     /// Lets the connection stay open after this many answers, and no more.
     #[cfg(feature = "gateway")]
-    pub(crate) fn renew(&self, answers: u64) {
-        self.answers.store(answers, Ordering::Relaxed);
+    pub(crate) fn set_responses_left(&self, answers: u64) {
+        self.responses_left.store(answers, Ordering::Relaxed);
     }
 
     /// Keeps the connection from counting as idle, until the result is dropped.
     #[cfg(feature = "gateway")]
-    pub(crate) fn occupy(&self) -> Arc<()> {
+    pub(crate) fn busy_guard(&self) -> Arc<()> {
         self.uses.clone()
     }
 
-    /// Closes the connection and frees its place, unless it is [occupied](Self::occupy). Returns whether it did.
+    /// Closes the connection and frees its slot, unless it is [busy](Self::busy_guard). Returns whether it did.
     #[cfg(feature = "gateway")]
-    pub(crate) fn dismiss_if_idle(&self) -> bool {
+    pub(crate) fn evict_if_idle(&self) -> bool {
         let is_idle = Arc::strong_count(&self.uses) == 1;
         if is_idle {
-            *locked(&self.standing) = Standing::Dismissed;
-            self.dismissed.notify_one();
+            *locked(&self.state) = SlotState::Evicted;
+            self.evicted.notify_one();
         }
         is_idle
     }
@@ -162,54 +165,53 @@ impl Visitor {
         self.from
     }
 
-    pub(crate) fn has_place(&self) -> bool {
-        matches!(*locked(&self.standing), Standing::Placed { .. })
+    pub(crate) fn has_slot(&self) -> bool {
+        matches!(*locked(&self.state), SlotState::Admitted { .. })
     }
 
-    /// Moves the connection from the lobby to a place, which it holds until it closes.
-    pub(crate) fn settle(&self, place: impl Send + 'static) {
-        *locked(&self.standing) = Standing::Placed { _place: Box::new(place) };
+    /// Moves the connection from the lobby to a slot, which it holds until it closes.
+    pub(crate) fn hold_slot(&self, slot: impl Send + 'static) {
+        *locked(&self.state) = SlotState::Admitted { _slot: Box::new(slot) };
     }
 
     /// Completes when the connection must close to make room for a new connection.
-    pub(crate) async fn dismissed(&self) {
-        self.dismissed.notified().await;
+    pub(crate) async fn evicted(&self) {
+        self.evicted.notified().await;
     }
 
-    fn is_stranger(&self) -> bool {
-        matches!(*locked(&self.standing), Standing::Stranger(_))
+    fn is_unauthenticated(&self) -> bool {
+        matches!(*locked(&self.state), SlotState::Unauthenticated(_))
     }
 
-    /// Waits until the connection holds a place (one of the `MAX_CONNECTIONS` slots). Returns `None` if too many
-    /// connections are already waiting, or if the client's network has too many connections.
-    async fn take_place(&self) -> Option<()> {
+    /// Waits until the connection holds a slot. Returns `None` if too many connections are already waiting, or if the
+    /// client's network has too many connections.
+    async fn acquire_slot(&self) -> Option<()> {
         let (_queued, network) = {
-            let mut standing = locked(&self.standing);
-            let seat = match &mut *standing {
-                Standing::Stranger(seat) => seat,
-                Standing::Placed { .. } => return Some(()),
-                Standing::Waiting { .. } | Standing::Dismissed => return None,
+            let mut state = locked(&self.state);
+            let lobby_slot = match &mut *state {
+                SlotState::Unauthenticated(lobby_slot) => lobby_slot,
+                SlotState::Admitted { .. } => return Some(()),
+                SlotState::Waiting { .. } | SlotState::Evicted => return None,
             };
-            let admitted = (self.places.queue.try_acquire().ok()?, locked(&self.places.remote).admit(&self.from)?);
-            *standing = Standing::Waiting { _seat: seat.take() };
+            let admitted = (self.slots.queue.try_acquire().ok()?, locked(&self.slots.remote).admit(&self.from)?);
+            *state = SlotState::Waiting { _lobby_slot: lobby_slot.take() };
             admitted
         };
-        let place = self.places.free.clone().acquire_owned().await.ok();
-        self.settle((place, network));
+        let slot = self.slots.free.clone().acquire_owned().await.ok();
+        self.hold_slot((slot, network));
         Some(())
     }
 }
 
-/// Middleware that runs after the access checks and makes a request wait until its connection has a place (one of the
-/// `MAX_CONNECTIONS` slots). Requests that need no token get no place, because unauthenticated clients could otherwise
-/// take all places.
-pub(crate) async fn take_place(
-    Extension(visitor): Extension<Arc<Visitor>>,
+/// Middleware that runs after the access checks and makes a request wait until its connection has a slot. Requests that
+/// need no token get no slot, because unauthenticated clients could otherwise take all slots.
+pub(crate) async fn acquire_slot(
+    Extension(connection): Extension<Arc<OpenConnection>>,
     request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
     let is_public = probe::is_probe(&request) || page::is_requested(&request);
-    if !is_public && visitor.take_place().await.is_none() {
+    if !is_public && connection.acquire_slot().await.is_none() {
         let hint = "open fewer at a time, or ask another node; nothing was done";
         let message = "this node's admin API has too many connections, from this address or in all";
         return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", message, hint));
@@ -224,10 +226,10 @@ fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Counts the connection slots that clients on other machines use.
 struct RemoteClients {
     /// One reference count per network. Each connection holds a clone of its network's `Arc`.
-    from: HashMap<IpAddr, Arc<()>>,
+    by_network: HashMap<IpAddr, Arc<()>>,
     /// The maximum number of connections of all remote clients together. It leaves room for an operator on this
     /// machine.
-    most: usize,
+    max_total: usize,
 }
 
 impl RemoteClients {
@@ -235,10 +237,10 @@ impl RemoteClients {
         if is_loopback(from) {
             return Some(Arc::default());
         }
-        self.from.retain(|_, here| Arc::strong_count(here) > 1);
-        let all: usize = self.from.values().map(|here| Arc::strong_count(here) - 1).sum();
-        let here = self.from.entry(Peer::network(from.ip())).or_default();
-        (all < self.most && Arc::strong_count(here) <= MAX_PER_NETWORK).then(|| here.clone())
+        self.by_network.retain(|_, here| Arc::strong_count(here) > 1);
+        let all: usize = self.by_network.values().map(|here| Arc::strong_count(here) - 1).sum();
+        let here = self.by_network.entry(Peer::network(from.ip())).or_default();
+        (all < self.max_total && Arc::strong_count(here) <= MAX_PER_NETWORK).then(|| here.clone())
     }
 }
 
@@ -251,31 +253,31 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_crowd_gives_way_at_once_and_keeps_no_probe_out() {
+    async fn a_flood_is_evicted_at_once_and_blocks_no_probe() {
         let mut lobby = Lobby::new(LOBBY, 1);
         let (began, probe, mut crowd) = (Instant::now(), lobby.enter(at("10.0.1.1")).await, Vec::new());
         for n in 0..LOBBY + 20 {
             crowd.push(lobby.enter(at(&format!("10.0.0.{}", n % 4))).await);
         }
-        assert!(probe.is_stranger() && began.elapsed().is_zero());
-        assert_eq!(crowd.iter().position(|visitor| visitor.is_stranger()), Some(21));
+        assert!(probe.is_unauthenticated() && began.elapsed().is_zero());
+        assert_eq!(crowd.iter().position(|connection| connection.is_unauthenticated()), Some(21));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_strangers_give_way_after_their_grace() {
+    async fn only_unauthenticated_connections_are_evicted_after_their_grace() {
         let mut lobby = Lobby::new(2, 0);
-        let (waiting, stranger) = (lobby.enter(at("::1")).await, lobby.enter(at("::1")).await);
-        let waits = tokio::spawn(async move { waiting.take_place().await });
+        let (waiting, candidate) = (lobby.enter(at("::1")).await, lobby.enter(at("::1")).await);
+        let waits = tokio::spawn(async move { waiting.acquire_slot().await });
         let began = Instant::now();
         let last = lobby.enter(at("::1")).await;
-        assert!(began.elapsed() >= GRACE && !stranger.is_stranger() && !waits.is_finished());
-        assert_eq!(last.take_place().await, None, "the last seat is kept for probes");
+        assert!(began.elapsed() >= GRACE && !candidate.is_unauthenticated() && !waits.is_finished());
+        assert_eq!(last.acquire_slot().await, None, "the last seat is kept for probes");
     }
 
     /// Without a limit on all remote clients together, a few addresses could take all connection slots.
     #[test]
     fn remote_clients_leave_room_for_loopback() {
-        let mut guests = RemoteClients { from: HashMap::new(), most: 3 };
+        let mut guests = RemoteClients { by_network: HashMap::new(), max_total: 3 };
         let mut admit = |from: &str| guests.admit(&SocketAddr::new(from.parse().unwrap(), 1));
         let here: Vec<_> = (0..5).filter_map(|host| admit(&format!("10.0.0.{host}"))).collect();
         assert_eq!(here.len(), 3);
@@ -287,7 +289,7 @@ mod tests {
     /// Without a limit per network, one address could take all connection slots.
     #[test]
     fn connections_per_network_are_limited() {
-        let mut guests = RemoteClients { from: HashMap::new(), most: 100 };
+        let mut guests = RemoteClients { by_network: HashMap::new(), max_total: 100 };
         let mut admit = |from: &str| guests.admit(&SocketAddr::new(from.parse().unwrap(), 1));
         let here: Vec<_> = (0..40).filter_map(|host| admit(&format!("2001:db8::{host}"))).collect();
         let local: Vec<_> = (0..40).filter_map(|_| admit("::1")).collect();

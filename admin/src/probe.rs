@@ -30,33 +30,33 @@ const RECENT_PROBE: Duration = Duration::from_secs(60);
 /// Makes `/v1/ready` fail, so that load balancers stop using a node before it leaves.
 #[derive(Debug, Default)]
 pub struct Probes {
-    leaves: AtomicBool,
-    asked: Mutex<Option<Instant>>,
+    is_leaving: AtomicBool,
+    probed_at: Mutex<Option<Instant>>,
 }
 
 impl Probes {
     /// Reports the node as leaving from now on. Returns whether `/v1/ready` was requested in the last minute: if so,
     /// wait for one probe interval before the node leaves.
     pub fn leave(&self) -> bool {
-        self.leaves.store(true, Ordering::Release);
-        let asked = *self.asked.lock().unwrap_or_else(PoisonError::into_inner);
+        self.is_leaving.store(true, Ordering::Release);
+        let asked = *self.probed_at.lock().unwrap_or_else(PoisonError::into_inner);
         asked.is_some_and(|asked| asked.elapsed() < RECENT_PROBE)
     }
 
     /// Undoes [`Probes::leave`].
     pub fn stay(&self) {
-        self.leaves.store(false, Ordering::Release);
+        self.is_leaving.store(false, Ordering::Release);
     }
 
     /// Records a probe, and returns whether the node is reported as leaving.
-    fn answers_leaving(&self) -> bool {
-        *self.asked.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
-        self.leaves.load(Ordering::Acquire)
+    fn record_and_check_leaving(&self) -> bool {
+        *self.probed_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        self.is_leaving.load(Ordering::Acquire)
     }
 
     /// Returns a message prefix that names the hub, and the reason why the node is not ready. `None` if it is ready.
-    fn obstacle(&self, node: &NodeHandle) -> Option<(String, NotReady)> {
-        if self.answers_leaving() || !node.is_alive() {
+    fn why_not_ready(&self, node: &NodeHandle) -> Option<(String, NotReady)> {
+        if self.record_and_check_leaving() || !node.is_alive() {
             return Some((String::new(), NotReady::Leaving));
         }
         node.hubs().iter().find_map(|hub| Some((format!("in hub `{}`, ", hub.id()), hub.readiness().err()?)))
@@ -106,7 +106,7 @@ pub(crate) fn routes(probes: Arc<Probes>) -> Router<NodeHandle> {
 }
 
 async fn health(State(node): State<NodeHandle>, marks: Extensions) -> Response {
-    yes(&node, &marks)
+    ok_response(&node, &marks)
 }
 
 async fn ready(
@@ -114,7 +114,7 @@ async fn ready(
     Extension(probes): Extension<Arc<Probes>>,
     marks: Extensions,
 ) -> Result<Response, ApiError> {
-    let Some((place, why)) = probes.obstacle(&node) else { return Ok(yes(&node, &marks)) };
+    let Some((place, why)) = probes.why_not_ready(&node) else { return Ok(ok_response(&node, &marks)) };
     let is_trusted = marks.get::<Unauthenticated>().is_none();
     if let Some(error) = crate::quorum::not_ready(&node, why == NotReady::Leaving, is_trusted) {
         return Err(error);
@@ -131,16 +131,16 @@ async fn durable(
     marks: Extensions,
 ) -> Result<Response, ApiError> {
     let status = StatusCode::SERVICE_UNAVAILABLE;
-    if let Some((_, NotReady::Leaving)) = probes.obstacle(&node) {
+    if let Some((_, NotReady::Leaving)) = probes.why_not_ready(&node) {
         return Err(leaving());
     }
     let Err(error) = node.hubs().iter().try_for_each(|hub| hub.durables().readiness()) else {
-        return Ok(yes(&node, &marks));
+        return Ok(ok_response(&node, &marks));
     };
     let code = unserved_code(&error);
     Err(match marks.get::<Unauthenticated>() {
         Some(_) => ApiError::new(status, code, "durable children are not served", "ask with the token for the cause"),
-        None => ApiError::worded(status, code, &error),
+        None => ApiError::from_text(status, code, &error),
     })
 }
 
@@ -156,11 +156,11 @@ fn leaving() -> ApiError {
 
 /// The probe on the gateway's port: like [`durable`] without a token, for one hub.
 #[cfg(feature = "gateway")]
-pub(crate) fn of_gateway(hub: driver::Hub, probes: Arc<Probes>) -> Router {
+pub(crate) fn gateway_probe(hub: driver::Hub, probes: Arc<Probes>) -> Router {
     let unserved =
         |error| ApiError::unavailable(unserved_code(&error), "durable children are not served", "ask another gateway");
     let ready = move || async move {
-        if probes.answers_leaving() || !hub.is_alive() {
+        if probes.record_and_check_leaving() || !hub.is_alive() {
             return Err(leaving());
         }
         hub.durables().readiness().map(crate::durable::ok).map_err(unserved)
@@ -188,7 +188,7 @@ pub(crate) fn hint(why: NotReady) -> &'static str {
     }
 }
 
-fn yes(node: &NodeHandle, marks: &Extensions) -> Response {
+fn ok_response(node: &NodeHandle, marks: &Extensions) -> Response {
     if marks.get::<Unauthenticated>().is_some() {
         return Json(json!({"status": "ok"})).into_response();
     }

@@ -46,8 +46,8 @@ pub(crate) fn lock_row(hub: &Hub) -> Option<LockRow> {
     Some(LockRow { cause: lock.code().to_owned(), message: lock.to_string(), hint: lock.remedy() })
 }
 
-/// Builds the error for a hub that is locked (has no quorum), with the cause and the remedy. Returns `None` if the hub
-/// is no longer locked.
+/// Builds the error for a hub that is locked, with the cause and the remedy. Returns `None` if the hub is no longer
+/// locked.
 fn locked(hub: &Hub) -> Option<ApiError> {
     let LockRow { message, hint, .. } = lock_row(hub)?;
     Some(ApiError::unavailable("locked", format!("hub `{}` is locked: {message}", hub.id()), hint))
@@ -67,7 +67,7 @@ pub(crate) fn not_ready(node: &NodeHandle, is_leaving: bool, is_trusted: bool) -
     })
 }
 
-/// Marks the response to a request that was rejected because the hub is locked (has no quorum).
+/// Marks the response to a request that was rejected because the hub is locked.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Locked;
 

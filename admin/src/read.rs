@@ -19,7 +19,7 @@ use crate::shared::api::{ChildRow, HubRow, MemberRow};
 use crate::{encode, listing};
 
 /// How many children are encoded before other tasks get a turn.
-const PIECE: usize = 512;
+const CHILDREN_PER_CHUNK: usize = 512;
 
 pub(crate) async fn members(State(node): State<NodeHandle>) -> Json<Vec<MemberRow>> {
     let hubs: Vec<(String, _)> =
@@ -116,8 +116,8 @@ fn json_body(hub: Hub, rows: Vec<(ChildId, ChildLookup)>, exact: bool) -> Respon
         let hub = hub.clone();
         async move {
             let (mut rows, mut opening) = state?;
-            let mut text = Vec::with_capacity(PIECE * 256);
-            for (id, lookup) in rows.by_ref().take(PIECE) {
+            let mut text = Vec::with_capacity(CHILDREN_PER_CHUNK * 256);
+            for (id, lookup) in rows.by_ref().take(CHILDREN_PER_CHUNK) {
                 text.push(opening);
                 opening = b',';
                 if let Err(error) = row(&mut text, &id, &encode::child(&hub, &lookup, exact)) {

@@ -38,7 +38,7 @@ async fn end(State(node): State<NodeHandle>, path: RequestPath, fails: bool) -> 
     let absent = || ApiError::not_found("no_request", problem, "it may have ended meanwhile, so show the child again");
     // These errors end with their own remedies.
     let refused = |error: DurableError| match error.kind() {
-        ErrorKind::Invalid => ApiError::worded(StatusCode::BAD_REQUEST, "bad_message", &error).of_call(false),
+        ErrorKind::Invalid => ApiError::from_text(StatusCode::BAD_REQUEST, "bad_message", &error).with_handled(false),
         _ => failed(error),
     };
     is_found.map_err(refused)?.then(|| ok(())).ok_or_else(absent)

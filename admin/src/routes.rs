@@ -1,7 +1,7 @@
 //! The routes of the admin API, and helpers that resolve the hub names and child ids in their paths.
 //!
 //! Malformed requests get 4xx. A request that was carried out gets 200, with its outcome in the body. An unknown hub or
-//! child gets 404, a hub that is locked (has no quorum) 503, and a timeout 504. Every error body is
+//! child gets 404, a hub that is locked 503, and a timeout 504. Every error body is
 //! `{"error":{"code","message","hint"}}`, except for invalid HTTP and oversized request heads, which are rejected
 //! before they reach the router.
 
@@ -28,16 +28,16 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Ends the hint for an unknown route. A node cannot repair such a path: the proxy has also merged `//` and resolved `..`,
 /// so the rest may name another child.
-pub(crate) const SLASH_IN_ID: &str =
+pub(crate) const SLASH_IN_ID_HINT: &str =
     "a `/` in an id must arrive as %2F, which nginx decodes if `proxy_pass` has a path";
 
 /// The router for a dedicated listener. The guard and the JSON errors also cover unknown paths.
 pub(crate) fn standalone(admin: &Admin, checks: Guard) -> Router {
     let checks = layer_with(Arc::new(checks), guard);
     routes(admin)
-        .route("/", page::from_root().fallback(wrong_method))
+        .route("/", page::redirect_from_root().fallback(wrong_method))
         .fallback(no_such_route)
-        .layer(middleware::from_fn(places::take_place))
+        .layer(middleware::from_fn(places::acquire_slot))
         .layer(checks)
         .with_state(admin.node.clone())
 }
@@ -90,7 +90,7 @@ fn routes(admin: &Admin) -> Router<NodeHandle> {
         .method_not_allowed_fallback(wrong_method)
         .route_layer(middleware::from_fn_with_state(admin.node.clone(), crate::quorum::explain_locks))
         .route_layer(layer(connections::limit_body_time))
-        .route_layer(layer(large::off_the_workers))
+        .route_layer(layer(large::offload_large_requests))
 }
 
 async fn metrics(State(node): State<NodeHandle>, Extension(render): Extension<Metrics>) -> impl IntoResponse {
@@ -145,7 +145,7 @@ async fn no_such_route(uri: Uri) -> ApiError {
                 /call-each/{kind}, /delete-each/{kind}, /erase/{kind}, /activities under \
                 /v1/hubs/{hub}; /call, /events, /explain, /migrate, /metadata under /v1/hubs/{hub}/children/{id}; /call, /query, /events, /explain, /rows, /messages, /requests/{request}, /alarms/{alarm}/fire under \
                 /v1/hubs/{hub}/durable/{kind}/{id}";
-    let hint = format!("{hint}; {SLASH_IN_ID}");
+    let hint = format!("{hint}; {SLASH_IN_ID_HINT}");
     // Error `unknown_route` (404): this node has no such route
     ApiError::not_found("unknown_route", format!("there is nothing at {}", uri.path()), hint)
 }
@@ -164,7 +164,7 @@ pub(crate) async fn wrong_method(method: Method, uri: Uri) -> ApiError {
 /// Looks up one of this node's hubs by name.
 pub(crate) fn hub(node: &NodeHandle, name: &str) -> Result<Hub, ApiError> {
     // Error `bad_name` (400): the name of a hub or node is invalid
-    let id = HubId::new(name).map_err(|error| ApiError::worded(StatusCode::BAD_REQUEST, "bad_name", &error))?;
+    let id = HubId::new(name).map_err(|error| ApiError::from_text(StatusCode::BAD_REQUEST, "bad_name", &error))?;
     let hub = node.get_hub(&id);
     // A node that is shutting down has no hubs. Answer that the node is closed rather than that the hub is unknown, so
     // that the client asks another node.
@@ -182,7 +182,7 @@ pub(crate) fn hub(node: &NodeHandle, name: &str) -> Result<Hub, ApiError> {
 /// Parses a child id.
 pub(crate) fn child_id(text: &str) -> Result<ChildId, ApiError> {
     // Error `bad_id` (400): a child's id or a prefix of ids is invalid
-    ChildId::new(text).map_err(|error| ApiError::worded(StatusCode::BAD_REQUEST, "bad_id", &error))
+    ChildId::new(text).map_err(|error| ApiError::from_text(StatusCode::BAD_REQUEST, "bad_id", &error))
 }
 
 pub(crate) fn unknown_child(hub: &Hub, id: &ChildId) -> ApiError {

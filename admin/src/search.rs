@@ -7,7 +7,7 @@ use driver::NodeHandle;
 use process_hub_durable::{DurableError, ErrorKind, Reindexed, Search, SearchPage};
 use serde::Deserialize;
 
-use crate::body::Sent;
+use crate::body::LimitedJson;
 use crate::durable::{Answer, KindPath, durables, failed};
 use crate::error::ApiError;
 use crate::handler::post;
@@ -22,12 +22,12 @@ pub(crate) fn routes() -> Router<NodeHandle> {
 pub(crate) fn refused(error: DurableError) -> ApiError {
     match error.kind() {
         // Error `bad_search` (400): the search is invalid
-        ErrorKind::Invalid => ApiError::worded(StatusCode::BAD_REQUEST, "bad_search", &error),
+        ErrorKind::Invalid => ApiError::from_text(StatusCode::BAD_REQUEST, "bad_search", &error),
         _ => failed(error),
     }
 }
 
-async fn search(State(node): State<NodeHandle>, path: KindPath, body: Sent<Search>) -> Answer<SearchPage> {
+async fn search(State(node): State<NodeHandle>, path: KindPath, body: LimitedJson<Search>) -> Answer<SearchPage> {
     let Path((name, kind)) = path?;
     durables(&node, &name)?.search(&kind, &body.0).await.map(Json).map_err(refused)
 }
@@ -38,7 +38,7 @@ struct Step {
     after: Option<String>,
 }
 
-async fn reindex(State(node): State<NodeHandle>, path: KindPath, body: Sent<Step>) -> Answer<Reindexed> {
+async fn reindex(State(node): State<NodeHandle>, path: KindPath, body: LimitedJson<Step>) -> Answer<Reindexed> {
     let (Path((name, kind)), after) = (path?, body.0.after.as_deref().map(child_id).transpose()?);
     durables(&node, &name)?.reindex(&kind, after.as_ref()).await.map(Json).map_err(refused)
 }

@@ -16,7 +16,7 @@ use process_hub_core::id::NodeId;
 use process_hub_core::request::{ResetError as NoReset, Status};
 use process_hub_core::steering::{Change, Explanation, Obstacle, Rule, SteerError as Why};
 
-use crate::body::Sent;
+use crate::body::LimitedJson;
 use crate::encode;
 use crate::error::ApiError;
 use crate::peers;
@@ -26,15 +26,15 @@ use crate::shared::api::steering::{
     AvoidedRow, CopyRow, Done, DrainedRow, ExplanationRow, ForgetBody, LabelsBody, MigrateBody, MigratedRow, NodeRow,
     ObstacleRow, PlanBody, RuleRow, SettingBody, SettingsRow, SizeBody, SteeringRow, UnsetBody, WeightBody,
 };
-use crate::write::{Wait, closed, known, wait_of};
+use crate::write::{Wait, closed, wait_of, wait_until_registered};
 
 /// The default timeout of a migration request.
 const DEFAULT_MOVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The default timeout of a drain or leave request.
 const DEFAULT_DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-type Named = Result<Path<String>, PathRejection>;
-type Body<T> = Result<Sent<T>, ApiError>;
+type HubPath = Result<Path<String>, PathRejection>;
+type Body<T> = Result<LimitedJson<T>, ApiError>;
 
 /// Middleware that rejects a request whose `process-hub-boot` header differs from this node's boot number, which
 /// identifies one run of the node. Behind a load balancer, a drain request could otherwise reach a different node from
@@ -54,7 +54,7 @@ pub(crate) async fn check_boot(
     Ok(next.run(request).await)
 }
 
-pub(crate) async fn steering(State(node): State<NodeHandle>, path: Named) -> Result<Json<SteeringRow>, ApiError> {
+pub(crate) async fn steering(State(node): State<NodeHandle>, path: HubPath) -> Result<Json<SteeringRow>, ApiError> {
     Ok(Json(steering_row(&hub(&node, &path?.0)?)))
 }
 
@@ -71,7 +71,7 @@ pub(crate) fn steering_row(hub: &Hub) -> SteeringRow {
     SteeringRow { guided, paused: steering.paused, concurrent_moves, nodes: nodes.collect() }
 }
 
-pub(crate) async fn settings(State(node): State<NodeHandle>, path: Named) -> Result<Json<SettingsRow>, ApiError> {
+pub(crate) async fn settings(State(node): State<NodeHandle>, path: HubPath) -> Result<Json<SettingsRow>, ApiError> {
     Ok(Json(settings_row(&hub(&node, &path?.0)?)))
 }
 
@@ -96,10 +96,10 @@ fn by_name(fields: &[(impl ToString, impl ToString)]) -> std::collections::BTree
 
 pub(crate) async fn unset_setting(
     State(node): State<NodeHandle>,
-    path: Named,
+    path: HubPath,
     body: Body<UnsetBody>,
 ) -> Result<Json<SettingsRow>, ApiError> {
-    let (Path(name), Sent(body)) = (path?, body?);
+    let (Path(name), LimitedJson(body)) = (path?, body?);
     hub(&node, &name)?.operator().unset_setting(&body.name).await?;
     settings(State(node), Ok(Path(name))).await
 }
@@ -110,82 +110,82 @@ pub struct SettingCheck(pub fn(&Hub, &str, &str) -> Result<(), String>);
 
 pub(crate) async fn change_setting(
     State(node): State<NodeHandle>,
-    path: Named,
+    path: HubPath,
     body: Body<SettingBody>,
 ) -> Result<Json<SettingsRow>, ApiError> {
-    let (Path(name), Sent(body)) = (path?, body?);
+    let (Path(name), LimitedJson(body)) = (path?, body?);
     let hub = hub(&node, &name)?;
     if let Ok(check) = Layer::of(&hub).resource::<SettingCheck>("admin") {
         check.0(&hub, &body.name, &body.value)
-            .map_err(|why| ApiError::worded(StatusCode::CONFLICT, "refused", &why))?;
+            .map_err(|why| ApiError::from_text(StatusCode::CONFLICT, "refused", &why))?;
     }
     hub.operator().change_setting(&body.name, &body.value).await?;
     settings(State(node), Ok(Path(name))).await
 }
 
-pub(crate) async fn cordon(State(node): State<NodeHandle>, path: Named) -> Result<Json<Done>, ApiError> {
-    done(&node, path, async |hub| hub.operator().cordon().await).await
+pub(crate) async fn cordon(State(node): State<NodeHandle>, path: HubPath) -> Result<Json<Done>, ApiError> {
+    apply_to_hub(&node, path, async |hub| hub.operator().cordon().await).await
 }
 
-pub(crate) async fn uncordon(State(node): State<NodeHandle>, path: Named) -> Result<Json<Done>, ApiError> {
-    done(&node, path, async |hub| hub.operator().uncordon().await).await
+pub(crate) async fn uncordon(State(node): State<NodeHandle>, path: HubPath) -> Result<Json<Done>, ApiError> {
+    apply_to_hub(&node, path, async |hub| hub.operator().uncordon().await).await
 }
 
-pub(crate) async fn undrain(State(node): State<NodeHandle>, path: Named) -> Result<Json<Done>, ApiError> {
-    done(&node, path, async |hub| hub.operator().undrain().await).await
+pub(crate) async fn undrain(State(node): State<NodeHandle>, path: HubPath) -> Result<Json<Done>, ApiError> {
+    apply_to_hub(&node, path, async |hub| hub.operator().undrain().await).await
 }
 
-pub(crate) async fn pause(State(node): State<NodeHandle>, path: Named) -> Result<Json<Done>, ApiError> {
-    done(&node, path, async |hub| hub.operator().pause().await).await
+pub(crate) async fn pause(State(node): State<NodeHandle>, path: HubPath) -> Result<Json<Done>, ApiError> {
+    apply_to_hub(&node, path, async |hub| hub.operator().pause().await).await
 }
 
-pub(crate) async fn resume(State(node): State<NodeHandle>, path: Named) -> Result<Json<Done>, ApiError> {
-    done(&node, path, async |hub| hub.operator().resume().await).await
+pub(crate) async fn resume(State(node): State<NodeHandle>, path: HubPath) -> Result<Json<Done>, ApiError> {
+    apply_to_hub(&node, path, async |hub| hub.operator().resume().await).await
 }
 pub(crate) async fn weight(
     State(node): State<NodeHandle>,
-    path: Named,
+    path: HubPath,
     body: Body<WeightBody>,
 ) -> Result<Json<Done>, ApiError> {
-    let Sent(body) = body?;
-    done(&node, path, async |hub| hub.operator().set_weight(body.weight).await).await
+    let LimitedJson(body) = body?;
+    apply_to_hub(&node, path, async |hub| hub.operator().set_weight(body.weight).await).await
 }
 
 pub(crate) async fn labels(
     State(node): State<NodeHandle>,
-    path: Named,
+    path: HubPath,
     body: Body<LabelsBody>,
 ) -> Result<Json<Done>, ApiError> {
-    let Sent(body) = body?;
-    done(&node, path, async |hub| hub.operator().set_labels(body.labels.iter().collect()).await).await
+    let LimitedJson(body) = body?;
+    apply_to_hub(&node, path, async |hub| hub.operator().set_labels(body.labels.iter().collect()).await).await
 }
 
 pub(crate) async fn forget(
     State(node): State<NodeHandle>,
-    path: Named,
+    path: HubPath,
     body: Body<ForgetBody>,
 ) -> Result<Json<Done>, ApiError> {
-    let Sent(body) = body?;
+    let LimitedJson(body) = body?;
     let name = node_id(&body.node)?;
-    done(&node, path, async |hub| hub.operator().forget_node(&name).await).await
+    apply_to_hub(&node, path, async |hub| hub.operator().forget_node(&name).await).await
 }
 
 pub(crate) async fn cluster_size(
     State(node): State<NodeHandle>,
-    path: Named,
+    path: HubPath,
     query: Result<Query<Wait>, QueryRejection>,
     body: Body<SizeBody>,
 ) -> Result<Json<Done>, ApiError> {
-    let (Path(name), Query(query), Sent(body)) = (path?, query?, body?);
+    let (Path(name), Query(query), LimitedJson(body)) = (path?, query?, body?);
     if !query.force {
         crate::quorum::check_size(&hub(&node, &name)?, body.size)?;
     }
-    done(&node, Ok(Path(name)), async |hub| hub.operator().reset_cluster_size(body.size).await).await
+    apply_to_hub(&node, Ok(Path(name)), async |hub| hub.operator().reset_cluster_size(body.size).await).await
 }
 
 pub(crate) async fn drain(
     State(node): State<NodeHandle>,
-    path: Named,
+    path: HubPath,
     wait: Result<Query<Wait>, QueryRejection>,
 ) -> Result<Json<DrainedRow>, ApiError> {
     let (Path(name), Query(wait)) = (path?, wait?);
@@ -196,7 +196,7 @@ pub(crate) async fn drain(
 
 pub(crate) async fn leave(
     State(node): State<NodeHandle>,
-    path: Named,
+    path: HubPath,
     wait: Result<Query<Wait>, QueryRejection>,
 ) -> Result<Json<DrainedRow>, ApiError> {
     let (Path(name), Query(wait)) = (path?, wait?);
@@ -206,7 +206,7 @@ pub(crate) async fn leave(
         hub.leave(limit).await?
     } else {
         // In a task, so that a client that disconnects leaves no drain behind.
-        tokio::spawn(crate::leave_hub::once_empty(hub.clone(), limit)).await.map_err(|_| closed())??
+        tokio::spawn(crate::leave_hub::leave_when_empty(hub.clone(), limit)).await.map_err(|_| closed())??
     };
     Ok(drained(&hub, left))
 }
@@ -221,9 +221,9 @@ pub(crate) async fn migrate(
     path: Result<Path<(String, String)>, PathRejection>,
     body: Body<MigrateBody>,
 ) -> Result<Json<MigratedRow>, ApiError> {
-    let (Path((name, id)), Sent(body)) = (path?, body?);
+    let (Path((name, id)), LimitedJson(body)) = (path?, body?);
     let (hub, id, to) = (hub(&node, &name)?, child_id(&id)?, node_id(&body.to)?);
-    known(&hub, std::slice::from_ref(&id)).await;
+    wait_until_registered(&hub, std::slice::from_ref(&id)).await;
     let pid = hub.operator().migrate(&id, &to, wait_of(body.timeout_ms, DEFAULT_MOVE_TIMEOUT)).await?;
     let (id, node) = (id.to_string(), pid.node.to_string());
     Ok(Json(MigratedRow { status: Status::Ok, id, node, pid: pid.to_string() }))
@@ -266,10 +266,10 @@ pub(crate) async fn handover_failed_here(hub: &Hub, id: &[u8]) -> Option<Obstacl
 
 pub(crate) async fn plan(
     State(node): State<NodeHandle>,
-    path: Named,
+    path: HubPath,
     body: Body<PlanBody>,
 ) -> Result<Json<PlanRow>, ApiError> {
-    let (Path(name), Sent(body)) = (path?, body?);
+    let (Path(name), LimitedJson(body)) = (path?, body?);
     let hub = hub(&node, &name)?;
     let change = match body {
         PlanBody::Join { node, weight, labels } => {
@@ -286,9 +286,9 @@ pub(crate) async fn plan(
 }
 
 /// Runs `act` on the hub named in the path, and responds with [`Done`] if it succeeds.
-async fn done<E>(
+async fn apply_to_hub<E>(
     node: &NodeHandle,
-    path: Named,
+    path: HubPath,
     act: impl AsyncFnOnce(Hub) -> Result<(), E>,
 ) -> Result<Json<Done>, ApiError>
 where
@@ -301,7 +301,7 @@ where
 
 /// Parses a node name.
 pub(crate) fn node_id(text: &str) -> Result<NodeId, ApiError> {
-    NodeId::new(text).map_err(|error| ApiError::worded(StatusCode::BAD_REQUEST, "bad_name", &error))
+    NodeId::new(text).map_err(|error| ApiError::from_text(StatusCode::BAD_REQUEST, "bad_name", &error))
 }
 
 fn explanation(hub: &Hub, why: &Explanation) -> ExplanationRow {
@@ -422,7 +422,7 @@ impl From<SteerError> for ApiError {
             Why::Timeout(_) => (StatusCode::GATEWAY_TIMEOUT, "timeout"),
             _ => (StatusCode::CONFLICT, "refused"),
         };
-        Self::worded(status, code, &why)
+        Self::from_text(status, code, &why)
     }
 }
 
@@ -437,6 +437,6 @@ impl From<ResetError> for ApiError {
             NoReset::NoQuorum(_) => (StatusCode::CONFLICT, "no_quorum"),
             _ => (StatusCode::CONFLICT, "refused"),
         };
-        Self::worded(status, code, &why)
+        Self::from_text(status, code, &why)
     }
 }

@@ -25,11 +25,11 @@ use crate::write::{DEFAULT_CALL_TIMEOUT, call_failed, kind_of};
 
 pub(crate) fn routes(streams: Streams) -> Router<NodeHandle> {
     Router::new()
-        .route("/v1/hubs/{hub}/children/{id}/events", get(of_child).layer(Extension(streams.clone())))
+        .route("/v1/hubs/{hub}/children/{id}/events", get(subscribe_to_child).layer(Extension(streams.clone())))
         .route("/v1/hubs/{hub}/durable/{kind}/{id}/events", get(of_durable).layer(Extension(streams)))
 }
 
-async fn of_child(
+async fn subscribe_to_child(
     State(node): State<NodeHandle>,
     Extension(streams): Extension<Streams>,
     client: Option<Extension<Arc<Client>>>,
@@ -67,7 +67,7 @@ pub(crate) fn resumes_after(headers: &HeaderMap, in_url: Option<&str>) -> Result
     let header = headers.get("last-event-id").filter(|value| !value.is_empty());
     let after = header.map(|value| value.to_str().unwrap_or_default()).or(in_url);
     // Error `bad_event_id` (400): the place to resume a stream is invalid
-    let bad = |error| ApiError::worded(axum::http::StatusCode::BAD_REQUEST, "bad_event_id", &error);
+    let bad = |error| ApiError::from_text(axum::http::StatusCode::BAD_REQUEST, "bad_event_id", &error);
     after.map(str::parse::<EventId>).transpose().map_err(bad)
 }
 

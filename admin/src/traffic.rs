@@ -16,7 +16,7 @@ use crate::peers;
 use crate::routes::hub;
 use crate::shared::api::traffic::{BusyChild, KindTraffic, Point, TrafficRow, WorkTraffic};
 
-const BUSIEST: usize = 10;
+const MAX_BUSIEST: usize = 10;
 
 pub(crate) async fn traffic(
     State(node): State<NodeHandle>,
@@ -80,7 +80,7 @@ fn add_up(kind: &str, durable: bool, nodes: &[Traffic]) -> KindTraffic {
         durable,
         now: point(0, Traffic::RECENT),
         history: (0..Traffic::PERIODS).rev().map(|age| point(age, 1)).collect(),
-        busiest: busiest.take(BUSIEST).collect(),
+        busiest: busiest.take(MAX_BUSIEST).collect(),
         last_error: errors.min().map(|(_, error)| error.clone()),
         work: Vec::new(),
     }

@@ -17,7 +17,7 @@ use process_hub_core::spec::ChildSpec;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::body::{Batch, Message, Sent};
+use crate::body::{Batch, LimitedJson, Message};
 use crate::encode;
 use crate::error::ApiError;
 use crate::routes::{child_id, hub, unknown_child};
@@ -26,7 +26,7 @@ use crate::steer::node_id;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const DEFAULT_CALL_TIMEOUT: Duration = Duration::from_secs(5);
-const LONGEST_WAIT: Duration = Duration::from_secs(3_600);
+const MAX_WAIT: Duration = Duration::from_secs(3_600);
 /// How long to wait for a child that was just started through another node to appear in the local registry. This
 /// usually takes a millisecond.
 const REPLICATION_WAIT: Duration = Duration::from_millis(250);
@@ -49,7 +49,7 @@ pub(crate) async fn start(
     path: Result<Path<String>, PathRejection>,
     body: Result<Batch<StartBody>, ApiError>,
 ) -> Result<Response, ApiError> {
-    let (Path(name), Sent(body)) = (path?, body?);
+    let (Path(name), LimitedJson(body)) = (path?, body?);
     let hub = hub(&node, &name)?;
     let specs = specs(&hub, &body.children)?;
     let mut start = hub.start_children(specs);
@@ -74,15 +74,19 @@ pub(crate) async fn stop(
     path: Result<Path<String>, PathRejection>,
     body: Result<Batch<StopBody>, ApiError>,
 ) -> Result<Response, ApiError> {
-    let (Path(name), Sent(body)) = (path?, body?);
+    let (Path(name), LimitedJson(body)) = (path?, body?);
     let hub = hub(&node, &name)?;
-    let id = |(at, id): (usize, &String)| child_id(id).map_err(|error| error.about(format_args!("ids[{at}]")));
+    let id = |(at, id): (usize, &String)| child_id(id).map_err(|error| error.with_context(format_args!("ids[{at}]")));
     let ids = body.ids.iter().enumerate().map(id).collect::<Result<Vec<_>, _>>()?;
     if let Some(id) = first_repeated(&ids) {
         // Error `duplicate_id` (400): a batch names a child twice
-        return Err(ApiError::bad("duplicate_id", format!("`{id}` occurs twice in the batch"), "name each child once"));
+        return Err(ApiError::bad_request(
+            "duplicate_id",
+            format!("`{id}` occurs twice in the batch"),
+            "name each child once",
+        ));
     }
-    known(&hub, &ids).await;
+    wait_until_registered(&hub, &ids).await;
     match stop_ids(&hub, ids, body.wait, body.timeout_ms).await? {
         None => Ok(initiated()),
         Some(result) => Ok(Json(encode::stop_result(&result)).into_response()),
@@ -96,7 +100,7 @@ pub(crate) async fn stop_one(
 ) -> Result<Response, ApiError> {
     let (Path((name, id)), Query(wait)) = (path?, wait?);
     let (hub, id) = (hub(&node, &name)?, child_id(&id)?);
-    known(&hub, std::slice::from_ref(&id)).await;
+    wait_until_registered(&hub, std::slice::from_ref(&id)).await;
     match stop_ids(&hub, vec![id.clone()], wait.wait.unwrap_or(true), wait.timeout_ms).await? {
         None => Ok(initiated()),
         Some(result) if result.errors.iter().any(|error| error.reason == ChildFailure::NotFound) => {
@@ -113,7 +117,7 @@ pub(crate) async fn call(
     body: Result<Message, ApiError>,
 ) -> Result<Json<Value>, ApiError> {
     let prepared = async {
-        let (Path((name, id)), Query(wait), Sent(message)) = (path?, wait?, body?);
+        let (Path((name, id)), Query(wait), LimitedJson(message)) = (path?, wait?, body?);
         let (hub, id) = (hub(&node, &name)?, child_id(&id)?);
         let timeout = wait_of(wait.timeout_ms, DEFAULT_CALL_TIMEOUT);
         let kind = kind_of(&hub, &id, timeout).await?;
@@ -122,13 +126,13 @@ pub(crate) async fn call(
             hub.json().encode_message(&kind, &message).map_err(|error| json_refused("bad_message", &error))?;
         Ok::<_, ApiError>((hub.child(&id).raw().with_timeout(timeout), hub, kind, payload))
     };
-    let (child, hub, kind, payload) = prepared.await.map_err(|error| error.of_call(false))?;
+    let (child, hub, kind, payload) = prepared.await.map_err(|error| error.with_handled(false))?;
     let reply =
-        child.call(payload).await.map_err(|error| call_failed(&error).of_call(error.may_have_been_handled()))?;
+        child.call(payload).await.map_err(|error| call_failed(&error).with_handled(error.may_have_been_handled()))?;
     hub.json().decode_reply(&kind, &reply).map(Json).map_err(|error| {
         let hint = "the child's node and this one know different versions of its kind; it has handled the message";
         // Error `bad_reply` (502): the child has handled the message, but this node cannot decode the reply
-        ApiError::new(StatusCode::BAD_GATEWAY, "bad_reply", error, hint).of_call(true)
+        ApiError::new(StatusCode::BAD_GATEWAY, "bad_reply", error, hint).with_handled(true)
     })
 }
 
@@ -137,14 +141,14 @@ pub(crate) async fn kind_of(hub: &Hub, id: &ChildId, timeout: Duration) -> Resul
     // Wait until this node has joined the hub. Before that, its registry is incomplete, and it would reject a call to a
     // child that runs elsewhere.
     let _ = tokio::time::timeout(timeout, hub.joined()).await;
-    known(hub, std::slice::from_ref(id)).await;
+    wait_until_registered(hub, std::slice::from_ref(id)).await;
     let spec = hub.child(id).lookup().and_then(|lookup| lookup.spec);
     spec.map(|spec| spec.kind.clone()).ok_or_else(|| unknown_child(hub, id))
 }
 
 /// Waits briefly until all `ids` are in the local registry. A client may have just started these
 /// children through another node.
-pub(crate) async fn known(hub: &Hub, ids: &[ChildId]) {
+pub(crate) async fn wait_until_registered(hub: &Hub, ids: &[ChildId]) {
     let come = async {
         for id in ids {
             // The report of a running copy can overtake the child's start, which comes from another node.
@@ -161,11 +165,11 @@ pub(crate) async fn known(hub: &Hub, ids: &[ChildId]) {
 
 /// Converts a JSON batch to child specs. Rejects the whole batch if one child is invalid.
 pub fn specs(hub: &Hub, children: &[NewChild]) -> Result<Vec<ChildSpec>, ApiError> {
-    let read = |(at, child)| spec(hub, at, child).map_err(|error| error.of_child(&child.id));
+    let read = |(at, child)| spec(hub, at, child).map_err(|error| error.with_child(&child.id));
     let specs = children.iter().enumerate().map(read).collect::<Result<Vec<_>, _>>()?;
     match first_repeated(specs.iter().map(|spec| &spec.id)) {
         None => Ok(specs),
-        Some(id) => Err(ApiError::bad(
+        Some(id) => Err(ApiError::bad_request(
             "duplicate_id",
             format!("`{id}` occurs twice in the batch"),
             "give each child an id of its own; nothing was started",
@@ -177,17 +181,17 @@ pub fn specs(hub: &Hub, children: &[NewChild]) -> Result<Vec<ChildSpec>, ApiErro
 pub fn mapping(mapping: &Mapping) -> Result<Vec<(ChildId, Vec<NodeId>)>, ApiError> {
     let nodes = |(id, nodes): (&String, &Vec<String>)| {
         let named = nodes.iter().map(|node| node_id(node)).collect::<Result<Vec<_>, ApiError>>();
-        Ok((child_id(id)?, named.map_err(|error| error.of_child(id))?))
+        Ok((child_id(id)?, named.map_err(|error| error.with_child(id))?))
     };
     mapping.iter().map(nodes).collect()
 }
 
 /// Converts one child to a spec. `at` is its index in the batch, for error messages.
 fn spec(hub: &Hub, at: usize, child: &NewChild) -> Result<ChildSpec, ApiError> {
-    let id = child_id(&child.id).map_err(|error| error.about(format_args!("children[{at}].id")))?;
+    let id = child_id(&child.id).map_err(|error| error.with_context(format_args!("children[{at}].id")))?;
     // Error `bad_kind` (400): a kind's name is invalid
     let kind = Kind::new(&child.kind)
-        .map_err(|error| ApiError::worded(StatusCode::BAD_REQUEST, "bad_kind", &error).about("kind"))?;
+        .map_err(|error| ApiError::from_text(StatusCode::BAD_REQUEST, "bad_kind", &error).with_context("kind"))?;
     let args = args(hub, &kind, child)?;
     let restart = child.restart.or_else(|| hub.operator().default_restart(&kind)).unwrap_or_default();
     let spec = ChildSpec::new(id, kind, args).restart(restart).metadata(encode::metadata_in(&child.metadata));
@@ -199,13 +203,15 @@ fn args(hub: &Hub, kind: &Kind, child: &NewChild) -> Result<Vec<u8>, ApiError> {
         return hub.json().encode_args(kind, &child.args).map(Vec::from).map_err(|error| {
             let field = if matches!(error, JsonError::UnknownKind { .. }) { "kind" } else { "args" };
             // Error `bad_args` (400): the value is too large, or does not fit the kind's type on the node that you ask
-            json_refused("bad_args", &error).about(field)
+            json_refused("bad_args", &error).with_context(field)
         });
     };
     if !child.args.is_null() {
-        return Err(ApiError::bad("bad_args", "it has both args and args_hex", "give one of them"));
+        return Err(ApiError::bad_request("bad_args", "it has both args and args_hex", "give one of them"));
     }
-    let bad = |error| ApiError::bad("bad_args", error, "give two hexadecimal digits for each byte").about("args_hex");
+    let bad = |error| {
+        ApiError::bad_request("bad_args", error, "give two hexadecimal digits for each byte").with_context("args_hex")
+    };
     HEXLOWER_PERMISSIVE.decode(hex.as_bytes()).map_err(bad)
 }
 
@@ -229,7 +235,7 @@ fn first_repeated<'a>(ids: impl IntoIterator<Item = &'a ChildId>) -> Option<&'a 
 }
 
 pub(crate) fn wait_of(asked_ms: Option<u64>, usual: Duration) -> Duration {
-    asked_ms.map_or(usual, Duration::from_millis).min(LONGEST_WAIT)
+    asked_ms.map_or(usual, Duration::from_millis).min(MAX_WAIT)
 }
 
 fn initiated() -> Response {
@@ -247,7 +253,7 @@ fn start_refused(error: &StartError) -> ApiError {
         StartError::Refused(why) => why,
         // Error `refused` (409): any other refusal, such as by a
         //   [custom distribution](../strategies/custom-strategies.md#setting-up-and-refusing-starts)
-        StartError::Distribution(_) => return ApiError::worded(status_of("refused"), "refused", error),
+        StartError::Distribution(_) => return ApiError::from_text(status_of("refused"), "refused", error),
         _ => return closed(),
     };
     let code = match why {
@@ -273,7 +279,7 @@ fn start_refused(error: &StartError) -> ApiError {
         Why::TimedOut => "timeout",
         _ => "refused",
     };
-    ApiError::worded(status_of(code), code, why)
+    ApiError::from_text(status_of(code), code, why)
 }
 
 fn stop_refused(error: &StopError) -> ApiError {
@@ -289,7 +295,7 @@ fn stop_refused(error: &StopError) -> ApiError {
         Why::TimedOut => "timeout",
         _ => "refused",
     };
-    ApiError::worded(status_of(code), code, why)
+    ApiError::from_text(status_of(code), code, why)
 }
 
 /// The HTTP status for the error code of a rejected batch.
@@ -309,7 +315,7 @@ pub(crate) fn call_failed(error: &CallError) -> ApiError {
     use request::CallError as Why;
     let why = match error {
         CallError::Refused(why) => why,
-        CallError::Codec(codec) => return ApiError::worded(StatusCode::BAD_REQUEST, "bad_message", codec),
+        CallError::Codec(codec) => return ApiError::from_text(StatusCode::BAD_REQUEST, "bad_message", codec),
         _ => return closed(),
     };
     let (status, code) = match why {
@@ -333,7 +339,7 @@ pub(crate) fn call_failed(error: &CallError) -> ApiError {
             ApiError::new(status, code, why, "read the child's state before you repeat it")
         }
         Why::Failed(..) => ApiError::new(status, code, why, "see the log of the child's node"),
-        _ => ApiError::worded(status, code, why),
+        _ => ApiError::from_text(status, code, why),
     }
 }
 
@@ -342,8 +348,8 @@ fn json_refused(code: &'static str, error: &JsonError) -> ApiError {
         JsonError::UnknownKind { kind, known } => {
             let hint = format!("this node knows {known}; nothing was done");
             // Error `unknown_kind` (400): this node has not registered the kind
-            ApiError::bad("unknown_kind", format!("unknown kind `{kind}`"), hint)
+            ApiError::bad_request("unknown_kind", format!("unknown kind `{kind}`"), hint)
         }
-        other => ApiError::bad(code, other, "see the kind's manual for what it takes; nothing was done"),
+        other => ApiError::bad_request(code, other, "see the kind's manual for what it takes; nothing was done"),
     }
 }

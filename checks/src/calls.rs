@@ -15,7 +15,7 @@ pub(crate) struct Calls {
 #[derive(Debug, Default)]
 struct Message {
     /// The start that the sender's node listed, if that start had succeeded.
-    to: Option<u64>,
+    target_start: Option<u64>,
     is_handled: bool,
     is_refused: bool,
 }
@@ -26,8 +26,8 @@ impl Calls {
     }
 
     pub(crate) fn sent(&mut self, node: &NodeId, operation: u64, starts: &Starts) {
-        let to = starts.listed_on(node).filter(|start| starts.stands(*start));
-        self.messages.insert(operation, Message { to, ..Message::default() });
+        let to = starts.listed_on(node).filter(|start| starts.is_certainly_declared(*start));
+        self.messages.insert(operation, Message { target_start: to, ..Message::default() });
     }
 
     pub(crate) fn handled(&mut self, instance: &Pid, operation: u64, verdict: &mut Verdict) {
@@ -53,19 +53,21 @@ impl Calls {
         message.is_refused = !may_be_handled;
         let text = || format!("call {operation} is refused, and was handled");
         verdict.check(Check::Calls, may_be_handled || !message.is_handled, text);
-        if message.to.is_some_and(|start| starts.stands(start)) {
+        if message.target_start.is_some_and(|start| starts.is_certainly_declared(start)) {
             verdict.check(Check::Served, false, || format!("call {operation} fails"));
         }
     }
 
     /// A node lists or runs this start. The messages to any other start may be lost with that start.
     pub(crate) fn saw_start(&mut self, start: u64) {
-        self.messages.values_mut().for_each(|message| message.to = message.to.filter(|to| *to == start));
+        self.messages
+            .values_mut()
+            .for_each(|message| message.target_start = message.target_start.filter(|to| *to == start));
     }
 
-    pub(crate) fn at_rest(&self, starts: &Starts, verdict: &mut Verdict) {
+    pub(crate) fn check_at_rest(&self, starts: &Starts, verdict: &mut Verdict) {
         for (operation, message) in &self.messages {
-            if message.to.is_some_and(|start| starts.stands(start)) {
+            if message.target_start.is_some_and(|start| starts.is_certainly_declared(start)) {
                 verdict.check(Check::Served, message.is_handled, || format!("message {operation} is never handled"));
             }
         }

@@ -119,14 +119,14 @@ impl std::error::Error for Violation {}
 #[derive(Debug, Default)]
 pub(crate) struct Verdict {
     /// The checks that are on.
-    pub(crate) checks: Vec<Check>,
+    pub(crate) enabled: Vec<Check>,
     pub(crate) judged: BTreeMap<Check, u64>,
     failure: Option<(Check, String)>,
 }
 
 impl Verdict {
     pub(crate) fn check(&mut self, check: Check, holds: bool, text: impl FnOnce() -> String) {
-        if self.checks.contains(&check) {
+        if self.enabled.contains(&check) {
             *self.judged.entry(check).or_default() += 1;
             if !holds {
                 self.failure.get_or_insert_with(|| (check, text()));
@@ -135,7 +135,7 @@ impl Verdict {
     }
 
     /// Takes the first failure since the last call.
-    pub(crate) fn on(&mut self, child: &ChildId) -> Result<(), Violation> {
+    pub(crate) fn take_failure(&mut self, child: &ChildId) -> Result<(), Violation> {
         self.failure.take().map_or(Ok(()), |(check, text)| Err(Violation { check, child: child.clone(), text }))
     }
 }

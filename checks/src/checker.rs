@@ -21,7 +21,7 @@ pub struct Checker {
     verdict: Verdict,
     children: BTreeMap<ChildId, Child>,
     /// The nodes on which no instance may begin or end.
-    resting: BTreeSet<NodeId>,
+    nodes_at_rest: BTreeSet<NodeId>,
 }
 
 #[derive(Debug, Default)]
@@ -33,13 +33,13 @@ struct Child {
     changes: Changes,
     monitors: Monitors,
     /// The last start that a node has listed or run.
-    last_seen: Option<u64>,
+    last_seen_start: Option<u64>,
 }
 
 impl Child {
     fn saw_start(&mut self, start: u64) {
         self.states.saw_start(start);
-        if self.last_seen.replace(start) != Some(start) {
+        if self.last_seen_start.replace(start) != Some(start) {
             self.calls.saw_start(start);
         }
     }
@@ -79,7 +79,7 @@ impl Child {
                 let Some(start) = instances.serves(instance, (role, token), starts, verdict) else { return };
                 starts.served(start);
                 if role == Role::Active {
-                    states.serves(instance, start, starts.stands(start), verdict);
+                    states.serves(instance, start, starts.is_certainly_declared(start), verdict);
                 }
             }
             Event::Frozen { instance } => instances.frozen(instance),
@@ -89,8 +89,10 @@ impl Child {
                 calls.handled(instance, operation, verdict);
                 states.handled(instance, operation);
             }
-            Event::Adopted { instance, state } => states.took(instance, None, state, calls, verdict),
-            Event::Merged { instance, from, state } => states.took(instance, Some(from), state, calls, verdict),
+            Event::Adopted { instance, state } => states.adopted_or_merged(instance, None, state, calls, verdict),
+            Event::Merged { instance, from, state } => {
+                states.adopted_or_merged(instance, Some(from), state, calls, verdict)
+            }
             Event::Ended { instance, by_itself } => {
                 instances.running.remove(instance);
                 states.ended(instance, by_itself);
@@ -104,13 +106,13 @@ impl Checker {
     #[must_use]
     pub fn new(checks: impl IntoIterator<Item = Check>) -> Self {
         let mut verdict = Verdict::default();
-        verdict.checks.extend(checks);
-        Self { verdict, children: BTreeMap::new(), resting: BTreeSet::new() }
+        verdict.enabled.extend(checks);
+        Self { verdict, children: BTreeMap::new(), nodes_at_rest: BTreeSet::new() }
     }
 
     /// Turns all other checks off for good. A script calls this before it breaks their premises.
     pub fn keep_only(&mut self, checks: &[Check]) {
-        self.verdict.checks.retain(|check| checks.contains(check));
+        self.verdict.enabled.retain(|check| checks.contains(check));
     }
 
     /// Adds an event of `child` to the history.
@@ -122,11 +124,11 @@ impl Checker {
         if let Event::Began { instance, .. } | Event::Ended { instance, .. } = event {
             self.changed(instance);
         }
-        self.verdict.on(child)
+        self.verdict.take_failure(child)
     }
 
     fn changed(&mut self, instance: &Pid) {
-        if self.resting.contains(&instance.node) {
+        if self.nodes_at_rest.contains(&instance.node) {
             self.verdict.check(Check::Rest, false, || format!("{instance} begins or ends in a cluster at rest"));
         }
     }
@@ -153,14 +155,14 @@ impl Checker {
             let child = self.children.get(id).unwrap_or(&unknown);
             let listed = part.judge(id, &child.instances, &mut self.verdict);
             for node in &part.nodes {
-                child.starts.at_rest(node, listed, part.knows_all, &mut self.verdict);
+                child.starts.check_at_rest(node, listed, part.knows_all, &mut self.verdict);
             }
             if let Some((start, metadata)) = listed.zip(part.metadata(id)).filter(|_| part.knows_all) {
-                child.changes.at_rest(start, metadata, &mut self.verdict);
+                child.changes.check_at_rest(start, metadata, &mut self.verdict);
             }
-            child.calls.at_rest(&child.starts, &mut self.verdict);
-            child.monitors.at_rest(&part.nodes, &child.instances, &mut self.verdict);
-            self.verdict.on(id)?;
+            child.calls.check_at_rest(&child.starts, &mut self.verdict);
+            child.monitors.check_at_rest(&part.nodes, &child.instances, &mut self.verdict);
+            self.verdict.take_failure(id)?;
         }
         Ok(())
     }
@@ -168,14 +170,14 @@ impl Checker {
     /// The part is at rest and has no request left. Until [`Checker::wake`], no instance may begin or end there.
     pub fn rest(&mut self, part: &Part) {
         for node in &part.nodes {
-            self.children.values_mut().for_each(|child| child.starts.rests(node));
-            self.resting.insert(node.clone());
+            self.children.values_mut().for_each(|child| child.starts.requests_ended(node));
+            self.nodes_at_rest.insert(node.clone());
         }
     }
 
     /// The test goes on with requests or faults.
     pub fn wake(&mut self) {
-        self.resting.clear();
+        self.nodes_at_rest.clear();
     }
 
     /// How many cases this check has judged. Zero means that the history has not tested its promise.

@@ -13,16 +13,16 @@ pub(crate) struct Instances {
     /// The instances that have begun and not ended.
     pub(crate) running: BTreeMap<Pid, Instance>,
     /// The last token that an instance got.
-    granted: Option<Token>,
+    last_granted_token: Option<Token>,
     /// The last token with which an instance began to serve, as a fenced resource would keep it.
-    shown: Option<Token>,
+    last_serving_token: Option<Token>,
 }
 
 #[derive(Debug)]
 pub(crate) struct Instance {
     pub(crate) start: u64,
     /// The role and the token, while the instance handles messages.
-    pub(crate) serves: Option<(Role, Token)>,
+    pub(crate) serving_as: Option<(Role, Token)>,
 }
 
 /// Whether `token` is later both as a Rust program compares it, and by the two numbers that a database would compare.
@@ -33,14 +33,16 @@ fn is_later(token: &Token, before: &Token) -> bool {
 impl Instances {
     /// The other instances that must not overlap with an instance of `start`. Instances of two starts may overlap
     /// while one of the starts is being removed.
-    fn rivals<'a>(
+    fn conflicting_instances<'a>(
         &'a self,
         instance: &'a Pid,
         start: u64,
         starts: &'a Starts,
     ) -> impl Iterator<Item = (&'a Pid, &'a Instance)> {
         self.running.iter().filter(move |(pid, other)| {
-            *pid != instance && (other.start == start || starts.stands(start) && starts.stands(other.start))
+            *pid != instance
+                && (other.start == start
+                    || starts.is_certainly_declared(start) && starts.is_certainly_declared(other.start))
         })
     }
 
@@ -48,13 +50,13 @@ impl Instances {
         let beside = |other: Option<&Pid>| other.map(|other| format!("{instance} begins while {other} runs"));
         let local = beside(self.running.keys().find(|other| other.node == instance.node));
         verdict.check(Check::Local, local.is_none(), || local.unwrap_or_default());
-        let rival = beside(self.rivals(instance, start, starts).map(|(pid, _)| pid).next());
+        let rival = beside(self.conflicting_instances(instance, start, starts).map(|(pid, _)| pid).next());
         verdict.check(Check::Cold, rival.is_none(), || rival.unwrap_or_default());
-        self.running.insert(instance.clone(), Instance { start, serves: None });
+        self.running.insert(instance.clone(), Instance { start, serving_as: None });
     }
 
     pub(crate) fn granted(&mut self, token: &Token, verdict: &mut Verdict) {
-        if let Some(before) = self.granted.replace(token.clone()).filter(|before| before != token) {
+        if let Some(before) = self.last_granted_token.replace(token.clone()).filter(|before| before != token) {
             verdict.check(Check::Tokens, is_later(token, &before), || format!("token {token} follows {before}"));
         }
     }
@@ -68,17 +70,17 @@ impl Instances {
         verdict: &mut Verdict,
     ) -> Option<u64> {
         let this = self.running.get_mut(instance)?;
-        this.serves = Some((role, token.clone()));
+        this.serving_as = Some((role, token.clone()));
         let start = this.start;
         if role != Role::Active {
             return Some(start);
         }
-        let is_active = |other: &Instance| matches!(other.serves, Some((Role::Active, _)));
-        let rival = self.rivals(instance, start, starts).find(|(_, other)| is_active(other));
+        let is_active = |other: &Instance| matches!(other.serving_as, Some((Role::Active, _)));
+        let rival = self.conflicting_instances(instance, start, starts).find(|(_, other)| is_active(other));
         let rival = rival.map(|(other, _)| format!("{instance} and {other} both serve"));
         verdict.check(Check::Single, rival.is_none(), || rival.unwrap_or_default());
         // Where instances take turns, they also serve in the order of their tokens.
-        let shown = self.shown.replace(token.clone()).filter(|_| verdict.checks.contains(&Check::Single));
+        let shown = self.last_serving_token.replace(token.clone()).filter(|_| verdict.enabled.contains(&Check::Single));
         if let Some(shown) = shown.filter(|shown| shown != token) {
             let text = || format!("{instance} serves with token {token}, and a resource has seen {shown}");
             verdict.check(Check::Tokens, is_later(token, &shown), text);
@@ -87,12 +89,12 @@ impl Instances {
     }
 
     pub(crate) fn frozen(&mut self, instance: &Pid) {
-        self.running.get_mut(instance).into_iter().for_each(|instance| instance.serves = None);
+        self.running.get_mut(instance).into_iter().for_each(|instance| instance.serving_as = None);
     }
 
     /// A stop of this start has succeeded.
     pub(crate) fn stopped(&self, start: u64, verdict: &mut Verdict) {
-        let left = self.running.iter().find(|(_, other)| other.start == start && other.serves.is_some());
+        let left = self.running.iter().find(|(_, other)| other.start == start && other.serving_as.is_some());
         let left = left.map(|(instance, _)| format!("a stop of start {start} has succeeded, and {instance} serves"));
         verdict.check(Check::Stopped, left.is_none(), || left.unwrap_or_default());
     }

@@ -27,7 +27,7 @@ struct Listed {
     start: u64,
     metadata: Metadata,
     /// The entries that the node listed when each open change began.
-    open: BTreeMap<u64, Vec<Entry>>,
+    open_changes: BTreeMap<u64, Vec<Entry>>,
 }
 
 impl Changes {
@@ -48,20 +48,20 @@ impl Changes {
 
     pub(crate) fn requested(&mut self, node: &NodeId, request: u64, change: &MetadataChange) {
         self.removals.extend(change.iter().filter(|(_, value)| value.is_none()).map(|(key, _)| key.to_string()));
-        if let Some(Listed { metadata, open, .. }) = self.nodes.get_mut(node) {
+        if let Some(Listed { metadata, open_changes: open, .. }) = self.nodes.get_mut(node) {
             open.insert(request, change.iter().map(|(key, _)| (key.to_string(), metadata.get(key).cloned())).collect());
         }
     }
 
     pub(crate) fn answered(&mut self, node: &NodeId, request: u64, outcome: Outcome) {
         let Some(listed) = self.nodes.get_mut(node) else { return };
-        if let Some(entries) = listed.open.remove(&request).filter(|_| outcome == Outcome::Succeeded) {
+        if let Some(entries) = listed.open_changes.remove(&request).filter(|_| outcome == Outcome::Succeeded) {
             self.replaced.entry(listed.start).or_default().extend(entries);
         }
     }
 
     /// Judges the metadata of a start in a part that must know of every answered request.
-    pub(crate) fn at_rest(&self, start: u64, metadata: &Metadata, verdict: &mut Verdict) {
+    pub(crate) fn check_at_rest(&self, start: u64, metadata: &Metadata, verdict: &mut Verdict) {
         for (key, before) in self.replaced.get(&start).into_iter().flatten() {
             let holds = metadata.get(key).map_or(self.removals.contains(key), |value| Some(value) != before.as_ref());
             verdict.check(Check::Survives, holds, || {

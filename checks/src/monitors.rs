@@ -32,7 +32,7 @@ impl Monitors {
         }
     }
 
-    pub(crate) fn at_rest(&self, nodes: &BTreeSet<NodeId>, instances: &Instances, verdict: &mut Verdict) {
+    pub(crate) fn check_at_rest(&self, nodes: &BTreeSet<NodeId>, instances: &Instances, verdict: &mut Verdict) {
         for ((node, request), instance) in self.0.iter().filter(|((node, _), _)| nodes.contains(node)) {
             let text = || format!("{instance} has ended, and monitor {request} on {node} reports nothing");
             verdict.check(Check::Monitors, instances.running.contains_key(instance), text);

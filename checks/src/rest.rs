@@ -97,9 +97,10 @@ impl Part {
         for (pid, instance) in instances.running.iter().filter(|(pid, _)| self.nodes.contains(&pid.node)) {
             let listed = lookup.placements.iter().find(|copy| copy.pid == *pid);
             let listed = listed.map(|copy| (copy.role, copy.token.clone()));
-            let is_true = listed.is_some() && listed == instance.serves && lookup.start == Some(instance.start);
+            let is_true = listed.is_some() && listed == instance.serving_as && lookup.start == Some(instance.start);
             verdict.check(Check::Truth, is_true, || {
-                let does = instance.serves.as_ref().map(|(role, token)| format!("serves ({role:?}, token {token})"));
+                let does =
+                    instance.serving_as.as_ref().map(|(role, token)| format!("serves ({role:?}, token {token})"));
                 let (start, does) = (instance.start, does.unwrap_or_else(|| "handles no messages".to_owned()));
                 format!("{pid} of start {start} {does}, but {first} lists {}", lookup.describe())
             });

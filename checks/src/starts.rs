@@ -39,7 +39,7 @@ struct Node {
 #[derive(Debug, Default)]
 struct Stop {
     /// The starts that were requested before the stop's answer.
-    covers: Vec<u64>,
+    covered_starts: Vec<u64>,
     /// The start that the stop has removed if it succeeds: the one that its node listed at the request, or else the
     /// child's only start. `None` once another start could be meant.
     target: Option<u64>,
@@ -47,7 +47,7 @@ struct Stop {
 
 impl Starts {
     /// Whether the start has succeeded, and no stop can have removed it.
-    pub(crate) fn stands(&self, start: u64) -> bool {
+    pub(crate) fn is_certainly_declared(&self, start: u64) -> bool {
         self.starts.get(&start).is_some_and(|start| start.outcome == Some(Outcome::Succeeded) && start.stops == 0)
     }
 
@@ -61,7 +61,7 @@ impl Starts {
             let mut new = Start::default();
             for node in self.nodes.values_mut() {
                 for stop in node.stops.values_mut() {
-                    stop.covers.push(start);
+                    stop.covered_starts.push(start);
                     stop.target = stop.target.filter(|_| node.listed.is_some());
                     new.stops += 1;
                 }
@@ -93,7 +93,10 @@ impl Starts {
         self.starts.values_mut().for_each(|start| start.stops += 1);
         let node = self.nodes.entry(node.clone()).or_default();
         let covers = Vec::from_iter(self.starts.keys().copied());
-        let stop = Stop { target: node.listed.or(covers.first().copied().filter(|_| covers.len() == 1)), covers };
+        let stop = Stop {
+            target: node.listed.or(covers.first().copied().filter(|_| covers.len() == 1)),
+            covered_starts: covers,
+        };
         node.stops.insert(request, stop);
     }
 
@@ -102,7 +105,7 @@ impl Starts {
         let node = self.nodes.get_mut(node).filter(|_| outcome != Outcome::Unknown)?;
         let stop = node.stops.remove(&Some(request))?;
         if outcome == Outcome::Refused {
-            for start in stop.covers {
+            for start in stop.covered_starts {
                 self.starts.entry(start).and_modify(|start| start.stops -= 1);
             }
         }
@@ -114,7 +117,7 @@ impl Starts {
 
     pub(crate) fn listed(&mut self, name: &NodeId, start: Option<u64>, verdict: &mut Verdict) {
         let before = self.listed_on(name);
-        if let Some(before) = before.filter(|before| self.stands(*before)) {
+        if let Some(before) = before.filter(|before| self.is_certainly_declared(*before)) {
             verdict.check(Check::Listed, start.is_some(), || format!("{name} has lost start {before} without a stop"));
         }
         if before == start {
@@ -153,7 +156,7 @@ impl Starts {
     }
 
     /// The node has no request left.
-    pub(crate) fn rests(&mut self, node: &NodeId) {
+    pub(crate) fn requests_ended(&mut self, node: &NodeId) {
         self.nodes.get_mut(node).into_iter().for_each(|node| node.stops.clear());
     }
 
@@ -162,7 +165,7 @@ impl Starts {
     }
 
     /// Judges the start that `node` lists at rest. With `knows_all`, the node must know of every answered request.
-    pub(crate) fn at_rest(&self, node: &NodeId, listed: Option<u64>, knows_all: bool, verdict: &mut Verdict) {
+    pub(crate) fn check_at_rest(&self, node: &NodeId, listed: Option<u64>, knows_all: bool, verdict: &mut Verdict) {
         if let Some((known, start)) = self.nodes.get(node).zip(listed) {
             let is_undone = known.removed.contains(&start) || known.rolled_back.contains(&start);
             verdict.check(Check::Undone, !is_undone, || format!("{node} has undone start {start}, and lists it"));
@@ -171,7 +174,7 @@ impl Starts {
             if start.is_stopped {
                 let text = || format!("a stop of start {number} has succeeded, and {node} lists that start");
                 verdict.check(Check::Survives, listed != Some(*number), text);
-            } else if self.stands(*number) {
+            } else if self.is_certainly_declared(*number) {
                 let text = || format!("start {number} has succeeded, and {node} does not list the child");
                 verdict.check(Check::Survives, listed.is_some(), text);
             }

@@ -10,8 +10,8 @@ use crate::check::{Check, Verdict};
 #[derive(Debug, Default)]
 pub(crate) struct States {
     /// The states of the running instances, and of the one that served last.
-    of: BTreeMap<Pid, State>,
-    last: Option<Last>,
+    by_instance: BTreeMap<Pid, State>,
+    last_serving: Option<LastServing>,
 }
 
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ struct State {
 
 /// The instance that last began to serve.
 #[derive(Debug)]
-struct Last {
+struct LastServing {
     instance: Pid,
     start: u64,
     has_ended: bool,
@@ -33,11 +33,11 @@ struct Last {
 
 impl States {
     pub(crate) fn handled(&mut self, instance: &Pid, operation: u64) {
-        self.of.entry(instance.clone()).or_default().operations.insert(operation);
+        self.by_instance.entry(instance.clone()).or_default().operations.insert(operation);
     }
 
     /// The instance has merged the state of `from`, or without `from` has adopted a state.
-    pub(crate) fn took(
+    pub(crate) fn adopted_or_merged(
         &mut self,
         instance: &Pid,
         from: Option<&Pid>,
@@ -45,7 +45,7 @@ impl States {
         calls: &Calls,
         verdict: &mut Verdict,
     ) {
-        let state = self.of.entry(instance.clone()).or_default();
+        let state = self.by_instance.entry(instance.clone()).or_default();
         let operations: BTreeSet<u64> = list.iter().copied().collect();
         let is_true = operations.len() == list.len() && list.iter().all(|operation| calls.was_handled(*operation));
         verdict.check(Check::State, is_true, || format!("{instance} gets the state {list:?}, which no instance had"));
@@ -61,10 +61,11 @@ impl States {
 
     /// An active instance serves. `stands` is whether its start has succeeded and cannot have been stopped.
     pub(crate) fn serves(&mut self, instance: &Pid, start: u64, stands: bool, verdict: &mut Verdict) {
-        let next = Last { instance: instance.clone(), start, has_ended: false, is_lost: false };
-        let Some(last) = self.last.replace(next).filter(|last| last.instance != *instance) else { return };
+        let next = LastServing { instance: instance.clone(), start, has_ended: false, is_lost: false };
+        let Some(last) = self.last_serving.replace(next).filter(|last| last.instance != *instance) else { return };
         let (empty, before) = (BTreeSet::new(), &last.instance);
-        let [old, new] = [before, instance].map(|pid| self.of.get(pid).map_or(&empty, |state| &state.operations));
+        let [old, new] =
+            [before, instance].map(|pid| self.by_instance.get(pid).map_or(&empty, |state| &state.operations));
         if last.start == start {
             let back: Vec<_> = new.difference(old).collect();
             let text = || format!("{instance} serves with the operations {back:?}, which {before} went on without");
@@ -76,25 +77,25 @@ impl States {
             verdict.check(Check::Moved, lost.is_empty(), text);
         }
         if last.has_ended {
-            self.of.remove(before);
+            self.by_instance.remove(before);
         }
     }
 
     /// A node lists or runs this start. Another start loses its state to it, even if that start returns later.
     pub(crate) fn saw_start(&mut self, start: u64) {
-        self.last.iter_mut().filter(|last| last.start != start).for_each(|last| last.is_lost = true);
+        self.last_serving.iter_mut().filter(|last| last.start != start).for_each(|last| last.is_lost = true);
     }
 
     pub(crate) fn ended(&mut self, instance: &Pid, by_itself: bool) {
-        match self.last.as_mut().filter(|last| last.instance == *instance) {
+        match self.last_serving.as_mut().filter(|last| last.instance == *instance) {
             Some(last) => (last.has_ended, last.is_lost) = (true, last.is_lost || by_itself),
-            None => drop(self.of.remove(instance)),
+            None => drop(self.by_instance.remove(instance)),
         }
     }
 
     pub(crate) fn process_ended(&mut self, node: &NodeId, has_crashed: bool) {
-        let mut there: Vec<Pid> = self.of.keys().cloned().collect();
-        there.extend(self.last.as_ref().map(|last| last.instance.clone()));
+        let mut there: Vec<Pid> = self.by_instance.keys().cloned().collect();
+        there.extend(self.last_serving.as_ref().map(|last| last.instance.clone()));
         there.iter().filter(|instance| instance.node == *node).for_each(|instance| self.ended(instance, has_crashed));
     }
 }

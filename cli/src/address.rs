@@ -9,7 +9,7 @@ use ureq::http::Uri;
 use crate::failure::{Failure, Outcome};
 
 /// The hint that lists the accepted forms of `--admin`.
-const FORMS: &str = "give a port of this machine, HOST:PORT, or http://HOST:PORT";
+const FORMS_HINT: &str = "give a port of this machine, HOST:PORT, or http://HOST:PORT";
 
 /// Where a client sends its requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,14 +23,14 @@ pub(crate) struct Target {
 
 /// Parses a client's `--admin` value.
 pub(crate) fn target(text: &str) -> Outcome<Target> {
-    let wrong = |problem: &str| Failure::usage(format!("--admin {text}: {problem}")).hint(FORMS);
+    let wrong = |problem: &str| Failure::usage(format!("--admin {text}: {problem}")).hint(FORMS_HINT);
     if text.is_empty() {
         return Err(wrong("it is empty"));
     }
     if text == "off" {
         return Err(wrong("`off` is valid only for a node"));
     }
-    if let Some(port) = port_alone(text) {
+    if let Some(port) = parse_bare_port(text) {
         let port = port.filter(|port| *port != 0).ok_or_else(|| wrong("a port is 1 to 65535"))?;
         return Ok(Target { url: format!("http://127.0.0.1:{port}"), is_tls: false, port_is_guessed: false });
     }
@@ -69,12 +69,13 @@ fn check_host(host: &str) -> Result<(), String> {
 }
 
 /// Parses a node's `--admin` value into the address to bind. Returns `None` for `off`.
-pub(crate) fn to_serve(text: &str) -> Outcome<Option<String>> {
-    let wrong = |problem: &str| Failure::usage(format!("--admin {text}: {problem}")).hint(format!("{FORMS}; or off"));
+pub(crate) fn bind_address(text: &str) -> Outcome<Option<String>> {
+    let wrong =
+        |problem: &str| Failure::usage(format!("--admin {text}: {problem}")).hint(format!("{FORMS_HINT}; or off"));
     if text == "off" {
         return Ok(None);
     }
-    if let Some(port) = port_alone(text) {
+    if let Some(port) = parse_bare_port(text) {
         let port = port.ok_or_else(|| wrong("a port is at most 65535"))?;
         return Ok(Some(format!("127.0.0.1:{port}")));
     }
@@ -89,7 +90,7 @@ pub(crate) fn to_serve(text: &str) -> Outcome<Option<String>> {
 }
 
 /// Parses `PORT` or `:PORT`. Returns `None` if the text has another form, and `Some(None)` if the port is too large.
-fn port_alone(text: &str) -> Option<Option<u16>> {
+fn parse_bare_port(text: &str) -> Option<Option<u16>> {
     let port = text.strip_prefix(':').unwrap_or(text);
     let is_number = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
     is_number.then(|| port.parse().ok())
@@ -110,12 +111,12 @@ mod tests {
             ("http://127.0.0.1:7501", "127.0.0.1:7501"),
             ("HTTP://127.0.0.1:7501/", "127.0.0.1:7501"),
         ] {
-            assert_eq!(to_serve(text).unwrap().as_deref(), Some(host), "{text}");
+            assert_eq!(bind_address(text).unwrap().as_deref(), Some(host), "{text}");
             let target = target(text).unwrap();
             assert_eq!((target.url, target.is_tls, target.port_is_guessed), (format!("http://{host}"), false, false));
         }
-        assert_eq!(to_serve("off").unwrap(), None);
-        assert_eq!(to_serve(":0").unwrap().as_deref(), Some("127.0.0.1:0"));
+        assert_eq!(bind_address("off").unwrap(), None);
+        assert_eq!(bind_address(":0").unwrap().as_deref(), Some("127.0.0.1:0"));
     }
 
     #[test]
@@ -153,11 +154,11 @@ mod tests {
             "http://",
             "a host:7501",
         ] {
-            let said = target(text).unwrap_err().to_string();
-            assert!(said.contains("HOST:PORT"), "{text} said {said}");
+            let error_text = target(text).unwrap_err().to_string();
+            assert!(error_text.contains("HOST:PORT"), "{text} said {error_text}");
         }
         for text in ["99999", "https://127.0.0.1:7501", "ftp://127.0.0.1:21"] {
-            assert!(to_serve(text).is_err(), "{text}");
+            assert!(bind_address(text).is_err(), "{text}");
         }
     }
 }

@@ -17,10 +17,10 @@ use crate::args::NodeArgs;
 use crate::failure::{Failure, Outcome};
 use crate::metrics::Recorder;
 use crate::secret::{self, Secret};
-use crate::watched::Watched;
+use crate::watched::WatchedFile;
 
 /// The admin API's bound listener and its settings, before it serves requests.
-pub(crate) struct Bound {
+pub(crate) struct BoundApi {
     listener: TcpListener,
     hosts: Vec<String>,
     token: Option<watch::Receiver<Secret>>,
@@ -29,16 +29,16 @@ pub(crate) struct Bound {
 }
 
 /// A running API.
-pub(crate) struct Serving {
+pub(crate) struct RunningApi {
     pub(crate) server: AdminServer,
     pub(crate) probes: Arc<Probes>,
 }
 
 /// Binds the admin address, so that a port conflict is detected before the node starts. Returns `None` if the API is
 /// off.
-pub(crate) async fn bind(args: &NodeArgs) -> Outcome<Option<Bound>> {
-    let Some(wanted) = address::to_serve(&args.admin)? else { return Ok(None) };
-    let file = args.admin_token_file.as_deref().and_then(Watched::new);
+pub(crate) async fn bind(args: &NodeArgs) -> Outcome<Option<BoundApi>> {
+    let Some(wanted) = address::bind_address(&args.admin)? else { return Ok(None) };
+    let file = args.admin_token_file.as_deref().and_then(WatchedFile::new);
     let token = args.admin_token_file.as_deref().map(secret::token).transpose()?;
     let cannot = |error: std::io::Error| {
         Failure::failed(format!("cannot serve the admin API at {wanted}: {error}"))
@@ -80,7 +80,7 @@ pub(crate) async fn bind(args: &NodeArgs) -> Outcome<Option<Bound>> {
     let listener = TcpListener::bind(addrs.as_slice()).await.map_err(cannot)?;
     let addr = listener.local_addr().map_err(cannot)?;
     let recorder = Recorder::install()?;
-    Ok(Some(Bound { listener, hosts: args.admin_host.clone(), token, recorder, addr }))
+    Ok(Some(BoundApi { listener, hosts: args.admin_host.clone(), token, recorder, addr }))
 }
 
 /// Checks whether the token is easy to guess. A weak token is rejected if `open` is set (other machines can reach the
@@ -98,7 +98,7 @@ fn check_strength(path: &Path, token: &Secret, open: bool) -> Outcome {
 
 /// Replaces the token whenever its file changes. Keeps the previous token if the new token fails the checks that apply
 /// at startup.
-async fn follow_token(mut file: Watched, token: watch::Sender<Secret>, open: bool) {
+async fn follow_token(mut file: WatchedFile, token: watch::Sender<Secret>, open: bool) {
     loop {
         let path = file.changed().await;
         match secret::token(&path).and_then(|new| check_strength(&path, &new, open).map(|()| new)) {
@@ -113,11 +113,11 @@ async fn follow_token(mut file: Watched, token: watch::Sender<Secret>, open: boo
 }
 
 /// Starts serving the admin API.
-pub(crate) fn serve(bound: Bound, node: NodeHandle) -> Outcome<Serving> {
-    let Bound { listener, hosts, token, recorder, .. } = bound;
+pub(crate) fn serve(bound: BoundApi, node: NodeHandle) -> Outcome<RunningApi> {
+    let BoundApi { listener, hosts, token, recorder, .. } = bound;
     let mut admin = Admin::new(node).hosts(hosts).metrics(move || recorder.render());
     if let Some(token) = token {
         admin = admin.token_from(move || token.borrow().expose().to_owned());
     }
-    Ok(Serving { probes: admin.probes(), server: admin.serve(listener).map_err(Failure::failed)? })
+    Ok(RunningApi { probes: admin.probes(), server: admin.serve(listener).map_err(Failure::failed)? })
 }

@@ -17,7 +17,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use yasna::models::ObjectIdentifier;
 
-use crate::certificate::{Access, put};
+use crate::certificate::{Access, replace_atomically};
 use crate::failure::{Failure, Outcome};
 use crate::input;
 use crate::output::line;
@@ -114,8 +114,8 @@ fn create(dir: &Path) -> Result<bool, Box<dyn Error>> {
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let certificate = params.self_signed(&key)?;
-    put(&dir.join(KEY), &key.serialize_pem(), Access::Owner)?;
-    if let Err(error) = put(&dir.join(CERTIFICATE), &certificate.pem(), Access::Everybody) {
+    replace_atomically(&dir.join(KEY), &key.serialize_pem(), Access::Owner)?;
+    if let Err(error) = replace_atomically(&dir.join(CERTIFICATE), &certificate.pem(), Access::World) {
         // Remove the key again: without its certificate, it would block the next attempt to create the authority.
         fs::remove_file(dir.join(KEY))?;
         return Err(error.into());

@@ -15,7 +15,7 @@ use crate::authority::{self, Authority};
 use crate::failure::{Failure, Outcome};
 use crate::input;
 use crate::output::{line, warn};
-use crate::overwrite::{self, Sort};
+use crate::overwrite::{self, FileKind};
 
 /// The paths of the TLS files that this command writes in `dir`. The names differ from those that cert-manager uses, so
 /// its files are never overwritten.
@@ -33,7 +33,7 @@ pub(crate) fn run(args: &CertificateArgs) -> Outcome {
     if identity.to_string().parse().as_ref() != Ok(&identity) {
         return Err(Failure::usage("--cluster must be a name of 1 to 128 bytes"));
     }
-    if let Some(note) = unusual(&args.cluster) {
+    if let Some(note) = cluster_name_warning(&args.cluster) {
         warn(note);
     }
     let authority = Authority::open(&args.authority, args.new_authority)?;
@@ -50,12 +50,12 @@ pub(crate) fn run(args: &CertificateArgs) -> Outcome {
                 Failure::usage(format!("there is no {list}")).hint("name the node's --tls directory: --out DIR")
             );
         }
-        write(&files.authority, &trusted, Access::Everybody)?;
+        write(&files.authority, &trusted, Access::World)?;
         line(format_args!("{list}: the node also trusts {signer}"));
         return Ok(());
     }
-    overwrite::check(&files.key, Sort::Key)?;
-    overwrite::check(&files.certificate, Sort::Certificate)?;
+    overwrite::check(&files.key, FileKind::Key)?;
+    overwrite::check(&files.certificate, FileKind::Certificate)?;
     let (certificate, key) = authority.sign(&identity, args.days)?;
     if adds {
         warn(format!(
@@ -65,9 +65,9 @@ pub(crate) fn run(args: &CertificateArgs) -> Outcome {
     }
     create_dir(&out)?;
     // The files can be replaced one by one: a running node reloads them only once they match each other.
-    write(&files.authority, &trusted, Access::Everybody)?;
+    write(&files.authority, &trusted, Access::World)?;
     write(&files.key, &key, Access::Owner)?;
-    write(&files.certificate, &certificate, Access::Everybody)?;
+    write(&files.certificate, &certificate, Access::World)?;
     // Verify the result: an authority created by another tool may issue certificates that nodes reject.
     Tls::new(files.clone(), identity.clone()).map_err(Failure::failed)?;
     line(format_args!("{}: {identity}, good for {} days", files.certificate.display(), args.days));
@@ -103,7 +103,7 @@ fn with_authority(path: &Path, signer: &str) -> Outcome<(String, bool)> {
 }
 
 /// Returns a warning if other tools cannot put this cluster name into a certificate, where it is the host of a URI.
-pub(crate) fn unusual(cluster: &str) -> Option<String> {
+pub(crate) fn cluster_name_warning(cluster: &str) -> Option<String> {
     let is_label =
         |label: &str| !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || "-_~".contains(c));
     let words = "only `process-hub certificate` can write certificates for a cluster of this name; for other tools, such as cert-manager, \
@@ -119,7 +119,7 @@ fn name_as_path(name: &str) -> Outcome<PathBuf> {
 }
 
 /// A temporary path next to `path`, unique to this process.
-fn beside(path: &Path) -> PathBuf {
+fn temporary_path(path: &Path) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(format!(".{}.new", std::process::id()));
     path.with_file_name(name)
@@ -133,16 +133,17 @@ fn create_dir(dir: &Path) -> Outcome {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
     Owner,
-    Everybody,
+    World,
 }
 
 fn write(path: &Path, text: &str, access: Access) -> Outcome {
-    put(path, text, access).map_err(|error| Failure::failed(format!("cannot write {}: {error}", path.display())))
+    replace_atomically(path, text, access)
+        .map_err(|error| Failure::failed(format!("cannot write {}: {error}", path.display())))
 }
 
 /// Replaces a file atomically, by renaming a temporary file, so that readers never see a partial write.
-pub(crate) fn put(path: &Path, text: &str, access: Access) -> io::Result<()> {
-    let beside = beside(path);
+pub(crate) fn replace_atomically(path: &Path, text: &str, access: Access) -> io::Result<()> {
+    let beside = temporary_path(path);
     write_new(&beside, text, access).and_then(|()| fs::rename(&beside, path))
 }
 
@@ -167,15 +168,15 @@ fn write_new(path: &Path, text: &str, access: Access) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::unusual;
+    use super::cluster_name_warning;
 
     #[test]
     fn unusual_cluster_names_get_a_warning() {
         for usual in ["default", "blue-2", "hubs.example.com", "a_b"] {
-            assert_eq!(unusual(usual), None);
+            assert_eq!(cluster_name_warning(usual), None);
         }
         for odd in ["my cluster", "a/b", "köln", "a..b", "100%", ""] {
-            assert!(unusual(odd).is_some_and(|note| note.contains(odd)), "{odd}");
+            assert!(cluster_name_warning(odd).is_some_and(|note| note.contains(odd)), "{odd}");
         }
     }
 }

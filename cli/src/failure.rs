@@ -29,7 +29,7 @@ pub(crate) struct Failure {
     handled: Option<bool>,
     /// Whether the message and hint came from a node. If so, a line break in them can only be part of quoted input, so
     /// it is printed escaped instead of starting a new line.
-    is_answer: bool,
+    is_from_node: bool,
 }
 
 impl Failure {
@@ -41,14 +41,14 @@ impl Failure {
             hint: None,
             child: None,
             handled: None,
-            is_answer: false,
+            is_from_node: false,
         }
     }
 
     /// The node answered with an error: it rejected the request, or the operation failed.
-    pub(crate) fn answered(error: ErrorRow) -> Self {
+    pub(crate) fn from_node(error: ErrorRow) -> Self {
         let (child, handled) = (error.child, error.may_have_been_handled);
-        Self { code: error.code, child, handled, is_answer: true, ..Self::failed(error.message).hint(error.hint) }
+        Self { code: error.code, child, handled, is_from_node: true, ..Self::failed(error.message).hint(error.hint) }
     }
 
     /// The operation was tried and failed.
@@ -88,7 +88,7 @@ impl Failure {
     }
 
     /// Prefixes the message with context, such as the location of the error.
-    pub(crate) fn after(mut self, before: impl fmt::Display) -> Self {
+    pub(crate) fn with_context(mut self, before: impl fmt::Display) -> Self {
         self.message = format!("{before}: {}", self.message);
         self
     }
@@ -98,7 +98,7 @@ impl Failure {
     pub(crate) fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for (label, text) in [("error: ", Some(&self.message)), ("  hint: ", self.hint.as_ref())] {
-            let parts = text.iter().flat_map(|text| text.split(|c| c == '\n' && !self.is_answer));
+            let parts = text.iter().flat_map(|text| text.split(|c| c == '\n' && !self.is_from_node));
             lines.extend(parts.enumerate().map(|(at, part)| format!("{}{part}", if at == 0 { label } else { "    " })));
         }
         lines

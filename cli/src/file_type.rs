@@ -28,7 +28,7 @@ impl Type {
     }
 }
 
-const OWN: [(Type, &str); 4] = [
+const DESCRIPTIONS: [(Type, &str); 4] = [
     (Type::Backup, "it is a backup or export of durable children, for `process-hub durable restore` or `import`"),
     (Type::Manifest, "it is a manifest or export of children, for --children, `start --file` or `import`"),
     (Type::Gateway, "it is the file of a gateway, for --gateway"),
@@ -37,14 +37,14 @@ const OWN: [(Type, &str); 4] = [
 
 /// Puts the real cause before a parser's `problem`, if the file has another type than `wanted`.
 pub(crate) fn explain(wanted: Type, text: &str, problem: String) -> String {
-    match instead_of(wanted, text.as_bytes()) {
+    match describe_mismatch(wanted, text.as_bytes()) {
         Some(words) => format!("the file has the wrong type: {words}\n{problem}"),
         None => problem,
     }
 }
 
 /// Describes a file that has another type than `wanted`. It is a guess, so use it only for a file that is refused anyway.
-pub(crate) fn instead_of(wanted: Type, bytes: &[u8]) -> Option<&'static str> {
+pub(crate) fn describe_mismatch(wanted: Type, bytes: &[u8]) -> Option<&'static str> {
     if let Some(words) = foreign(bytes) {
         return Some(words);
     }
@@ -54,7 +54,7 @@ pub(crate) fn instead_of(wanted: Type, bytes: &[u8]) -> Option<&'static str> {
     let first = *lines.first().filter(|_| !is(wanted))?;
     let key = first.trim_start_matches("- ").trim_start_matches("export ");
     let (key, rest) = key.split_at(key.find(|c: char| !c.is_ascii_alphanumeric() && !"_-".contains(c)).unwrap_or(0));
-    if let Some((_, words)) = OWN.iter().find(|(it, _)| is(*it)) {
+    if let Some((_, words)) = DESCRIPTIONS.iter().find(|(it, _)| is(*it)) {
         Some(*words)
     } else if first.starts_with("-----BEGIN ") {
         Some("it is a certificate or key in PEM")
@@ -72,7 +72,7 @@ pub(crate) fn instead_of(wanted: Type, bytes: &[u8]) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::Type::{Backup, Config, Gateway, Manifest, Other};
-    use super::instead_of;
+    use super::describe_mismatch;
 
     #[test]
     fn a_file_of_another_type_is_named() {
@@ -89,7 +89,7 @@ mod tests {
             (Backup, "{\"id\":\"a\",\"kind\":\"echo\"}", "`start --file`"),
             (Other, "-----BEGIN PRIVATE KEY-----", "PEM"),
         ] {
-            assert!(instead_of(wanted, text.as_bytes()).is_some_and(|found| found.contains(words)), "{text}");
+            assert!(describe_mismatch(wanted, text.as_bytes()).is_some_and(|found| found.contains(words)), "{text}");
         }
     }
 
@@ -103,7 +103,7 @@ mod tests {
             (Other, "host=db"),
             (Other, ""),
         ] {
-            assert_eq!(instead_of(wanted, text.as_bytes()), None, "{text}");
+            assert_eq!(describe_mismatch(wanted, text.as_bytes()), None, "{text}");
         }
     }
 }

@@ -18,7 +18,7 @@ use toml::de::{DeTable, Deserializer};
 use crate::failure::{Failure, Outcome};
 use crate::file_type::{self, Type};
 use crate::tally::{Change, Question, Tally};
-use crate::watched::Watched;
+use crate::watched::WatchedFile;
 use crate::written::{Role, Values};
 use crate::{input, secret};
 
@@ -65,7 +65,7 @@ struct Allowed {
 }
 
 /// The gateway's bound listener and its settings, before it serves requests.
-pub(crate) struct Bound {
+pub(crate) struct BoundGateway {
     listener: TcpListener,
     file: File,
     tokens: Tokens,
@@ -130,7 +130,7 @@ fn load(path: &Path, tokens: &Tokens) -> Outcome<File> {
 }
 
 /// Calls `reload` whenever the file changes.
-fn follow(file: Option<Watched>, reload: impl Fn() -> Outcome + Send + 'static) {
+fn reload_on_change(file: Option<WatchedFile>, reload: impl Fn() -> Outcome + Send + 'static) {
     let Some(mut file) = file else { return };
     tokio::spawn(async move {
         loop {
@@ -146,13 +146,13 @@ fn follow(file: Option<Watched>, reload: impl Fn() -> Outcome + Send + 'static) 
 /// Reads the certificate, and renews it with its files. Their paths are relative to the gateway's file.
 fn tls(file: &Path, TlsFiles { certificate, key }: &TlsFiles) -> Outcome<Tls> {
     let paths = [certificate, key].map(|path| file.parent().unwrap_or(file).join(path));
-    let watched = paths.each_ref().map(|path| Watched::new(path));
+    let watched = paths.each_ref().map(|path| WatchedFile::new(path));
     secret::exposed(&paths[1]).into_iter().for_each(|exposed| tracing::warn!("{exposed}"));
     let [chain, key] = read_pair(&paths)?;
     let tls = Tls::new(chain.as_bytes(), key.as_bytes()).map_err(|error| invalid(&paths[0], error))?;
     for file in watched {
         let (tls, paths) = (tls.clone(), paths.clone());
-        follow(file, move || {
+        reload_on_change(file, move || {
             let [chain, key] = read_pair(&paths)?;
             tls.renew(chain.as_bytes(), key.as_bytes()).map_err(|error| invalid(&paths[0], error))
         });
@@ -168,12 +168,12 @@ fn read_pair([chain, key]: &[PathBuf; 2]) -> Outcome<[String; 2]> {
 }
 
 /// Reads the file and binds its address, so that mistakes show before the node starts.
-pub(crate) async fn bind(path: Option<&Path>, has_store: bool) -> Outcome<Option<Bound>> {
+pub(crate) async fn bind(path: Option<&Path>, has_store: bool) -> Outcome<Option<BoundGateway>> {
     let Some(path) = path else { return Ok(None) };
     if !has_store {
         return Err(Failure::usage("--gateway serves durable children, and the node has no store").hint("give --store"));
     }
-    let (watched, tokens) = (Watched::new(path), Tokens::default());
+    let (watched, tokens) = (WatchedFile::new(path), Tokens::default());
     let file = load(path, &tokens)?;
     file.origins.iter().try_for_each(|text| origin(text).map(drop)).map_err(|error| invalid(path, error))?;
     let tls = file.tls.as_ref().map(|files| tls(path, files)).transpose()?;
@@ -194,17 +194,17 @@ pub(crate) async fn bind(path: Option<&Path>, has_store: bool) -> Outcome<Option
         None => {}
     }
     let (path, current, fixed) = (path.to_owned(), tokens.clone(), file.fixed.clone());
-    follow(watched, move || {
+    reload_on_change(watched, move || {
         if load(&path, &current)?.fixed != fixed {
             tracing::warn!(?path, "the gateway applies only changed tokens: restart the node for the other changes");
         }
         Ok(())
     });
-    Ok(Some(Bound { listener, file, tokens, tls }))
+    Ok(Some(BoundGateway { listener, file, tokens, tls }))
 }
 
 pub(crate) fn serve(
-    Bound { listener, file, tokens, tls }: Bound,
+    BoundGateway { listener, file, tokens, tls }: BoundGateway,
     hub: Hub,
     probes: Arc<Probes>,
 ) -> Outcome<AdminServer> {

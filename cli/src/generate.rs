@@ -7,7 +7,7 @@ use clap::{Command, CommandFactory};
 use crate::args::{Cli, CompletionsArgs, ManArgs};
 use crate::failure::{Failure, Outcome};
 use crate::output::verbatim;
-use crate::overwrite::{self, Sort};
+use crate::overwrite::{self, FileKind};
 
 pub(crate) fn completions(args: &CompletionsArgs) -> Outcome {
     // Generate into a buffer, because the generator panics on write errors such as a closed pipe.
@@ -20,7 +20,7 @@ pub(crate) fn completions(args: &CompletionsArgs) -> Outcome {
 }
 
 fn check_pages(command: &Command, dir: &Path) -> Outcome {
-    overwrite::check(&dir.join(clap_mangen::Man::new(command.clone()).get_filename()), Sort::ManPage)?;
+    overwrite::check(&dir.join(clap_mangen::Man::new(command.clone()).get_filename()), FileKind::ManPage)?;
     command.get_subcommands().try_for_each(|command| check_pages(command, dir))
 }
 

@@ -8,7 +8,7 @@ pub(crate) use process_hub_admin::shared::text::{decode, shortened};
 
 /// The largest accepted input, in bytes. It is just below a power of two (1 GiB), so that the read buffer, which grows
 /// by doubling, does not grow to 2 GiB.
-const LARGEST: u64 = 1_000 << 20;
+const MAX_INPUT_BYTES: u64 = 1_000 << 20;
 
 /// Reads a file as text, or standard input if the path is `-`.
 ///
@@ -17,12 +17,12 @@ const LARGEST: u64 = 1_000 << 20;
 pub(crate) fn read(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     let read = if path == Path::new("-") {
-        io::stdin().lock().take(LARGEST + 1).read_to_end(&mut bytes)
+        io::stdin().lock().take(MAX_INPUT_BYTES + 1).read_to_end(&mut bytes)
     } else {
-        File::open(path).and_then(|file| file.take(LARGEST + 1).read_to_end(&mut bytes))
+        File::open(path).and_then(|file| file.take(MAX_INPUT_BYTES + 1).read_to_end(&mut bytes))
     };
-    if read.map_err(|error| error.to_string())? as u64 > LARGEST {
-        return Err(format!("it has more than {} MiB: split it", LARGEST >> 20));
+    if read.map_err(|error| error.to_string())? as u64 > MAX_INPUT_BYTES {
+        return Err(format!("it has more than {} MiB: split it", MAX_INPUT_BYTES >> 20));
     }
     decode(&bytes).map(str::to_owned).map_err(|problem| problem.to_string())
 }
@@ -85,18 +85,18 @@ impl Lines {
 /// pasted from a web page or word processor, or else a placeholder outside quotes. Empty if there is none.
 pub(crate) fn hint(text: &str, line: usize) -> String {
     let line_text = line.checked_sub(1).and_then(|before| text.split('\n').nth(before)).unwrap_or_default();
-    let found = line_text.chars().enumerate().find_map(|(at, c)| Some((at + 1, c, disguise(c)?)));
-    let Some((column, c, (what, instead))) = found else {
+    let found = line_text.chars().enumerate().find_map(|(at, c)| Some((at + 1, c, describe_lookalike(c)?)));
+    let Some((column, c, (description, instead))) = found else {
         let unquoted = line_text.split(['"', '\'', '#']).next().unwrap_or_default();
         if ["$", "{{", "{%", "<%"].iter().any(|mark| unquoted.contains(mark)) {
             return format!("\nline {line} has a placeholder outside quotes: fill it in, or write \"${{NAME}}\"");
         }
         return String::new();
     };
-    format!("\nline {line}, column {column} has {what} (U+{:04X}): type {instead}", u32::from(c))
+    format!("\nline {line}, column {column} has {description} (U+{:04X}): type {instead}", u32::from(c))
 }
 
-fn disguise(c: char) -> Option<(&'static str, &'static str)> {
+fn describe_lookalike(c: char) -> Option<(&'static str, &'static str)> {
     Some(match c {
         '\u{a0}' | '\u{202f}' => ("a no-break space", "an ordinary space"),
         '\u{2000}'..='\u{200a}' | '\u{205f}' | '\u{3000}' => ("a special space", "an ordinary space"),
@@ -121,8 +121,8 @@ mod tests {
             ("a = 1\n\u{feff}b = 2\n", "line 2, column 1 has an invisible character (U+FEFF)"),
         ] {
             let error = toml::from_str::<toml::Table>(text).unwrap_err();
-            let said = toml_problem(text, &error);
-            assert!(said.contains(words), "{text:?} said {said:?}, which lacks {words:?}");
+            let error_text = toml_problem(text, &error);
+            assert!(error_text.contains(words), "{text:?} said {error_text:?}, which lacks {words:?}");
         }
         let error = toml::from_str::<toml::Table>("a = \n").unwrap_err();
         assert!(!toml_problem("a = \n", &error).contains("U+"));

@@ -10,15 +10,15 @@ use tokio::io::AsyncReadExt;
 use crate::args::NodeArgs;
 use crate::failure::{Failure, Outcome};
 use crate::programs::allowed::AllowList;
-use crate::ready::{Word, notify};
+use crate::ready::{Notification, notify};
 
-const USUAL_TIMEOUT: Duration = Duration::from_secs(15);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long a leave may take. Programs are killed when the node exits, so it should cover their grace, even after the
 /// node has waited for two thirds of it. Only a stated grace counts: a long wait may outlast the service manager's.
 pub(crate) fn timeout(given: Option<Duration>, programs: &AllowList) -> Duration {
     let needs = programs.iter().filter_map(|(name, program)| Some((name, 3 * program.grace?.0)));
-    let Some(given) = given else { return needs.map(|(_, need)| need).fold(USUAL_TIMEOUT, Duration::max) };
+    let Some(given) = given else { return needs.map(|(_, need)| need).fold(DEFAULT_TIMEOUT, Duration::max) };
     for (program, need) in needs.filter(|(_, need)| given < *need) {
         tracing::warn!(program, "--leave-timeout {given:?} can cut the program's grace short: raise it to {need:?}");
     }
@@ -39,7 +39,7 @@ pub(crate) async fn until_left(
         .timeout_flag("--leave-timeout")
         .probes(probes)
         .delay(args.leave_delay)
-        .on_change(|leaves| notify(if leaves { Word::Stopping } else { Word::Ready("ready") }));
+        .on_change(|leaves| notify(if leaves { Notification::Stopping } else { Notification::Ready("ready") }));
     if args.until_stdin_closes {
         // Force the leave: once standard input closes, the parent process is gone and cannot send a second signal.
         leave = leave.forced_by(stdin_closed());

@@ -51,9 +51,9 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             if output::is_json() {
-                output::complain(failure.to_json());
+                output::print_error(failure.to_json());
             } else {
-                failure.lines().iter().for_each(output::complain);
+                failure.lines().iter().for_each(output::print_error);
             }
             ExitCode::from(failure.exit as u8)
         }
@@ -104,5 +104,5 @@ fn run(command: Command) -> failure::Outcome {
         Command::Completions(args) => generate::completions(&args),
         Command::Man(args) => generate::man(&args),
     };
-    outcome.and_then(|()| if is_node { Ok(()) } else { output::written() })
+    outcome.and_then(|()| if is_node { Ok(()) } else { output::check_writes() })
 }

@@ -13,12 +13,12 @@ use crate::failure::{Failure, Outcome};
 const BUCKETS: [f64; 16] =
     [1e-5, 2.5e-5, 5e-5, 1e-4, 2.5e-4, 5e-4, 1e-3, 2.5e-3, 5e-3, 0.01, 0.025, 0.1, 0.25, 1.0, 5.0, 30.0];
 /// The interval at which buffered duration samples are sorted into their histogram buckets.
-const UPKEEP: Duration = Duration::from_secs(1);
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The process-wide metrics recorder.
 pub(crate) struct Recorder {
     handle: PrometheusHandle,
-    began: SystemTime,
+    began_at: SystemTime,
 }
 
 impl Recorder {
@@ -29,41 +29,41 @@ impl Recorder {
         let sorted = handle.clone();
         tokio::spawn(async move {
             loop {
-                tokio::time::sleep(UPKEEP).await;
+                tokio::time::sleep(UPKEEP_INTERVAL).await;
                 sorted.run_upkeep();
             }
         });
-        Ok(Self { handle, began: SystemTime::now() })
+        Ok(Self { handle, began_at: SystemTime::now() })
     }
 
     /// All metrics as text.
     pub(crate) fn render(&self) -> String {
         let mut text = self.handle.render();
-        process(&mut text, self.began);
+        process(&mut text, self.began_at);
         text
     }
 }
 
 /// Appends the process metrics, under the names that the official Prometheus client libraries use.
 fn process(text: &mut String, began: SystemTime) {
-    let mut tell = |name: &str, kind: &str, help: &str, value: f64| {
+    let mut append = |name: &str, kind: &str, help: &str, value: f64| {
         // Writing into a string cannot fail.
         let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n\n");
     };
     let seconds = ProcessTime::now().as_duration().as_secs_f64();
-    tell("process_cpu_seconds_total", "counter", "Time that all processors have spent on the process", seconds);
+    append("process_cpu_seconds_total", "counter", "Time that all processors have spent on the process", seconds);
     let began = began.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
-    tell("process_start_time_seconds", "gauge", "When the process began, since 1970", began);
+    append("process_start_time_seconds", "gauge", "When the process began, since 1970", began);
     if let Some(memory) = memory_stats::memory_stats() {
-        tell("process_resident_memory_bytes", "gauge", "Memory that the process takes", number(memory.physical_mem));
+        append("process_resident_memory_bytes", "gauge", "Memory that the process takes", number(memory.physical_mem));
     }
     #[cfg(unix)]
-    if let Some(open) = crate::descriptors::open() {
-        let most = usize::try_from(crate::descriptors::most()).unwrap_or(usize::MAX);
+    if let Some(open) = crate::descriptors::open_count() {
+        let most = usize::try_from(crate::descriptors::soft_limit()).unwrap_or(usize::MAX);
         // Manual: Only on Linux and macOS
-        tell("process_open_fds", "gauge", "File descriptors that are open", number(open));
+        append("process_open_fds", "gauge", "File descriptors that are open", number(open));
         // Manual: Only on Linux and macOS
-        tell("process_max_fds", "gauge", "File descriptors that may be open", number(most));
+        append("process_max_fds", "gauge", "File descriptors that may be open", number(most));
     }
 }
 

@@ -24,42 +24,42 @@ use crate::ready;
 use crate::secret;
 use crate::settings::{self, Settings};
 use crate::store;
-use crate::watched::Watched;
+use crate::watched::WatchedFile;
 
 /// The hub that a node joins if none is configured.
-const USUAL_HUB: &str = "demo";
+const DEFAULT_HUB: &str = "demo";
 /// How many children of a manifest are started at a time.
-const BATCH: usize = 10_000;
+const BATCH_SIZE: usize = 10_000;
 /// How long to wait for one batch to start before logging its remaining children as late.
-const BATCH_LIMIT: Duration = Duration::from_secs(60);
+const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a node that is shutting down waits for the tasks that use its store of durable children.
-const CLOSE_LIMIT: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A manifest, with a watcher for edits to its file. There is no watcher if the manifest came from a pipe or standard
 /// input.
-type Children = (Manifest, Option<Watched>);
+type WatchedManifest = (Manifest, Option<WatchedFile>);
 
 pub(crate) fn run(args: &NodeArgs) -> Outcome {
     let _flushed = crate::logging::start(args)?;
     crate::args::config::log_warnings(args);
     #[cfg(unix)]
     crate::descriptors::raise();
-    if let Some(note) = certificate::unusual(&args.cluster) {
+    if let Some(note) = certificate::cluster_name_warning(&args.cluster) {
         tracing::info!("{note}");
     }
     // Read the manifest first, so that an invalid one fails before the node starts.
-    let file = args.children.as_deref().and_then(Watched::new);
+    let file = args.children.as_deref().and_then(WatchedFile::new);
     let children = args.children.as_deref().map(manifest::read_for_node).transpose()?.map(|read| (read, file));
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(Failure::failed)?;
     let store = runtime.block_on(async { store::of(args) })?;
-    let outcome = runtime.block_on(live(args, store.as_ref(), children));
+    let outcome = runtime.block_on(start_and_serve(args, store.as_ref(), children));
     // Wait for the runtime's tasks only if there is a store, because the store closes only once they have ended.
     // Otherwise do not wait: a pending read of standard input cannot be cancelled, and would delay the exit.
-    runtime.shutdown_timeout(if store.is_some() { CLOSE_LIMIT } else { Duration::ZERO });
+    runtime.shutdown_timeout(if store.is_some() { CLOSE_TIMEOUT } else { Duration::ZERO });
     outcome
 }
 
-async fn live(args: &NodeArgs, store: Option<&AnyStore>, children: Option<Children>) -> Outcome {
+async fn start_and_serve(args: &NodeArgs, store: Option<&AnyStore>, children: Option<WatchedManifest>) -> Outcome {
     // Install the handlers first: startup may be slow, and a container's first process ignores unhandled signals.
     let mut signals = Signals::new();
     tokio::select! {
@@ -68,21 +68,25 @@ async fn live(args: &NodeArgs, store: Option<&AnyStore>, children: Option<Childr
             tracing::info!(why, "the node was stopped before it ran");
             Ok(())
         }
-        node = begin(args, store, children) => serve(args, node?, signals).await,
+        node = start_services(args, store, children) => serve(args, node?, signals).await,
     }
 }
 
 /// A node that runs, with its admin API and its gateway.
 struct Running {
     node: NodeHandle,
-    serving: Option<admin::Serving>,
+    serving: Option<admin::RunningApi>,
     gateway: Option<AdminServer>,
     probes: Arc<admin::Probes>,
     leave_timeout: Duration,
 }
 
-async fn begin(args: &NodeArgs, store: Option<&AnyStore>, children: Option<Children>) -> Outcome<Running> {
-    let Settings { hubs, membership, programs } = settings::read(args, USUAL_HUB)?;
+async fn start_services(
+    args: &NodeArgs,
+    store: Option<&AnyStore>,
+    children: Option<WatchedManifest>,
+) -> Outcome<Running> {
+    let Settings { hubs, membership, programs } = settings::read(args, DEFAULT_HUB)?;
     let programs = Programs::new(programs, args, &hubs)?;
     let leave_timeout = leaving::timeout(args.leave_timeout, programs.allowed());
     if let Some((hub, (manifest, _))) = hubs.first().zip(children.as_ref()) {
@@ -149,14 +153,13 @@ async fn start(args: &NodeArgs, membership: MembershipConfig) -> Outcome<NodeHan
     }
     if let Some(path) = &args.cookie_file {
         let cookies = secret::cookies(path)?;
-        // Reject a weak cookie (the cluster's secret) if the node may listen beyond loopback, which requires TLS or
-        // `--accept-plaintext`.
+        // Reject a weak cookie if the node may listen beyond loopback, which requires TLS or `--accept-plaintext`.
         let leaves = args.accept_plaintext || args.tls.is_some();
-        if let Some(weakness) = cookies.exposed.as_ref().or(cookies.short.as_ref()).filter(|_| leaves) {
+        if let Some(weakness) = cookies.access_warning.as_ref().or(cookies.length_warning.as_ref()).filter(|_| leaves) {
             return Err(Failure::usage(weakness).hint("beyond loopback, the cookie must be long and private"));
         }
         // Warn only about a cookie file that other users can access. The library itself warns about a short cookie.
-        if let Some(exposed) = &cookies.exposed {
+        if let Some(exposed) = &cookies.access_warning {
             tracing::warn!("{exposed}");
         }
         builder = builder.cookie(cookies.current.expose());
@@ -190,12 +193,12 @@ async fn start(args: &NodeArgs, membership: MembershipConfig) -> Outcome<NodeHan
             | StartError::Node(StartNodeError::Listen { .. }) => Failure::failed(message),
             _ => Failure::usage(message),
         };
-        failure.hint(flags(&error).unwrap_or(hint))
+        failure.hint(flags_hint(&error).unwrap_or(hint))
     })
 }
 
 /// Returns a hint that names command-line flags, for errors whose own hint names library functions.
-fn flags(error: &StartError) -> Option<&'static str> {
+fn flags_hint(error: &StartError) -> Option<&'static str> {
     match error {
         StartError::AdvertiseNeeded { .. } => Some("say where others reach it: --advertise HOST:PORT"),
         StartError::PlaintextRefused { .. } => {
@@ -242,9 +245,12 @@ async fn start_children(node: NodeHandle, hub: Hub, manifest: Manifest, limit: O
         }
     };
     let (mut started, mut existed, mut failed, mut late) = (0, 0, 0, 0);
-    for batch in specs.chunks(BATCH) {
-        let mut start =
-            hub.start_children(batch.iter().cloned()).check_existing(false).wait_for_quorum(true).timeout(BATCH_LIMIT);
+    for batch in specs.chunks(BATCH_SIZE) {
+        let mut start = hub
+            .start_children(batch.iter().cloned())
+            .check_existing(false)
+            .wait_for_quorum(true)
+            .timeout(BATCH_TIMEOUT);
         if let Some(mapping) = &mapping {
             let of_batch = batch.iter().filter_map(|spec| mapping.get_key_value(&spec.id));
             start = start.child_mapping(of_batch.map(|(id, nodes)| (id.clone(), nodes.clone())));

@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use crate::failure::Failure;
 
 /// The first error from writing to standard output.
-static FAILED: OnceLock<io::Error> = OnceLock::new();
+static FIRST_WRITE_ERROR: OnceLock<io::Error> = OnceLock::new();
 
 /// Whether a character controls a terminal, breaks a line, or reverses the text after it.
 pub(crate) fn is_control(c: char) -> bool {
@@ -35,7 +35,7 @@ pub(crate) fn escaped(text: &str) -> Cow<'_, str> {
     shown.into()
 }
 
-/// Prints `text` as one line. [`written`] reports any write error later, except a closed pipe (`| head`).
+/// Prints `text` as one line. [`check_writes`] reports any write error later, except a closed pipe (`| head`).
 pub(crate) fn line(text: impl Display) {
     verbatim(&escaped(&text.to_string()));
 }
@@ -49,25 +49,25 @@ pub(crate) fn painted_line(style: u8, painted: &str, rest: &str) {
 /// node.
 pub(crate) fn verbatim(text: &str) {
     if let Err(error) = writeln!(io::stdout().lock(), "{text}") {
-        let _ = FAILED.set(error);
+        let _ = FIRST_WRITE_ERROR.set(error);
     }
 }
 
 /// Whether a write has failed. Commands that stream indefinitely use this to stop.
 pub(crate) fn is_closed() -> bool {
-    FAILED.get().is_some()
+    FIRST_WRITE_ERROR.get().is_some()
 }
 
 /// Fails if an earlier write to standard output failed for a reason other than a closed pipe.
-pub(crate) fn written() -> Result<(), Failure> {
-    match FAILED.get().filter(|error| error.kind() != ErrorKind::BrokenPipe) {
+pub(crate) fn check_writes() -> Result<(), Failure> {
+    match FIRST_WRITE_ERROR.get().filter(|error| error.kind() != ErrorKind::BrokenPipe) {
         Some(error) => Err(Failure::failed(format!("the output cannot be written: {error}"))),
         None => Ok(()),
     }
 }
 
 /// Prints a line to standard error, ignoring write errors.
-pub(crate) fn complain(text: impl Display) {
+pub(crate) fn print_error(text: impl Display) {
     let _ = writeln!(io::stderr().lock(), "{}", escaped(&text.to_string()));
 }
 
@@ -79,9 +79,9 @@ pub(crate) fn prompt(text: impl Display) {
 /// Prints a warning to standard error, as JSON if `--json` is set.
 pub(crate) fn warn(text: impl Display) {
     if is_json() {
-        complain(serde_json::json!({ "warning": { "message": text.to_string() } }));
+        print_error(serde_json::json!({ "warning": { "message": text.to_string() } }));
     } else {
-        complain(format_args!("warning: {text}"));
+        print_error(format_args!("warning: {text}"));
     }
 }
 

@@ -9,11 +9,11 @@ use process_hub_viewer::History;
 use crate::failure::{Failure, Outcome};
 
 /// How much of a file shows its sort. Some tools write a description before a certificate.
-const HEAD: u64 = 16 << 10;
+const HEAD_BYTES: u64 = 16 << 10;
 
 /// A sort of file that the program writes.
 #[derive(Clone, Copy)]
-pub(crate) enum Sort {
+pub(crate) enum FileKind {
     Backup,
     Certificate,
     Key,
@@ -22,7 +22,7 @@ pub(crate) enum Sort {
     History,
 }
 
-impl Sort {
+impl FileKind {
     /// The sort's name, and whether a file that begins with `text` is of this sort.
     fn recognise(self, text: &str) -> (&'static str, bool) {
         let is_json_with = |start: &str| String::from_iter(text.split_whitespace()).starts_with(start);
@@ -39,7 +39,7 @@ impl Sort {
 }
 
 /// Fails if writing `path` would destroy a file of another sort. A missing or empty file, a pipe and a device pass.
-pub(crate) fn check(path: &Path, sort: Sort) -> Outcome {
+pub(crate) fn check(path: &Path, sort: FileKind) -> Outcome {
     let refusal = |cause: String| Failure::usage(format!("{} is not written: {cause}", path.display()));
     // A live database needs these files even while they are empty.
     let real = path.canonicalize().unwrap_or_else(|_| path.to_owned());
@@ -62,7 +62,7 @@ pub(crate) fn check(path: &Path, sort: Sort) -> Outcome {
 fn head(path: &Path) -> std::io::Result<String> {
     let mut bytes = Vec::new();
     if path.is_file() {
-        File::open(path)?.take(HEAD).read_to_end(&mut bytes)?;
+        File::open(path)?.take(HEAD_BYTES).read_to_end(&mut bytes)?;
     }
     Ok(String::from_utf8_lossy(&bytes).replace('\r', ""))
 }

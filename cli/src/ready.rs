@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use driver::{Hub, NodeHandle, NotReady};
 
 use crate::output::line;
-pub(crate) use crate::systemd::{Word, notify};
+pub(crate) use crate::systemd::{Notification, notify};
 
 /// How long a node without a quorum searches for peers before it reports that it is waiting for more nodes. Peers that
 /// know the node dial it at least every two seconds.
@@ -29,15 +29,15 @@ pub(crate) async fn announce(node: NodeHandle, admin: String) {
     line(format_args!("ready listen={listen} admin={admin} boot={} node={}{waits}", member.boot, member.node));
     if locked.is_empty() {
         tracing::info!("the node is ready");
-        notify(Word::Ready("ready"));
+        notify(Notification::Ready("ready"));
     } else {
         tracing::info!(
             hubs = locked,
             "the node is up and waits for more nodes: too few are up for a quorum, or for `startup_nodes`"
         );
-        notify(Word::Ready("waits for more nodes to unlock its hub"));
+        notify(Notification::Ready("waits for more nodes to unlock its hub"));
     }
-    crate::systemd::follow(node, locked.is_empty()).await;
+    crate::systemd::report_readiness(node, locked.is_empty()).await;
 }
 
 /// Waits until the node is ready in the hub, has too few peers for a quorum (`Locked`), or is leaving.

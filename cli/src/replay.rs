@@ -15,21 +15,21 @@ use crate::args::ReplayArgs;
 use crate::failure::{Failure, Outcome};
 use crate::file_type::{self, Type};
 use crate::output::line;
-use crate::overwrite::{self, Sort};
+use crate::overwrite::{self, FileKind};
 
 /// The result of a replay.
-struct Done {
+struct ReplayResult {
     head: Head,
     progress: Replayed,
     /// The file in which reading stopped early, and the error.
-    cut: Option<(PathBuf, RecordError)>,
+    read_error: Option<(PathBuf, RecordError)>,
     diverged: Option<ReplayError>,
     recorder: Option<Recorder>,
     /// The time of the first step. The field `end` is the time of the last step shown, measured from this start.
     start: Option<Time>,
     end: u64,
     /// The number of steps that were read for the HTML page but not replayed.
-    beyond: usize,
+    unreplayed_steps: usize,
     /// The number of steps after the replay first differed from the record. They are not replayed but still shown,
     /// because the difference may only mean that another release wrote the record.
     after_divergence: u64,
@@ -43,13 +43,13 @@ pub(crate) fn run(args: &ReplayArgs) -> Outcome {
         let history = recorder.finish(done.end);
         let unable = |error| Failure::failed(error);
         if let Some(path) = &args.html {
-            write(path, Sort::ReplayPage, &history.page().map_err(unable)?)?;
+            write(path, FileKind::ReplayPage, &history.page().map_err(unable)?)?;
         }
         if let Some(path) = &args.history {
-            write(path, Sort::History, &history.json().map_err(unable)?)?;
+            write(path, FileKind::History, &history.json().map_err(unable)?)?;
         }
     }
-    match (done.diverged, done.cut) {
+    match (done.diverged, done.read_error) {
         (Some(error), _) => Err(Failure::failed(error)),
         // A torn record, one that ends in the middle of a write, is not an error: the node may have been killed, which
         // is often the reason for the replay.
@@ -60,7 +60,7 @@ pub(crate) fn run(args: &ReplayArgs) -> Outcome {
 
 /// Writes a file that only its owner can read. Like the flight record, it contains the children's messages and
 /// arguments.
-fn write(path: &Path, sort: Sort, text: &str) -> Outcome {
+fn write(path: &Path, sort: FileKind, text: &str) -> Outcome {
     overwrite::check(path, sort)?;
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true);
@@ -88,10 +88,11 @@ fn files(paths: &[PathBuf]) -> Outcome<Vec<PathBuf>> {
         }
         // Files are named `NAME-BOOT-NUMBER`, where `BOOT` identifies one run of the node and is highest for the newest
         // run. It has a fixed width, so it can be compared as text.
-        let life = |file: &Path| file.to_string_lossy().rsplit_once('-').map(|(life, _)| life.to_owned());
-        let boot = |file: &Path| life(file)?.rsplit_once('-').map(|(_, boot)| boot.to_owned());
-        let newest = found.iter().max_by_key(|file| boot(file)).and_then(|file| life(file));
-        found.retain(|file| life(file) == newest);
+        let incarnation =
+            |file: &Path| file.to_string_lossy().rsplit_once('-').map(|(incarnation, _)| incarnation.to_owned());
+        let boot = |file: &Path| incarnation(file)?.rsplit_once('-').map(|(_, boot)| boot.to_owned());
+        let newest = found.iter().max_by_key(|file| boot(file)).and_then(|file| incarnation(file));
+        found.retain(|file| incarnation(file) == newest);
         found.sort();
         if found.is_empty() {
             let hint = "name the directory that the node was given with --record, or files of it";
@@ -102,8 +103,8 @@ fn files(paths: &[PathBuf]) -> Outcome<Vec<PathBuf>> {
     Ok(files)
 }
 
-fn replay(files: &[PathBuf], args: &ReplayArgs) -> Outcome<Done> {
-    let mut under_way: Option<(Replay, Done)> = None;
+fn replay(files: &[PathBuf], args: &ReplayArgs) -> Outcome<ReplayResult> {
+    let mut under_way: Option<(Replay, ReplayResult)> = None;
     for path in files {
         let bytes = std::fs::read(path)
             .map_err(|error| Failure::usage(format!("{} cannot be read: {error}", path.display())))?;
@@ -112,14 +113,14 @@ fn replay(files: &[PathBuf], args: &ReplayArgs) -> Outcome<Done> {
             (Ok(segment), _) => segment,
             // The node was killed just as it began its last file. The earlier files are still valid.
             (Err(error @ RecordError::Torn { .. }), Some((_, done))) if files.last() == Some(path) => {
-                done.cut = Some((path.clone(), error));
+                done.read_error = Some((path.clone(), error));
                 break;
             }
             (Err(error @ (RecordError::Damaged { .. } | RecordError::Unreadable { .. })), _) => {
                 return Err(Failure::failed(format!("{}: {error}", path.display())));
             }
             (Err(error @ RecordError::Mark), _) => {
-                return Err(wrong(&error).hint(file_type::instead_of(Type::Other, &bytes).unwrap_or_default()));
+                return Err(wrong(&error).hint(file_type::describe_mismatch(Type::Other, &bytes).unwrap_or_default()));
             }
             (Err(error), _) => return Err(wrong(&error)),
         };
@@ -131,33 +132,33 @@ fn replay(files: &[PathBuf], args: &ReplayArgs) -> Outcome<Done> {
             None => {
                 let head = segment.head().clone();
                 let replay = Replay::begin(&head).map_err(|error| wrong(&error))?;
-                let recorder = (args.html.is_some() || args.history.is_some()).then(|| watched(&head, files));
+                let recorder = (args.html.is_some() || args.history.is_some()).then(|| new_recorder(&head, files));
                 let progress = Replayed::default();
-                let done = Done {
+                let done = ReplayResult {
                     head,
                     progress,
-                    cut: None,
+                    read_error: None,
                     diverged: None,
                     recorder,
                     start: None,
                     end: 0,
-                    beyond: 0,
+                    unreplayed_steps: 0,
                     after_divergence: 0,
                 };
                 let (replay, done) = under_way.insert((replay, done));
                 (replay, done)
             }
         };
-        take_all(path, segment, replay, done);
+        replay_file(path, segment, replay, done);
         done.progress = replay.progress();
         // The replay counted the steps after its first difference from the record as missing. Count them as read but
-        // not replayed (`beyond`) instead.
+        // not replayed (`unreplayed_steps`) instead.
         done.progress.missing = done.progress.missing.saturating_sub(done.after_divergence);
         done.progress.beyond += done.after_divergence;
         // Keep going after a torn file (one that ends in the middle of a write): after a failed write, the record
         // continues in the next file, following a gap.
-        let is_torn = matches!(done.cut, Some((_, RecordError::Torn { .. })));
-        if done.cut.is_some() && !is_torn {
+        let is_torn = matches!(done.read_error, Some((_, RecordError::Torn { .. })));
+        if done.read_error.is_some() && !is_torn {
             break;
         }
     }
@@ -166,12 +167,12 @@ fn replay(files: &[PathBuf], args: &ReplayArgs) -> Outcome<Done> {
 }
 
 /// Replays one file, up to the first unreadable block.
-fn take_all(path: &Path, segment: Segment<'_>, replay: &mut Replay, done: &mut Done) {
+fn replay_file(path: &Path, segment: Segment<'_>, replay: &mut Replay, done: &mut ReplayResult) {
     for item in segment.items() {
         let item = match item {
             Ok(item) => item,
             Err(error) => {
-                done.cut = Some((path.to_owned(), error));
+                done.read_error = Some((path.to_owned(), error));
                 return;
             }
         };
@@ -187,8 +188,8 @@ fn take_all(path: &Path, segment: Segment<'_>, replay: &mut Replay, done: &mut D
             }
             // Steps that were not replayed may take at most half of the HTML page's step limit, to leave room for the
             // replayed steps.
-            done.beyond += usize::from(outcome.is_none());
-            if done.beyond <= About::MOST_STEPS / 2 {
+            done.unreplayed_steps += usize::from(outcome.is_none());
+            if done.unreplayed_steps <= About::MOST_STEPS / 2 {
                 done.end = t;
                 record(recorder, t, &entry, outcome);
             }
@@ -207,7 +208,7 @@ fn take_all(path: &Path, segment: Segment<'_>, replay: &mut Replay, done: &mut D
     }
 }
 
-fn watched(head: &Head, files: &[PathBuf]) -> Recorder {
+fn new_recorder(head: &Head, files: &[PathBuf]) -> Recorder {
     let member = format!("{}/{}", head.beginning.config.name, head.boot());
     let named: Vec<_> = files.iter().map(|file| file.display().to_string()).collect();
     let mut recorder = Recorder::new(About {
@@ -242,8 +243,8 @@ fn record(recorder: &mut Recorder, t: u64, entry: &RecordedStep, outcome: Option
     recorder.end(Some(node));
 }
 
-fn show(done: &Done, args: &ReplayArgs) {
-    let Done { head, progress, cut, diverged, .. } = done;
+fn show(done: &ReplayResult, args: &ReplayArgs) {
+    let ReplayResult { head, progress, read_error: cut, diverged, .. } = done;
     let Replayed { steps, beyond, missing, .. } = *progress;
     let span = progress.to.since(progress.from);
     let equal = diverged.is_none();

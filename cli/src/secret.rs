@@ -43,10 +43,10 @@ pub(crate) struct Cookies {
     pub(crate) current: Secret,
     pub(crate) previous: Option<Secret>,
     /// A warning if other users can access the file. A node accepts such a file only if it is restricted to loopback.
-    pub(crate) exposed: Option<String>,
+    pub(crate) access_warning: Option<String>,
     /// A warning if a cookie is short enough to be guessed. A node accepts such a cookie only if it is restricted to
     /// loopback.
-    pub(crate) short: Option<String>,
+    pub(crate) length_warning: Option<String>,
 }
 
 /// Reads a cookie file.
@@ -64,7 +64,7 @@ pub(crate) fn cookies(path: &Path) -> Outcome<Cookies> {
     let short =
         [Some(&current), previous.as_ref()].into_iter().flatten().any(|secret| secret.0.len() < MIN_SECRET_BYTES);
     let short = short.then(|| format!("the cookie in {} is shorter than {MIN_SECRET_BYTES} bytes", path.display()));
-    Ok(Cookies { current, previous, exposed: exposed(path), short })
+    Ok(Cookies { current, previous, access_warning: exposed(path), length_warning: short })
 }
 
 /// Reads a token file: one line.
@@ -86,28 +86,28 @@ pub(crate) fn token_weakness(path: &Path, token: &Secret) -> Option<String> {
 
 /// The lines that are not empty, exactly as written: nodes of every release must read the same secret from a file. If
 /// there are more than `most`, the caller must refuse the file.
-fn read(path: &Path, what: &str, most: usize) -> Outcome<Vec<String>> {
+fn read(path: &Path, description: &str, most: usize) -> Outcome<Vec<String>> {
     let unusable = |problem: &str| {
-        Failure::usage(format!("cannot read the {what} file {}: {problem}", path.display()))
+        Failure::usage(format!("cannot read the {description} file {}: {problem}", path.display()))
             .hint("make one: openssl rand -hex 32 > FILE && chmod 600 FILE")
     };
     let text = input::read(path).map_err(|problem| unusable(&problem))?;
     let lines: Vec<_> = text.lines().map(str::trim).filter(|line| !line.is_empty()).take(most + 1).collect();
     if lines.len() > most {
-        if let Some(words) = file_type::instead_of(Type::Other, text.as_bytes()) {
+        if let Some(words) = file_type::describe_mismatch(Type::Other, text.as_bytes()) {
             return Err(unusable(words));
         }
-    } else if let Some(doubt) = foreign(text.as_bytes()).or_else(|| lines.iter().copied().find_map(doubt_about)) {
-        tracing::warn!("the {what} file {} is used as written, although {doubt}", path.display());
+    } else if let Some(mistake) = foreign(text.as_bytes()).or_else(|| lines.iter().copied().find_map(likely_mistake)) {
+        tracing::warn!("the {description} file {} is used as written, although {mistake}", path.display());
     }
     Ok(lines.into_iter().map(str::to_owned).collect())
 }
 
-fn doubt_about(line: &str) -> Option<&'static str> {
+fn likely_mistake(line: &str) -> Option<&'static str> {
     if line.starts_with("# ") {
         Some("it has a comment, which counts as a secret: remove the comment")
     } else {
-        written::is_doubtful_secret(line).then_some("a line looks like a placeholder: write the secret itself")
+        written::is_suspect_secret(line).then_some("a line looks like a placeholder: write the secret itself")
     }
 }
 

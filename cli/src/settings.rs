@@ -25,7 +25,7 @@ use process_hub_core::id::HubId;
 use toml::{Table, Value};
 
 use crate::args::NodeArgs;
-use crate::args::config::{File, LAYOUT};
+use crate::args::config::{File, LAYOUT_HINT};
 use crate::failure::{Failure, Outcome};
 use crate::input::{self, Scalar};
 use crate::programs::allowed::AllowList;
@@ -74,7 +74,7 @@ pub(crate) fn read(args: &NodeArgs, usual: &str) -> Outcome<Settings> {
     let name = args.config.as_deref().map(input::name).unwrap_or_default();
     settings(&args.strategies, &args.file, &args.hub, usual).map_err(|problem| match problem {
         Problem::Arguments(problem) => Failure::usage(problem).hint("see process-hub node --help"),
-        Problem::File(at, problem) => Failure::usage(format!("{name}: {at}: {problem}")).hint(LAYOUT),
+        Problem::File(at, problem) => Failure::usage(format!("{name}: {at}: {problem}")).hint(LAYOUT_HINT),
     })
 }
 
@@ -97,7 +97,7 @@ fn settings(strategies: &Strategies, file: &File, named: &[String], usual: &str)
     }
     let hubs: Vec<_> = names.into_iter().map(|name| hub(strategies, file, name)).collect::<Result<_, _>>()?;
     let mut membership = MembershipConfig::default();
-    fill("membership", &file.membership, |field, value| membership.set(field, value))?;
+    apply_table("membership", &file.membership, |field, value| membership.set(field, value))?;
     let in_file = membership.check().err();
     strategies.apply_pairs(true, |option, value| membership.set(option, value))?;
     membership.check().map_err(|error| match in_file {
@@ -113,9 +113,9 @@ fn settings(strategies: &Strategies, file: &File, named: &[String], usual: &str)
 fn hub(strategies: &Strategies, file: &File, name: &str) -> Result<HubConfig, Problem> {
     let id = HubId::new(name).map_err(|error| Problem::Arguments(format!("hub `{name}`: {error}")))?;
     let mut config = HubConfig::new(id);
-    fill("hub", &file.hub, |field, value| config.set(field, value))?;
+    apply_table("hub", &file.hub, |field, value| config.set(field, value))?;
     if let Some(own) = file.hubs.get(name) {
-        fill(&format!("hubs.{name}"), own, |field, value| config.set(field, value))?;
+        apply_table(&format!("hubs.{name}"), own, |field, value| config.set(field, value))?;
     }
     let in_file = config.check().err();
     strategies.apply(&mut config)?;
@@ -174,7 +174,7 @@ impl Strategies {
 }
 
 /// Passes each entry of a TOML table to `set`, as text.
-fn fill(
+fn apply_table(
     table: &str,
     entries: &Table,
     mut set: impl FnMut(&str, &str) -> Result<(), ConfigError>,
@@ -230,7 +230,7 @@ mod tests {
         settings(&line.strategies, &file, &named, "demo")
     }
 
-    fn words(problem: Problem) -> String {
+    fn describe_problem(problem: Problem) -> String {
         match problem {
             Problem::Arguments(words) => words,
             Problem::File(at, words) => format!("{at}: {words}"),
@@ -295,8 +295,8 @@ mod tests {
             ("", "[membership]\nprobe_rtt = \"1s\"\n", "must be at most half of probe_period"),
             ("", "[membership]\nsuspicion = \"soon\"\n", "[membership] suspicion: "),
         ] {
-            let said = words(given(line, text, &[]).unwrap_err());
-            assert!(said.contains(expected), "{line:?} {text:?} said {said:?}, which lacks {expected:?}");
+            let error_text = describe_problem(given(line, text, &[]).unwrap_err());
+            assert!(error_text.contains(expected), "{line:?} {text:?} said {error_text:?}, which lacks {expected:?}");
         }
     }
 

@@ -31,7 +31,7 @@ pub(crate) fn of(args: &NodeArgs) -> Outcome<Option<AnyStore>> {
         Some(path) => AnyStore::from_rotating_url(url.trim(), move || reread(&path)),
         None => AnyStore::from_url(url.trim()),
     };
-    store.map(Some).map_err(|error| Failure::usage(error).after(source))
+    store.map(Some).map_err(|error| Failure::usage(error).with_context(source))
 }
 
 /// The URL that the file has now, for a new connection.
@@ -46,7 +46,7 @@ fn reread(path: &Path) -> Option<String> {
 fn url_in(text: &str, values: &mut Values) -> Result<String, String> {
     let text = text.trim();
     // No URL begins like one of those types.
-    match file_type::instead_of(Type::Other, text.as_bytes()) {
+    match file_type::describe_mismatch(Type::Other, text.as_bytes()) {
         Some(words) => Err(words.to_owned()),
         None if text.lines().count() != 1 => Err("it must have one line".to_owned()),
         None if text.starts_with(['"', '\'']) => Err("the URL is in quotes: remove them".to_owned()),

@@ -10,11 +10,11 @@ use crate::output::escaped;
 
 const SOCKET: &str = "NOTIFY_SOCKET";
 /// How often the node's readiness is checked, to keep the status text in systemd up to date.
-const EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A notification.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Word<'a> {
+pub(crate) enum Notification<'a> {
     /// The node is up, with this status text.
     Ready(&'a str),
     /// The status text has changed.
@@ -24,12 +24,12 @@ pub(crate) enum Word<'a> {
 }
 
 /// Notifies systemd, if `NOTIFY_SOCKET` is set.
-pub(crate) fn notify(word: Word<'_>) {
+pub(crate) fn notify(word: Notification<'_>) {
     let Some(socket) = std::env::var_os(SOCKET) else { return };
     let text = match word {
-        Word::Ready(status) => format!("READY=1\nSTATUS={}\n", escaped(status)),
-        Word::Status(status) => format!("STATUS={}\n", escaped(status)),
-        Word::Stopping => "STOPPING=1\nSTATUS=leaving\n".to_owned(),
+        Notification::Ready(status) => format!("READY=1\nSTATUS={}\n", escaped(status)),
+        Notification::Status(status) => format!("STATUS={}\n", escaped(status)),
+        Notification::Stopping => "STOPPING=1\nSTATUS=leaving\n".to_owned(),
     };
     if let Err(error) = send(&socket, &text) {
         tracing::warn!(%error, ?word, "cannot notify systemd: is NOTIFY_SOCKET right?");
@@ -37,17 +37,17 @@ pub(crate) fn notify(word: Word<'_>) {
 }
 
 /// Keeps systemd's status text in step with the node's readiness until the node ends. `is_ready` is the state that was
-/// first announced: ready, or else locked (without a quorum).
-pub(crate) async fn follow(node: NodeHandle, is_ready: bool) {
+/// first announced: ready, or else locked.
+pub(crate) async fn report_readiness(node: NodeHandle, is_ready: bool) {
     let mut shown = if is_ready { Ok(()) } else { Err(NotReady::Locked) };
     while std::env::var_os(SOCKET).is_some() && node.is_alive() {
         let now = node.readiness();
         // Skip `Leaving`: the code that decides on the leave notifies systemd itself.
         if now != shown && now != Err(NotReady::Leaving) {
-            notify(Word::Status(&now.map_or_else(|why| format!("not ready: {why}"), |()| "ready".to_owned())));
+            notify(Notification::Status(&now.map_or_else(|why| format!("not ready: {why}"), |()| "ready".to_owned())));
             shown = now;
         }
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -4,19 +4,19 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 /// The interval between two checks.
-const EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The metadata by which a change to a file is detected: its modification time, its length and, on Unix, its inode and
 /// ctime. The last two reveal a change of permissions, or a replacement that keeps the modification time.
 type Stamp = (Option<SystemTime>, u64, (u64, i64, i64));
 
 /// A file that is watched for changes, with its metadata as of the last read.
-pub(crate) struct Watched {
+pub(crate) struct WatchedFile {
     path: PathBuf,
     stamp: Option<Stamp>,
 }
 
-impl Watched {
+impl WatchedFile {
     /// Starts watching a file; call this before reading it. Returns `None` for a pipe or standard input, which can be
     /// read only once.
     pub(crate) fn new(path: &Path) -> Option<Self> {
@@ -28,7 +28,7 @@ impl Watched {
     pub(crate) async fn changed(&mut self) -> PathBuf {
         let mut last = self.stamp;
         loop {
-            tokio::time::sleep(EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let path = self.path.clone();
             let now = tokio::task::spawn_blocking(move || stamp(&path)).await.unwrap_or(last);
             if now != self.stamp && now == last {

@@ -57,8 +57,8 @@ fn a_manifest_may_be_larger_than_a_request() {
     let text =
         format!("[[child]]\nid = \"c{{n}}\"\ncount = 4300\nkind = \"echo\"\nmetadata = {{ note = \"{note}\" }}\n");
     std::fs::write(file.path(), text).unwrap();
-    let said = String::from_utf8(start(&["--rollback"]).stderr).unwrap();
-    assert!(said.contains("--rollback holds for one"), "{said}");
+    let printed = String::from_utf8(start(&["--rollback"]).stderr).unwrap();
+    assert!(printed.contains("--rollback holds for one"), "{printed}");
     let output = start(&[]);
     let result = json_of(&String::from_utf8(output.stdout).unwrap());
     assert_eq!((&result["status"], result["started"].as_array().unwrap().len()), (&json!("ok"), 4_300));

@@ -12,7 +12,7 @@ use serde_json::Value;
 pub struct Error {
     code: String,
     text: String,
-    pub(crate) perhaps: bool,
+    pub(crate) may_have_taken_effect: bool,
     /// Whether another attempt may succeed.
     pub(crate) is_transient: bool,
     /// The answer's `Retry-After`, or zero.
@@ -43,8 +43,8 @@ pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
 
 impl Error {
     fn new(code: &str, text: String) -> Self {
-        let (perhaps, is_transient, retry_after, detail) = Default::default();
-        Self { code: code.to_owned(), text, perhaps, is_transient, retry_after, detail }
+        let (may_have_taken_effect, is_transient, retry_after, detail) = Default::default();
+        Self { code: code.to_owned(), text, may_have_taken_effect, is_transient, retry_after, detail }
     }
 
     pub(crate) fn invalid(text: impl Into<String>) -> Self {
@@ -53,33 +53,37 @@ impl Error {
 
     pub(crate) fn unreachable(problem: &str) -> Self {
         let text = format!("no gateway has answered ({problem}): check their addresses, and that they run");
-        Self { perhaps: true, is_transient: true, ..Self::new("unreachable", text) }
+        Self { may_have_taken_effect: true, is_transient: true, ..Self::new("unreachable", text) }
     }
 
-    pub(crate) fn of_http(error: reqwest::Error) -> Self {
-        Self { perhaps: !error.is_connect(), ..Self::unreachable(&with_causes(&error)) }
+    pub(crate) fn from_http(error: reqwest::Error) -> Self {
+        Self { may_have_taken_effect: !error.is_connect(), ..Self::unreachable(&with_causes(&error)) }
     }
 
     pub(crate) fn bad_reply(error: serde_json::Error) -> Self {
         let text = format!("the answer does not fit ({error}): use the type that the kind sends");
-        Self { perhaps: true, ..Self::new("bad_reply", text) }
+        Self { may_have_taken_effect: true, ..Self::new("bad_reply", text) }
     }
 
     /// The error in an answer. One without the gateway's JSON comes from a proxy or from another server.
-    pub(crate) fn answered(status: u16, body: &[u8]) -> Self {
+    pub(crate) fn from_response(status: u16, body: &[u8]) -> Self {
         let is_transient = matches!(status, 408 | 429 | 502..=504);
         match serde_json::from_slice(body) {
             // The child's own error is final whatever its status, since a repeat under the key would get it again.
-            Ok(Body { error: Refusal { code, message, may_have_been_handled: perhaps, detail, .. } })
+            Ok(Body { error: Refusal { code, message, may_have_been_handled: may_have_taken_effect, detail, .. } })
                 if code == "rejected" =>
             {
                 let text = format!("{message}: {detail}");
-                Self { perhaps, detail: Some(Box::new(detail)), ..Self::new(&code, text) }
+                Self { may_have_taken_effect, detail: Some(Box::new(detail)), ..Self::new(&code, text) }
             }
-            Ok(Body { error: Refusal { code, message, hint, may_have_been_handled: perhaps, .. } }) => {
-                Self { perhaps, is_transient, ..Self::new(&code, format!("{message}: {hint}")) }
+            Ok(Body { error: Refusal { code, message, hint, may_have_been_handled: may_have_taken_effect, .. } }) => {
+                Self { may_have_taken_effect, is_transient, ..Self::new(&code, format!("{message}: {hint}")) }
             }
-            Err(_) => Self { perhaps: status >= 500, is_transient, ..Self::unreachable(&format!("status {status}")) },
+            Err(_) => Self {
+                may_have_taken_effect: status >= 500,
+                is_transient,
+                ..Self::unreachable(&format!("status {status}"))
+            },
         }
     }
 
@@ -99,6 +103,6 @@ impl Error {
     /// [`Child::call_once`](crate::Child::call_once), under the same key.
     #[must_use]
     pub fn may_have_taken_effect(&self) -> bool {
-        self.perhaps
+        self.may_have_taken_effect
     }
 }

@@ -14,7 +14,7 @@ use crate::sending::jittered;
 use crate::{Child, Error};
 
 /// The pause after a stream has ended.
-const RECONNECT: Duration = Duration::from_millis(500);
+const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 
 /// An item of a [`Subscription`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl Child {
     async fn connect(&self, after: Option<&str>) -> Result<SseStream<reqwest::Body>, Error> {
         let Self { client, kind, id } = self;
         let get = |url| client.send(after.iter().fold(client.http.get(url), |it, id| it.header("last-event-id", *id)));
-        Ok(SseStream::new(client.repeat(&[kind, id, "events"], false, get).await?.into()))
+        Ok(SseStream::new(client.with_retries(&[kind, id, "events"], false, get).await?.into()))
     }
 }
 
@@ -74,7 +74,7 @@ impl<E: DeserializeOwned> Subscription<E> {
             };
             let Some(Ok(message)) = stream.next().await else {
                 self.stream = None;
-                tokio::time::sleep(jittered(RECONNECT)).await;
+                tokio::time::sleep(jittered(RECONNECT_DELAY)).await;
                 continue;
             };
             let Some(data) = message.data else { continue };

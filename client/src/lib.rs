@@ -43,7 +43,7 @@ use crate::sending::Expects;
 pub use crate::typed::{Call, Kind, Query, Remote};
 
 /// Half of the shortest time for which a kind may keep its keys. A later repeat could take effect again.
-const LONGEST_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A client of one or more gateways to the same hub. It stays with a gateway until that fails, and then repeats the
 /// request at the next, but never sooner than a `Retry-After` allows. Clones share their connections. The client
@@ -53,7 +53,7 @@ pub struct Client {
     http: reqwest::Client,
     gateways: Arc<[Url]>,
     /// The place in `gateways` at which the next request begins.
-    current: Arc<AtomicUsize>,
+    current_gateway: Arc<AtomicUsize>,
     authorization: HeaderValue,
     timeout: Duration,
 }
@@ -104,7 +104,7 @@ impl Client {
         // A system without authorities trusts none, until `with_authorities` names some.
         let http = http(gateways.iter().all(|url| url.scheme() == "http").then(Vec::new))
             .or_else(|_| http(Some(Vec::new())))?;
-        Ok(Self { http, gateways, current: Arc::new(first.into()), authorization, timeout: LONGEST_TIMEOUT })
+        Ok(Self { http, gateways, current_gateway: Arc::new(first.into()), authorization, timeout: MAX_TIMEOUT })
     }
 
     /// Trusts only these authorities, given in PEM.
@@ -120,7 +120,7 @@ impl Client {
     /// Sets for how long a request is repeated. The default and the maximum are 30 s.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
-        Self { timeout: timeout.min(LONGEST_TIMEOUT), ..self }
+        Self { timeout: timeout.min(MAX_TIMEOUT), ..self }
     }
 
     /// A handle of one durable child.

@@ -13,9 +13,9 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use crate::{Client, Error, random};
 
 /// After this long the first attempt gives way to another gateway. Each attempt that times out doubles it.
-const FIRST_ATTEMPT: Duration = Duration::from_secs(4);
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
+const FIRST_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
 
 /// Between half of the span and all of it, so that clients do not return together.
 pub(crate) fn jittered(span: Duration) -> Duration {
@@ -54,7 +54,7 @@ impl Client {
     ) -> Result<R, Error> {
         let body =
             serde_json::to_vec(body).map_err(|error| Error::invalid(format!("the body has no JSON form: {error}")))?;
-        self.repeat(path, key.is_some(), |url| {
+        self.with_retries(path, key.is_some(), |url| {
             let request = self.http.post(url).header(CONTENT_TYPE, "application/json").body(body.clone());
             let request = key.iter().fold(request, |request, key| request.header("idempotency-key", key_header(key)));
             async {
@@ -68,7 +68,7 @@ impl Client {
                     }
                 };
                 let is_part = expects == Expects::Reply && response.headers().contains_key("process-hub-reply");
-                let mut reply = response.bytes().await.map_err(Error::of_http)?;
+                let mut reply = response.bytes().await.map_err(Error::from_http)?;
                 if is_part {
                     reply = [&b"{\"Ok\":"[..], &reply[..], &b"}"[..]].concat().into();
                 }
@@ -80,18 +80,18 @@ impl Client {
 
     pub(crate) async fn send(&self, request: RequestBuilder) -> Result<Response, Error> {
         let response =
-            request.header(AUTHORIZATION, self.authorization.clone()).send().await.map_err(Error::of_http)?;
+            request.header(AUTHORIZATION, self.authorization.clone()).send().await.map_err(Error::from_http)?;
         let status = response.status();
         if status.is_success() {
             return Ok(response);
         }
         let retry_after = retry_after(response.headers()).unwrap_or_default();
-        let mut error = Error::answered(status.as_u16(), &response.bytes().await.map_err(Error::of_http)?);
+        let mut error = Error::from_response(status.as_u16(), &response.bytes().await.map_err(Error::from_http)?);
         error.retry_after = retry_after;
         Err(error)
     }
 
-    pub(crate) async fn repeat<T, F>(
+    pub(crate) async fn with_retries<T, F>(
         &self,
         path: &[&str],
         is_call: bool,
@@ -104,8 +104,8 @@ impl Client {
         if let Some(part) = path.iter().find(|part| ["", ".", ".."].contains(part) || part.contains(char::is_control)) {
             return Err(Error::invalid(format!("{part:?} cannot be part of a URL: use another id or name")));
         }
-        let (deadline, mut at) = (Instant::now() + self.timeout, self.current.load(Ordering::Relaxed));
-        let (mut limit, mut pause, mut perhaps) = (FIRST_ATTEMPT, FIRST_PAUSE, false);
+        let (deadline, mut at) = (Instant::now() + self.timeout, self.current_gateway.load(Ordering::Relaxed));
+        let (mut limit, mut pause, mut may_have_taken_effect) = (FIRST_ATTEMPT_TIMEOUT, FIRST_BACKOFF, false);
         let mut not_before = vec![Instant::now(); self.gateways.len()];
         loop {
             let mut url = self.gateways[at].clone();
@@ -120,8 +120,8 @@ impl Client {
                     Error::unreachable(&format!("{} is silent", self.gateways[at]))
                 }
             };
-            perhaps |= error.perhaps && is_call;
-            error.perhaps = perhaps;
+            may_have_taken_effect |= error.may_have_taken_effect && is_call;
+            error.may_have_taken_effect = may_have_taken_effect;
             if !error.is_transient {
                 return Err(error);
             }
@@ -129,14 +129,14 @@ impl Client {
             not_before[at] = now + error.retry_after.min(self.timeout);
             let next = (1..=count).map(|step| (at + step) % count).min_by_key(|&next| not_before[next].max(now));
             let next = next.unwrap_or(at);
-            let _ = self.current.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
+            let _ = self.current_gateway.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
             at = next;
             let earliest = not_before[at].max(now);
             if earliest + pause >= deadline {
                 return Err(error);
             }
             sleep_until(earliest + jittered(pause)).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            pause = (pause * 2).min(MAX_BACKOFF);
         }
     }
 }

@@ -23,7 +23,7 @@ pub(super) struct Guard {
     depth: Cell<usize>,
     /// How many more elements the value may have. The input's length cannot limit them, because an element such as `()`
     /// takes no bytes.
-    elements: Cell<usize>,
+    elements_left: Cell<usize>,
     /// The fingerprint so far, or `None` if none is needed. It is stored with values, so its algorithm must never
     /// change.
     fingerprint: Option<Cell<u64>>,
@@ -31,7 +31,7 @@ pub(super) struct Guard {
 
 impl Guard {
     pub(super) fn new(elements: usize) -> Self {
-        Self { stack: Stack::here(), depth: Cell::new(0), elements: Cell::new(elements), fingerprint: None }
+        Self { stack: Stack::here(), depth: Cell::new(0), elements_left: Cell::new(elements), fingerprint: None }
     }
 
     pub(super) fn with_fingerprint(self) -> Self {
@@ -44,7 +44,7 @@ impl Guard {
         bytes: &'de [u8],
         config: impl Config,
     ) -> Result<(T, u64), String> {
-        match bincode::serde::seed_decode_from_slice(self.around(PhantomData), bytes, config) {
+        match bincode::serde::seed_decode_from_slice(self.wrap(PhantomData), bytes, config) {
             Ok((value, read)) if read == bytes.len() => Ok((value, self.fingerprint.map_or(0, Cell::into_inner))),
             Ok((_, read)) => Err(format!("{} bytes are left over", bytes.len() - read)),
             Err(DecodeError::OtherString(problem)) => Err(problem),
@@ -53,12 +53,12 @@ impl Guard {
     }
 
     #[inline]
-    fn around<T>(&self, inner: T) -> Guarded<'_, T> {
+    fn wrap<T>(&self, inner: T) -> Guarded<'_, T> {
         Guarded { inner, guard: self }
     }
 
     #[inline]
-    fn note(&self, request: &str, names: &[&str]) {
+    fn add_to_fingerprint(&self, request: &str, names: &[&str]) {
         if let Some(hash) = &self.fingerprint {
             [request].iter().chain(names).for_each(|word| hash.set(xxh3_64_with_seed(word.as_bytes(), hash.get())));
         }
@@ -82,7 +82,8 @@ impl Guard {
         if !self.stack.has_room(self.depth.get()) {
             return Err("it is nested too deeply");
         }
-        self.elements.set(self.elements.get().checked_sub(elements.unwrap_or(0)).ok_or("it has too many elements")?);
+        self.elements_left
+            .set(self.elements_left.get().checked_sub(elements.unwrap_or(0)).ok_or("it has too many elements")?);
         self.depth.set(self.depth.get() + 1);
         Ok(())
     }
@@ -90,7 +91,7 @@ impl Guard {
     #[inline]
     fn leave(&self) {
         self.depth.set(self.depth.get() - 1);
-        self.note("end", &[]);
+        self.add_to_fingerprint("end", &[]);
     }
 }
 
@@ -105,7 +106,7 @@ impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Guarded<'_, S> {
 
     #[inline]
     fn deserialize<D: Deserializer<'de>>(self, reader: D) -> Result<S::Value, D::Error> {
-        self.inner.deserialize(self.guard.around(reader))
+        self.inner.deserialize(self.guard.wrap(reader))
     }
 }
 
@@ -114,7 +115,7 @@ macro_rules! scalars {
     ($($method:ident => $request:literal,)*) => {$(
         #[inline]
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-            self.guard.note($request, &[]);
+            self.guard.add_to_fingerprint($request, &[]);
             self.inner.$method(visitor)
         }
     )*};
@@ -126,8 +127,8 @@ macro_rules! compounds {
     ($($method:ident($($argument:ident: $type:ty),*) => $request:literal $names:expr,)*) => {$(
         #[inline]
         fn $method<V: Visitor<'de>>(self, $($argument: $type,)* visitor: V) -> Result<V::Value, Self::Error> {
-            self.guard.note($request, $names);
-            self.inner.$method($($argument,)* self.guard.around(visitor))
+            self.guard.add_to_fingerprint($request, $names);
+            self.inner.$method($($argument,)* self.guard.wrap(visitor))
         }
     )*};
 }
@@ -199,23 +200,23 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Guarded<'_, V> {
     }
 
     fn visit_some<D: Deserializer<'de>>(self, reader: D) -> Result<V::Value, D::Error> {
-        self.guard.nested(None, || self.inner.visit_some(self.guard.around(reader)))
+        self.guard.nested(None, || self.inner.visit_some(self.guard.wrap(reader)))
     }
 
     fn visit_newtype_struct<D: Deserializer<'de>>(self, reader: D) -> Result<V::Value, D::Error> {
-        self.guard.nested(None, || self.inner.visit_newtype_struct(self.guard.around(reader)))
+        self.guard.nested(None, || self.inner.visit_newtype_struct(self.guard.wrap(reader)))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<V::Value, A::Error> {
-        self.guard.nested(items.size_hint(), || self.inner.visit_seq(self.guard.around(items)))
+        self.guard.nested(items.size_hint(), || self.inner.visit_seq(self.guard.wrap(items)))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, entries: A) -> Result<V::Value, A::Error> {
-        self.guard.nested(entries.size_hint(), || self.inner.visit_map(self.guard.around(entries)))
+        self.guard.nested(entries.size_hint(), || self.inner.visit_map(self.guard.wrap(entries)))
     }
 
     fn visit_enum<A: EnumAccess<'de>>(self, variant: A) -> Result<V::Value, A::Error> {
-        self.guard.nested(None, || self.inner.visit_enum(self.guard.around(variant)))
+        self.guard.nested(None, || self.inner.visit_enum(self.guard.wrap(variant)))
     }
 }
 
@@ -224,7 +225,7 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Guarded<'_, A> {
 
     #[inline]
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
-        self.inner.next_element_seed(self.guard.around(seed))
+        self.inner.next_element_seed(self.guard.wrap(seed))
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -236,11 +237,11 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Guarded<'_, A> {
     type Error = A::Error;
 
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
-        self.inner.next_key_seed(self.guard.around(seed))
+        self.inner.next_key_seed(self.guard.wrap(seed))
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, A::Error> {
-        self.inner.next_value_seed(self.guard.around(seed))
+        self.inner.next_value_seed(self.guard.wrap(seed))
     }
 
     fn size_hint(&self) -> Option<usize> {
@@ -253,7 +254,7 @@ impl<'a, 'de, A: EnumAccess<'de>> EnumAccess<'de> for Guarded<'a, A> {
     type Variant = Guarded<'a, A::Variant>;
 
     fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self::Variant), A::Error> {
-        self.inner.variant_seed(seed).map(|(variant, content)| (variant, self.guard.around(content)))
+        self.inner.variant_seed(seed).map(|(variant, content)| (variant, self.guard.wrap(content)))
     }
 }
 
@@ -265,7 +266,7 @@ impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for Guarded<'_, A> {
     }
 
     fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, A::Error> {
-        self.inner.newtype_variant_seed(self.guard.around(seed))
+        self.inner.newtype_variant_seed(self.guard.wrap(seed))
     }
 
     compounds! {

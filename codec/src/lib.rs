@@ -40,19 +40,19 @@ use guarded::Guard;
 /// The prefix of a MessagePack value, chosen so that bincode is unlikely to produce it. In bincode only a leading `u8`,
 /// `i8` or float can start with `0xff`; a length, variant, option, bool, char or wider integer cannot. To be misread,
 /// such a value would have to begin with all four bytes and continue as well-formed MessagePack to its end.
-const MARK: [u8; 4] = [0xff, 0xc1, 0xfe, 0xff];
+const PACK_PREFIX: [u8; 4] = [0xff, 0xc1, 0xfe, 0xff];
 
-/// The bytes that follow [`MARK`] in sealed bincode (bincode with a fingerprint of its type). They are the header of an
-/// eight-byte MessagePack extension, which holds the fingerprint.
-const SEAL: [u8; 2] = [0xd7, 0x10];
+/// The bytes that follow [`PACK_PREFIX`] in sealed bincode (bincode with a fingerprint of its type). They are the
+/// header of an eight-byte MessagePack extension, which holds the fingerprint.
+const SEAL_HEADER: [u8; 2] = [0xd7, 0x10];
 
 /// Arguments of up to this many bytes always leave room in a spec for its metadata, id and kind.
-const ARGS_ROOM: usize = limits::SPEC - limits::METADATA - 1_024;
+const SAFE_ARGS_LEN: usize = limits::SPEC - limits::METADATA - 1_024;
 
 /// The limit that bincode gets for decoding a payload. Bincode counts numbers by their size in memory, which may be
 /// eight times their encoded size.
-const PAYLOAD_IN_MEMORY: usize = limits::PAYLOAD * 8;
-const STATE_IN_MEMORY: usize = limits::STATE * 8;
+const MAX_PAYLOAD_IN_MEMORY: usize = limits::PAYLOAD * 8;
+const MAX_STATE_IN_MEMORY: usize = limits::STATE * 8;
 
 /// A value could not be encoded or decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -79,7 +79,7 @@ pub enum Error {
 /// # Errors
 /// When serde cannot write the value, or it takes more than [`limits::PAYLOAD`] bytes.
 pub fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, Error> {
-    within(write(value, limits::PAYLOAD, || sealed(value))?, limits::PAYLOAD)
+    check_size(write(value, limits::PAYLOAD, || sealed(value))?, limits::PAYLOAD)
 }
 
 /// Encodes a child's arguments. It turns to the denser forms earlier than [`encode`], so that the spec stays within
@@ -88,7 +88,7 @@ pub fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Bytes, Error
 /// # Errors
 /// As [`encode`].
 pub fn encode_args<T: Serialize + DeserializeOwned>(args: &T) -> Result<Bytes, Error> {
-    within(write(args, ARGS_ROOM, || sealed(args))?, limits::PAYLOAD)
+    check_size(write(args, SAFE_ARGS_LEN, || sealed(args))?, limits::PAYLOAD)
 }
 
 /// Encodes a child's state. A state that fits only as bincode is written so, with a warning in the log.
@@ -114,7 +114,7 @@ pub fn encode_state<T: Serialize + ?Sized>(state: &T) -> Result<Bytes, Error> {
 /// # Errors
 /// When serde cannot write the value, or it takes more than `limit` bytes.
 pub fn encode_named<T: Serialize + ?Sized>(value: &T, limit: usize) -> Result<Bytes, Error> {
-    within(write(value, limit, || None)?, limit)
+    check_size(write(value, limit, || None)?, limit)
 }
 
 /// Encodes a value as plain bincode.
@@ -122,14 +122,14 @@ pub fn encode_named<T: Serialize + ?Sized>(value: &T, limit: usize) -> Result<By
 /// # Errors
 /// When bincode cannot write the value, or it takes more than `limit` bytes.
 pub fn encode_bincode<T: Serialize + ?Sized>(value: &T, limit: usize) -> Result<Bytes, Error> {
-    within(bincode::serde::encode_to_vec(value, bincode::config::standard()).map_err(unwritable)?, limit)
+    check_size(bincode::serde::encode_to_vec(value, bincode::config::standard()).map_err(encode_error)?, limit)
 }
 
 /// Whether `bytes` begin with the mark, which all forms but plain bincode have.
 #[must_use]
 #[inline]
 pub fn has_mark(bytes: &[u8]) -> bool {
-    bytes.starts_with(&MARK)
+    bytes.starts_with(&PACK_PREFIX)
 }
 
 /// Decodes arguments, a message or a reply, in any form.
@@ -137,7 +137,7 @@ pub fn has_mark(bytes: &[u8]) -> bool {
 /// # Errors
 /// When `bytes` are not exactly one value of the type `T`.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
-    read::<T, PAYLOAD_IN_MEMORY>(bytes)
+    read::<T, MAX_PAYLOAD_IN_MEMORY>(bytes)
 }
 
 /// Decodes a child's state, in any form. A state may be larger than the values that [`decode`] accepts.
@@ -145,10 +145,10 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
 /// # Errors
 /// As [`decode`].
 pub fn decode_state<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
-    read::<T, STATE_IN_MEMORY>(bytes)
+    read::<T, MAX_STATE_IN_MEMORY>(bytes)
 }
 
-fn within(bytes: Vec<u8>, limit: usize) -> Result<Bytes, Error> {
+fn check_size(bytes: Vec<u8>, limit: usize) -> Result<Bytes, Error> {
     if bytes.len() > limit { Err(Error::TooLarge { len: bytes.len(), limit }) } else { Ok(bytes.into()) }
 }
 
@@ -160,16 +160,16 @@ fn write<T: Serialize + ?Sized>(
     sealed: impl FnOnce() -> Option<Vec<u8>>,
 ) -> Result<Vec<u8>, Error> {
     let mut out = Vec::with_capacity(64);
-    out.extend(MARK);
+    out.extend(PACK_PREFIX);
     let fits = |form: &Result<Vec<u8>, _>| form.as_ref().is_ok_and(|bytes| bytes.len() <= room);
     let mut best = pack::write(value, out);
     if !fits(&best) {
-        best = shorter(best.ok(), pack::write_dense(value, MARK.to_vec()));
+        best = shorter(best.ok(), pack::write_dense(value, PACK_PREFIX.to_vec()));
     }
     if !fits(&best) {
         best = shorter(sealed(), best);
     }
-    best.map_err(unwritable)
+    best.map_err(encode_error)
 }
 
 fn shorter<E>(one: Option<Vec<u8>>, other: Result<Vec<u8>, E>) -> Result<Vec<u8>, E> {
@@ -179,31 +179,31 @@ fn shorter<E>(one: Option<Vec<u8>>, other: Result<Vec<u8>, E>) -> Result<Vec<u8>
     }
 }
 
-fn unwritable(error: impl ToString) -> Error {
+fn encode_error(error: impl ToString) -> Error {
     Error::Encode(error.to_string())
 }
 
 /// Encodes the value as sealed bincode: bincode with a fingerprint of its type. `None` if `T` cannot read those bytes
 /// back.
 fn sealed<T: Serialize + DeserializeOwned>(value: &T) -> Option<Vec<u8>> {
-    let config = bincode::config::standard().with_limit::<PAYLOAD_IN_MEMORY>();
+    let config = bincode::config::standard().with_limit::<MAX_PAYLOAD_IN_MEMORY>();
     let body = bincode::serde::encode_to_vec(value, config).ok()?;
-    let (_, fingerprint) = Guard::new(PAYLOAD_IN_MEMORY).with_fingerprint().read::<T>(&body, config).ok()?;
-    Some([&MARK[..], &SEAL, &fingerprint.to_be_bytes(), &body].concat())
+    let (_, fingerprint) = Guard::new(MAX_PAYLOAD_IN_MEMORY).with_fingerprint().read::<T>(&body, config).ok()?;
+    Some([&PACK_PREFIX[..], &SEAL_HEADER, &fingerprint.to_be_bytes(), &body].concat())
 }
 
 fn read<T: DeserializeOwned, const LIMIT: usize>(bytes: &[u8]) -> Result<T, Error> {
     let config = bincode::config::standard().with_limit::<LIMIT>();
     let failed = |why: &str| Error::Decode(format!("read as bincode, which needs the very type that wrote it: {why}"));
-    if let Some(body) = bytes.strip_prefix(&MARK) {
-        if let Some((written, body)) = body.strip_prefix(&SEAL).and_then(<[u8]>::split_first_chunk) {
+    if let Some(body) = bytes.strip_prefix(&PACK_PREFIX) {
+        if let Some((written, body)) = body.strip_prefix(&SEAL_HEADER).and_then(<[u8]>::split_first_chunk) {
             let (value, read) = Guard::new(LIMIT).with_fingerprint().read(body, config).map_err(|why| failed(&why))?;
             return if read == u64::from_be_bytes(*written) { Ok(value) } else { Err(failed("this is another type")) };
         }
         match pack::read(body) {
             Ok(value) => return Ok(value),
             Err(error) if pack::read::<IgnoredAny>(body).is_ok() => return Err(Error::Decode(error.to_string())),
-            // The bytes are not MessagePack at all, so treat them as bincode that happens to begin with `MARK`.
+            // The bytes are not MessagePack at all, so treat them as bincode that happens to begin with `PACK_PREFIX`.
             Err(_) => {}
         }
     }

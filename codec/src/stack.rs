@@ -11,11 +11,11 @@ use bincode::error::EncodeError;
 use serde::Serialize;
 
 /// This many levels of nesting are read without checking the stack.
-const SHALLOW: usize = 256;
+const UNCHECKED_DEPTH: usize = 256;
 /// How many bytes of stack a reader may use: half the stack of a thread that Rust or tokio has spawned.
-const BYTES: usize = 1 << 20;
+const MAX_STACK_BYTES: usize = 1 << 20;
 /// The most levels of nesting, for builds in which addresses do not reflect the stack's depth, as under a sanitizer.
-const DEEPEST: usize = 16 << 10;
+const MAX_LEVELS: usize = 16 << 10;
 
 /// The position of the stack when a reader began.
 #[derive(Clone, Copy)]
@@ -31,28 +31,28 @@ impl Stack {
     /// Whether a reader that is `depth` levels deep may go one level deeper.
     #[inline]
     pub(super) fn has_room(self, depth: usize) -> bool {
-        depth < SHALLOW || depth < DEEPEST && Self::here().0.abs_diff(self.0) < BYTES
+        depth < UNCHECKED_DEPTH || depth < MAX_LEVELS && Self::here().0.abs_diff(self.0) < MAX_STACK_BYTES
     }
 }
 
 /// Writes a value as plain bincode. `None` if it is nested too deeply, or takes more than `limit` bytes.
 pub(super) fn bincode<T: Serialize + ?Sized>(value: &T, limit: usize) -> Option<Vec<u8>> {
-    let mut out = Bounded { bytes: Vec::new(), limit, stack: Stack::here() };
+    let mut out = BoundedWriter { bytes: Vec::new(), limit, stack: Stack::here() };
     bincode::serde::encode_into_writer(value, &mut out, bincode::config::standard()).ok()?;
     Some(out.bytes)
 }
 
 /// A bincode writer that checks the stack at each write. That is often enough, because each level of a recursive type
 /// writes at least a tag or a length.
-struct Bounded {
+struct BoundedWriter {
     bytes: Vec<u8>,
     limit: usize,
     stack: Stack,
 }
 
-impl Writer for Bounded {
+impl Writer for BoundedWriter {
     fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
-        if !self.stack.has_room(SHALLOW) || self.bytes.len() + bytes.len() > self.limit {
+        if !self.stack.has_room(UNCHECKED_DEPTH) || self.bytes.len() + bytes.len() > self.limit {
             return Err(EncodeError::UnexpectedEnd);
         }
         self.bytes.extend_from_slice(bytes);

@@ -133,7 +133,7 @@ impl Bench {
         self.input(HubInput::Message { from: peer, body: HubMessage::Hello(Box::new(hello)) });
     }
 
-    fn say(&mut self, from: &Member, batch: Batch) {
+    fn receive_batch(&mut self, from: &Member, batch: Batch) {
         let (epoch, number) = self.numbers[&from.node];
         self.numbers.insert(from.node.clone(), (epoch, number + 1));
         self.input(HubInput::Message {
@@ -145,7 +145,7 @@ impl Bench {
     fn install(&mut self, members: impl Iterator<Item = usize>, snapshot: Snapshot) {
         let installed = Some(mark(self.hub.view_hash()));
         for at in members {
-            self.say(&member(at), Batch { snapshot, installed, ..Batch::default() });
+            self.receive_batch(&member(at), Batch { snapshot, installed, ..Batch::default() });
         }
     }
 
@@ -156,9 +156,9 @@ impl Bench {
     }
 }
 
-fn report(what: &str, children: usize, (spent, longest, steps, starts): (Duration, Duration, usize, usize)) {
+fn report(label: &str, children: usize, (spent, longest, steps, starts): (Duration, Duration, usize, usize)) {
     println!(
-        "{what:<12} {children:>9} children: {:>8.2} ms in all, longest step {:>6.2} ms, {steps:>5} steps, {starts:>6} starts here",
+        "{label:<12} {children:>9} children: {:>8.2} ms in all, longest step {:>6.2} ms, {steps:>5} steps, {starts:>6} starts here",
         spent.as_secs_f64() * 1e3,
         longest.as_secs_f64() * 1e3,
     );
@@ -196,9 +196,9 @@ fn run(children: usize) {
                 rows.entry(owner).or_default().push(row);
             }
         }
-        bench.say(&user, Batch { origins: vec![user.clone()], starts, ..Batch::default() });
+        bench.receive_batch(&user, Batch { origins: vec![user.clone()], starts, ..Batch::default() });
         for (owner, rows) in rows {
-            bench.say(&member(owner), Batch { origins: vec![user.clone()], rows, ..Batch::default() });
+            bench.receive_batch(&member(owner), Batch { origins: vec![user.clone()], rows, ..Batch::default() });
         }
     }
     let bytes = ALLOCATED.load(Ordering::Relaxed) - before;
@@ -216,7 +216,7 @@ fn run(children: usize) {
     bench.meet(50);
     let installed = Some(mark(bench.hub.view_hash()));
     bench.numbers.insert(member(50).node, (2, 0));
-    bench.say(&member(50), Batch { snapshot: Snapshot::Last, installed, ..Batch::default() });
+    bench.receive_batch(&member(50), Batch { snapshot: Snapshot::Last, installed, ..Batch::default() });
     bench.install((1..NODES).filter(|at| *at != 50), Snapshot::Not);
     report("node up", children, bench.take());
 }

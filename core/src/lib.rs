@@ -112,10 +112,10 @@ pub use driver::{CallKey, DialFailure, ExitReason, Lane, LoadSample, Queued, Sta
 pub use invariant::CHECKS_INVARIANTS;
 pub use node::{Breach, BreachKind, MemberInfo, MemberState, Node};
 pub use overdue::{Awaited, Overdue, OverdueStop};
-pub use peers::apart::{LastCopies, Mismatch, NotTaking};
 pub use peers::departure::{NeededForQuorum, Stayed};
 pub use peers::forget::Crowded;
 pub use peers::readiness::NotReady;
+pub use peers::takeover::{LastCopies, Mismatch, NotTaking};
 #[cfg(any(test, feature = "buggify"))]
 pub use placement::Grant;
 pub use protocol::{Attributes, Phase};

@@ -8,11 +8,11 @@ use crate::small_map::SmallMap;
 use crate::time::Time;
 
 /// The minimum interval between the first two log lines. Each further interval is twice as long.
-const FIRST: Duration = Duration::from_secs(10);
+const MIN_INTERVAL: Duration = Duration::from_secs(10);
 /// The longest interval between two log lines.
-const LONGEST: Duration = Duration::from_secs(600);
+const MAX_INTERVAL: Duration = Duration::from_secs(600);
 /// A problem that returns this long after it ended counts as a new problem.
-const CALM: Duration = Duration::from_secs(60);
+const RESET_AFTER: Duration = Duration::from_secs(60);
 
 /// Limits the logging of a lasting problem, such as a full disk: at once, then at growing intervals of up to ten
 /// minutes, and once when it ends. An intermittent problem is logged no more often.
@@ -21,48 +21,48 @@ pub struct Trouble {
     /// When the problem began; `None` while it is absent.
     since: Option<Time>,
     /// The time of the last occurrence.
-    last: Time,
+    last_seen_at: Time,
     /// When the problem ended; `None` while it lasts.
-    ended: Option<Time>,
-    /// The current interval between log lines. It ends at `next`.
-    wait: Duration,
-    next: Time,
+    ended_at: Option<Time>,
+    /// The current interval between log lines. It ends at `next_log_at`.
+    interval: Duration,
+    next_log_at: Time,
     /// Occurrences since the last log line.
-    times: u64,
+    occurrences: u64,
     /// Whether the problem was logged since it last ended.
-    logged: bool,
+    was_logged: bool,
 }
 
 impl Trouble {
     /// Records an occurrence. If it should be logged now, returns the occurrences since the last log line, this one
     /// included.
     pub fn happened(&mut self, now: Time) -> Option<u64> {
-        let rested = self.ended.is_some_and(|ended| now.since(ended) >= CALM);
-        let is_new = self.wait.is_zero() || rested || self.is_past(now);
+        let rested = self.ended_at.is_some_and(|ended| now.since(ended) >= RESET_AFTER);
+        let is_new = self.interval.is_zero() || rested || self.is_past(now);
         self.since.get_or_insert(now);
-        self.ended = None;
-        self.last = now;
-        self.times += 1;
-        if !is_new && now < self.next {
+        self.ended_at = None;
+        self.last_seen_at = now;
+        self.occurrences += 1;
+        if !is_new && now < self.next_log_at {
             return None;
         }
-        self.wait = if is_new { FIRST } else { (self.wait * 2).min(LONGEST) };
-        self.next = now + self.wait;
-        self.logged = true;
-        Some(core::mem::take(&mut self.times))
+        self.interval = if is_new { MIN_INTERVAL } else { (self.interval * 2).min(MAX_INTERVAL) };
+        self.next_log_at = now + self.interval;
+        self.was_logged = true;
+        Some(core::mem::take(&mut self.occurrences))
     }
 
     /// Records that the problem has ended. If that should be logged, returns how long it lasted.
     pub fn over(&mut self, now: Time) -> Option<Duration> {
         let since = self.since.take()?;
-        self.ended = Some(now);
-        core::mem::take(&mut self.logged).then(|| now.since(since))
+        self.ended_at = Some(now);
+        core::mem::take(&mut self.was_logged).then(|| now.since(since))
     }
 
     /// Whether the last occurrence is so old that this value can be dropped.
     #[must_use]
     pub fn is_past(&self, now: Time) -> bool {
-        now.since(self.last) >= LONGEST * 2
+        now.since(self.last_seen_at) >= MAX_INTERVAL * 2
     }
 }
 
@@ -72,13 +72,13 @@ pub struct Troubles(SmallMap<(Addr, String), Trouble>);
 
 impl Troubles {
     /// Failures can come from any number of addresses, so a further pair of address and reason is not logged.
-    const MOST: usize = 256;
+    const MAX_TRACKED_FAILURES: usize = 256;
 
     /// See [`Trouble::happened`].
     pub fn happened(&mut self, now: Time, addr: &Addr, why: &str) -> Option<u64> {
         self.0.retain(|_, trouble| !trouble.is_past(now));
         let about = (addr.clone(), why.into());
-        if self.0.len() >= Self::MOST && !self.0.contains_key(&about) {
+        if self.0.len() >= Self::MAX_TRACKED_FAILURES && !self.0.contains_key(&about) {
             return None;
         }
         self.0.entry(about).or_default().happened(now)

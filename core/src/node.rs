@@ -21,7 +21,7 @@ use crate::founding::{Contacts, Leads, NameConflict, Obstacles, SearchLog};
 use crate::id::{Addr, Boot, HubId, Member, NodeId, RequestId};
 use crate::metadata::MetadataError;
 use crate::monitor::MonitorError;
-use crate::overdue::{Overdue, OverdueStop, Watch};
+use crate::overdue::{EffectTracker, Overdue, OverdueStop};
 use crate::peers::forget;
 use crate::protocol::{Attributes, Message};
 use crate::request::{CallError, GetOrStartError, LeaveHubError, ResetError, StartError, StopError};
@@ -31,7 +31,7 @@ use crate::steering::{Steer, SteerError};
 use crate::swim::{Fact, Membership, Route};
 use crate::time::Time;
 use crate::wire::version;
-use attempts::Attempt;
+use attempts::LeaveAttempt;
 
 /// A member's state, as this node sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
@@ -63,19 +63,19 @@ pub struct MemberInfo {
 pub struct Node {
     membership: Membership,
     hubs: SmallMap<HubId, Hub>,
-    /// The highest boot (incarnation number) that a peer has reported for another incarnation of this node.
+    /// The highest boot that a peer has reported for another incarnation of this node.
     earlier_boot: Option<Boot>,
-    /// The latest boots (incarnation numbers) that this process has used. A peer that reports one of them refers to
-    /// this process, and not to another incarnation.
+    /// The latest boots that this process has used. A peer that reports one of them refers to this process, and not to
+    /// another incarnation.
     own_boots: [Boot; 3],
     /// The storage that the driver has announced for the hub that it opens next.
     disk: Option<(HubId, Disk)>,
     /// The attributes that this node announces in the hubs that it opens.
     attributes: Attributes,
     /// Whether any join address is configured. If so, the node waits for peers before it assumes that it is the first.
-    waits: bool,
+    has_seeds: bool,
     /// Whether the join addresses include an address other than this node's own, so that this node has a peer to dial.
-    seeks: bool,
+    has_other_seeds: bool,
     /// `None` once the node has joined or founded a hub.
     obstacles: Option<Obstacles>,
     /// `None` unless a hub is joining.
@@ -85,22 +85,22 @@ pub struct Node {
     name_conflict: NameConflict,
     leaving: Option<Leaving>,
     /// Set while this node puts off its leave, to find a member that can take the last copy of a hub's registry.
-    seeks_heir_until: Option<Time>,
+    leave_delayed_until: Option<Time>,
     /// The requests to leave that wait for their turn.
-    attempts: Vec<Attempt>,
+    leave_attempts: Vec<LeaveAttempt>,
     /// A digest of the node names that the hubs knew when `hide_forgotten` last ran, so that it can skip its work if
     /// nothing has changed. `None` if membership has changed since.
-    forgotten: Option<u64>,
+    known_names_digest: Option<u64>,
     /// Hubs that this node is leaving (`closing`) or has left (`closed`). This incarnation cannot rejoin them.
     closing: SmallMap<HubId, Leaving>,
     closed: BTreeSet<HubId>,
     /// A cap on [`HubOptions::max_protocol`], which only drivers of the deprecated interface (`compat`) lower.
     max_protocol: u16,
-    watch: Watch,
+    effect_tracker: EffectTracker,
     breaches: Vec<Breach>,
-    parts: parts::Unfinished,
+    partial_messages: parts::PartialMessages,
     /// Whether the last step did nothing but forward a call or its reply.
-    only_calls: bool,
+    last_step_was_call: bool,
     now: Time,
 }
 
@@ -124,24 +124,24 @@ impl Node {
             own_boots: [boot; 3],
             disk: None,
             attributes: config.attributes(),
-            waits: !config.join.is_empty(),
-            seeks: config.join.iter().any(|addr| *addr != config.advertise),
+            has_seeds: !config.join.is_empty(),
+            has_other_seeds: config.join.iter().any(|addr| *addr != config.advertise),
             obstacles: Some(Obstacles::new(&config)),
             contacts: None,
             leads: Leads::default(),
             search_log: SearchLog::default(),
             name_conflict: NameConflict::new(&config.membership),
             leaving: None,
-            seeks_heir_until: None,
-            attempts: Vec::new(),
-            forgotten: None,
+            leave_delayed_until: None,
+            leave_attempts: Vec::new(),
+            known_names_digest: None,
             closing: SmallMap::new(),
             closed: BTreeSet::new(),
             max_protocol: version::PROTOCOL,
-            watch: Watch::default(),
+            effect_tracker: EffectTracker::default(),
             breaches: Vec::new(),
-            parts: SmallMap::new(),
-            only_calls: false,
+            partial_messages: SmallMap::new(),
+            last_step_was_call: false,
             now: Time::ZERO,
         })
     }
@@ -151,7 +151,7 @@ impl Node {
         if now < self.now {
             self.check_clock(now);
         }
-        (self.now, self.only_calls) = (self.now.max(now), false);
+        (self.now, self.last_step_was_call) = (self.now.max(now), false);
         let begin = effects.len();
         self.check_input(&input);
         self.feed_search(&input);
@@ -168,7 +168,7 @@ impl Node {
                     && !self.own_boots.contains(&boot)
                 {
                     self.earlier_boot = self.earlier_boot.max(Some(boot));
-                    self.hubs.values_mut().for_each(|hub| hub.had_incarnation(boot));
+                    self.hubs.values_mut().for_each(|hub| hub.note_own_past_boot(boot));
                 }
                 self.with_membership(effects, |membership, now, facts| membership.link(now, event, facts))
             }
@@ -192,7 +192,7 @@ impl Node {
             Input::CannotRun { hub, id, reason } => self.hub_input(&hub, HubInput::CannotRun { id, reason }, effects),
             Input::Cancel { hub, id } => self.hub_input(&hub, HubInput::Cancel(id), effects),
             Input::Disk { hub, last } => {
-                let disk = Disk::holding(last.map(|last| *last), &hub, self.member());
+                let disk = Disk::with_saved(last.map(|last| *last), &hub, self.member());
                 self.disk = Some((hub, disk));
             }
             Input::Persisted { hub, number } => self.hub_input(&hub, HubInput::Persisted(number), effects),
@@ -202,17 +202,17 @@ impl Node {
             }
         }
         let is_searching = self.obstacles.is_some() || self.contacts.is_some();
-        self.only_calls &= self.attempts.is_empty() && self.closing.is_empty() && !is_searching;
-        if self.only_calls {
+        self.last_step_was_call &= self.leave_attempts.is_empty() && self.closing.is_empty() && !is_searching;
+        if self.last_step_was_call {
             return self.route(effects, begin);
         }
-        self.check_attempts(effects);
+        self.check_leave_attempts(effects);
         self.review_obstacles();
         self.check_hubs_left(effects);
         self.check_left(effects);
         self.hide_forgotten(effects);
         self.route(effects, begin);
-        self.watch.step(self.now, &effects.iter().as_slice()[begin..], &mut self.hubs);
+        self.effect_tracker.step(self.now, &effects.iter().as_slice()[begin..], &mut self.hubs);
     }
 
     fn tick(&mut self, effects: &mut Effects) {
@@ -243,13 +243,17 @@ impl Node {
         self.membership.frame_received(self.now, &from, &message);
         match message {
             Message::Keepalive => {}
-            Message::Ping => self.with_membership(effects, |membership, _, facts| membership.pinged(&from, facts)),
-            Message::Part { offset, bytes, is_last } => self.part(from, offset, &bytes, is_last, effects),
+            Message::Ping => self.with_membership(effects, |membership, _, facts| membership.answer_ping(&from, facts)),
+            Message::Part { offset, bytes, is_last } => self.receive_part(from, offset, &bytes, is_last, effects),
             Message::Swim(bytes) => {
-                self.with_membership(effects, |membership, now, facts| membership.swim(now, &from, &bytes, facts));
+                self.with_membership(effects, |membership, now, facts| {
+                    membership.receive_datagram(now, &from, &bytes, facts)
+                });
             }
             Message::Refused { member } => {
-                self.with_membership(effects, |membership, now, facts| membership.refused(now, &from, &member, facts));
+                self.with_membership(effects, |membership, now, facts| {
+                    membership.on_refusal_report(now, &from, &member, facts)
+                });
             }
             Message::Hub { hub, body } => self.hub_message(hub, HubInput::Message { from, body }, effects),
             Message::Relay { to, hub, body } => self.relay(from, to, hub, body, effects),
@@ -287,7 +291,7 @@ impl Node {
             }
             Request::Leave { deadline } => return self.leave(id, self.now + deadline, effects),
             Request::TryLeave { hub, deadline, guards_last_copies } => {
-                return self.attempts.push(Attempt::new(id, hub, self.now, deadline, guards_last_copies));
+                return self.leave_attempts.push(LeaveAttempt::new(id, hub, self.now, deadline, guards_last_copies));
             }
             Request::LeaveHub { ref hub, .. } => (hub, |hub| Reply::HubLeft(Err(LeaveHubError::UnknownHub(hub)))),
             Request::Start { ref hub, .. } => (hub, |hub| Reply::Start(Err(StartError::UnknownHub(hub)))),
@@ -315,7 +319,7 @@ impl Node {
         if let Request::Steer { act: Steer::Forget { node }, .. } = &request
             && let Some((hub, member)) = self.hubs.get_mut(&hub).zip(self.membership.absent(node))
         {
-            hub.introduce_absent(&member);
+            hub.record_absent_member(&member);
         }
         match request {
             _ if !self.hubs.contains_key(&hub) => effects.push(Effect::Reply { id, reply: unknown(hub) }),
@@ -354,12 +358,12 @@ impl Node {
             .filter(|member| *member != me && self.membership.is_up(member))
             .collect();
         // On a first start no peer knows this node, so it need not wait to be found.
-        let waits = self.seeks || (self.waits && !config.first_start);
+        let waits = self.has_other_seeds || (self.has_seeds && !config.first_start);
         let alone = others.is_empty() && !waits && options.startup_nodes <= 1;
         let mut hub = Hub::create(config, me, self.attributes.clone(), alone, disk, self.now)?;
         options.max_protocol = options.max_protocol.min(self.max_protocol);
         hub.set_options(options);
-        self.earlier_boot.into_iter().for_each(|boot| hub.had_incarnation(boot));
+        self.earlier_boot.into_iter().for_each(|boot| hub.note_own_past_boot(boot));
         hub.step(self.now, HubInput::Tick, effects);
         for member in others {
             hub.step(self.now, HubInput::MemberUp(member), effects);
@@ -372,15 +376,17 @@ impl Node {
     /// Removes from the member list the nodes that an operator has asked the hubs to forget, and stops dialling them.
     fn hide_forgotten(&mut self, effects: &mut Effects) {
         let digest = forget::digest(self.hubs.values().map(Hub::presence));
-        if self.forgotten.replace(digest) != Some(digest)
-            && self.membership.hide(|member| forget::is_forgotten(self.hubs.values().map(Hub::presence), member))
+        if self.known_names_digest.replace(digest) != Some(digest)
+            && self
+                .membership
+                .hide_forgotten(|member| forget::is_forgotten(self.hubs.values().map(Hub::presence), member))
         {
             effects.push(Effect::ViewChanged { hub: None });
         }
     }
 
     fn hub_message(&mut self, hub: HubId, message: HubInput, effects: &mut Effects) {
-        if self.membership.doubts_boot() {
+        if self.membership.is_checking_boot() {
             // The hub must not conclude from the silence that it is alone.
             return self.hubs.get_mut(&hub).into_iter().for_each(|hub| hub.extend_search(self.now));
         }
@@ -394,10 +400,10 @@ impl Node {
 
     fn hub_input(&mut self, hub: &HubId, input: HubInput, effects: &mut Effects) {
         let Some(hub) = self.hubs.get_mut(hub) else { return };
-        self.only_calls = hub.run_step(self.now, [input], effects);
-        if let Some(known) = hub.take_outlived() {
-            self.only_calls = false;
-            self.with_membership(effects, |membership, now, facts| membership.outlived(now, known, facts));
+        self.last_step_was_call = hub.run_step(self.now, [input], effects);
+        if let Some(known) = hub.take_boot_to_exceed() {
+            self.last_step_was_call = false;
+            self.with_membership(effects, |membership, now, facts| membership.on_superseded(now, known, facts));
         }
     }
 
@@ -411,7 +417,7 @@ impl Node {
     fn with_membership(&mut self, effects: &mut Effects, act: impl FnOnce(&mut Membership, Time, &mut Vec<Fact>)) {
         let mut facts = Vec::new();
         act(&mut self.membership, self.now, &mut facts);
-        self.forgotten = self.forgotten.filter(|_| !facts.contains(&Fact::Changed));
+        self.known_names_digest = self.known_names_digest.filter(|_| !facts.contains(&Fact::MembersChanged));
         let known: Vec<HubInput> = facts.into_iter().filter_map(|fact| self.membership_fact(fact, effects)).collect();
         if !known.is_empty() {
             self.step_hubs(&known, effects);
@@ -421,27 +427,27 @@ impl Node {
     /// Turns an event (`Fact`) from the membership protocol into an effect, or into the input to pass to the hubs.
     fn membership_fact(&mut self, fact: Fact, effects: &mut Effects) -> Option<HubInput> {
         let effect = match fact {
-            Fact::Up(member) => return Some(HubInput::MemberUp(member)),
-            Fact::Down(member) => return Some(HubInput::MemberDown(member)),
-            Fact::Left(member) => return Some(HubInput::MemberLeft(member)),
-            Fact::Raised(boot) => {
+            Fact::MemberUp(member) => return Some(HubInput::MemberUp(member)),
+            Fact::MemberDown(member) => return Some(HubInput::MemberDown(member)),
+            Fact::MemberLeft(member) => return Some(HubInput::MemberLeft(member)),
+            Fact::BootRaised(boot) => {
                 self.own_boots = [boot, self.own_boots[0], self.own_boots[1]];
                 return Some(HubInput::Raised(self.member().clone()));
             }
-            Fact::LinkUp(member) | Fact::DoubtEnded(member) | Fact::GraceEnded(member) => {
+            Fact::LinkUp(member) | Fact::BootConfirmed(member) | Fact::GraceEnded(member) => {
                 return Some(HubInput::Reachable(member));
             }
             Fact::Congested(member) => return Some(HubInput::Congested(member)),
             Fact::Drained(member) => return Some(HubInput::Drained(member)),
             // A lost link also ends its congestion, since a relay may offer another route.
             Fact::LinkDown(member) => {
-                self.parts.remove(&member);
+                self.partial_messages.remove(&member);
                 return Some(HubInput::Drained(member));
             }
             Fact::Send { to, message } => Effect::Send { to, lane: Lane::Probe, message: Packet(message) },
             Fact::Dial { addr } => Effect::Dial { addr },
             Fact::Hangup { member, reason } => Effect::Hangup { member, reason },
-            Fact::Changed => Effect::ViewChanged { hub: None },
+            Fact::MembersChanged => Effect::ViewChanged { hub: None },
         };
         effects.push(effect);
         None
@@ -451,11 +457,11 @@ impl Node {
     #[must_use]
     pub fn next_timeout(&self) -> Option<Time> {
         let hubs = self.hubs.values().filter_map(Hub::next_timeout).min();
-        let leaving = self.leaving.as_ref().filter(|leaving| !leaving.over).map(|leaving| leaving.deadline);
+        let leaving = self.leaving.as_ref().filter(|leaving| !leaving.is_finished).map(|leaving| leaving.deadline);
         let closing = self.closing.values().map(|closing| closing.deadline).min();
-        let attempts = self.attempts.iter().map(|attempt| attempt.until).min();
+        let attempts = self.leave_attempts.iter().map(|attempt| attempt.waits_until).min();
         let search = self.obstacles.as_ref().and_then(Obstacles::deadline);
-        [self.membership.next_timeout(), hubs, leaving, self.seeks_heir_until, closing, attempts, search]
+        [self.membership.next_timeout(), hubs, leaving, self.leave_delayed_until, closing, attempts, search]
             .into_iter()
             .flatten()
             .min()
@@ -467,7 +473,7 @@ impl Node {
     #[must_use]
     pub fn call_timeout(&self) -> Option<Time> {
         let earliest = || self.hubs.values().filter_map(Hub::next_call_timeout).min().unwrap_or(Time(u64::MAX));
-        self.only_calls.then(earliest)
+        self.last_step_was_call.then(earliest)
     }
 
     /// This node in its current incarnation.
@@ -483,8 +489,7 @@ impl Node {
         self.membership.members()
     }
 
-    /// The highest boot (incarnation number) that this node knows for `node`. The handshake sends this number to `node`
-    /// in its hello.
+    /// The highest boot that this node knows for `node`. The handshake sends this number to `node` in its hello.
     #[must_use]
     pub fn known_boot(&self, node: &NodeId) -> Option<Boot> {
         self.membership.known_boot(node)
@@ -494,7 +499,7 @@ impl Node {
     /// children cannot start again until the driver reports it. The node lists up to 256, and logs each once, at WARN.
     #[must_use]
     pub fn overdue_stops(&self) -> &[OverdueStop] {
-        self.watch.overdue_stops()
+        self.effect_tracker.overdue_stops()
     }
 
     /// The effects whose answers are late and still missing, up to 256 of each [kind](crate::Awaited). Either the
@@ -502,7 +507,7 @@ impl Node {
     /// list may lack some.
     #[must_use]
     pub fn overdue(&self) -> Vec<Overdue> {
-        self.watch.overdue(&self.hubs)
+        self.effect_tracker.overdue(&self.hubs)
     }
 
     /// The latest time that the driver has passed to [`Node::step`].

@@ -10,8 +10,8 @@ use core::ops::{Deref, DerefMut};
 use indexmap::{IndexMap, IndexSet};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-pub(crate) type OrderedMap<K, V> = Ordered<IndexMap<K, V, BuildHasherDefault<Fixed>>>;
-pub(crate) type OrderedSet<T> = Ordered<IndexSet<T, BuildHasherDefault<Fixed>>>;
+pub(crate) type OrderedMap<K, V> = Ordered<IndexMap<K, V, BuildHasherDefault<ShortKeyHasher>>>;
+pub(crate) type OrderedSet<T> = Ordered<IndexSet<T, BuildHasherDefault<ShortKeyHasher>>>;
 
 /// Compares and hashes a collection with its order, which `indexmap` ignores. The model checker would otherwise merge
 /// states that act differently.
@@ -55,9 +55,9 @@ by_order!(OrderedSet<T>);
 
 /// A hasher for short keys. The streaming hasher of xxh3 would set up half a kilobyte for each key.
 #[derive(Default)]
-pub(crate) struct Fixed(u64);
+pub(crate) struct ShortKeyHasher(u64);
 
-impl Hasher for Fixed {
+impl Hasher for ShortKeyHasher {
     fn write(&mut self, bytes: &[u8]) {
         self.0 = xxh3_64_with_seed(bytes, self.0);
     }
@@ -79,7 +79,7 @@ mod tests {
             (Ordered(keys.into_iter().collect()), Ordered(keys.map(|key| (key, ())).into_iter().collect()))
         };
         let ((set, map), (other_set, other_map)) = (both([1, 2]), both([2, 1]));
-        let hasher = BuildHasherDefault::<Fixed>::default();
+        let hasher = BuildHasherDefault::<ShortKeyHasher>::default();
         assert!(set != other_set && hasher.hash_one(&set) != hasher.hash_one(&other_set));
         assert!(map != other_map && hasher.hash_one(&map) != hasher.hash_one(&other_map));
         assert_eq!((set, map), both([1, 2]));

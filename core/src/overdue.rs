@@ -17,13 +17,13 @@ use crate::time::Time;
 
 /// One step checks this many earlier effects, and one more for each effect that it emits. The list of overdue effects
 /// also has at most this many of each kind.
-const SLICE: usize = 256;
+const CHECKS_PER_STEP: usize = 256;
 /// How many starts and how many calls of a hub are sampled, and how often.
-const SAMPLE: usize = 32;
+const SAMPLE_SIZE: usize = 32;
 const SAMPLE_PERIOD: Duration = Duration::from_secs(1);
 /// The time for an answer that should come at once, and for an answer that may take a while.
-const SHORT: Duration = Duration::from_secs(10);
-const LONG: Duration = Duration::from_secs(30);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
+const LONG_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An instance that should have ended: see [`Node::overdue_stops`](crate::Node::overdue_stops).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,7 +64,7 @@ pub enum Awaited {
 }
 
 impl Awaited {
-    fn answer(self) -> &'static str {
+    fn expected_answer(self) -> &'static str {
         match self {
             Self::Stop => "`ChildEvent::Exited`: the child cannot start again without it",
             Self::Persist => "`Input::Persisted`: the node's votes for a quorum do not count without it",
@@ -100,7 +100,7 @@ impl fmt::Display for Overdue {
         self.instance.iter().try_for_each(|(id, sequence)| write!(f, " for instance {sequence} of child `{id}`"))?;
         self.hub.iter().try_for_each(|hub| write!(f, " in hub `{hub}`"))?;
         self.addr.iter().try_for_each(|addr| write!(f, " to {addr:?}"))?;
-        write!(f, " still awaits {}", self.effect.answer())
+        write!(f, " still awaits {}", self.effect.expected_answer())
     }
 }
 
@@ -116,7 +116,7 @@ enum Subject {
 
 /// How a hub's tables show that an effect is still unanswered.
 #[derive(Debug)]
-enum Sign {
+enum PendingEvidence {
     /// They do not show it: an input ends the wait.
     None,
     /// The hub no longer wants the answer, so the driver may never give one. The effect is listed until this time.
@@ -129,27 +129,27 @@ enum Sign {
 
 /// The effects that the driver may not have answered yet.
 #[derive(Debug, Default)]
-pub(crate) struct Watch {
+pub(crate) struct EffectTracker {
     /// The stops, oldest first, each with the time at which it becomes overdue. A plain queue, since stops come in
     /// thousands.
     stops: VecDeque<(Time, HubId, u64)>,
     late_stops: Vec<OverdueStop>,
-    waits: BTreeMap<Key, (Time, Sign)>,
+    waits: BTreeMap<Key, (Time, PendingEvidence)>,
     deadlines: BTreeSet<(Time, Key)>,
-    late: BTreeMap<Key, (Sign, Overdue)>,
+    late: BTreeMap<Key, (PendingEvidence, Overdue)>,
     /// How many effects of each kind have been late. Only the first, second, fourth and so on are logged.
-    counts: SmallMap<Awaited, u64>,
+    late_counts: SmallMap<Awaited, u64>,
     /// The limits of each hub's handlers, before starts and before moves.
-    limits: SmallMap<HubId, (Duration, Duration)>,
+    handler_timeouts: SmallMap<HubId, (Duration, Duration)>,
     samples_at: Time,
 }
 
 fn running<'a>(hubs: &'a Hubs, hub: &HubId, sequence: u64) -> Option<&'a ChildId> {
-    hubs.get(hub)?.supervisor().get(sequence).filter(|local| !local.is_idle()).map(|local| &local.key.id)
+    hubs.get(hub)?.supervisor().get(sequence).filter(|local| !local.is_placeholder()).map(|local| &local.key.id)
 }
 
 /// Describes a wait; `None` if the hubs' tables show that the wait is over.
-fn unanswered(hubs: &Hubs, (effect, subject): &Key, sign: &Sign) -> Option<Overdue> {
+fn unanswered(hubs: &Hubs, (effect, subject): &Key, sign: &PendingEvidence) -> Option<Overdue> {
     let mut overdue = Overdue { effect: *effect, hub: None, instance: None, addr: None };
     let (id, sequence) = match subject {
         Subject::Addr(addr) => return Some(Overdue { addr: Some(addr.clone()), ..overdue }),
@@ -161,15 +161,15 @@ fn unanswered(hubs: &Hubs, (effect, subject): &Key, sign: &Sign) -> Option<Overd
     };
     let hub = hubs.get(id)?;
     let is_open = match sign {
-        Sign::None | Sign::Cancelled(_) => true,
-        Sign::Starting => hub.supervisor().is_starting(sequence),
-        Sign::Call(call) => hub.calls().is_delivered(sequence, call),
-        Sign::Confirmed(number) => hub.confirmed_write() == *number,
+        PendingEvidence::None | PendingEvidence::Cancelled(_) => true,
+        PendingEvidence::Starting => hub.supervisor().is_starting(sequence),
+        PendingEvidence::Call(call) => hub.calls().is_delivered(sequence, call),
+        PendingEvidence::Confirmed(number) => hub.confirmed_write() == *number,
     };
     is_open.then(|| Overdue { hub: Some(id.clone()), ..overdue })
 }
 
-impl Watch {
+impl EffectTracker {
     pub(crate) fn overdue_stops(&self) -> &[OverdueStop] {
         &self.late_stops
     }
@@ -182,8 +182,10 @@ impl Watch {
             addr: None,
         });
         // An effect that was never answered stays until the next sample, even if the hub has given up its instance.
-        let is_open =
-            |key, sign: &Sign| matches!(sign, Sign::None | Sign::Cancelled(_)) || unanswered(hubs, key, sign).is_some();
+        let is_open = |key, sign: &PendingEvidence| {
+            matches!(sign, PendingEvidence::None | PendingEvidence::Cancelled(_))
+                || unanswered(hubs, key, sign).is_some()
+        };
         let others = self.late.iter().filter(|(key, (sign, _))| is_open(key, sign));
         stops.chain(others.map(|(_, (_, overdue))| overdue.clone())).collect()
     }
@@ -198,7 +200,7 @@ impl Watch {
             ) => (Awaited::Dial, Subject::Addr(addr.clone())),
             Input::Load { hub, .. } => (Awaited::SampleLoad, Subject::Hub(hub.clone())),
             Input::HandlerLimits { hub, starts, moves } => {
-                self.limits.insert(hub.clone(), (*starts, *moves));
+                self.handler_timeouts.insert(hub.clone(), (*starts, *moves));
                 return;
             }
             Input::Child { hub, sequence, event } => {
@@ -220,9 +222,9 @@ impl Watch {
     /// Checks the earlier effects, and records those of this step. Runs after each step that is more than a call.
     pub(crate) fn step(&mut self, now: Time, effects: &[Effect], hubs: &mut Hubs) {
         // Check first: the step in which a snapshot times out also cancels that snapshot.
-        self.check(now, SLICE + effects.len(), hubs);
+        self.check(now, CHECKS_PER_STEP + effects.len(), hubs);
         effects.iter().for_each(|effect| self.record(now, effect));
-        self.check_stops(now, SLICE + effects.len(), hubs);
+        self.check_stops(now, CHECKS_PER_STEP + effects.len(), hubs);
         if self.samples_at <= now {
             self.samples_at = now + SAMPLE_PERIOD;
             self.sample(now, hubs);
@@ -231,28 +233,33 @@ impl Watch {
 
     fn record(&mut self, now: Time, effect: &Effect) {
         let of = |hub: &HubId, sequence: u64| Subject::Instance(hub.clone(), sequence);
-        let limits = |hub: &HubId| self.limits.get(hub).copied().unwrap_or_default();
+        let limits = |hub: &HubId| self.handler_timeouts.get(hub).copied().unwrap_or_default();
         let (key, due) = match effect {
             Effect::Stop { hub, sequence, deadline, .. } => {
                 return self.stops.push_back((now + *deadline + *deadline, hub.clone(), *sequence));
             }
             Effect::Serve { hub, sequence, .. } => {
                 let key = (Awaited::TakeState, of(hub, *sequence));
-                self.late.get_mut(&key).into_iter().for_each(|(sign, _)| *sign = Sign::Cancelled(now + LONG));
+                self.late
+                    .get_mut(&key)
+                    .into_iter()
+                    .for_each(|(sign, _)| *sign = PendingEvidence::Cancelled(now + LONG_TIMEOUT));
                 return self.cancel(&key);
             }
             Effect::HubClosed { hub } => {
-                self.limits.remove(hub);
+                self.handler_timeouts.remove(hub);
                 return;
             }
             Effect::BeforeMove { hub, instances, .. } => {
                 let due = now + limits(hub).1;
                 let keys = instances.iter().map(|(_, sequence)| (Awaited::BeforeMove, of(hub, *sequence)));
-                return keys.for_each(|key| self.expect(key, due, Sign::None));
+                return keys.for_each(|key| self.expect(key, due, PendingEvidence::None));
             }
-            Effect::Dial { addr } => ((Awaited::Dial, Subject::Addr(addr.clone())), now + LONG),
-            Effect::SampleLoad { hub } => ((Awaited::SampleLoad, Subject::Hub(hub.clone())), now + SHORT),
-            Effect::Alter { hub, pid, .. } => ((Awaited::Alter, of(hub, pid.sequence)), now + SHORT + limits(hub).0),
+            Effect::Dial { addr } => ((Awaited::Dial, Subject::Addr(addr.clone())), now + LONG_TIMEOUT),
+            Effect::SampleLoad { hub } => ((Awaited::SampleLoad, Subject::Hub(hub.clone())), now + SHORT_TIMEOUT),
+            Effect::Alter { hub, pid, .. } => {
+                ((Awaited::Alter, of(hub, pid.sequence)), now + SHORT_TIMEOUT + limits(hub).0)
+            }
             Effect::TakeState { hub, sequence, deadline, .. } => {
                 ((Awaited::TakeState, of(hub, *sequence)), now + *deadline)
             }
@@ -261,11 +268,11 @@ impl Watch {
             }
             _ => return,
         };
-        self.expect(key, due, Sign::None);
+        self.expect(key, due, PendingEvidence::None);
     }
 
     /// Begins a wait, unless an earlier one for the same answer goes on.
-    fn expect(&mut self, key: Key, due: Time, sign: Sign) {
+    fn expect(&mut self, key: Key, due: Time, sign: PendingEvidence) {
         if !self.waits.contains_key(&key) && !self.late.contains_key(&key) {
             self.deadlines.insert((due, key.clone()));
             self.waits.insert(key, (due, sign));
@@ -279,17 +286,24 @@ impl Watch {
     }
 
     fn sample(&mut self, now: Time, hubs: &Hubs) {
-        let is_over = |sign: &Sign| matches!(sign, Sign::Cancelled(until) if *until <= now);
+        let is_over = |sign: &PendingEvidence| matches!(sign, PendingEvidence::Cancelled(until) if *until <= now);
         self.late.retain(|key, (sign, _)| !is_over(sign) && unanswered(hubs, key, sign).is_some());
         for (id, hub) in hubs {
             let (supervisor, of) = (hub.supervisor(), |sequence| Subject::Instance(id.clone(), sequence));
-            let starts = supervisor.starting().take(SAMPLE).filter(|sequence| !supervisor.is_altering(*sequence));
-            let starts = starts.map(|sequence| ((Awaited::Start, of(sequence)), LONG, Sign::Starting));
-            let calls = hub.calls().one_delivered_of_each().take(SAMPLE);
-            let calls =
-                calls.map(|(sequence, call)| ((Awaited::Deliver, of(*sequence)), LONG, Sign::Call(call.clone())));
-            let write = (hub.confirmed_write() < hub.requested_write())
-                .then(|| ((Awaited::Persist, Subject::Hub(id.clone())), SHORT, Sign::Confirmed(hub.confirmed_write())));
+            let starts = supervisor.starting().take(SAMPLE_SIZE).filter(|sequence| !supervisor.is_altering(*sequence));
+            let starts =
+                starts.map(|sequence| ((Awaited::Start, of(sequence)), LONG_TIMEOUT, PendingEvidence::Starting));
+            let calls = hub.calls().one_call_per_instance().take(SAMPLE_SIZE);
+            let calls = calls.map(|(sequence, call)| {
+                ((Awaited::Deliver, of(*sequence)), LONG_TIMEOUT, PendingEvidence::Call(call.clone()))
+            });
+            let write = (hub.confirmed_write() < hub.requested_write()).then(|| {
+                (
+                    (Awaited::Persist, Subject::Hub(id.clone())),
+                    SHORT_TIMEOUT,
+                    PendingEvidence::Confirmed(hub.confirmed_write()),
+                )
+            });
             for (key, span, sign) in starts.chain(calls).chain(write) {
                 if self.waits.get(&key).is_some_and(|(_, earlier)| unanswered(hubs, &key, earlier).is_none()) {
                     self.cancel(&key);
@@ -312,7 +326,7 @@ impl Watch {
                 hub.note_overdue_write();
             }
             self.log(&overdue);
-            if self.late.keys().filter(|(effect, _)| *effect == overdue.effect).count() < SLICE {
+            if self.late.keys().filter(|(effect, _)| *effect == overdue.effect).count() < CHECKS_PER_STEP {
                 self.late.insert(key, (sign, overdue));
             }
         }
@@ -320,7 +334,7 @@ impl Watch {
 
     /// Warns only of writes. A correct driver may wait for a slow child, handler or name server, and may skip a sample.
     fn log(&mut self, overdue: &Overdue) {
-        let times = self.counts.entry(overdue.effect).or_default();
+        let times = self.late_counts.entry(overdue.effect).or_default();
         *times += 1;
         match overdue.effect {
             _ if !times.is_power_of_two() => {}
@@ -337,13 +351,13 @@ impl Watch {
             let Some((_, hub, sequence)) = self.stops.pop_front_if(is_settled) else { break };
             if let Some(id) = running(hubs, &hub, sequence).cloned() {
                 tracing::warn!(%hub, %id, sequence, "an instance was told to stop, and its end is overdue: the child cannot start again until the driver reports it");
-                if self.late_stops.len() < SLICE {
+                if self.late_stops.len() < CHECKS_PER_STEP {
                     self.late_stops.push(OverdueStop { hub, id, sequence });
                 }
             }
         }
         if self.stops.is_empty() {
-            self.stops.shrink_to(SLICE);
+            self.stops.shrink_to(CHECKS_PER_STEP);
         }
     }
 }

@@ -9,10 +9,10 @@ use crate::config::HubConfig;
 
 /// A hub's defect, for the parts that do not keep its configuration. It has no size without the feature.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Injected(#[cfg(feature = "sabotage")] Option<Sabotage>);
+pub(crate) struct InjectedDefect(#[cfg(feature = "sabotage")] Option<Sabotage>);
 
 #[cfg(feature = "sabotage")]
-impl Injected {
+impl InjectedDefect {
     pub(crate) fn of(config: &HubConfig) -> Self {
         Self(config.sabotage)
     }
@@ -23,7 +23,7 @@ impl Injected {
 }
 
 #[cfg(not(feature = "sabotage"))]
-impl Injected {
+impl InjectedDefect {
     pub(crate) fn of(_: &HubConfig) -> Self {
         Self()
     }
@@ -35,7 +35,7 @@ impl Injected {
 
 impl HubConfig {
     pub(crate) fn is_sabotaged(&self, by: Sabotage) -> bool {
-        Injected::of(self).is_sabotaged(by)
+        InjectedDefect::of(self).is_sabotaged(by)
     }
 }
 
@@ -73,8 +73,7 @@ defects! {
     SnapshotBeforeFreeze,
     /// The old copy is stopped when its move times out, even if the state of the new copy is unknown.
     EndOnUnknownOutcome,
-    /// The standby (the new copy that waits for the state) of an aborted move is kept, and receives the state of the
-    /// next move.
+    /// The standby of an aborted move is kept, and receives the state of the next move.
     ReuseStandby,
     /// The state of a copy that has ended is discarded instead of kept for its successor.
     ForgetState,
@@ -134,15 +133,13 @@ defects! {
     LookAround,
     /// Duplicate batches are applied again.
     ApplyAgain,
-    /// A node does not wait for the leases (time-limited permissions to serve) that it granted to departed members to
-    /// expire.
+    /// A node does not wait for the leases that it granted to departed members to expire.
     ForgetGrants,
-    /// A standby (the new copy that waits for the state) is not stopped after its move was aborted.
+    /// A standby is not stopped after its move was aborted.
     KeepStandby,
-    /// A standby (the new copy in a move) starts serving with possibly stale data, which it read while the old copy was
-    /// still running.
+    /// A standby starts serving with possibly stale data, which it read while the old copy was still running.
     ServeUnread,
-    /// Instances keep running after their node's lease (its time-limited permission to serve) has expired.
+    /// Instances keep running after their node's lease has expired.
     NeverLock,
     /// A copy that was paused for a move is not resumed after the move has failed.
     StayFrozen,
@@ -173,7 +170,7 @@ defects! {
     AnswerLate,
     /// A draining node keeps its children instead of moving them to other nodes.
     KeepDrained,
-    /// A cordoned node (one that an operator has closed to new children) still starts new children.
+    /// A cordoned node still starts new children.
     IgnoreCordon,
     /// A node waits a fifth of `lease` too little before it considers a granted lease expired.
     ShortLease,
@@ -191,11 +188,10 @@ defects! {
     IgnoreTokens,
     /// When the caller assigns a child to several nodes, only the first node is used.
     OneOfMapping,
-    /// The state saved to disk carries the current causal context (the set of child starts that the node has seen),
-    /// instead of the context from when the save began.
+    /// The state saved to disk carries the current causal context, instead of the context from when the save began.
     ClaimLater,
-    /// When a member is lost in the middle of a registry comparison, its causal context (the set of child starts that
-    /// it has seen) is merged as if the comparison had finished.
+    /// When a member is lost in the middle of a registry comparison, its causal context is merged as if the comparison
+    /// had finished.
     CountBrokenOff,
     /// Every node that receives a get-or-start request starts the child itself, instead of forwarding the request to a
     /// single node.

@@ -104,7 +104,7 @@ mod tests {
     use core::hash::{BuildHasher, BuildHasherDefault};
 
     use super::*;
-    use crate::ordered::Fixed;
+    use crate::ordered::ShortKeyHasher;
 
     #[test]
     fn a_small_map_acts_like_a_tree() {
@@ -116,7 +116,7 @@ mod tests {
         assert_eq!(map.remove(&2), tree.remove(&2));
         assert_eq!(map.pop_last(), tree.pop_last());
         assert_eq!(format!("{map:?}"), format!("{tree:?}"));
-        let hasher = BuildHasherDefault::<Fixed>::default();
+        let hasher = BuildHasherDefault::<ShortKeyHasher>::default();
         assert_eq!(hasher.hash_one(&map), hasher.hash_one(&tree));
         assert!(map.into_iter().eq(tree));
     }

@@ -24,7 +24,7 @@ use process_hub_core::{Attributes, Phase};
 static ALLOCATOR: PeakAlloc = PeakAlloc;
 
 /// The peak number of bytes that `work` allocates.
-fn room<T>(work: impl FnOnce() -> T) -> usize {
+fn peak_bytes<T>(work: impl FnOnce() -> T) -> usize {
     ALLOCATOR.reset_peak_usage();
     let before = ALLOCATOR.current_usage();
     let result = work();
@@ -80,22 +80,22 @@ fn decoding_allocates_only_for_received_bytes() {
         for claim in [&[252, 0, 0, 0, 128][..], &[253, 0, 0, 0, 0, 0, 0, 0, 64]] {
             let mut bytes = vec![ENCODING, tag];
             bytes.extend_from_slice(claim);
-            assert!(room(|| decode(&bytes)) < 4_096, "sort {tag}");
+            assert!(peak_bytes(|| decode(&bytes)) < 4_096, "sort {tag}");
             let mut bytes = vec![ENCODING, 3, 1, b'h', tag];
             bytes.extend_from_slice(claim);
-            assert!(room(|| decode(&bytes)) < 4_096, "sort {tag} of a hub's");
+            assert!(peak_bytes(|| decode(&bytes)) < 4_096, "sort {tag} of a hub's");
         }
     }
-    for (what, bytes) in costliest_messages() {
+    for (label, bytes) in costliest_messages() {
         assert!(decode(&bytes).is_ok());
-        let room = room(|| decode(&bytes));
-        println!("{what}: {room} bytes of room for {}, {:.1} each", bytes.len(), room as f64 / bytes.len() as f64);
-        assert!(room < bytes.len() * 96, "{what}");
+        let room = peak_bytes(|| decode(&bytes));
+        println!("{label}: {room} bytes of room for {}, {:.1} each", bytes.len(), room as f64 / bytes.len() as f64);
+        assert!(room < bytes.len() * 96, "{label}");
         // While a `Vec` doubles, its old and new buffers both count, so the peak exceeds its final size.
-        assert!(room < limits::FRAME * 20, "{what}");
+        assert!(room < limits::FRAME * 20, "{label}");
     }
     let mut reader = FrameReader::new();
-    assert!(room(|| reader.push(&[0, 16, 0, 0, 7])) < 4_096, "a frame's length is a claim too");
+    assert!(peak_bytes(|| reader.push(&[0, 16, 0, 0, 7])) < 4_096, "a frame's length is a claim too");
     assert_eq!(reader.next(), Ok(None));
 }
 
@@ -104,7 +104,7 @@ fn change_metadata(count: usize) -> usize {
     let mut world = world::World::new(&["n1", "n2"]);
     world.start_ok("n1", count);
     let began = Instant::now();
-    let room = room(|| {
+    let room = peak_bytes(|| {
         for at in 0..count {
             let (id, change) = (world::id(format!("c{at}")), MetadataChange::new().set("tag", "blue"));
             let (hub, timeout) = (world::hub_id(), Duration::from_secs(5));

@@ -21,18 +21,18 @@ use driver::core::spec::ChildSpec;
 use driver::{EndReason, Hub, NodeHandle, SpecExt};
 use support::{Ask, Counter, Network, hub, id, node};
 
-static HELD: AtomicUsize = AtomicUsize::new(0);
+static ALLOCATED_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 struct Counting;
 
 // SAFETY: every call is forwarded unchanged to the system allocator; this wrapper only counts sizes.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        HELD.fetch_add(layout.size(), Ordering::Relaxed);
+        ALLOCATED_BYTES.fetch_add(layout.size(), Ordering::Relaxed);
         unsafe { System.alloc(layout) }
     }
     unsafe fn dealloc(&self, place: *mut u8, layout: Layout) {
-        HELD.fetch_sub(layout.size(), Ordering::Relaxed);
+        ALLOCATED_BYTES.fetch_sub(layout.size(), Ordering::Relaxed);
         unsafe { System.dealloc(place, layout) }
     }
 }
@@ -54,11 +54,11 @@ impl Meter {
     fn start() -> Self {
         Meter(Instant::now(), processor())
     }
-    fn print(self, what: &str, count: usize) {
+    fn print(self, label: &str, count: usize) {
         let (wall, used) = (self.0.elapsed(), processor() - self.1);
         let each = used.as_nanos() as f64 / count as f64 / 1e3;
         println!(
-            "{what:<46} {count:>8}  wall {:>8.1} ms  processor {:>6} ms  {each:>8.2} us each",
+            "{label:<46} {count:>8}  wall {:>8.1} ms  processor {:>6} ms  {each:>8.2} us each",
             wall.as_secs_f64() * 1e3,
             used.as_millis()
         );
@@ -95,7 +95,7 @@ async fn measure(size: usize, count: usize) {
     // Warm-up: a node with addresses to join waits briefly for other nodes before it starts children.
     hubs[0].start_children(specs(count..count + 1)).await.unwrap();
     hubs[0].stop_child(id(&format!("c{count}"))).await.unwrap().unwrap();
-    let before = HELD.load(Ordering::Relaxed);
+    let before = ALLOCATED_BYTES.load(Ordering::Relaxed);
     let batch = specs(0..count);
     let meter = Meter::start();
     let result = hubs[0].start_children(batch).timeout(Duration::from_secs(120)).await.unwrap();
@@ -104,7 +104,7 @@ async fn measure(size: usize, count: usize) {
     drop(result);
     seen(&hubs, count).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
-    let held = HELD.load(Ordering::Relaxed).saturating_sub(before);
+    let held = ALLOCATED_BYTES.load(Ordering::Relaxed).saturating_sub(before);
     println!("{:<46} {:>8}  bytes a child, all nodes and all copies of the registry", "held", held / count);
     lookups(&hubs[0], count);
     calls(&hubs[0], count).await;
@@ -175,14 +175,14 @@ async fn monitors(count: usize) {
     let started = hubs[0].start_children(specs(0..count)).timeout(Duration::from_secs(120)).await.unwrap();
     seen(&hubs, count).await;
     tokio::time::sleep(Duration::from_secs(2)).await;
-    let (before, meter) = (HELD.load(Ordering::Relaxed), Meter::start());
+    let (before, meter) = (ALLOCATED_BYTES.load(Ordering::Relaxed), Meter::start());
     let mut monitors = Vec::with_capacity(count);
     for some in started.started.chunks(100) {
         let opening = some.iter().map(|(id, _)| hubs[0].monitor(id));
         monitors.extend(futures_util::future::try_join_all(opening).await.unwrap());
     }
     meter.print("watched, 100 at a time", count);
-    let held = HELD.load(Ordering::Relaxed).saturating_sub(before);
+    let held = ALLOCATED_BYTES.load(Ordering::Relaxed).saturating_sub(before);
     println!("{:<46} {:>8}  bytes a monitor, all nodes", "held", held / count);
     let meter = Meter::start();
     hubs[0].stop_children(started.cids().cloned()).timeout(Duration::from_secs(120)).await.unwrap();

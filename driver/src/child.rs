@@ -117,7 +117,7 @@ pub trait Child: Sized + Send + 'static {
     /// with [`Context::attach_stream`] or [`Context::attach_task`]. A passive replica gets this call too.
     fn begin_serving(&mut self, cause: ServeCause, ctx: &mut Context<Self>) -> impl Future<Output = ()> + Send {
         let _ = (cause, ctx);
-        NothingToBegin
+        DefaultBeginServing
     }
 
     /// Called when the instance's role (active or passive) changes. Also called at its start, if the `signal` option of
@@ -159,7 +159,7 @@ pub trait Child: Sized + Send + 'static {
         ctx: &mut Context<Self>,
     ) -> impl Future<Output = Result<Option<State>, ChildError>> + Send {
         let _ = ctx;
-        NoState
+        DefaultHandover
     }
 
     /// Takes over the predecessor's state, after [`Child::start`] and before any message. Default: returns an error.
@@ -194,9 +194,9 @@ pub trait Child: Sized + Send + 'static {
 }
 
 /// The future of the default [`Child::prepare_handover`].
-struct NoState;
+struct DefaultHandover;
 
-impl Future for NoState {
+impl Future for DefaultHandover {
     type Output = Result<Option<State>, ChildError>;
 
     fn poll(self: Pin<&mut Self>, _: &mut task::Context<'_>) -> Poll<Self::Output> {
@@ -209,13 +209,13 @@ pub(crate) fn has_handover<C: Child>() -> bool {
     fn future_of<C: Child, F: 'static>(_: impl FnOnce(&'static mut C, &'static mut Context<C>) -> F) -> TypeId {
         TypeId::of::<F>()
     }
-    future_of(C::prepare_handover) != TypeId::of::<NoState>()
+    future_of(C::prepare_handover) != TypeId::of::<DefaultHandover>()
 }
 
 /// The future of the default [`Child::begin_serving`].
-struct NothingToBegin;
+struct DefaultBeginServing;
 
-impl Future for NothingToBegin {
+impl Future for DefaultBeginServing {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, _: &mut task::Context<'_>) -> Poll<()> {
@@ -230,7 +230,7 @@ pub(crate) fn has_begin_serving<C: Child>() -> bool {
     ) -> TypeId {
         TypeId::of::<F>()
     }
-    future_of(C::begin_serving) != TypeId::of::<NothingToBegin>()
+    future_of(C::begin_serving) != TypeId::of::<DefaultBeginServing>()
 }
 
 /// Why an instance begins to serve.
@@ -284,7 +284,7 @@ impl ChildError {
     /// A failure with this text.
     #[must_use]
     pub fn new(text: impl AsRef<str>) -> Self {
-        Self(shortened(text.as_ref()))
+        Self(truncated(text.as_ref()))
     }
 
     /// The text.
@@ -299,7 +299,7 @@ impl ChildError {
 }
 
 /// Truncates an error text to [`ChildError::MAX_LEN`] bytes, at a character boundary.
-pub(crate) fn shortened(text: &str) -> SmolStr {
+pub(crate) fn truncated(text: &str) -> SmolStr {
     SmolStr::new(&text[..text.floor_char_boundary(ChildError::MAX_LEN)])
 }
 

@@ -66,7 +66,7 @@ pub enum CodecError {
 }
 
 /// `CodecError` is no re-export of the codec's error, because the semver checks would report that as its removal.
-fn own(error: codec::Error) -> CodecError {
+fn from_codec(error: codec::Error) -> CodecError {
     match error {
         codec::Error::Decode(why) => CodecError::Decode(why),
         codec::Error::Encode(why) => CodecError::Encode(why),
@@ -78,8 +78,8 @@ fn own(error: codec::Error) -> CodecError {
 /// Encodes a child's arguments.
 pub(crate) fn encode_args<C: Child>(args: &C::Args) -> Result<Bytes, CodecError> {
     match C::ENCODING {
-        Encoding::MessagePack => codec::encode_args(args).map_err(own),
-        Encoding::Bincode => codec::encode_bincode(args, limits::PAYLOAD).map_err(own),
+        Encoding::MessagePack => codec::encode_args(args).map_err(from_codec),
+        Encoding::Bincode => codec::encode_bincode(args, limits::PAYLOAD).map_err(from_codec),
     }
 }
 
@@ -98,8 +98,8 @@ pub(crate) fn decode_args<C: Child>(bytes: &[u8]) -> Result<C::Args, CodecError>
 /// Encodes a value of at most [`limits::PAYLOAD`] bytes.
 pub(crate) fn encode<T: Serialize + DeserializeOwned>(value: &T, encoding: Encoding) -> Result<Bytes, CodecError> {
     match encoding {
-        Encoding::MessagePack => codec::encode(value).map_err(own),
-        Encoding::Bincode => codec::encode_bincode(value, limits::PAYLOAD).map_err(own),
+        Encoding::MessagePack => codec::encode(value).map_err(from_codec),
+        Encoding::Bincode => codec::encode_bincode(value, limits::PAYLOAD).map_err(from_codec),
     }
 }
 
@@ -114,25 +114,25 @@ pub(crate) fn encode_reply<C: Child>(reply: &C::Reply, asked_in: Encoding) -> Re
 
 /// Decodes one value, which must take up all of `bytes`.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    codec::decode(bytes).map_err(own)
+    codec::decode(bytes).map_err(from_codec)
 }
 
 /// Encodes a child's state, of at most [`limits::STATE`] bytes.
 pub(crate) fn encode_state<T: Serialize + ?Sized>(value: &T, encoding: Encoding) -> Result<Bytes, CodecError> {
     match encoding {
-        Encoding::MessagePack => codec::encode_state(value).map_err(own),
-        Encoding::Bincode => codec::encode_bincode(value, limits::STATE).map_err(own),
+        Encoding::MessagePack => codec::encode_state(value).map_err(from_codec),
+        Encoding::Bincode => codec::encode_bincode(value, limits::STATE).map_err(from_codec),
     }
 }
 
 /// Encodes a value of at most `limit` bytes in a form that keeps the names of its fields.
 pub(crate) fn encode_named<T: Serialize + ?Sized>(value: &T, limit: usize) -> Result<Bytes, CodecError> {
-    codec::encode_named(value, limit).map_err(own)
+    codec::encode_named(value, limit).map_err(from_codec)
 }
 
 /// Decodes a child's state.
 pub(crate) fn decode_state<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    codec::decode_state(bytes).map_err(own)
+    codec::decode_state(bytes).map_err(from_codec)
 }
 
 /// Fails if a state of `len` bytes is too large to be handed over.

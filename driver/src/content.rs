@@ -2,7 +2,7 @@
 //! hold a secret.
 
 /// How files of other types begin.
-const BEGINNINGS: [(&[u8], &str); 20] = [
+const FILE_SIGNATURES: [(&[u8], &str); 20] = [
     (b"\x1f\x8b", "it is compressed with gzip: unpack it"),
     (b"\x28\xb5\x2f\xfd", "it is compressed with zstd: unpack it"),
     (b"\xfd7zXZ", "it is compressed with xz: unpack it"),
@@ -30,7 +30,7 @@ const BEGINNINGS: [(&[u8], &str); 20] = [
 pub fn foreign(bytes: &[u8]) -> Option<&'static str> {
     let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes).trim_ascii_start();
     let begins = |start: &[u8]| bytes.get(..start.len()).is_some_and(|found| found.eq_ignore_ascii_case(start));
-    match BEGINNINGS.iter().find(|(start, _)| begins(start)) {
+    match FILE_SIGNATURES.iter().find(|(start, _)| begins(start)) {
         Some((_, words)) => Some(*words),
         None if matches!(bytes, [0, 1..=127, 0, ..] | [1..=127, 0, 1..=127, 0, ..]) => {
             Some("it is saved as UTF-16: save it as UTF-8")
@@ -62,7 +62,7 @@ pub fn pem_key(bytes: &[u8]) -> Result<String, &'static str> {
 pub const DAMAGED_PEM: &str = "it is cut off or damaged";
 
 /// Other sections, by words of their first line. The first match counts.
-const SECTIONS: [(&str, &str); 6] = [
+const PEM_SECTIONS: [(&str, &str); 6] = [
     ("ENCRYPTED", "it is a key with a passphrase: decrypt it with `openssl pkey`"),
     ("OPENSSH", "it is a key for SSH"),
     ("REQUEST", "it is a request for a certificate: have an authority sign it"),
@@ -81,7 +81,7 @@ fn pem(bytes: &[u8], labels: &[&str]) -> Result<String, &'static str> {
     };
     if let Some(at) = lines.iter().position(is_wanted) {
         let is_encrypted = lines.get(at + 1).is_some_and(|line| line.starts_with("Proc-Type: 4,ENCRYPTED"));
-        return if is_encrypted { Err(SECTIONS[0].1) } else { Ok(lines.join("\n") + "\n") };
+        return if is_encrypted { Err(PEM_SECTIONS[0].1) } else { Ok(lines.join("\n") + "\n") };
     }
     let first = lines.iter().find(|line| line.contains("-----BEGIN "));
     Err(match (foreign(bytes), first) {
@@ -90,7 +90,7 @@ fn pem(bytes: &[u8], labels: &[&str]) -> Result<String, &'static str> {
         (None, Some(line)) if !line.starts_with("-----") => "it has other text before `-----BEGIN`: remove that text",
         (None, Some(line)) if line.contains("TRUSTED") => "it has a form of OpenSSL: convert it with `openssl x509`",
         (None, Some(line)) => {
-            SECTIONS.iter().find(|it| line.contains(it.0)).map_or("it is PEM of another type", |it| it.1)
+            PEM_SECTIONS.iter().find(|it| line.contains(it.0)).map_or("it is PEM of another type", |it| it.1)
         }
         (None, None) if lines.is_empty() => "it is empty",
         (None, None) if lines[0].starts_with("LS0tLS1CRUdJT") => "it is encoded again: decode it with `base64 -d`",

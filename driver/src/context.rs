@@ -13,7 +13,7 @@ use process_hub_core::{ExitReason, Time};
 use crate::child::{Child, ChildError, ServeCause, StartCause, StopCause};
 use crate::clock::Clock;
 use crate::instance::background::{Background, Event, SelfSender, Tasks};
-use crate::instance::reply::{Deferred, Responder};
+use crate::instance::reply::{DeferredReplies, Responder};
 use crate::instance::timers::TimerKey;
 use crate::resources::MissingResource;
 use crate::shared::{Hub, Report};
@@ -27,7 +27,7 @@ pub struct Context<C: Child> {
     role: Role,
     cause: StartCause,
     /// The cause for the next [`Child::begin_serving`]; `None` while the instance serves.
-    pub(crate) next_serve: Option<ServeCause>,
+    pub(crate) next_serve_cause: Option<ServeCause>,
     end: Option<Box<StopCause>>,
     // Boxed, because most children have no timers, tasks or deferred replies.
     pub(crate) background: Option<Box<Background<C>>>,
@@ -49,7 +49,7 @@ impl<C: Child> Context<C> {
             token,
             role,
             cause,
-            next_serve: Some(ServeCause::Started),
+            next_serve_cause: Some(ServeCause::Started),
             end: None,
             background: None,
         }
@@ -225,7 +225,7 @@ impl<C: Child> Context<C> {
     /// replies.
     pub fn reply_later(&mut self) -> Responder<C::Reply> {
         let deferred = &mut self.background.get_or_insert_default().deferred;
-        deferred.get_or_insert_with(|| Arc::new(Deferred::new(self.hub.clone(), self.sequence))).responder()
+        deferred.get_or_insert_with(|| Arc::new(DeferredReplies::new(self.hub.clone(), self.sequence))).responder()
     }
 
     /// Ends this instance normally after the current callback. A permanent child is restarted; any other is removed
@@ -253,7 +253,7 @@ impl<C: Child> Context<C> {
     pub(crate) fn report_ending(&self, reason: ExitReason) {
         if self.spec.restart != Restart::Permanent {
             let hub = self.hub.shared();
-            hub.report(self.sequence, Report::Ending(reason, hub.endings.clone()));
+            hub.report(self.sequence, Report::Ending(reason, hub.unapplied_endings.clone()));
         }
     }
 
@@ -279,7 +279,7 @@ impl<C: Child> Context<C> {
     }
 
     /// Reports the result of [`Child::defer_move`] to the driver, if it has changed.
-    pub(crate) fn note_deferral(&mut self, child: &C) {
+    pub(crate) fn report_deferral(&mut self, child: &C) {
         let limit = child.defer_move();
         let deferral = match limit {
             Some(_) => Some(self.background.get_or_insert_default().deferral.get_or_insert_default()),
@@ -295,7 +295,7 @@ impl<C: Child> Context<C> {
         self.end.is_none() && self.background.is_none()
     }
 
-    pub(crate) fn deferred(&self) -> Option<&Deferred<C>> {
+    pub(crate) fn deferred(&self) -> Option<&DeferredReplies<C>> {
         self.background.as_ref()?.deferred.as_deref()
     }
 

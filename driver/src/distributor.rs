@@ -12,7 +12,7 @@ use process_hub_core::spec::ChildSpec;
 use process_hub_core::strategy::Distribute;
 
 use crate::error::StartError;
-use crate::instance::caught;
+use crate::instance::catch_panic;
 use crate::shared::Hub;
 use crate::wait::unless;
 
@@ -51,21 +51,23 @@ pub trait Distributor: Distribute + 'static {
 }
 
 /// The outcome of a method of a strategy, with its error or panic as text.
-type Verdict<'a> = Pin<Box<dyn Future<Output = Result<(), String>> + Send + 'a>>;
+type StrategyResult<'a> = Pin<Box<dyn Future<Output = Result<(), String>> + Send + 'a>>;
 
 /// A [`Distributor`] of any type.
 pub(crate) trait AnyDistributor: Send + Sync {
-    fn set_up<'a>(&'a self, hub: &'a Hub) -> Verdict<'a>;
-    fn check<'a>(&'a self, hub: &'a Hub, children: &'a [ChildSpec]) -> Verdict<'a>;
+    fn set_up<'a>(&'a self, hub: &'a Hub) -> StrategyResult<'a>;
+    fn check<'a>(&'a self, hub: &'a Hub, children: &'a [ChildSpec]) -> StrategyResult<'a>;
 }
 
 impl<D: Distributor> AnyDistributor for D {
-    fn set_up<'a>(&'a self, hub: &'a Hub) -> Verdict<'a> {
-        Box::pin(contained(async move { self.init(hub).await.map_err(|error| error.to_string()) }))
+    fn set_up<'a>(&'a self, hub: &'a Hub) -> StrategyResult<'a> {
+        Box::pin(panic_as_error(async move { self.init(hub).await.map_err(|error| error.to_string()) }))
     }
 
-    fn check<'a>(&'a self, hub: &'a Hub, children: &'a [ChildSpec]) -> Verdict<'a> {
-        Box::pin(contained(async move { self.children_init(hub, children).await.map_err(|error| error.to_string()) }))
+    fn check<'a>(&'a self, hub: &'a Hub, children: &'a [ChildSpec]) -> StrategyResult<'a> {
+        Box::pin(panic_as_error(
+            async move { self.children_init(hub, children).await.map_err(|error| error.to_string()) },
+        ))
     }
 }
 
@@ -76,9 +78,9 @@ impl fmt::Debug for dyn AnyDistributor {
 }
 
 /// Turns a panic into an error.
-async fn contained(verdict: impl Future<Output = Result<(), String>>) -> Result<(), String> {
+async fn panic_as_error(verdict: impl Future<Output = Result<(), String>>) -> Result<(), String> {
     let mut verdict = pin!(verdict);
-    poll_fn(|cx| caught(|| verdict.as_mut().poll(cx)).unwrap_or_else(|panic| Poll::Ready(Err(panic.into())))).await
+    poll_fn(|cx| catch_panic(|| verdict.as_mut().poll(cx)).unwrap_or_else(|panic| Poll::Ready(Err(panic.into())))).await
 }
 
 impl Hub {

@@ -10,7 +10,7 @@ use smol_str::{SmolStr, ToSmolStr, format_smolstr};
 
 use crate::child::{Child, ChildError};
 use crate::codec;
-use crate::instance::caught;
+use crate::instance::catch_panic;
 
 /// A kind's precondition, over its encoded arguments.
 type Precondition = Box<dyn Fn(&[u8]) -> Result<(), ChildError> + Send + Sync>;
@@ -47,7 +47,7 @@ impl HealthRules {
     /// Fails if this node does not meet the precondition of the spec's kind.
     pub(crate) fn check(&self, spec: &ChildSpec) -> Result<(), SmolStr> {
         let Some(check) = self.preconditions.get(spec.kind.as_str()) else { return Ok(()) };
-        match caught(|| check(&spec.args)) {
+        match catch_panic(|| check(&spec.args)) {
             Ok(met) => met.map_err(|error| error.to_smolstr()),
             Err(panic) => Err(format_smolstr!("its precondition panicked: {panic}")),
         }

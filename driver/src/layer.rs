@@ -24,7 +24,7 @@ use crate::codec::{self, CodecError};
 #[doc(hidden)]
 pub use crate::content::{DAMAGED_PEM, foreign, pem_certificates, pem_key};
 use crate::error::SteerError;
-use crate::instance::caught;
+use crate::instance::catch_panic;
 #[doc(hidden)]
 pub use crate::marks::watch_marks;
 use crate::resources::MissingResource;
@@ -161,7 +161,7 @@ impl Layer {
     /// The address that the node is bound to.
     #[must_use]
     pub fn listens_at(&self) -> &Addr {
-        &self.0.shared().node.listens_at
+        &self.0.shared().node.listen_addr
     }
 
     /// Returns the hub's resource of type `T`, like [`Context::resource`](crate::Context::resource). `kind` is the kind
@@ -189,13 +189,13 @@ impl Layer {
     /// The members that can own children: they have joined, and neither drain nor leave.
     #[must_use]
     pub fn owning_nodes(&self) -> Arc<[NodeId]> {
-        self.0.shared().view.owning()
+        self.0.shared().view.eligible_owners()
     }
 
     /// Waits for the first change after this call: of the members, their labels, the lock, or the instances of an
     /// extension's declared children. The end of the hub counts too.
     pub fn placement_changed(&self) -> impl Future<Output = ()> + Send + use<> {
-        let mut changes = self.0.shared().placement.subscribe();
+        let mut changes = self.0.shared().placement_changed.subscribe();
         async move { _ = changes.changed().await }
     }
 
@@ -230,7 +230,7 @@ impl Layer {
     pub async fn instance(&self, sequence: u64) -> Option<InstanceCheckup> {
         let (answer, instance) = tokio::sync::oneshot::channel();
         self.0.commands().send(Command::Instance { hub: self.0.id().clone(), sequence, answer }).await.ok()?;
-        crate::shared::answered(self.0.commands(), instance).await.ok()?
+        crate::shared::await_answer(self.0.commands(), instance).await.ok()?
     }
 
     /// The builder's options that should be equal on all nodes, and that nodes do not compare when they meet.
@@ -241,7 +241,7 @@ impl Layer {
         let or_unset = |value: Option<String>| value.unwrap_or_else(|| "unset".to_owned());
         let is_set = |is_set: bool| or_unset(is_set.then(|| "set".to_owned()));
         let mut options = BTreeMap::from([
-            ("kinds".to_owned(), shared.kinds.known()),
+            ("kinds".to_owned(), shared.kinds.format_known()),
             ("barrier_timeout".to_owned(), format!("{:?}", self.0.config().barrier_timeout)),
             ("startup_nodes".to_owned(), shared.startup_nodes.to_string()),
             ("HubBuilder::distribution".to_owned(), is_set(shared.distributor.is_some())),
@@ -299,7 +299,7 @@ impl Layer {
     /// the returned time.
     #[must_use]
     pub fn lease_end(&self) -> Option<Time> {
-        Some(self.0.shared().routes.until()).filter(|until| until.0 != u64::MAX)
+        Some(self.0.shared().routes.usable_until()).filter(|until| until.0 != u64::MAX)
     }
 
     /// The output of `future`, or `None` if it takes longer than `limit`.
@@ -321,15 +321,16 @@ impl Layer {
     /// When the code panics or takes too long.
     pub async fn guard<F: Future>(&self, limit: Duration, code: F) -> Result<F::Output, ChildError> {
         let mut code = pin!(Some(code));
-        let polled =
-            poll_fn(|cx| match caught(|| code.as_mut().as_pin_mut().map_or(Poll::Pending, |code| code.poll(cx))) {
+        let polled = poll_fn(|cx| {
+            match catch_panic(|| code.as_mut().as_pin_mut().map_or(Poll::Pending, |code| code.poll(cx))) {
                 Ok(polled) => polled.map(Ok),
                 Err(text) => Poll::Ready(Err(text)),
-            });
+            }
+        });
         let outcome = self.within(limit, polled).await;
-        match (outcome, caught(|| code.set(None))) {
+        match (outcome, catch_panic(|| code.set(None))) {
             (Some(Err(text)), _) | (_, Err(text)) => {
-                self.0.shared().node.stats.children_panicked.one();
+                self.0.shared().node.stats.children_panicked.increment();
                 Err(ChildError::new(text))
             }
             (Some(Ok(output)), _) => Ok(output),

@@ -10,7 +10,7 @@ use process_hub_core::driver::{ChildEvent, Trace};
 use process_hub_core::id::{ChildId, NodeId, Pid};
 use process_hub_core::request::Target;
 
-use crate::handle::resend::{OFFER, take_offer};
+use crate::handle::resend::{OFFER_SERVICE, handle_offer};
 use crate::layer::{Layer, Scope};
 use crate::shared::Report;
 use crate::{CallError, ChildError, CodecError, Responder, Runtime};
@@ -22,7 +22,7 @@ pub(crate) struct Services(RwLock<LiteMap<&'static str, Arc<Handler>>>);
 impl Default for Services {
     fn default() -> Self {
         let mut handlers = LiteMap::new_vec();
-        handlers.insert(OFFER, Arc::new(take_offer) as Arc<Handler>);
+        handlers.insert(OFFER_SERVICE, Arc::new(handle_offer) as Arc<Handler>);
         Self(RwLock::new(handlers))
     }
 }
@@ -53,8 +53,9 @@ impl Layer {
     pub(crate) fn service_called(&self, name: &ChildId, call: CallKey, payload: Bytes, trace: Option<Trace>) {
         let (layer, hub) = (self.clone(), self.hub().shared().clone());
         let handler = hub.services.0.read().unwrap_or_else(PoisonError::into_inner).get(name.as_str()).cloned();
-        let responder =
-            Responder::new(move |reply| hub.report(Pid::SERVICES, Report::Served(ChildEvent::Replied { call, reply })));
+        let responder = Responder::new(move |reply| {
+            hub.report(Pid::SERVICES, Report::ServiceReply(ChildEvent::Replied { call, reply }))
+        });
         match handler {
             Some(handler) => {
                 self.spawn(async move { Scope::forwarding(trace).run(|| handler(layer, payload, responder)) })

@@ -18,47 +18,44 @@ use crate::witness::{Question, Witness};
 /// Wraps each custom strategy of `config`, so that a panic in it yields a fallback result. The fallback depends on the
 /// strategy: the child gets no node (distribution), gets one copy (redundancy), or moves by cold swap (migration); the
 /// hub does not serve (partition); or a change is sent to no node (synchronization).
-pub(crate) fn contained(mut config: HubConfig, witness: Option<&Arc<dyn Witness>>) -> HubConfig {
+pub(crate) fn guard_strategies(mut config: HubConfig, witness: Option<&Arc<dyn Witness>>) -> HubConfig {
     if let Distribution::Custom(strategy) = config.distribution {
-        config.distribution = contained_distribution(strategy, witness);
+        config.distribution = guard_distribution(strategy, witness);
     }
     if let Redundancy::Custom(strategy) = config.redundancy {
         config.redundancy =
-            Redundancy::Custom(Contained::new(strategy, witness, |rule| (rule.name().to_owned(), rule.version())));
+            Redundancy::Custom(Guarded::new(strategy, witness, |rule| (rule.name().to_owned(), rule.version())));
     }
     if let Migration::Custom(strategy) = config.migration {
         config.migration =
-            Migration::Custom(Contained::new(strategy, witness, |rule| (rule.name().to_owned(), rule.version())));
+            Migration::Custom(Guarded::new(strategy, witness, |rule| (rule.name().to_owned(), rule.version())));
     }
     if let Partition::Custom(strategy) = config.partition {
         config.partition =
-            Partition::Custom(Contained::new(strategy, witness, |rule| (rule.name().to_owned(), rule.version())));
+            Partition::Custom(Guarded::new(strategy, witness, |rule| (rule.name().to_owned(), rule.version())));
     }
     if let Synchronization::Custom(strategy) = config.synchronization {
         config.synchronization =
-            Synchronization::Custom(Contained::new(strategy, witness, |rule| (rule.name().to_owned(), rule.version())));
+            Synchronization::Custom(Guarded::new(strategy, witness, |rule| (rule.name().to_owned(), rule.version())));
     }
     config
 }
 
-pub(crate) fn contained_distribution(
-    strategy: Arc<dyn Distribute>,
-    witness: Option<&Arc<dyn Witness>>,
-) -> Distribution {
-    Distribution::Custom(Contained::new(strategy, witness, |rule| (rule.name().to_owned(), rule.version())))
+pub(crate) fn guard_distribution(strategy: Arc<dyn Distribute>, witness: Option<&Arc<dyn Witness>>) -> Distribution {
+    Distribution::Custom(Guarded::new(strategy, witness, |rule| (rule.name().to_owned(), rule.version())))
 }
 
 /// The sync interval to use if the strategy's `sync_interval` panics.
-const USUAL_INTERVAL: Duration = Duration::from_secs(15);
+const FALLBACK_INTERVAL: Duration = Duration::from_secs(15);
 
-struct Contained<S: ?Sized> {
+struct Guarded<S: ?Sized> {
     strategy: Arc<S>,
     name: String,
     version: u32,
     witness: Option<Arc<dyn Witness>>,
 }
 
-impl<S: ?Sized> Contained<S> {
+impl<S: ?Sized> Guarded<S> {
     /// Wraps a strategy. Its name and version are read once, here, and cached.
     fn new(strategy: Arc<S>, witness: Option<&Arc<dyn Witness>>, known_by: impl Fn(&S) -> (String, u32)) -> Arc<Self> {
         let unnamed = Self { strategy, name: "without a name".to_owned(), version: 0, witness: witness.cloned() };
@@ -82,7 +79,12 @@ impl<S: ?Sized> Contained<S> {
     }
 
     /// Like `catch`, but shows the answer to the witness, together with the answer to a second call.
-    fn ask<T: Debug>(&self, mut question: Question<'_>, arguments: impl Hash, ask: impl Fn(&S) -> T) -> Option<T> {
+    fn call_witnessed<T: Debug>(
+        &self,
+        mut question: Question<'_>,
+        arguments: impl Hash,
+        ask: impl Fn(&S) -> T,
+    ) -> Option<T> {
         let Some(witness) = &self.witness else { return self.catch(&question, ask) };
         question.arguments = BuildHasherDefault::<DefaultHasher>::default().hash_one(arguments);
         let answer = || self.catch(&question, &ask).inspect(|answer| witness.strategy_answered(&question, answer));
@@ -90,7 +92,7 @@ impl<S: ?Sized> Contained<S> {
     }
 }
 
-impl Distribute for Contained<dyn Distribute> {
+impl Distribute for Guarded<dyn Distribute> {
     fn name(&self) -> &str {
         &self.name
     }
@@ -101,11 +103,12 @@ impl Distribute for Contained<dyn Distribute> {
 
     fn owners(&self, child: &ChildSpec, members: &[Candidate], copies: usize) -> Vec<NodeId> {
         let question = self.question("owners", Some(&child.id));
-        self.ask(question, (child, members, copies), |it| it.owners(child, members, copies)).unwrap_or_default()
+        self.call_witnessed(question, (child, members, copies), |it| it.owners(child, members, copies))
+            .unwrap_or_default()
     }
 }
 
-impl Replicate for Contained<dyn Replicate> {
+impl Replicate for Guarded<dyn Replicate> {
     fn name(&self) -> &str {
         &self.name
     }
@@ -115,19 +118,19 @@ impl Replicate for Contained<dyn Replicate> {
     }
 
     fn copies(&self, members: usize) -> usize {
-        self.ask(self.question("copies", None), members, |it| it.copies(members)).unwrap_or(1)
+        self.call_witnessed(self.question("copies", None), members, |it| it.copies(members)).unwrap_or(1)
     }
 
     fn model(&self) -> Model {
-        self.ask(self.question("model", None), (), Replicate::model).unwrap_or(Model::ActiveActive)
+        self.call_witnessed(self.question("model", None), (), Replicate::model).unwrap_or(Model::ActiveActive)
     }
 
     fn signal(&self) -> Signal {
-        self.ask(self.question("signal", None), (), Replicate::signal).unwrap_or(Signal::None)
+        self.call_witnessed(self.question("signal", None), (), Replicate::signal).unwrap_or(Signal::None)
     }
 }
 
-impl Migrate for Contained<dyn Migrate> {
+impl Migrate for Guarded<dyn Migrate> {
     fn name(&self) -> &str {
         &self.name
     }
@@ -137,11 +140,12 @@ impl Migrate for Contained<dyn Migrate> {
     }
 
     fn way(&self, child: &ChildSpec) -> Migration {
-        self.ask(self.question("way", Some(&child.id)), child, |it| it.way(child)).unwrap_or(Migration::cold_swap())
+        self.call_witnessed(self.question("way", Some(&child.id)), child, |it| it.way(child))
+            .unwrap_or(Migration::cold_swap())
     }
 }
 
-impl Tolerate for Contained<dyn Tolerate> {
+impl Tolerate for Guarded<dyn Tolerate> {
     fn name(&self) -> &str {
         &self.name
     }
@@ -151,11 +155,12 @@ impl Tolerate for Contained<dyn Tolerate> {
     }
 
     fn holds(&self, members: &[Member], lost: &[Member]) -> bool {
-        self.ask(self.question("holds", None), (members, lost), |it| it.holds(members, lost)).unwrap_or(false)
+        self.call_witnessed(self.question("holds", None), (members, lost), |it| it.holds(members, lost))
+            .unwrap_or(false)
     }
 }
 
-impl Synchronize for Contained<dyn Synchronize> {
+impl Synchronize for Guarded<dyn Synchronize> {
     fn name(&self) -> &str {
         &self.name
     }
@@ -165,12 +170,14 @@ impl Synchronize for Contained<dyn Synchronize> {
     }
 
     fn sync_interval(&self) -> Duration {
-        self.ask(self.question("sync_interval", None), (), Synchronize::sync_interval).unwrap_or(USUAL_INTERVAL)
+        self.call_witnessed(self.question("sync_interval", None), (), Synchronize::sync_interval)
+            .unwrap_or(FALLBACK_INTERVAL)
     }
 
     fn recipients(&self, teller: &Candidate, change: u64, open: &[Candidate]) -> Vec<NodeId> {
         let question = self.question("recipients", None);
-        self.ask(question, (teller, change, open), |it| it.recipients(teller, change, open)).unwrap_or_default()
+        self.call_witnessed(question, (teller, change, open), |it| it.recipients(teller, change, open))
+            .unwrap_or_default()
     }
 }
 
@@ -244,7 +251,7 @@ mod tests {
         config.migration = Migration::Custom(Arc::new(Broken));
         config.synchronization = Synchronization::Custom(Arc::new(Broken));
         config.partition = Partition::Custom(Arc::new(Broken));
-        let contained = contained(config.clone(), None);
+        let contained = guard_strategies(config.clone(), None);
         assert_eq!(contained, config);
         assert_eq!(contained.digest(), config.digest());
         assert_eq!(contained.redundancy.copies(3), 1);
@@ -258,6 +265,6 @@ mod tests {
         let Synchronization::Custom(strategy) = &contained.synchronization else { panic!("not a custom strategy") };
         let me = Candidate { node: NodeId::new("n1").unwrap(), weight: 1, labels: Labels::new() };
         assert_eq!(strategy.recipients(&me, 1, std::slice::from_ref(&me)), []);
-        assert_eq!(contained.synchronization.sync_interval(), USUAL_INTERVAL);
+        assert_eq!(contained.synchronization.sync_interval(), FALLBACK_INTERVAL);
     }
 }

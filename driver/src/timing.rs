@@ -46,7 +46,7 @@ impl Timing {
     }
 
     /// Records the duration of a call, from sending to the reply.
-    pub(crate) fn called(
+    pub(crate) fn record_call(
         &self,
         runtime: &AnyRuntime,
         began: Time,
@@ -57,19 +57,19 @@ impl Timing {
         self.calls.record(kind, began..runtime.now(), id, error);
     }
 
-    /// Like [`Timing::called`], for a successful direct call (one that went straight to a local child's mailbox).
+    /// Like [`Timing::record_call`], for a successful direct call (one that went straight to a local child's mailbox).
     /// `kind` is the index of the child's kind among the hub's kinds.
-    pub(crate) fn replied(&self, runtime: &AnyRuntime, began: Time, kind: u32, id: &ChildId) {
+    pub(crate) fn record_direct_call(&self, runtime: &AnyRuntime, began: Time, kind: u32, id: &ChildId) {
         self.calls.record_reply(kind, began..runtime.now(), id);
     }
 
     /// Records how long a child was paused during the handover of its state.
-    pub(crate) fn paused(&self, span: Duration) {
+    pub(crate) fn record_pause(&self, span: Duration) {
         self.pauses.record(span);
     }
 
     /// Records how long it took to finish all moves caused by a membership change or an operator.
-    pub(crate) fn moved(&self, span: Duration) {
+    pub(crate) fn record_moves(&self, span: Duration) {
         self.moves.record(span);
     }
 }
@@ -80,11 +80,11 @@ impl Timing {
         Self { vitals: Arc::default() }
     }
 
-    pub(crate) fn called(&self, _: &AnyRuntime, _: Time, _: &str, _: &ChildId, _: Option<&CallError>) {}
+    pub(crate) fn record_call(&self, _: &AnyRuntime, _: Time, _: &str, _: &ChildId, _: Option<&CallError>) {}
 
-    pub(crate) fn replied(&self, _: &AnyRuntime, _: Time, _: u32, _: &ChildId) {}
+    pub(crate) fn record_direct_call(&self, _: &AnyRuntime, _: Time, _: u32, _: &ChildId) {}
 
-    pub(crate) fn paused(&self, _: Duration) {}
+    pub(crate) fn record_pause(&self, _: Duration) {}
 
-    pub(crate) fn moved(&self, _: Duration) {}
+    pub(crate) fn record_moves(&self, _: Duration) {}
 }

@@ -181,9 +181,9 @@ async fn garbage_and_silent_connections_are_closed() {
     noisy.write_all(b"GET / HTTP/1.1\r\nHost: n1\r\n\r\n").await.unwrap();
     let mut lying = network.open("n1").unwrap();
     lying.write_all(&[0x7f, 0xff, 0xff, 0xff]).await.unwrap();
-    let mut heard = Vec::new();
+    let mut received = Vec::new();
     for stream in [&mut silent, &mut noisy, &mut lying] {
-        let cut = tokio::time::timeout(Duration::from_secs(3), stream.read_to_end(&mut heard)).await;
+        let cut = tokio::time::timeout(Duration::from_secs(3), stream.read_to_end(&mut received)).await;
         assert!(cut.is_ok(), "cut in time");
     }
     assert_eq!(nodes[0].0.stats().handshakes_failed, 3);

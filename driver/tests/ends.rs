@@ -193,13 +193,13 @@ async fn children_end_before_the_recorder_closes() {
 #[derive(Clone, Default)]
 struct OneHost(Network, Duration);
 
-struct Door(<Network as Transport>::Listener);
+struct OneHostListener(<Network as Transport>::Listener);
 
 fn host() -> Peer {
     Peer { addr: Addr::new("10.0.0.1:1"), ip: Some([10, 0, 0, 1].into()) }
 }
 
-impl Listener for Door {
+impl Listener for OneHostListener {
     type Incoming = <Network as Transport>::Incoming;
     async fn accept(&mut self) -> io::Result<(Self::Incoming, Peer)> {
         Ok((self.0.accept().await?.0, host()))
@@ -212,9 +212,9 @@ impl Listener for Door {
 impl Transport for OneHost {
     type Stream = <Network as Transport>::Stream;
     type Incoming = <Network as Transport>::Incoming;
-    type Listener = Door;
-    async fn listen(&self, addr: &Addr) -> io::Result<Door> {
-        self.0.listen(addr).await.map(Door)
+    type Listener = OneHostListener;
+    async fn listen(&self, addr: &Addr) -> io::Result<OneHostListener> {
+        self.0.listen(addr).await.map(OneHostListener)
     }
     async fn connect(&self, addr: &Addr) -> Result<Connection<Self::Stream>, ConnectError> {
         tokio::time::sleep(self.1).await;

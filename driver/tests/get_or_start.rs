@@ -122,7 +122,7 @@ async fn dropped_requests_do_not_undo_a_stop() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn errors_say_why_on_every_node() {
+async fn errors_name_their_cause_on_every_node() {
     for (_, hub) in cluster_of::<Slow>(&Network::default(), 2, config()).await {
         let failed = hub.get_or_start::<Slow>("bad", None).await.unwrap_err();
         assert_eq!(failed.to_string(), "child `bad` could not be started: never");

@@ -17,12 +17,12 @@ const SOON: Duration = Duration::from_secs(20);
 
 /// Records every number that it receives, in order.
 struct Ledger {
-    told: Vec<u64>,
-    mood: Mood,
+    numbers: Vec<u64>,
+    behaviour: Behaviour,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-enum Mood {
+enum Behaviour {
     Willing,
     /// Fails `prepare_handover`.
     Stubborn,
@@ -31,45 +31,45 @@ enum Mood {
 }
 
 #[derive(Serialize, Deserialize)]
-enum Tell {
+enum Order {
     Note(u64),
     Read,
 }
 
 impl Child for Ledger {
     const KIND: &'static str = "ledger";
-    type Args = Mood;
-    type Message = Tell;
+    type Args = Behaviour;
+    type Message = Order;
     type Reply = Vec<u64>;
 
-    async fn start(mood: Mood, _: &mut Context<Self>) -> Result<Self, ChildError> {
-        Ok(Ledger { told: Vec::new(), mood })
+    async fn start(behaviour: Behaviour, _: &mut Context<Self>) -> Result<Self, ChildError> {
+        Ok(Ledger { numbers: Vec::new(), behaviour })
     }
 
-    async fn handle(&mut self, message: Tell, ctx: &mut Context<Self>) -> Vec<u64> {
+    async fn handle(&mut self, message: Order, ctx: &mut Context<Self>) -> Vec<u64> {
         match message {
-            Tell::Note(n) => {
+            Order::Note(n) => {
                 // Take long enough that other messages queue behind this one.
                 ctx.sleep(Duration::from_millis(1)).await;
-                self.told.push(n);
+                self.numbers.push(n);
                 Vec::new()
             }
-            Tell::Read => self.told.clone(),
+            Order::Read => self.numbers.clone(),
         }
     }
 
     async fn prepare_handover(&mut self, _: &mut Context<Self>) -> Result<Option<State>, ChildError> {
-        match self.mood {
-            Mood::Stubborn => Err(ChildError::new("over my dead body")),
-            _ => State::of(&self.told).map(Some),
+        match self.behaviour {
+            Behaviour::Stubborn => Err(ChildError::new("over my dead body")),
+            _ => State::of(&self.numbers).map(Some),
         }
     }
 
     async fn accept_handover(&mut self, state: State, _: &mut Context<Self>) -> Result<(), ChildError> {
-        if self.mood == Mood::Proud {
+        if self.behaviour == Behaviour::Proud {
             return Err(ChildError::new("I start my own"));
         }
-        self.told = state.read()?;
+        self.numbers = state.read()?;
         Ok(())
     }
 }
@@ -90,8 +90,8 @@ async fn cluster(network: &Network, size: usize, migration: &Migration) -> Vec<(
     nodes
 }
 
-fn ledgers(count: usize, mood: Mood) -> Vec<ChildSpec> {
-    (0..count).map(|n| ChildSpec::of::<Ledger>(format!("c{n}"), mood).unwrap()).collect()
+fn ledgers(count: usize, behaviour: Behaviour) -> Vec<ChildSpec> {
+    (0..count).map(|n| ChildSpec::of::<Ledger>(format!("c{n}"), behaviour).unwrap()).collect()
 }
 
 fn here(hub: &Hub) -> usize {
@@ -99,35 +99,35 @@ fn here(hub: &Hub) -> usize {
 }
 
 async fn read(hub: &Hub, child: &ChildId) -> Vec<u64> {
-    hub.child(child).typed::<Ledger>().call(Tell::Read).await.unwrap()
+    hub.child(child).typed::<Ledger>().call(Order::Read).await.unwrap()
 }
 
 /// The numbers that callers have sent, and those that were acknowledged.
 #[derive(Default)]
-struct Book {
+struct CallLog {
     sent: BTreeMap<ChildId, BTreeSet<u64>>,
     acknowledged: BTreeMap<ChildId, BTreeSet<u64>>,
     refused: Vec<String>,
-    over: bool,
+    is_finished: bool,
 }
 
 /// Concurrent callers per child: enough that nearly every mailbox has queued messages when its child moves.
 const CALLERS: usize = 4;
 
-/// Sends numbers to one child until `Book::over` is set.
-async fn send_numbers(hub: Hub, child: ChildId, first: u64, book: Arc<Mutex<Book>>) {
+/// Sends numbers to one child until `CallLog::is_finished` is set.
+async fn send_numbers(hub: Hub, child: ChildId, first: u64, book: Arc<Mutex<CallLog>>) {
     for number in (first..).step_by(CALLERS) {
         let child = child.clone();
         {
             let mut book = book.lock().unwrap();
-            if book.over {
+            if book.is_finished {
                 return;
             }
             book.sent.entry(child.clone()).or_default().insert(number);
         }
-        let told = hub.child(&child).typed::<Ledger>().call(Tell::Note(number)).await;
+        let reply = hub.child(&child).typed::<Ledger>().call(Order::Note(number)).await;
         let mut book = book.lock().unwrap();
-        match told {
+        match reply {
             Ok(_) => drop(book.acknowledged.entry(child).or_default().insert(number)),
             Err(error) => book.refused.push(error.to_string()),
         }
@@ -138,13 +138,13 @@ async fn nothing_is_lost_or_done_twice(migration: Migration) {
     let network = Network::default();
     let nodes = cluster(&network, 3, &migration).await;
     let (first, second) = (nodes[0].1.clone(), &nodes[1].1);
-    first.start_children(ledgers(24, Mood::Willing)).await.unwrap();
-    let book = Arc::new(Mutex::new(Book::default()));
-    let tell = |n: usize| {
+    first.start_children(ledgers(24, Behaviour::Willing)).await.unwrap();
+    let book = Arc::new(Mutex::new(CallLog::default()));
+    let spawn_caller = |n: usize| {
         let child = id(&format!("c{}", n / CALLERS));
         tokio::spawn(send_numbers(first.clone(), child, (n % CALLERS) as u64, book.clone()))
     };
-    let callers: Vec<_> = (0..24 * CALLERS).map(tell).collect();
+    let callers: Vec<_> = (0..24 * CALLERS).map(spawn_caller).collect();
 
     // A node joins, a node is drained and undrained, a node leaves, and a child is migrated.
     let fourth = open(&node(&network, "n4", &["n1"]).await, &migration).await;
@@ -156,16 +156,16 @@ async fn nothing_is_lost_or_done_twice(migration: Migration) {
     let away = if first.child(&id("c3")).pid().unwrap().node.as_str() == "n1" { "n2" } else { "n1" };
     first.operator().migrate(&id("c3"), &NodeId::new(away).unwrap(), SOON).await.unwrap();
 
-    book.lock().unwrap().over = true;
+    book.lock().unwrap().is_finished = true;
     for caller in callers {
         caller.await.unwrap();
     }
     let book = std::mem::take(&mut *book.lock().unwrap());
     assert_eq!(book.refused, Vec::<String>::new(), "planned moves refuse no call");
     for (child, sent) in &book.sent {
-        let told = read(&first, child).await;
-        let once: BTreeSet<u64> = told.iter().copied().collect();
-        assert_eq!(once.len(), told.len(), "{child} handled a number twice: {told:?}");
+        let reply = read(&first, child).await;
+        let once: BTreeSet<u64> = reply.iter().copied().collect();
+        assert_eq!(once.len(), reply.len(), "{child} handled a number twice: {reply:?}");
         assert!(book.acknowledged[child].is_subset(&once), "{child} has forgotten something");
         assert!(once.is_subset(sent), "{child} has a number that was never sent");
     }
@@ -189,8 +189,8 @@ async fn children_stay_if_their_snapshot_fails() {
     let migration = Migration::hot_swap().with_handover();
     let nodes = cluster(&network, 1, &migration).await;
     let first = &nodes[0].1;
-    first.start_children(ledgers(8, Mood::Stubborn)).await.unwrap();
-    first.child(&id("c1")).typed::<Ledger>().call(Tell::Note(7)).await.unwrap();
+    first.start_children(ledgers(8, Behaviour::Stubborn)).await.unwrap();
+    first.child(&id("c1")).typed::<Ledger>().call(Order::Note(7)).await.unwrap();
     let second = open(&node(&network, "n2", &["n1"]).await, &migration).await;
     until("it is there", || first.members().len() == 2).await;
     tokio::time::sleep(Duration::from_secs(30)).await;
@@ -204,8 +204,8 @@ async fn a_child_whose_successor_refuses_stays_and_serves() {
     let migration = Migration::hot_swap().with_handover();
     let nodes = cluster(&network, 2, &migration).await;
     let first = &nodes[0].1;
-    first.start_children(ledgers(1, Mood::Proud)).await.unwrap();
-    first.child(&id("c0")).typed::<Ledger>().call(Tell::Note(7)).await.unwrap();
+    first.start_children(ledgers(1, Behaviour::Proud)).await.unwrap();
+    first.child(&id("c0")).typed::<Ledger>().call(Order::Note(7)).await.unwrap();
     let before = first.child(&id("c0")).pid().unwrap();
     let away = if before.node.as_str() == "n1" { "n2" } else { "n1" };
     let refused = first.operator().migrate(&id("c0"), &NodeId::new(away).unwrap(), Duration::from_secs(3)).await;
@@ -218,17 +218,17 @@ async fn a_child_whose_successor_refuses_stays_and_serves() {
 async fn failed_handovers_are_explained_and_logged_with_back_off() {
     log::listen();
     let refused = "its successor refused the state: I start my own";
-    for (migration, mood, why, loggers) in [
-        (Migration::hot_swap(), Mood::Proud, refused, 2),
-        (Migration::cold_swap(), Mood::Proud, refused, 2),
-        (Migration::hot_swap(), Mood::Stubborn, "it gave no state: over my dead body", 1),
+    for (migration, behaviour, why, loggers) in [
+        (Migration::hot_swap(), Behaviour::Proud, refused, 2),
+        (Migration::cold_swap(), Behaviour::Proud, refused, 2),
+        (Migration::hot_swap(), Behaviour::Stubborn, "it gave no state: over my dead body", 1),
     ] {
         let is_hot = migration == Migration::hot_swap();
         let nodes = cluster(&Network::default(), 2, &migration.with_handover()).await;
         let (first, second) = (&nodes[0].1, &nodes[1].1);
         second.operator().set_weight(0).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
-        first.start_children(ledgers(3, mood)).await.unwrap();
+        first.start_children(ledgers(3, behaviour)).await.unwrap();
         second.operator().set_weight(1).await.unwrap();
         first.operator().set_weight(0).await.unwrap();
         tokio::time::sleep(Duration::from_secs(2)).await;
@@ -257,9 +257,9 @@ async fn drained_children_keep_their_state() {
     let migration = Migration::hot_swap().with_handover();
     let nodes = cluster(&network, 2, &migration).await;
     let first = &nodes[0].1;
-    first.start_children(ledgers(40, Mood::Willing)).await.unwrap();
+    first.start_children(ledgers(40, Behaviour::Willing)).await.unwrap();
     for n in 0..40 {
-        first.child(&id(&format!("c{n}"))).typed::<Ledger>().call(Tell::Note(n)).await.unwrap();
+        first.child(&id(&format!("c{n}"))).typed::<Ledger>().call(Order::Note(n)).await.unwrap();
     }
     let plan = first.operator().plan(Change::Leave(NodeId::new("n2").unwrap())).await.unwrap();
     assert!(plan.total > 5, "{}", plan.total);
@@ -276,7 +276,7 @@ async fn drains_work_while_rebalancing_is_paused() {
     let migration = Migration::hot_swap().with_handover();
     let nodes = cluster(&network, 2, &migration).await;
     let (first, second) = (&nodes[0].1, &nodes[1].1);
-    first.start_children(ledgers(20, Mood::Willing)).await.unwrap();
+    first.start_children(ledgers(20, Behaviour::Willing)).await.unwrap();
     first.operator().pause().await.unwrap();
     assert!(here(second) > 2);
     assert_eq!(second.operator().drain(SOON).await, Ok(0));

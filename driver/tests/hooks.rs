@@ -249,15 +249,15 @@ async fn users_dispatch_their_own_events_and_the_hubs() {
 #[tokio::test(start_paused = true)]
 async fn restart_hooks_run_on_every_node() {
     let nodes = cluster(&Network::default(), 3).await;
-    let told: Vec<Notes> = nodes.iter().map(|_| Notes::default()).collect();
-    for ((_, hub), notes) in nodes.iter().zip(&told) {
+    let logs: Vec<Notes> = nodes.iter().map(|_| Notes::default()).collect();
+    for ((_, hub), notes) in nodes.iter().zip(&logs) {
         hub.hooks().register(HookKind::ChildPidUpdated, [notes.handler("h")]).await.unwrap();
     }
     let hub = &nodes[0].1;
     let pid = hub.start_child(counter("c")).await.unwrap().unwrap();
     hub.child(&id("c")).typed::<Counter>().call(Ask::Panic).await.unwrap_err();
     until("it is back", || hub.child(&id("c")).pid().is_some_and(|new| new != pid)).await;
-    until("all handlers have run", || told.iter().all(|notes| notes.all() == ["h child_pid_updated"])).await;
+    until("all handlers have run", || logs.iter().all(|notes| notes.all() == ["h child_pid_updated"])).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -296,14 +296,14 @@ proptest! {
 /// Regression: a panic while dropping a cancelled or refused handler ended the node's driver.
 #[tokio::test(start_paused = true)]
 async fn handler_drop_panics_are_contained() {
-    struct Touchy;
-    impl Drop for Touchy {
+    struct PanicsOnDrop;
+    impl Drop for PanicsOnDrop {
         fn drop(&mut self) {
             panic!("not here");
         }
     }
     let handler = |id: &str| {
-        let touchy = Touchy;
+        let touchy = PanicsOnDrop;
         HookHandler::new(id, move |_, _| {
             let _held = &touchy;
             std::future::ready(())

@@ -29,16 +29,16 @@ mod moody {
     pub(super) static MAY: AtomicBool = AtomicBool::new(true);
 
     #[derive(Debug)]
-    pub(super) struct Moody;
+    pub(super) struct Flaky;
 
-    impl Child for Moody {
+    impl Child for Flaky {
         const KIND: &'static str = "moody";
         type Args = ();
         type Message = ();
         type Reply = ();
 
         async fn start((): (), _: &mut Context<Self>) -> Result<Self, ChildError> {
-            if MAY.load(Ordering::Relaxed) { Ok(Moody) } else { Err(ChildError::new("not in the mood")) }
+            if MAY.load(Ordering::Relaxed) { Ok(Flaky) } else { Err(ChildError::new("not in the mood")) }
         }
 
         async fn handle(&mut self, (): (), _: &mut Context<Self>) {
@@ -57,13 +57,13 @@ async fn restart_failures_and_recovery_are_logged() {
     let mut hubs = Vec::new();
     for name in ["n1", "n2"] {
         let node = node(&network, name, &["n1", "n2"]).await;
-        hubs.push(node.hub(config()).child::<moody::Moody>().start().await.unwrap());
+        hubs.push(node.hub(config()).child::<moody::Flaky>().start().await.unwrap());
     }
     until("both are there", || hubs.iter().all(|hub| hub.members().len() == 2)).await;
-    let started = hubs[0].start_child(ChildSpec::of::<moody::Moody>("m", ()).unwrap()).await;
+    let started = hubs[0].start_child(ChildSpec::of::<moody::Flaky>("m", ()).unwrap()).await;
     let at = started.unwrap().unwrap().node;
     moody::MAY.store(false, Relaxed);
-    hubs[0].child(&id("m")).typed::<moody::Moody>().cast(()).await.unwrap();
+    hubs[0].child(&id("m")).typed::<moody::Flaky>().cast(()).await.unwrap();
     until("it is gone", || hubs.iter().all(|hub| hub.child(&id("m")).pid().is_none())).await;
     tokio::time::sleep(Duration::from_secs(60)).await;
     let lines = log::about("cannot be started");

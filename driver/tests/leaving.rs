@@ -19,9 +19,9 @@ async fn start(hub: &Hub, count: usize) {
 }
 
 /// A custom migration strategy. A node that lacks its code cannot switch to it.
-struct Own;
+struct CustomMigration;
 
-impl Migrate for Own {
+impl Migrate for CustomMigration {
     fn name(&self) -> &str {
         "own"
     }
@@ -32,8 +32,8 @@ impl Migrate for Own {
 }
 
 /// Two nodes that cannot agree on the settings.
-async fn apart() -> ((NodeHandle, Hub), (NodeHandle, Hub)) {
-    two(HubConfig { migration: Migration::Custom(Arc::new(Own)), ..config() }, config()).await
+async fn incompatible_pair() -> ((NodeHandle, Hub), (NodeHandle, Hub)) {
+    two(HubConfig { migration: Migration::Custom(Arc::new(CustomMigration)), ..config() }, config()).await
 }
 
 /// Starts a node with the configuration `one` and 50 children, and then a second node with the configuration `other`,
@@ -63,8 +63,8 @@ async fn pending_settings_apply_once_other_nodes_leave() {
     let ((n1, first), (n2, second)) = two(config(), HubConfig { migration: Migration::hot_swap(), ..config() }).await;
     let wish = vec![("migration".into(), "cold".into(), "hot".into())];
     assert_eq!(first.operator().settings().waiting, [(n2.member().node.clone(), wish)].into());
-    let said = log::about("settings wait (migration from cold to hot), because other settings are wished by n1");
-    assert!(said.len() == 1 && said[0].starts_with("WARN"), "{said:?}");
+    let lines = log::about("settings wait (migration from cold to hot), because other settings are wished by n1");
+    assert!(lines.len() == 1 && lines[0].starts_with("WARN"), "{lines:?}");
 
     assert_eq!(n1.try_leave(SOON).await, Ok(0));
     until("it is effective", || second.operator().settings().effective == second.config().shared_fields()).await;
@@ -78,7 +78,7 @@ async fn pending_settings_apply_once_other_nodes_leave() {
 #[tokio::test(start_paused = true)]
 async fn incompatible_nodes_report_their_differences() {
     log::listen();
-    let ((n1, first), (n2, second)) = apart().await;
+    let ((n1, first), (n2, second)) = incompatible_pair().await;
     for (hub, other, ours, theirs) in [(&first, &n2, "custom own v1", "cold"), (&second, &n1, "cold", "custom own v1")]
     {
         let [mismatch] = &*hub.operator().mismatches() else { panic!("{:?}", hub.operator().mismatches()) };
@@ -87,10 +87,13 @@ async fn incompatible_nodes_report_their_differences() {
     }
     let why = first.operator().explain(&id("c1")).await.unwrap().obstacles;
     assert!(matches!(&why[..], [Obstacle::OtherSettings { node, .. }] if *node == n2.member().node), "{why:?}");
-    let said = log::about("do not share this hub");
+    let warnings = log::about("do not share this hub");
     for words in ["migration is cold here and custom own v1 there", "migration is custom own v1 here and cold there"] {
-        let lines = said.iter().filter(|line| line.contains(words));
-        assert!(lines.clone().all(|line| line.starts_with("ERROR")) && (1..=2).contains(&lines.count()), "{said:?}");
+        let lines = warnings.iter().filter(|line| line.contains(words));
+        assert!(
+            lines.clone().all(|line| line.starts_with("ERROR")) && (1..=2).contains(&lines.count()),
+            "{warnings:?}"
+        );
     }
     n2.shutdown().await;
     until("it is over", || first.operator().mismatches().is_empty()).await;
@@ -99,7 +102,7 @@ async fn incompatible_nodes_report_their_differences() {
 
 #[tokio::test(start_paused = true)]
 async fn try_leave_protects_the_last_copies() {
-    let ((n1, first), (n2, second)) = apart().await;
+    let ((n1, first), (n2, second)) = incompatible_pair().await;
     let Err(LeaveError::LastCopies(last)) = n1.try_leave(SOON).await else { panic!("it has left") };
     assert_eq!((last.len(), last[0].children), (1, 50));
     assert!(matches!(&last[0].others[..], [(node, NotTaking::OtherSettings(_))] if *node == n2.member().node));
@@ -111,7 +114,7 @@ async fn try_leave_protects_the_last_copies() {
 
 #[tokio::test(start_paused = true)]
 async fn leaving_a_hub_counts_ended_children() {
-    let ((_n1, first), _n2) = apart().await;
+    let ((_n1, first), _n2) = incompatible_pair().await;
     assert_eq!(first.leave(SOON).await, Ok(50));
 }
 
@@ -149,8 +152,8 @@ async fn all_nodes_can_leave_at_once() {
     let alone = cluster(&network, 1).await;
     start(&alone[0].1, 7).await;
     assert_eq!(alone[0].0.try_leave(SOON).await, Ok(0));
-    let said = log::about("have ended with this node");
-    assert!(matches!(&said[..], [line] if line.contains("children=7")), "{said:?}");
+    let lines = log::about("have ended with this node");
+    assert!(matches!(&lines[..], [line] if line.contains("children=7")), "{lines:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -169,8 +172,8 @@ async fn the_last_node_warns_however_it_ends() {
             _ => {}
         }
         node.shutdown().await;
-        let said = log::about("have ended with this node");
+        let lines = log::about("have ended with this node");
         let warns = |line: &String| line.starts_with("WARN") && line.contains("children=7");
-        assert!(matches!(&said[..], [line] if warns(line)), "{how}: {said:?}");
+        assert!(matches!(&lines[..], [line] if warns(line)), "{how}: {lines:?}");
     }
 }

@@ -72,8 +72,8 @@ impl Child for Meter {
         Ok(Meter)
     }
 
-    async fn handle(&mut self, told: String, _: &mut Context<Self>) -> usize {
-        told.len()
+    async fn handle(&mut self, text: String, _: &mut Context<Self>) -> usize {
+        text.len()
     }
 }
 

@@ -190,8 +190,8 @@ async fn is_refused(node: &NodeHandle, addr: &str) {
     assert!(matches!(&failure, Some(NodeFailure::NameTaken { addr: at, .. }) if at.as_str() == addr), "{failure:?}");
 }
 
-/// Of two processes with the same node name, the later one ends, even if its boot (incarnation number) is higher. The
-/// first process is not disturbed.
+/// Of two processes with the same node name, the later one ends, even if its boot is higher. The first process is not
+/// disturbed.
 #[tokio::test(start_paused = true)]
 #[ignore = "long"]
 async fn peers_refuse_a_duplicate_node_name() {

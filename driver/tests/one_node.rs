@@ -76,8 +76,8 @@ async fn panics_fail_the_call_and_restart() {
     let node = node(&Network::default(), "n1", &[]).await;
     let hub = hub(&node).await;
     let pid = hub.start_child(ChildSpec::of::<Counter>("c", 5).unwrap()).await.unwrap().unwrap();
-    let told = hub.child(&id("c")).typed::<Counter>().call(Ask::Panic).await;
-    let Err(CallError::Refused(request::CallError::Failed(_, why))) = told else { panic!("{told:?}") };
+    let result = hub.child(&id("c")).typed::<Counter>().call(Ask::Panic).await;
+    let Err(CallError::Refused(request::CallError::Failed(_, why))) = result else { panic!("{result:?}") };
     assert_eq!(why, "panicked: asked to");
     until("it is back", || hub.child(&id("c")).pid().is_some_and(|new| new != pid)).await;
     assert_eq!(hub.child(&id("c")).typed::<Counter>().call(Ask::Get).await.unwrap().0, 5);

@@ -49,9 +49,9 @@ async fn load_is_reported_once_per_push_interval() {
         hub.joined().await.unwrap();
         let mut events = hub.events();
         tokio::time::sleep(Duration::from_secs(30)).await;
-        let told = hooks(&mut events);
-        let told = told.iter().filter(|event| matches!(event, HookEvent::ScoreboardUpdated { .. })).count();
-        assert!((least..=most).contains(&told), "{told} in 30 s, at one in {seconds} s");
+        let reported = hooks(&mut events);
+        let reported = reported.iter().filter(|event| matches!(event, HookEvent::ScoreboardUpdated { .. })).count();
+        assert!((least..=most).contains(&reported), "{reported} in 30 s, at one in {seconds} s");
     }
 }
 
@@ -130,7 +130,7 @@ impl Child for Player {
 }
 
 /// Starts two copies of a child. Returns each copy's role and its `role_changed` calls, the active copy first.
-async fn told(model: Model, signal: Signal) -> Vec<(Role, Vec<Role>)> {
+async fn role_notifications(model: Model, signal: Signal) -> Vec<(Role, Vec<Role>)> {
     let network = Network::default();
     let mut nodes = Vec::new();
     for number in 1..=2 {
@@ -143,11 +143,11 @@ async fn told(model: Model, signal: Signal) -> Vec<(Role, Vec<Role>)> {
     let hub = &nodes[0].1;
     hub.start_child(ChildSpec::of::<Player>("p", ()).unwrap()).await.unwrap().unwrap();
     tokio::time::sleep(Duration::from_secs(2)).await;
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     for pid in hub.child(&id("p")).pids() {
-        told.push(hub.child(&id("p")).typed::<Player>().with_pid(pid.clone()).call(()).await.unwrap());
+        reported.push(hub.child(&id("p")).typed::<Player>().with_pid(pid.clone()).call(()).await.unwrap());
     }
-    told
+    reported
 }
 
 #[tokio::test(start_paused = true)]
@@ -158,7 +158,7 @@ async fn role_notifications_follow_the_signal() {
         [(Signal::None, vec![]), (Signal::Passive, vec![]), (Signal::Active, vec![Active]), (Signal::All, vec![Active])]
     {
         let each = (Active, expected);
-        assert_eq!(told(Model::ActiveActive, signal).await, [each.clone(), each], "{signal:?}");
+        assert_eq!(role_notifications(Model::ActiveActive, signal).await, [each.clone(), each], "{signal:?}");
     }
     // Under active-passive, both copies start as passive. One is then promoted, and is notified of its promotion
     // whichever `Signal` is configured.
@@ -169,7 +169,7 @@ async fn role_notifications_follow_the_signal() {
         (Signal::All, vec![Passive]),
     ] {
         let expected = [(Active, vec![Active]), (Passive, first)];
-        assert_eq!(told(Model::ActivePassive, signal).await, expected, "{signal:?}");
+        assert_eq!(role_notifications(Model::ActivePassive, signal).await, expected, "{signal:?}");
     }
 }
 
@@ -206,7 +206,7 @@ async fn cluster_size_counts_only_hub_members() {
 // ---- synchronization
 
 /// How many frames a node sends in ten idle seconds.
-async fn chatter(synchronization: Synchronization, size: usize) -> u64 {
+async fn idle_frames(synchronization: Synchronization, size: usize) -> u64 {
     let network = Network::default();
     let nodes = cluster_with(&network, size, HubConfig { synchronization, ..config() }).await;
     nodes[0].1.start_children(counters(20)).await.unwrap();
@@ -222,7 +222,7 @@ async fn members_compare_once_a_sync_interval() {
     let gossip = |sync_interval| Synchronization::Gossip { sync_interval, recipients: 3 };
     let (hour, moment) = (Duration::from_secs(3_600), Duration::from_millis(100));
     for (rarely, often) in [(pubsub(hour), pubsub(moment)), (gossip(hour), gossip(moment))] {
-        let (rarely, often) = (chatter(rarely, 2).await, chatter(often, 2).await);
+        let (rarely, often) = (idle_frames(rarely, 2).await, idle_frames(often, 2).await);
         assert!(often >= rarely + 100, "{often} frames against {rarely}");
     }
 }
@@ -231,7 +231,7 @@ async fn members_compare_once_a_sync_interval() {
 #[ignore = "long"]
 async fn gossip_traffic_grows_with_recipients() {
     let gossip = |recipients| Synchronization::Gossip { sync_interval: Duration::from_millis(100), recipients };
-    let (one, four) = (chatter(gossip(1), 5).await, chatter(gossip(4), 5).await);
+    let (one, four) = (idle_frames(gossip(1), 5).await, idle_frames(gossip(4), 5).await);
     assert!(four > one + 200, "{four} frames against {one}");
 }
 
@@ -239,7 +239,7 @@ async fn gossip_traffic_grows_with_recipients() {
 
 /// How many milliseconds each callback of a `Mover` takes. On `n1`, `start` and `accept_handover` take no time.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-struct Takes {
+struct CallbackTimes {
     start: u64,
     prepare: u64,
     accept: u64,
@@ -247,7 +247,7 @@ struct Takes {
 
 struct Mover {
     count: i64,
-    takes: Takes,
+    takes: CallbackTimes,
 }
 
 /// Sleeps for `millis` milliseconds, except on `n1`, where it does not wait.
@@ -257,11 +257,11 @@ fn take_time(ctx: &Context<Mover>, millis: u64) -> impl Future<Output = ()> + Se
 
 impl Child for Mover {
     const KIND: &'static str = "mover";
-    type Args = Takes;
+    type Args = CallbackTimes;
     type Message = i64;
     type Reply = i64;
 
-    async fn start(takes: Takes, ctx: &mut Context<Self>) -> Result<Self, ChildError> {
+    async fn start(takes: CallbackTimes, ctx: &mut Context<Self>) -> Result<Self, ChildError> {
         take_time(ctx, takes.start).await;
         Ok(Mover { count: 0, takes })
     }
@@ -285,7 +285,7 @@ impl Child for Mover {
 
 /// Migrates a child that has counted to 7 from `n1` to `n2`. Returns its node and its count ten seconds later, and the
 /// reasons, without repeats, why its moves were deferred or failed.
-async fn moved(migration: Migration, takes: Takes) -> (String, i64, Vec<String>) {
+async fn moved(migration: Migration, takes: CallbackTimes) -> (String, i64, Vec<String>) {
     let network = Network::default();
     let mut nodes: Vec<(NodeHandle, Hub)> = Vec::new();
     for number in 1..=2 {
@@ -320,7 +320,7 @@ async fn moved(migration: Migration, takes: Takes) -> (String, i64, Vec<String>)
 /// Finds a child id that the hub places on `node`.
 async fn owned_by(hub: &Hub, node: &str) -> ChildId {
     let probes: Vec<ChildSpec> =
-        (0..40).map(|n| ChildSpec::of::<Mover>(format!("p{n}"), Takes::default()).unwrap()).collect();
+        (0..40).map(|n| ChildSpec::of::<Mover>(format!("p{n}"), CallbackTimes::default()).unwrap()).collect();
     hub.start_children(probes).await.unwrap();
     let child =
         (0..40).map(|n| id(&format!("p{n}"))).find(|child| hub.child(child).pid().unwrap().node.as_str() == node);
@@ -332,7 +332,7 @@ const S: Duration = Duration::from_secs(1);
 
 #[tokio::test(start_paused = true)]
 async fn state_query_timeout_limits_snapshots() {
-    let takes = Takes { prepare: 2_000, ..Takes::default() };
+    let takes = CallbackTimes { prepare: 2_000, ..CallbackTimes::default() };
     for handover in [
         |state_query_timeout| Migration::ColdSwap { handover: true, state_ttl: 30 * S, state_query_timeout },
         |state_query_timeout| Migration::HotSwap {
@@ -351,7 +351,7 @@ async fn state_query_timeout_limits_snapshots() {
 #[tokio::test(start_paused = true)]
 async fn state_ttl_limits_kept_states() {
     let cold = |state_ttl| Migration::ColdSwap { handover: true, state_ttl, state_query_timeout: 5 * S };
-    let takes = Takes { start: 3_000, ..Takes::default() };
+    let takes = CallbackTimes { start: 3_000, ..CallbackTimes::default() };
     let late = vec!["its state was not taken over in time".to_owned()];
     assert_eq!(moved(cold(S), takes).await, ("n2".to_owned(), 0, late), "the child restarts without its state");
     assert_eq!(moved(cold(5 * S), takes).await, ("n2".to_owned(), 7, vec![]));
@@ -365,7 +365,7 @@ async fn child_migration_timeout_limits_hot_moves() {
         child_migration_timeout,
         retention: 5 * S,
     };
-    let takes = Takes { accept: 2_000, ..Takes::default() };
+    let takes = CallbackTimes { accept: 2_000, ..CallbackTimes::default() };
     let late = vec!["its successor was not ready in time".to_owned()];
     assert_eq!(moved(hot(S), takes).await, ("n1".to_owned(), 7, late));
     assert_eq!(moved(hot(3 * S), takes).await, ("n2".to_owned(), 7, vec![]));

@@ -16,7 +16,7 @@ struct Room {
 }
 
 #[derive(Serialize, Deserialize)]
-enum Say {
+enum Order {
     Post,
     /// Waits this many milliseconds without handling other messages, and then ends the instance.
     Close(u64),
@@ -25,16 +25,16 @@ enum Say {
 impl Child for Room {
     const KIND: &'static str = "room";
     type Args = u64;
-    type Message = Say;
+    type Message = Order;
     type Reply = u32;
 
     async fn start(stop_takes: u64, _: &mut Context<Self>) -> Result<Self, ChildError> {
         Ok(Room { count: 0, stop_takes })
     }
 
-    async fn handle(&mut self, message: Say, ctx: &mut Context<Self>) -> u32 {
+    async fn handle(&mut self, message: Order, ctx: &mut Context<Self>) -> u32 {
         self.count += 1;
-        if let Say::Close(after) = message {
+        if let Order::Close(after) = message {
             ctx.sleep(Duration::from_millis(after)).await;
             ctx.stop();
         }
@@ -65,8 +65,8 @@ async fn get_or_start_after_the_last_reply_starts_the_child_again() {
             let name = format!("r{stop_takes}");
             for _ in 0..3 {
                 let child = room(hub, &name, Restart::Transient, stop_takes).await;
-                assert_eq!(child.call(Say::Post).await, Ok(1));
-                assert_eq!(child.call(Say::Close(0)).await, Ok(2));
+                assert_eq!(child.call(Order::Post).await, Ok(1));
+                assert_eq!(child.call(Order::Close(0)).await, Ok(2));
             }
             sleep(Duration::from_secs(1)).await;
         }
@@ -77,9 +77,9 @@ async fn get_or_start_after_the_last_reply_starts_the_child_again() {
 async fn no_node_gets_an_instance_in_its_stop_callback() {
     let nodes = three().await;
     for (_, other) in &nodes {
-        room(&nodes[0].1, "r", Restart::Transient, 500).await.cast(Say::Close(0)).await.unwrap();
+        room(&nodes[0].1, "r", Restart::Transient, 500).await.cast(Order::Close(0)).await.unwrap();
         sleep(Duration::from_millis(50)).await;
-        assert_eq!(room(other, "r", Restart::Transient, 500).await.call(Say::Post).await, Ok(1));
+        assert_eq!(room(other, "r", Restart::Transient, 500).await.call(Order::Post).await, Ok(1));
         sleep(Duration::from_millis(50)).await;
     }
 }
@@ -89,7 +89,7 @@ async fn calls_behind_the_end_fail_as_not_handled() {
     for (_, hub) in &three().await {
         let child = room(hub, "r", Restart::Transient, 0).await;
         let (last, first, second) =
-            tokio::join!(child.call(Say::Close(100)), child.call(Say::Post), child.call(Say::Post));
+            tokio::join!(child.call(Order::Close(100)), child.call(Order::Post), child.call(Order::Post));
         assert_eq!(last, Ok(1));
         for behind in [first, second] {
             assert_eq!(behind, Err(CallRefusal::NotFound(id("r")).into()));
@@ -104,9 +104,9 @@ async fn messages_behind_the_end_go_to_the_next_instance() {
     for (number, (_, hub)) in three().await.iter().enumerate() {
         for name in (0..4).map(|count| format!("r{number}-{count}")) {
             let child = room(hub, &name, Restart::Permanent, 0).await;
-            child.cast(Say::Close(100)).await.unwrap();
-            child.cast(Say::Post).await.unwrap();
-            assert_eq!(child.call(Say::Post).await, Ok(2));
+            child.cast(Order::Close(100)).await.unwrap();
+            child.cast(Order::Post).await.unwrap();
+            assert_eq!(child.call(Order::Post).await, Ok(2));
         }
     }
 }

@@ -23,12 +23,12 @@ use crate::support::{Ask, Counter, Network, TestRuntime, hub, id, node, options,
 
 /// A sink that stores its pieces in memory, and rejects them while `full` is set.
 #[derive(Clone, Default)]
-struct Kept {
+struct MemorySink {
     pieces: Arc<Mutex<Vec<Piece>>>,
     full: Arc<AtomicBool>,
 }
 
-impl RecordSink for Kept {
+impl RecordSink for MemorySink {
     fn put(&self, piece: Piece) -> Result<(), Piece> {
         if self.full.load(Ordering::Acquire) {
             return Err(piece);
@@ -38,7 +38,7 @@ impl RecordSink for Kept {
     }
 }
 
-impl Kept {
+impl MemorySink {
     fn options(&self, name: &str, join: &[&str]) -> NodeOptions {
         let mut options = options(name, join);
         options.record = Some(Sink::new(self.clone()));
@@ -81,7 +81,7 @@ fn replay(bytes: &[u8]) -> Result<(Replayed, Option<RecordError>), ReplayError> 
 }
 
 /// Runs starts, calls, stops and a leave on three nodes, of which the first is recorded.
-async fn run_workload(kept: &Kept) -> Vec<driver::NodeHandle> {
+async fn run_workload(kept: &MemorySink) -> Vec<driver::NodeHandle> {
     let network = Network::default();
     let recorded = driver::start(kept.options("n1", &[]), TestRuntime::current(), network.clone()).await.unwrap();
     let mut nodes = vec![recorded];
@@ -106,7 +106,7 @@ async fn run_workload(kept: &Kept) -> Vec<driver::NodeHandle> {
 
 #[tokio::test(start_paused = true)]
 async fn replays_reproduce_every_effect() {
-    let kept = Kept::default();
+    let kept = MemorySink::default();
     let nodes = run_workload(&kept).await;
     nodes[0].leave(Duration::from_secs(5)).await.unwrap();
     until("the node has ended", || !nodes[0].is_alive()).await;
@@ -119,7 +119,7 @@ async fn replays_reproduce_every_effect() {
 
 #[tokio::test(start_paused = true)]
 async fn replays_end_at_a_full_sinks_gap() {
-    let kept = Kept::default();
+    let kept = MemorySink::default();
     let nodes = run_workload(&kept).await;
     let before = replay(&kept.file()).unwrap().0;
     kept.full.store(true, Ordering::Release);
@@ -137,7 +137,7 @@ async fn replays_end_at_a_full_sinks_gap() {
 
 #[tokio::test(start_paused = true)]
 async fn altered_records_are_detected() {
-    let kept = Kept::default();
+    let kept = MemorySink::default();
     run_workload(&kept).await;
     let good = kept.file();
     let (whole, _) = replay(&good).unwrap();
@@ -146,8 +146,8 @@ async fn altered_records_are_detected() {
     let at = wrong.len() / 2;
     wrong[at] ^= 1;
     let (progress, error) = replay(&wrong).unwrap();
-    let Some(RecordError::Damaged { at: block, what }) = error else { panic!("{error:?}") };
-    assert_eq!(what, "its checksum does not match");
+    let Some(RecordError::Damaged { at: block, what: damage }) = error else { panic!("{error:?}") };
+    assert_eq!(damage, "its checksum does not match");
     assert!(block < at && progress.steps < whole.steps, "steps before the damage are replayed");
 
     let torn = &good[..good.len() - 3];
@@ -173,7 +173,7 @@ async fn altered_records_are_detected() {
 
 #[tokio::test(start_paused = true)]
 async fn oversized_requests_leave_the_record_intact() {
-    let kept = Kept::default();
+    let kept = MemorySink::default();
     let nodes = run_workload(&kept).await;
     let hub = nodes[0].hubs().remove(0);
     let huge = ChildSpec::new(id("huge"), "counter".parse().unwrap(), vec![7; 2 << 20]);
@@ -200,7 +200,7 @@ impl driver::core::strategy::Distribute for FirstOfAll {
 
 #[tokio::test(start_paused = true)]
 async fn custom_strategies_leave_a_record_gap() {
-    let kept = Kept::default();
+    let kept = MemorySink::default();
     let node = driver::start(kept.options("n1", &[]), TestRuntime::current(), Network::default()).await.unwrap();
     let mut config = HubConfig::new(HubId::new("own").unwrap());
     config.distribution = driver::core::config::Distribution::Custom(Arc::new(FirstOfAll));
@@ -272,8 +272,8 @@ fn invalid_record_files_give_clear_errors() {
     assert_eq!(Segment::open(b"{\"format\": 1, \"a\": 2}").unwrap_err(), RecordError::Mark);
     let mut newer = good.clone();
     newer[8] = 2;
-    let said = Segment::open(&newer).unwrap_err().to_string();
-    assert!(said.contains("format 2.3, this program reads 1.3"), "{said}");
+    let message = Segment::open(&newer).unwrap_err().to_string();
+    assert!(message.contains("format 2.3, this program reads 1.3"), "{message}");
     for cut in 0..good.len() {
         match Segment::open(&good[..cut]) {
             Err(RecordError::Torn { .. }) => {}

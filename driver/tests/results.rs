@@ -125,14 +125,14 @@ async fn results_are_read_by_their_accessors() {
 
     let stopped = hub.stop_children([id("b"), id("nobody"), id("a")]).await.unwrap();
     assert_eq!((stopped.status(), ids(stopped.cids())), (Status::Error, vec!["b", "a"]));
-    let nobody = Failure { id: id("nobody"), node: None, reason: ChildFailure::NotFound };
-    assert_eq!(stopped.errors(), std::slice::from_ref(&nobody));
+    let missing = Failure { id: id("nobody"), node: None, reason: ChildFailure::NotFound };
+    assert_eq!(stopped.errors(), std::slice::from_ref(&missing));
     let (first, hosts) = stopped.first().unwrap();
     let mut hosts = hosts.clone();
     hosts.sort();
     assert_eq!((first, &hosts), (&id("b"), &vec![n1(), NodeId::new("n2").unwrap()]));
     assert_eq!(stopped.nodes().count(), 4);
-    assert_eq!(stopped.clone().format(), Err((vec![nobody], stopped.stopped)));
+    assert_eq!(stopped.clone().format(), Err((vec![missing], stopped.stopped)));
     hub.start_child(ChildSpec::of::<Counter>("d", 1).unwrap()).await.unwrap().unwrap();
     let stopped = hub.stop_children([id("d")]).await.unwrap();
     assert_eq!(stopped.clone().format(), Ok(stopped.stopped));
@@ -166,9 +166,9 @@ async fn lookups_list_every_copy() {
         let local = hub.children().local().running();
         assert_eq!(*local, if own.is_empty() { vec![] } else { vec![(id("a"), own)] });
 
-        let nobody = id("nobody");
+        let missing = id("nobody");
         assert_eq!(
-            (hub.child(&nobody).pids(), hub.child(&nobody).pid(), hub.child(&nobody).lookup()),
+            (hub.child(&missing).pids(), hub.child(&missing).pid(), hub.child(&missing).lookup()),
             (vec![], None, None)
         );
         assert_eq!((hub.children().tagged("nobody").running().len(), hub.children().lookups().len()), (0, 1));

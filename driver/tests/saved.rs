@@ -193,12 +193,12 @@ async fn disk_hangs_and_recoveries_are_logged_once() {
     for (n, hang) in hangs.into_iter().enumerate() {
         hang(&mut disk.0.lock().unwrap(), true);
         hub.start_children(counters(n..n + 1)).await.unwrap();
-        let mut told = Vec::new();
+        let mut logged = Vec::new();
         for seconds in [8, 4, 60] {
             tokio::time::sleep(Duration::from_secs(seconds)).await;
-            told.push(log::about("hub=demo").iter().filter(|line| line.starts_with("ERROR")).count());
+            logged.push(log::about("hub=demo").iter().filter(|line| line.starts_with("ERROR")).count());
         }
-        assert_eq!(told, [0, 1, 0]);
+        assert_eq!(logged, [0, 1, 0]);
         hang(&mut disk.0.lock().unwrap(), false);
         tokio::time::sleep(Duration::from_secs(3)).await;
         assert_eq!(log::about("is saved again").len(), 1);

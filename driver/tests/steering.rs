@@ -55,8 +55,8 @@ async fn children_are_migrated_and_explained() {
 
     let same = first.operator().migrate(&child, &away, SOON).await;
     assert_eq!(same, Err(steering::SteerError::SameNode { id: child, node: away }.into()));
-    let nobody = first.operator().migrate(&id("nobody"), &name("n2"), SOON).await;
-    assert_eq!(nobody, Err(steering::SteerError::NotFound(id("nobody")).into()));
+    let missing = first.operator().migrate(&id("nobody"), &name("n2"), SOON).await;
+    assert_eq!(missing, Err(steering::SteerError::NotFound(id("nobody")).into()));
     let nowhere = first.operator().migrate(&id("c1"), &name("n9"), SOON).await;
     assert_eq!(nowhere, Err(steering::SteerError::NotAMember(name("n9")).into()));
     assert_eq!(first.operator().explain(&id("nobody")).await, Err(steering::SteerError::NotFound(id("nobody")).into()));
@@ -220,8 +220,8 @@ async fn a_hub_is_left_while_its_node_stays() {
     assert_eq!(again, Err(request::LeaveHubError::UnknownHub(config().id).into()));
     let unknown = second.start_children(counters(1)).await;
     assert_eq!(unknown, Err(request::StartError::UnknownHub(config().id).into()));
-    let anew = nodes[1].0.hub(config()).child::<Counter>().start().await.unwrap_err();
-    assert!(anew.to_string().contains("restart the node"), "{anew}");
+    let reopened = nodes[1].0.hub(config()).child::<Counter>().start().await.unwrap_err();
+    assert!(reopened.to_string().contains("restart the node"), "{reopened}");
     // A node that joins later does not wait for the node that has left the hub: it gets its share of the children.
     let fourth = hub(&node(&network, "n4", &["n1"]).await).await;
     until("the fourth has its share", || here(&fourth) > 5 && all(&fourth) == 60).await;

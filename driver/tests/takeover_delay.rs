@@ -25,7 +25,7 @@ struct Cluster {
     config: HubConfig,
     nodes: Vec<(NodeHandle, Hub)>,
     /// The counters that ran on `n3`.
-    theirs: Vec<ChildId>,
+    children_of_n3: Vec<ChildId>,
 }
 
 impl Cluster {
@@ -42,7 +42,7 @@ impl Cluster {
         assert_eq!(nodes[0].1.start_children(counters).await.unwrap().errors, []);
         let theirs = local(&nodes[2].1);
         assert!(!theirs.is_empty());
-        Self { network, config, nodes, theirs }
+        Self { network, config, nodes, children_of_n3: theirs }
     }
 
     fn hub(&self) -> &Hub {
@@ -56,7 +56,7 @@ impl Cluster {
     }
 
     fn running(&self) -> usize {
-        self.theirs.iter().filter(|id| self.hub().child(id).pid().is_some()).count()
+        self.children_of_n3.iter().filter(|id| self.hub().child(id).pid().is_some()).count()
     }
 
     fn started_on_survivors(&self) -> u64 {
@@ -85,7 +85,7 @@ async fn children_wait_for_their_lost_node() {
         sleep(Duration::from_secs(away)).await;
         let (_node, back) = member(&cluster.network, "n3", &cluster.config).await;
         sleep(DELAY + Duration::from_secs(5)).await;
-        assert_eq!(local(&back), cluster.theirs, "{settings:?}, {away} s");
+        assert_eq!(local(&back), cluster.children_of_n3, "{settings:?}, {away} s");
         assert_eq!(cluster.started_on_survivors(), before, "{settings:?}, {away} s");
     }
 }
@@ -101,11 +101,11 @@ async fn only_delayed_kinds_wait_for_takeover() {
     assert_eq!(cluster.running(), 0);
     let mut obstacles = BTreeSet::new();
     for (_, hub) in &cluster.nodes[..2] {
-        obstacles.extend(hub.operator().explain(&cluster.theirs[0]).await.unwrap().obstacles);
+        obstacles.extend(hub.operator().explain(&cluster.children_of_n3[0]).await.unwrap().obstacles);
     }
     assert!(obstacles.contains(&Obstacle::AwaitsNode("n3".parse().unwrap())), "{obstacles:?}");
     sleep(Duration::from_secs(4)).await;
-    assert_eq!(cluster.running(), cluster.theirs.len());
+    assert_eq!(cluster.running(), cluster.children_of_n3.len());
 }
 
 #[tokio::test(start_paused = true)]
@@ -113,12 +113,12 @@ async fn takeover_delays_survive_losses_and_stops() {
     let cluster = Cluster::new(&[]).await;
     let lost = cluster.lose_n3().await;
     sleep(Duration::from_secs(6)).await;
-    cluster.hub().stop_child(cluster.theirs[0].clone()).await.unwrap().unwrap();
+    cluster.hub().stop_child(cluster.children_of_n3[0].clone()).await.unwrap().unwrap();
     cluster.nodes[1].0.shutdown().await;
     sleep_until(lost + DELAY - Duration::from_secs(1)).await;
     assert_eq!(cluster.running(), 0);
     sleep(Duration::from_secs(2)).await;
-    assert_eq!(cluster.running(), cluster.theirs.len() - 1);
+    assert_eq!(cluster.running(), cluster.children_of_n3.len() - 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -129,7 +129,7 @@ async fn takeover_delays_end_when_the_node_returns() {
     assert_eq!(cluster.running(), 0);
     let _back = member(&cluster.network, "n3", &cluster.config).await;
     sleep(Duration::from_secs(6)).await;
-    assert_eq!(cluster.running(), cluster.theirs.len());
+    assert_eq!(cluster.running(), cluster.children_of_n3.len());
 }
 
 #[tokio::test(start_paused = true)]
@@ -137,5 +137,5 @@ async fn nothing_waits_for_a_node_that_has_left() {
     let cluster = Cluster::new(&[]).await;
     assert_eq!(cluster.nodes[2].0.leave(Duration::from_secs(5)).await, Ok(0));
     sleep(Duration::from_secs(1)).await;
-    assert_eq!(cluster.running(), cluster.theirs.len());
+    assert_eq!(cluster.running(), cluster.children_of_n3.len());
 }

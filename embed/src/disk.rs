@@ -20,7 +20,7 @@ use crate::files::Writer;
 use crate::{EmbedError, Files};
 
 /// The shortest pause between two saves of the declared children.
-const EVERY: Duration = Duration::from_secs(1);
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before a failed write of the state is repeated. Votes for a quorum wait for that write.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
@@ -36,19 +36,19 @@ pub struct Disk {
     cluster: String,
     hub: HubId,
     /// The content of the files, until `start_up`.
-    found: Option<(Option<SavedState>, Vec<SavedPart>)>,
+    loaded: Option<(Option<SavedState>, Vec<SavedPart>)>,
     /// The unanswered or failed requests of `start_up`. A save would overwrite the children that they restore.
     restoring: BTreeSet<RequestId>,
     state: Writer,
     confirmed: Option<u64>,
     children: Writer,
     /// The digest of the children in the latest save, and whether they have changed since.
-    print: Option<u64>,
+    saved_digest: Option<u64>,
     has_changed: bool,
     /// The save that is being encoded, one part in each turn.
     saving: Option<(Saving, Vec<u8>)>,
     saves: u64,
-    next_save: Time,
+    next_save_at: Time,
     has_left: bool,
 }
 
@@ -93,16 +93,16 @@ impl Disk {
         Ok(Self {
             cluster: cluster.into(),
             hub: hub.clone(),
-            found: Some((state, parts.unwrap_or_default())),
+            loaded: Some((state, parts.unwrap_or_default())),
             restoring: BTreeSet::new(),
             state: Writer::new(state_name, RETRY_DELAY),
             confirmed: None,
-            children: Writer::new(children_name, EVERY),
-            print: None,
+            children: Writer::new(children_name, SAVE_INTERVAL),
+            saved_digest: None,
             has_changed: false,
             saving: None,
             saves: 0,
-            next_save: Time::ZERO,
+            next_save_at: Time::ZERO,
             has_left: false,
         })
     }
@@ -115,7 +115,7 @@ impl Disk {
         options: HubOptions,
         mut next_id: impl FnMut() -> RequestId,
     ) -> Vec<Input> {
-        let Some((state, parts)) = self.found.take() else { return Vec::new() };
+        let Some((state, parts)) = self.loaded.take() else { return Vec::new() };
         let mut inputs = Vec::from([Input::Disk { hub: self.hub.clone(), last: state.map(Box::new) }]);
         let restores = parts.into_iter().map(|part| Request::Restore { hub: self.hub.clone(), part: part.into() });
         for request in [Request::OpenHub(config.into(), options)].into_iter().chain(restores) {
@@ -157,7 +157,7 @@ impl Disk {
     /// Begins the writes that are due, and takes the outcomes of earlier ones.
     pub fn poll(&mut self, now: Time, node: &Node, files: &mut dyn Files) {
         self.confirmed = self.state.poll(now, files).or(self.confirmed);
-        match node.hub(&self.hub).filter(|_| self.found.is_none() && self.restoring.is_empty()) {
+        match node.hub(&self.hub).filter(|_| self.loaded.is_none() && self.restoring.is_empty()) {
             None => (self.saving, self.has_changed) = (None, false),
             Some(hub) => {
                 if let Err(error) = self.save(now, hub) {
@@ -171,11 +171,11 @@ impl Disk {
     /// Encodes the next part of a save, if one is due.
     fn save(&mut self, now: Time, hub: &Hub) -> Result<(), EncodeError> {
         let print = Some(hub.saved_print());
-        self.has_changed = self.print != print;
+        self.has_changed = self.saved_digest != print;
         let (mut saving, mut content) = match self.saving.take() {
             Some(unfinished) => unfinished,
             None if self.has_changed && self.save_at() <= now => {
-                (self.print, self.has_changed) = (print, false);
+                (self.saved_digest, self.has_changed) = (print, false);
                 (hub.begin_saving(), files::begin_children(&self.cluster)?)
             }
             None => return Ok(()),
@@ -183,7 +183,7 @@ impl Disk {
         let Some(part) = hub.save_part(&mut saving) else { return Ok(()) };
         files::write_part(&part, &mut content)?;
         if part.is_last() {
-            (self.saves, self.next_save) = (self.saves + 1, now + EVERY);
+            (self.saves, self.next_save_at) = (self.saves + 1, now + SAVE_INTERVAL);
             self.children.set(self.saves, content);
         } else {
             self.saving = Some((saving, content));
@@ -192,7 +192,7 @@ impl Disk {
     }
 
     fn save_at(&self) -> Time {
-        if self.has_left || self.saving.is_some() { Time::ZERO } else { self.next_save }
+        if self.has_left || self.saving.is_some() { Time::ZERO } else { self.next_save_at }
     }
 
     /// The next input for the node.

@@ -18,9 +18,9 @@ use process_hub_core::{ExitReason, Hub, Node, NotReady, Time};
 use crate::{Children, Disk, EmbedError, Files, Instance, Instances, Setup, SocketEvent, Sockets};
 
 /// The most ticks in each half of a pump. The node asks for one tick after another while it works off a backlog.
-const TICKS: usize = 2;
+const MAX_TICKS: usize = 2;
 /// How long a node that has left waits for its last writes.
-const LAST_WRITES: Duration = Duration::from_secs(5);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One node in one hub, whose children have the type `C`. Nothing happens between two calls of [`pump`](Self::pump).
 pub struct Embedded<C> {
@@ -151,7 +151,7 @@ impl<C> Embedded<C> {
 
     /// Passes all waiting inputs to the node, and then the ticks that are due.
     fn advance(&mut self, now: Time, children: &mut impl Children<Child = C>, rest: &mut Vec<Effect>) {
-        let mut ticks = (0..TICKS).map(|_| Input::Tick);
+        let mut ticks = (0..MAX_TICKS).map(|_| Input::Tick);
         let is_due = |node: &Node| node.next_timeout().is_some_and(|due| due <= now);
         while let Some(input) = self.next_input().or_else(|| ticks.next().filter(|_| is_due(&self.node))) {
             let Self { node, links, instances, disk, effects, left_at, .. } = self;
@@ -240,7 +240,7 @@ impl<C> Embedded<C> {
     #[must_use]
     pub fn has_left(&self) -> bool {
         let is_done = || self.links.is_flushed() && self.is_saved();
-        self.left_at.is_some_and(|at| is_done() || at + LAST_WRITES <= self.now())
+        self.left_at.is_some_and(|at| is_done() || at + FLUSH_TIMEOUT <= self.now())
     }
 
     /// Whether the disk has all changes up to the last pump. Always true without a disk.

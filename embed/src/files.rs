@@ -11,8 +11,8 @@ use process_hub_core::Time;
 use crate::BoxError;
 
 /// How often a write in progress is checked, and how long it may take before an error is logged.
-const POLL: Duration = Duration::from_millis(5);
-const HANG: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const HANG_THRESHOLD: Duration = Duration::from_secs(10);
 
 /// The files of one node. No other node may use them.
 pub trait Files {
@@ -51,7 +51,7 @@ pub(crate) struct Writer {
     name: String,
     retry_delay: Duration,
     /// The newest content with its number, until it is written.
-    wanted: Option<(u64, Bytes)>,
+    pending: Option<(u64, Bytes)>,
     /// The number of the write in progress, and when that write is logged as hung.
     writing: Option<(u64, Option<Time>)>,
     due: Time,
@@ -60,27 +60,27 @@ pub(crate) struct Writer {
 
 impl Writer {
     pub(crate) fn new(name: String, retry_delay: Duration) -> Self {
-        Self { name, retry_delay, wanted: None, writing: None, due: Time::ZERO, failures: 0 }
+        Self { name, retry_delay, pending: None, writing: None, due: Time::ZERO, failures: 0 }
     }
 
     pub(crate) fn set(&mut self, number: u64, content: Vec<u8>) {
-        self.wanted = Some((number, content.into()));
+        self.pending = Some((number, content.into()));
     }
 
     /// When to call `poll`; `None` if the file has its newest content.
     pub(crate) fn due(&self) -> Option<Time> {
-        self.wanted.as_ref().map(|_| self.due)
+        self.pending.as_ref().map(|_| self.due)
     }
 
     /// Advances the writes. Returns the number of a content that has just become durable.
     pub(crate) fn poll(&mut self, now: Time, files: &mut dyn Files) -> Option<u64> {
         let written = self.finish(now, files);
-        if let Some((number, content)) = self.wanted.as_ref().filter(|_| self.writing.is_none() && self.due <= now) {
+        if let Some((number, content)) = self.pending.as_ref().filter(|_| self.writing.is_none() && self.due <= now) {
             files.replace(&self.name, content.clone());
-            self.writing = Some((*number, Some(now + HANG)));
+            self.writing = Some((*number, Some(now + HANG_THRESHOLD)));
         }
         if self.writing.is_some() {
-            self.due = now + POLL;
+            self.due = now + POLL_INTERVAL;
         }
         written
     }
@@ -109,7 +109,7 @@ impl Writer {
             tracing::info!(file, "the file is saved again");
         }
         (self.due, self.failures) = (now, 0);
-        self.wanted.take_if(|(newest, _)| *newest == number);
+        self.pending.take_if(|(newest, _)| *newest == number);
         Some(number)
     }
 }

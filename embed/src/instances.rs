@@ -45,13 +45,13 @@ struct Running<C> {
     serves: bool,
     mailbox: VecDeque<QueuedMessage>,
     /// Whether the instance is in `ready` or `busy`.
-    has_turn: bool,
+    is_scheduled: bool,
     /// How often the idle timer has fired since the last message.
-    quiet: u8,
+    idle_checks: u8,
 }
 
 /// How often an idle timer fires within the idle time. So handling a message needs no clock.
-const LOOKS: u8 = 4;
+const CHECKS_PER_IDLE_TIME: u8 = 4;
 
 /// The timers of the instances that have an idle time.
 #[derive(Debug, Default)]
@@ -106,13 +106,13 @@ impl<C> Instances<C> {
                 let running = self.all.get_mut(&key)?;
                 (running.instance.token, running.serves) = (token, true);
                 children.serve(&mut running.child, &running.instance);
-                self.give_turn(key);
+                self.schedule(key);
             }
             Effect::SetRole { hub, sequence, role, token, .. } => {
                 let running = self.all.get_mut(&(hub, sequence))?;
                 (running.instance.role, running.instance.token) = (role, token);
                 // A passive copy has seen none of the child's messages.
-                running.quiet = 0;
+                running.idle_checks = 0;
                 if running.serves {
                     children.serve(&mut running.child, &running.instance);
                 }
@@ -167,20 +167,20 @@ impl<C> Instances<C> {
             && let Some(key) = self.ready.pop_front()
         {
             let Some(running) = self.all.get_mut(&key) else { continue };
-            invariant!(running.has_turn, "{} has a turn that it has not asked for", running.instance.pid);
+            invariant!(running.is_scheduled, "{} has a turn that it has not asked for", running.instance.pid);
             if running.serves && !running.mailbox.is_empty() && children.is_busy(&running.child) {
                 self.busy.push(key);
                 continue;
             }
-            running.has_turn = false;
+            running.is_scheduled = false;
             let Some(message) = running.mailbox.pop_front_if(|_| running.serves) else { continue };
             handled += 1;
-            running.quiet = 0;
+            running.idle_checks = 0;
             let reply = children.handle(&mut running.child, &message.payload).map(Into::into).map_err(text);
             if let Some(call) = message.call {
                 self.report(key.clone(), ChildEvent::Replied { call, reply });
             }
-            self.give_turn(key);
+            self.schedule(key);
         }
     }
 
@@ -191,8 +191,8 @@ impl<C> Instances<C> {
             let Some(key) = self.idle.fire(now) else { break };
             let Some(running) = self.all.get_mut(&key) else { continue };
             let is_quiet = running.serves && running.mailbox.is_empty() && !children.is_busy(&running.child);
-            running.quiet = if is_quiet { running.quiet.saturating_add(1) } else { 0 };
-            if running.quiet > LOOKS {
+            running.idle_checks = if is_quiet { running.idle_checks.saturating_add(1) } else { 0 };
+            if running.idle_checks > CHECKS_PER_IDLE_TIME {
                 self.report(key, ChildEvent::Idle);
             }
         }
@@ -244,20 +244,26 @@ impl<C> Instances<C> {
             children.serve(&mut child, &instance);
         }
         if let Some(timeout) = children.idle_timeout(&child) {
-            self.idle.set(now, &key, (timeout / LOOKS.into()).max(Duration::from_millis(1)));
+            self.idle.set(now, &key, (timeout / CHECKS_PER_IDLE_TIME.into()).max(Duration::from_millis(1)));
         }
-        let running =
-            Running { instance, child, serves: !standby, mailbox: VecDeque::new(), has_turn: false, quiet: 0 };
+        let running = Running {
+            instance,
+            child,
+            serves: !standby,
+            mailbox: VecDeque::new(),
+            is_scheduled: false,
+            idle_checks: 0,
+        };
         let replaced = self.all.insert(key.clone(), running);
         invariant!(replaced.is_none(), "instance {} is started twice", key.1);
         self.report(key, ChildEvent::Started);
     }
 
     fn deliver(&mut self, children: &mut impl Children<Child = C>, key: Key, message: QueuedMessage) {
-        let Some(running) = self.all.get_mut(&key) else { return self.deliver_to_none(key, message) };
+        let Some(running) = self.all.get_mut(&key) else { return self.return_undeliverable(key, message) };
         if running.mailbox.len() < children.mailbox_capacity(&running.child).unwrap_or(self.capacity) {
             running.mailbox.push_back(message);
-            return self.give_turn(key);
+            return self.schedule(key);
         }
         let Some(call) = message.call else {
             self.dropped_casts += 1;
@@ -271,7 +277,7 @@ impl<C> Instances<C> {
     }
 
     /// Returns a message for a node's service, or for an instance whose exit the node has yet to learn of.
-    fn deliver_to_none(&mut self, (hub, sequence): Key, message: QueuedMessage) {
+    fn return_undeliverable(&mut self, (hub, sequence): Key, message: QueuedMessage) {
         let is_its_exit = |input: &Input| match input {
             Input::Child { hub: of, sequence: its, event: ChildEvent::Exited { .. } } => (of, *its) == (&hub, sequence),
             _ => false,
@@ -284,10 +290,10 @@ impl<C> Instances<C> {
         }
     }
 
-    fn give_turn(&mut self, key: Key) {
-        let waits = |running: &&mut Running<C>| running.serves && !running.has_turn && !running.mailbox.is_empty();
+    fn schedule(&mut self, key: Key) {
+        let waits = |running: &&mut Running<C>| running.serves && !running.is_scheduled && !running.mailbox.is_empty();
         if let Some(running) = self.all.get_mut(&key).filter(waits) {
-            running.has_turn = true;
+            running.is_scheduled = true;
             self.ready.push_back(key);
         }
     }

@@ -21,7 +21,7 @@ pub(crate) fn run(bytes: &[u8]) {
             Role::Secret if resolve(&text, role, &|_| None).is_ok() => LITERAL,
             _ => "",
         };
-        assert_eq!((escaped.text, escaped.is_doubtful), (format!("{prefix}{text}"), false));
+        assert_eq!((escaped.text, escaped.has_suspect_placeholder), (format!("{prefix}{text}"), false));
         if text.starts_with(LITERAL) {
             continue;
         }

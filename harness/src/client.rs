@@ -15,15 +15,15 @@ use serde::Serialize;
 
 use crate::cluster::{Cluster, TIMEOUT};
 use crate::failure::{Promise, Violation};
-use crate::faults::Drawn;
-use crate::log::{Event, spell};
+use crate::faults::DrawnEvent;
+use crate::log::{Event, format_value};
 use crate::platform::name;
-use crate::world::{World, lock, stream};
+use crate::world::{World, lock, rng_stream};
 
 /// How long the first attempt of a call may take. The timeout doubles with each further attempt, up to the hub's
 /// default call timeout.
-const FIRST_ATTEMPT: Duration = Duration::from_millis(250);
-const LONGEST_ATTEMPT: Duration = Duration::from_secs(5);
+const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(250);
+const MAX_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 const TIMED_OUT: &str = "the call times out";
 
 impl Cluster {
@@ -33,17 +33,20 @@ impl Cluster {
     /// Each operation gets a number that is unique in the run. Shrinking leaves operations out, so base your assertions
     /// on the results, not on `count`.
     pub async fn workload<T>(&self, count: u64, operation: impl AsyncFn(u64) -> T) -> Vec<T> {
-        let first = lock(&self.world.log).operations;
-        lock(&self.world.log).operations += count;
-        let mut rng = stream(self.world.seed, &format!("workload {first}"));
+        let first = lock(&self.world.log).operation_count;
+        lock(&self.world.log).operation_count += count;
+        let mut rng = rng_stream(self.world.seed, &format!("workload {first}"));
         let mut times: Vec<_> = (0..count).map(|_| self.plan.operation_time(&mut rng)).collect();
         times.sort();
         // If the time window for operations has already opened, shift it so that it opens now.
-        let origin = self.began().max(self.world.now().saturating_sub(self.plan.window.start));
-        let kept = (first..).zip(times).filter(|(number, _)| self.plan.keeps(Drawn::Operation(*number)));
+        let origin = self.began_at().max(self.world.now().saturating_sub(self.plan.window.start));
+        let kept = (first..).zip(times).filter(|(number, _)| self.plan.keeps(DrawnEvent::Operation(*number)));
         let operation = &operation;
-        overlap(&self.world, kept.map(|(number, at)| (origin + at, async move { operation(number).await })).collect())
-            .await
+        run_staggered(
+            &self.world,
+            kept.map(|(number, at)| (origin + at, async move { operation(number).await })).collect(),
+        )
+        .await
     }
 
     /// Picks a random item. The choice depends only on the seed and `key`, so shrinking does not change it.
@@ -52,7 +55,7 @@ impl Cluster {
     /// When there are no items.
     pub fn pick<T: Clone>(&self, key: impl Debug, items: &[T]) -> T {
         assert!(!items.is_empty(), "cannot pick from an empty list: give at least one item");
-        items[stream(self.world.seed, &format!("pick {key:?}")).random_range(0..items.len())].clone()
+        items[rng_stream(self.world.seed, &format!("pick {key:?}")).random_range(0..items.len())].clone()
     }
 
     /// Calls a child as a client would: through a random node, and again through the next one until a reply arrives.
@@ -83,7 +86,7 @@ impl Cluster {
 
     /// The hub on a machine that lists this child, or else the first that has its kind.
     fn hub_of<C: Child>(&self, index: usize, id: &ChildId) -> Option<Hub> {
-        let hubs = self.latest(index).hubs;
+        let hubs = self.latest_incarnation(index).hubs;
         let suitable = hubs.iter().filter(|hub| hub.kinds().any(|kind| kind.as_str() == C::KIND));
         suitable.min_by_key(|hub| hub.child(id).lookup().is_none()).cloned()
     }
@@ -116,10 +119,10 @@ impl Cluster {
         F: Future<Output = Result<T, CallError>>,
     {
         let child = id.as_str();
-        lock(&self.world.log).called.insert(id.clone());
-        let mut via = stream(self.world.seed, &format!("call {child} {text}")).random_range(0..self.size());
+        lock(&self.world.log).called_children.insert(id.clone());
+        let mut via = rng_stream(self.world.seed, &format!("call {child} {text}")).random_range(0..self.size());
         via += (self.plan.timing % self.size() as u64) as usize;
-        let (mut timeout, mut deadline, mut tried) = (FIRST_ATTEMPT, self.world.now() + TIMEOUT, Vec::new());
+        let (mut timeout, mut deadline, mut tried) = (FIRST_ATTEMPT_TIMEOUT, self.world.now() + TIMEOUT, Vec::new());
         loop {
             let mut order = (1..=self.size()).map(|step| (via + step) % self.size());
             via = order.find(|index| self.machines[*index].running().is_some()).unwrap_or(via);
@@ -155,7 +158,7 @@ impl Cluster {
             .await;
             let timed_out = outcome.is_none();
             let problem = match outcome {
-                Some(Ok(_)) if self.replies.is_closed() => "the reply is lost".to_owned(),
+                Some(Ok(_)) if self.reply_gate.is_closed() => "the reply is lost".to_owned(),
                 Some(Ok(reply)) => {
                     let when =
                         if first { String::new() } else { format!(" after attempts through {}", tried.join(", ")) };
@@ -179,7 +182,7 @@ impl Cluster {
             if !timed_out {
                 expired.await;
             }
-            timeout = (timeout * 2).min(LONGEST_ATTEMPT);
+            timeout = (timeout * 2).min(MAX_ATTEMPT_TIMEOUT);
         }
     }
 
@@ -203,7 +206,7 @@ impl Cluster {
             None => return,
         };
         let place = Some(std::panic::Location::caller().to_string());
-        lock(&self.world.log).violate(Violation { promise, text: text.clone(), place });
+        lock(&self.world.log).record_violation(Violation { promise, text: text.clone(), place });
         panic!("{text}");
     }
 }
@@ -213,12 +216,13 @@ async fn send<C: Child>(child: ChildRef<C>, message: C::Message) -> Result<C::Re
 }
 
 pub(crate) fn text_of<T: Serialize>(value: &T) -> String {
-    serde_json::to_value(value).map_or_else(|_| format!("a `{}`", std::any::type_name::<T>()), |value| spell(&value))
+    serde_json::to_value(value)
+        .map_or_else(|_| format!("a `{}`", std::any::type_name::<T>()), |value| format_value(&value))
 }
 
 /// Starts each future at its time and returns all outputs. The times must ascend. The futures are always polled in the
 /// same order, because the order of their wake-ups can depend on a hash map.
-pub(crate) async fn overlap<F: Future>(world: &World, futures: Vec<(Duration, F)>) -> Vec<F::Output> {
+pub(crate) async fn run_staggered<F: Future>(world: &World, futures: Vec<(Duration, F)>) -> Vec<F::Output> {
     let mut waiting = futures
         .into_iter()
         .enumerate()

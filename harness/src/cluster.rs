@@ -12,8 +12,8 @@ use crate::database::Database;
 use crate::failure::Promise;
 use crate::faults::Plan;
 use crate::gate::{Cause, Gate};
-use crate::history::Act;
-use crate::hosts::Outsider;
+use crate::history::ClusterFault;
+use crate::hosts::HostMachine;
 use crate::log::Event;
 use crate::machine::{Machine, Running, Software, one_hub};
 use crate::platform::{Platform, name};
@@ -22,7 +22,7 @@ use crate::world::{World, lock};
 /// How long a test may wait for a reply or a condition before it fails, in simulated time.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 /// How long [`Cluster::until_async`] waits: twice the longest pause between retries of a message or an activity.
-const LONGEST_SAGA: Duration = Duration::from_secs(600);
+const UNTIL_ASYNC_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A running cluster. Machine `i` runs the node `n{i+1}`.
 ///
@@ -31,13 +31,13 @@ const LONGEST_SAGA: Duration = Duration::from_secs(600);
 pub struct Cluster {
     pub(crate) world: Arc<World>,
     pub(crate) machines: Vec<Arc<Machine>>,
-    pub(crate) hosts: Vec<Outsider>,
+    pub(crate) hosts: Vec<HostMachine>,
     pub(crate) plan: Plan,
     /// When the scenario began. The times of the planned faults and operations count from here.
-    pub(crate) began: OnceLock<Duration>,
+    pub(crate) began_at: OnceLock<Duration>,
     pub(crate) injecting: AtomicBool,
     /// While this gate is closed, replies do not reach callers.
-    pub(crate) replies: Gate,
+    pub(crate) reply_gate: Gate,
 }
 
 // `Cluster` is unwind-safe because all of its mutable state is behind locks.
@@ -62,22 +62,22 @@ impl Cluster {
             (0..world.size).map(|index| Machine::new(world.clone(), index, software.clone())).collect();
         let hosts = software.hosts.iter().zip(world.size..);
         let hosts: Vec<_> =
-            hosts.map(|((_, program), machine)| Outsider::new(&world, machine, program.clone())).collect();
-        hosts.iter().for_each(Outsider::boot);
+            hosts.map(|((_, program), machine)| HostMachine::new(&world, machine, program.clone())).collect();
+        hosts.iter().for_each(HostMachine::boot);
         machines.iter().for_each(Machine::boot);
         Self {
             world,
             machines,
             hosts,
             plan,
-            began: OnceLock::new(),
+            began_at: OnceLock::new(),
             injecting: AtomicBool::new(false),
-            replies: Gate::default(),
+            reply_gate: Gate::default(),
         }
     }
 
-    pub(crate) fn began(&self) -> Duration {
-        *self.began.get_or_init(|| self.world.now())
+    pub(crate) fn began_at(&self) -> Duration {
+        *self.began_at.get_or_init(|| self.world.now())
     }
 
     /// Whether drawn faults are under way or still to come.
@@ -95,17 +95,17 @@ impl Cluster {
         self.machines.len()
     }
 
-    /// The node on a machine, in its latest incarnation (each restart begins a new one).
+    /// The node on a machine, in its latest incarnation.
     #[must_use]
     pub fn node(&self, index: usize) -> NodeHandle {
-        self.latest(index).node
+        self.latest_incarnation(index).node
     }
 
     /// The hub of the node that was most recently started on a machine. Of several hubs, this is the first with durable
     /// children, or else the first that the service has opened.
     #[must_use]
     pub fn hub(&self, index: usize) -> Hub {
-        self.latest(index).hub
+        self.latest_incarnation(index).hub
     }
 
     /// Like [`Cluster::hub`], for any hub of a [service](crate::Simulation::service).
@@ -114,7 +114,7 @@ impl Cluster {
     /// When the service has opened no hub of this name on the machine.
     #[must_use]
     pub fn hub_named(&self, index: usize, hub: &str) -> Hub {
-        let hubs = self.latest(index).hubs;
+        let hubs = self.latest_incarnation(index).hubs;
         hubs.iter().find(|it| it.id().as_str() == hub).cloned().unwrap_or_else(|| {
             let names = Vec::from_iter(hubs.iter().map(|it| it.id().as_str())).join(", ");
             panic!("{} has no hub \"{hub}\": use one of {names}", name(index))
@@ -125,7 +125,7 @@ impl Cluster {
     /// judges only while the hub's settings and the faults meet the conditions of its guarantee.
     #[must_use]
     pub fn checks(&self) -> Vec<&'static str> {
-        lock(&self.world.history).judges().into_iter().map(|check| check.name()).collect()
+        lock(&self.world.history).exercised_checks().into_iter().map(|check| check.name()).collect()
     }
 
     /// The scenario's connection to the run's database.
@@ -142,33 +142,33 @@ impl Cluster {
 
     /// Kills a machine: its tasks stop where they are, and its sockets close.
     pub fn kill(&self, index: usize) {
-        self.by_hand(index, "kills").kill();
+        self.log_manual_fault(index, "kills").kill();
     }
 
     /// Starts a new incarnation of a node. Kills the current one first, if there is one.
     pub fn restart(&self, index: usize) {
-        self.by_hand(index, "restarts").boot();
+        self.log_manual_fault(index, "restarts").boot();
     }
 
     /// Stops a machine's tasks until [`Cluster::resume`].
     pub fn pause(&self, index: usize) {
-        self.by_hand(index, "pauses").pause(Cause::Scenario, true);
+        self.log_manual_fault(index, "pauses").pause(Cause::Scenario, true);
     }
 
     /// Lets a paused machine continue.
     pub fn resume(&self, index: usize) {
-        self.by_hand(index, "resumes").pause(Cause::Scenario, false);
+        self.log_manual_fault(index, "resumes").pause(Cause::Scenario, false);
     }
 
     /// Cuts the link from one machine to another, in that direction only.
     pub fn cut(&self, from: usize, to: usize) {
-        self.by_hand(to, &format!("cuts the link from {} to", name(self.machine(from).index())));
+        self.log_manual_fault(to, &format!("cuts the link from {} to", name(self.machine(from).index())));
         self.set_cut(Cause::Scenario, from, to, true);
     }
 
     /// Heals the link from one machine to another.
     pub fn heal(&self, from: usize, to: usize) {
-        self.by_hand(to, &format!("heals the link from {} to", name(self.machine(from).index())));
+        self.log_manual_fault(to, &format!("heals the link from {} to", name(self.machine(from).index())));
         self.set_cut(Cause::Scenario, from, to, false);
     }
 
@@ -197,7 +197,7 @@ impl Cluster {
     ///
     /// # Panics
     /// When `done` is still false after two simulated minutes. The panic message includes `what`.
-    pub async fn until(&self, what: &str, mut done: impl FnMut() -> bool) {
+    pub async fn until(&self, description: &str, mut done: impl FnMut() -> bool) {
         let deadline = self.world.now() + TIMEOUT;
         while !done() {
             // If the run has already failed, stop now: `done` may never become true, for example if a node could not
@@ -207,7 +207,8 @@ impl Cluster {
                 self.world.fail(violation.promise, violation.text);
             }
             if self.world.now() > deadline {
-                self.world.fail(Promise::Progress, format!("still not true after two simulated minutes: {what}"));
+                self.world
+                    .fail(Promise::Progress, format!("still not true after two simulated minutes: {description}"));
             }
             self.sleep(Duration::from_millis(5)).await;
         }
@@ -220,7 +221,7 @@ impl Cluster {
     ///
     /// # Panics
     /// When `done` is still false ten simulated minutes after the faults. The panic message includes `what`.
-    pub async fn until_async(&self, what: &str, mut done: impl AsyncFnMut() -> bool) {
+    pub async fn until_async(&self, description: &str, mut done: impl AsyncFnMut() -> bool) {
         self.faults_over().await;
         #[cfg(feature = "durable")]
         self.advance_late_clocks();
@@ -228,14 +229,15 @@ impl Cluster {
         loop {
             // The story shows only the queries of the round that fails.
             let waited = self.world.now() - began;
-            lock(&self.world.log).is_polling = waited <= LONGEST_SAGA;
+            lock(&self.world.log).is_polling = waited <= UNTIL_ASYNC_TIMEOUT;
             let is_done = done().await;
             lock(&self.world.log).is_polling = false;
             if is_done {
                 return;
             }
-            if waited > LONGEST_SAGA {
-                self.world.fail(Promise::Progress, format!("still not true after ten simulated minutes: {what}"));
+            if waited > UNTIL_ASYNC_TIMEOUT {
+                self.world
+                    .fail(Promise::Progress, format!("still not true after ten simulated minutes: {description}"));
             }
             self.sleep(Duration::from_millis(500).max(waited / 8)).await;
         }
@@ -248,7 +250,7 @@ impl Cluster {
     /// When that takes more than two simulated minutes.
     pub async fn complete(&self, members: usize) {
         let is_whole = |hub: &Hub| {
-            let without = self.running().iter().filter(|it| it.named(hub.id()).is_none()).count();
+            let without = self.running().iter().filter(|it| it.hub_named(hub.id()).is_none()).count();
             hub.members().len() + without == members
         };
         let complete = |machine: &Arc<Machine>| {
@@ -263,9 +265,9 @@ impl Cluster {
         let link = self.world.link(from, to);
         let before = link.is_cut();
         let below = cause == Cause::Scenario && self.world.platform.cut(from, to, cut);
-        if below { &link.cut_below } else { &link.cut }.set(cause, cut);
+        if below { &link.simulator_cut } else { &link.cut }.set(cause, cut);
         if link.is_cut() != before {
-            self.world.act(Act::Disturbance);
+            self.world.record_fault(ClusterFault::Disturbance);
             self.world.log(from, Event::Cut(to, cut));
         }
     }
@@ -281,13 +283,13 @@ impl Cluster {
     }
 
     /// A hash of the nodes' counters, used to detect that two runs differ.
-    pub(crate) fn tally(&self) -> u64 {
-        let stats = self.machines.iter().filter_map(|machine| Some(machine.latest()?.node.stats()));
+    pub(crate) fn counters_hash(&self) -> u64 {
+        let stats = self.machines.iter().filter_map(|machine| Some(machine.latest_incarnation()?.node.stats()));
         let counts = stats.flat_map(|stats| stats.iter().map(|(_, count)| count).collect::<Vec<_>>());
         counts.fold(0, |tally: u64, count| tally.wrapping_mul(0x0100_0000_01b3).wrapping_add(count))
     }
 
-    pub(crate) fn by_hand(&self, index: usize, verb: &str) -> &Arc<Machine> {
+    pub(crate) fn log_manual_fault(&self, index: usize, verb: &str) -> &Arc<Machine> {
         let machine = self.machine(index);
         *lock(&self.world.longest_wait) = None;
         self.world.log(index, Event::Fault(format!("The test {verb} {}.", name(index))));
@@ -299,7 +301,9 @@ impl Cluster {
         self.machines.get(index).unwrap_or_else(|| panic!("there is no machine {index}: use an index below {size}"))
     }
 
-    pub(crate) fn latest(&self, index: usize) -> Running {
-        self.machine(index).latest().unwrap_or_else(|| unreachable!("a scenario begins once every node has started"))
+    pub(crate) fn latest_incarnation(&self, index: usize) -> Running {
+        self.machine(index)
+            .latest_incarnation()
+            .unwrap_or_else(|| unreachable!("a scenario begins once every node has started"))
     }
 }

@@ -8,12 +8,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::log::{Event, spell};
+use crate::log::{Event, format_value};
 use crate::platform::name;
 use crate::world::{World, lock};
 
 /// The one-way delay to and from the database.
-const ONE_WAY: Duration = Duration::from_millis(1);
+const ONE_WAY_DELAY: Duration = Duration::from_millis(1);
 
 /// A connection to the run's key-value database. Every simulated hub has one as a resource:
 /// `ctx.resource::<Database>()`.
@@ -34,13 +34,13 @@ impl Database {
     /// # Panics
     /// When the stored value is not a `T`.
     pub async fn get<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
-        self.world.sleep(ONE_WAY).await;
+        self.world.sleep(ONE_WAY_DELAY).await;
         let stored = lock(&self.world.rows).get(key).cloned();
         self.log(|who| {
-            let value = stored.as_ref().map_or_else(|| "nothing".to_owned(), spell);
+            let value = stored.as_ref().map_or_else(|| "nothing".to_owned(), format_value);
             Event::Detail(format!("{who} reads \"{key}\" from the database: {value}."))
         });
-        self.world.sleep(ONE_WAY).await;
+        self.world.sleep(ONE_WAY_DELAY).await;
         stored.map(|value| decode(key, value))
     }
 
@@ -64,21 +64,21 @@ impl Database {
     }
 
     async fn write(&self, key: &str, value: Value, condition: impl FnOnce(Option<Value>) -> bool) -> bool {
-        self.world.sleep(ONE_WAY).await;
+        self.world.sleep(ONE_WAY_DELAY).await;
         let stored = lock(&self.world.rows).get(key).cloned();
         let accepted = condition(stored);
         if accepted {
-            self.log(|who| Event::Note(format!("{who} writes \"{key}\" to the database: {}.", spell(&value))));
+            self.log(|who| Event::Note(format!("{who} writes \"{key}\" to the database: {}.", format_value(&value))));
             lock(&self.world.rows).insert(key.to_owned(), value);
         } else {
             self.log(|who| Event::Note(format!("{who} cannot write \"{key}\" to the database: its condition fails.")));
         }
-        self.world.sleep(ONE_WAY).await;
+        self.world.sleep(ONE_WAY_DELAY).await;
         accepted
     }
 
     fn log(&self, event: impl FnOnce(String) -> Event) {
-        if lock(&self.world.log).detailed {
+        if lock(&self.world.log).keeps_events {
             self.world.log(self.machine.unwrap_or(0), event(self.machine.map_or_else(|| "The test".to_owned(), name)));
         }
     }

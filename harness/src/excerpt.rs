@@ -3,19 +3,21 @@
 use std::collections::BTreeSet;
 
 /// How many lines a report prints. `Failure::story` and the HTML page have all of them.
-const LINES: usize = 60;
-// How many of the `LINES` are reserved for the failure's subject (the names in its message), for the end of the run,
-// and for each sort of line. The remaining space goes to the lines nearest to the subject's lines.
+const MAX_LINES: usize = 60;
+// How many of the `MAX_LINES` are reserved for the failure's subject (the names in its message), for the end of the
+// run, and for each sort of line. The remaining space goes to the lines nearest to the subject's lines.
 const SUBJECT_LINES: usize = 16;
 const LAST_LINES: usize = 4;
-const RESERVED: [(Sort, usize); 4] = [(Sort::Fault, 24), (Sort::Scenario, 8), (Sort::Fake, 4), (Sort::Failure, 4)];
-/// When at least this many `Sort::Routine` lines follow each other, they are printed only if there is room to spare.
-const FLOOD: usize = 3;
+const RESERVED_LINES: [(LineKind, usize); 4] =
+    [(LineKind::Fault, 24), (LineKind::Scenario, 8), (LineKind::NodeNote, 4), (LineKind::Failure, 4)];
+/// When at least this many `LineKind::Routine` lines follow each other, they are printed only if there is room to
+/// spare.
+const MIN_FLOOD_LINES: usize = 3;
 /// The maximum length of a line, in characters.
-const WIDTH: usize = 500;
+const MAX_LINE_CHARS: usize = 500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sort {
+pub(crate) enum LineKind {
     /// An injected fault.
     Fault,
     /// A child fails, fails to start, or loses its state.
@@ -23,7 +25,7 @@ pub(crate) enum Sort {
     /// A note that the test scenario added, or a remark by the harness, such as that some steps are not shown.
     Scenario,
     /// A note that code on a node added, such as a child or a fake service.
-    Fake,
+    NodeNote,
     /// A message, a reply, a write or a handover.
     Step,
     /// A child starts or stops.
@@ -33,26 +35,27 @@ pub(crate) enum Sort {
 /// Returns the indexes of the lines that the report leaves out. The report keeps the lines that mention a name from the
 /// failure's `message`, the faults, the test's own notes and the last lines. It fills the remaining space with the
 /// lines nearest to those mentions.
-pub(crate) fn omitted(lines: &[(Sort, &str)], message: &str, children: &BTreeSet<&str>) -> BTreeSet<usize> {
-    let subject = subject(lines, message, children);
+pub(crate) fn omitted(lines: &[(LineKind, &str)], message: &str, children: &BTreeSet<&str>) -> BTreeSet<usize> {
+    let subject = subject_lines(lines, message, children);
     let distance = |at: usize| subject.iter().map(|line| line.abs_diff(at)).min().unwrap_or(lines.len() - at);
     let mut rest: Vec<usize> = (0..lines.len().saturating_sub(LAST_LINES)).filter(|at| !subject.contains(at)).collect();
     let runs = lines.chunk_by(|one, next| one.0 == next.0);
-    let in_flood: Vec<bool> =
-        runs.flat_map(|run| run.iter().map(|line| line.0 == Sort::Routine && run.len() >= FLOOD)).collect();
+    let in_flood: Vec<bool> = runs
+        .flat_map(|run| run.iter().map(|line| line.0 == LineKind::Routine && run.len() >= MIN_FLOOD_LINES))
+        .collect();
     rest.sort_by_key(|&at| (in_flood[at], distance(at)));
-    for (sort, count) in RESERVED {
+    for (sort, count) in RESERVED_LINES {
         let kept: Vec<usize> = rest.iter().copied().filter(|&at| lines[at].0 == sort).take(count).collect();
         rest.retain(|at| !kept.contains(at));
     }
-    let room = LINES.saturating_sub(lines.len() - rest.len());
+    let room = MAX_LINES.saturating_sub(lines.len() - rest.len());
     rest.into_iter().skip(room).collect()
 }
 
 /// Returns the indexes of the lines that mention a name from `message`: a word with a digit, a quoted word, or a
 /// child's id. Names are taken rarest first. After the first, a name is included only if all its lines fit in
 /// `SUBJECT_LINES`.
-fn subject(lines: &[(Sort, &str)], message: &str, children: &BTreeSet<&str>) -> BTreeSet<usize> {
+fn subject_lines(lines: &[(LineKind, &str)], message: &str, children: &BTreeSet<&str>) -> BTreeSet<usize> {
     let quoted: BTreeSet<&str> = message.split(['"', '`']).skip(1).step_by(2).collect();
     let numbered = message.split(|c| !is_in_word(c)).filter(|word| word.contains(|c: char| c.is_ascii_digit()));
     let named = children.iter().copied().filter(|child| mentions(message, child));
@@ -88,7 +91,7 @@ pub(crate) fn printable(text: &str) -> String {
     let mut line = String::new();
     for (count, c) in text.chars().enumerate() {
         match c {
-            _ if count == WIDTH => return line + "…",
+            _ if count == MAX_LINE_CHARS => return line + "…",
             c if c.is_control() => line.extend(c.escape_default()),
             c => line.push(c),
         }
@@ -100,40 +103,40 @@ pub(crate) fn printable(text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn kept(lines: &[(Sort, &str)], message: &str) -> Vec<usize> {
+    fn kept(lines: &[(LineKind, &str)], message: &str) -> Vec<usize> {
         let omitted = omitted(lines, message, &["rent"].into());
         (0..lines.len()).filter(|at| !omitted.contains(at)).collect()
     }
 
     #[test]
     fn a_short_story_is_printed_whole() {
-        for len in [0, 1, LINES] {
-            assert_eq!(kept(&vec![(Sort::Routine, "c starts"); len], "it fails").len(), len);
+        for len in [0, 1, MAX_LINES] {
+            assert_eq!(kept(&vec![(LineKind::Routine, "c starts"); len], "it fails").len(), len);
         }
     }
 
     #[test]
     fn the_middle_of_a_long_story_keeps_its_decisive_lines() {
-        let mut lines = vec![(Sort::Step, "n1 stores m450"); 1_000];
-        lines[200] = (Sort::Fault, "All nodes lose power.");
-        lines[300] = (Sort::Scenario, "the shop closes");
-        lines[400] = (Sort::Step, "n1 stores m45");
-        lines[401..404].fill((Sort::Routine, "c starts"));
-        lines[500] = (Sort::Step, "rent answers");
-        lines[600] = (Sort::Step, "cart \"a b\" has nothing");
+        let mut lines = vec![(LineKind::Step, "n1 stores m450"); 1_000];
+        lines[200] = (LineKind::Fault, "All nodes lose power.");
+        lines[300] = (LineKind::Scenario, "the shop closes");
+        lines[400] = (LineKind::Step, "n1 stores m45");
+        lines[401..404].fill((LineKind::Routine, "c starts"));
+        lines[500] = (LineKind::Step, "rent answers");
+        lines[600] = (LineKind::Step, "cart \"a b\" has nothing");
         let kept = kept(&lines, "m45 of rent is not in \"a b\" on n1");
-        assert_eq!(kept.len(), LINES);
+        assert_eq!(kept.len(), MAX_LINES);
         assert!([200, 300, 399, 400, 404, 500, 600, 999].iter().all(|at| kept.contains(at)), "{kept:?}");
         assert!(!kept.contains(&401) && !kept.contains(&0));
     }
 
     #[test]
     fn no_sort_of_line_crowds_out_the_others() {
-        let others = RESERVED.iter().flat_map(|(sort, _)| [(*sort, "a line"); 100]);
-        let lines: Vec<_> = others.chain([(Sort::Step, "call 7"); 100]).collect();
+        let others = RESERVED_LINES.iter().flat_map(|(sort, _)| [(*sort, "a line"); 100]);
+        let lines: Vec<_> = others.chain([(LineKind::Step, "call 7"); 100]).collect();
         let kept = kept(&lines, "call 7 is lost");
-        assert!(kept.len() == LINES && kept.contains(&400) && kept.contains(&499));
-        for (sort, count) in RESERVED {
+        assert!(kept.len() == MAX_LINES && kept.contains(&400) && kept.contains(&499));
+        for (sort, count) in RESERVED_LINES {
             assert_eq!(kept.iter().filter(|at| lines[**at].0 == sort).count(), count);
         }
     }
@@ -141,6 +144,6 @@ mod tests {
     #[test]
     fn text_stays_on_one_line() {
         assert_eq!(printable("a\n\u{1b}[2J"), "a\\n\\u{1b}[2J");
-        assert_eq!(printable(&"é".repeat(9_999)).chars().count(), WIDTH + 1);
+        assert_eq!(printable(&"é".repeat(9_999)).chars().count(), MAX_LINE_CHARS + 1);
     }
 }

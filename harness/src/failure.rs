@@ -85,7 +85,7 @@ pub(crate) struct Violation {
 
 impl Violation {
     /// Whether shrinking may treat both violations as the same failure.
-    pub(crate) fn is_like(&self, other: &Self) -> bool {
+    pub(crate) fn is_same_failure(&self, other: &Self) -> bool {
         (self.promise, &self.place) == (other.promise, &other.place)
     }
 }

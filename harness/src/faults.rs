@@ -7,7 +7,7 @@ use std::time::Duration;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
-use crate::world::stream;
+use crate::world::rng_stream;
 
 /// A family (type) of faults that a simulation can inject. A fault lasts between 20 ms and 6 s, except
 /// [`Fault::Deadline`], [`Fault::Backup`] and [`Fault::Move`].
@@ -103,11 +103,11 @@ impl Fault {
         Self::HostRestart,
     ];
 
-    fn is_of_store(self) -> bool {
+    fn is_store_fault(self) -> bool {
         matches!(self, Self::StoreDown | Self::StoreCut | Self::StoreSlow | Self::StoreLoss)
     }
 
-    fn is_of_host(self) -> bool {
+    fn is_host_fault(self) -> bool {
         matches!(self, Self::HostCut | Self::HostSlow | Self::HostRestart)
     }
 
@@ -133,10 +133,10 @@ impl Fault {
 #[must_use]
 pub struct Faults {
     families: BTreeSet<Fault>,
-    most: usize,
+    max_faults: usize,
     window: Range<Duration>,
     /// Whether the spared node is also never drained or cordoned.
-    keeps_a_taker: bool,
+    keeps_migration_target: bool,
     follows_marks: bool,
     /// `None` unless durable children must not notice the faults.
     longest_wait: Option<Duration>,
@@ -162,7 +162,7 @@ impl Faults {
     /// Durable children must not notice these acts: see [`Promise::Unnoticed`](crate::Promise::Unnoticed).
     pub fn planned() -> Self {
         let acts = [Fault::Drain, Fault::Cordon, Fault::Migration, Fault::Settings, Fault::Upgrade, Fault::Backup];
-        Self { keeps_a_taker: true, longest_wait: Some(millis(5_000)), ..Self::only(acts) }
+        Self { keeps_migration_target: true, longest_wait: Some(millis(5_000)), ..Self::only(acts) }
     }
 
     /// No faults.
@@ -176,9 +176,9 @@ impl Faults {
         let (window, leave_timeout) = (millis(500)..millis(5_000), millis(15_000));
         Self {
             families,
-            most: 12,
+            max_faults: 12,
             window,
-            keeps_a_taker: false,
+            keeps_migration_target: false,
             follows_marks: true,
             longest_wait: None,
             leave_timeout,
@@ -199,7 +199,7 @@ impl Faults {
 
     /// The maximum number of faults in one run. Default 12.
     pub fn at_most(mut self, faults: usize) -> Self {
-        self.most = faults;
+        self.max_faults = faults;
         self
     }
 
@@ -235,39 +235,40 @@ impl Faults {
     }
 
     pub(crate) fn draw(&self, seed: u64, size: usize, has_hosts: bool) -> Plan {
-        let mut rng = stream(seed, "faults");
-        let Self { window, longest_wait, leave_timeout, keeps_a_taker, follows_marks, .. } = self.clone();
+        let mut rng = rng_stream(seed, "faults");
+        let Self { window, longest_wait, leave_timeout, keeps_migration_target: keeps_a_taker, follows_marks, .. } =
+            self.clone();
         let mut plan = Plan {
-            spared: rng.random_range(0..size),
+            spared_machine: rng.random_range(0..size),
             window,
             longest_wait,
             leave_timeout,
-            keeps_a_taker,
+            keeps_migration_target: keeps_a_taker,
             follows_marks,
             ..Plan::default()
         };
         let possible = self.families.iter().copied().filter(|it| size > 1 || !it.needs_two_nodes());
         let (copies, possible): (Vec<_>, Vec<_>) = possible.partition(|it| matches!(it, Fault::Backup | Fault::Move));
-        let (of_hosts, possible): (Vec<_>, Vec<_>) = possible.into_iter().partition(|it| it.is_of_host());
-        let most = if has_hosts { self.most.div_ceil(2) } else { 0 };
-        plan.host_faults = self.draw_from(&of_hosts, most, &plan, size, &mut stream(seed, "host faults"));
+        let (of_hosts, possible): (Vec<_>, Vec<_>) = possible.into_iter().partition(|it| it.is_host_fault());
+        let most = if has_hosts { self.max_faults.div_ceil(2) } else { 0 };
+        plan.host_faults = self.draw_from(&of_hosts, most, &plan, size, &mut rng_stream(seed, "host faults"));
         let possible = possible.into_iter().filter(|it| *it != Fault::Deadline);
-        let (of_store, of_nodes): (Vec<_>, Vec<_>) = possible.partition(|it| it.is_of_store());
-        plan.faults = self.draw_from(&of_nodes, self.most, &plan, size, &mut rng);
+        let (of_store, of_nodes): (Vec<_>, Vec<_>) = possible.partition(|it| it.is_store_fault());
+        plan.faults = self.draw_from(&of_nodes, self.max_faults, &plan, size, &mut rng);
         plan.store_faults =
-            self.draw_from(&of_store, self.most.div_ceil(2), &plan, size, &mut stream(seed, "store faults"));
+            self.draw_from(&of_store, self.max_faults.div_ceil(2), &plan, size, &mut rng_stream(seed, "store faults"));
         // Each has its own stream and comes last, so that it changes neither the other faults nor their numbers.
-        for family in copies.into_iter().filter(|_| self.most > 0) {
+        for family in copies.into_iter().filter(|_| self.max_faults > 0) {
             let (count, mut rng) =
-                if family == Fault::Move { (1, stream(seed, "move")) } else { (2, stream(seed, "backups")) };
+                if family == Fault::Move { (1, rng_stream(seed, "move")) } else { (2, rng_stream(seed, "backups")) };
             for _ in 0..count {
                 let copy = plan.draw_copy(family, size, &mut rng);
                 plan.store_faults.push(copy);
             }
         }
-        let mut rng = stream(seed, "outage");
-        let has_outage = self.families.contains(&Fault::Deadline) && self.most > 0 && rng.random_bool(0.5);
-        plan.outage = has_outage.then(|| (plan.any_time(&mut rng), rng.random()));
+        let mut rng = rng_stream(seed, "outage");
+        let has_outage = self.families.contains(&Fault::Deadline) && self.max_faults > 0 && rng.random_bool(0.5);
+        plan.outage = has_outage.then(|| (plan.random_time(&mut rng), rng.random()));
         plan
     }
 
@@ -278,8 +279,8 @@ impl Faults {
         plan: &Plan,
         size: usize,
         rng: &mut ChaCha8Rng,
-    ) -> Vec<Planned> {
-        let mut faults: Vec<Planned> = Vec::new();
+    ) -> Vec<PlannedFault> {
+        let mut faults: Vec<PlannedFault> = Vec::new();
         if possible.is_empty() || most == 0 {
             return faults;
         }
@@ -289,15 +290,16 @@ impl Faults {
             // previous one.
             let at = match faults.last() {
                 Some(last) if rng.random_bool(0.5) => (last.at + millis(rng.random_range(0..300))).min(self.window.end),
-                _ => plan.any_time(rng),
+                _ => plan.random_time(rng),
             };
             let other_than = |machine, rng: &mut ChaCha8Rng| (machine + rng.random_range(1..size.max(2))) % size;
-            let machine = if plan.spares(family) { other_than(plan.spared, rng) } else { rng.random_range(0..size) };
+            let machine =
+                if plan.spares(family) { other_than(plan.spared_machine, rng) } else { rng.random_range(0..size) };
             let peer = other_than(machine, rng);
             // Choose a duration that is shorter than the time needed to detect a failed node, about as long, or longer.
             let span = [20..500, 500..2_500, 2_500..6_000][rng.random_range(0..3)].clone();
             let span = millis(rng.random_range(span));
-            faults.push(Planned { family, at, span, machine, peer, choice: rng.random() });
+            faults.push(PlannedFault { family, at, span, machine, peer, choice: rng.random() });
         }
         faults.sort_by_key(|fault| fault.at);
         faults
@@ -309,7 +311,7 @@ fn millis(count: u64) -> Duration {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Planned {
+pub(crate) struct PlannedFault {
     pub(crate) family: Fault,
     pub(crate) at: Duration,
     pub(crate) span: Duration,
@@ -321,7 +323,7 @@ pub(crate) struct Planned {
 
 /// An event that shrinking can remove from a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Drawn {
+pub(crate) enum DrawnEvent {
     Fault(usize),
     StoreFault(usize),
     HostFault(usize),
@@ -331,14 +333,14 @@ pub(crate) enum Drawn {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
-    pub(crate) faults: Vec<Planned>,
-    pub(crate) store_faults: Vec<Planned>,
-    pub(crate) host_faults: Vec<Planned>,
+    pub(crate) faults: Vec<PlannedFault>,
+    pub(crate) store_faults: Vec<PlannedFault>,
+    pub(crate) host_faults: Vec<PlannedFault>,
     /// From when a [`Fault::Deadline`] may begin, and which deadline it picks.
     pub(crate) outage: Option<(Duration, u16)>,
     /// The machine that goes down only in a power loss.
-    pub(crate) spared: usize,
-    pub(crate) keeps_a_taker: bool,
+    pub(crate) spared_machine: usize,
+    pub(crate) keeps_migration_target: bool,
     pub(crate) follows_marks: bool,
     /// A copy of `Case::timing`, the number that varies a run's delays. It also varies the nodes that callers use.
     pub(crate) timing: u64,
@@ -347,7 +349,7 @@ pub(crate) struct Plan {
     pub(crate) leave_timeout: Duration,
     /// The sorted events that take place, or `None` for all. Skipped events stay in the plan, because the times of
     /// other events depend on them.
-    pub(crate) kept: Option<Vec<Drawn>>,
+    pub(crate) kept_events: Option<Vec<DrawnEvent>>,
 }
 
 impl Default for Plan {
@@ -357,58 +359,59 @@ impl Default for Plan {
             store_faults: Vec::new(),
             host_faults: Vec::new(),
             outage: None,
-            spared: 0,
-            keeps_a_taker: false,
+            spared_machine: 0,
+            keeps_migration_target: false,
             follows_marks: false,
             timing: 0,
             window: Faults::none().window,
             longest_wait: None,
             leave_timeout: Faults::none().leave_timeout,
-            kept: None,
+            kept_events: None,
         }
     }
 }
 
 impl Plan {
-    /// Each planned fault with its `Drawn` identifier, including the faults that shrinking has removed.
-    pub(crate) fn events(&self, uses_store: bool) -> impl Iterator<Item = (Drawn, Planned)> {
+    /// Each planned fault with its `DrawnEvent` identifier, including the faults that shrinking has removed.
+    pub(crate) fn events(&self, uses_store: bool) -> impl Iterator<Item = (DrawnEvent, PlannedFault)> {
         let of_store = self.store_faults.iter().enumerate().filter(move |_| uses_store);
-        let of_nodes = self.faults.iter().enumerate().map(|(number, fault)| (Drawn::Fault(number), *fault));
-        let of_hosts = self.host_faults.iter().enumerate().map(|(number, fault)| (Drawn::HostFault(number), *fault));
-        of_nodes.chain(of_store.map(|(number, fault)| (Drawn::StoreFault(number), *fault))).chain(of_hosts)
+        let of_nodes = self.faults.iter().enumerate().map(|(number, fault)| (DrawnEvent::Fault(number), *fault));
+        let of_hosts =
+            self.host_faults.iter().enumerate().map(|(number, fault)| (DrawnEvent::HostFault(number), *fault));
+        of_nodes.chain(of_store.map(|(number, fault)| (DrawnEvent::StoreFault(number), *fault))).chain(of_hosts)
     }
 
     /// Whether faults of this family leave the spared machine alone.
     pub(crate) fn spares(&self, family: Fault) -> bool {
-        family.ends_one_node() || self.keeps_a_taker && matches!(family, Fault::Drain | Fault::Cordon)
+        family.ends_one_node() || self.keeps_migration_target && matches!(family, Fault::Drain | Fault::Cordon)
     }
 
-    pub(crate) fn keeps(&self, event: Drawn) -> bool {
-        self.kept.as_ref().is_none_or(|kept| kept.binary_search(&event).is_ok())
+    pub(crate) fn keeps(&self, event: DrawnEvent) -> bool {
+        self.kept_events.as_ref().is_none_or(|kept| kept.binary_search(&event).is_ok())
     }
 
-    fn any_time(&self, rng: &mut ChaCha8Rng) -> Duration {
+    fn random_time(&self, rng: &mut ChaCha8Rng) -> Duration {
         rng.random_range(self.window.clone())
     }
 
     /// Draws a backup or a move. Most begin in the second half of another fault, when the nodes may have noticed that.
-    fn draw_copy(&self, family: Fault, size: usize, rng: &mut ChaCha8Rng) -> Planned {
-        let suits = |it: &&Planned| family == Fault::Backup || matches!(it.family, Fault::Partition | Fault::Cut);
+    fn draw_copy(&self, family: Fault, size: usize, rng: &mut ChaCha8Rng) -> PlannedFault {
+        let suits = |it: &&PlannedFault| family == Fault::Backup || matches!(it.family, Fault::Partition | Fault::Cut);
         let others: Vec<_> = self.faults.iter().filter(suits).collect();
         let at = if others.is_empty() || rng.random_bool(0.25) {
-            self.any_time(rng)
+            self.random_time(rng)
         } else {
             let other = others[rng.random_range(0..others.len())];
             other.at + rng.random_range(other.span / 2..other.span)
         };
         let machine = rng.random_range(0..size);
-        Planned { family, at, span: Duration::ZERO, machine, peer: machine, choice: 0 }
+        PlannedFault { family, at, span: Duration::ZERO, machine, peer: machine, choice: 0 }
     }
 
     /// Draws a start time for an operation. Half of all operations start just before a fault.
     pub(crate) fn operation_time(&self, rng: &mut ChaCha8Rng) -> Duration {
         if self.faults.is_empty() || rng.random_bool(0.5) {
-            return self.any_time(rng);
+            return self.random_time(rng);
         }
         self.faults[rng.random_range(0..self.faults.len())].at.saturating_sub(millis(rng.random_range(0..25)))
     }

@@ -9,7 +9,7 @@ use driver::Runtime;
 use process_hub_viewer::What;
 
 use crate::cluster::Cluster;
-use crate::faults::{Fault, Planned};
+use crate::faults::{Fault, PlannedFault};
 use crate::gate::{Cause, Gate};
 use crate::log::Event;
 use crate::platform::{Task, name};
@@ -18,7 +18,8 @@ use crate::world::{World, lock};
 
 /// For how long a slow host's packets are held back, and then flow. madsim looks at a held packet after twice the time
 /// that the packet has waited, so the second span must be the longer one.
-const PULSES: [(bool, Duration); 2] = [(true, Duration::from_millis(250)), (false, Duration::from_millis(270))];
+const SLOW_LINK_CYCLE: [(bool, Duration); 2] =
+    [(true, Duration::from_millis(250)), (false, Duration::from_millis(270))];
 
 pub(crate) type Program = Arc<dyn Fn(Host) -> Task<io::Result<()>> + Send + Sync>;
 
@@ -42,7 +43,7 @@ impl Host {
 }
 
 /// The machine of a host.
-pub(crate) struct Outsider {
+pub(crate) struct HostMachine {
     world: Arc<World>,
     /// Hosts are numbered after the nodes.
     machine: usize,
@@ -52,7 +53,7 @@ pub(crate) struct Outsider {
     links: Vec<Gate>,
 }
 
-impl Outsider {
+impl HostMachine {
     pub(crate) fn new(world: &Arc<World>, machine: usize, program: Program) -> Self {
         let links = (0..world.size).map(|_| Gate::default()).collect();
         Self { world: world.clone(), machine, program, process: Mutex::default(), links }
@@ -79,38 +80,42 @@ impl Outsider {
         self.links.iter().any(Gate::is_closed)
     }
 
-    pub(crate) async fn suffer(&self, cause: Cause, Planned { family, span, machine: node, .. }: Planned) {
+    pub(crate) async fn inject_fault(
+        &self,
+        cause: Cause,
+        PlannedFault { family, span, machine: node, .. }: PlannedFault,
+    ) {
         let (host, seconds) = (self.name(), span.as_secs_f64());
         match family {
             Fault::HostCut => {
-                self.say(format!("{} and {host} cannot reach each other for {seconds:.2} s.", name(node)));
-                self.hold(cause, node, true);
+                self.log_fault(format!("{} and {host} cannot reach each other for {seconds:.2} s.", name(node)));
+                self.hold_link(cause, node, true);
                 self.world.sleep(span).await;
-                self.hold(cause, node, false);
-                self.say(format!("The cut between {} and {host} heals.", name(node)));
+                self.hold_link(cause, node, false);
+                self.log_fault(format!("The cut between {} and {host} heals.", name(node)));
             }
             Fault::HostSlow => {
-                self.say(format!("The packets of {host} are delayed for {seconds:.2} s."));
+                self.log_fault(format!("The packets of {host} are delayed for {seconds:.2} s."));
                 let end = self.world.now() + span;
                 while self.world.now() < end {
-                    for (is_held, pulse) in PULSES {
-                        self.hold_all(cause, is_held);
+                    for (is_held, pulse) in SLOW_LINK_CYCLE {
+                        self.hold_all_links(cause, is_held);
                         self.world.sleep(pulse).await;
                     }
                 }
             }
             _ if lock(&self.process).is_none() => {}
             _ => {
-                self.say(format!("{host} crashes, and its connections close."));
+                self.log_fault(format!("{host} crashes, and its connections close."));
                 self.kill();
                 self.world.sleep(span).await;
-                self.say(format!("{host} restarts."));
+                self.log_fault(format!("{host} restarts."));
                 self.boot();
             }
         }
     }
 
-    fn hold(&self, cause: Cause, node: usize, is_held: bool) {
+    fn hold_link(&self, cause: Cause, node: usize, is_held: bool) {
         if self.links[node].set(cause, is_held) {
             self.world.platform.hold(node, self.machine, is_held);
             self.world.log(node, Event::Cut(self.machine, is_held));
@@ -118,20 +123,20 @@ impl Outsider {
         }
     }
 
-    fn hold_all(&self, cause: Cause, is_held: bool) {
-        (0..self.world.size).for_each(|node| self.hold(cause, node, is_held));
+    fn hold_all_links(&self, cause: Cause, is_held: bool) {
+        (0..self.world.size).for_each(|node| self.hold_link(cause, node, is_held));
     }
 
     fn name(&self) -> String {
         self.world.name(self.machine)
     }
 
-    fn say(&self, text: String) {
+    fn log_fault(&self, text: String) {
         self.world.log(self.machine, Event::Fault(text));
     }
 }
 
-impl fmt::Debug for Outsider {
+impl fmt::Debug for HostMachine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.name())
     }
@@ -141,24 +146,24 @@ impl fmt::Debug for Outsider {
 impl Cluster {
     /// Closes the connections of a host, and runs its program from the beginning.
     pub fn restart_host(&self, host: &str) {
-        self.host_by_hand(host, "restarts").boot();
+        self.log_manual_host_fault(host, "restarts").boot();
     }
 
     /// Holds back all packets between a host and the nodes, until [`Cluster::heal_host`].
     pub fn cut_host(&self, host: &str) {
-        self.host_by_hand(host, "cuts the nodes off from").hold_all(Cause::Scenario, true);
+        self.log_manual_host_fault(host, "cuts the nodes off from").hold_all_links(Cause::Scenario, true);
     }
 
     /// Lets the nodes reach a host again.
     pub fn heal_host(&self, host: &str) {
-        self.host_by_hand(host, "connects the nodes to").hold_all(Cause::Scenario, false);
+        self.log_manual_host_fault(host, "connects the nodes to").hold_all_links(Cause::Scenario, false);
     }
 
-    fn host_by_hand(&self, name: &str, verb: &str) -> &Outsider {
+    fn log_manual_host_fault(&self, name: &str, verb: &str) -> &HostMachine {
         let host = self.hosts.iter().find(|host| host.name() == name);
         let host = host.unwrap_or_else(|| panic!("there is no host \"{name}\": add it with `Simulation::host`"));
         *lock(&self.world.longest_wait) = None;
-        host.say(format!("The test {verb} {name}."));
+        host.log_fault(format!("The test {verb} {name}."));
         host
     }
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 use driver::core::steering::SteerError as Why;
 use driver::{Hub, LeaveError, NodeHandle, SteerError};
 
-use crate::client::overlap;
+use crate::client::run_staggered;
 use crate::cluster::Cluster;
-use crate::faults::{Fault, Planned};
+use crate::faults::{Fault, PlannedFault};
 use crate::gate::Cause;
-use crate::history::Act;
+use crate::history::ClusterFault;
 use crate::log::Event;
 use crate::machine::{Machine, Release};
 use crate::platform::name;
@@ -18,7 +18,7 @@ use crate::store_faults::Move;
 use crate::world::lock;
 
 /// How often a node that waits to leave looks for a node that takes its children.
-const RECHECK: Duration = Duration::from_secs(1);
+const TARGET_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How many times the simulated operator tries to undo a drain or a cordon. The attempts are half a second apart.
 const UNDO_ATTEMPTS: u32 = 120;
@@ -30,12 +30,11 @@ pub(crate) async fn inject(cluster: &Cluster) {
     all.sort_by_key(|(_, (_, fault))| fault.at);
     let faults = all.into_iter().filter(|(_, (event, _))| cluster.plan.keeps(*event)).map(|(number, (_, fault))| {
         let cause = Cause::Fault(number);
-        (
-            cluster.began(),
-            async move { Injection { cluster, cause, fault: cluster.aim(cause, fault).await }.run().await },
-        )
+        (cluster.began_at(), async move {
+            Injection { cluster, cause, fault: cluster.wait_for_trigger(cause, fault).await }.run().await
+        })
     });
-    overlap(&cluster.world, faults.collect()).await;
+    run_staggered(&cluster.world, faults.collect()).await;
     complete_rollout(cluster).await;
 }
 
@@ -63,9 +62,9 @@ async fn redeploy(cluster: &Cluster, machine: &Arc<Machine>, change: Release) {
     // A machine that is down gets the new store too, because the former one takes no more calls.
     lock(&machine.release).moved |= change.moved;
     let Some(running) = machine.running() else { return };
-    let say =
+    let log_fault =
         |text: &str| cluster.world.log(machine.index(), Event::Fault(format!("{} {text}.", name(machine.index()))));
-    say(match change {
+    log_fault(match change {
         Release { moved: true, .. } => "leaves the cluster for the new store",
         Release { upgraded: true, .. } => "leaves the cluster for an upgrade",
         _ => "leaves the cluster for new settings",
@@ -75,18 +74,18 @@ async fn redeploy(cluster: &Cluster, machine: &Arc<Machine>, change: Release) {
         release.upgraded |= change.upgraded;
         release.reconfigured |= change.reconfigured;
     }
-    leave(cluster, &running.node, say).await;
+    leave(cluster, &running.node, log_fault).await;
     if !running.process.is_killed() {
         #[cfg(feature = "durable")]
         cluster.world.store.node_left(&cluster.world, machine.index());
-        say("restarts");
+        log_fault("restarts");
         machine.boot();
     }
 }
 
 /// Leaves as `leave_on_signal` does: waits for the quorum and for a node that takes the children, and then forces the
 /// leave. Returns early if another fault kills the node, since that fault also restarts it.
-async fn leave(cluster: &Cluster, node: &NodeHandle, say: impl Fn(&str)) {
+async fn leave(cluster: &Cluster, node: &NodeHandle, log_fault: impl Fn(&str)) {
     // In the last third the node waits no longer, and its children move or stop.
     let (deadline, reserve) = (cluster.world.now() + cluster.plan.leave_timeout, cluster.plan.leave_timeout / 3);
     let remaining = || deadline.saturating_sub(cluster.world.now());
@@ -94,28 +93,28 @@ async fn leave(cluster: &Cluster, node: &NodeHandle, say: impl Fn(&str)) {
     let obstacle = loop {
         match node.try_leave(remaining()).await {
             Err(LeaveError::LastCopies(last)) if remaining() > reserve => {
-                last.iter().filter(|_| is_first).for_each(|last| say(&format!("waits to leave: {last}")));
+                last.iter().filter(|_| is_first).for_each(|last| log_fault(&format!("waits to leave: {last}")));
                 is_first = false;
-                cluster.sleep(remaining().saturating_sub(reserve).min(RECHECK)).await;
+                cluster.sleep(remaining().saturating_sub(reserve).min(TARGET_POLL_INTERVAL)).await;
             }
             Err(LeaveError::LastCopies(_)) => break "no other node takes its children",
             Err(LeaveError::Quorum(_)) => break "a quorum needs it",
             _ => return,
         }
     };
-    say(&format!("waits no longer, and leaves although {obstacle}"));
+    log_fault(&format!("waits no longer, and leaves although {obstacle}"));
     let _ = node.leave(remaining().max(reserve)).await;
 }
 
 struct Injection<'a> {
     cluster: &'a Cluster,
     cause: Cause,
-    fault: Planned,
+    fault: PlannedFault,
 }
 
 impl Injection<'_> {
     async fn run(self) {
-        let Self { cluster, cause, fault: Planned { family, machine: index, peer, choice, .. } } = self;
+        let Self { cluster, cause, fault: PlannedFault { family, machine: index, peer, choice, .. } } = self;
         let (machine, node, other, store) = (self.machine(), name(index), name(peer), &cluster.world.store_faults);
         match family {
             Fault::Crash | Fault::Restart => self.crash().await,
@@ -137,16 +136,16 @@ impl Injection<'_> {
             Fault::Loss => {
                 let links: Vec<_> =
                     cluster.links_around(&[index]).iter().map(|(from, to)| cluster.world.link(*from, *to)).collect();
-                cluster.world.act(Act::Disturbance);
+                cluster.world.record_fault(ClusterFault::Disturbance);
                 links.iter().for_each(|link| link.reset());
                 let lossy = |on| links.iter().for_each(|link| _ = link.lossy.set(cause, on));
                 self.during(format!("The connections of {node} break, and its new ones lose packets"), lossy).await;
             }
             Fault::LostReplies => {
-                self.during("Replies to callers are lost".to_owned(), |on| _ = cluster.replies.set(cause, on)).await;
+                self.during("Replies to callers are lost".to_owned(), |on| _ = cluster.reply_gate.set(cause, on)).await;
             }
             Fault::FullDisk => {
-                cluster.world.act(Act::DiskLoss);
+                cluster.world.record_fault(ClusterFault::DiskLoss);
                 self.during(format!("The disk of {node} is full"), |on| _ = machine.disk.full.set(cause, on)).await
             }
             Fault::Deadline => unreachable!("the store begins this fault by itself"),
@@ -157,10 +156,10 @@ impl Injection<'_> {
             #[cfg(not(feature = "durable"))]
             Fault::Backup | Fault::Move => unreachable!("only a hub with durable children has a store"),
             Fault::HostCut | Fault::HostSlow | Fault::HostRestart => {
-                cluster.hosts[usize::from(choice) % cluster.hosts.len()].suffer(cause, self.fault).await;
+                cluster.hosts[usize::from(choice) % cluster.hosts.len()].inject_fault(cause, self.fault).await;
             }
             Fault::Clock => self.skew(),
-            Fault::Drain | Fault::Cordon | Fault::Migration => self.steer().await,
+            Fault::Drain | Fault::Cordon | Fault::Migration => self.run_operator_command().await,
             Fault::Settings => redeploy(cluster, machine, Release { reconfigured: true, ..Release::default() }).await,
             Fault::Upgrade => redeploy(cluster, machine, Release { upgraded: true, ..Release::default() }).await,
             Fault::StoreDown => self.during("The store is down".to_owned(), |on| _ = store.down.set(cause, on)).await,
@@ -181,21 +180,21 @@ impl Injection<'_> {
         &self.cluster.machines[self.fault.machine]
     }
 
-    fn say(&self, text: String) {
+    fn log_fault(&self, text: String) {
         self.cluster.world.log(self.fault.machine, Event::Fault(text));
     }
 
-    fn say_for_span(&self, text: String) {
-        self.say(format!("{text} for {:.2} s.", self.fault.span.as_secs_f64()));
+    fn log_fault_with_span(&self, text: String) {
+        self.log_fault(format!("{text} for {:.2} s.", self.fault.span.as_secs_f64()));
     }
 
     async fn during(&self, text: String, switch: impl Fn(bool)) {
-        self.say_for_span(text);
+        self.log_fault_with_span(text);
         switch(true);
         self.cluster.sleep(self.fault.span).await;
         switch(false);
         let node = name(self.fault.machine);
-        self.say(match self.fault.family {
+        self.log_fault(match self.fault.family {
             Fault::Pause => format!("The pause of {node} ends."),
             Fault::Loss => format!("The packet loss at {node} ends."),
             Fault::LostReplies => "The loss of replies ends.".to_owned(),
@@ -217,23 +216,23 @@ impl Injection<'_> {
             return;
         }
         if self.fault.family == Fault::Restart {
-            self.say(format!("{node} crashes and restarts at once."));
+            self.log_fault(format!("{node} crashes and restarts at once."));
             return machine.boot();
         }
         let wiped = machine.software.disks && self.fault.choice.is_multiple_of(4);
-        self.say(format!("{node} crashes{}.", if wiped { " and loses its disk" } else { "" }));
+        self.log_fault(format!("{node} crashes{}.", if wiped { " and loses its disk" } else { "" }));
         if wiped {
-            self.cluster.world.act(Act::DiskLoss);
+            self.cluster.world.record_fault(ClusterFault::DiskLoss);
             machine.disk.wipe();
         }
         machine.kill();
         self.cluster.sleep(self.fault.span).await;
-        self.say(format!("{node} restarts."));
+        self.log_fault(format!("{node} restarts."));
         machine.boot();
     }
 
     async fn power_loss(&self) {
-        let spared = &self.cluster.machines[self.cluster.plan.spared];
+        let spared = &self.cluster.machines[self.cluster.plan.spared_machine];
         let saved = self
             .cluster
             .running()
@@ -243,15 +242,15 @@ impl Injection<'_> {
         if !saved || spared.running().is_none() {
             return;
         }
-        self.say("All nodes lose power.".to_owned());
+        self.log_fault("All nodes lose power.".to_owned());
         let killed: Vec<_> = self.cluster.machines.iter().filter(|machine| machine.kill()).collect();
         self.cluster.sleep(self.fault.span).await;
-        self.say("The nodes restart from their disks.".to_owned());
+        self.log_fault("The nodes restart from their disks.".to_owned());
         killed.into_iter().for_each(Machine::boot);
     }
 
     async fn slow(&self) {
-        self.say_for_span(format!("{} is slow", name(self.fault.machine)));
+        self.log_fault_with_span(format!("{} is slow", name(self.fault.machine)));
         let end = self.cluster.world.now() + self.fault.span;
         while self.cluster.world.now() < end {
             for (paused, millis) in [(true, 90), (false, 10)] {
@@ -264,16 +263,19 @@ impl Injection<'_> {
     fn skew(&self) {
         let jump = i64::from(self.fault.choice % 7_200) - 3_600;
         // Use half of the permitted drift, because two clocks may drift in opposite directions.
-        let hubs = self.cluster.latest(self.fault.machine).hubs;
+        let hubs = self.cluster.latest_incarnation(self.fault.machine).hubs;
         let most = (hubs.iter().map(|hub| hub.config().clock_drift_ppm).min().unwrap_or(0) / 2).cast_signed();
-        self.cluster.world.act(Act::ClockJump);
+        self.cluster.world.record_fault(ClusterFault::ClockJump);
         let drift = if jump % 2 == 0 { most } else { -most };
-        self.say(format!("The clock of {} jumps by {jump} s and drifts by {drift} ppm.", name(self.fault.machine)));
+        self.log_fault(format!(
+            "The clock of {} jumps by {jump} s and drifts by {drift} ppm.",
+            name(self.fault.machine)
+        ));
         lock(&self.machine().clock).skew(self.cluster.world.now(), drift, jump * 1_000);
     }
 
     /// The hub that an operator's command is for.
-    fn steered(&self) -> Option<Hub> {
+    fn target_hub(&self) -> Option<Hub> {
         let hubs = self.machine().running()?.hubs;
         Some(hubs[usize::from(self.fault.choice >> 8) % hubs.len()].clone())
     }
@@ -282,7 +284,7 @@ impl Injection<'_> {
     /// running again.
     async fn undo_steering(&self) {
         for _ in 0..UNDO_ATTEMPTS {
-            let undone = match self.steered() {
+            let undone = match self.target_hub() {
                 Some(hub) if self.fault.family == Fault::Drain => hub.operator().undrain().await.is_ok(),
                 Some(hub) => hub.operator().uncordon().await.is_ok(),
                 None => false,
@@ -296,15 +298,15 @@ impl Injection<'_> {
 
     /// Injects a fault that is an operator's command, such as a drain. The hub may reject the command because of other
     /// faults; nothing changes then.
-    async fn steer(&self) {
-        let Some(hub) = self.steered() else { return };
+    async fn run_operator_command(&self) {
+        let Some(hub) = self.target_hub() else { return };
         let (node, span) = (&hub.member().node, self.fault.span);
         let end = self.cluster.world.sleep(span);
-        let has_several = self.cluster.latest(self.fault.machine).hubs.len() > 1;
+        let has_several = self.cluster.latest_incarnation(self.fault.machine).hubs.len() > 1;
         let place = if has_several { format!("{node} in the hub {}", hub.id()) } else { node.to_string() };
         match self.fault.family {
             Fault::Drain => {
-                self.say_for_span(format!("An operator drains {place}"));
+                self.log_fault_with_span(format!("An operator drains {place}"));
                 let refused = matches!(
                     hub.operator().drain(span).await,
                     Err(SteerError::Refused(Why::Draining | Why::NoTargetNodes | Why::Locked(_)))
@@ -315,7 +317,7 @@ impl Injection<'_> {
                 }
             }
             Fault::Cordon => {
-                self.say_for_span(format!("An operator cordons {place}"));
+                self.log_fault_with_span(format!("An operator cordons {place}"));
                 let _ = hub.operator().cordon().await;
                 end.await;
                 self.undo_steering().await;
@@ -325,7 +327,7 @@ impl Injection<'_> {
                 let Some(child) = children.nth(usize::from(self.fault.choice) % children.len().max(1)) else { return };
                 let here = hub.child(&child).pid().is_some_and(|pid| pid.node == *node);
                 let to = if here { self.cluster.hub(self.fault.peer).member().node.clone() } else { node.clone() };
-                self.say(format!("An operator moves {child} to {to}."));
+                self.log_fault(format!("An operator moves {child} to {to}."));
                 let _ = hub.operator().migrate(&child, &to, span).await;
             }
         }

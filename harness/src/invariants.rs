@@ -16,12 +16,13 @@ use crate::platform::name;
 use crate::store_faults::Outage;
 use crate::world::lock;
 
-const STEP: Duration = Duration::from_millis(100);
-/// For how many checks in a row, `STEP` apart, the registry must stay the same before the cluster counts as at rest.
-const STABLE: u32 = 3;
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// For how many checks in a row, `CHECK_INTERVAL` apart, the registry must stay the same before the cluster counts as
+/// at rest.
+const MIN_STABLE_CHECKS: u32 = 3;
 /// After waiting this long, one successful check is enough to treat the cluster as settled. The registry may never stop
 /// changing, because children may keep starting and ending by themselves.
-const BUSY: Duration = Duration::from_secs(20);
+const MAX_STABILITY_WAIT: Duration = Duration::from_secs(20);
 
 type Registry = BTreeMap<ChildId, ChildLookup>;
 pub(crate) type Verdict<T = ()> = Result<T, (Promise, String)>;
@@ -40,10 +41,10 @@ impl Cluster {
         let (mut last, mut stable) = (None, 0);
         loop {
             let waited = self.world.now() - began;
-            match self.check(waited > BUSY).await {
+            match self.check(waited > MAX_STABILITY_WAIT).await {
                 Ok(registry) => {
                     stable = if last.as_ref() == Some(&registry) { stable + 1 } else { 0 };
-                    if stable == STABLE || waited > BUSY {
+                    if stable == MIN_STABLE_CHECKS || waited > MAX_STABILITY_WAIT {
                         return;
                     }
                     last = Some(registry);
@@ -53,7 +54,7 @@ impl Cluster {
                 }
                 Err(_) => last = None,
             }
-            self.sleep(STEP).await;
+            self.sleep(CHECK_INTERVAL).await;
         }
     }
 
@@ -68,7 +69,7 @@ impl Cluster {
 
     pub(crate) async fn faults_over(&self) {
         while self.has_faults() {
-            self.sleep(STEP).await;
+            self.sleep(CHECK_INTERVAL).await;
         }
         self.world.store_faults.plan(Outage::None);
     }
@@ -100,12 +101,14 @@ impl Cluster {
         let nodes = self.running();
         // Do not require a running instance if children may still be failing: a child that keeps failing spends most of
         // its time waiting for a restart.
-        let recent = |node: &Running| lock(&node.process.last_failure).is_some_and(|at| at + BUSY > self.world.now());
+        let recent = |node: &Running| {
+            lock(&node.process.last_failure_at).is_some_and(|at| at + MAX_STABILITY_WAIT > self.world.now())
+        };
         let failing = late && nodes.iter().any(recent);
         let ids: BTreeSet<_> = nodes.iter().flat_map(Running::alive).map(|hub| hub.id().clone()).collect();
         let mut registries = Vec::new();
         for id in &ids {
-            let hubs: Vec<_> = nodes.iter().filter_map(|node| node.named(id).cloned()).collect();
+            let hubs: Vec<_> = nodes.iter().filter_map(|node| node.hub_named(id).cloned()).collect();
             let scenario_took_quorum = self.plan.faults.is_empty() || hubs.len() < self.size();
             if !(late && scenario_took_quorum && hubs.iter().any(Hub::is_locked)) {
                 let place = if ids.len() > 1 { format!("in the hub {id}, ") } else { String::new() };
@@ -151,7 +154,7 @@ impl Cluster {
             }
             part.expects(id, least..=most);
         }
-        if let Some(history) = lock(&self.world.history).of(first.id()) {
+        if let Some(history) = lock(&self.world.history).hub_history(first.id()) {
             history.judge(&self.world, part, hubs, late)?;
         }
         self.check_subscriptions(first)?;

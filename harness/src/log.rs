@@ -12,15 +12,15 @@ use process_hub_checks::Check;
 use process_hub_viewer::What;
 use serde_json::Value;
 
-use crate::excerpt::Sort;
+use crate::excerpt::LineKind;
 use crate::failure::Violation;
-use crate::paths::Paths;
+use crate::paths::PathCoverage;
 use crate::transcript::Transcript;
 
 #[derive(Debug)]
 pub(crate) enum Event {
     /// A piece of the node's flight record (the log of its inputs, from which its run can be replayed).
-    Tape(Piece),
+    FlightRecord(Piece),
     /// The process booted, ended, was paused or was resumed.
     Process(What, &'static str),
     /// The link to another machine was cut or healed.
@@ -32,7 +32,7 @@ pub(crate) enum Event {
     /// The state of a child is dropped on this machine, for this cause.
     Dropped(Arc<ChildSpec>, String),
     /// A line that the test has added.
-    Custom(Sort, String),
+    Custom(LineKind, String),
     /// A sentence that appears only in the HTML page's full list of steps.
     Detail(String),
 }
@@ -40,7 +40,7 @@ pub(crate) enum Event {
 #[derive(Debug, Default)]
 pub(crate) struct Log {
     /// Whether events are kept. Only the run that explains a failure needs them.
-    pub(crate) detailed: bool,
+    pub(crate) keeps_events: bool,
     /// Each event with its time and machine, up to the first violation.
     pub(crate) events: Vec<(Duration, usize, Event)>,
     pub(crate) end: Duration,
@@ -49,29 +49,29 @@ pub(crate) struct Log {
     pub(crate) violation: Option<Violation>,
     /// How many operations all calls of `Cluster::workload` have generated so far. This is also the next operation's
     /// number.
-    pub(crate) operations: u64,
+    pub(crate) operation_count: u64,
     /// How many idempotency keys have been generated for calls to durable children.
-    pub(crate) keys: u64,
+    pub(crate) key_count: u64,
     /// Whether the hub has durable children. Faults of the store happen only then.
     pub(crate) uses_store: bool,
     /// Whether a `Fault::Deadline` has found a deadline to outlast.
     pub(crate) had_outage: bool,
-    pub(crate) paths: Paths,
+    pub(crate) paths: PathCoverage,
     /// The marks that the run has reached.
     pub(crate) marks: BTreeSet<&'static str>,
     /// The checks from outside that have judged a case, once the run has ended.
-    pub(crate) judges: BTreeSet<Check>,
+    pub(crate) exercised_checks: BTreeSet<Check>,
     /// Whether the scenario is polling, with queries that the story leaves out.
     pub(crate) is_polling: bool,
     /// The calls that an instance has answered.
-    pub(crate) answered: BTreeSet<(HubId, CallKey)>,
+    pub(crate) answered_calls: BTreeSet<(HubId, CallKey)>,
     /// The children that callers addressed.
-    pub(crate) called: BTreeSet<ChildId>,
+    pub(crate) called_children: BTreeSet<ChildId>,
 }
 
 impl Log {
     pub(crate) fn push(&mut self, now: Duration, machine: usize, event: Event) {
-        if self.detailed && self.violation.is_none() {
+        if self.keeps_events && self.violation.is_none() {
             // Keep the logged times from going backwards. Machines take turns within a tick of the simulator, so their
             // clocks can be one tick apart.
             self.end = self.end.max(now);
@@ -79,7 +79,7 @@ impl Log {
         }
     }
 
-    pub(crate) fn violate(&mut self, violation: Violation) {
+    pub(crate) fn record_violation(&mut self, violation: Violation) {
         self.violation.get_or_insert(violation);
     }
 
@@ -94,30 +94,33 @@ impl Log {
 }
 
 /// Formats an event, or a value of a durable child.
-pub(crate) fn spelled(value: &[u8]) -> String {
+pub(crate) fn format_encoded(value: &[u8]) -> String {
     match driver::layer::decode::<Value>(value) {
         _ if value.is_empty() => "a deletion".to_owned(),
-        Ok(value) => spell(&value),
+        Ok(value) => format_value(&value),
         Err(_) => format!("a value of {} bytes", value.len()),
     }
 }
 
 /// Formats a value roughly like Rust code, such as `Pay { id: 3 }`. Long lists are truncated.
-pub(crate) fn spell(value: &Value) -> String {
-    const ITEMS: usize = 8;
+pub(crate) fn format_value(value: &Value) -> String {
+    const MAX_ITEMS: usize = 8;
     let list = |items: &mut dyn ExactSizeIterator<Item = String>| {
-        let more = (items.len() > ITEMS).then(|| format!("and {} more", items.len() - ITEMS));
-        items.take(ITEMS).chain(more).collect::<Vec<_>>().join(", ")
+        let more = (items.len() > MAX_ITEMS).then(|| format!("and {} more", items.len() - MAX_ITEMS));
+        items.take(MAX_ITEMS).chain(more).collect::<Vec<_>>().join(", ")
     };
     match value {
         Value::Null => "()".to_owned(),
-        Value::Array(items) => format!("[{}]", list(&mut items.iter().map(spell))),
+        Value::Array(items) => format!("[{}]", list(&mut items.iter().map(format_value))),
         Value::Object(fields) => match fields.iter().next() {
             Some((variant, inner)) if fields.len() == 1 && variant.starts_with(char::is_uppercase) => match inner {
-                Value::Object(_) => format!("{variant} {}", spell(inner)),
-                _ => format!("{variant}({})", spell(inner)),
+                Value::Object(_) => format!("{variant} {}", format_value(inner)),
+                _ => format!("{variant}({})", format_value(inner)),
             },
-            _ => format!("{{ {} }}", list(&mut fields.iter().map(|(name, value)| format!("{name}: {}", spell(value))))),
+            _ => format!(
+                "{{ {} }}",
+                list(&mut fields.iter().map(|(name, value)| format!("{name}: {}", format_value(value))))
+            ),
         },
         other => other.to_string(),
     }

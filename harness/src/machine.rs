@@ -15,7 +15,7 @@ use process_hub_viewer::What;
 use crate::database::Database;
 use crate::disk::Disk;
 use crate::gate::Cause;
-use crate::history::Act;
+use crate::history::ClusterFault;
 use crate::hosts::Program;
 use crate::log::Event;
 use crate::platform::{NodeStart, Task, ip, name};
@@ -58,7 +58,7 @@ pub(crate) struct Software {
     pub(crate) resources: Vec<Resources>,
     pub(crate) disks: bool,
     /// Whether all messages pass the core, as flight records need. Only a run that is explained writes those records.
-    pub(crate) recorded: bool,
+    pub(crate) is_recorded: bool,
 }
 
 // Tests catch the panic of a simulation. That is safe, because a run never mutates `Software`.
@@ -79,7 +79,7 @@ impl Software {
             next_settings: None,
             resources: Vec::new(),
             disks: false,
-            recorded: false,
+            is_recorded: false,
         }
     }
 }
@@ -108,8 +108,8 @@ struct State {
     incarnations: u64,
     process: Option<Process>,
     /// The latest incarnation of the node that has started its hub. It is kept even after that incarnation crashes.
-    latest: Option<Running>,
-    /// The number of panics in the incarnations before `latest`.
+    latest_incarnation: Option<Running>,
+    /// The number of panics in the incarnations before `latest_incarnation`.
     panics: u64,
 }
 
@@ -128,7 +128,7 @@ impl Running {
         self.hubs.iter().filter(|hub| hub.is_alive())
     }
 
-    pub(crate) fn named(&self, id: &HubId) -> Option<&Hub> {
+    pub(crate) fn hub_named(&self, id: &HubId) -> Option<&Hub> {
         self.alive().find(|hub| hub.id() == id)
     }
 
@@ -170,13 +170,13 @@ impl Machine {
         lock(&self.state).process.clone()
     }
 
-    pub(crate) fn latest(&self) -> Option<Running> {
-        lock(&self.state).latest.clone()
+    pub(crate) fn latest_incarnation(&self) -> Option<Running> {
+        lock(&self.state).latest_incarnation.clone()
     }
 
     /// The current incarnation, once it has started its hub.
     pub(crate) fn started(&self) -> Option<Running> {
-        self.latest().filter(|running| !running.process.is_killed())
+        self.latest_incarnation().filter(|running| !running.process.is_killed())
     }
 
     /// Like `started`, but `None` once the node has left its hubs or shut down.
@@ -186,7 +186,7 @@ impl Machine {
 
     pub(crate) fn panics(&self) -> u64 {
         let state = lock(&self.state);
-        state.panics + state.latest.as_ref().map_or(0, Running::panics)
+        state.panics + state.latest_incarnation.as_ref().map_or(0, Running::panics)
     }
 
     /// Ends the process. Returns false if there was none.
@@ -202,10 +202,14 @@ impl Machine {
     pub(crate) fn pause(&self, cause: Cause, paused: bool) {
         if self.process().is_some_and(|process| process.paused.set(cause, paused)) {
             self.world.platform.pause(self.index, paused);
-            self.world.act(if paused { Act::Pause(self.index) } else { Act::Resume(self.index) });
-            let (what, text) =
+            self.world.record_fault(if paused {
+                ClusterFault::Pause(self.index)
+            } else {
+                ClusterFault::Resume(self.index)
+            });
+            let (kind, text) =
                 if paused { (What::Pause, "the process is paused") } else { (What::Resume, "the process resumes") };
-            self.world.log(self.index, Event::Process(what, text));
+            self.world.log(self.index, Event::Process(kind, text));
         }
     }
 
@@ -231,7 +235,8 @@ impl Machine {
         options.join =
             (0..self.world.size).filter(|other| *other != self.index).map(|other| addr(other).into()).collect();
         options.cookies = vec![Cookie::new("only for simulations").expect("a cookie")];
-        options.record = (software.recorded && lock(&self.world.log).detailed).then(|| Sink::new(process.clone()));
+        options.record =
+            (software.is_recorded && lock(&self.world.log).keeps_events).then(|| Sink::new(process.clone()));
         let watcher = Arc::new(Watcher::new(&self, process.clone(), release));
         options.witness = Some(watcher.clone());
         options.store = software.disks.then(|| Store::new(self.disk.clone()));
@@ -250,7 +255,7 @@ impl Machine {
         {
             let running = Running { process, node: node.clone(), hub: hub.clone(), hubs: hubs.clone() };
             let mut state = lock(&self.state);
-            state.panics += state.latest.replace(running).map_or(0, |before| before.panics());
+            state.panics += state.latest_incarnation.replace(running).map_or(0, |before| before.panics());
         }
         node.closed().await;
         lock(&self.world.history).node_ended(&self.world, self.index, "its node shuts down");

@@ -21,9 +21,9 @@ use crate::process::Process;
 use crate::world::{World, lock};
 
 /// How long a stream stalls until a lost packet is sent again.
-const RETRANSMISSION: Duration = Duration::from_millis(200);
+const RETRANSMISSION_DELAY: Duration = Duration::from_millis(200);
 /// The share of packets that a lossy link loses.
-const LOSSY: f64 = 0.3;
+const LOSSY_LINK_RATE: f64 = 0.3;
 
 /// The network link from one machine to another, in one direction only.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub(crate) struct Link {
     /// Closed while the harness cuts the link: nothing arrives and no connection opens.
     pub(crate) cut: Gate,
     /// Closed while the underlying simulator (see `Platform::cut`) cuts the link instead of the harness.
-    pub(crate) cut_below: Gate,
+    pub(crate) simulator_cut: Gate,
     pub(crate) lossy: Gate,
     /// The share of packets that the link loses even without a fault.
     pub(crate) loss: Mutex<f64>,
@@ -42,11 +42,11 @@ pub(crate) struct Link {
 impl Link {
     pub(crate) fn new(rng: ChaCha8Rng) -> Self {
         let (cut, cut_below, lossy, loss, resets) = Default::default();
-        Self { cut, cut_below, lossy, loss, resets, rng: Mutex::new(rng) }
+        Self { cut, simulator_cut: cut_below, lossy, loss, resets, rng: Mutex::new(rng) }
     }
 
     pub(crate) fn is_cut(&self) -> bool {
-        self.cut.is_closed() || self.cut_below.is_closed()
+        self.cut.is_closed() || self.simulator_cut.is_closed()
     }
 
     /// Breaks the open connections. The bytes in flight are lost.
@@ -55,18 +55,18 @@ impl Link {
     }
 
     fn loses_a_packet(&self) -> bool {
-        let share = lock(&self.loss).max(if self.lossy.is_closed() { LOSSY } else { 0.0 });
+        let share = lock(&self.loss).max(if self.lossy.is_closed() { LOSSY_LINK_RATE } else { 0.0 });
         share > 0.0 && lock(&self.rng).random_bool(share)
     }
 }
 
-pub(crate) struct Faulty<T> {
+pub(crate) struct FaultyTransport<T> {
     inner: T,
     world: Arc<World>,
     machine: usize,
 }
 
-impl<T: Transport> Faulty<T> {
+impl<T: Transport> FaultyTransport<T> {
     pub(crate) fn new(inner: T, process: &Process) -> Self {
         Self { inner, world: process.world.clone(), machine: process.machine }
     }
@@ -83,7 +83,7 @@ impl<T: Transport> Faulty<T> {
     }
 }
 
-impl<T: Transport> Transport for Faulty<T> {
+impl<T: Transport> Transport for FaultyTransport<T> {
     type Stream = Stream<T::Stream>;
     type Incoming = T::Incoming;
     type Listener = T::Listener;
@@ -129,7 +129,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Stream<S> {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
         let read = ready!(Pin::new(&mut this.inner).poll_read(cx, buf));
-        this.stall = link.loses_a_packet().then(|| this.world.sleep(RETRANSMISSION));
+        this.stall = link.loses_a_packet().then(|| this.world.sleep(RETRANSMISSION_DELAY));
         Poll::Ready(read)
     }
 }

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::fmt::Display;
 use std::sync::{Arc, Weak};
 
-use crate::excerpt::Sort;
+use crate::excerpt::LineKind;
 use crate::log::Event;
 use crate::process::Process;
 use crate::world::{World, lock};
@@ -22,10 +22,12 @@ thread_local! {
 /// The text is formatted only when a failed run is repeated for its report. Outside a [`Simulation`](crate::Simulation)
 /// this does nothing, so ordinary tests can use the same fake services.
 pub fn note(text: impl Display) {
-    let Some(world) = world().filter(|world| lock(&world.log).detailed) else { return };
+    let Some(world) = world().filter(|world| lock(&world.log).keeps_events) else { return };
     match process().map(|process| process.machine) {
-        Some(machine) => world.log(machine, Event::Custom(Sort::Fake, format!("{}: {text}", world.name(machine)))),
-        None => world.log(0, Event::Custom(Sort::Scenario, text.to_string())),
+        Some(machine) => {
+            world.log(machine, Event::Custom(LineKind::NodeNote, format!("{}: {text}", world.name(machine))))
+        }
+        None => world.log(0, Event::Custom(LineKind::Scenario, text.to_string())),
     }
 }
 
@@ -50,7 +52,7 @@ pub(crate) fn close() {
 }
 
 /// Calls `run`, and attributes its notes, marks and panics to `process`.
-pub(crate) fn on<T>(process: &Process, run: impl FnOnce() -> T) -> T {
+pub(crate) fn with_process<T>(process: &Process, run: impl FnOnce() -> T) -> T {
     let outer = PROCESS.replace(Some(process.clone()));
     let result = run();
     PROCESS.set(outer);

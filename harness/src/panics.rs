@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::sync::Once;
 use std::task::{Context, Poll};
 
-use crate::excerpt::Sort;
+use crate::excerpt::LineKind;
 use crate::failure::{Promise, Violation};
 use crate::log::{Event, Log};
 use crate::notes;
@@ -36,7 +36,7 @@ thread_local! {
 
 /// Records this thread's panics and, unless `silent`, forwards them to the previous panic hook. Panics of other threads
 /// are always forwarded.
-pub(crate) fn watch(silent: bool) {
+pub(crate) fn install_hook(silent: bool) {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let former = take_hook();
@@ -69,9 +69,9 @@ pub(crate) fn log(world: &World) {
         } else {
             format!("panics{at}: {}", panic.text)
         };
-        world.log(machine.unwrap_or(0), Event::Custom(Sort::Failure, format!("A task{on} {does}.")));
+        world.log(machine.unwrap_or(0), Event::Custom(LineKind::Failure, format!("A task{on} {does}.")));
         if panic.text == REAL_IO {
-            lock(&world.log).violate(panic);
+            lock(&world.log).record_violation(panic);
         }
     }
 }
@@ -80,7 +80,7 @@ pub(crate) fn log(world: &World) {
 pub(crate) fn log_fatal(log: &mut Log) {
     for (_, Violation { text, place, .. }) in UNLOGGED.take().into_iter().filter(|(_, it)| it.text != REAL_IO) {
         let line = format!("A task panics at {}: {text}.", place.unwrap_or_default());
-        log.push(log.end, 0, Event::Custom(Sort::Failure, line));
+        log.push(log.end, 0, Event::Custom(LineKind::Failure, line));
     }
 }
 
@@ -89,7 +89,7 @@ pub(crate) fn last() -> (String, Option<String>) {
 }
 
 /// How often tasks that were spawned directly on the simulator have panicked on this thread. tokio swallows those panics.
-pub(crate) fn strays() -> u64 {
+pub(crate) fn spawned_task_panics() -> u64 {
     STRAYS.get()
 }
 

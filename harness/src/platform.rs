@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use driver::{NodeHandle, NodeOptions, StartNodeError, Transport};
 
-use crate::network::Faulty;
+use crate::network::FaultyTransport;
 use crate::process::Process;
-use crate::proxies::Proxied;
+use crate::proxies::ProxiedTransport;
 
 /// The most simulated time that a run may take. A scenario that waits for ever fails after this.
 pub const LONGEST: Duration = Duration::from_secs(24 * 3_600);
@@ -103,7 +103,8 @@ pub struct NodeStart {
 impl NodeStart {
     /// Starts the node on a transport whose addresses are `IP:PORT`.
     pub fn on(mut self, transport: impl Transport) -> Task<Result<NodeHandle, StartNodeError>> {
-        let transport = Proxied::new(Faulty::new(transport, &self.process), &self.process, &mut self.options);
+        let transport =
+            ProxiedTransport::new(FaultyTransport::new(transport, &self.process), &self.process, &mut self.options);
         Box::pin(driver::start(self.options, self.process, transport))
     }
 }

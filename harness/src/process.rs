@@ -1,5 +1,5 @@
 //! The process of a simulated node, from boot to exit. It provides the node's runtime, which faults can pause and whose
-//! clocks they can skew, and receives the node's flight record (the log of its inputs).
+//! clocks they can skew, and receives the node's flight record.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,36 +24,36 @@ use crate::log::Event;
 use crate::notes;
 use crate::panics;
 use crate::platform::Task;
-use crate::world::{World, lock, micros, stream};
+use crate::world::{World, lock, micros, rng_stream};
 
 /// The wall clock when a run begins, in milliseconds since 1970.
-const EPOCH: u64 = 1_700_000_000_000;
+const WALL_CLOCK_START_MS: u64 = 1_700_000_000_000;
 const MILLION: i128 = 1_000_000;
 
 /// The clocks of a machine. Times are in microseconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Clock {
     /// The simulator's time at the last call of `skew`, which makes the clocks jump and drift.
-    since: u64,
-    /// The monotonic clock's reading at `since`.
-    showed: u64,
+    skewed_at: u64,
+    /// The monotonic clock's reading at `skewed_at`.
+    reading_at_skew: u64,
     drift_ppm: i32,
     wall_offset_ms: i64,
 }
 
 impl Clock {
-    fn shows(&self, now: Duration) -> u64 {
-        if self.since == 0 {
+    fn reading(&self, now: Duration) -> u64 {
+        if self.skewed_at == 0 {
             return micros(now);
         }
-        let passed = i128::from(micros(now).saturating_sub(self.since)) * self.rate() / MILLION;
-        self.showed.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX))
+        let passed = i128::from(micros(now).saturating_sub(self.skewed_at)) * self.rate() / MILLION;
+        self.reading_at_skew.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX))
     }
 
     /// The earliest simulator time at which the monotonic clock reads `time`.
-    fn reaches(&self, time: u64) -> Duration {
-        let left = (i128::from(time.saturating_sub(self.showed)) * MILLION + self.rate() - 1) / self.rate();
-        Duration::from_micros(self.since.saturating_add(u64::try_from(left).unwrap_or(u64::MAX)))
+    fn time_of_reading(&self, time: u64) -> Duration {
+        let left = (i128::from(time.saturating_sub(self.reading_at_skew)) * MILLION + self.rate() - 1) / self.rate();
+        Duration::from_micros(self.skewed_at.saturating_add(u64::try_from(left).unwrap_or(u64::MAX)))
     }
 
     fn rate(&self) -> i128 {
@@ -66,7 +66,7 @@ impl Clock {
 
     pub(crate) fn skew(&mut self, now: Duration, drift_ppm: i32, jump_ms: i64) {
         let wall_offset_ms = self.wall_offset_ms + jump_ms;
-        *self = Self { since: micros(now), showed: self.shows(now), drift_ppm, wall_offset_ms };
+        *self = Self { skewed_at: micros(now), reading_at_skew: self.reading(now), drift_ppm, wall_offset_ms };
     }
 }
 
@@ -79,14 +79,14 @@ pub(crate) struct State {
     pub(crate) machine: usize,
     pub(crate) paused: Gate,
     /// Closed from a mark until its fault has begun.
-    pub(crate) struck: Gate,
+    pub(crate) fault_gate: Gate,
     /// When an instance last failed, or failed to start.
-    pub(crate) last_failure: Mutex<Option<Duration>>,
+    pub(crate) last_failure_at: Mutex<Option<Duration>>,
     killed: AtomicBool,
     tasks: Mutex<Tasks>,
     clock: Arc<Mutex<Clock>>,
     /// The reading of the machine's clock when this process booted.
-    origin: u64,
+    reading_at_boot: u64,
     rng: Mutex<ChaCha8Rng>,
 }
 
@@ -110,10 +110,21 @@ impl Deref for Process {
 
 impl Process {
     pub(crate) fn new(world: Arc<World>, machine: usize, incarnation: u64, clock: Arc<Mutex<Clock>>) -> Self {
-        let rng = Mutex::new(stream(world.seed, &format!("node {machine} {incarnation}")));
-        let origin = lock(&clock).shows(world.now());
+        let rng = Mutex::new(rng_stream(world.seed, &format!("node {machine} {incarnation}")));
+        let origin = lock(&clock).reading(world.now());
         let (paused, struck, last_failure, killed, tasks) = Default::default();
-        Self(Arc::new(State { world, machine, paused, struck, last_failure, killed, tasks, clock, origin, rng }))
+        Self(Arc::new(State {
+            world,
+            machine,
+            paused,
+            fault_gate: struck,
+            last_failure_at: last_failure,
+            killed,
+            tasks,
+            clock,
+            reading_at_boot: origin,
+            rng,
+        }))
     }
 
     pub(crate) fn downgrade(&self) -> WeakProcess {
@@ -156,10 +167,10 @@ impl Future for Spawned {
         if process.is_killed() {
             return Poll::Pending;
         }
-        ready!(process.struck.poll_open(cx));
+        ready!(process.fault_gate.poll_open(cx));
         ready!(process.paused.poll_open(cx));
         let Some(mut task) = lock(&process.tasks).waiting.remove(number) else { return Poll::Ready(()) };
-        let polled = notes::on(process, || panics::poll(Pin::new(&mut task), cx));
+        let polled = notes::with_process(process, || panics::poll(Pin::new(&mut task), cx));
         panics::log(&process.world);
         match polled {
             Poll::Pending => {
@@ -169,7 +180,7 @@ impl Future for Spawned {
             Poll::Ready(Ok(())) => Poll::Ready(()),
             // Record the panic as a violation, because tokio would swallow it.
             Poll::Ready(Err(panic)) => {
-                lock(&process.world.log).violate(panics::violation(Promise::NoPanic, &panic));
+                lock(&process.world.log).record_violation(panics::violation(Promise::NoPanic, &panic));
                 resume_unwind(panic)
             }
         }
@@ -203,7 +214,7 @@ impl Runtime for Process {
     }
 
     fn now(&self) -> Time {
-        Time(lock(&self.clock).shows(self.world.now()).saturating_sub(self.origin))
+        Time(lock(&self.clock).reading(self.world.now()).saturating_sub(self.reading_at_boot))
     }
 
     fn sleep_until(&self, at: Time) -> impl Future<Output = ()> + Send + 'static {
@@ -211,7 +222,7 @@ impl Runtime for Process {
         async move {
             // Sleep again if needed, because a fault may slow the clock down during the sleep.
             loop {
-                let due = lock(&process.clock).reaches(at.0.saturating_add(process.origin));
+                let due = lock(&process.clock).time_of_reading(at.0.saturating_add(process.reading_at_boot));
                 process.world.platform.sleep_until(due).await;
                 if process.now() >= at {
                     return;
@@ -222,7 +233,7 @@ impl Runtime for Process {
 
     fn wall_clock_ms(&self) -> u64 {
         let clock = *lock(&self.clock);
-        (EPOCH + clock.shows(self.world.now()) / 1_000).saturating_add_signed(clock.wall_offset_ms)
+        (WALL_CLOCK_START_MS + clock.reading(self.world.now()) / 1_000).saturating_add_signed(clock.wall_offset_ms)
     }
 
     fn fill(&self, bytes: &mut [u8]) {
@@ -233,7 +244,7 @@ impl Runtime for Process {
 impl RecordSink for Process {
     fn put(&self, piece: Piece) -> Result<(), Piece> {
         if !self.is_killed() {
-            self.world.log(self.machine, Event::Tape(piece));
+            self.world.log(self.machine, Event::FlightRecord(piece));
         }
         Ok(())
     }

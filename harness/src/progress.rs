@@ -10,42 +10,42 @@ use crate::failure::Violation;
 use crate::seeds::Case;
 
 /// The longest time between two lines of progress, unless one run takes longer.
-pub(crate) const PERIOD: Duration = Duration::from_secs(5);
+pub(crate) const PRINT_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) struct Progress {
-    began: Instant,
+    began_at: Instant,
     limit: Duration,
-    /// When the last line was printed, counted from `began`.
-    printed: Duration,
+    /// When the last line was printed, counted from `began_at`.
+    printed_at: Duration,
     runs: usize,
-    is_over: bool,
+    is_out_of_time: bool,
 }
 
 impl Progress {
     /// Prints the failure, and starts the clock for the time limit on shrinking.
     pub(crate) fn begin(case: &Case, violation: &Violation, limit: Duration) -> Self {
         print(format_args!("seed {} fails: {}. To repeat it: SIM_CASE={case}", case.seed, printable(&violation.text)));
-        Self { began: Instant::now(), limit, printed: Duration::ZERO, runs: 0, is_over: false }
+        Self { began_at: Instant::now(), limit, printed_at: Duration::ZERO, runs: 0, is_out_of_time: false }
     }
 
     /// Whether there is time for another run. Prints `state` now and then, and once when the time is over.
     pub(crate) fn allows_run(&mut self, state: fmt::Arguments<'_>) -> bool {
-        if self.is_over {
+        if self.is_out_of_time {
             return false;
         }
-        let elapsed = self.began.elapsed();
-        self.is_over = elapsed >= self.limit;
-        if self.is_over || elapsed >= self.printed + PERIOD {
-            self.printed = elapsed;
+        let elapsed = self.began_at.elapsed();
+        self.is_out_of_time = elapsed >= self.limit;
+        if self.is_out_of_time || elapsed >= self.printed_at + PRINT_INTERVAL {
+            self.printed_at = elapsed;
             print(format_args!("after {} runs and {} s, {state}", self.runs, elapsed.as_secs()));
         }
         self.runs += 1;
-        !self.is_over
+        !self.is_out_of_time
     }
 
     /// Whether a run was skipped because the time limit had passed.
-    pub(crate) fn is_over(&self) -> bool {
-        self.is_over
+    pub(crate) fn is_out_of_time(&self) -> bool {
+        self.is_out_of_time
     }
 }
 

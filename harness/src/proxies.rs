@@ -18,42 +18,42 @@ use crate::log::Event;
 use crate::machine::PORT;
 use crate::platform::{ip, name};
 use crate::process::Process;
-use crate::world::{World, lock, stream};
+use crate::world::{World, lock, rng_stream};
 
 /// The address of the balancer, and the source of all connections that nodes accept.
 const PROXY: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 1, 1));
 const BALANCER: &str = "10.0.1.1:7400";
 /// How long the balancer avoids a node that has refused a connection.
-const AVOIDS: Duration = Duration::from_secs(1);
+const AVOID_DURATION: Duration = Duration::from_secs(1);
 /// The share of connections that a stray request precedes.
-const STRAYS: f64 = 0.2;
+const STRAY_REQUEST_RATE: f64 = 0.2;
 /// The longest time for which a restarted node has half-working links, in milliseconds.
-const HALF_WORKING_MS: u64 = 15_000;
+const MAX_TRUNCATION_MS: u64 = 15_000;
 
 /// The proxies of a run, if it has any.
 #[derive(Default)]
-struct Installed(OnceLock<Mutex<Proxies>>);
+struct InstalledProxies(OnceLock<Mutex<Proxies>>);
 
 struct Proxies {
     rng: ChaCha8Rng,
     has_balancer: bool,
     has_sidecars: bool,
     /// The balancer's last machine. `None` if it picks at random.
-    turn: Option<usize>,
+    last_picked: Option<usize>,
     /// For each machine, the time until which the balancer avoids it.
-    avoided: Vec<Duration>,
+    avoided_until: Vec<Duration>,
     has_booted: Vec<bool>,
 }
 
 /// Draws the proxies of a run: a balancer, sidecars or both.
 pub(crate) fn install(world: &World) {
-    let mut rng = stream(world.seed, "proxies");
+    let mut rng = rng_stream(world.seed, "proxies");
     let has_balancer = rng.random_bool(0.7);
     let has_sidecars = !has_balancer || rng.random_bool(0.5);
     let turn = rng.random_bool(0.5).then_some(0);
     let (avoided, has_booted) = (vec![Duration::ZERO; world.size], vec![false; world.size]);
-    let proxies = Proxies { rng, has_balancer, has_sidecars, turn, avoided, has_booted };
-    let _ = world.shared::<Installed>().0.set(Mutex::new(proxies));
+    let proxies = Proxies { rng, has_balancer, has_sidecars, last_picked: turn, avoided_until: avoided, has_booted };
+    let _ = world.shared::<InstalledProxies>().0.set(Mutex::new(proxies));
     // Half-working links are no planned act.
     *lock(&world.longest_wait) = None;
 }
@@ -61,18 +61,19 @@ pub(crate) fn install(world: &World) {
 impl Proxies {
     /// The machine that gets the balancer's next connection.
     fn pick(&mut self, now: Duration) -> Option<usize> {
-        let pool: Vec<usize> = (0..self.avoided.len()).filter(|machine| self.avoided[*machine] <= now).collect();
+        let pool: Vec<usize> =
+            (0..self.avoided_until.len()).filter(|machine| self.avoided_until[*machine] <= now).collect();
         let first = *pool.first()?;
-        let Some(last) = &mut self.turn else { return Some(pool[self.rng.random_range(0..pool.len())]) };
+        let Some(last) = &mut self.last_picked else { return Some(pool[self.rng.random_range(0..pool.len())]) };
         *last = pool.iter().copied().find(|machine| *machine > *last).unwrap_or(first);
         Some(*last)
     }
 
     /// Draws the fault of a machine's links after a boot. The first boot has none.
-    fn boot(&mut self, machine: usize, now: Duration) -> Option<HalfWorking> {
+    fn boot(&mut self, machine: usize, now: Duration) -> Option<TruncationFault> {
         let is_restart = std::mem::replace(&mut self.has_booted[machine], true);
-        (is_restart && self.rng.random_bool(0.5)).then(|| HalfWorking {
-            until: now + Duration::from_millis(self.rng.random_range(0..HALF_WORKING_MS)),
+        (is_restart && self.rng.random_bool(0.5)).then(|| TruncationFault {
+            until: now + Duration::from_millis(self.rng.random_range(0..MAX_TRUNCATION_MS)),
             // The end may fall into the handshake, the hello or the registry.
             bytes: self.rng.random_range(1..1_000),
             closes: self.rng.random_bool(0.5),
@@ -83,20 +84,20 @@ impl Proxies {
 /// A fault of the connections that a process opens or accepts before `until`: each delivers only its first `bytes`, and
 /// then closes or falls silent.
 #[derive(Clone, Copy)]
-struct HalfWorking {
+struct TruncationFault {
     until: Duration,
     bytes: usize,
     closes: bool,
 }
 
-pub(crate) struct Proxied<T> {
+pub(crate) struct ProxiedTransport<T> {
     inner: T,
     world: Arc<World>,
-    installed: Arc<Installed>,
-    fault: Option<HalfWorking>,
+    installed: Arc<InstalledProxies>,
+    fault: Option<TruncationFault>,
 }
 
-impl<T: Transport> Proxied<T> {
+impl<T: Transport> ProxiedTransport<T> {
     /// Behind a balancer, this replaces the addresses to join in `options`.
     pub(crate) fn new(inner: T, process: &Process, options: &mut NodeOptions) -> Self {
         let (world, machine) = (process.world.clone(), process.machine);
@@ -106,7 +107,7 @@ impl<T: Transport> Proxied<T> {
         }
         let now = this.world.now();
         this.fault = this.with(|proxies| proxies.boot(machine, now)).flatten();
-        if let Some(HalfWorking { until, bytes, closes }) = this.fault {
+        if let Some(TruncationFault { until, bytes, closes }) = this.fault {
             let (node, end, seconds) =
                 (name(machine), if closes { "closes" } else { "stalls" }, (until - now).as_secs_f64());
             let text = format!("For {seconds:.2} s, each new connection of {node} {end} after {bytes} bytes.");
@@ -126,7 +127,7 @@ impl<T: Transport> Proxied<T> {
 
     /// Connects to a node, sometimes after a health check in the wrong protocol.
     async fn forward(&self, addr: &Addr) -> Result<Connection<Stream<T::Stream>>, ConnectError> {
-        if self.with(|proxies| proxies.rng.random_bool(STRAYS)) == Some(true) {
+        if self.with(|proxies| proxies.rng.random_bool(STRAY_REQUEST_RATE)) == Some(true) {
             let mut stray = self.inner.connect(addr).await?.stream;
             // The node may close the connection at any point.
             let _ = stray.write_all(b"GET /health HTTP/1.0\r\n\r\n").await;
@@ -143,14 +144,14 @@ fn closed<S>(addr: &Addr) -> Connection<Stream<S>> {
     Connection { stream: Stream { inner: None, fault: None }, peer, channel: Channel::default() }
 }
 
-impl<T: Transport> Transport for Proxied<T> {
+impl<T: Transport> Transport for ProxiedTransport<T> {
     type Stream = Stream<T::Stream>;
     type Incoming = T::Incoming;
-    type Listener = Behind<T::Listener>;
+    type Listener = ProxiedListener<T::Listener>;
 
     async fn listen(&self, addr: &Addr) -> io::Result<Self::Listener> {
         let inner = self.inner.listen(addr).await?;
-        Ok(Behind { inner, source: self.installed.0.get().map(|_| PROXY) })
+        Ok(ProxiedListener { inner, source: self.installed.0.get().map(|_| PROXY) })
     }
 
     async fn connect(&self, addr: &Addr) -> Result<Connection<Self::Stream>, ConnectError> {
@@ -163,7 +164,7 @@ impl<T: Transport> Transport for Proxied<T> {
         };
         let backend = Addr::new(format!("{}:{PORT}", ip(machine)));
         Ok(self.forward(&backend).await.unwrap_or_else(|_| {
-            self.with(|proxies| proxies.avoided[machine] = self.world.now() + AVOIDS);
+            self.with(|proxies| proxies.avoided_until[machine] = self.world.now() + AVOID_DURATION);
             closed(addr)
         }))
     }
@@ -175,12 +176,12 @@ impl<T: Transport> Transport for Proxied<T> {
 }
 
 /// A listener whose connections all come from `source`, if that is set.
-pub(crate) struct Behind<L> {
+pub(crate) struct ProxiedListener<L> {
     inner: L,
     source: Option<IpAddr>,
 }
 
-impl<L: Listener> Listener for Behind<L> {
+impl<L: Listener> Listener for ProxiedListener<L> {
     type Incoming = L::Incoming;
 
     async fn accept(&mut self) -> io::Result<(L::Incoming, Peer)> {
@@ -197,7 +198,7 @@ pub(crate) struct Stream<S> {
     /// `None` if the proxy has closed the connection. Writes then succeed, as the first one does on TCP.
     inner: Option<S>,
     /// Its `bytes` count down.
-    fault: Option<HalfWorking>,
+    fault: Option<TruncationFault>,
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Stream<S> {

@@ -15,7 +15,7 @@ use driver::core::{CallKey, ExitReason, Lane, Node, StateUse};
 use driver::record::Piece;
 use process_hub_viewer::{About, History, Recorder, Story, What};
 
-use crate::excerpt::{Sort, omitted, printable};
+use crate::excerpt::{LineKind, omitted, printable};
 use crate::failure::Failure;
 use crate::log::{Event, Log};
 use crate::platform::name;
@@ -25,7 +25,7 @@ use crate::transcript::Content;
 use crate::world::micros;
 
 /// Fills in `failure.story`, and writes the run's HTML page into `dir` if one is given.
-pub(crate) fn illustrate(failure: &mut Failure, log: &Log, runner: &Runner, dir: Option<&Path>) {
+pub(crate) fn add_story_and_page(failure: &mut Failure, log: &Log, runner: &Runner, dir: Option<&Path>) {
     let test = test_name();
     let recorder = Recorder::new(About {
         title: format!("{test}, seed {}", failure.seed),
@@ -37,21 +37,23 @@ pub(crate) fn illustrate(failure: &mut Failure, log: &Log, runner: &Runner, dir:
         most_steps: About::MOST_STEPS,
     });
     let (story, sorts, nodes, instances, calls, in_flight) = Default::default();
-    let mut replay = Replay { log, recorder, story, sorts, nodes, instances, calls, in_flight, t: 0, lane: 0 };
-    if !log.events.iter().any(|(.., event)| matches!(event, Event::Tape(_))) {
-        replay.add_story_line("The nodes' own steps are not shown: this run has no flight records.", Sort::Scenario);
+    let mut replay =
+        Replay { log, recorder, story, line_kinds: sorts, nodes, instances, calls, in_flight, t: 0, lane: 0 };
+    if !log.events.iter().any(|(.., event)| matches!(event, Event::FlightRecord(_))) {
+        replay
+            .add_story_line("The nodes' own steps are not shown: this run has no flight records.", LineKind::Scenario);
     }
     for (at, machine, event) in &log.events {
         (replay.t, replay.lane) = (micros(*at), lane(*machine));
         replay.event(event);
     }
-    let Replay { mut recorder, mut story, sorts, t, .. } = replay;
+    let Replay { mut recorder, mut story, line_kinds: sorts, t, .. } = replay;
     recorder.happens(t, 0, What::Other, "The test fails.", None);
     recorder.violation(t, None, &format!("{:?}", failure.promise), None, &failure.outcome());
     story.promise = failure.promise.to_string();
     failure.story = story.lines.iter().map(|line| format!("{:7.3} s  {}", line.t as f64 / 1e6, line.text)).collect();
     let lines: Vec<_> = sorts.into_iter().zip(story.lines.iter().map(|line| line.text.as_str())).collect();
-    failure.omitted = omitted(&lines, &failure.message, &log.called.iter().map(|id| id.as_str()).collect());
+    failure.omitted = omitted(&lines, &failure.message, &log.called_children.iter().map(|id| id.as_str()).collect());
     failure.page = dir.map(|dir| {
         let file = format!("{}-{}.html", test.replace(|c: char| !c.is_alphanumeric(), "_"), failure.seed);
         write(dir, &file, &recorder.finish(t), &story).map_err(|error| {
@@ -82,7 +84,7 @@ struct Replay<'a> {
     recorder: Recorder,
     story: Story,
     /// The category of each line in `story`. It decides which lines a shortened report keeps.
-    sorts: Vec<Sort>,
+    line_kinds: Vec<LineKind>,
     /// The replayed state machine of each node, by the node's row in the page's timeline. An entry is removed at the
     /// first gap in that node's flight record.
     nodes: BTreeMap<u32, Node>,
@@ -99,26 +101,26 @@ struct Replay<'a> {
 impl Replay<'_> {
     fn event(&mut self, event: &Event) {
         match event {
-            Event::Tape(Piece::Beginning(it)) => {
+            Event::FlightRecord(Piece::Beginning(it)) => {
                 self.nodes.extend(Node::new(it.config.clone(), it.boot, it.seed).map(|node| (self.lane, node)));
             }
-            Event::Tape(Piece::Gap { .. }) => {
+            Event::FlightRecord(Piece::Gap { .. }) => {
                 if self.nodes.remove(&self.lane).is_some() {
                     let node = name(self.lane as usize);
                     self.add_story_line(
                         &format!("The children of {node} are not shown: a custom strategy cannot be replayed."),
-                        Sort::Scenario,
+                        LineKind::Scenario,
                     );
                 }
             }
-            Event::Tape(piece) => steps(piece).for_each(|entry| self.step(entry)),
-            Event::Process(what, text) => self.recorder.happens(self.t, self.lane, *what, text, None),
+            Event::FlightRecord(piece) => decode_steps(piece).for_each(|entry| self.step(entry)),
+            Event::Process(kind, text) => self.recorder.happens(self.t, self.lane, *kind, text, None),
             Event::Cut(to, cut) => self.recorder.cut(self.t, self.lane, lane(*to), *cut),
-            Event::Fault(text) => self.add_story_line(text, Sort::Fault),
-            Event::Note(text) => self.add_story_line(text, Sort::Step),
+            Event::Fault(text) => self.add_story_line(text, LineKind::Fault),
+            Event::Note(text) => self.add_story_line(text, LineKind::Step),
             Event::Dropped(spec, cause) if !self.log.is_shard(spec) && self.is_called(spec) => {
                 let text = format!("The state of {} on {} is dropped: {cause}.", spec.id, name(self.lane as usize));
-                self.add_story_line(&text, Sort::Failure);
+                self.add_story_line(&text, LineKind::Failure);
             }
             Event::Dropped(..) => {}
             Event::Custom(sort, text) => self.add_story_line(text, *sort),
@@ -126,14 +128,14 @@ impl Replay<'_> {
         }
     }
 
-    fn add_story_line(&mut self, text: &str, sort: Sort) {
+    fn add_story_line(&mut self, text: &str, sort: LineKind) {
         self.push_line(text, sort);
         self.recorder.happens(self.t, self.lane, What::Other, text, None);
     }
 
-    fn push_line(&mut self, text: &str, sort: Sort) {
-        self.story.push(self.t, self.recorder.next_step(), &printable(text), sort == Sort::Fault);
-        self.sorts.push(sort);
+    fn push_line(&mut self, text: &str, sort: LineKind) {
+        self.story.push(self.t, self.recorder.next_step(), &printable(text), sort == LineKind::Fault);
+        self.line_kinds.push(sort);
     }
 
     fn step(&mut self, RecordedStep { now, input, .. }: RecordedStep) {
@@ -190,7 +192,7 @@ impl Replay<'_> {
                 let (spec, text) = (it.spec.clone(), decoded(&payload));
                 match call {
                     Some(call) => drop(self.calls.insert((hub, call), text)),
-                    None => drop(self.about(&spec, &format!("receives {text}"), Sort::Step)),
+                    None => drop(self.describe_child(&spec, &format!("receives {text}"), LineKind::Step)),
                 }
             }
             _ => {}
@@ -229,20 +231,20 @@ impl Replay<'_> {
             _ => return,
         };
         let sort = match event {
-            ChildEvent::StartFailed { .. } | ChildEvent::Exited { reason: ExitReason::Error(_) } => Sort::Failure,
-            ChildEvent::Started | ChildEvent::Exited { .. } => Sort::Routine,
-            _ => Sort::Step,
+            ChildEvent::StartFailed { .. } | ChildEvent::Exited { reason: ExitReason::Error(_) } => LineKind::Failure,
+            ChildEvent::Started | ChildEvent::Exited { .. } => LineKind::Routine,
+            _ => LineKind::Step,
         };
-        let text = self.about(&it.spec.clone(), &does, sort);
+        let text = self.describe_child(&it.spec.clone(), &does, sort);
         self.recorder.describe(&text);
     }
 
     /// Returns a sentence about a child, and adds it to the story unless it is filtered out. If callers addressed any
     /// children, the story covers only those. Shards (the children that host durable children) appear only if they
     /// fail.
-    fn about(&mut self, spec: &ChildSpec, does: &str, sort: Sort) -> String {
+    fn describe_child(&mut self, spec: &ChildSpec, does: &str, sort: LineKind) -> String {
         let text = format!("{} on {} {does}.", spec.id, name(self.lane as usize));
-        let is_shown = if self.log.is_shard(spec) { sort == Sort::Failure } else { self.is_called(spec) };
+        let is_shown = if self.log.is_shard(spec) { sort == LineKind::Failure } else { self.is_called(spec) };
         if is_shown {
             self.push_line(&text, sort);
         }
@@ -250,12 +252,12 @@ impl Replay<'_> {
     }
 
     fn is_called(&self, spec: &ChildSpec) -> bool {
-        self.log.called.is_empty() || self.log.called.contains(&spec.id)
+        self.log.called_children.is_empty() || self.log.called_children.contains(&spec.id)
     }
 }
 
 /// Decodes the steps (the inputs that the node handled) in a piece of a flight record.
-fn steps(piece: &Piece) -> impl Iterator<Item = RecordedStep> {
+fn decode_steps(piece: &Piece) -> impl Iterator<Item = RecordedStep> {
     let mut bytes = match piece {
         Piece::Steps { bytes, .. } => bytes.as_slice(),
         _ => &[],

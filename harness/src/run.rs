@@ -15,8 +15,8 @@ use rand::RngExt;
 
 use crate::cluster::Cluster;
 use crate::failure::{Promise, Violation};
-use crate::faults::{Drawn, Faults, Plan};
-use crate::history::Act;
+use crate::faults::{DrawnEvent, Faults, Plan};
+use crate::history::ClusterFault;
 use crate::inject::inject;
 use crate::log::Log;
 use crate::machine::{Running, Software};
@@ -26,7 +26,7 @@ use crate::platform::{Main, Setup};
 use crate::seeds::Case;
 use crate::store_faults::Outage;
 use crate::transcript::{Difference, Transcript};
-use crate::world::{World, lock, stream};
+use crate::world::{World, lock, rng_stream};
 
 /// On a slower network, nodes may suspect each other without a fault.
 const HEALTHY_LATENCY: Duration = Duration::from_millis(50);
@@ -60,15 +60,15 @@ pub(crate) enum Purpose {
 
 /// A summary of a run. It must be equal for two runs of the same seed, which is how determinism is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Mark {
-    took: Duration,
-    tally: u64,
+pub(crate) struct Fingerprint {
+    elapsed: Duration,
+    counters_hash: u64,
     random: u64,
 }
 
 pub(crate) struct Outcome {
     pub(crate) log: Log,
-    pub(crate) ended: Result<Mark, Payload>,
+    pub(crate) ended: Result<Fingerprint, Payload>,
 }
 
 impl Outcome {
@@ -96,12 +96,12 @@ impl Runner {
     }
 
     fn run_here(mut self, scenario: Scenario, case: Case, purpose: Purpose) -> Outcome {
-        panics::watch(matches!(purpose, Purpose::Shrink | Purpose::Explain));
-        self.software.recorded = case.is_recorded();
-        let plan = Plan { kept: case.kept.clone(), timing: case.timing, ..self.plan(case.seed) };
+        panics::install_hook(matches!(purpose, Purpose::Shrink | Purpose::Explain));
+        self.software.is_recorded = case.is_recorded();
+        let plan = Plan { kept_events: case.kept_events.clone(), timing: case.timing, ..self.plan(case.seed) };
         let (simulator, setup) = (self.simulator, self.setup(&case, &plan));
         let transcript = (purpose == Purpose::Compare).then(Transcript::default);
-        let log = Arc::new(Mutex::new(Log { detailed: purpose == Purpose::Explain, transcript, ..Log::default() }));
+        let log = Arc::new(Mutex::new(Log { keeps_events: purpose == Purpose::Explain, transcript, ..Log::default() }));
         let ended = Rc::new(RefCell::new(None));
         let (shared_log, result) = (log.clone(), ended.clone());
         let main: Main = Box::new(move |platform| {
@@ -113,14 +113,14 @@ impl Runner {
         let mut log = std::mem::take(&mut *lock(&log));
         if let Err(panic) = &ended {
             panics::log_fatal(&mut log);
-            log.violate(panics::violation(Promise::Assertion, panic));
+            log.record_violation(panics::violation(Promise::Assertion, panic));
         }
         Outcome { log, ended }
     }
 
     fn setup(&self, case: &Case, plan: &Plan) -> Setup {
         let seed = case.seed ^ case.timing.rotate_left(40);
-        let mut rng = stream(seed, "latency");
+        let mut rng = rng_stream(seed, "latency");
         let fixed = |delay| delay..delay + Duration::from_nanos(1);
         let latency = if self.latency.is_empty() {
             fixed(self.latency.start)
@@ -134,7 +134,7 @@ impl Runner {
         Setup { seed, machines: self.size, hosts: self.software.host_names(), latency }
     }
 
-    async fn main(&self, world: Arc<World>, plan: Plan, scenario: Scenario) -> Result<Mark, Payload> {
+    async fn main(&self, world: Arc<World>, plan: Plan, scenario: Scenario) -> Result<Fingerprint, Payload> {
         if !world.platform.lose_packets(self.loss) {
             world.links().iter().for_each(|link| *lock(&link.loss) = self.loss);
         }
@@ -143,10 +143,10 @@ impl Runner {
             crate::proxies::install(&world);
         }
         if self.proxies || self.loss > 0.0 || self.latency.start.max(self.latency.end) > HEALTHY_LATENCY {
-            world.act(Act::Disturbance);
+            world.record_fault(ClusterFault::Disturbance);
         }
         if !self.software.disks {
-            world.act(Act::DiskLoss);
+            world.record_fault(ClusterFault::DiskLoss);
         }
         lock(&world.history).judges_children = self.invariants;
         notes::open(&world);
@@ -155,17 +155,21 @@ impl Runner {
         let ended = poll_fn(|cx| panics::poll(test.as_mut(), cx)).await;
         notes::close();
         if let Err(panic) = &ended {
-            lock(&world.log).violate(panics::violation(Promise::Assertion, panic));
+            lock(&world.log).record_violation(panics::violation(Promise::Assertion, panic));
         }
-        let mark = Mark { took: world.now(), tally: cluster.tally(), random: world.platform.fingerprint() };
-        let judges = lock(&world.history).judges();
-        lock(&world.log).judges = judges;
-        *lock(&world.aims) = Default::default();
+        let fingerprint = Fingerprint {
+            elapsed: world.now(),
+            counters_hash: cluster.counters_hash(),
+            random: world.platform.fingerprint(),
+        };
+        let judges = lock(&world.history).exercised_checks();
+        lock(&world.log).exercised_checks = judges;
+        *lock(&world.pending_faults) = Default::default();
         // Kill all machines, or their tasks would leak memory.
         cluster.machines.iter().for_each(|machine| _ = machine.kill());
         cluster.hosts.iter().for_each(|host| host.kill());
         world.sleep(Duration::from_millis(2)).await;
-        ended.map(|()| mark)
+        ended.map(|()| fingerprint)
     }
 
     async fn test(&self, cluster: &Arc<Cluster>, scenario: Scenario) {
@@ -175,8 +179,8 @@ impl Runner {
             cluster.until("all nodes are ready", || cluster.running().iter().all(Running::is_ready)).await;
             cluster.injecting.store(true, Ordering::Relaxed);
         }
-        let began = cluster.began();
-        if let Some((at, choice)) = cluster.plan.outage.filter(|_| cluster.plan.keeps(Drawn::Outage)) {
+        let began = cluster.began_at();
+        if let Some((at, choice)) = cluster.plan.outage.filter(|_| cluster.plan.keeps(DrawnEvent::Outage)) {
             cluster.world.store_faults.plan(Outage::Planned(began + at, began + cluster.plan.window.end * 2, choice));
         }
         let mut faults = pin!(inject(cluster));
@@ -187,7 +191,7 @@ impl Runner {
                 cluster.check_invariants().await;
             }
             // Check for panics again, because injected faults and spawned tasks can outlast the scenario.
-            if has_faults || panics::strays() > 0 {
+            if has_faults || panics::spawned_task_panics() > 0 {
                 self.check_panics(cluster);
             }
         });
@@ -206,12 +210,20 @@ impl Runner {
     }
 
     fn check_panics(&self, cluster: &Cluster) {
-        let (count, (last, place)) = (cluster.panics() + panics::strays(), panics::last());
+        let (count, (last, place)) = (cluster.panics() + panics::spawned_task_panics(), panics::last());
         if count > 0 && !self.may_panic {
-            let who = if panics::strays() > 0 { "children, handlers or spawned tasks" } else { "children or handlers" };
+            let who = if panics::spawned_task_panics() > 0 {
+                "children, handlers or spawned tasks"
+            } else {
+                "children or handlers"
+            };
             let text =
                 format!("{who} panicked {count} times, last with \"{last}\": if they may, say so with `may_panic()`");
-            lock(&cluster.world.log).violate(Violation { promise: Promise::NoPanic, text: text.clone(), place });
+            lock(&cluster.world.log).record_violation(Violation {
+                promise: Promise::NoPanic,
+                text: text.clone(),
+                place,
+            });
             panic!("{text}");
         }
     }

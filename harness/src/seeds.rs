@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::str::FromStr;
 use std::sync::Once;
 
-use crate::faults::Drawn;
+use crate::faults::DrawnEvent;
 use crate::progress::print;
 
 /// The seed in `MADSIM_TEST_SEED`, or 1.
@@ -15,7 +15,7 @@ use crate::progress::print;
 /// When the variable is set but is not a number.
 #[must_use]
 pub fn seed() -> u64 {
-    number("MADSIM_TEST_SEED").unwrap_or(1)
+    env_number("MADSIM_TEST_SEED").unwrap_or(1)
 }
 
 /// The variables that a simulation reads.
@@ -26,7 +26,7 @@ fn warn_of_typos() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         for name in std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
-            if let Some(meant) = meant_by(&name) {
+            if let Some(meant) = intended_variable(&name) {
                 print(format_args!("the variable {name} has no effect on simulations: did you mean {meant}?"));
             }
         }
@@ -34,13 +34,13 @@ fn warn_of_typos() {
 }
 
 /// The variable from which `name` differs only in case or by a final `S`.
-fn meant_by(name: &str) -> Option<&'static str> {
+fn intended_variable(name: &str) -> Option<&'static str> {
     let stem = |name: &str| name.to_ascii_uppercase().trim_end_matches('S').to_owned();
     VARIABLES.into_iter().find(|known| *known != name && stem(known) == stem(name))
 }
 
 /// The number in an environment variable. Panics if the variable is set to anything else.
-pub(crate) fn number<T: FromStr>(name: &str) -> Option<T> {
+pub(crate) fn env_number<T: FromStr>(name: &str) -> Option<T> {
     var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} = {text}: it must be a number")))
 }
 
@@ -70,46 +70,46 @@ pub(crate) struct Case {
     /// A second seed that varies the delays and the order of tasks, but not which faults and operations occur.
     pub(crate) timing: u64,
     /// The faults and operations that take place, sorted, or `None` for all of them.
-    pub(crate) kept: Option<Vec<Drawn>>,
+    pub(crate) kept_events: Option<Vec<DrawnEvent>>,
 }
 
 impl Case {
-    pub(crate) fn whole(seed: u64) -> Self {
-        Self { seed, timing: 0, kept: None }
+    pub(crate) fn with_all_events(seed: u64) -> Self {
+        Self { seed, timing: 0, kept_events: None }
     }
 
-    /// Whether nodes write flight records (logs of their inputs). Recording changes a node's code paths, so one seed in
-    /// four runs without recording, as production does.
+    /// Whether nodes write flight records. Recording changes a node's code paths, so one seed in four runs without
+    /// recording, as production does.
     pub(crate) fn is_recorded(&self) -> bool {
         self.timing > 0 || self.seed % 4 != 3
     }
 
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        let Some((seed, rest)) = text.split_once(':') else { return text.parse().ok().map(Self::whole) };
+        let Some((seed, rest)) = text.split_once(':') else { return text.parse().ok().map(Self::with_all_events) };
         let (timing, events) = rest.split_once(':')?;
         let event = |text: &str| match text.split_at_checked(1)? {
-            ("f", number) => number.parse().ok().map(Drawn::Fault),
-            ("s", number) => number.parse().ok().map(Drawn::StoreFault),
-            ("h", number) => number.parse().ok().map(Drawn::HostFault),
-            ("d", "") => Some(Drawn::Outage),
-            ("o", number) => number.parse().ok().map(Drawn::Operation),
+            ("f", number) => number.parse().ok().map(DrawnEvent::Fault),
+            ("s", number) => number.parse().ok().map(DrawnEvent::StoreFault),
+            ("h", number) => number.parse().ok().map(DrawnEvent::HostFault),
+            ("d", "") => Some(DrawnEvent::Outage),
+            ("o", number) => number.parse().ok().map(DrawnEvent::Operation),
             _ => None,
         };
         let mut kept = events.split_terminator(',').map(event).collect::<Option<Vec<_>>>()?;
         kept.sort();
-        Some(Self { seed: seed.parse().ok()?, timing: timing.parse().ok()?, kept: Some(kept) })
+        Some(Self { seed: seed.parse().ok()?, timing: timing.parse().ok()?, kept_events: Some(kept) })
     }
 }
 
 impl fmt::Display for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some(kept) = &self.kept else { return write!(f, "{}", self.seed) };
+        let Some(kept) = &self.kept_events else { return write!(f, "{}", self.seed) };
         let events = kept.iter().map(|event| match event {
-            Drawn::Fault(number) => format!("f{number}"),
-            Drawn::StoreFault(number) => format!("s{number}"),
-            Drawn::HostFault(number) => format!("h{number}"),
-            Drawn::Outage => "d".to_owned(),
-            Drawn::Operation(number) => format!("o{number}"),
+            DrawnEvent::Fault(number) => format!("f{number}"),
+            DrawnEvent::StoreFault(number) => format!("s{number}"),
+            DrawnEvent::HostFault(number) => format!("h{number}"),
+            DrawnEvent::Outage => "d".to_owned(),
+            DrawnEvent::Operation(number) => format!("o{number}"),
         });
         write!(f, "{}:{}:{}", self.seed, self.timing, events.collect::<Vec<_>>().join(","))
     }
@@ -117,11 +117,11 @@ impl fmt::Display for Case {
 
 #[cfg(test)]
 mod tests {
-    use super::{Case, meant_by};
+    use super::{Case, intended_variable};
 
     #[test]
     fn near_misses_of_variables_are_noticed() {
-        let meant = ["SIM_SEED", "SIM_CASES", "sim_threads", "SIM_SEEDS", "SIM_LONG"].map(meant_by);
+        let meant = ["SIM_SEED", "SIM_CASES", "sim_threads", "SIM_SEEDS", "SIM_LONG"].map(intended_variable);
         assert_eq!(meant, [Some("SIM_SEEDS"), Some("SIM_CASE"), Some("SIM_THREADS"), None, None]);
     }
 

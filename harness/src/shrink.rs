@@ -1,24 +1,24 @@
 //! Shrinking: removes the events that a failure does not need.
 
-use crate::faults::Drawn;
+use crate::faults::DrawnEvent;
 use crate::seeds::Case;
 
 /// How many values of `Case::timing` are tried before an event counts as necessary for the failure. Removing an event
 /// shifts delays, so under a single timing a race may be missed by chance.
-const TIMINGS: u64 = 3;
+const MAX_TIMINGS: u64 = 3;
 
 /// Returns the smallest case for which `fails` is true, using at most `budget` runs. The run of `seed` with all of
 /// `events` must fail. Before each run, `goes_on` receives the smallest case so far, and can end the search by
 /// returning false.
 pub(crate) fn shrink(
     seed: u64,
-    mut events: Vec<Drawn>,
+    mut events: Vec<DrawnEvent>,
     mut budget: usize,
     mut goes_on: impl FnMut(&Case) -> bool,
     mut fails: impl FnMut(&Case) -> bool,
 ) -> Case {
-    let mut best = Case::whole(seed);
-    for timings in [1, TIMINGS] {
+    let mut best = Case::with_all_events(seed);
+    for timings in [1, MAX_TIMINGS] {
         let mut chunk = events.len().div_ceil(2);
         while chunk > 0 {
             let (before, mut end) = (events.len(), events.len());
@@ -29,7 +29,7 @@ pub(crate) fn shrink(
                 for timing in best.timing..best.timing + timings {
                     let Some(left) = budget.checked_sub(1).filter(|_| goes_on(&best)) else { return best };
                     budget = left;
-                    let case = Case { seed, timing, kept: Some(rest.clone()) };
+                    let case = Case { seed, timing, kept_events: Some(rest.clone()) };
                     if fails(&case) {
                         (best, events) = (case, rest);
                         break;
@@ -47,12 +47,12 @@ pub(crate) fn shrink(
 mod tests {
     use super::*;
 
-    fn events() -> Vec<Drawn> {
-        (0..50).map(Drawn::Operation).collect()
+    fn events() -> Vec<DrawnEvent> {
+        (0..50).map(DrawnEvent::Operation).collect()
     }
 
     fn has(case: &Case, number: u64) -> bool {
-        case.kept.as_ref().unwrap().contains(&Drawn::Operation(number))
+        case.kept_events.as_ref().unwrap().contains(&DrawnEvent::Operation(number))
     }
 
     #[test]
@@ -63,8 +63,8 @@ mod tests {
 
     #[test]
     fn a_search_that_is_ended_keeps_its_best_case() {
-        let best = shrink(7, events(), 500, |best| best.kept.is_none(), |case| has(case, 3));
-        assert_eq!(best.kept.unwrap().len(), 25);
+        let best = shrink(7, events(), 500, |best| best.kept_events.is_none(), |case| has(case, 3));
+        assert_eq!(best.kept_events.unwrap().len(), 25);
     }
 
     #[test]
@@ -74,7 +74,7 @@ mod tests {
             runs += 1;
             false
         };
-        assert_eq!(shrink(7, events(), 10, |_| true, passes), Case::whole(7));
+        assert_eq!(shrink(7, events(), 10, |_| true, passes), Case::with_all_events(7));
         assert_eq!(runs, 10);
     }
 }

@@ -14,14 +14,14 @@ use driver::{HubBuilder, NodeHandle};
 
 use crate::cluster::Cluster;
 use crate::failure::{Failure, Promise, Violation};
-use crate::faults::{Drawn, Faults};
+use crate::faults::{DrawnEvent, Faults};
 use crate::hosts::Host;
 use crate::log::Log;
 use crate::machine::{Machine, Service, Software, one_hub, service};
 use crate::panics::Payload;
 use crate::platform::Simulator;
 use crate::progress::Progress;
-use crate::replay::illustrate;
+use crate::replay::add_story_and_page;
 use crate::run::{Outcome, Purpose, Runner, Scenario};
 use crate::seeds::{Case, seeds};
 use crate::shrink::shrink;
@@ -29,8 +29,8 @@ use crate::sweep::{Budget, Summary};
 use crate::transcript::Difference;
 
 /// One in this many seeds runs twice, to check determinism.
-const TWICE: u64 = 8;
-const OUTSIDE: &str = "something takes time, randomness or an order from outside the simulation, such as an unbiased \
+const DETERMINISM_CHECK_EVERY: u64 = 8;
+const NONDETERMINISM_HINT: &str = "something takes time, randomness or an order from outside the simulation, such as an unbiased \
                        `select!` or the order of a `HashMap`";
 
 /// Simulates a cluster on the simulator `S` under many seeds. Each seed gives different faults, delays and task orders.
@@ -319,15 +319,15 @@ impl<S> fmt::Debug for Simulation<S> {
 }
 
 /// If a failure shrinks to at most this many events, no further seeds are searched for a smaller one.
-const READABLE: usize = 8;
+const MAX_READABLE_EVENTS: usize = 8;
 /// How many further seeds are searched for a smaller failure.
 const FURTHER_SEEDS: usize = 50;
-/// If a failed run has no flight records (logs of the nodes' inputs), other timings are tried to repeat the failure
-/// with them. This many are tried even when the time for shrinking is over.
-const TIMINGS_IN_ANY_CASE: u64 = 2;
+/// If a failed run has no flight records, other timings are tried to repeat the failure with them. This many are tried
+/// even when the time for shrinking is over.
+const MIN_TIMINGS: u64 = 2;
 
 /// A failed run, before shrinking.
-struct Found {
+struct FailedRun {
     case: Case,
     log: Log,
     violation: Violation,
@@ -348,24 +348,27 @@ impl Search {
         let searched = match only {
             Some(case) => self.attempt(&scenario, case).map(|log| summary.add(log)),
             None => {
-                let attempt = |seed| self.attempt(&scenario, Case::whole(seed));
+                let attempt = |seed| self.attempt(&scenario, Case::with_all_events(seed));
                 self.budget.sweep(self.seeds.clone(), attempt, |log| summary.add(log))
             }
         };
         let Err(found) = searched else { return Ok(summary.report(self.runner.faults != Faults::none())) };
-        let Found { case, log, violation, panic, difference } = *found;
+        let FailedRun { case, log, violation, panic, difference } = *found;
         let is_whole = self.case.is_none() && self.shrink_runs > 0;
         let mut progress = Progress::begin(&case, &violation, self.shrink_time);
         let mut failure = self.explain(&scenario, case, &log, violation.clone(), &mut progress);
         failure.story.extend(difference.into_iter().flat_map(|difference| difference.story));
-        let hard_to_read = is_whole && failure.events > READABLE && failure.promise != Promise::Deterministic;
-        let smaller = hard_to_read.then(|| self.smaller(&scenario, &failure, &violation, &mut progress)).flatten();
+        let hard_to_read =
+            is_whole && failure.events > MAX_READABLE_EVENTS && failure.promise != Promise::Deterministic;
+        let smaller =
+            hard_to_read.then(|| self.find_smaller_failure(&scenario, &failure, &violation, &mut progress)).flatten();
         Err(smaller.unwrap_or((failure, panic)))
     }
 
     /// Runs a case, and some cases twice.
-    fn attempt(&self, scenario: &Scenario, case: Case) -> Result<Log, Box<Found>> {
-        let purpose = if case.seed.is_multiple_of(TWICE) { Purpose::Compare } else { Purpose::Search };
+    fn attempt(&self, scenario: &Scenario, case: Case) -> Result<Log, Box<FailedRun>> {
+        let purpose =
+            if case.seed.is_multiple_of(DETERMINISM_CHECK_EVERY) { Purpose::Compare } else { Purpose::Search };
         let mut once = self.runner.run(scenario, &case, purpose);
         let mut difference = None;
         if purpose == Purpose::Compare && once.log.violation.is_none() {
@@ -375,29 +378,29 @@ impl Search {
         }
         let Outcome { mut log, ended } = once;
         if let Some(Difference { sentence, .. }) = &difference {
-            let text = format!("seed {} gives two different runs: {sentence}; {OUTSIDE}", case.seed);
-            log.violate(Violation { promise: Promise::Deterministic, text, place: None });
+            let text = format!("seed {} gives two different runs: {sentence}; {NONDETERMINISM_HINT}", case.seed);
+            log.record_violation(Violation { promise: Promise::Deterministic, text, place: None });
         }
         let Some(violation) = log.violation.take() else { return Ok(log) };
         let panic = ended.err().unwrap_or_else(|| Box::new(violation.text.clone()));
-        Err(Box::new(Found { case, log, violation, panic, difference }))
+        Err(Box::new(FailedRun { case, log, violation, panic, difference }))
     }
 
     /// Finds the next seed that fails in the same way, and returns its failure if that shrinks to fewer events than
     /// `first`. This helps when a race with a narrow time window resists shrinking, because removing any event hides
     /// the race.
-    fn smaller(
+    fn find_smaller_failure(
         &self,
         scenario: &Scenario,
         first: &Failure,
         found: &Violation,
         progress: &mut Progress,
     ) -> Option<(Box<Failure>, Payload)> {
-        let next = (first.seed + 1..self.seeds.end).take(FURTHER_SEEDS).map(Case::whole).find_map(|case| {
+        let next = (first.seed + 1..self.seeds.end).take(FURTHER_SEEDS).map(Case::with_all_events).find_map(|case| {
             let state = format_args!("seed {} is tried for a smaller failure than SIM_CASE={}", case.seed, first.case);
             progress.allows_run(state).then_some(())?;
             let Outcome { mut log, ended } = self.runner.run(scenario, &case, Purpose::Search);
-            let violation = log.violation.take().filter(|violation| violation.is_like(found))?;
+            let violation = log.violation.take().filter(|violation| violation.is_same_failure(found))?;
             let panic = ended.err().unwrap_or_else(|| Box::new(violation.text.clone()));
             Some((self.explain(scenario, case, &log, violation, progress), panic))
         });
@@ -414,39 +417,44 @@ impl Search {
         progress: &mut Progress,
     ) -> Box<Failure> {
         let plan = self.runner.plan(case.seed);
-        let faults =
-            plan.events(failed.uses_store).map(|(event, _)| event).chain(failed.had_outage.then_some(Drawn::Outage));
-        let events: Vec<_> = faults.chain((0..failed.operations).map(Drawn::Operation)).collect();
+        let faults = plan
+            .events(failed.uses_store)
+            .map(|(event, _)| event)
+            .chain(failed.had_outage.then_some(DrawnEvent::Outage));
+        let events: Vec<_> = faults.chain((0..failed.operation_count).map(DrawnEvent::Operation)).collect();
         let drawn = events.len();
         let repeat = |case: &Case, purpose| {
             let mut log = self.runner.run(scenario, case, purpose).log;
-            log.violation.take().filter(|violation| violation.is_like(&found)).map(|violation| (violation, log))
+            log.violation.take().filter(|violation| violation.is_same_failure(&found)).map(|violation| (violation, log))
         };
         let (violation, log) = if found.promise == Promise::Deterministic {
             (found, None)
         } else {
-            if case.kept.is_none() {
+            if case.kept_events.is_none() {
                 let fails = |case: &Case| repeat(case, Purpose::Shrink).is_some();
                 let mut goes_on = |best: &Case| {
-                    let left = best.kept.as_ref().map_or(drawn, Vec::len);
+                    let left = best.kept_events.as_ref().map_or(drawn, Vec::len);
                     progress.allows_run(format_args!(
                         "shrinking has left {left} of {drawn} faults and operations: SIM_CASE={best}"
                     ))
                 };
                 case = shrink(case.seed, events.clone(), self.shrink_runs, &mut goes_on, fails);
                 if !case.is_recorded() {
-                    // This case runs without flight records (logs of the nodes' inputs). Look for a timing that also
-                    // fails with them, because they give a better report.
-                    let kept = Some(case.kept.clone().unwrap_or(events));
-                    let others = (1..=16).map(|timing| Case { seed: case.seed, timing, kept: kept.clone() });
-                    let others = others.take_while(|other| other.timing <= TIMINGS_IN_ANY_CASE || goes_on(&case));
+                    // This case runs without flight records. Look for a timing that also fails with them, because they
+                    // give a better report.
+                    let kept = Some(case.kept_events.clone().unwrap_or(events));
+                    let others = (1..=16).map(|timing| Case { seed: case.seed, timing, kept_events: kept.clone() });
+                    let others = others.take_while(|other| other.timing <= MIN_TIMINGS || goes_on(&case));
                     let recorded = others.take(self.shrink_runs).find(fails);
                     case = recorded.unwrap_or(case);
                 }
             }
             match repeat(&case, Purpose::Explain) {
                 Some((violation, log)) => (violation, Some(log)),
-                None => (Violation { text: format!("{}; this does not repeat: {OUTSIDE}", found.text), ..found }, None),
+                None => (
+                    Violation { text: format!("{}; this does not repeat: {NONDETERMINISM_HINT}", found.text), ..found },
+                    None,
+                ),
             }
         };
         let mut failure = Box::new(Failure {
@@ -455,16 +463,16 @@ impl Search {
             message: violation.text,
             place: violation.place,
             drawn,
-            events: case.kept.as_ref().map_or(drawn, Vec::len),
+            events: case.kept_events.as_ref().map_or(drawn, Vec::len),
             story: Vec::new(),
-            checks: log.as_ref().unwrap_or(failed).judges.iter().map(|check| check.name()).collect(),
+            checks: log.as_ref().unwrap_or(failed).exercised_checks.iter().map(|check| check.name()).collect(),
             omitted: BTreeSet::new(),
-            is_out_of_time: progress.is_over(),
+            is_out_of_time: progress.is_out_of_time(),
             case: case.to_string(),
             page: self.record.as_ref().map(|_| Err("the run does not repeat".to_owned())),
         });
         if let Some(log) = log {
-            illustrate(&mut failure, &log, &self.runner, self.record.as_deref());
+            add_story_and_page(&mut failure, &log, &self.runner, self.record.as_deref());
         }
         failure
     }

@@ -12,14 +12,14 @@ use driver::{ChildId, Hub, HubBuilder, HubId};
 use crate::cluster::Cluster;
 use crate::failure::Promise;
 use crate::invariants::Verdict;
-use crate::log::{Event, spelled};
+use crate::log::{Event, format_encoded};
 use crate::platform::name;
 use crate::process::{Process, WeakProcess};
 use crate::world::lock;
 
 /// An undelivered event counts as overdue only after this time. Without this slack, a cluster with a child that keeps
 /// publishing would never count as settled.
-const SLACK: Duration = Duration::from_secs(1);
+const OVERDUE_AFTER: Duration = Duration::from_secs(1);
 
 /// Identifies a publisher.
 type Source = (Scope, ChildId);
@@ -42,7 +42,7 @@ pub(crate) struct Oracle {
     published: BTreeMap<Source, BTreeMap<(u64, u64), Published>>,
     subscribers: Vec<Subscriber>,
     /// How many events precede the first of an epoch that a move has begun.
-    moved: BTreeMap<(Source, u64), u64>,
+    events_before_move: BTreeMap<(Source, u64), u64>,
 }
 
 struct Published {
@@ -58,11 +58,10 @@ struct Subscriber {
     /// The value of `Oracle::clock` when the subscriber subscribed, or was last notified of a gap. It must receive
     /// every later event.
     since: u64,
-    /// The epoch (which numbering of the child's events) of the events that the subscriber has received after `since`.
-    epoch: Option<u64>,
-    /// The number of the last event that the subscriber has received in each epoch (each numbering of the child's
-    /// events).
-    seen: BTreeMap<u64, u64>,
+    /// The epoch of the events that the subscriber has received after `since`.
+    event_epoch: Option<u64>,
+    /// The number of the last event that the subscriber has received in each epoch.
+    last_received: BTreeMap<u64, u64>,
     is_waiting: bool,
 }
 
@@ -89,12 +88,15 @@ impl Oracle {
     pub(crate) fn moved(&mut self, kind: &str, id: &ChildId, former: u64, epoch: u64) {
         let source = (Scope::Kind(kind.to_owned()), id.clone());
         let count = self.count(&source, former);
-        self.moved.insert((source, epoch), count);
+        self.events_before_move.insert((source, epoch), count);
     }
 
     fn count(&self, source: &Source, epoch: u64) -> u64 {
         let last = self.published.get(source).and_then(|all| all.range((epoch, 0)..=(epoch, u64::MAX)).next_back());
-        last.map(|((_, number), _)| number).or(self.moved.get(&(source.clone(), epoch))).copied().unwrap_or(0)
+        last.map(|((_, number), _)| number)
+            .or(self.events_before_move.get(&(source.clone(), epoch)))
+            .copied()
+            .unwrap_or(0)
     }
 
     fn polled(&mut self, subscription: usize, seen: Seen<'_>) -> Verdict {
@@ -106,12 +108,12 @@ impl Oracle {
                 let none = BTreeMap::new();
                 let published = self.published.get(&subscriber.source).unwrap_or(&none);
                 let problem = subscriber.problem(published, position, event);
-                subscriber.epoch = Some(position.epoch);
-                subscriber.seen.insert(position.epoch, position.number);
-                let got = |problem| format!("gets event {}, {}, {problem}", position.number, spelled(event));
-                return problem.map_or(Ok(()), |problem| subscriber.fails(&got(problem)));
+                subscriber.event_epoch = Some(position.epoch);
+                subscriber.last_received.insert(position.epoch, position.number);
+                let got = |problem| format!("gets event {}, {}, {problem}", position.number, format_encoded(event));
+                return problem.map_or(Ok(()), |problem| subscriber.violation(&got(problem)));
             }
-            Seen::Gap => (subscriber.since, subscriber.epoch) = (clock, None),
+            Seen::Gap => (subscriber.since, subscriber.event_epoch) = (clock, None),
             Seen::Waiting | Seen::Ended => {}
         }
         Ok(())
@@ -124,19 +126,19 @@ impl Subscriber {
             let act = if matches!(self.source.0, Scope::Kind(_)) { "stored" } else { "published" };
             return Some(format!("which was not {act} under that number"));
         }
-        if self.seen.get(&at.epoch) >= Some(&at.number) {
+        if self.last_received.get(&at.epoch) >= Some(&at.number) {
             return Some("twice or out of order".to_owned());
         }
-        if self.epoch.is_some_and(|epoch| epoch != at.epoch) {
+        if self.event_epoch.is_some_and(|epoch| epoch != at.epoch) {
             return Some("from another numbering, without a gap".to_owned());
         }
-        let (missed, _) = self.owed(published, at.epoch).next().filter(|(number, _)| *number < at.number)?;
+        let (missed, _) = self.undelivered(published, at.epoch).next().filter(|(number, _)| *number < at.number)?;
         Some(format!("but neither event {missed} nor a gap"))
     }
 
     /// The numbers and publication times of the events in `epoch` that the subscriber has yet to receive.
-    fn owed(&self, all: &BTreeMap<(u64, u64), Published>, epoch: u64) -> impl Iterator<Item = (u64, Duration)> {
-        let unseen = all.range((epoch, self.seen.get(&epoch).map_or(0, |seen| seen + 1))..=(epoch, u64::MAX));
+    fn undelivered(&self, all: &BTreeMap<(u64, u64), Published>, epoch: u64) -> impl Iterator<Item = (u64, Duration)> {
+        let unseen = all.range((epoch, self.last_received.get(&epoch).map_or(0, |seen| seen + 1))..=(epoch, u64::MAX));
         unseen.filter(|(_, it)| it.clock > self.since).map(|((_, number), it)| (*number, it.at))
     }
 
@@ -146,7 +148,7 @@ impl Subscriber {
         format!("subscriber of {kind} \"{id}\" on {}", name(self.machine))
     }
 
-    fn fails(&self, text: &str) -> Verdict {
+    fn violation(&self, text: &str) -> Verdict {
         Err((Promise::EventsOrGap, format!("a {} {text}", self.name())))
     }
 }
@@ -157,19 +159,19 @@ impl Cluster {
         let Oracle { published, subscribers, .. } = &*lock(&self.world.subscriptions);
         for subscriber in subscribers.iter().filter(|it| it.is_waiting && it.process.is_alive()) {
             let Some(published) = published.get(&subscriber.source) else { continue };
-            // Choose the epochs (event numberings) whose events the subscriber must receive. Replicas and duplicates of
-            // an ordinary child may publish too, but a subscriber follows only one instance.
+            // Choose the epochs whose events the subscriber must receive. Replicas and duplicates of an ordinary child
+            // may publish too, but a subscriber follows only one instance.
             let epochs: Vec<_> = match &subscriber.source {
                 (Scope::Kind(_), _) => published.keys().map(|(epoch, _)| *epoch).collect(),
                 (Scope::Hub(other), _) if other != hub.id() => continue,
                 (Scope::Hub(_), id) => {
                     let active = hub.child(id).pid().map(|pid| Position::start_of(&pid).epoch);
-                    active.into_iter().chain(subscriber.epoch).collect()
+                    active.into_iter().chain(subscriber.event_epoch).collect()
                 }
             };
-            let mut owed = epochs.into_iter().filter_map(|epoch| subscriber.owed(published, epoch).next());
-            if let Some((number, _)) = owed.find(|(_, at)| *at + SLACK < self.world.now()) {
-                return subscriber.fails(&format!("gets neither event {number} nor a gap"));
+            let mut owed = epochs.into_iter().filter_map(|epoch| subscriber.undelivered(published, epoch).next());
+            if let Some((number, _)) = owed.find(|(_, at)| *at + OVERDUE_AFTER < self.world.now()) {
+                return subscriber.violation(&format!("gets neither event {number} nor a gap"));
             }
         }
         Ok(())
@@ -196,8 +198,8 @@ impl Observer for Watcher {
             machine: self.0.machine,
             process,
             since: oracle.tick(),
-            epoch: None,
-            seen: BTreeMap::new(),
+            event_epoch: None,
+            last_received: BTreeMap::new(),
             is_waiting: false,
         };
         oracle.subscribers.push(subscriber);
@@ -207,9 +209,9 @@ impl Observer for Watcher {
     fn polled(&self, subscription: u64, seen: Seen<'_>) {
         let (world, subscription) = (&self.0.world, subscription as usize);
         let verdict = lock(&world.subscriptions).polled(subscription, seen);
-        if lock(&world.log).detailed {
+        if lock(&world.log).keeps_events {
             let got = match seen {
-                Seen::Event(position, event) => Some(format!("event {}, {}", position.number, spelled(event))),
+                Seen::Event(position, event) => Some(format!("event {}, {}", position.number, format_encoded(event))),
                 Seen::Gap => Some("a gap".to_owned()),
                 Seen::Waiting | Seen::Ended => None,
             };
@@ -219,7 +221,7 @@ impl Observer for Watcher {
             }
         }
         if let Err((promise, text)) = verdict {
-            world.violate(promise, text);
+            world.record_violation(promise, text);
         }
     }
 }
@@ -234,7 +236,15 @@ mod tests {
             let (id, event) = (ChildId::new("a").unwrap(), Bytes::new());
             let (source, (machine, process, since, epoch, seen, is_waiting)) =
                 ((Scope::Kind("kind".to_owned()), id.clone()), Default::default());
-            let subscribers = vec![Subscriber { source, machine, process, since, epoch, seen, is_waiting }];
+            let subscribers = vec![Subscriber {
+                source,
+                machine,
+                process,
+                since,
+                event_epoch: epoch,
+                last_received: seen,
+                is_waiting,
+            }];
             let mut oracle = Oracle { subscribers, ..Oracle::default() };
             (0..2).for_each(|_| oracle.stored(Duration::ZERO, "kind", &id, 1, &event));
             let verdict = numbers

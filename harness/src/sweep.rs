@@ -11,9 +11,9 @@ use process_hub_checks::Check;
 
 use crate::excerpt::printable;
 use crate::log::Log;
-use crate::paths::Paths;
-use crate::progress::{PERIOD, print};
-use crate::seeds::number;
+use crate::paths::PathCoverage;
+use crate::progress::{PRINT_INTERVAL, print};
+use crate::seeds::env_number;
 use crate::simulation::Ran;
 use crate::world::lock;
 
@@ -34,9 +34,9 @@ impl Budget {
         run: impl Fn(u64) -> Result<T, E> + Sync,
         mut passed: impl FnMut(T),
     ) -> Result<(), E> {
-        let threads = NonZero::new(number("SIM_THREADS").unwrap_or(self.threads));
+        let threads = NonZero::new(env_number("SIM_THREADS").unwrap_or(self.threads));
         let threads = threads.or_else(|| thread::available_parallelism().ok()).map_or(1, NonZero::get);
-        let time = number("SIM_SECONDS").map_or(self.time, Duration::from_secs);
+        let time = env_number("SIM_SECONDS").map_or(self.time, Duration::from_secs);
         let (began, left, (sender, results)) = (Instant::now(), Mutex::new(seeds.clone()), mpsc::channel());
         let work = |sender: mpsc::Sender<_>| loop {
             let Some(seed) = lock(&left).next() else { return };
@@ -59,40 +59,46 @@ impl Budget {
 /// The sum of the seeds that have passed.
 pub(crate) struct Summary {
     ran: Ran,
-    paths: Paths,
-    unreached: BTreeSet<&'static str>,
-    judges: BTreeSet<Check>,
-    printed: Instant,
+    paths: PathCoverage,
+    unreached_marks: BTreeSet<&'static str>,
+    exercised_checks: BTreeSet<Check>,
+    printed_at: Instant,
 }
 
 impl Summary {
     pub(crate) fn new(marks: BTreeSet<&'static str>) -> Self {
         let (paths, judges) = Default::default();
-        Self { ran: Ran { seeds: 0, twice: 0 }, paths, unreached: marks, judges, printed: Instant::now() }
+        Self {
+            ran: Ran { seeds: 0, twice: 0 },
+            paths,
+            unreached_marks: marks,
+            exercised_checks: judges,
+            printed_at: Instant::now(),
+        }
     }
 
     pub(crate) fn add(&mut self, log: Log) {
         self.ran.seeds += 1;
         self.ran.twice += u64::from(log.transcript.is_some());
         self.paths.merge(log.paths);
-        self.unreached.retain(|mark| !log.marks.contains(mark));
-        self.judges.extend(log.judges);
-        if self.printed.elapsed() >= 2 * PERIOD {
-            self.printed = Instant::now();
+        self.unreached_marks.retain(|mark| !log.marks.contains(mark));
+        self.exercised_checks.extend(log.exercised_checks);
+        if self.printed_at.elapsed() >= 2 * PRINT_INTERVAL {
+            self.printed_at = Instant::now();
             print(format_args!("{} seeds have passed", self.ran.seeds));
         }
     }
 
     pub(crate) fn report(self, names_checks: bool) -> Ran {
         let seeds = self.ran.seeds;
-        if names_checks && !self.judges.is_empty() {
-            let names = Vec::from_iter(self.judges.iter().map(|check| check.name())).join(", ");
+        if names_checks && !self.exercised_checks.is_empty() {
+            let names = Vec::from_iter(self.exercised_checks.iter().map(|check| check.name())).join(", ");
             print(format_args!("{seeds} seeds have passed, judged by {names}"));
         }
         if let Some(missed) = self.paths.missed() {
             print(format_args!("{seeds} seeds have passed, but none has run {}", printable(&missed)));
         }
-        for mark in self.unreached {
+        for mark in self.unreached_marks {
             print(format_args!("{seeds} seeds have passed, but none has reached the mark \"{}\"", printable(mark)));
         }
         self.ran

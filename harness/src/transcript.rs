@@ -10,11 +10,11 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::excerpt::printable;
-use crate::log::spell;
+use crate::log::format_value;
 use crate::world::{World, lock};
 
 /// How many equal lines a report shows before the first difference.
-const CONTEXT: usize = 10;
+const CONTEXT_LINES: usize = 10;
 
 /// A message or a reply.
 #[derive(Debug, PartialEq)]
@@ -37,7 +37,7 @@ impl Content {
         let mut value = serde_json::to_value(value).unwrap_or_default();
         // The order of a map's entries is no part of its value.
         value.sort_all_objects();
-        Self { text: spell(&value), digest: stable_hash(value.to_string().as_bytes()) }
+        Self { text: format_value(&value), digest: stable_hash(value.to_string().as_bytes()) }
     }
 }
 
@@ -77,7 +77,7 @@ impl Transcript {
         }
         let [one, other] = texts;
         let sentence = format!("the first has `{}` where the second has `{}`", one.trim_start(), other.trim_start());
-        let equal = self.0[at.saturating_sub(CONTEXT)..at].iter().map(|line| format!("{line}."));
+        let equal = self.0[at.saturating_sub(CONTEXT_LINES)..at].iter().map(|line| format!("{line}."));
         let differing = [format!("{one} in the first run."), format!("{other} in the second run.")];
         Some(Difference { sentence, story: equal.chain(differing).collect() })
     }

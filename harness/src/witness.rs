@@ -38,7 +38,7 @@ impl Deref for Watcher {
 
 impl Watcher {
     pub(crate) fn new(machine: &Arc<Machine>, process: Process, release: Release) -> Self {
-        let (owner, is_recorded) = (Arc::downgrade(machine), machine.software.recorded);
+        let (owner, is_recorded) = (Arc::downgrade(machine), machine.software.is_recorded);
         Self { process, owner, release, is_recorded, opened: Mutex::new(Some(Vec::new())) }
     }
 
@@ -52,7 +52,7 @@ impl Watcher {
     }
 
     fn record(&self, hub: &HubId, record: impl FnOnce(&mut HubHistory)) {
-        if let Some(history) = lock(&self.world.history).of(hub).filter(|_| !self.is_killed()) {
+        if let Some(history) = lock(&self.world.history).hub_history(hub).filter(|_| !self.is_killed()) {
             record(history);
         }
     }
@@ -83,7 +83,7 @@ impl Witness for Watcher {
             && self.is_recorded
             && !self.is_killed()
         {
-            lock(&self.world.history).label(&self.world, self.machine, *id, request);
+            lock(&self.world.history).label_message(&self.world, self.machine, *id, request);
         }
     }
 
@@ -99,15 +99,15 @@ impl Witness for Watcher {
         let Input::Child { hub, sequence, event } = input else { return };
         match event {
             ChildEvent::StartFailed { .. } | ChildEvent::Exited { reason: ExitReason::Error(_) } => {
-                *lock(&self.last_failure) = Some(self.world.now());
+                *lock(&self.last_failure_at) = Some(self.world.now());
             }
             ChildEvent::Replied { call, reply: Ok(_) } => {
-                let is_first = lock(&self.world.log).answered.insert((hub.clone(), call.clone()));
+                let is_first = lock(&self.world.log).answered_calls.insert((hub.clone(), call.clone()));
                 if !is_first {
                     let (node, number, caller) = (name(self.machine), call.number, &call.caller.node);
                     let text =
                         format!("instance {sequence} on {node} gave a second answer to call {number} of {caller}");
-                    self.world.violate(Promise::AnsweredOnce, text);
+                    self.world.record_violation(Promise::AnsweredOnce, text);
                 }
             }
             _ => {}
@@ -129,11 +129,11 @@ impl Witness for Watcher {
     }
 
     fn strategy_answered(&self, question: &Question<'_>, answer: &dyn Debug) {
-        let verdict = lock(&self.world.answers).check(self.machine, question, answer);
-        verdict.unwrap_or_else(|(promise, text)| self.world.violate(promise, text));
+        let verdict = lock(&self.world.strategy_answers).check(self.machine, question, answer);
+        verdict.unwrap_or_else(|(promise, text)| self.world.record_violation(promise, text));
     }
 
     fn strategy_panicked(&self, question: &Question<'_>) {
-        lock(&self.world.log).violate(strategies::panicked(self.machine, question));
+        lock(&self.world.log).record_violation(strategies::panicked(self.machine, question));
     }
 }

@@ -14,7 +14,7 @@ use serde_json::Value;
 use crate::failure::{Promise, Violation};
 use crate::history::History;
 use crate::log::{Event, Log};
-use crate::marks::Aims;
+use crate::marks::PendingFaults;
 use crate::network::Link;
 use crate::platform::{Platform, Task, name};
 use crate::store_faults::StoreFaults;
@@ -27,7 +27,7 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// A random stream for one purpose. Streams are independent, so that removing an event from a run changes no other
 /// choice.
-pub(crate) fn stream(seed: u64, purpose: &str) -> ChaCha8Rng {
+pub(crate) fn rng_stream(seed: u64, purpose: &str) -> ChaCha8Rng {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     rng.set_stream(stable_hash(purpose.as_bytes()));
     rng
@@ -43,14 +43,14 @@ pub(crate) struct World {
     pub(crate) size: usize,
     /// The names of the machines outside the cluster.
     pub(crate) hosts: Vec<String>,
-    pub(crate) aims: Mutex<Aims>,
+    pub(crate) pending_faults: Mutex<PendingFaults>,
     pub(crate) log: Arc<Mutex<Log>>,
     pub(crate) rows: Mutex<BTreeMap<String, Value>>,
     #[cfg(feature = "durable")]
     pub(crate) store: crate::durable::Store,
     pub(crate) store_faults: StoreFaults,
     pub(crate) history: Mutex<History>,
-    pub(crate) answers: Mutex<Answers>,
+    pub(crate) strategy_answers: Mutex<Answers>,
     pub(crate) subscriptions: Mutex<crate::subscriptions::Oracle>,
     /// How long durable work may wait. `None` unless all faults so far are planned acts.
     pub(crate) longest_wait: Mutex<Option<Duration>>,
@@ -66,21 +66,21 @@ impl World {
         hosts: Vec<String>,
         log: Arc<Mutex<Log>>,
     ) -> Arc<Self> {
-        let links = (0..size * size).map(|link| Link::new(stream(seed, &format!("link {link}")))).collect();
+        let links = (0..size * size).map(|link| Link::new(rng_stream(seed, &format!("link {link}")))).collect();
         let (aims, answers, subscriptions, rows, shared) = Default::default();
         Arc::new(Self {
             platform,
             seed,
             size,
             hosts,
-            aims,
+            pending_faults: aims,
             log,
             rows,
             #[cfg(feature = "durable")]
             store: crate::durable::Store::new(seed),
             store_faults: StoreFaults::new(size),
             history: Mutex::new(History::new(size)),
-            answers,
+            strategy_answers: answers,
             subscriptions,
             longest_wait: Mutex::default(),
             links,
@@ -114,13 +114,13 @@ impl World {
     }
 
     /// Marks the run as failed, unless it has failed already.
-    pub(crate) fn violate(&self, promise: Promise, text: String) {
-        lock(&self.log).violate(Violation { promise, text, place: None });
+    pub(crate) fn record_violation(&self, promise: Promise, text: String) {
+        lock(&self.log).record_violation(Violation { promise, text, place: None });
     }
 
     /// Marks the run as failed and ends the scenario.
     pub(crate) fn fail(&self, promise: Promise, text: String) -> ! {
-        self.violate(promise, text.clone());
+        self.record_violation(promise, text.clone());
         panic!("{text}");
     }
 

@@ -18,26 +18,26 @@ mod write;
 use proc_macro2::TokenStream;
 use quote::quote;
 
-use crate::read::{Kind, Mistakes, Sort};
+use crate::read::{Errors, Kind, MacroKind};
 
 #[doc = include_str!("child.md")]
 #[proc_macro_attribute]
 pub fn child(options: proc_macro::TokenStream, block: proc_macro::TokenStream) -> proc_macro::TokenStream {
-    expand(Sort::Child, options.into(), block.into()).into()
+    expand(MacroKind::Child, options.into(), block.into()).into()
 }
 
 #[doc = include_str!("durable.md")]
 #[proc_macro_attribute]
 pub fn durable(options: proc_macro::TokenStream, block: proc_macro::TokenStream) -> proc_macro::TokenStream {
-    expand(Sort::Durable, options.into(), block.into()).into()
+    expand(MacroKind::Durable, options.into(), block.into()).into()
 }
 
 /// After a mistake this still writes as much as it can, so that the users of the kind get no errors of their own.
-fn expand(sort: Sort, options: TokenStream, block: TokenStream) -> TokenStream {
-    let mut mistakes = Mistakes::default();
-    let code = match Kind::read(sort, options, block, &mut mistakes) {
+fn expand(sort: MacroKind, options: TokenStream, block: TokenStream) -> TokenStream {
+    let mut errors = Errors::default();
+    let code = match Kind::read(sort, options, block, &mut errors) {
         Ok(kind) => write::all(&kind),
         Err(unchanged) => unchanged,
     };
-    quote!(#mistakes #code)
+    quote!(#errors #code)
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use quote::quote;
 use syn::{ImplItem, Item, TraitItem, Visibility};
 
-use crate::read::Sort;
+use crate::read::MacroKind;
 
 fn items(file: &str) -> Vec<Item> {
     let source = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file)).unwrap();
@@ -15,7 +15,7 @@ fn items(file: &str) -> Vec<Item> {
 
 #[test]
 fn every_optional_item_of_the_traits_can_be_overridden() {
-    for (sort, file) in [(Sort::Child, "driver/src/child.rs"), (Sort::Durable, "durable/src/kind.rs")] {
+    for (sort, file) in [(MacroKind::Child, "driver/src/child.rs"), (MacroKind::Durable, "durable/src/kind.rs")] {
         let members = items(file).into_iter().flat_map(|it| if let Item::Trait(it) = it { it.items } else { vec![] });
         let optional = members.filter_map(|member| match member {
             TraitItem::Const(constant) => constant.default.map(|_| constant.ident.to_string()),
@@ -25,7 +25,8 @@ fn every_optional_item_of_the_traits_can_be_overridden() {
         let from_markers = ["results", "is_result", "query_rows", "ALARM_NAMES", "HAS_UNTAGGED_METHOD"];
         // Existing kinds may have constants of their own with these names.
         let from_options = ["MAILBOX_CAPACITY", "IDLE_TIMEOUT"];
-        let optional = optional.filter(|name| !matches!(sort, Sort::Child) || !from_options.contains(&name.as_str()));
+        let optional =
+            optional.filter(|name| !matches!(sort, MacroKind::Child) || !from_options.contains(&name.as_str()));
         let optional = BTreeSet::from_iter(optional.filter(|name| !from_markers.contains(&name.as_str())));
         assert_eq!(optional, sort.overridable().map(str::to_owned).collect(), "{file}");
     }
@@ -34,7 +35,7 @@ fn every_optional_item_of_the_traits_can_be_overridden() {
 #[test]
 fn no_method_of_a_reference_hides_a_typed_method() {
     for (sort, file) in
-        [(Sort::Child, "driver/src/handle/child_ref.rs"), (Sort::Durable, "durable/src/handle/child_ref.rs")]
+        [(MacroKind::Child, "driver/src/handle/child_ref.rs"), (MacroKind::Durable, "durable/src/handle/child_ref.rs")]
     {
         let (reference, reserved) = sort.reference();
         let members = items(file).into_iter().flat_map(|item| match item {
@@ -55,7 +56,7 @@ fn no_method_of_a_reference_hides_a_typed_method() {
 }
 
 #[track_caller]
-fn assert_refused(sort: Sort, options: &str, item: &str, words: &str) {
+fn assert_refused(sort: MacroKind, options: &str, item: &str, words: &str) {
     let code = crate::expand(sort, options.parse().unwrap(), item.parse().unwrap());
     syn::parse2::<syn::File>(code.clone()).unwrap();
     let code = code.to_string();
@@ -77,7 +78,7 @@ fn an_attribute_that_changes_an_argument_on_its_way_gets_a_warning() {
     ] {
         let item =
             format!("impl Cart {{ #[{marker}] fn pay(&self, by: String, #[serde({options})] amount: u64) {{}} }}");
-        let code = crate::expand(Sort::Durable, quote!(kind = "cart"), item.parse().unwrap()).to_string();
+        let code = crate::expand(MacroKind::Durable, quote!(kind = "cart"), item.parse().unwrap()).to_string();
         assert_eq!(code.contains(words.unwrap_or("SERDE_ATTRIBUTE")), words.is_some(), "{item}");
     }
 }
@@ -93,7 +94,7 @@ fn half_a_handover_or_a_misspelt_callback_gets_a_warning() {
         ("fn role_change(&self) {} #[call] fn begin_service(&self) { self.role_change() }", None),
     ] {
         let item = format!("impl Game {{ {methods} }}").parse().unwrap();
-        let code = crate::expand(Sort::Child, quote!(kind = "game"), item).to_string();
+        let code = crate::expand(MacroKind::Child, quote!(kind = "game"), item).to_string();
         assert_eq!(code.contains(words.unwrap_or("CALLBACK")), words.is_some(), "{methods}");
     }
 }
@@ -108,7 +109,7 @@ fn a_wrong_handover_option_gets_one_error() {
         ("handover(only(a), keep(b))", "", "one `keep` or one `only`"),
     ] {
         assert_refused(
-            Sort::Child,
+            MacroKind::Child,
             &format!(r#"kind = "game", {option}"#),
             &format!("impl Game {{ {methods} }}"),
             words,
@@ -127,13 +128,13 @@ fn a_wrong_item_or_option_gets_one_error() {
         (r#"name = "cart""#, block, "the options here are `kind`"),
         (r#"kind = "cart", rename_all = "pascal""#, block, "PascalCase"),
     ] {
-        assert_refused(Sort::Durable, options, item, words);
+        assert_refused(MacroKind::Durable, options, item, words);
     }
 }
 
 #[test]
 fn a_wrong_method_gets_one_error() {
-    use Sort::{Child, Durable};
+    use MacroKind::{Child, Durable};
     for (sort, methods, words) in [
         (Durable, "#[call] fn add(self) {}", "take `&mut self`"),
         (Durable, "#[call] #[query] fn add(&self) {}", "one marker"),

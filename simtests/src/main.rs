@@ -54,7 +54,7 @@ enum Command {
         #[arg(long)]
         seed: u64,
         #[command(flatten)]
-        fixed: Fixed,
+        fixed: RunArgs,
         /// Prints the report as JSON.
         #[arg(long)]
         json: bool,
@@ -65,7 +65,7 @@ enum Command {
         #[arg(long, value_name = "FILE")]
         record: Option<PathBuf>,
         #[command(flatten)]
-        view: View,
+        view: HistoryArgs,
     },
     /// Writes the page of a history that was kept as JSON.
     View {
@@ -86,7 +86,7 @@ enum Command {
         #[arg(long, conflicts_with_all = ["html", "history"])]
         trace: bool,
         #[command(flatten)]
-        view: View,
+        view: HistoryArgs,
     },
     /// Shrinks a failing run. Prints the result in words and writes its decisions, which can serve as a regression
     /// test.
@@ -98,7 +98,7 @@ enum Command {
         #[arg(long, value_name = "FILE")]
         trace: Option<PathBuf>,
         #[command(flatten)]
-        fixed: Fixed,
+        fixed: RunArgs,
         /// The file to write the remaining decisions to.
         #[arg(long, value_name = "FILE", default_value = "shrunk.json")]
         out: PathBuf,
@@ -165,7 +165,7 @@ enum Command {
         #[arg(long)]
         jobs: Option<usize>,
         #[command(flatten)]
-        fixed: Fixed,
+        fixed: RunArgs,
         /// Prints the summary as JSON.
         #[arg(long)]
         json: bool,
@@ -173,7 +173,7 @@ enum Command {
 }
 
 #[derive(Clone, Debug, Args)]
-struct Fixed {
+struct RunArgs {
     /// How many nodes. Default: drawn from the seed, 3 to 7.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=64))]
     nodes: Option<u16>,
@@ -216,7 +216,7 @@ fn defect(text: &str) -> Result<process_hub_core::config::Sabotage, String> {
 /// Options for writing the history of a run.
 #[derive(Clone, Debug, Args)]
 #[command(group = ArgGroup::new("shown").args(["html", "history"]).multiple(true))]
-struct View {
+struct HistoryArgs {
     /// Writes a page that shows the run: open it in a browser.
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
@@ -231,7 +231,7 @@ struct View {
     beside: bool,
 }
 
-impl View {
+impl HistoryArgs {
     fn is_wanted(&self) -> bool {
         self.html.is_some() || self.history.is_some()
     }
@@ -244,7 +244,7 @@ fn steps(text: &str) -> Result<usize, String> {
     }
 }
 
-impl Fixed {
+impl RunArgs {
     fn options(&self, seed: u64) -> Result<Options, String> {
         let options = Options {
             seed,
@@ -285,28 +285,28 @@ fn main() -> ExitCode {
     let fixed = match &command {
         Command::Run { fixed, .. } | Command::Sweep { fixed, .. } | Command::Shrink { fixed, .. } => fixed,
         Command::PartitionTable { check } => {
-            return known("partition-table", &process_hub_simtests::partition_table(), check.as_deref());
+            return print_or_check("partition-table", &process_hub_simtests::partition_table(), check.as_deref());
         }
         Command::Traffic { nodes, partition } => {
-            return known("traffic", &traffic_table(usize::from(*nodes), partition), None);
+            return print_or_check("traffic", &traffic_table(usize::from(*nodes), partition), None);
         }
         Command::Load { nodes, partition, children, micros } => {
             let load =
                 Load::measure(usize::from(*nodes), usize::from(*children), partition, Duration::from_micros(*micros));
             println!("{}", load.table());
             load.violations().iter().for_each(|violation| println!("VIOLATION {violation}"));
-            return verdict(load.violations().len() as u64, false);
+            return print_verdict(load.violations().len() as u64, false);
         }
         Command::Golden { check } => {
             let traces = process_hub_simtests::golden_traces(process_hub_simtests::GOLDEN_SEEDS);
-            return known("golden", &traces, check.as_deref());
+            return print_or_check("golden", &traces, check.as_deref());
         }
         Command::Chains { part, jobs } => {
             let options = Options { profile: Profile::Chain, ..Options::default() };
-            return verdict(many(part.clone(), &options, *jobs, false), false);
+            return print_verdict(run_sweep(part.clone(), &options, *jobs, false), false);
         }
         Command::View { history, html } => return view(history, html),
-        Command::Replay { file, json, trace, view } => return again(file, *json, *trace, view),
+        Command::Replay { file, json, trace, view } => return replay_file(file, *json, *trace, view),
     };
     let options = match fixed.options(0) {
         Ok(options) => options,
@@ -314,20 +314,20 @@ fn main() -> ExitCode {
     };
     let (violations, json) = match command {
         Command::Run { seed, json, trace, record, view, .. } => {
-            match one(&Options { seed, ..options }, json, trace, record.as_deref(), &view) {
+            match run_seed(&Options { seed, ..options }, json, trace, record.as_deref(), &view) {
                 Ok(violations) => (violations, json),
-                Err(problem) => return wrong(problem),
+                Err(problem) => return usage_error(problem),
             }
         }
-        Command::Sweep { seeds, jobs, json, .. } => (many(seeds, &options, jobs, json), json),
+        Command::Sweep { seeds, jobs, json, .. } => (run_sweep(seeds, &options, jobs, json), json),
         Command::Shrink { seed, trace, out, .. } => {
             let decisions = match (seed, trace) {
                 (_, Some(file)) => read(&file),
                 (seed, None) => Ok(record(&Options { seed: seed.unwrap_or(0), ..options }).1),
             };
-            return match decisions.and_then(|decisions| smaller(&decisions, &out)) {
-                Ok(()) => verdict(1, false),
-                Err(problem) => wrong(problem),
+            return match decisions.and_then(|decisions| shrink_to_file(&decisions, &out)) {
+                Ok(()) => print_verdict(1, false),
+                Err(problem) => usage_error(problem),
             };
         }
         Command::PartitionTable { .. }
@@ -338,12 +338,12 @@ fn main() -> ExitCode {
         | Command::Replay { .. }
         | Command::View { .. } => (0, false),
     };
-    verdict(violations, json)
+    print_verdict(violations, json)
 }
 
 /// Prints the final `violations: N` line and returns the exit code. With `json` it goes to stderr, to keep stdout
 /// parseable.
-fn verdict(violations: u64, json: bool) -> ExitCode {
+fn print_verdict(violations: u64, json: bool) -> ExitCode {
     let line = format!("violations: {violations}");
     if json {
         eprintln!("{line}")
@@ -354,7 +354,7 @@ fn verdict(violations: u64, json: bool) -> ExitCode {
 }
 
 /// Reports a usage error that was found after argument parsing.
-fn wrong(problem: impl Display) -> ExitCode {
+fn usage_error(problem: impl Display) -> ExitCode {
     eprintln!("error: {problem}");
     ExitCode::from(2)
 }
@@ -365,7 +365,7 @@ fn read(file: &Path) -> Result<Decisions, String> {
 }
 
 /// Shrinks a failing run and writes the result to `out`.
-fn smaller(decisions: &Decisions, out: &Path) -> Result<(), String> {
+fn shrink_to_file(decisions: &Decisions, out: &Path) -> Result<(), String> {
     let Shrunk { decisions, violation, events: (before, after), tries } = shrink(decisions)?;
     write(out, &decisions.to_regression())?;
     println!("{before} events, {after} left after {tries} tries");
@@ -377,7 +377,7 @@ fn smaller(decisions: &Decisions, out: &Path) -> Result<(), String> {
 }
 
 /// Repeats a run from the decisions (its settings, faults and requests) that are recorded in `file`.
-fn again(file: &Path, json: bool, trace: bool, view: &View) -> ExitCode {
+fn replay_file(file: &Path, json: bool, trace: bool, view: &HistoryArgs) -> ExitCode {
     let report = read(file).and_then(|decisions| {
         if !view.is_wanted() {
             let report = replay(&decisions, trace)?;
@@ -387,17 +387,17 @@ fn again(file: &Path, json: bool, trace: bool, view: &View) -> ExitCode {
         let line = format!("process-hub-sim replay {}", file.display());
         let (report, history) = replay_with_history(&decisions, &line, view.history_steps)?;
         print(&report, json);
-        keep(history, view, json, || decisions)?;
+        write_history(history, view, json, || decisions)?;
         Ok(report)
     });
     match report {
-        Ok(report) => verdict(report.violations.len() as u64, json),
-        Err(problem) => wrong(problem),
+        Ok(report) => print_verdict(report.violations.len() as u64, json),
+        Err(problem) => usage_error(problem),
     }
 }
 
 /// Prints a command's output or, with `check`, compares it with that file.
-fn known(command: &str, shown: &str, check: Option<&Path>) -> ExitCode {
+fn print_or_check(command: &str, shown: &str, check: Option<&Path>) -> ExitCode {
     let Some(path) = check else {
         print!("{shown}");
         return ExitCode::SUCCESS;
@@ -424,7 +424,7 @@ fn view(history: &Path, html: &Path) -> ExitCode {
         .and_then(|page| write(html, &page));
     match written {
         Ok(()) => ExitCode::SUCCESS,
-        Err(problem) => wrong(problem),
+        Err(problem) => usage_error(problem),
     }
 }
 
@@ -433,7 +433,12 @@ fn write(path: &Path, text: &str) -> Result<(), String> {
 }
 
 /// Writes a run's history to the files that `view` names. `decisions` is called only for `--beside`.
-fn keep(mut history: History, view: &View, quiet: bool, decisions: impl FnOnce() -> Decisions) -> Result<(), String> {
+fn write_history(
+    mut history: History,
+    view: &HistoryArgs,
+    quiet: bool,
+    decisions: impl FnOnce() -> Decisions,
+) -> Result<(), String> {
     if view.beside && !history.violations.is_empty() {
         let other = beside(&decisions(), &history, view.history_steps)?;
         let line = other.as_ref().map(|it| format!("beside it: the same run without {}", it.without.join(", ")));
@@ -451,7 +456,13 @@ fn keep(mut history: History, view: &View, quiet: bool, decisions: impl FnOnce()
     }
 }
 
-fn one(options: &Options, json: bool, trace: bool, file: Option<&Path>, view: &View) -> Result<u64, String> {
+fn run_seed(
+    options: &Options,
+    json: bool,
+    trace: bool,
+    file: Option<&Path>,
+    view: &HistoryArgs,
+) -> Result<u64, String> {
     let (report, history) = if view.is_wanted() {
         let (report, history) = run_with_history(options, view.history_steps);
         (report, Some(history))
@@ -463,7 +474,7 @@ fn one(options: &Options, json: bool, trace: bool, file: Option<&Path>, view: &V
     }
     print(&report, json);
     if let Some(history) = history {
-        keep(history, view, json, || record(options).1)?;
+        write_history(history, view, json, || record(options).1)?;
     }
     if let Some(violation) = report.violations.first().filter(|_| !json) {
         println!("what led to it:");
@@ -526,7 +537,7 @@ fn pairs(counts: &std::collections::BTreeMap<&'static str, impl Display>) -> Str
     counts.iter().map(|(name, count)| format!("{name} {count}")).collect::<Vec<_>>().join(", ")
 }
 
-fn many(seeds: Range<u64>, options: &Options, jobs: Option<usize>, json: bool) -> u64 {
+fn run_sweep(seeds: Range<u64>, options: &Options, jobs: Option<usize>, json: bool) -> u64 {
     let jobs = jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
     // Read the commit first: the source tree may change during a long sweep.
     let commit = commit();

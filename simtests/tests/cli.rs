@@ -35,25 +35,25 @@ fn manual_uses_existing_simulator_flags() {
 
 #[test]
 fn a_run_ends_with_its_violations() {
-    let (status, said, errors) = sim("run --seed 7 --nodes 3 --children 4 --seconds 3");
-    assert_eq!((status, last(&said), errors.as_str()), (0, "violations: 0", ""), "{said}");
-    assert!(said.starts_with("seed 7: ") && said.contains("nodes 3 children 4 faults 3 s"), "{said}");
-    let hash = said.lines().find_map(|line| line.strip_prefix("trace hash ")).unwrap();
-    let (status, told, errors) = sim("run --seed 7 --nodes 3 --children 4 --seconds 3 --json");
+    let (status, stdout, errors) = sim("run --seed 7 --nodes 3 --children 4 --seconds 3");
+    assert_eq!((status, last(&stdout), errors.as_str()), (0, "violations: 0", ""), "{stdout}");
+    assert!(stdout.starts_with("seed 7: ") && stdout.contains("nodes 3 children 4 faults 3 s"), "{stdout}");
+    let hash = stdout.lines().find_map(|line| line.strip_prefix("trace hash ")).unwrap();
+    let (status, json_output, errors) = sim("run --seed 7 --nodes 3 --children 4 --seconds 3 --json");
     assert_eq!((status, errors.as_str()), (0, "violations: 0\n"), "stdout has only the JSON");
-    assert_eq!(json(&told)["trace_hash"], hash, "the same run");
+    assert_eq!(json(&json_output)["trace_hash"], hash, "the same run");
 }
 
 #[test]
 fn seed_ranges_exclude_their_end() {
-    let (status, said, _) = sim("sweep --seeds 3..6 --seconds 2 --nodes 2 --jobs 2");
-    assert_eq!((status, last(&said)), (0, "violations: 0"), "{said}");
-    assert!(said.starts_with("3 seeds, 0 failed, "), "{said}");
-    let (status, told, _) = sim("sweep --seeds 3..6 --seconds 2 --nodes 2 --json");
-    assert_eq!((status, json(&told)["seeds"].as_u64()), (0, Some(3)));
+    let (status, stdout, _) = sim("sweep --seeds 3..6 --seconds 2 --nodes 2 --jobs 2");
+    assert_eq!((status, last(&stdout)), (0, "violations: 0"), "{stdout}");
+    assert!(stdout.starts_with("3 seeds, 0 failed, "), "{stdout}");
+    let (status, json_output, _) = sim("sweep --seeds 3..6 --seconds 2 --nodes 2 --json");
+    assert_eq!((status, json(&json_output)["seeds"].as_u64()), (0, Some(3)));
     for (range, words) in [("6..6", "is empty"), ("7..6", "is empty"), ("5", "write A..B"), ("a..b", "write A..B")] {
-        let (status, said, errors) = sim(&format!("sweep --seeds {range}"));
-        assert!(status == 2 && said.is_empty() && errors.contains(words), "{range}: {errors}");
+        let (status, stdout, errors) = sim(&format!("sweep --seeds {range}"));
+        assert!(status == 2 && stdout.is_empty() && errors.contains(words), "{range}: {errors}");
     }
 }
 
@@ -61,9 +61,9 @@ fn seed_ranges_exclude_their_end() {
 #[test]
 #[ignore = "long"]
 fn a_sweep_fails_when_something_never_happened() {
-    let (status, said, _) = sim("sweep --seeds 0..200 --nodes 1 --seconds 1");
-    let violations: u64 = last(&said).strip_prefix("violations: ").unwrap().parse().unwrap();
-    let never = said.lines().find(|line| line.starts_with("VIOLATION never checked, or never happened: ")).unwrap();
+    let (status, stdout, _) = sim("sweep --seeds 0..200 --nodes 1 --seconds 1");
+    let violations: u64 = last(&stdout).strip_prefix("violations: ").unwrap().parse().unwrap();
+    let never = stdout.lines().find(|line| line.starts_with("VIOLATION never checked, or never happened: ")).unwrap();
     assert!(status == 1 && violations > 5 && never.contains("relayed_frame"), "{never}");
 }
 
@@ -77,26 +77,26 @@ fn bad_arguments_are_rejected_with_a_reason() {
         ("replay /nowhere/at/all", "cannot be read"),
         ("sweep --seeds 0..9 --jobs many", "many"),
     ] {
-        let (status, said, errors) = sim(args);
-        assert!(status == 2 && said.is_empty() && errors.contains(words), "{args}: {status} {said} {errors}");
+        let (status, stdout, errors) = sim(args);
+        assert!(status == 2 && stdout.is_empty() && errors.contains(words), "{args}: {status} {stdout} {errors}");
     }
 }
 
 #[test]
 #[ignore = "long"]
 fn outdated_golden_file_is_reported() {
-    let (status, said, _) = sim("golden --check Cargo.toml");
-    assert!(status == 1 && said.contains("is not what the simulation shows: regenerate it"), "{said}");
+    let (status, stdout, _) = sim("golden --check Cargo.toml");
+    assert!(status == 1 && stdout.contains("is not what the simulation shows: regenerate it"), "{stdout}");
 }
 
 /// A failing seed prints a command line, and running that line reproduces the violation.
 #[cfg(feature = "sabotage")]
 #[test]
 fn printed_command_reproduces_the_failure() {
-    let (status, said, _) = sim("sweep --seeds 0..30 --seconds 5 --with cold-swap --sabotage IgnoreClaims");
-    assert!(status == 1 && last(&said) != "violations: 0", "{said}");
-    let failed = said.lines().find(|line| line.contains(": VIOLATION ")).unwrap();
-    let line = said.lines().find_map(|line| line.trim().strip_prefix("repeat: process-hub-sim ")).unwrap();
+    let (status, stdout, _) = sim("sweep --seeds 0..30 --seconds 5 --with cold-swap --sabotage IgnoreClaims");
+    assert!(status == 1 && last(&stdout) != "violations: 0", "{stdout}");
+    let failed = stdout.lines().find(|line| line.contains(": VIOLATION ")).unwrap();
+    let line = stdout.lines().find_map(|line| line.trim().strip_prefix("repeat: process-hub-sim ")).unwrap();
     let (status, again, _) = sim(line);
     assert_eq!(status, 1);
     let violation = failed.split_once("VIOLATION ").unwrap().1;

@@ -11,29 +11,29 @@ use process_hub_simtests::{Options, oracles, record, replay, shrink, sweep};
 /// the seeds have a quorum, under which a restarted node waits before it takes part.
 const STRATEGIES: [&str; 5] = ["consistent-hashing", "singularity", "cold-swap", "pubsub", "divergence"];
 
-/// The oracles (invariant checks) that have no deliberate defect to find, because `Sabotage` is a public, exhaustive
-/// enum and cannot get new variants. Each has found a real defect in a release, and a file in `regressions` keeps the
-/// failing run.
+/// The oracles that have no deliberate defect to find, because `Sabotage` is a public, exhaustive enum and cannot get
+/// new variants. Each has found a real defect in a release, and a file in `regressions` keeps the failing run.
 const OF_RELEASE: [&str; 5] = ["CUT", "FRESH", "KEPT", "READY", "STOPPED"];
 
-/// The oracles that report no defect, because an earlier check ends each such run. Hand-made traces show that they fire.
+/// The oracles that report no defect, because an earlier check ends each such run. Hand-made traces show that they
+/// fire.
 const PRECEDED: [&str; 5] = ["L9", "MIR", "S6", "STATE", "SURVIVES"];
 
 /// The checks of features that are younger than the last defect. Hand-made histories in `checks/` show that they fire.
 const WITHOUT_DEFECT: [&str; 1] = ["MONITORS"];
 
-/// The oracles (invariant checks) that must report a defect.
-enum By {
+/// The oracles that must report a defect.
+enum CaughtBy {
     /// Each of these oracles finds it.
     Each(&'static [&'static str]),
     /// At least one of these oracles finds it.
     AnyOf(&'static [&'static str]),
 }
 
-use By::{AnyOf, Each};
+use CaughtBy::{AnyOf, Each};
 
 /// Runs seeds until the expected oracles have reported the defect. Panics after 1,000 seeds.
-fn caught(defect: Sabotage, strategy: &str, by: &By) {
+fn caught(defect: Sabotage, strategy: &str, by: &CaughtBy) {
     let mut base = Options::default();
     for name in STRATEGIES.into_iter().chain(strategy.split_whitespace()) {
         match name.parse() {
@@ -65,7 +65,7 @@ fn caught(defect: Sabotage, strategy: &str, by: &By) {
 macro_rules! defects {
     ($($test:ident: $defect:ident, $words:literal, $strategy:literal, $by:expr;)*) => {
         /// Each defect with its description, the strategies and profile of its runs, and the oracles that catch it.
-        const DEFECTS: &[(Sabotage, &str, &str, By)] = &[$((Sabotage::$defect, $words, $strategy, $by)),*];
+        const DEFECTS: &[(Sabotage, &str, &str, CaughtBy)] = &[$((Sabotage::$defect, $words, $strategy, $by)),*];
 
         $(#[test]
         fn $test() {

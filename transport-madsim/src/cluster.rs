@@ -36,11 +36,11 @@ where
 /// # Panics
 /// When `done` is still false after two simulated minutes.
 #[expect(clippy::panic, reason = "it is for tests")]
-pub async fn until(what: &str, mut done: impl FnMut() -> bool) {
+pub async fn until(description: &str, mut done: impl FnMut() -> bool) {
     let mut waited = Duration::ZERO;
     while !done() {
         if waited > TIMEOUT {
-            panic!("still not true after two simulated minutes: {what}");
+            panic!("still not true after two simulated minutes: {description}");
         }
         let step = Duration::from_millis(5);
         sleep(step).await;

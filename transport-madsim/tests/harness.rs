@@ -102,8 +102,8 @@ mod simulated {
     fn replying_before_saving_is_detected() {
         let run = || Simulation::of(|hub| hub.child::<Till<5>>()).seeds(0..16).run(a_busy_day::<5>);
         let panic = catch_unwind(AssertUnwindSafe(run)).expect_err("the bug is found");
-        let said = panic_message(&*panic);
-        assert!(said.contains("payments were acknowledged"), "{said}");
+        let panic_text = panic_message(&*panic);
+        assert!(panic_text.contains("payments were acknowledged"), "{panic_text}");
     }
 
     /// A child's panic must fail the run: callers only see an error, which a scenario could mistake for a network
@@ -137,9 +137,9 @@ mod simulated {
             cluster.complete(3).await;
         };
         assert_eq!(simulation.clone().may_panic().run(scenario).seeds, 1);
-        let said =
+        let panic_text =
             panic_message(&*catch_unwind(AssertUnwindSafe(|| simulation.run(scenario))).expect_err("a child broke"));
-        assert!(said.starts_with("children or handlers panicked 1 times"), "{said}");
+        assert!(panic_text.starts_with("children or handlers panicked 1 times"), "{panic_text}");
     }
 
     #[test]
@@ -151,8 +151,8 @@ mod simulated {
                 sleep(Duration::from_millis(100 * RUNS.fetch_add(1, Ordering::SeqCst))).await;
             })
         };
-        let said = panic_message(&*catch_unwind(AssertUnwindSafe(run)).expect_err("two runs are not the same"));
-        assert!(said.contains("two different runs"), "{said}");
+        let panic_text = panic_message(&*catch_unwind(AssertUnwindSafe(run)).expect_err("two runs are not the same"));
+        assert!(panic_text.contains("two different runs"), "{panic_text}");
     }
 
     #[test]

@@ -20,7 +20,7 @@ use driver::core::config::{HubConfig, Migration};
 use driver::core::id::{ChildId, HubId};
 
 /// The timeout for every wait in these benchmarks.
-const LIMIT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 fn main() {
     let mode = std::env::args().nth(1).unwrap_or_default();
@@ -42,16 +42,16 @@ fn id(n: usize) -> ChildId {
     ChildId::new(format!("child-{n}")).unwrap()
 }
 
-async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let end = Instant::now() + LIMIT;
+async fn until(label: &str, mut holds: impl FnMut() -> bool) {
+    let end = Instant::now() + TIMEOUT;
     while !holds() {
-        assert!(Instant::now() < end, "it takes longer than {LIMIT:?} until {what}");
+        assert!(Instant::now() < end, "it takes longer than {TIMEOUT:?} until {label}");
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
 }
 
-fn row(what: &str, figure: impl std::fmt::Display) {
-    println!("| {what} | {figure} |");
+fn row(label: &str, figure: impl std::fmt::Display) {
+    println!("| {label} | {figure} |");
 }
 
 fn argument(name: &str, usual: usize) -> usize {

@@ -14,24 +14,24 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// Wraps a transport or its stream, and keeps polling the stream for the duration `window` after each read. With a
 /// window of zero it behaves like `inner`.
 #[derive(Debug)]
-pub(crate) struct Busy<T> {
+pub(crate) struct BusyPoll<T> {
     inner: T,
     window: Duration,
-    last_read: Option<Instant>,
+    last_read_at: Option<Instant>,
 }
 
-impl<T> Busy<T> {
+impl<T> BusyPoll<T> {
     pub(crate) fn new(inner: T, window: Duration) -> Self {
-        Self { inner, window, last_read: None }
+        Self { inner, window, last_read_at: None }
     }
 
-    fn wrap<S>(&self, Connection { stream, peer, channel }: Connection<S>) -> Connection<Busy<S>> {
-        Connection { stream: Busy::new(stream, self.window), peer, channel }
+    fn wrap<S>(&self, Connection { stream, peer, channel }: Connection<S>) -> Connection<BusyPoll<S>> {
+        Connection { stream: BusyPoll::new(stream, self.window), peer, channel }
     }
 }
 
-impl<T: Transport> Transport for Busy<T> {
-    type Stream = Busy<T::Stream>;
+impl<T: Transport> Transport for BusyPoll<T> {
+    type Stream = BusyPoll<T::Stream>;
     type Incoming = T::Incoming;
     type Listener = T::Listener;
 
@@ -68,12 +68,12 @@ impl<T: Transport> Transport for Busy<T> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Busy<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for BusyPoll<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let read = Pin::new(&mut self.inner).poll_read(cx, buf);
         if read.is_ready() {
-            self.last_read = (!self.window.is_zero()).then(Instant::now);
-        } else if self.last_read.is_some_and(|last| last.elapsed() < self.window) {
+            self.last_read_at = (!self.window.is_zero()).then(Instant::now);
+        } else if self.last_read_at.is_some_and(|last| last.elapsed() < self.window) {
             // Ask to be polled again. Unlike `wake_by_ref`, `yield_now` lets tokio run all other tasks and check its
             // sockets first. tokio does not promise that behaviour, so a test checks it. If it changed, bytes would
             // still be read, only later.
@@ -83,7 +83,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Busy<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Busy<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for BusyPoll<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.inner).poll_write(cx, bytes)
     }
@@ -110,7 +110,7 @@ mod tests {
         let (mut there, here) = tokio::io::duplex(8);
         there.write_all(b"1").await.unwrap();
         let reader = tokio::spawn(async move {
-            let (mut here, mut polls) = (Busy::new(here, window), 0);
+            let (mut here, mut polls) = (BusyPoll::new(here, window), 0);
             here.read_u8().await.unwrap();
             let mut next = pin!(here.read_u8());
             let counted = poll_fn(|cx| {
@@ -133,7 +133,7 @@ mod tests {
         let here = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (mut there, peeker) = (listener.accept().unwrap().0, here.try_clone().unwrap());
         here.set_nonblocking(true).unwrap();
-        let mut here = Busy::new(tokio::net::TcpStream::from_std(here).unwrap(), Duration::from_secs(3_600));
+        let mut here = BusyPoll::new(tokio::net::TcpStream::from_std(here).unwrap(), Duration::from_secs(3_600));
         io::Write::write_all(&mut there, b"1").unwrap();
         here.read_u8().await.unwrap();
         let (mut next, mut polls) = (pin!(here.read_u8()), 0);

@@ -11,23 +11,23 @@ use crate::processors;
 
 /// The minimum interval between CPU measurements. Shorter ones mostly measure clock granularity, so the
 /// previous value is reused.
-const SHORTEST: Duration = Duration::from_millis(20);
+const MIN_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Measures the CPU usage of this process between consecutive samples.
 #[derive(Debug)]
-pub(crate) struct LoadMeter(Mutex<Last>);
+pub(crate) struct LoadMeter(Mutex<LastSample>);
 
 #[derive(Debug)]
-struct Last {
+struct LastSample {
     at: Instant,
-    used: ProcessTime,
+    cpu_used: ProcessTime,
     cpu_permille: u32,
 }
 
 impl LoadMeter {
     /// Creates a meter. The first sample covers the time since this call.
     pub(crate) fn new() -> Self {
-        Self(Mutex::new(Last { at: Instant::now(), used: ProcessTime::now(), cpu_permille: 0 }))
+        Self(Mutex::new(LastSample { at: Instant::now(), cpu_used: ProcessTime::now(), cpu_permille: 0 }))
     }
 
     /// Samples the load of this process. `run_queue` counts only tasks in tokio's global queue, because tokio does not
@@ -42,9 +42,9 @@ impl LoadMeter {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (now, used) = (Instant::now(), ProcessTime::now());
         let elapsed = now - last.at;
-        if elapsed >= SHORTEST {
-            last.cpu_permille = share(used.duration_since(last.used), elapsed, processors::available());
-            (last.at, last.used) = (now, used);
+        if elapsed >= MIN_INTERVAL {
+            last.cpu_permille = cpu_share(used.duration_since(last.cpu_used), elapsed, processors::available());
+            (last.at, last.cpu_used) = (now, used);
         }
         last.cpu_permille
     }
@@ -52,7 +52,7 @@ impl LoadMeter {
 
 /// Returns `used` CPU time in thousandths of the CPU time available during `elapsed`. `available` is in
 /// thousandths of a processor.
-fn share(used: Duration, elapsed: Duration, available: u32) -> u32 {
+fn cpu_share(used: Duration, elapsed: Duration, available: u32) -> u32 {
     let all = elapsed.as_micros().saturating_mul(available.into()).max(1);
     u32::try_from((used.as_micros().saturating_mul(1_000_000) / all).min(1_000)).unwrap_or(1_000)
 }
@@ -64,11 +64,11 @@ mod tests {
     #[test]
     fn cpu_share_is_scaled_and_capped() {
         let ms = Duration::from_millis;
-        assert_eq!(share(ms(50), ms(100), 1_000), 500);
-        assert_eq!(share(ms(50), ms(100), 2_000), 250);
-        assert_eq!(share(ms(50), ms(100), 500), 1_000, "a quota of half a processor is fully used");
-        assert_eq!(share(ms(500), ms(100), 2_000), 1_000);
-        assert_eq!(share(ms(0), ms(0), 0), 0);
+        assert_eq!(cpu_share(ms(50), ms(100), 1_000), 500);
+        assert_eq!(cpu_share(ms(50), ms(100), 2_000), 250);
+        assert_eq!(cpu_share(ms(50), ms(100), 500), 1_000, "a quota of half a processor is fully used");
+        assert_eq!(cpu_share(ms(500), ms(100), 2_000), 1_000);
+        assert_eq!(cpu_share(ms(0), ms(0), 0), 0);
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -77,7 +77,7 @@ mod tests {
         let begin = Instant::now();
         // Spin until 60 ms of CPU time are used, however long that takes on the wall clock.
         let used = ProcessTime::now();
-        while used.elapsed() < Duration::from_millis(60) || begin.elapsed() < SHORTEST {
+        while used.elapsed() < Duration::from_millis(60) || begin.elapsed() < MIN_INTERVAL {
             std::hint::black_box(begin.elapsed());
         }
         let sample = meter.sample(&Handle::current());

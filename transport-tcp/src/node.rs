@@ -13,7 +13,7 @@ use process_hub_core::config::MembershipConfig;
 use process_hub_core::id::{Addr, Boot, IdError, NodeId};
 use process_hub_core::spec::Labels;
 
-use crate::busy::Busy;
+use crate::busy::BusyPoll;
 use crate::{DataDir, DataDirError, RecordFiles, Tcp, Tokio};
 #[cfg(feature = "tls")]
 use crate::{Identity, Tls, TlsError, TlsFiles};
@@ -104,7 +104,7 @@ enum Record {
     Custom(Sink),
 }
 
-/// Where the node saves its declared children (those that should be running).
+/// Where the node saves its declared children.
 #[derive(Debug)]
 enum Data {
     Dir(PathBuf),
@@ -285,13 +285,13 @@ impl NodeBuilder {
         #[cfg(feature = "tls")]
         let started = match files {
             Some(files) => {
-                let tls = secured(files, &options).await?;
-                driver::start(options, runtime, Busy::new(tls, window)).await
+                let tls = load_tls(files, &options).await?;
+                driver::start(options, runtime, BusyPoll::new(tls, window)).await
             }
-            None => driver::start(options, runtime, Busy::new(Tcp, window)).await,
+            None => driver::start(options, runtime, BusyPoll::new(Tcp, window)).await,
         };
         #[cfg(not(feature = "tls"))]
-        let started = driver::start(options, runtime, Busy::new(Tcp, window)).await;
+        let started = driver::start(options, runtime, BusyPoll::new(Tcp, window)).await;
         started.map_err(|error| match error {
             StartNodeError::Listen { source, .. } if source.kind() == io::ErrorKind::AddrInUse => {
                 StartError::PortInUse { addr: listen }
@@ -315,16 +315,16 @@ impl NodeBuilder {
         let may_leave = self.accept_plaintext || self.is_secured();
         options.cookies = self.cookies.map_err(|error| StartError::Node(error.into()))?;
         let resolved = resolve(&self.listen).await?;
-        check_reach(&self.listen, &resolved, may_leave, options.cookies.is_empty())?;
+        check_exposure(&self.listen, &resolved, may_leave, options.cookies.is_empty())?;
         let nowhere = resolved.iter().any(|addr| addr.ip().is_unspecified());
         if nowhere && self.advertise.is_none() {
             return Err(StartError::AdvertiseNeeded { addr: Addr::new(&self.listen) });
         }
         for addr in self.advertise.iter().chain(&self.join) {
-            check_form(addr)?;
+            check_addr_syntax(addr)?;
         }
         // Bind the checked IP address, not the host name, which could resolve differently by now.
-        options.listen = Addr::new(usable(&resolved).to_string());
+        options.listen = Addr::new(first_bindable(&resolved).to_string());
         options.advertise = self.advertise.as_deref().map(Addr::new);
         options.join = self.join.iter().map(Addr::new).collect();
         // By default, wait for former peers only on a fixed port. A port chosen by the system changes on each restart,
@@ -436,7 +436,7 @@ pub enum StartError {
 }
 
 #[cfg(feature = "tls")]
-async fn secured(files: TlsFiles, options: &NodeOptions) -> Result<Tls, StartError> {
+async fn load_tls(files: TlsFiles, options: &NodeOptions) -> Result<Tls, StartError> {
     let path = files.certificate.clone();
     let identity = Identity { cluster: options.cluster.clone(), node: options.name.clone() };
     let read = tokio::task::spawn_blocking(|| Tls::new(files, identity)).await;
@@ -444,7 +444,7 @@ async fn secured(files: TlsFiles, options: &NodeOptions) -> Result<Tls, StartErr
 }
 
 /// Checks that an address has the form `HOST:PORT` with a nonzero port. Does not resolve the host.
-fn check_form(addr: &str) -> Result<(), StartError> {
+fn check_addr_syntax(addr: &str) -> Result<(), StartError> {
     let problem = match addr.rsplit_once(':') {
         _ if addr.is_empty() => "it is empty",
         _ if addr.contains(char::is_whitespace) => "there is a blank in it",
@@ -479,13 +479,13 @@ async fn resolve(addr: &str) -> Result<Vec<SocketAddr>, StartError> {
 
 /// Returns the first resolved address that this machine can bind. If there is none, returns the first address, so that
 /// the later bind reports the error.
-fn usable(resolved: &[SocketAddr]) -> SocketAddr {
+fn first_bindable(resolved: &[SocketAddr]) -> SocketAddr {
     let can_listen = |addr: &&SocketAddr| std::net::TcpListener::bind(addr).is_ok();
     let first = resolved[0];
     if resolved.len() == 1 { first } else { *resolved.iter().find(can_listen).unwrap_or(&first) }
 }
 
-fn check_reach(addr: &str, resolved: &[SocketAddr], may_leave: bool, no_cookie: bool) -> Result<(), StartError> {
+fn check_exposure(addr: &str, resolved: &[SocketAddr], may_leave: bool, no_cookie: bool) -> Result<(), StartError> {
     if resolved.iter().all(|addr| addr.ip().to_canonical().is_loopback()) {
         return Ok(());
     }
@@ -518,12 +518,12 @@ mod tests {
     #[tokio::test]
     async fn invalid_options_give_helpful_errors() {
         // The label is too long for DNS, so the lookup fails without querying a name server.
-        let nobody = "x".repeat(70) + ".invalid:7401";
+        let unresolvable = "x".repeat(70) + ".invalid:7401";
         for (builder, words) in [
             (Node::builder(""), "a node name must not be empty"),
             (Node::builder("n1").listen("127.0.0.1"), "give HOST:PORT"),
             (Node::builder("n1").listen(":7401"), "it has no host"),
-            (Node::builder("n1").listen(nobody), "check the name, and that the name server answers"),
+            (Node::builder("n1").listen(unresolvable), "check the name, and that the name server answers"),
             (Node::builder("n1").listen("0.0.0.0:0"), "accept plaintext"),
             (Node::builder("n1").listen("0.0.0.0:0").accept_plaintext(), "give the cluster's secret"),
             (Node::builder("n1").listen("0.0.0.0:0").accept_plaintext().cookie("long enough"), "say at which one"),
@@ -543,8 +543,8 @@ mod tests {
             (Node::builder("n1").join(["host:seven"]), "not a number up to 65535"),
             (Node::builder("n1").advertise("host:0"), "port 0"),
         ] {
-            let said = refusal(builder).await;
-            assert!(said.contains(words), "{said:?} lacks {words:?}");
+            let message = refusal(builder).await;
+            assert!(message.contains(words), "{message:?} lacks {words:?}");
         }
     }
 
@@ -591,7 +591,7 @@ mod tests {
     async fn a_taken_port_is_named() {
         let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = taken.local_addr().unwrap().to_string();
-        let said = refusal(Node::builder("n1").listen(&addr)).await;
-        assert!(said.contains(&addr) && said.contains("is in use"), "{said}");
+        let message = refusal(Node::builder("n1").listen(&addr)).await;
+        assert!(message.contains(&addr) && message.contains("is in use"), "{message}");
     }
 }

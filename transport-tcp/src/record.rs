@@ -13,15 +13,15 @@ use driver::record::{Head, Piece, RecordSink, SegmentWriter};
 use process_hub_core::id::NodeId;
 use process_hub_core::wire::record::Beginning;
 
-use crate::data::last_writes;
+use crate::data::join_writer;
 use crate::private;
 
 /// The maximum backlog of the writer thread, in bytes. Further steps (recorded inputs of the node) are dropped, and the
 /// record shows a gap in their place.
-const WAITING: usize = 16 << 20;
+const MAX_BACKLOG_BYTES: usize = 16 << 20;
 /// The size limit is divided among this many files. Half of them keep the start of the record, and the other half keep
 /// the newest inputs.
-const FILES: u64 = 16;
+const FILE_COUNT: u64 = 16;
 /// The minimum size limit, in bytes. Below it, each file would hold too few recorded inputs.
 const MIN_LIMIT: u64 = 1 << 20;
 /// The extension of record files.
@@ -39,7 +39,7 @@ const EXTENSION: &str = "phrec";
 #[derive(Debug)]
 pub struct RecordFiles {
     to_writer: Option<Sender<Piece>>,
-    waiting: Arc<AtomicUsize>,
+    backlog_bytes: Arc<AtomicUsize>,
     writer: Option<JoinHandle<()>>,
 }
 
@@ -58,9 +58,9 @@ impl RecordFiles {
         let (to_writer, pieces) = channel();
         let waiting = Arc::new(AtomicUsize::new(0));
         let limit = limit.max(MIN_LIMIT);
-        let writer = Writer { dir, limit, waiting: waiting.clone(), record: None };
+        let writer = Writer { dir, limit, backlog_bytes: waiting.clone(), record: None };
         let writer = thread::Builder::new().name("record".to_owned()).spawn(move || writer.run(&pieces))?;
-        Ok(Self { to_writer: Some(to_writer), waiting, writer: Some(writer) })
+        Ok(Self { to_writer: Some(to_writer), backlog_bytes: waiting, writer: Some(writer) })
     }
 }
 
@@ -68,7 +68,7 @@ impl RecordFiles {
 impl Drop for RecordFiles {
     fn drop(&mut self) {
         self.to_writer = None;
-        last_writes(self.writer.as_ref());
+        join_writer(self.writer.as_ref());
     }
 }
 
@@ -76,11 +76,11 @@ impl RecordSink for RecordFiles {
     fn put(&self, piece: Piece) -> Result<(), Piece> {
         let size = size(&piece);
         // Only the driver adds to the backlog, so this check cannot race. An empty backlog accepts a piece of any size.
-        let waiting = self.waiting.load(Ordering::Acquire);
-        if waiting > 0 && waiting + size > WAITING {
+        let waiting = self.backlog_bytes.load(Ordering::Acquire);
+        if waiting > 0 && waiting + size > MAX_BACKLOG_BYTES {
             return Err(piece);
         }
-        self.waiting.fetch_add(size, Ordering::AcqRel);
+        self.backlog_bytes.fetch_add(size, Ordering::AcqRel);
         // Sending fails only if the writer thread has exited.
         match &self.to_writer {
             Some(to_writer) => to_writer.send(piece).map_err(|refused| refused.0),
@@ -96,7 +96,7 @@ fn size(piece: &Piece) -> usize {
 struct Writer {
     dir: PathBuf,
     limit: u64,
-    waiting: Arc<AtomicUsize>,
+    backlog_bytes: Arc<AtomicUsize>,
     record: Option<Record>,
 }
 
@@ -105,13 +105,13 @@ struct Record {
     beginning: Box<Beginning>,
     /// The segment number and writer of the current file. `None` between files.
     file: Option<(u32, SegmentWriter<File>)>,
-    /// The number of the next file. The field `next` is the number of the next step.
-    segment: u32,
-    next: u64,
+    /// The number of the next file.
+    next_segment: u32,
+    next_step: u64,
     /// The number and size of each finished file.
     finished: Vec<(u32, u64)>,
-    /// The paths and sizes of the files from earlier incarnations (runs) of this node, newest incarnation first.
-    former: Vec<(PathBuf, u64)>,
+    /// The paths and sizes of the files from earlier incarnations of this node, newest incarnation first.
+    earlier_files: Vec<(PathBuf, u64)>,
 }
 
 impl Writer {
@@ -120,7 +120,7 @@ impl Writer {
         for piece in pieces {
             let size = size(&piece);
             let written = self.write(piece);
-            self.waiting.fetch_sub(size, Ordering::AcqRel);
+            self.backlog_bytes.fetch_sub(size, Ordering::AcqRel);
             match &written {
                 Err(error) if !failing => {
                     tracing::error!(dir = ?self.dir, error = error.to_string(), "the node's record has a gap from here on: check its disk");
@@ -135,21 +135,22 @@ impl Writer {
     fn write(&mut self, piece: Piece) -> io::Result<()> {
         match piece {
             Piece::Beginning(beginning) => {
-                let former = self.former(&beginning);
+                let former = self.list_earlier_files(&beginning);
                 let (finished, former) = (Vec::new(), former.unwrap_or_default());
-                let record = Record { beginning, file: None, segment: 0, next: 0, finished, former };
-                self.record.insert(record).put(&self.dir, 0, 0, |_| Ok(()))?;
+                let record =
+                    Record { beginning, file: None, next_segment: 0, next_step: 0, finished, earlier_files: former };
+                self.record.insert(record).write_steps(&self.dir, 0, 0, |_| Ok(()))?;
                 self.make_room();
             }
             Piece::Steps { first, count, bytes } => {
                 let Some(record) = &mut self.record else { return Ok(()) };
-                record.put(&self.dir, first, u64::from(count), |file| file.steps(first, count, &bytes))?;
+                record.write_steps(&self.dir, first, u64::from(count), |file| file.steps(first, count, &bytes))?;
                 self.rotate();
             }
             Piece::Gap { first, count } => {
                 tracing::warn!(first, count, "steps of the node are missing in its record: the disk is too slow");
                 let Some(record) = &mut self.record else { return Ok(()) };
-                record.put(&self.dir, first, count, |file| file.gap(first, count))?;
+                record.write_steps(&self.dir, first, count, |file| file.gap(first, count))?;
             }
         }
         Ok(())
@@ -158,7 +159,7 @@ impl Writer {
     /// Closes the current file once it has reached its share of the size limit.
     fn rotate(&mut self) {
         let Some(record) = &mut self.record else { return };
-        let share = self.limit / FILES;
+        let share = self.limit / FILE_COUNT;
         if let Some((segment, file)) = record.file.take_if(|(_, file)| file.written() >= share) {
             record.finished.push((segment, file.written()));
             self.make_room();
@@ -169,17 +170,17 @@ impl Writer {
     /// from the current run.
     fn make_room(&mut self) {
         let Some(record) = &mut self.record else { return };
-        let share = self.limit / FILES;
+        let share = self.limit / FILE_COUNT;
         // Keep the first files, up to half of the limit. Delete the oldest of the others.
         let head = record.finished.iter().scan(0, |sum, (_, size)| {
             *sum += size;
             Some(*sum)
         });
         let head = head.take_while(|sum| *sum <= self.limit / 2).count().max(1);
-        let former: u64 = record.former.iter().map(|(_, size)| size).sum();
+        let former: u64 = record.earlier_files.iter().map(|(_, size)| size).sum();
         let mut sum = former + record.finished.iter().map(|(_, size)| size).sum::<u64>();
         while sum + share > self.limit {
-            let (path, size) = if let Some(oldest) = record.former.pop() {
+            let (path, size) = if let Some(oldest) = record.earlier_files.pop() {
                 oldest
             } else if record.finished.len() > head {
                 let (oldest, size) = record.finished.remove(head);
@@ -201,8 +202,8 @@ impl Writer {
     /// Lists the files of this node's earlier incarnations: newest incarnation first, and by file
     /// number within each. Deletion starts at the end of the list, so an incarnation's first file,
     /// which every replay needs, is deleted last.
-    fn former(&self, beginning: &Beginning) -> io::Result<Vec<(PathBuf, u64)>> {
-        let prefix = format!("{}-", plain(&beginning.config.name));
+    fn list_earlier_files(&self, beginning: &Beginning) -> io::Result<Vec<(PathBuf, u64)>> {
+        let prefix = format!("{}-", sanitize_name(&beginning.config.name));
         let mut files = Vec::new();
         for entry in fs::read_dir(&self.dir)? {
             let entry = entry?;
@@ -212,8 +213,9 @@ impl Writer {
             }
         }
         // A file name ends in `-BOOT-NUMBER`. Strip the number to group files by incarnation.
-        let life = |path: &PathBuf| path.to_string_lossy().rsplit_once('-').map(|(life, _)| life.to_owned());
-        files.sort_by(|(one, _), (other, _)| life(other).cmp(&life(one)).then(one.cmp(other)));
+        let incarnation =
+            |path: &PathBuf| path.to_string_lossy().rsplit_once('-').map(|(incarnation, _)| incarnation.to_owned());
+        files.sort_by(|(one, _), (other, _)| incarnation(other).cmp(&incarnation(one)).then(one.cmp(other)));
         Ok(files)
     }
 }
@@ -221,7 +223,7 @@ impl Writer {
 impl Record {
     /// Calls `write` to record `count` steps starting at `first`. Opens a new file if none is open. A failed write
     /// closes the file, because its tail may be corrupt.
-    fn put(
+    fn write_steps(
         &mut self,
         dir: &Path,
         first: u64,
@@ -229,17 +231,17 @@ impl Record {
         write: impl FnOnce(&mut SegmentWriter<File>) -> io::Result<()>,
     ) -> io::Result<()> {
         if self.file.is_none() {
-            self.file = Some((self.segment, begin(dir, &self.beginning, self.segment, self.next)?));
-            self.segment += 1;
+            self.file = Some((self.next_segment, begin(dir, &self.beginning, self.next_segment, self.next_step)?));
+            self.next_segment += 1;
         }
         let Some((segment, mut file)) = self.file.take() else { return Ok(()) };
-        let missing = first.saturating_sub(self.next);
-        let told = if missing > 0 { file.gap(self.next, missing) } else { Ok(()) };
-        if let Err(error) = told.and_then(|()| write(&mut file)) {
+        let missing = first.saturating_sub(self.next_step);
+        let gap_written = if missing > 0 { file.gap(self.next_step, missing) } else { Ok(()) };
+        if let Err(error) = gap_written.and_then(|()| write(&mut file)) {
             self.finished.push((segment, file.written()));
             return Err(error);
         }
-        self.next = first + count;
+        self.next_step = first + count;
         self.file = Some((segment, file));
         Ok(())
     }
@@ -253,11 +255,11 @@ fn begin(dir: &Path, beginning: &Beginning, segment: u32, first: u64) -> io::Res
 
 /// The name of a segment file. Zero padding makes a node's files sort chronologically.
 fn name(beginning: &Beginning, segment: u32) -> String {
-    format!("{}-{:020}-{segment:06}.{EXTENSION}", plain(&beginning.config.name), beginning.boot.0)
+    format!("{}-{:020}-{segment:06}.{EXTENSION}", sanitize_name(&beginning.config.name), beginning.boot.0)
 }
 
 /// Replaces the characters of a node name that are unsafe in a file name.
-fn plain(name: &NodeId) -> String {
+fn sanitize_name(name: &NodeId) -> String {
     name.as_str().chars().map(|c| if c.is_ascii_alphanumeric() || c == '.' || c == '_' { c } else { '_' }).collect()
 }
 
@@ -282,7 +284,7 @@ mod tests {
         let files = RecordFiles::create(&records, MIN_LIMIT).unwrap();
         let put = |piece| {
             assert!(files.put(piece).is_ok());
-            while files.waiting.load(Ordering::Acquire) > 0 {
+            while files.backlog_bytes.load(Ordering::Acquire) > 0 {
                 thread::yield_now();
             }
         };
@@ -313,7 +315,7 @@ mod tests {
             let files = RecordFiles::create(dir.path(), MIN_LIMIT).unwrap();
             let put = |piece| {
                 assert!(files.put(piece).is_ok());
-                while files.waiting.load(Ordering::Acquire) > 0 {
+                while files.backlog_bytes.load(Ordering::Acquire) > 0 {
                     thread::yield_now();
                 }
             };
@@ -330,7 +332,7 @@ mod tests {
     fn empty_backlog_accepts_an_oversized_step() {
         let dir = tempfile::tempdir().unwrap();
         let files = RecordFiles::create(dir.path(), MIN_LIMIT).unwrap();
-        assert!(files.put(Piece::Steps { first: 0, count: 1, bytes: vec![0; WAITING + 1] }).is_ok());
+        assert!(files.put(Piece::Steps { first: 0, count: 1, bytes: vec![0; MAX_BACKLOG_BYTES + 1] }).is_ok());
     }
 
     /// A FIFO without a reader simulates a hanging disk.

@@ -45,7 +45,7 @@ impl Runtime for Tokio {
     }
 
     fn sleep_until(&self, at: Time) -> impl Future<Output = ()> + Send + 'static {
-        let at = tokio::time::Instant::from_std(self.origin) + Duration::from_micros(at.0.min(FAR));
+        let at = tokio::time::Instant::from_std(self.origin) + Duration::from_micros(at.0.min(MAX_DEADLINE_MICROS));
         tokio::time::sleep_until(at)
     }
 
@@ -72,4 +72,4 @@ impl Runtime for Tokio {
 }
 
 /// A hundred years in microseconds. Later deadlines are clamped to this, so that they cannot overflow `Instant`.
-const FAR: u64 = 100 * 365 * 24 * 3_600 * 1_000_000;
+const MAX_DEADLINE_MICROS: u64 = 100 * 365 * 24 * 3_600 * 1_000_000;

@@ -58,7 +58,7 @@ impl Transport for Tcp {
     }
 
     async fn connect(&self, addr: &Addr) -> Result<Connection<TcpStream>, ConnectError> {
-        let stream = first_of(lookup_host(addr.as_str()).await?).await?;
+        let stream = connect_first(lookup_host(addr.as_str()).await?).await?;
         let peer = stream.peer_addr()?;
         // Reject a socket that has connected to itself, which can happen when dialling an unused local port in the
         // ephemeral range. Such a socket would block the port for a node that is about to restart on it.
@@ -91,7 +91,7 @@ impl Listener for TcpIncoming {
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
 /// A connection to the first of these addresses that answers.
-async fn first_of(mut addrs: impl Iterator<Item = SocketAddr>) -> io::Result<TcpStream> {
+async fn connect_first(mut addrs: impl Iterator<Item = SocketAddr>) -> io::Result<TcpStream> {
     let mut tries = JoinSet::new();
     let mut failed = io::Error::other("the name has no address");
     loop {
@@ -169,11 +169,12 @@ mod tests {
         while let Ok(stream) = timeout(Duration::from_millis(100), TcpStream::connect(silent)).await {
             queued.push(stream.unwrap());
         }
-        let stream = timeout(Duration::from_secs(60), first_of([silent, there].into_iter())).await.unwrap().unwrap();
+        let stream =
+            timeout(Duration::from_secs(60), connect_first([silent, there].into_iter())).await.unwrap().unwrap();
         assert_eq!(stream.peer_addr().unwrap(), there);
         let refused = listener.local_addr().unwrap();
         drop(listener);
-        assert_eq!(first_of([refused].into_iter()).await.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
-        assert!(first_of([].into_iter()).await.is_err());
+        assert_eq!(connect_first([refused].into_iter()).await.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
+        assert!(connect_first([].into_iter()).await.is_err());
     }
 }

@@ -62,7 +62,7 @@ fn an_upgrade_and_its_rollback_lose_no_delivery() {
 }
 
 #[test]
-fn the_recipe_shows_this_test() {
+fn the_manual_shows_this_test() {
     let bare = |text: &str| text.split_whitespace().collect::<String>();
     let (_, section) = include_str!("../../docs/durable/recipe-release.md").split_once("## In a simulation").unwrap();
     let (block, _) = section.split_once("```rust,ignore").unwrap().1.split_once("```").unwrap();

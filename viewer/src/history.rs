@@ -146,12 +146,12 @@ pub enum What {
     Other,
 }
 
-/// One event on one lane (a node's row in the timeline).
+/// One event on one lane.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
     /// The time of the step.
     pub t: u64,
-    /// The lane (a node's timeline row) on which the step happened.
+    /// The lane on which the step happened.
     pub lane: u32,
     /// The kind of step.
     pub what: What,
@@ -160,7 +160,7 @@ pub struct Step {
     /// The number of the message that this step handled, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<u64>,
-    /// For a step that cuts or heals a link, the lane (timeline row) of the node at the other end.
+    /// For a step that cuts or heals a link, the lane of the node at the other end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer: Option<u32>,
     /// The hub of the instance `seq`. Empty for the hub that the node opened first.
@@ -262,9 +262,9 @@ pub enum Fate {
 pub struct Sent {
     /// The time at which the message was sent.
     pub t: u64,
-    /// The sender's lane (timeline row).
+    /// The sender's lane.
     pub from: u32,
-    /// The receiver's lane (timeline row).
+    /// The receiver's lane.
     pub to: u32,
     /// The step that sent the message. `None` if that step is not in the history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -295,7 +295,7 @@ pub struct Pin {
     pub t: u64,
     /// The step in which the violation was detected.
     pub step: u64,
-    /// The lane (timeline row) of the node concerned, if any.
+    /// The lane of the node concerned, if any.
     pub lane: Option<u32>,
     /// The name of the violated rule.
     pub rule: String,
@@ -316,7 +316,7 @@ pub enum HistoryError {
     #[error("this is a `{0}`, not a `{expected}`", expected = History::FORMAT)]
     Format(String),
     /// The file has an unsupported format version.
-    #[error("the history has version {0}, this program reads version {known}: write it anew", known = History::VERSION)]
+    #[error("the history has version {0}, this program reads version {known}: write it again", known = History::VERSION)]
     Version(u32),
     /// The history refers to a lane, step or message that does not exist.
     #[error("the history is damaged: {place} names {what} {number}, and there is none")]
@@ -389,11 +389,11 @@ impl History {
     }
 
     fn check(&self) -> Result<(), HistoryError> {
-        let within = |place: &dyn Fn() -> String, what, number: u64, first: u64, len: usize| {
+        let within = |place: &dyn Fn() -> String, kind, number: u64, first: u64, len: usize| {
             if number >= first && number - first < len as u64 {
                 return Ok(());
             }
-            Err(HistoryError::Dangling { place: place(), what, number })
+            Err(HistoryError::Dangling { place: place(), what: kind, number })
         };
         let (steps, messages, lanes) = (self.steps.len(), self.messages.len(), self.lanes.len());
         for (index, step) in self.steps.iter().enumerate() {

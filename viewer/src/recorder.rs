@@ -20,8 +20,8 @@ pub struct About {
     pub about: String,
     /// The one-way delay beyond which a message is called late, in microseconds.
     pub late_after: u64,
-    /// For each lane (timeline row), the name of its node, and whether that node's own steps go unrecorded so that it
-    /// appears only in messages.
+    /// For each lane, the name of its node, and whether that node's own steps go unrecorded so that it appears only in
+    /// messages.
     pub lanes: Vec<(String, bool)>,
     /// The maximum number of steps to keep. The oldest steps are dropped first.
     pub most_steps: usize,
@@ -34,13 +34,13 @@ impl About {
 
 /// A step that has begun and not yet ended.
 #[derive(Debug)]
-struct Open {
+struct OpenStep {
     step: Step,
     touched: Touched,
     sent: bool,
     /// Events that happened to the same node from outside, such as a crash, during this step. They are recorded after
     /// the step.
-    after: Vec<Step>,
+    deferred_steps: Vec<Step>,
 }
 
 /// Builds a [`History`] from the inputs and effects of nodes.
@@ -50,8 +50,8 @@ pub struct Recorder {
     values: Vec<Values>,
     /// The hub that each node opened first. Recorded steps and effects omit the name of this hub.
     first_hubs: Vec<String>,
-    most_steps: usize,
-    open: Option<Open>,
+    max_steps: usize,
+    open: Option<OpenStep>,
     arriving: Option<u64>,
 }
 
@@ -73,11 +73,11 @@ impl Recorder {
         };
         let values = vec![Values::new(); history.lanes.len()];
         let first_hubs = vec![String::new(); history.lanes.len()];
-        Self { history, values, first_hubs, most_steps: about.most_steps.max(1), open: None, arriving: None }
+        Self { history, values, first_hubs, max_steps: about.most_steps.max(1), open: None, arriving: None }
     }
 
-    /// Returns the lane (timeline row) of the named node. An unknown node gets a new lane that is marked `remote`: the
-    /// node appears only in messages.
+    /// Returns the lane of the named node. An unknown node gets a new lane that is marked `remote`: the node appears
+    /// only in messages.
     pub fn lane(&mut self, name: &str) -> u32 {
         let lanes = &mut self.history.lanes;
         let at = lanes.iter().position(|lane| lane.name == name).unwrap_or_else(|| {
@@ -89,7 +89,7 @@ impl Recorder {
         u32::try_from(at).unwrap_or(u32::MAX)
     }
 
-    /// Appends a lane (timeline row) for a new node.
+    /// Appends a lane for a new node.
     pub fn join(&mut self, name: &str) {
         self.history.lanes.push(Lane { name: name.to_owned(), ..Lane::default() });
         self.values.push(Values::new());
@@ -107,32 +107,32 @@ impl Recorder {
         self.history.phases.push(Phase { t, name: name.to_owned() });
     }
 
-    /// Records an external event, such as a boot or a crash, on a node's lane (timeline row). `seq` names the instance
-    /// concerned, if any.
-    pub fn happens(&mut self, t: u64, lane: u32, what: What, text: &str, seq: Option<u64>) {
+    /// Records an external event, such as a boot or a crash, on a node's lane. `seq` names the instance concerned, if
+    /// any.
+    pub fn happens(&mut self, t: u64, lane: u32, kind: What, text: &str, seq: Option<u64>) {
         let mut state = Changes::new();
-        if what == What::Crash {
+        if kind == What::Crash {
             let gone = std::mem::take(&mut self.values[lane as usize]);
             state.extend(gone.into_keys().map(|name| (name, None)));
         }
-        let text = words::cut(text.to_owned());
+        let text = words::truncate(text.to_owned());
         let (hub, acts) = (String::new(), Vec::new());
-        let step = Step { t, lane, what, text, message: None, peer: None, hub, seq, acts, state };
+        let step = Step { t, lane, what: kind, text, message: None, peer: None, hub, seq, acts, state };
         match self.open.as_mut().filter(|open| open.step.lane == lane) {
-            Some(open) => open.after.push(step),
+            Some(open) => open.deferred_steps.push(step),
             None => self.push(step),
         }
     }
 
     /// Records that the link from one node to another was cut (`on` is true) or healed. `from` and `to` are the nodes'
-    /// lanes (timeline rows).
+    /// lanes.
     pub fn cut(&mut self, t: u64, from: u32, to: u32, on: bool) {
-        let what = if on { What::Cut } else { What::Heal };
+        let kind = if on { What::Cut } else { What::Heal };
         let name = &self.history.lanes[to as usize].name;
         let text = if on { format!("frames to {name} are held") } else { format!("frames to {name} flow") };
         let peer = Some(to);
         let (message, hub, seq, acts, state) = (None, String::new(), None, Vec::new(), Changes::new());
-        self.push(Step { t, lane: from, what, text, message, peer, hub, seq, acts, state });
+        self.push(Step { t, lane: from, what: kind, text, message, peer, hub, seq, acts, state });
     }
 
     /// Records a sent message, as part of the sender's current step if there is one. Returns the message's number.
@@ -151,7 +151,7 @@ impl Recorder {
             until: remote.then_some(t),
             handled: None,
             chatter: words::is_chatter(message),
-            sort: words::sort(message),
+            sort: words::message_type(message),
             text: words::message(message),
             why: None,
         });
@@ -177,7 +177,7 @@ impl Recorder {
 
     /// Begins a step in which a node handles `input`.
     pub fn begin_step(&mut self, t: u64, lane: u32, input: &Input) {
-        let (what, text) = words::input(input);
+        let (kind, text) = words::input(input);
         let message = self.arriving.take().and_then(|number| self.arrive(t, number, lane, input));
         let first = &mut self.first_hubs[lane as usize];
         if let Input::Request { request: Request::OpenHub(config, _), .. } = input
@@ -186,12 +186,12 @@ impl Recorder {
             config.id.as_str().clone_into(first);
         }
         let (hub, seq) = match input {
-            Input::Child { hub, sequence, .. } => (unless(first, hub.as_str().to_owned()), Some(*sequence)),
+            Input::Child { hub, sequence, .. } => (hub_unless_first(first, hub.as_str().to_owned()), Some(*sequence)),
             _ => (String::new(), None),
         };
         let (peer, acts, state) = (None, Vec::new(), Changes::new());
-        let step = Step { t, lane, what, text, message, peer, hub, seq, acts, state };
-        self.open = Some(Open { step, touched: Touched::default(), sent: false, after: Vec::new() });
+        let step = Step { t, lane, what: kind, text, message, peer, hub, seq, acts, state };
+        self.open = Some(OpenStep { step, touched: Touched::default(), sent: false, deferred_steps: Vec::new() });
     }
 
     /// Marks a message as handled by the new step, and returns its number. A message that was handled before is
@@ -205,7 +205,7 @@ impl Recorder {
                 return Some(number);
             }
             Some(sent) => sent.clone(),
-            None => Self::forgotten(t, self.sender(input)?, lane, input)?,
+            None => Self::duplicate_of_dropped(t, self.sender(input)?, lane, input)?,
         };
         let copy = Sent { fate: Fate::Copy, until: Some(t), handled: Some(step), ..copied };
         self.history.messages.push(copy);
@@ -219,9 +219,9 @@ impl Recorder {
     }
 
     /// Builds the entry for a duplicate whose original was already dropped from the history.
-    fn forgotten(t: u64, from: u32, to: u32, input: &Input) -> Option<Sent> {
+    fn duplicate_of_dropped(t: u64, from: u32, to: u32, input: &Input) -> Option<Sent> {
         let Input::Message { message, .. } = input else { return None };
-        let (chatter, sort, text) = (words::is_chatter(message), words::sort(message), words::message(message));
+        let (chatter, sort, text) = (words::is_chatter(message), words::message_type(message), words::message(message));
         let (fate, until, why) = (Fate::Copy, None, None);
         Some(Sent { t, from, to, step: None, fate, until, handled: None, chatter, sort, text, why })
     }
@@ -230,7 +230,7 @@ impl Recorder {
     /// shows.
     pub fn describe(&mut self, text: &str) {
         if let Some(open) = &mut self.open {
-            open.step.text = words::cut(text.to_owned());
+            open.step.text = words::truncate(text.to_owned());
         }
     }
 
@@ -240,7 +240,7 @@ impl Recorder {
             open.touched.note(effect);
             let mut act = words::effect(effect);
             if let Some(Act::Start { hub, .. } | Act::Stop { hub, .. } | Act::Role { hub, .. }) = &mut act {
-                *hub = unless(&self.first_hubs[open.step.lane as usize], std::mem::take(hub));
+                *hub = hub_unless_first(&self.first_hubs[open.step.lane as usize], std::mem::take(hub));
             }
             open.step.acts.extend(act);
         }
@@ -248,7 +248,7 @@ impl Recorder {
 
     /// Ends the current step. A tick without effects is dropped.
     pub fn end(&mut self, node: Option<&Node>) {
-        let Some(Open { mut step, touched, sent, after }) = self.open.take() else { return };
+        let Some(OpenStep { mut step, touched, sent, deferred_steps: after }) = self.open.take() else { return };
         if let Some(node) = node {
             step.state = state::update(&mut self.values[step.lane as usize], node, touched);
         }
@@ -270,26 +270,26 @@ impl Recorder {
     #[must_use]
     pub fn finish(mut self, end: u64) -> History {
         self.end(None);
-        let much = self.history.steps.len().saturating_sub(self.most_steps);
-        self.forget(much);
+        let much = self.history.steps.len().saturating_sub(self.max_steps);
+        self.drop_first_steps(much);
         self.history.end = end;
         self.history
     }
 
     fn push(&mut self, step: Step) {
         self.history.steps.push(step);
-        if self.history.steps.len() >= 2 * self.most_steps {
-            self.forget(self.most_steps);
+        if self.history.steps.len() >= 2 * self.max_steps {
+            self.drop_first_steps(self.max_steps);
         }
     }
 
     /// Drops the first `count` steps, and applies their changes to the stored initial state of each node.
-    fn forget(&mut self, count: usize) {
+    fn drop_first_steps(&mut self, count: usize) {
         if count == 0 {
             return;
         }
         let steps: Vec<Step> = self.history.steps.drain(..count).collect();
-        steps.into_iter().for_each(|step| self.fold(step));
+        steps.into_iter().for_each(|step| self.fold_into_initial_state(step));
         let first = self.history.first_step + count as u64;
         self.history.first_step = first;
         // Find the first message that is still in flight, or that a remaining step sent or handled. Keep it and all
@@ -309,7 +309,7 @@ impl Recorder {
         self.history.violations.retain(|pin| pin.step >= first);
     }
 
-    fn fold(&mut self, step: Step) {
+    fn fold_into_initial_state(&mut self, step: Step) {
         if let (What::Cut | What::Heal, Some(peer)) = (step.what, step.peer) {
             self.history.cuts.retain(|cut| *cut != (step.lane, peer));
             if step.what == What::Cut {
@@ -361,6 +361,6 @@ impl Recorder {
 }
 
 /// Returns `hub`, or an empty string if it is the node's first hub.
-fn unless(first: &str, hub: String) -> String {
+fn hub_unless_first(first: &str, hub: String) -> String {
     if hub == first { String::new() } else { hub }
 }

@@ -69,12 +69,12 @@ pub(crate) fn update(values: &mut Values, node: &Node, touched: Touched) -> Chan
         hub_values(hub, &prefix, &mut set);
         if viewed {
             for (id, lookup) in hub.registry().iter() {
-                set(format!("{prefix}child {id}"), Some(row(hub, id, &lookup)));
+                set(format!("{prefix}child {id}"), Some(describe_placement(hub, id, &lookup)));
             }
         }
         for (_, id) in touched.rows.iter().filter(|(name, _)| name == hub.config().id.as_str()) {
             let lookup = hub.registry().lookup(id);
-            set(format!("{prefix}child {id}"), lookup.map(|lookup| row(hub, id, &lookup)));
+            set(format!("{prefix}child {id}"), lookup.map(|lookup| describe_placement(hub, id, &lookup)));
         }
     }
     changes
@@ -97,12 +97,12 @@ fn hub_values(hub: &Hub, prefix: &str, set: &mut impl FnMut(String, Option<Strin
 }
 
 /// Describes where a child runs and on which nodes it should run (its owners), according to this hub.
-fn row(hub: &Hub, id: &ChildId, lookup: &Lookup) -> String {
+fn describe_placement(hub: &Hub, id: &ChildId, lookup: &Lookup) -> String {
     let copies = lookup.placements.iter();
     let copies = copies.map(|copy| format!("{} {} token {}", copy.pid, words::role(copy.role), copy.token));
     let copies: Vec<_> = copies.collect();
     let owners: Vec<_> = hub.owners(id).iter().map(|node| node.as_str()).collect();
     let declared = if lookup.spec.is_some() { "" } else { "not declared; " };
     let runs = if copies.is_empty() { "nowhere".to_owned() } else { copies.join(", ") };
-    words::cut(format!("{declared}runs {runs}; belongs to {}", owners.join(" ")))
+    words::truncate(format!("{declared}runs {runs}; belongs to {}", owners.join(" ")))
 }

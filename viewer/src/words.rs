@@ -12,14 +12,14 @@ use process_hub_core::{DialFailure, ExitReason};
 use crate::history::{Act, What};
 
 /// The maximum length of a description, in characters.
-const MOST: usize = 400;
+const MAX_DESCRIPTION_CHARS: usize = 400;
 
 /// The fallback description of a value, derived from its `Debug` output: `BatchAck { up_to: Some(3) }` becomes
 /// `batch ack (up to 3)`.
-fn plain(value: &dyn std::fmt::Debug) -> String {
+fn describe_debug(value: &dyn std::fmt::Debug) -> String {
     let debugged = format!("{value:?}");
     let (mut rest, mut words, mut closers) = (debugged.as_str(), String::new(), Vec::new());
-    while let Some(first) = rest.chars().next().filter(|_| words.len() <= 4 * MOST) {
+    while let Some(first) = rest.chars().next().filter(|_| words.len() <= 4 * MAX_DESCRIPTION_CHARS) {
         let (name, after) = rest.split_at(rest.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(rest.len()));
         rest = if first == '"' {
             let (quoted, after) = rest.split_at(quoted_len(rest));
@@ -50,7 +50,7 @@ fn plain(value: &dyn std::fmt::Debug) -> String {
             after
         };
     }
-    cut(words)
+    truncate(words)
 }
 
 /// The length of the string literal with which `text` begins.
@@ -64,8 +64,8 @@ fn quoted_len(text: &str) -> usize {
     end.map_or(text.len(), |end| end + 1)
 }
 
-pub(crate) fn cut(mut text: String) -> String {
-    if let Some((at, _)) = text.char_indices().nth(MOST) {
+pub(crate) fn truncate(mut text: String) -> String {
+    if let Some((at, _)) = text.char_indices().nth(MAX_DESCRIPTION_CHARS) {
         text.truncate(at);
         text.push('…');
     }
@@ -83,21 +83,23 @@ pub(crate) fn role(role: Role) -> String {
 pub(crate) fn input(input: &Input) -> (What, String) {
     match input {
         Input::Tick => (What::Tick, "its timer ticks".to_owned()),
-        Input::Message { from, message } => (What::Message, format!("receives {} from {}", sort(message), from.node)),
+        Input::Message { from, message } => {
+            (What::Message, format!("receives {} from {}", message_type(message), from.node))
+        }
         Input::Frame { from, bytes } => {
             (What::Message, format!("receives a frame of {} bytes from {}", bytes.len(), from.node))
         }
         Input::Link(event) => (What::Link, link(event)),
         Input::Request { id, request } => (What::Request, format!("request {}: {}", id.0, describe_request(request))),
         Input::Child { sequence, event, .. } => {
-            let what = match event {
+            let description = match event {
                 ChildEvent::Started => What::Started,
                 ChildEvent::StartFailed { .. } | ChildEvent::Exited { .. } => What::Ended,
                 _ => What::Child,
             };
-            (what, cut(format!("instance {sequence} {}", child(event))))
+            (description, truncate(format!("instance {sequence} {}", child(event))))
         }
-        other => (What::Other, plain(other)),
+        other => (What::Other, describe_debug(other)),
     }
 }
 
@@ -110,7 +112,7 @@ fn link(event: &LinkEvent) -> String {
         LinkEvent::Unanswered { addr } => format!("the handshake with {addr} gets no answer"),
         LinkEvent::Failed { addr, reason, .. } => {
             let why = match reason {
-                DialFailure::Refused => "nobody listens there",
+                DialFailure::Refused => "the connection was refused",
                 DialFailure::Unreachable => "it is unreachable",
                 DialFailure::Rejected => "the handshake fails",
                 DialFailure::Myself => "that is this node",
@@ -118,7 +120,7 @@ fn link(event: &LinkEvent) -> String {
             };
             format!("opens no link to {addr}: {why}")
         }
-        other => plain(other),
+        other => describe_debug(other),
     }
 }
 
@@ -145,7 +147,7 @@ fn child(event: &ChildEvent) -> String {
         }
         ChildEvent::StateTaken { result: Ok(()) } => "has taken the state over".to_owned(),
         ChildEvent::StateTaken { result: Err(error) } => format!("rejects the state: {error}"),
-        other => format!("reports: {}", plain(other)),
+        other => format!("reports: {}", describe_debug(other)),
     }
 }
 
@@ -153,11 +155,11 @@ fn describe_request(request: &Request) -> String {
     match request {
         Request::Start { children, .. } => {
             let ids: Vec<_> = children.iter().map(|spec| spec.id.as_str()).collect();
-            cut(format!("start {}", ids.join(" ")))
+            truncate(format!("start {}", ids.join(" ")))
         }
         Request::Stop { ids, .. } => {
             let ids: Vec<_> = ids.iter().map(|id| id.as_str()).collect();
-            cut(format!("stop {}", ids.join(" ")))
+            truncate(format!("stop {}", ids.join(" ")))
         }
         Request::ChangeMetadata { id, .. } => format!("change the metadata of {id}"),
         Request::Monitor { id, pid, .. } => format!("watch {id} ({pid})"),
@@ -168,9 +170,9 @@ fn describe_request(request: &Request) -> String {
         Request::OpenHub(config, _) => format!("open hub {}", config.id),
         Request::Steer { act: Steer::Set { name, value }, .. } => format!("set {name} to {value} on all nodes"),
         Request::Steer { act: Steer::Migrate { id, to, .. }, .. } => format!("move {id} to {to}"),
-        Request::Steer { act, .. } => plain(act),
+        Request::Steer { act, .. } => describe_debug(act),
         Request::Leave { deadline } => format!("leave within {deadline:?}"),
-        other => plain(other),
+        other => describe_debug(other),
     }
 }
 
@@ -183,26 +185,26 @@ fn describe_reply(reply: &Reply) -> String {
                 // Writing to a String cannot fail.
                 let _ = write!(text, "; {} not: {}", failure.id, failure.reason);
             }
-            cut(text)
+            truncate(text)
         }
         Reply::Opened(Ok(())) | Reply::Restored(Ok(())) | Reply::Reset(Ok(())) => "done".to_owned(),
         Reply::Call(Ok(reply)) => format!("the child's reply of {} bytes", reply.len()),
         Reply::Cast(Ok(())) => "sent".to_owned(),
-        Reply::Call(Err(error)) | Reply::Cast(Err(error)) => cut(error.to_string()),
-        Reply::Start(Err(error)) => cut(error.to_string()),
-        Reply::Stop(Err(error)) => cut(error.to_string()),
-        Reply::Steered(Err(error)) => cut(error.to_string()),
-        Reply::MetadataChanged(Err(error)) => cut(error.to_string()),
-        Reply::Ended(Ok(reason)) => plain(reason),
-        Reply::Ended(Err(error)) => cut(error.to_string()),
-        Reply::GetOrStart(Err(error)) => cut(error.to_string()),
-        Reply::GetOrStart(Ok(outcome)) => plain(outcome),
-        Reply::Steered(Ok(done)) => plain(done),
+        Reply::Call(Err(error)) | Reply::Cast(Err(error)) => truncate(error.to_string()),
+        Reply::Start(Err(error)) => truncate(error.to_string()),
+        Reply::Stop(Err(error)) => truncate(error.to_string()),
+        Reply::Steered(Err(error)) => truncate(error.to_string()),
+        Reply::MetadataChanged(Err(error)) => truncate(error.to_string()),
+        Reply::Ended(Ok(reason)) => describe_debug(reason),
+        Reply::Ended(Err(error)) => truncate(error.to_string()),
+        Reply::GetOrStart(Err(error)) => truncate(error.to_string()),
+        Reply::GetOrStart(Ok(outcome)) => describe_debug(outcome),
+        Reply::Steered(Ok(done)) => describe_debug(done),
         Reply::Stop(Ok(StopOutcome::Done(result))) => {
             let stopped: Vec<_> = result.cids().map(|id| id.as_str()).collect();
-            cut(format!("stopped {}", stopped.join(" ")))
+            truncate(format!("stopped {}", stopped.join(" ")))
         }
-        other => plain(other),
+        other => describe_debug(other),
     }
 }
 
@@ -217,9 +219,12 @@ pub(crate) fn effect(effect: &Effect) -> Option<Act> {
             role: if *standby { "standby".to_owned() } else { role(*part) },
             token: token.to_string(),
         },
-        Effect::Stop { hub, id, sequence, why, .. } => {
-            Act::Stop { hub: hub.as_str().to_owned(), child: id.as_str().to_owned(), seq: *sequence, why: plain(why) }
-        }
+        Effect::Stop { hub, id, sequence, why, .. } => Act::Stop {
+            hub: hub.as_str().to_owned(),
+            child: id.as_str().to_owned(),
+            seq: *sequence,
+            why: describe_debug(why),
+        },
         Effect::SetRole { hub, id, sequence, role: part, token } => {
             role_change(hub, id, *sequence, role(*part), token.to_string())
         }
@@ -232,10 +237,10 @@ pub(crate) fn effect(effect: &Effect) -> Option<Act> {
             role_change(hub, id, *sequence, "frozen".to_owned(), String::new())
         }
         Effect::Reply { id, reply } => Act::Reply { text: format!("request {}: {}", id.0, describe_reply(reply)) },
-        Effect::Hook { event, .. } => Act::Hook { text: plain(event) },
+        Effect::Hook { event, .. } => Act::Hook { text: describe_debug(event) },
         Effect::Deliver { id, sequence, call, .. } => {
-            let what = if call.is_some() { "a call" } else { "a cast" };
-            Act::Other { text: format!("deliver {what} to {id}, instance {sequence}") }
+            let description = if call.is_some() { "a call" } else { "a cast" };
+            Act::Other { text: format!("deliver {description} to {id}, instance {sequence}") }
         }
         Effect::Trace(trace) => {
             let span = trace.context().map_or_else(|| "on this node".to_owned(), ToString::to_string);
@@ -248,7 +253,7 @@ pub(crate) fn effect(effect: &Effect) -> Option<Act> {
         Effect::GiveState { id, sequence, state, .. } => {
             Act::Other { text: format!("give {} bytes of state to {id}, instance {sequence}", state.len()) }
         }
-        other => Act::Other { text: plain(other) },
+        other => Act::Other { text: describe_debug(other) },
     })
 }
 
@@ -257,7 +262,7 @@ fn role_change(hub: &HubId, id: &ChildId, seq: u64, role: String, token: String)
 }
 
 /// The type of a message: its variant name in lowercase words.
-pub(crate) fn sort(message: &Packet) -> String {
+pub(crate) fn message_type(message: &Packet) -> String {
     match message.contents() {
         Contents::Hub(body) => lowercase_name(&format!("{body:?}")),
         _ => lowercase_name(&format!("{message:?}")),
@@ -287,17 +292,17 @@ pub(crate) fn message(message: &Packet) -> String {
     match message.contents() {
         Contents::Keepalive => String::new(),
         Contents::Datagram(len) => format!("{len} bytes"),
-        Contents::Hub(body) => plain(body),
-        Contents::Relay(to, body) => cut(format!("to {to}: {}", plain(body))),
-        Contents::Relayed(origin, body) => cut(format!("of {origin}: {}", plain(body))),
-        _ => plain(message),
+        Contents::Hub(body) => describe_debug(body),
+        Contents::Relay(to, body) => truncate(format!("to {to}: {}", describe_debug(body))),
+        Contents::Relayed(origin, body) => truncate(format!("of {origin}: {}", describe_debug(body))),
+        _ => describe_debug(message),
     }
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn plain_strips_only_debug_syntax() {
+    fn descriptions_strip_only_debug_syntax() {
         for (debugged, words) in [
             ("BatchAck { up_to: Some(3), by: None }", "batch ack (up to 3, by none)"),
             ("NotNeeded", "not needed"),
@@ -305,7 +310,7 @@ mod tests {
             (r#"Failed { reason: "a \" Some(b) }" }"#, r#"failed (reason "a \" Some(b) }")"#),
             (") \"open", ") \"open"),
         ] {
-            assert_eq!(super::plain(&format_args!("{debugged}")), words);
+            assert_eq!(super::describe_debug(&format_args!("{debugged}")), words);
         }
     }
 }

@@ -6,20 +6,20 @@ use std::net::SocketAddr;
 use process_hub_core::MemberState;
 
 use super::Level::{Error, Note, Warning};
-use super::{About, Finding, Findings, Silence, hub_checks, list};
+use super::{Finding, Findings, ScopedFindings, Silence, hub_checks, list};
 use crate::guard::is_loopback;
 use crate::shared::api::checkup::{CertificateRow, CheckupRow, Report};
 
 const HOUR_MS: u64 = 3_600_000;
 /// How long before a certificate expires the doctor warns about it: two weeks, or a quarter of the certificate's
 /// validity if that is shorter.
-const NOTICE_MS: u64 = 14 * 24 * HOUR_MS;
+const EXPIRY_WARNING_MS: u64 = 14 * 24 * HOUR_MS;
 /// The largest difference between two nodes' clocks that causes no warning. A larger difference means that the clocks
 /// are not being synchronized at all.
-const SKEW_MS: i128 = 5_000;
+const MAX_SKEW_MS: i128 = 5_000;
 /// A busy node multiplies its timeouts by a factor; above this value, the doctor reports the node as overloaded. A
 /// factor of 2 is normal, because even an occasional delay doubles the timeouts for a second.
-const CALM_FACTOR: u64 = 2;
+const MAX_TIMEOUT_FACTOR: u64 = 2;
 
 /// Checks the nodes that have answered. `without_admin` names the members that have no admin service.
 #[must_use]
@@ -64,7 +64,7 @@ pub fn check(nodes: &[Report], silent: &[Silence], without_admin: &[String]) -> 
     findings.sorted()
 }
 
-fn coverage(nodes: &[Report], silent: &[Silence], without_admin: &[String], about: &mut About<'_>) {
+fn coverage(nodes: &[Report], silent: &[Silence], without_admin: &[String], about: &mut ScopedFindings<'_>) {
     let up = nodes.iter().flat_map(|node| &node.members).filter(|member| member.state == MemberState::Up);
     let up = up.filter(|member| silent.iter().all(|it| it.name != member.name));
     let unasked = up.map(|member| &member.name).filter(|name| nodes.iter().all(|node| node.health.node != **name));
@@ -110,7 +110,7 @@ fn describe(groups: &BTreeMap<&str, Vec<&str>>) -> String {
     Vec::from_iter(groups.iter().map(|(key, names)| format!("{key} on {}", list(names)))).join("; ")
 }
 
-fn identities(nodes: &[Report], about: &mut About<'_>) {
+fn identities(nodes: &[Report], about: &mut ScopedFindings<'_>) {
     let clusters = grouped(nodes, |node| Some(&node.health.cluster));
     if clusters.len() > 1 {
         let message = format!("the nodes have different cluster names: {}", describe(&clusters));
@@ -128,7 +128,7 @@ fn identities(nodes: &[Report], about: &mut About<'_>) {
     }
 }
 
-fn versions(nodes: &[Report], about: &mut About<'_>) {
+fn versions(nodes: &[Report], about: &mut ScopedFindings<'_>) {
     let versions = grouped(nodes, |node| Some(node.checkup.as_ref().map_or("an older release", |it| &it.version)));
     if versions.len() > 1 {
         let message = format!("the nodes run different versions: {}", describe(&versions));
@@ -179,12 +179,12 @@ fn options(nodes: &[Report], findings: &mut Findings) {
     }
 }
 
-fn clocks(nodes: &[Report], about: &mut About<'_>) {
+fn clocks(nodes: &[Report], about: &mut ScopedFindings<'_>) {
     let bounds = || nodes.iter().filter_map(|node| Some((node.ahead_ms?.map(i128::from), &node.health.node)));
     let ahead = bounds().map(|([least, _], name)| (least, name)).max();
     let behind = bounds().map(|([_, most], name)| (most, name)).min();
     if let Some(((least, ahead), (most, behind))) = ahead.zip(behind)
-        && least - most > SKEW_MS
+        && least - most > MAX_SKEW_MS
     {
         // Finding `clocks_differ` (warning): while two nodes' clocks are over 5 s apart
         about.add(
@@ -196,7 +196,7 @@ fn clocks(nodes: &[Report], about: &mut About<'_>) {
     }
 }
 
-fn members(node: &Report, about: &mut About<'_>) {
+fn members(node: &Report, about: &mut ScopedFindings<'_>) {
     let with = |state| list(node.members.iter().filter(|member| member.state == state).map(|member| &member.name));
     let (down, suspect) = (with(MemberState::Down), with(MemberState::Suspect));
     if !down.is_empty() {
@@ -211,8 +211,8 @@ fn members(node: &Report, about: &mut About<'_>) {
     }
 }
 
-fn security(checkup: &CheckupRow, about: &mut About<'_>) {
-    const RENEW: &str =
+fn security(checkup: &CheckupRow, about: &mut ScopedFindings<'_>) {
+    const RENEW_REMEDY: &str =
         "write a new one into the node's --tls directory (`process-hub certificate`); no restart is needed";
     let is_reachable = checkup.listen.parse::<SocketAddr>().is_ok_and(|listen| !is_loopback(&listen));
     match checkup.certificate {
@@ -220,13 +220,13 @@ fn security(checkup: &CheckupRow, about: &mut About<'_>) {
             None => {
                 let message = "the certificate has expired, so a link that breaks stays down";
                 // Finding `certificate_expired` (error): once a node's certificate has expired
-                about.add(Error, "certificate_expired", message, RENEW);
+                about.add(Error, "certificate_expired", message, RENEW_REMEDY);
             }
-            Some(left) if left < NOTICE_MS.min(until_ms.saturating_sub(from_ms) / 4) => {
+            Some(left) if left < EXPIRY_WARNING_MS.min(until_ms.saturating_sub(from_ms) / 4) => {
                 let message = format!("the certificate expires in {} hours", left / HOUR_MS);
                 // Finding `certificate_expiring` (warning): in a certificate's last two weeks, or in the last quarter
                 //   of its validity if that is shorter
-                about.add(Warning, "certificate_expiring", message, RENEW);
+                about.add(Warning, "certificate_expiring", message, RENEW_REMEDY);
             }
             Some(_) => {}
         },
@@ -257,7 +257,7 @@ fn security(checkup: &CheckupRow, about: &mut About<'_>) {
     }
 }
 
-fn process(node: &Report, checkup: &CheckupRow, about: &mut About<'_>) {
+fn process(node: &Report, checkup: &CheckupRow, about: &mut ScopedFindings<'_>) {
     if !checkup.joins && node.members.iter().any(|member| member.name != node.health.node) {
         // Finding `no_join` (warning): if a node knows other members, but has no address to join
         about.add(
@@ -287,7 +287,7 @@ fn process(node: &Report, checkup: &CheckupRow, about: &mut About<'_>) {
             "if a cluster runs, this node is outside it: make --join name the --listen address of a member",
         );
     }
-    if checkup.timeout_factor > CALM_FACTOR {
+    if checkup.timeout_factor > MAX_TIMEOUT_FACTOR {
         let message = format!("the node is so busy that it notices failures {} times later", checkup.timeout_factor);
         // Finding `overloaded` (warning): while a busy node stretches its timeouts by a factor above 2
         about.add(Warning, "overloaded", message, "give it more processor time, or fewer children");

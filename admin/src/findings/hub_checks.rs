@@ -6,16 +6,16 @@ use process_hub_core::MemberState;
 use process_hub_core::config::{Migration, Partition};
 
 use super::Level::{Error, Note, Warning};
-use super::{About, list, work_checks};
+use super::{ScopedFindings, list, work_checks};
 use crate::shared::api::checkup::{HubCheckupRow, HubReport, Report};
 use crate::shared::api::steering::{NodeRow, SettingsRow, SteeringRow};
 use crate::shared::api::{HubRow, differences};
 
 /// How long changes may stay unsaved before that is reported. A save takes a second or two, even with a million
 /// children.
-const UNSAVED_MS: u64 = 10_000;
+const MAX_UNSAVED_MS: u64 = 10_000;
 
-pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut About<'_>) {
+pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut ScopedFindings<'_>) {
     let HubReport { row, settings, steering } = hub;
     let effective = |name| settings.as_ref()?.effective.get(name);
     let partition = effective("partition").and_then(|text| text.parse::<Partition>().ok());
@@ -28,7 +28,7 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
     // Durable children lose nothing in a move, a partition or a stop of all nodes.
     let is_all_durable = own.is_some_and(|(_, own)| own.shards > 0 && row.children <= own.shards);
     view(all, node, row, about);
-    // A node that backs off is locked by its own choice, which `condition` reports.
+    // A node that backs off is locked by its own choice, which `check_health` reports.
     if why_not_ready(node, row) != Some("backing_off") {
         quorum(row, about);
     }
@@ -56,7 +56,7 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
             about.add(Error, "store_failing", format!("{name} cannot use its store"), "its log has the error");
         }
     }
-    steering.iter().for_each(|steering| operators(steering, about));
+    steering.iter().for_each(|steering| check_steering(steering, about));
     let Some((checkup, own)) = own else { return };
     if own.first_start && row.nodes.len() > 1 {
         // Finding `first_start` (warning): if a node has `first_start`, and the hub has several nodes
@@ -80,9 +80,9 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
             about.add(level, "no_data_dir", message, "give each node a --data-dir");
         }
     }
-    condition(own, about);
+    check_health(own, about);
     work_checks::check(all, own, about);
-    history(own, about);
+    check_history(own, about);
 }
 
 /// The code of the reason why a node is not ready in this hub.
@@ -90,7 +90,7 @@ fn why_not_ready<'a>(node: &'a Report, row: &HubRow) -> Option<&'a str> {
     Some(&node.checkup.as_ref()?.hubs.get(&row.name)?.not_ready.as_ref()?.code)
 }
 
-fn view(all: &[Report], node: &Report, row: &HubRow, about: &mut About<'_>) {
+fn view(all: &[Report], node: &Report, row: &HubRow, about: &mut ScopedFindings<'_>) {
     let in_hub = all.iter().filter(|node| node.hubs.iter().any(|hub| hub.row.name == row.name));
     // A node enters the view once it has joined, which may take a quorum, and quits the view before it stops.
     let is_passing = |node: &Report| {
@@ -118,7 +118,7 @@ fn view(all: &[Report], node: &Report, row: &HubRow, about: &mut About<'_>) {
     }
 }
 
-fn quorum(row: &HubRow, about: &mut About<'_>) {
+fn quorum(row: &HubRow, about: &mut ScopedFindings<'_>) {
     if row.locked {
         let (message, remedy) = match &row.lock {
             Some(lock) => (lock.message.as_str(), lock.hint.as_str()),
@@ -144,7 +144,7 @@ fn quorum(row: &HubRow, about: &mut About<'_>) {
     }
 }
 
-fn partition_strategy(partition: &Partition, node: &Report, row: &HubRow, about: &mut About<'_>) {
+fn partition_strategy(partition: &Partition, node: &Report, row: &HubRow, about: &mut ScopedFindings<'_>) {
     let (nodes, has_disk) = (row.nodes.len(), node.checkup.as_ref().is_some_and(|it| it.data_dir));
     // The advised size must still fit when the missing nodes are back.
     let down = node.members.iter().filter(|member| member.state == MemberState::Down).map(|member| &member.name);
@@ -193,7 +193,7 @@ fn partition_strategy(partition: &Partition, node: &Report, row: &HubRow, about:
     }
 }
 
-fn shared_settings(settings: &SettingsRow, about: &mut About<'_>) {
+fn shared_settings(settings: &SettingsRow, about: &mut ScopedFindings<'_>) {
     for (node, wishes) in &settings.waiting {
         let wishes = list(wishes.iter().map(|(name, value)| format!("{name}={value}")));
         // Finding `settings_wait` (warning): while a node's configured setting is not in effect
@@ -216,7 +216,7 @@ fn shared_settings(settings: &SettingsRow, about: &mut About<'_>) {
     }
 }
 
-fn operators(steering: &SteeringRow, about: &mut About<'_>) {
+fn check_steering(steering: &SteeringRow, about: &mut ScopedFindings<'_>) {
     if steering.paused {
         // Finding `paused` (warning): while rebalancing is paused
         about.add(Warning, "paused", "rebalancing is paused", "process-hub resume");
@@ -233,8 +233,8 @@ fn operators(steering: &SteeringRow, about: &mut About<'_>) {
     }
 }
 
-fn condition(own: &HubCheckupRow, about: &mut About<'_>) {
-    // Skip a locked hub (one without its quorum) and mismatched settings here, because separate checks report them.
+fn check_health(own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
+    // Skip a locked hub and mismatched settings here, because separate checks report them.
     if let Some(why) = own.not_ready.as_ref().filter(|why| !["locked", "config_mismatch"].contains(&&*why.code)) {
         let level = if ["joining", "comparing", "leaving"].contains(&&*why.code) { Warning } else { Error };
         // Finding `not_ready` (error or warning): while a node is not ready, unless `locked` or `other_settings` covers
@@ -259,7 +259,7 @@ fn condition(own: &HubCheckupRow, about: &mut About<'_>) {
             "`process-hub ls --not-running` lists them, and `process-hub explain ID` shows the obstacle",
         );
     }
-    if own.unsaved_ms > UNSAVED_MS {
+    if own.unsaved_ms > MAX_UNSAVED_MS {
         let message = format!("changes have not been saved for {} s", own.unsaved_ms / 1_000);
         // Finding `not_saved` (error): while changes have been unsaved for over 10 s
         about.add(Error, "not_saved", message, "free or repair the disk of the data directory; the log has the error");
@@ -271,7 +271,7 @@ fn condition(own: &HubCheckupRow, about: &mut About<'_>) {
     }
 }
 
-fn history(own: &HubCheckupRow, about: &mut About<'_>) {
+fn check_history(own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
     if let Some(count) = own.many_forgotten {
         let message = format!("a new node may be ready before it knows all {count} forgotten names");
         let remedy = "erase the disks of forgotten nodes, which could bring stopped children back; reuse node names";

@@ -70,15 +70,15 @@ impl Silence {
 struct Findings(BTreeMap<Finding, BTreeSet<String>>);
 
 /// Adds findings about one hub or node.
-struct About<'a> {
+struct ScopedFindings<'a> {
     findings: &'a mut Findings,
     hub: Option<&'a str>,
     node: Option<&'a str>,
 }
 
 impl Findings {
-    fn about<'a>(&'a mut self, hub: Option<&'a str>, node: Option<&'a str>) -> About<'a> {
-        About { findings: self, hub, node }
+    fn about<'a>(&'a mut self, hub: Option<&'a str>, node: Option<&'a str>) -> ScopedFindings<'a> {
+        ScopedFindings { findings: self, hub, node }
     }
 
     /// The findings, the gravest first. Within a level, those that are often mere consequences come last.
@@ -90,7 +90,7 @@ impl Findings {
     }
 }
 
-impl About<'_> {
+impl ScopedFindings<'_> {
     fn add(&mut self, level: Level, check: &'static str, message: impl Into<String>, remedy: impl Into<String>) {
         let mut symptom = Symptom::new(check, "", "", "");
         (symptom.message, symptom.remedy) = (message.into(), remedy.into());
@@ -115,9 +115,9 @@ impl About<'_> {
 
 /// Joins the first few names with commas, for use in a message. Any further names are only counted ("and 3 more").
 pub fn list(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
-    const MOST: usize = 8;
+    const MAX_LISTED: usize = 8;
     let mut names = names.into_iter();
-    let first = Vec::from_iter(names.by_ref().take(MOST).map(|name| name.as_ref().to_owned())).join(", ");
+    let first = Vec::from_iter(names.by_ref().take(MAX_LISTED).map(|name| name.as_ref().to_owned())).join(", ");
     match names.count() {
         0 => first,
         more => format!("{first} and {more} more"),

@@ -6,7 +6,7 @@ use driver::layer::Symptom;
 use process_hub_core::wire::PROTOCOL;
 
 use super::Level::{Error, Note, Warning};
-use super::{About, list};
+use super::{ScopedFindings, list};
 use crate::shared::api::backup::Reason;
 use crate::shared::api::checkup::{HubCheckupRow, RecentCalls, RecentWork, Report};
 
@@ -15,11 +15,11 @@ const OVERDUE_MS: u64 = 120_000;
 /// How long an activity may wait for its turn before that is reported.
 const QUEUED_MS: u64 = 600_000;
 /// Fewer failed calls than this are not reported.
-const REPEATEDLY: u64 = 3;
+const MIN_FAILED_CALLS: u64 = 3;
 /// A kind is reported if more than one of this many calls fails.
-const ONE_IN: u64 = 10;
+const MIN_CALLS_PER_FAILURE: u64 = 10;
 
-pub(super) fn check(all: &[Report], own: &HubCheckupRow, about: &mut About<'_>) {
+pub(super) fn check(all: &[Report], own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
     symptoms(all, own, about);
     calls(own, about);
     own.work.iter().for_each(|work| failing_work(own, work, about));
@@ -27,7 +27,7 @@ pub(super) fn check(all: &[Report], own: &HubCheckupRow, about: &mut About<'_>) 
     durable_children(own, about);
 }
 
-fn symptoms(all: &[Report], own: &HubCheckupRow, about: &mut About<'_>) {
+fn symptoms(all: &[Report], own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
     let down = own.symptoms.iter().find(|symptom| symptom.check == "store_down");
     // An older release reports no symptoms.
     if let Some(failure) = own.store_failure.as_ref().filter(|_| down.is_none()) {
@@ -65,10 +65,10 @@ fn upgrade_first(all: &[Report]) -> Option<String> {
 }
 
 fn is_failing(recent: &RecentCalls) -> bool {
-    recent.errors >= REPEATEDLY && recent.errors > recent.calls / ONE_IN
+    recent.errors >= MIN_FAILED_CALLS && recent.errors > recent.calls / MIN_CALLS_PER_FAILURE
 }
 
-fn calls(own: &HubCheckupRow, about: &mut About<'_>) {
+fn calls(own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
     for (kind, recent) in own.calls.iter().filter(|(_, it)| is_failing(it)) {
         let example = recent.last_error.as_deref().unwrap_or_default();
         let message = format!("over a tenth of the recent calls to {kind} have failed, such as: {example}");
@@ -83,7 +83,7 @@ fn calls(own: &HubCheckupRow, about: &mut About<'_>) {
 fn failing_work(
     own: &HubCheckupRow,
     RecentWork { kind, sort, activity, recent, .. }: &RecentWork,
-    about: &mut About<'_>,
+    about: &mut ScopedFindings<'_>,
 ) {
     let (check, is_covered) = match sort.as_str() {
         // Finding `turns_failing`, `alarms_failing`, `attempts_failing` (warning): if over a tenth of that
@@ -104,7 +104,7 @@ fn failing_work(
     }
 }
 
-fn waiting_activities(work: &RecentWork, about: &mut About<'_>) {
+fn waiting_activities(work: &RecentWork, about: &mut ScopedFindings<'_>) {
     let Some(name) = &work.activity else { return };
     if work.paused {
         let message = format!("the activity {name} is paused, but queued ones still time out after `RETRY_FOR`");
@@ -119,7 +119,7 @@ fn waiting_activities(work: &RecentWork, about: &mut About<'_>) {
     }
 }
 
-fn durable_children(own: &HubCheckupRow, about: &mut About<'_>) {
+fn durable_children(own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
     if let Some(evidence) = &own.lost_writes {
         // Finding `store_rewound` (error): for an hour after a node noticed that the store has lost writes
         about.add(Error, "store_rewound", evidence, "check the recent calls; this finding ends after an hour");

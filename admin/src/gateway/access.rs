@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::GatewayError;
-use super::limits::Warnings;
+use super::limits::WarningThrottle;
 use crate::MIN_SECRET_BYTES;
 use crate::error::ApiError;
 
@@ -118,7 +118,7 @@ impl Grant {
     }
 
     fn with(mut self, kind: &str, ids: Ids<&str>, verb: Verb, name: Option<&str>) -> Self {
-        static WARNINGS: Warnings = Warnings::new();
+        static WARNINGS: WarningThrottle = WarningThrottle::new();
         let (selector, ids) = match ids {
             Ids::Prefix(prefix) => (Selector::Prefix(prefix), Ids::Prefix(prefix.to_owned())),
             Ids::One(id) => (Selector::Id(id), Ids::One(id.to_owned())),
@@ -173,18 +173,18 @@ impl Grant {
     }
 
     /// The key under which a child stores this principal's call. Stored keys outlast a release, so it must not change.
-    pub(super) fn scoped(&self, key: &str) -> String {
+    pub(super) fn scoped_key(&self, key: &str) -> String {
         let hash = Sha256::digest(format!("{}:{}{key}", self.principal.len(), self.principal));
         format!("gateway:{}", BASE64URL_NOPAD.encode(&hash[..18]))
     }
 }
 
 /// Grants by the hash of their token, so that the time of a lookup reveals no token. Dropping one ends its streams.
-type Table = HashMap<[u8; 32], watch::Sender<Arc<Grant>>>;
+type GrantTable = HashMap<[u8; 32], watch::Sender<Arc<Grant>>>;
 
 /// The tokens that a gateway accepts. They are kept in memory, on this node alone. Clones share them.
 #[derive(Clone, Default)]
-pub struct Tokens(Arc<RwLock<Table>>);
+pub struct Tokens(Arc<RwLock<GrantTable>>);
 
 fn hash(token: &str) -> [u8; 32] {
     Sha256::digest(token).into()
@@ -200,7 +200,7 @@ fn checked_hash(token: &str, grant: &Grant) -> Result<[u8; 32], GatewayError> {
     )))
 }
 
-fn put(table: &mut Table, hash: [u8; 32], grant: Grant) {
+fn put(table: &mut GrantTable, hash: [u8; 32], grant: Grant) {
     if table.get(&hash).is_none_or(|present| **present.borrow() != grant) {
         table.insert(hash, watch::Sender::new(Arc::new(grant)));
     }
@@ -237,7 +237,7 @@ impl Tokens {
         Ok(())
     }
 
-    fn table(&self) -> RwLockWriteGuard<'_, Table> {
+    fn table(&self) -> RwLockWriteGuard<'_, GrantTable> {
         self.0.write().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -254,8 +254,8 @@ impl fmt::Debug for Tokens {
 
 type Check = Arc<dyn Fn(String) -> BoxFuture<'static, Result<Option<Grant>, BoxError>> + Send + Sync>;
 
-async fn ask(check: &Check, token: &str) -> Result<Option<Grant>, ApiError> {
-    static WARNINGS: Warnings = Warnings::new();
+async fn run_check(check: &Check, token: &str) -> Result<Option<Grant>, ApiError> {
+    static WARNINGS: WarningThrottle = WarningThrottle::new();
     let checked = timeout(CHECK_TIMEOUT, check(token.to_owned())).await;
     checked.unwrap_or_else(|late| Err(late.into())).map_err(|error| {
         if WARNINGS.is_due() {
@@ -288,7 +288,7 @@ impl Access {
         }
         let unknown = || refusal("the token is unknown, or was revoked");
         let check = self.check.clone().ok_or_else(unknown)?;
-        let grant = ask(&check, token).await?.ok_or_else(unknown)?;
+        let grant = run_check(&check, token).await?.ok_or_else(unknown)?;
         Ok((Arc::new(grant), Source::Checked(check, token.to_owned())))
     }
 }
@@ -300,7 +300,7 @@ impl Source {
             Self::Listed(mut listed) => drop(listed.changed().await),
             Self::Checked(check, token) => loop {
                 sleep(recheck).await;
-                if ask(&check, &token).await.ok().flatten().as_ref() != Some(&*grant) {
+                if run_check(&check, &token).await.ok().flatten().as_ref() != Some(&*grant) {
                     break;
                 }
             },

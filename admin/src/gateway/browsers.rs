@@ -33,10 +33,10 @@ pub(super) fn cors(origins: &[String]) -> Result<Option<CorsLayer>, GatewayError
 #[doc(hidden)]
 pub fn origin(text: &str) -> Result<HeaderValue, GatewayError> {
     let invalid = || GatewayError(format!("{text:?} is no origin: write it like `https://shop.example`, in ASCII"));
-    as_browsers_send(&text.to_ascii_lowercase()).and_then(|origin| origin.parse().ok()).ok_or_else(invalid)
+    normalize_origin(&text.to_ascii_lowercase()).and_then(|origin| origin.parse().ok()).ok_or_else(invalid)
 }
 
-fn as_browsers_send(origin: &str) -> Option<String> {
+fn normalize_origin(origin: &str) -> Option<String> {
     let is_name = |it: &str| !it.is_empty() && it.bytes().all(|b| b.is_ascii_alphanumeric() || b"+-._".contains(&b));
     let (scheme, site) = origin.split_once("://").filter(|(scheme, _)| is_name(scheme))?;
     let (host, port) = match site.rsplit_once(':').filter(|_| !site.ends_with(']')) {

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use super::Verb;
 use super::endpoint::{Endpoint, Input, Signature};
-use super::limits::Warnings;
+use super::limits::WarningThrottle;
 use super::serving::{failed, parse};
 use crate::error::ApiError;
 use crate::shared::api::ErrorRow;
@@ -37,7 +37,7 @@ pub(super) struct Operation {
     pub(super) signature: Signature,
     pub(super) begin: Begin,
     /// The warning about a grant that does not name this call.
-    pub(super) unnamed_call: Once,
+    pub(super) unnamed_call_warnings: Once,
 }
 
 #[derive(Serialize)]
@@ -72,13 +72,13 @@ fn rejection(status: u16, detail: impl Serialize, has_effect: bool) -> Option<Re
     // Error `rejected` (400 to 599): the child has replied with an
     //   [error of its own](../durable/gateway.md#statuses-schemas-and-existing-children), which is in `detail`
     let error = ApiError::new(status, "rejected", "the child has rejected the request", "`detail` has the reason");
-    let row = error.of_call(has_effect).row();
+    let row = error.with_handled(has_effect).row();
     answer(status, RejectedBody { error: Rejected { row, detail } }, Some("err"))
 }
 
 /// A principal that is too long stays unknown, since a part of it could name another user.
-fn on_behalf<D: Durable>(child: DurableRef<D>, principal: &str) -> DurableRef<D> {
-    static WARNINGS: Warnings = Warnings::new();
+fn with_principal<D: Durable>(child: DurableRef<D>, principal: &str) -> DurableRef<D> {
+    static WARNINGS: WarningThrottle = WarningThrottle::new();
     child.clone().on_behalf_of(principal).unwrap_or_else(|error| {
         if WARNINGS.is_due() {
             tracing::warn!(error = error.to_string(), "the gateway passes no principal to a handler");
@@ -89,7 +89,7 @@ fn on_behalf<D: Durable>(child: DurableRef<D>, principal: &str) -> DurableRef<D>
 
 /// The child's node reads the input again, after the check of the token. That node must get the same method and values.
 fn check_unchanged<D: Durable>(route: &str, input: &Input<D>) -> Result<(), ApiError> {
-    static WARNINGS: Warnings = Warnings::new();
+    static WARNINGS: WarningThrottle = WarningThrottle::new();
     let distortion = match input {
         Input::Message(message) => Distortion::of(message),
         Input::Query(query) => Distortion::of(query),
@@ -100,7 +100,7 @@ fn check_unchanged<D: Durable>(route: &str, input: &Input<D>) -> Result<(), ApiE
     }
     Err(match distortion {
         Distortion::OtherMethod => {
-            ApiError::bad("bad_message", "the route cannot take this body", "send another value")
+            ApiError::bad_request("bad_message", "the route cannot take this body", "send another value")
         }
         _ => {
             let message = "the service would convert a value twice";
@@ -123,7 +123,7 @@ impl Operation {
                 child = child.existing();
             }
             if is_call {
-                child = on_behalf(child, principal);
+                child = with_principal(child, principal);
             }
             if let Some(Ok(json)) = key.is_some().then(|| parse::<Value>(body)) {
                 child = child.for_request(&route, &json);
@@ -152,10 +152,10 @@ impl Operation {
                 response.ok_or_else(|| {
                     let message = "the reply has another type, no JSON form, or an invalid status";
                     ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "failed", message, "report it to the operator")
-                        .of_call(is_call)
+                        .with_handled(is_call)
                 })
             }))
         });
-        Self { signature, begin, unnamed_call: Once::new() }
+        Self { signature, begin, unnamed_call_warnings: Once::new() }
     }
 }

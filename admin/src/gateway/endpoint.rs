@@ -19,9 +19,9 @@ pub(super) enum Input<D: Durable> {
 }
 
 /// Builds the input from the principal and the request's body.
-type Build<D> = Box<dyn Fn(&str, &[u8]) -> Result<Input<D>, ApiError> + Send + Sync>;
+type BuildInput<D> = Box<dyn Fn(&str, &[u8]) -> Result<Input<D>, ApiError> + Send + Sync>;
 /// Takes the body of a 200, or a status and its error, from a reply. `None` for the reply to another message.
-type Split<A, R, E> = Box<dyn Fn(A) -> Option<Result<R, (u16, E)>> + Send + Sync>;
+type SplitReply<A, R, E> = Box<dyn Fn(A) -> Option<Result<R, (u16, E)>> + Send + Sync>;
 
 /// The facts about a call or query that do not depend on its Rust types.
 #[derive(Debug, Default)]
@@ -46,8 +46,8 @@ pub(super) struct Signature {
 pub struct Endpoint<D: Durable, B, R, E = ()> {
     pub(super) verb: Verb,
     pub(super) signature: Signature,
-    pub(super) build: Build<D>,
-    pub(super) split: Split<D::Reply, R, E>,
+    pub(super) build: BuildInput<D>,
+    pub(super) split: SplitReply<D::Reply, R, E>,
     body: PhantomData<fn(B)>,
 }
 
@@ -87,8 +87,8 @@ impl<D: Durable, B: DeserializeOwned, R: 'static> Endpoint<D, B, R> {
         unwrap: fn(D::Reply) -> Option<R>,
     ) -> Self {
         let signature = Signature { name: name.to_owned(), needs_body: parse::<B>(b"").is_err(), ..Default::default() };
-        let build: Build<D> = Box::new(move |principal, body| Ok(input(principal, parse(body)?)));
-        let split: Split<D::Reply, R, ()> = Box::new(move |reply| unwrap(reply).map(Ok));
+        let build: BuildInput<D> = Box::new(move |principal, body| Ok(input(principal, parse(body)?)));
+        let split: SplitReply<D::Reply, R, ()> = Box::new(move |reply| unwrap(reply).map(Ok));
         Self { verb, signature, build, split, body: PhantomData }
     }
 }
@@ -98,7 +98,7 @@ impl<D: Durable, B, T: 'static, E: HttpStatus + 'static> Endpoint<D, B, Result<T
     /// `rejected`, and puts its value into the error's `detail`.
     pub fn statuses(self) -> Endpoint<D, B, T, E> {
         let Self { verb, signature, build, split: whole, body } = self;
-        let split: Split<D::Reply, T, E> =
+        let split: SplitReply<D::Reply, T, E> =
             Box::new(move |reply| Some(whole(reply)?.ok()?.map_err(|error| (error.status(), error))));
         // An earlier schema of the reply describes the whole `Result`.
         let signature = Signature { statuses: Some(E::STATUSES), reply: Schema::default(), ..signature };

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use axum::http::StatusCode;
 use serde::{Deserialize, Deserializer};
 
-use crate::connections::IDLE;
+use crate::connections::IDLE_TIMEOUT;
 use crate::error::ApiError;
 
 const WARN_EVERY: Duration = Duration::from_secs(60);
@@ -64,15 +64,15 @@ impl Default for Limits {
             searches_per_principal: 8,
             body_bytes: 64 << 10,
             recheck,
-            idle: IDLE,
+            idle: IDLE_TIMEOUT,
         }
     }
 }
 
 /// Keeps clients from flooding the log.
-pub(super) struct Warnings(Mutex<Option<Instant>>);
+pub(super) struct WarningThrottle(Mutex<Option<Instant>>);
 
-impl Warnings {
+impl WarningThrottle {
     pub(super) const fn new() -> Self {
         Self(Mutex::new(None))
     }
@@ -85,16 +85,16 @@ impl Warnings {
 
 pub(super) struct Quota {
     name: &'static str,
-    most: usize,
+    max_total: usize,
     per_principal: usize,
     used: Arc<Mutex<Used>>,
-    warnings: Warnings,
+    warnings: WarningThrottle,
 }
 
 #[derive(Default)]
 struct Used {
-    all: usize,
-    by: HashMap<Arc<str>, usize>,
+    total: usize,
+    by_principal: HashMap<Arc<str>, usize>,
 }
 
 /// One unit of a [`Quota`], until it is dropped.
@@ -102,27 +102,27 @@ pub(super) struct Permit(Arc<Mutex<Used>>, Arc<str>);
 
 impl Quota {
     pub(super) fn new(name: &'static str, most: usize, per_principal: usize) -> Self {
-        Self { name, most, per_principal, used: Arc::default(), warnings: Warnings::new() }
+        Self { name, max_total: most, per_principal, used: Arc::default(), warnings: WarningThrottle::new() }
     }
 
     pub(super) fn used(&self) -> usize {
-        self.used.lock().unwrap_or_else(PoisonError::into_inner).all
+        self.used.lock().unwrap_or_else(PoisonError::into_inner).total
     }
 
     pub(super) fn take(&self, principal: &Arc<str>) -> Result<Permit, ApiError> {
-        let (Self { name, most, per_principal, .. }, mut used) =
+        let (Self { name, max_total: most, per_principal, .. }, mut used) =
             (self, self.used.lock().unwrap_or_else(PoisonError::into_inner));
-        let refusal = if used.by.get(principal).unwrap_or(&0) >= per_principal {
+        let refusal = if used.by_principal.get(principal).unwrap_or(&0) >= per_principal {
             let message = format!("this principal has reached its limit of {per_principal} {name}");
             // Error `too_many` (429): the token's principal has used up its
             //   [share of the gateway](../durable/gateway.md#limits)
             ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too_many", message, "keep fewer open at a time")
-        } else if used.all >= *most {
+        } else if used.total >= *most {
             let message = format!("the gateway has reached its limit of {most} {name}");
             ApiError::unavailable("overloaded", message, "try again, or use another gateway")
         } else {
-            used.all += 1;
-            *used.by.entry(principal.clone()).or_default() += 1;
+            used.total += 1;
+            *used.by_principal.entry(principal.clone()).or_default() += 1;
             return Ok(Permit(self.used.clone(), principal.clone()));
         };
         if self.warnings.is_due() {
@@ -135,10 +135,10 @@ impl Quota {
 impl Drop for Permit {
     fn drop(&mut self) {
         let mut used = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        used.all -= 1;
-        match used.by.get_mut(&self.1) {
+        used.total -= 1;
+        match used.by_principal.get_mut(&self.1) {
             Some(count @ 2..) => *count -= 1,
-            _ => drop(used.by.remove(&self.1)),
+            _ => drop(used.by_principal.remove(&self.1)),
         }
     }
 }

@@ -45,9 +45,9 @@ use crate::places::Lobby;
 use crate::{AdminServer, Probes, probe, stopped};
 
 /// A longer idle time could overflow the clock.
-const LONGEST_IDLE: Duration = Duration::from_secs(u32::MAX as u64);
+const MAX_IDLE_TIMEOUT: Duration = Duration::from_secs(u32::MAX as u64);
 /// The size of a request's line and headers, in bytes.
-const LONGEST_HEAD: usize = 32 << 10;
+const MAX_HEAD_BYTES: usize = 32 << 10;
 
 /// A gateway to the durable children of a hub. A new one exposes nothing, and accepts no token.
 #[must_use = "nothing is served before `serve` or `router`"]
@@ -152,10 +152,11 @@ impl Gateway {
             return Err(GatewayError("`Limits::idle` is zero, so no request could be read: raise it".to_owned()));
         }
         self.check_routes()?;
-        let (handshake, idle) = (self.tls.take().map(Tls::handshake), self.limits.idle.min(LONGEST_IDLE));
-        let protocol = Protocol { handshake, longest_head: Some(LONGEST_HEAD), idle };
+        let (handshake, idle) = (self.tls.take().map(Tls::handshake), self.limits.idle.min(MAX_IDLE_TIMEOUT));
+        let protocol = Protocol { handshake, max_head_bytes: Some(MAX_HEAD_BYTES), idle };
         let (stop, lobby) = (self.stop.clone(), Lobby::new(self.limits.new_connections(), 0));
-        let (cors, probe) = (browsers::cors(&self.origins)?, probe::of_gateway(self.hub.clone(), self.probes.clone()));
+        let (cors, probe) =
+            (browsers::cors(&self.origins)?, probe::gateway_probe(self.hub.clone(), self.probes.clone()));
         let router = serving::router(self).merge(probe).fallback(serving::no_such_route);
         let router = cors.into_iter().fold(router, Router::layer);
         let serving = crate::connections::serve(listener, router, lobby, protocol, stopped(stop.clone()));

@@ -121,7 +121,7 @@ fn warn_of_untyped(route: &Route) {
     let Some(signature) = route.signature().filter(|_| cfg!(feature = "schemas")) else { return };
     let fields = signature.fields.iter().map(|(.., schema)| schema);
     let schemas = [&signature.body, &signature.reply, &signature.error].into_iter().chain(fields);
-    let types = Vec::from_iter(schemas.filter_map(|schema| schema.lacking));
+    let types = Vec::from_iter(schemas.filter_map(|schema| schema.type_without_schema));
     if !types.is_empty() {
         tracing::warn!(?route, ?types, "the OpenAPI document allows any JSON for these types: derive `JsonSchema`");
     }

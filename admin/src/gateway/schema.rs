@@ -12,7 +12,7 @@ pub(super) struct Schema {
     /// The named schemas to which `root` refers.
     definitions: Map<String, Value>,
     /// The Rust type, if the schema allows any JSON because that type lacks `JsonSchema`.
-    pub(super) lacking: Option<&'static str>,
+    pub(super) type_without_schema: Option<&'static str>,
 }
 
 impl Default for Schema {
@@ -26,16 +26,16 @@ fn is_allowed(character: char) -> bool {
 }
 
 /// Points all references to the schema `old` at `new`.
-fn redirect(value: &mut Value, old: &str, new: &str) {
+fn rename_references(value: &mut Value, old: &str, new: &str) {
     let decoded = |name: &str| percent_decode_str(name).decode_utf8_lossy().replace("~1", "/").replace("~0", "~");
     match value {
-        Value::Array(items) => items.iter_mut().for_each(|item| redirect(item, old, new)),
+        Value::Array(items) => items.iter_mut().for_each(|item| rename_references(item, old, new)),
         Value::Object(members) => {
             let target = members.get("$ref").and_then(Value::as_str).and_then(|it| it.strip_prefix(COMPONENTS));
             if target.is_some_and(|name| decoded(name) == old) {
                 members.insert("$ref".to_owned(), format!("{COMPONENTS}{new}").into());
             }
-            members.values_mut().for_each(|member| redirect(member, old, new));
+            members.values_mut().for_each(|member| rename_references(member, old, new));
         }
         _ => {}
     }
@@ -68,11 +68,11 @@ fn bound_integer(schema: &mut schemars::Schema, is_body: bool) {
 
 impl Schema {
     pub(super) fn given(root: Value) -> Self {
-        Self { root, definitions: Map::new(), lacking: None }
+        Self { root, definitions: Map::new(), type_without_schema: None }
     }
 
     pub(super) fn lacking<T>() -> Self {
-        Self { lacking: Some(std::any::type_name::<T>()), ..Self::default() }
+        Self { type_without_schema: Some(std::any::type_name::<T>()), ..Self::default() }
     }
 
     /// A type has two contracts: a field with a default is optional in a body, but always present in a reply.
@@ -89,7 +89,7 @@ impl Schema {
         bounds.transform(&mut root);
         // Some generators of clients do not read the schemas `true` and `false`.
         root.ensure_object();
-        Self { root: root.to_value(), definitions: generator.take_definitions(true), lacking: None }
+        Self { root: root.to_value(), definitions: generator.take_definitions(true), type_without_schema: None }
     }
 
     /// Adds the definitions to the document's `components`, and returns the schema. Equal definitions of one name are
@@ -99,7 +99,7 @@ impl Schema {
         while let Some((old, new)) = next_renaming(&definitions, components) {
             let schema = definitions.remove(&old).unwrap_or_default();
             definitions.insert(new.clone(), schema);
-            definitions.values_mut().chain([&mut root]).for_each(|value| redirect(value, &old, &new));
+            definitions.values_mut().chain([&mut root]).for_each(|value| rename_references(value, &old, &new));
         }
         components.extend(definitions);
         root

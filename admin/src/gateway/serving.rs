@@ -22,14 +22,14 @@ use super::access::{Access, Source};
 use super::calling::{Admitted, Operation, REPLY_PART};
 use super::connections::Connections;
 use super::exposed::{Follow, Route, Work};
-use super::limits::{Quota, Warnings};
+use super::limits::{Quota, WarningThrottle};
 use super::{Gateway, Grant, Limits, Verb, browsers, openapi};
 use crate::error::ApiError;
 use crate::events::Streams;
-use crate::guard::one;
+use crate::guard::single_header;
 use crate::idempotency::idempotency_key;
-use crate::places::Visitor;
-use crate::routes::{SLASH_IN_ID, child_id, wrong_method};
+use crate::places::OpenConnection;
+use crate::routes::{SLASH_IN_ID_HINT, child_id, wrong_method};
 use crate::shared::{exact, text};
 use crate::trace::continue_trace;
 
@@ -80,7 +80,7 @@ pub(super) fn router<S: Clone + Send + Sync + 'static>(gateway: Gateway) -> Rout
 }
 
 pub(super) async fn no_such_route(uri: Uri) -> ApiError {
-    let hint = format!("{SEE_DOCUMENT}; {SLASH_IN_ID}");
+    let hint = format!("{SEE_DOCUMENT}; {SLASH_IN_ID_HINT}");
     ApiError::not_found("unknown_route", format!("nothing is exposed at {}", uri.path()), hint)
 }
 
@@ -88,7 +88,7 @@ pub(super) async fn no_such_route(uri: Uri) -> ApiError {
 /// the text of a panic.
 pub(super) fn failed(error: DurableError) -> ApiError {
     use ErrorKind::*;
-    static WARNINGS: Warnings = Warnings::new();
+    static WARNINGS: WarningThrottle = WarningThrottle::new();
     let (message, hint) = match error.kind() {
         KeyReused | NotFound => return crate::durable::failed(error),
         Invalid => ("the message or its reply is too large, or does not fit the kind", SEE_DOCUMENT),
@@ -111,10 +111,10 @@ pub(super) fn failed(error: DurableError) -> ApiError {
 
 pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     let malformed =
-        |problem| ApiError::bad("malformed_json", format!("the body is not JSON: {problem}"), "send one value");
+        |problem| ApiError::bad_request("malformed_json", format!("the body is not JSON: {problem}"), "send one value");
     let text = if body.is_empty() { "null" } else { text::decode(body).map_err(|it| malformed(it.to_string()))? };
     if let Some(number) = exact::beyond_64_bits(text) {
-        return Err(ApiError::bad("inexact_number", exact::problem(number), "send it as text"));
+        return Err(ApiError::bad_request("inexact_number", exact::problem(number), "send it as text"));
     }
     let respelt = || match String::from_iter(text.split_ascii_whitespace().take(3)).as_str() {
         // Only a type without content: for an `Option`, `{}` would hide a missing field.
@@ -124,7 +124,7 @@ pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     };
     serde_json::from_str(text).or_else(|error| serde_json::from_str(&respelt()).or(Err(error))).map_err(|error| {
         match error.is_data() {
-            true => ApiError::bad("malformed_request", format!("the body does not fit: {error}"), SEE_DOCUMENT),
+            true => ApiError::bad_request("malformed_request", format!("the body does not fit: {error}"), SEE_DOCUMENT),
             false => malformed(error.to_string()),
         }
     })
@@ -154,14 +154,14 @@ impl Following {
 }
 
 /// Keeps the request's connection from giving way to a new one.
-fn occupy(parts: &Parts) -> Option<Arc<()>> {
-    parts.extensions.get::<Arc<Visitor>>().map(|visitor| visitor.occupy())
+fn busy_guard(parts: &Parts) -> Option<Arc<()>> {
+    parts.extensions.get::<Arc<OpenConnection>>().map(|visitor| visitor.busy_guard())
 }
 
 impl Service {
     async fn serve(&self, route: &Route, request: Request) -> Response {
         let (mut parts, body) = request.into_parts();
-        let _connection = occupy(&parts);
+        let _connection = busy_guard(&parts);
         let served = match &route.work {
             Work::Request(operation) => self.request(route, operation, parts, body).await,
             Work::Search(names) => Box::pin(self.search(route.kind, names, parts, body)).await,
@@ -181,13 +181,14 @@ impl Service {
 
     /// Checks the token, and lets the connection stay open.
     async fn admit(&self, parts: &Parts, in_url: Option<&str>) -> Result<(Arc<Grant>, Source), ApiError> {
-        let header = one(&parts.headers, AUTHORIZATION.as_str())?.and_then(|header| header.split_once(' '));
+        let header = single_header(&parts.headers, AUTHORIZATION.as_str())?.and_then(|header| header.split_once(' '));
         let token = header.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, token)| token.trim());
-        let (granted, visitor) = (self.access.grant(token.or(in_url)).await, parts.extensions.get::<Arc<Visitor>>());
+        let (granted, visitor) =
+            (self.access.grant(token.or(in_url)).await, parts.extensions.get::<Arc<OpenConnection>>());
         // A revoked token must not keep connections open. One request may lack a token, as a preflight does.
-        visitor.into_iter().for_each(|visitor| visitor.renew(if granted.is_ok() { 2 } else { 0 }));
+        visitor.into_iter().for_each(|visitor| visitor.set_responses_left(if granted.is_ok() { 2 } else { 0 }));
         let (grant, source) = granted?;
-        if let Some(visitor) = visitor.filter(|visitor| !visitor.has_place()) {
+        if let Some(visitor) = visitor.filter(|visitor| !visitor.has_slot()) {
             self.connections.admit(visitor, &grant.principal)?;
         }
         Ok((grant, source))
@@ -196,7 +197,7 @@ impl Service {
     /// A customer's `Verb::Call` also covers a call that a later release exposes for the staff.
     fn warn_of_unnamed_call(&self, route: &Route, operation: &Operation, grant: &Grant) {
         if route.verb == Verb::Call && grant.has_all_calls_on_some_ids(route.kind) {
-            operation.unnamed_call.call_once(|| {
+            operation.unnamed_call_warnings.call_once(|| {
                 if self.calls.iter().filter(|kind| **kind == route.kind).count() > 1 {
                     let remedy = "name its calls with `allow_calls` or `allow_id_calls`";
                     tracing::warn!(
@@ -219,7 +220,7 @@ impl Service {
             return Err(too_large());
         }
         // Error `unreadable_body` (400): the body is incomplete, or has arrived too slowly
-        let slow = |_| ApiError::bad("unreadable_body", "the body has not arrived in time", "send it at once");
+        let slow = |_| ApiError::bad_request("unreadable_body", "the body has not arrived in time", "send it at once");
         tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, most)).await.map_err(slow)?.map_err(|_| too_large())
     }
 
@@ -234,7 +235,7 @@ impl Service {
             let (grant, _) = self.admit(&parts, None).await?;
             let id = allowed_child(route, &grant, &mut parts).await?;
             self.warn_of_unnamed_call(route, operation, &grant);
-            let key = idempotency_key(&parts.headers)?.map(|key| key.scoped(|name| grant.scoped(name)));
+            let key = idempotency_key(&parts.headers)?.map(|key| key.scoped(|name| grant.scoped_key(name)));
             let (permit, body) = (self.requests.take(&grant.principal)?, self.read(body).await?);
             let key = match key {
                 Some(key) => Some(key.name_at(&self.hub.durables(), route.kind, id.as_str()).await.map_err(failed)?),
@@ -243,7 +244,7 @@ impl Service {
             let admitted = Admitted { id: id.as_str(), principal: &grant.principal, key, body: &body };
             (operation.begin)(&self.hub, admitted).map(|reply| (permit, reply))
         };
-        let (_permit, reply) = begun.await.map_err(|error: ApiError| error.of_call(false))?;
+        let (_permit, reply) = begun.await.map_err(|error: ApiError| error.with_handled(false))?;
         reply.await
     }
 
@@ -258,7 +259,7 @@ impl Service {
         grant.require(kind, Verb::Search, None, id_prefix)?;
         if !names.iter().any(|exposed| exposed == name) {
             let message = format!("{kind} cannot be searched by {name:?}");
-            return Err(ApiError::bad("bad_search", message, format!("use one of {names:?}")));
+            return Err(ApiError::bad_request("bad_search", message, format!("use one of {names:?}")));
         }
         let mut page = self.hub.durables().search(kind, &search).await.map_err(|error| match error.kind() {
             ErrorKind::Invalid => crate::search::refused(error),
@@ -272,7 +273,7 @@ impl Service {
         let Following { after, access_token } = Following::of(&parts.uri)?;
         let (grant, source) = self.admit(parts, access_token.as_deref()).await?;
         let id = allowed_child(route, &grant, parts).await?;
-        let (held, recheck) = ((self.streams.take(&grant.principal)?, occupy(parts)), self.limits.recheck);
+        let (held, recheck) = ((self.streams.take(&grant.principal)?, busy_guard(parts)), self.limits.recheck);
         let after = crate::subscribe::resumes_after(&parts.headers, after.as_deref())?;
         let events = follow(self.hub.durables(), id, after).await.map_err(failed)?;
         let events = events.take_until(async move {

@@ -13,7 +13,7 @@ use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{ServerConfig, crypto};
 
 use super::GatewayError;
-use super::limits::Warnings;
+use super::limits::WarningThrottle;
 use crate::connections::{Handshake, Io};
 
 /// A certificate with its key, for TLS 1.2 and 1.3. Clones share it.
@@ -55,7 +55,7 @@ impl Tls {
     }
 
     pub(super) fn handshake(self) -> Handshake {
-        let warnings = Arc::new(Warnings::new());
+        let warnings = Arc::new(WarningThrottle::new());
         Arc::new(move |socket, from| {
             let (accepted, warnings) = (self.0.borrow().accept(socket), warnings.clone());
             Box::pin(async move { Ok(Box::pin(accepted.await.inspect_err(|it| log(it, from, &warnings))?) as Io) })
@@ -63,7 +63,7 @@ impl Tls {
     }
 }
 
-fn log(error: &io::Error, from: SocketAddr, warnings: &Warnings) {
+fn log(error: &io::Error, from: SocketAddr, warnings: &WarningThrottle) {
     // A balancer's check of the port connects and closes. Only errors of TLS itself are invalid data.
     if error.kind() == io::ErrorKind::InvalidData && warnings.is_due() {
         tracing::warn!(

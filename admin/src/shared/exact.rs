@@ -26,7 +26,7 @@ fn numbers(json: &str) -> impl Iterator<Item = (usize, &str)> {
         loop {
             rest = rest.get(rest.find(['"', '-', '0', '1', '2', '3', '4', '5', '6', '7', '8', '9'])?..)?;
             let Some(text) = rest.strip_prefix('"') else { break };
-            rest = after_text(text)?;
+            rest = skip_string(text)?;
         }
         let end = rest.find(|c: char| !c.is_ascii_digit() && !"+-.eE".contains(c)).unwrap_or(rest.len());
         let (at, (number, after)) = (json.len() - rest.len(), rest.split_at_checked(end)?);
@@ -36,7 +36,7 @@ fn numbers(json: &str) -> impl Iterator<Item = (usize, &str)> {
 }
 
 /// Skips the rest of a JSON string. `text` starts just after the opening quote.
-pub(super) fn after_text(text: &str) -> Option<&str> {
+pub(super) fn skip_string(text: &str) -> Option<&str> {
     let mut rest = text;
     loop {
         let at = memchr::memchr2(b'"', b'\\', rest.as_bytes())?;

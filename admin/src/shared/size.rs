@@ -2,29 +2,29 @@
 
 use serde_json::Value;
 
-use super::exact::after_text;
+use super::exact::skip_string;
 
 /// The memory of a value in an array or an object, without its text.
-const VALUE: usize = size_of::<Value>();
+const VALUE_BYTES: usize = size_of::<Value>();
 /// The memory of an object that is not empty: the first node of its tree has room for eleven entries.
-const OBJECT: usize = 640;
+const OBJECT_BYTES: usize = 640;
 
 /// Estimates the bytes that `json` takes as a [`Value`]. It allocates nothing, and accepts any text.
 #[must_use]
 pub fn in_memory(json: &str) -> usize {
-    let (mut rest, mut bytes) = (json, json.len().saturating_add(VALUE));
+    let (mut rest, mut bytes) = (json, json.len().saturating_add(VALUE_BYTES));
     while let Some((at, mark)) = rest.bytes().enumerate().find(|(_, byte)| b"\",:[{".contains(byte)) {
         rest = &rest[at + 1..];
         let more = match mark {
             b'"' => {
-                rest = after_text(rest).unwrap_or_default();
+                rest = skip_string(rest).unwrap_or_default();
                 0
             }
             b'{' if rest.trim_ascii_start().starts_with('}') => 0,
-            b'{' => OBJECT,
+            b'{' => OBJECT_BYTES,
             // An array reserves four elements at first.
-            b'[' => 4 * VALUE,
-            _ => VALUE,
+            b'[' => 4 * VALUE_BYTES,
+            _ => VALUE_BYTES,
         };
         bytes = bytes.saturating_add(more);
     }
@@ -42,10 +42,10 @@ mod tests {
             ("{ }", 0),
             (r#""[{,:\"[é""#, 0),
             ("\"[{ cut short", 0),
-            ("[1,2,3]", 6 * VALUE),
-            (r#"{"a":{"b":0}}"#, 2 * (OBJECT + VALUE)),
+            ("[1,2,3]", 6 * VALUE_BYTES),
+            (r#"{"a":{"b":0}}"#, 2 * (OBJECT_BYTES + VALUE_BYTES)),
         ] {
-            assert_eq!(in_memory(json), json.len() + VALUE + more, "{json}");
+            assert_eq!(in_memory(json), json.len() + VALUE_BYTES + more, "{json}");
         }
     }
 }

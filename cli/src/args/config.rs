@@ -21,7 +21,7 @@ use crate::written::{self, Role, Values};
 use crate::{secret, store};
 
 /// The hint for any mistake in the file.
-pub(crate) const LAYOUT: &str = "the file has flags first, such as listen = \"127.0.0.1:7401\", and then the tables \
+pub(crate) const LAYOUT_HINT: &str = "the file has flags first, such as listen = \"127.0.0.1:7401\", and then the tables \
                                  [hub], [hubs.NAME], [membership] and [programs.NAME]";
 
 /// The contents of a configuration file.
@@ -52,7 +52,7 @@ pub(super) fn expand(line: &mut Vec<OsString>) -> Outcome<File> {
     let command = command.mut_args(|arg| arg.required(false));
     let Ok(given) = command.clone().try_get_matches_from(&line[1..]) else { return Ok(File::default()) };
     let Some(path) = given.get_one::<PathBuf>("config") else { return Ok(File::default()) };
-    let refused = |problem: String| Failure::usage(format!("--config: {problem}")).hint(LAYOUT);
+    let refused = |problem: String| Failure::usage(format!("--config: {problem}")).hint(LAYOUT_HINT);
     let name = input::name(path);
     let text = input::read(path).map_err(|problem| refused(format!("cannot read {name}: {problem}")))?;
     let source = Source { path, text: &text, command: &command, given: &given };
@@ -109,8 +109,11 @@ impl Source<'_> {
                 Some(Err(problem)) => return Err(format!("{name}: {problem}")),
                 _ => {}
             }
-            line.splice(2..2, file.take(arg, value, self.given).map_err(|problem| wrong(&problem))?);
-            self.command.clone().try_get_matches_from(&line[1..]).map_err(|error| wrong(&super::words(&error).0))?;
+            line.splice(2..2, file.flag_arguments(arg, value, self.given).map_err(|problem| wrong(&problem))?);
+            self.command
+                .clone()
+                .try_get_matches_from(&line[1..])
+                .map_err(|error| wrong(&super::split_message_and_hint(&error).0))?;
         }
         file.warnings.extend(values.warnings(&name));
         Ok(file)
@@ -197,7 +200,7 @@ impl File {
 
     /// Returns the arguments for one flag of the file. A flag that stands for an entry of a table goes there instead, so
     /// that `[hubs.NAME]` and the command line override it.
-    fn take(&mut self, arg: &Arg, value: Value, given: &ArgMatches) -> Result<Vec<OsString>, String> {
+    fn flag_arguments(&mut self, arg: &Arg, value: Value, given: &ArgMatches) -> Result<Vec<OsString>, String> {
         let is_given = is_given(arg, given);
         match arg.get_long().unwrap_or_default() {
             "config" => return Err("a file cannot name another: merge them".to_owned()),

@@ -53,14 +53,14 @@ pub(crate) fn parse() -> Outcome<Command> {
             if !(error.use_stderr() && (has_control || output::is_json())) {
                 error.exit();
             }
-            let (message, hint) = words(&error);
+            let (message, hint) = split_message_and_hint(&error);
             Err(Failure::usage(message).hint(hint))
         }
     }
 }
 
 /// Splits clap's text into the message and the advice that follows it.
-fn words(error: &clap::Error) -> (String, String) {
+fn split_message_and_hint(error: &clap::Error) -> (String, String) {
     let text = error.render().to_string();
     let text = text.strip_prefix("error: ").unwrap_or(&text).trim_end();
     let (message, hint) = text.split_once("\n\n").unwrap_or((text, ""));
@@ -69,23 +69,23 @@ fn words(error: &clap::Error) -> (String, String) {
 
 fn command() -> clap::Command {
     let command = Cli::command().mut_subcommand("durable", |durable| groups::grouped(durable, groups::DURABLE));
-    with_values_as_meant(groups::grouped(command, groups::COMMANDS))
+    accept_negatives_and_tilde(groups::grouped(command, groups::COMMANDS))
 }
 
 /// Makes clap parse a negative number such as `-10` as a value instead of an unknown flag, and `~` in a path as the home
 /// directory, in all subcommands. A shell leaves the `~` of `--data-dir=~/data` alone, and systemd leaves every one.
-fn with_values_as_meant(command: clap::Command) -> clap::Command {
+fn accept_negatives_and_tilde(command: clap::Command) -> clap::Command {
     let command = command.mut_args(|arg| {
         let takes_value = arg.get_action().takes_values();
         let is_path = arg.get_value_parser().type_id() == TypeId::of::<PathBuf>();
-        let arg = if is_path { arg.value_parser(PathBufValueParser::new().map(from_home)) } else { arg };
+        let arg = if is_path { arg.value_parser(PathBufValueParser::new().map(expand_tilde)) } else { arg };
         if takes_value { arg.allow_negative_numbers(true) } else { arg }
     });
-    command.mut_subcommands(with_values_as_meant)
+    command.mut_subcommands(accept_negatives_and_tilde)
 }
 
 /// A path that exists as written stays, since an earlier build may have left its data there.
-fn from_home(path: PathBuf) -> PathBuf {
+fn expand_tilde(path: PathBuf) -> PathBuf {
     let expanded = path.strip_prefix("~").ok().and_then(|rest| Some(std::env::home_dir()?.join(rest)));
     expanded.filter(|_| !path.exists()).unwrap_or(path)
 }

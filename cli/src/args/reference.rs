@@ -5,7 +5,8 @@ use clap::{Arg, Command};
 use super::groups;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/commands.md");
-const MARK: &str = "<!-- The rest is generated: UPDATE_GOLDEN=1 cargo test --bin process-hub reference -->\n";
+const GENERATED_MARKER: &str =
+    "<!-- The rest is generated: UPDATE_GOLDEN=1 cargo test --bin process-hub reference -->\n";
 
 fn row(arg: &Arg) -> String {
     let help = arg.get_help().unwrap_or_else(|| panic!("{arg} has no help")).to_string();
@@ -53,7 +54,7 @@ fn the_reference_is_current() {
     let find = |name: &str| program.find_subcommand(name).unwrap();
     let (common, of_node) = (tables(find("pause"), ""), tables(find("node"), ""));
     let old = std::fs::read_to_string(PAGE).unwrap();
-    let mut page = format!("{}{MARK}{common}", old.split_once(MARK).unwrap().0);
+    let mut page = format!("{}{GENERATED_MARKER}{common}", old.split_once(GENERATED_MARKER).unwrap().0);
     for (heading, names) in groups::COMMANDS {
         page += &format!("\n## {heading}\n");
         for name in *names {
@@ -63,7 +64,7 @@ fn the_reference_is_current() {
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(PAGE, page).unwrap();
     } else {
-        assert!(page == old, "docs/reference/commands.md is out of date. {MARK}");
+        assert!(page == old, "docs/reference/commands.md is out of date. {GENERATED_MARKER}");
     }
 }
 

@@ -14,7 +14,7 @@ use crate::input;
 pub(super) fn tls(file: Option<&Path>) -> Outcome<TlsConfig> {
     let roots = match file {
         Some(path) => from_file(path)?,
-        None => of_the_system()?,
+        None => from_system()?,
     };
     #[expect(deprecated, reason = "the one that has post-quantum key exchange takes a minute of C to build")]
     let provider = Arc::new(crypto::ring::default_provider());
@@ -39,7 +39,7 @@ fn from_file(path: &Path) -> Outcome<Vec<Certificate<'static>>> {
     if found.is_empty() { Err(unusable(&"it holds no certificate")) } else { Ok(found) }
 }
 
-fn of_the_system() -> Outcome<Vec<Certificate<'static>>> {
+fn from_system() -> Outcome<Vec<Certificate<'static>>> {
     let found = rustls_native_certs::load_native_certs();
     if found.certs.is_empty() {
         let problems: Vec<String> = found.errors.iter().map(ToString::to_string).collect();

@@ -10,7 +10,7 @@ use serde_json::json;
 use ureq::http::Uri;
 
 use super::http::{Client, segment};
-use super::{if_served, print_json};
+use super::{none_if_unknown_route, print_json};
 use crate::api::HubRow;
 use crate::api::checkup::{CheckupRow, HubReport, Report, Reports};
 use crate::args::DoctorArgs;
@@ -18,14 +18,14 @@ use crate::failure::{Failure, Outcome};
 use crate::output::line;
 
 /// How many nodes are asked at once.
-const AT_ONCE: usize = 32;
+const MAX_CONCURRENT_REQUESTS: usize = 32;
 
 /// The addresses that have not answered.
 type Failures = Vec<(String, Failure)>;
 
 pub(crate) fn doctor(args: &DoctorArgs) -> Outcome {
     let first = Client::from_args(&args.client)?;
-    let others = args.others.iter().map(|address| first.of_peer(address));
+    let others = args.others.iter().map(|address| first.for_peer(address));
     let named = std::iter::once(Ok(first.clone())).chain(others).collect::<Outcome<Vec<_>>>()?;
     let (mut nodes, mut failures) = (Vec::new(), Vec::new());
     ask_all(&named, &mut nodes, &mut failures);
@@ -53,7 +53,8 @@ pub(crate) fn doctor(args: &DoctorArgs) -> Outcome {
 /// those without an admin service.
 fn add_peers(client: &Client, nodes: &mut Vec<Report>) -> Outcome<(Vec<String>, Vec<String>)> {
     let asked = SystemTime::now();
-    let Reports { reports, silent, without_admin } = if_served(client.get("/v1/checkup/all"))?.unwrap_or_default();
+    let Reports { reports, silent, without_admin } =
+        none_if_unknown_route(client.get("/v1/checkup/all"))?.unwrap_or_default();
     // Behind a load balancer, another node may have answered, whose clock only this request bounds.
     let collector = reports.first().and_then(|first| nodes.iter().find(|node| node.health.node == first.health.node));
     let offset = collector.and_then(|node| node.ahead_ms);
@@ -66,7 +67,7 @@ fn add_peers(client: &Client, nodes: &mut Vec<Report>) -> Outcome<(Vec<String>, 
 }
 
 fn ask_all(clients: &[Client], nodes: &mut Vec<Report>, failures: &mut Failures) {
-    for clients in clients.chunks(AT_ONCE) {
+    for clients in clients.chunks(MAX_CONCURRENT_REQUESTS) {
         thread::scope(|scope| {
             let asked: Vec<_> = clients.iter().map(|client| (client, scope.spawn(|| ask(client)))).collect();
             for (client, answer) in asked {
@@ -81,12 +82,12 @@ fn ask_all(clients: &[Client], nodes: &mut Vec<Report>, failures: &mut Failures)
 
 fn ask(client: &Client) -> Outcome<Report> {
     let health = client.health()?;
-    let (asked, checkup) = (SystemTime::now(), if_served::<CheckupRow>(client.get("/v1/checkup"))?);
+    let (asked, checkup) = (SystemTime::now(), none_if_unknown_route::<CheckupRow>(client.get("/v1/checkup"))?);
     let ahead_ms = checkup.as_ref().map(|checkup| checkup.ahead_ms(asked));
     let hub = |row: HubRow| {
         let path = format!("/v1/hubs/{}", segment(&row.name));
-        let settings = if_served(client.get(&format!("{path}/settings")))?;
-        Ok(HubReport { row, settings, steering: if_served(client.get(&format!("{path}/steering")))? })
+        let settings = none_if_unknown_route(client.get(&format!("{path}/settings")))?;
+        Ok(HubReport { row, settings, steering: none_if_unknown_route(client.get(&format!("{path}/steering")))? })
     };
     let hubs = client.get::<Vec<HubRow>>("/v1/hubs")?.into_iter().map(hub).collect::<Outcome<_>>()?;
     Ok(Report { health, members: client.get("/v1/members")?, hubs, checkup, ahead_ms })
@@ -105,12 +106,12 @@ fn members(first: &Client, nodes: &[Report], without_admin: &[String], failures:
     let client = |address: &str| {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         if is_tls {
-            return first.of_peer(&format!("https://{host}:{port}"));
+            return first.for_peer(&format!("https://{host}:{port}"));
         }
         // Resolve the host here: a node accepts any IP address, but a host name only with `--admin-host`.
         let found = format!("{host}:{port}").to_socket_addrs().ok().and_then(|mut found| found.next());
         let found = found.ok_or_else(|| Failure::unreachable(format!("the host {host} cannot be looked up")))?;
-        first.of_peer(&found.to_string())
+        first.for_peer(&found.to_string())
     };
     let mut clients = Vec::new();
     for address in wanted.into_values() {
@@ -133,7 +134,7 @@ fn report(asked: &[&str], findings: &[Finding], is_json: bool) -> Outcome {
             let hub = hub.iter().map(|hub| format!("hub {hub}"));
             let place: Vec<String> = hub.chain((!nodes.is_empty()).then(|| list(nodes))).collect();
             let place = if place.is_empty() { String::new() } else { format!(" ({})", place.join("; ")) };
-            line(format_args!("{} {check}{place}: {message}", super::table::word(level)));
+            line(format_args!("{} {check}{place}: {message}", super::table::variant_name(level)));
             line(format_args!("  remedy: {remedy}"));
         }
         line(format_args!("checked {}; errors: {errors}, warnings: {warnings}, notes: {notes}", list(asked)));

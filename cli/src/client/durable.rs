@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use super::follow::print_events;
 use super::http::segment;
 use super::{
-    At, at, durable_data, durable_export, durable_messages, durable_retries, durable_search, given_message, if_served,
-    print_json, selectors,
+    HubClient, durable_data, durable_export, durable_messages, durable_retries, durable_search, none_if_unknown_route,
+    print_json, read_message, resolve_hub, selectors,
 };
 use crate::api::durable::{AdoptedRow, IdsRow, KeepKeysBody, KindsRow, MessagesRow, PendingRow, StoredRow};
 use crate::args::{DurableCommand, DurableId, DurableList, DurableRequest, RequestChoice};
@@ -49,7 +49,7 @@ pub(crate) fn durable(command: &DurableCommand) -> Outcome {
         DurableCommand::Fire { child, alarm } => durable_retries::fire(child, alarm),
         DurableCommand::KeepKeys { kind, duration, at: args } => {
             let body = KeepKeysBody { keep_ms: duration.map(|span| span.as_secs() * 1_000) };
-            let answer: Value = at(args)?.post(&format!("/keep-keys/{}", segment(kind)), &body, WAIT)?;
+            let answer: Value = resolve_hub(args)?.post(&format!("/keep-keys/{}", segment(kind)), &body, WAIT)?;
             match duration {
                 _ if args.client.json => line(answer),
                 Some(span) => line(format_args!("{kind} keeps keys for {} s", span.as_secs())),
@@ -62,13 +62,13 @@ pub(crate) fn durable(command: &DurableCommand) -> Outcome {
         DurableCommand::Retire { kind, erase, at: args } => durable_export::retire(args, kind, *erase),
         DurableCommand::Move { to, at: args } => durable_export::move_store(args, to),
         DurableCommand::Maintenance { end, at: args } => durable_export::maintenance(args, *end),
-        DurableCommand::Export { kind, at: args } => durable_export::export(&at(args)?, kind.as_deref()),
+        DurableCommand::Export { kind, at: args } => durable_export::export(&resolve_hub(args)?, kind.as_deref()),
         DurableCommand::Import { file, replace, at: args } => durable_export::import(args, file, *replace),
         DurableCommand::AdoptStore { force, at: args } => {
             if !force {
-                durable_export::refuse_empty_store(&at(args)?)?;
+                durable_export::refuse_empty_store(&resolve_hub(args)?)?;
             }
-            let adopted: AdoptedRow = at(args)?.post("/adopt-store", &json!({}), WAIT)?;
+            let adopted: AdoptedRow = resolve_hub(args)?.post("/adopt-store", &json!({}), WAIT)?;
             match adopted.shards {
                 _ if args.client.json => print_json(&adopted)?,
                 0 => line("the hub uses this node's store already"),
@@ -83,7 +83,7 @@ pub(super) fn path(child: &DurableId) -> String {
     format!("/durable/{}/{}", segment(&child.kind), segment(&child.id))
 }
 
-pub(super) fn kinds(hub: &At) -> Outcome<Vec<String>> {
+pub(super) fn kinds(hub: &HubClient) -> Outcome<Vec<String>> {
     Ok(hub.get::<KindsRow>("/durable")?.kinds)
 }
 
@@ -96,9 +96,9 @@ pub(super) fn check_key(key: &str) -> Outcome {
 }
 
 fn ask(request: &DurableRequest, verb: &str, key: Option<&str>) -> Outcome {
-    let message = given_message(&request.message)?;
+    let message = read_message(&request.message)?;
     key.map_or(Ok(()), check_key)?;
-    let mut hub = at(&request.child.at)?;
+    let mut hub = resolve_hub(&request.child.at)?;
     hub.client = hub.client.with_idempotency_key(key);
     let path = format!("{}/{verb}?timeout_ms={}", path(&request.child), request.timeout);
     line(hub.post::<Value>(&path, &message, Duration::from_millis(request.timeout))?);
@@ -106,7 +106,7 @@ fn ask(request: &DurableRequest, verb: &str, key: Option<&str>) -> Outcome {
 }
 
 fn delete(child: &DurableId) -> Outcome {
-    let (hub, DurableId { kind, id, .. }) = (at(&child.at)?, child);
+    let (hub, DurableId { kind, id, .. }) = (resolve_hub(&child.at)?, child);
     let (answer, text) = match hub.get::<StoredRow>(&path(child)) {
         Err(failure) if failure.code() == "no_record" => {
             selectors::report_absent(kind, id)?;
@@ -126,7 +126,7 @@ fn delete(child: &DurableId) -> Outcome {
 }
 
 fn end_request(RequestChoice { child, request }: &RequestChoice, fails: bool) -> Outcome {
-    let (hub, path) = (at(&child.at)?, format!("{}/requests/{}", path(child), segment(request)));
+    let (hub, path) = (resolve_hub(&child.at)?, format!("{}/requests/{}", path(child), segment(request)));
     let (answer, verb): (Value, _) = match fails {
         true => (hub.post(&format!("{path}/fail"), &json!({}), WAIT)?, "has failed"),
         false => (hub.delete(&path, &json!({}), WAIT)?, "is dropped"),
@@ -136,7 +136,7 @@ fn end_request(RequestChoice { child, request }: &RequestChoice, fails: bool) ->
 }
 
 fn show(child: &DurableId) -> Outcome {
-    let hub = at(&child.at)?;
+    let hub = resolve_hub(&child.at)?;
     let row: StoredRow = hub.get(&path(child))?;
     let is_null = row.state.is_null() && !row.deleted;
     let outcome = if is_null { durable_data::check_state(&hub, child) } else { Ok(()) };
@@ -173,7 +173,7 @@ fn show(child: &DurableId) -> Outcome {
     }
     row.unlisted_pending.iter().for_each(|count| line(format_args!("request   and {count} more")));
     if row.unsent > 0 || row.parked > 0 {
-        let page = if_served::<MessagesRow>(hub.get(&format!("{}/messages", path(child))))?;
+        let page = none_if_unknown_route::<MessagesRow>(hub.get(&format!("{}/messages", path(child))))?;
         page.iter()
             .flat_map(|page| &page.messages)
             .take(SHOWN)
@@ -188,7 +188,7 @@ fn show(child: &DurableId) -> Outcome {
 /// Prints the ids of a durable kind, or the kinds if none is given, one per line as they arrive. With `--json`, each
 /// line is a JSON string.
 fn list(args: &DurableList) -> Outcome {
-    let hub = at(&args.at)?;
+    let hub = resolve_hub(&args.at)?;
     let print = |name: &String| line(if args.at.client.json { json!(name).to_string() } else { name.clone() });
     let Some(kind) = &args.kind else { return kinds(&hub).map(|kinds| kinds.iter().for_each(print)) };
     if args.state {
@@ -200,7 +200,7 @@ fn list(args: &DurableList) -> Outcome {
         let from = durable_data::parameter("after", after.as_deref());
         let page: IdsRow = hub.get(&format!("/durable/{}?limit={}{prefix}{from}", segment(kind), left.min(PAGE)))?;
         if page.ids.is_empty() && after.is_none() {
-            selectors::warn_of_slip(Selector::Prefix(args.prefix.as_deref().unwrap_or_default()));
+            selectors::warn_of_likely_typo(Selector::Prefix(args.prefix.as_deref().unwrap_or_default()));
             return Ok(());
         }
         page.ids.iter().for_each(print);

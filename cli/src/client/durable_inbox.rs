@@ -6,7 +6,7 @@ use process_hub_durable::InboxMessage;
 
 use super::durable::WAIT;
 use super::http::segment;
-use super::{At, at, print_json, table};
+use super::{HubClient, print_json, resolve_hub, table};
 use crate::api::inbox::{InboxChangedRow, InboxPageRow, InboxRow, InboxSchemaRow, NumbersBody};
 use crate::args::DurableInbox;
 use crate::failure::{Failure, Outcome};
@@ -18,7 +18,7 @@ fn age(since_ms: u64) -> String {
 }
 
 pub(super) fn inbox(args: &DurableInbox) -> Outcome {
-    let (hub, is_json) = (at(&args.at)?, args.at.client.json);
+    let (hub, is_json) = (resolve_hub(&args.at)?, args.at.client.json);
     if args.sql {
         let schema: InboxSchemaRow = hub.get("/inbox-schema")?;
         if is_json {
@@ -54,7 +54,7 @@ pub(super) fn inbox(args: &DurableInbox) -> Outcome {
     Ok(())
 }
 
-fn backlog(hub: &At, is_json: bool) -> Outcome {
+fn backlog(hub: &HubClient, is_json: bool) -> Outcome {
     // An older node lacks this route.
     let flaw = hub.get::<InboxSchemaRow>("/inbox-schema").ok().and_then(|schema| schema.flaw);
     flaw.iter().for_each(|flaw| warn(format_args!("{flaw}: `process-hub durable inbox --sql` prints the remedy")));

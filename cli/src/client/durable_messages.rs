@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::durable::WAIT;
 use super::http::segment;
-use super::{At, at, print_json};
+use super::{HubClient, print_json, resolve_hub};
 use crate::api::durable::{MessageRow, MessagesRow, SendersRow};
 use crate::args::{HubArgs, MessageChoice};
 use crate::failure::{Failure, Outcome};
@@ -14,7 +14,7 @@ use crate::output::{is_closed, line, warn};
 
 /// Prints the children of a kind that have unsent or parked messages, one per line as they arrive.
 pub(super) fn senders(args: &HubArgs, kind: &str) -> Outcome {
-    let (hub, mut query, mut is_empty) = (at(args)?, Some(String::new()), true);
+    let (hub, mut query, mut is_empty) = (resolve_hub(args)?, Some(String::new()), true);
     while let Some(after) = query.filter(|_| !is_closed()) {
         let page: SendersRow = hub.get(&format!("/senders/{}{after}", segment(kind)))?;
         for row in &page.senders {
@@ -34,7 +34,7 @@ pub(super) fn senders(args: &HubArgs, kind: &str) -> Outcome {
 
 pub(super) fn messages(args: &HubArgs, kind: &str, id: &str) -> Outcome {
     let mut is_empty = true;
-    each(&at(args)?, &path(kind, id), |row| {
+    each(&resolve_hub(args)?, &path(kind, id), |row| {
         is_empty = false;
         if args.client.json {
             return print_json(&row);
@@ -64,7 +64,7 @@ pub(super) fn print(prefix: &str, row: &MessageRow) {
 
 /// Redelivers or drops messages. It changes nothing if one of them needs `--force`.
 pub(super) fn settle(choice: &MessageChoice, redelivers: bool) -> Outcome {
-    let (hub, path) = (at(&choice.child.at)?, path(&choice.child.kind, &choice.child.id));
+    let (hub, path) = (resolve_hub(&choice.child.at)?, path(&choice.child.kind, &choice.child.id));
     let (mut numbers, mut doubtful) = (Vec::from_iter(choice.number), None);
     each(&hub, &path, |row| {
         // The node refuses to redeliver an ask, and gives the reason if the operator has named one.
@@ -90,7 +90,8 @@ pub(super) fn settle(choice: &MessageChoice, redelivers: bool) -> Outcome {
             true => hub.post::<Value>(&format!("{path}/{number}/redeliver"), &json!({}), WAIT),
             false => hub.delete(&format!("{path}/{number}"), &json!({}), WAIT),
         };
-        answer.map_err(|failure| if done > 0 { failure.after(format_args!("{done} {verb}")) } else { failure })?;
+        answer
+            .map_err(|failure| if done > 0 { failure.with_context(format_args!("{done} {verb}")) } else { failure })?;
     }
     line(if choice.child.at.client.json {
         json!({ verb: numbers }).to_string()
@@ -104,7 +105,7 @@ fn path(kind: &str, id: &str) -> String {
     format!("/durable/{}/{}/messages", segment(kind), segment(id))
 }
 
-fn each(hub: &At, path: &str, mut take: impl FnMut(MessageRow) -> Outcome) -> Outcome {
+fn each(hub: &HubClient, path: &str, mut take: impl FnMut(MessageRow) -> Outcome) -> Outcome {
     let mut query = Some(String::new());
     while let Some(after) = query {
         let page: MessagesRow = hub.get(&format!("{path}{after}"))?;

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::durable::{WAIT, path};
 use super::http::segment;
-use super::{at, print_json, table};
+use super::{print_json, resolve_hub, table};
 use crate::api::activities::{ActivitiesRow, ActivityRow, LimitsBody};
 use crate::api::durable::StoredRow;
 use crate::args::{DurableId, DurableLimit};
@@ -13,7 +13,7 @@ use crate::failure::{Failure, Outcome};
 use crate::output::{line, warn};
 
 pub(super) fn limit(args: &DurableLimit) -> Outcome {
-    let (hub, paused) = (at(&args.at)?, (args.pause || args.resume).then_some(args.pause));
+    let (hub, paused) = (resolve_hub(&args.at)?, (args.pause || args.resume).then_some(args.pause));
     let body =
         LimitsBody { per_hour: args.rate.map(Rate::hourly), concurrency: args.concurrency, paused, reset: args.reset };
     let changed = args.activity.as_ref().filter(|_| body != LimitsBody::default());
@@ -50,7 +50,7 @@ pub(super) fn limit(args: &DurableLimit) -> Outcome {
 
 pub(super) fn fire(child: &DurableId, alarm: &str) -> Outcome {
     let path = format!("{}/alarms/{}/fire", path(child), segment(alarm));
-    let answer: Value = at(&child.at)?.post(&path, &json!({}), WAIT)?;
+    let answer: Value = resolve_hub(&child.at)?.post(&path, &json!({}), WAIT)?;
     line(if child.at.client.json { answer.to_string() } else { format!("alarm {alarm} fires now") });
     Ok(())
 }
@@ -63,7 +63,7 @@ fn unlisted(row: &StoredRow) -> Option<String> {
 
 /// Retries one request, or all listed ones that wait for a retry.
 pub(super) fn retry(child: &DurableId, only: Option<&str>) -> Outcome {
-    let (hub, path, mut retried) = (at(&child.at)?, path(child), Vec::new());
+    let (hub, path, mut retried) = (resolve_hub(&child.at)?, path(child), Vec::new());
     let requests = match only {
         Some(request) => vec![request.to_owned()],
         None => {

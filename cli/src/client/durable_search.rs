@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::durable::WAIT;
 use super::http::segment;
-use super::{At, at};
+use super::{HubClient, resolve_hub};
 use crate::args::{DurableSearch, HubArgs};
 use crate::failure::{Failure, Outcome};
 use crate::output::{is_closed, line, warn};
@@ -18,7 +18,7 @@ fn value(given: Option<&String>) -> Option<IndexValue> {
 
 /// Prints the children with their values, one per line as they arrive.
 pub(super) fn search(args: &DurableSearch) -> Outcome {
-    let (hub, path) = (at(&args.at)?, format!("/search/{}", segment(&args.kind)));
+    let (hub, path) = (resolve_hub(&args.at)?, format!("/search/{}", segment(&args.kind)));
     let (mut after, mut left) = (None::<String>, args.limit.unwrap_or(usize::MAX));
     while left > 0 && !is_closed() {
         let search = json!({
@@ -47,7 +47,7 @@ pub(super) fn search(args: &DurableSearch) -> Outcome {
 }
 
 /// Looks for a slip in the name, the value's type or a prefix. Kinds do not declare their names, so the index is asked.
-fn explain_no_hit(hub: &At, path: &str, args: &DurableSearch) -> Outcome {
+fn explain_no_hit(hub: &HubClient, path: &str, args: &DurableSearch) -> Outcome {
     let DurableSearch { kind, name, .. } = args;
     let has_values = |of_text: bool| {
         let any = json!({"name": name, "prefix": of_text.then_some(""), "limit": 1, "partial": true});
@@ -69,11 +69,11 @@ fn explain_no_hit(hub: &At, path: &str, args: &DurableSearch) -> Outcome {
 }
 
 pub(super) fn reindex(args: &HubArgs, kind: &str) -> Outcome {
-    let (hub, path) = (at(args)?, format!("/reindex/{}", segment(kind)));
+    let (hub, path) = (resolve_hub(args)?, format!("/reindex/{}", segment(kind)));
     let (mut next, mut written, mut failed) = (Some(json!({})), 0, 0);
     while let Some(body) = next {
         let step: Reindexed =
-            hub.post(&path, &body, WAIT).map_err(|failure| failure.after(format_args!("{written} indexed")))?;
+            hub.post(&path, &body, WAIT).map_err(|failure| failure.with_context(format_args!("{written} indexed")))?;
         for (id, error) in &step.failed {
             match args.client.json {
                 true => line(json!({"id": id, "error": error})),

@@ -6,7 +6,7 @@ use driver::layer::InstanceCheckup;
 use serde_json::Value;
 
 use super::http::segment;
-use super::{At, at, durable, print_json, table};
+use super::{HubClient, durable, print_json, resolve_hub, table};
 use crate::api::checkup::Reports;
 use crate::api::steering::{ExplanationRow, ObstacleRow, RuleRow};
 use crate::api::{FailureRow, NewChild};
@@ -16,7 +16,7 @@ use crate::output::{escaped, line};
 use crate::programs;
 
 pub(crate) fn explain(args: &ExplainArgs) -> Outcome {
-    let (hub, id) = (at(&args.at)?, segment(&args.id));
+    let (hub, id) = (resolve_hub(&args.at)?, segment(&args.id));
     let of_durable =
         |kind: String| hub.get(&format!("/durable/{}/{id}/explain", segment(&kind))).map(|why| (why, Some(kind)));
     let (why, kind): (ExplanationRow, _) = match args.kind.clone() {
@@ -48,19 +48,19 @@ pub(crate) fn explain(args: &ExplainArgs) -> Outcome {
     let mut rows = table::plain(["COPY ON", "PID", "ROLE", "SERVES"]);
     for copy in &why.copies {
         let serves = if copy.serves { "yes" } else { "no" };
-        rows.add_row([&copy.node, &copy.pid, &table::word(&copy.role), serves]);
+        rows.add_row([&copy.node, &copy.pid, &table::variant_name(&copy.role), serves]);
     }
     if why.copies.is_empty() {
         line("it runs nowhere");
     } else {
         table::print(&rows);
     }
-    why.instances.iter().for_each(|(node, it)| line(format_args!("on {node}, {}", instance_words(it))));
+    why.instances.iter().for_each(|(node, it)| line(format_args!("on {node}, {}", describe_instance(it))));
     for node in &why.unchecked {
         line(format_args!("{node} has not reported on the child's callback and mailbox"));
     }
     for obstacle in &why.obstacles {
-        line(format_args!("in the way: {}", obstacle_words(&why, obstacle)));
+        line(format_args!("in the way: {}", describe_obstacle(&why, obstacle)));
     }
     if why.obstacles.is_empty() && why.instances.values().all(|it| !it.hangs) {
         line("it is where it belongs");
@@ -69,7 +69,7 @@ pub(crate) fn explain(args: &ExplainArgs) -> Outcome {
 }
 
 /// Explains the first few starts that have timed out, in a line each.
-pub(super) fn why_late(hub: &At, children: &[NewChild], errors: &[FailureRow]) -> String {
+pub(super) fn explain_timeouts(hub: &HubClient, children: &[NewChild], errors: &[FailureRow]) -> String {
     let reports = LazyCell::new(|| hub.client.get::<Reports>("/v1/checkup/all").unwrap_or_default().reports);
     let missing = |node: &str, program: &str| {
         let checkup = reports.iter().find(|report| report.health.node == node)?.checkup.as_ref()?;
@@ -80,8 +80,8 @@ pub(super) fn why_late(hub: &At, children: &[NewChild], errors: &[FailureRow]) -
         let why: ExplanationRow = hub.get(&format!("/children/{}/explain", segment(&child.id))).ok()?;
         let obstacle = why.obstacles.first()?;
         let lacking = why.owners.iter().find_map(|node| Some((node, missing(node, programs::name_of(child)?)?)));
-        let cause =
-            lacking.map_or_else(|| obstacle_words(&why, obstacle), |(node, it)| format!("on {node}, {}", it.message));
+        let cause = lacking
+            .map_or_else(|| describe_obstacle(&why, obstacle), |(node, it)| format!("on {node}, {}", it.message));
         let mut text = format!("{} stays declared, and waits: {cause}", child.id);
         if matches!(obstacle, ObstacleRow::NoOwner) && !child.requires.is_empty() {
             text += &format!(" ({})", child.requires.join(", "));
@@ -95,7 +95,7 @@ pub(super) fn why_late(hub: &At, children: &[NewChild], errors: &[FailureRow]) -
 }
 
 /// The durable kind that has a record with this id.
-fn durable_kind(hub: &At, id: &str) -> Outcome<Option<String>> {
+fn durable_kind(hub: &HubClient, id: &str) -> Outcome<Option<String>> {
     const HINT: &str = "name the child's kind with --kind";
     let mut found = Vec::new();
     for kind in durable::kinds(hub).unwrap_or_default() {
@@ -124,7 +124,7 @@ fn rule(rule: &RuleRow) -> String {
     }
 }
 
-fn instance_words(instance: &InstanceCheckup) -> String {
+fn describe_instance(instance: &InstanceCheckup) -> String {
     let callback = if instance.starting { "the start" } else { "a callback" };
     let work = match instance.callback_seconds {
         Some(seconds) if instance.hangs => format!("{callback} hangs: it has run for {seconds} s"),
@@ -134,7 +134,7 @@ fn instance_words(instance: &InstanceCheckup) -> String {
     format!("{work}; messages in the mailbox: {}", instance.mailbox)
 }
 
-fn obstacle_words(why: &ExplanationRow, obstacle: &ObstacleRow) -> String {
+fn describe_obstacle(why: &ExplanationRow, obstacle: &ObstacleRow) -> String {
     let is_starting = |node| why.instances.get(node).is_some_and(|it| it.starting && it.callback_seconds.is_some());
     match obstacle {
         ObstacleRow::NoOwner => "no eligible node is up and has its required labels".to_owned(),

@@ -10,21 +10,21 @@ use std::time::{Duration, Instant};
 use serde_json::{Map, Value, json};
 
 use super::http::segment;
-use super::{At, at, has_tag, table};
+use super::{HubClient, has_tag, resolve_hub, table};
 use crate::api::{KEEP_ALIVE, PlacementRow, RegistryRows};
 use crate::args::{EventsArgs, HubArgs, SubscribeArgs, WatchArgs};
 use crate::failure::{Failure, Outcome};
 use crate::output::{is_closed, line};
 
 /// The minimum time for which `watch` collects events before it reads the registry again.
-const GATHER: Duration = Duration::from_millis(100);
+const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The lines of an event stream. A separate thread reads them, so that waiting for a line can time out.
 struct Stream(Receiver<io::Result<String>>);
 
 impl Stream {
     /// Opens the stream at this URL path, which is relative to the hub's.
-    fn open(hub: &At, path: &str) -> Outcome<Self> {
+    fn open(hub: &HubClient, path: &str) -> Outcome<Self> {
         let body = hub.client.stream(&format!("{}{path}", hub.path))?;
         let (sender, lines) = sync_channel(1_024);
         let read = move || BufReader::new(body).lines().try_for_each(|line| sender.send(line));
@@ -60,7 +60,7 @@ fn lost(why: impl std::fmt::Display) -> Failure {
 
 /// Runs `process-hub events`: prints a hub's events as they happen.
 pub(crate) fn events(args: &EventsArgs) -> Outcome {
-    let stream = Stream::open(&at(&args.at)?, "/events")?;
+    let stream = Stream::open(&resolve_hub(&args.at)?, "/events")?;
     let mut left = args.limit.unwrap_or(u64::MAX);
     while left > 0
         && let Some(text) = stream.next()?
@@ -93,7 +93,7 @@ pub(crate) fn subscribe(args: &SubscribeArgs) -> Outcome {
 /// events may have been missed.
 pub(super) fn print_events(args: &HubArgs, child: &str, limit: Option<u64>, after: Option<u64>) -> Outcome {
     let query = after.map_or_else(String::new, |after| format!("?after={after}"));
-    let stream = Stream::open(&at(args)?, &format!("{child}/events{query}"))?;
+    let stream = Stream::open(&resolve_hub(args)?, &format!("{child}/events{query}"))?;
     let mut left = limit.unwrap_or(u64::MAX);
     while left > 0
         && let Some(text) = stream.next()?
@@ -113,9 +113,9 @@ pub(super) fn print_events(args: &HubArgs, child: &str, limit: Option<u64>, afte
 /// Runs `process-hub watch`: lists a hub's children, then prints each change in where they run.
 ///
 /// Each event or keep-alive only triggers a new read of the registry. Events alone are not enough, because no event
-/// reports a child that is declared (should exist) but runs nowhere.
+/// reports a child that is declared but runs nowhere.
 pub(crate) fn watch(args: &WatchArgs) -> Outcome {
-    let hub = at(&args.at)?;
+    let hub = resolve_hub(&args.at)?;
     let stream = Stream::open(&hub, "/events")?;
     let (mut shown, mut pause) = (BTreeMap::<String, _>::new(), Duration::ZERO);
     while stream.next()?.is_some() && stream.skip(pause)? {
@@ -128,7 +128,7 @@ pub(crate) fn watch(args: &WatchArgs) -> Outcome {
         };
         // Pause nine times as long as the read took, so the node spends at most a tenth of its time sending the
         // registry.
-        pause = GATHER.max(began.elapsed() * 9);
+        pause = MIN_REFRESH_INTERVAL.max(began.elapsed() * 9);
         rows.retain(|_, row| row.spec.is_some() && args.tag.as_ref().is_none_or(|tag| has_tag(row, tag)));
         rows.retain(|_, row| !row.is_shard || args.at.client.json);
         let now: BTreeMap<_, _> = rows.into_iter().map(|(id, row)| (id, (row.stale, row.placements))).collect();
@@ -150,6 +150,7 @@ fn show(args: &WatchArgs, id: &str, state: &str, places: &[PlacementRow]) {
     if args.at.client.json {
         return line(json!({"id": id, "state": state, "placements": places}));
     }
-    let places: String = places.iter().map(|place| format!(" {} ({})", place.pid, table::word(&place.role))).collect();
+    let places: String =
+        places.iter().map(|place| format!(" {} ({})", place.pid, table::variant_name(&place.role))).collect();
     line(format_args!("{id} {state}{places}"));
 }

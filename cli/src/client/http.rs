@@ -25,13 +25,13 @@ use crate::secret::{self, Secret};
 /// The default admin address, used if neither `--admin` nor `PROCESS_HUB_ADMIN` is set.
 const DEFAULT_ADMIN: &str = "7501";
 /// Bodies of more bytes than this are sent with `Expect: 100-continue`, so the node can reject them unread.
-const LARGE: usize = 1 << 20;
+const EXPECT_CONTINUE_BYTES: usize = 1 << 20;
 /// The maximum response size in bytes, enough for the registry of a million children.
-const LARGEST_ANSWER: u64 = 1 << 30;
+const MAX_RESPONSE_BYTES: u64 = 1 << 30;
 /// Extra time allowed for the node's response, on top of the request's own timeout.
-const SLACK: Duration = Duration::from_secs(10);
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
 /// The read timeout of an event stream. A node that sends nothing for this long, not even a keep-alive, counts as lost.
-const SILENCE: Duration = KEEP_ALIVE.saturating_mul(6);
+const STREAM_READ_TIMEOUT: Duration = KEEP_ALIVE.saturating_mul(6);
 
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
@@ -51,14 +51,14 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn from_args(args: &ClientArgs) -> Outcome<Client> {
-        let said = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
-        let from_outside = || said("PROCESS_HUB_ADMIN").map(OsString::into_string).transpose();
+        let env_value = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
+        let from_outside = || env_value("PROCESS_HUB_ADMIN").map(OsString::into_string).transpose();
         let admin = match &args.admin {
             Some(admin) => Some(admin.clone()),
             None => from_outside().map_err(|_| Failure::usage("PROCESS_HUB_ADMIN is not UTF-8"))?,
         };
         let target = address::target(admin.as_deref().unwrap_or(DEFAULT_ADMIN))?;
-        let token_file = args.token_file.clone().or_else(|| said("PROCESS_HUB_TOKEN_FILE").map(PathBuf::from));
+        let token_file = args.token_file.clone().or_else(|| env_value("PROCESS_HUB_TOKEN_FILE").map(PathBuf::from));
         let token = token_file.as_deref().map(secret::token).transpose()?;
         if target.port_is_guessed {
             let text = format!("--admin {} names no port, which stands for port 80", admin.unwrap_or_default());
@@ -100,7 +100,7 @@ impl Client {
 
     /// Returns a client for the node at `address`, with the same token and trusted certificate authorities as this
     /// client.
-    pub(crate) fn of_peer(&self, address: &str) -> Outcome<Client> {
+    pub(crate) fn for_peer(&self, address: &str) -> Outcome<Client> {
         let target = address::target(address)?;
         if target.port_is_guessed || target.is_tls != self.base.starts_with("https:") {
             return Err(Failure::usage(format!("{address} names no port, or another scheme than {}", self.base))
@@ -120,15 +120,15 @@ impl Client {
     }
 
     pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Outcome<T> {
-        self.send("GET", path, None::<&()>, SLACK)
+        self.send("GET", path, None::<&()>, TIMEOUT_MARGIN)
     }
 
     pub(crate) fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize, wait: Duration) -> Outcome<T> {
-        self.send("POST", path, Some(body), wait + SLACK)
+        self.send("POST", path, Some(body), wait + TIMEOUT_MARGIN)
     }
 
     pub(crate) fn delete<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize, wait: Duration) -> Outcome<T> {
-        self.send("DELETE", path, Some(body), wait + SLACK)
+        self.send("DELETE", path, Some(body), wait + TIMEOUT_MARGIN)
     }
 
     /// Returns `named`, or by default the node's only hub or `demo`.
@@ -136,24 +136,24 @@ impl Client {
         if let Some(name) = named {
             return Ok(name.to_owned());
         }
-        usual_hub(&self.health()?)
+        default_hub(&self.health()?)
     }
 
     pub(crate) fn health(&self) -> Outcome<Health> {
-        let told: Value = self.get("/v1/health")?;
-        if told.get("node").is_none() {
+        let health: Value = self.get("/v1/health")?;
+        if health.get("node").is_none() {
             // The answer names no node, because an unauthorized client learns only that the node is alive. Call another
             // route to get an error that explains the problem.
             self.get::<Value>("/v1/members")?;
         }
-        serde_json::from_value(told).map_err(|error| self.not_an_admin_api(&error))
+        serde_json::from_value(health).map_err(|error| self.not_an_admin_api(&error))
     }
 
     /// Opens an event stream and returns its body. The stream has no overall deadline.
     pub(crate) fn stream(&self, path: &str) -> Outcome<ureq::BodyReader<'static>> {
         let request = self.request("GET", path, "text/event-stream").body(()).map_err(ureq::Error::Http);
         let answer = request.and_then(|request| {
-            self.agent.run(self.agent.configure_request(request).timeout_per_read(Some(SILENCE)).build())
+            self.agent.run(self.agent.configure_request(request).timeout_per_read(Some(STREAM_READ_TIMEOUT)).build())
         });
         let answer = answer.map_err(|error| self.no_answer(&error, 0))?;
         if answer.status().is_success() && answer.body().mime_type() == Some("text/event-stream") {
@@ -189,7 +189,7 @@ impl Client {
             None => request.body(()).map_err(ureq::Error::Http).and_then(|request| self.run(request, wait)),
             Some(body) => {
                 request = request.header("content-type", "application/json");
-                if size > LARGE {
+                if size > EXPECT_CONTINUE_BYTES {
                     request = request.header("expect", "100-continue");
                 }
                 request.body(body).map_err(ureq::Error::Http).and_then(|request| self.run(request, wait))
@@ -213,14 +213,14 @@ impl Client {
         let bytes = answer
             .body_mut()
             .with_config()
-            .limit(LARGEST_ANSWER)
+            .limit(MAX_RESPONSE_BYTES)
             .read_to_vec()
             .map_err(|error| self.no_answer(&error, 0))?;
         if status.is_success() {
             return serde_json::from_slice(&bytes).map_err(|error| self.not_an_admin_api(&error));
         }
         match serde_json::from_slice::<ErrorBody>(&bytes) {
-            Ok(ErrorBody { error }) => Err(Failure::answered(hints::for_command_line(error))),
+            Ok(ErrorBody { error }) => Err(Failure::from_node(hints::for_command_line(error))),
             Err(_) => Err(self.not_an_admin_api(&status)),
         }
     }
@@ -241,7 +241,8 @@ impl Client {
         }
         match error {
             ureq::Error::Io(error)
-                if size > LARGE && [ErrorKind::BrokenPipe, ErrorKind::ConnectionReset].contains(&error.kind()) =>
+                if size > EXPECT_CONTINUE_BYTES
+                    && [ErrorKind::BrokenPipe, ErrorKind::ConnectionReset].contains(&error.kind()) =>
             {
                 failure.hint(format!(
                     "the request has {size} bytes, which may be more than a node reads: send less at a time"
@@ -252,14 +253,14 @@ impl Client {
         }
     }
 
-    fn not_an_admin_api(&self, what: &dyn std::fmt::Display) -> Failure {
-        Failure::unreachable(format!("what answers at {} is not a node's admin API ({what})", self.base))
+    fn not_an_admin_api(&self, problem: &dyn std::fmt::Display) -> Failure {
+        Failure::unreachable(format!("the server at {} is not a node's admin API ({problem})", self.base))
             .hint("name the node's --admin address with --admin")
     }
 }
 
 /// The default hub when none is named: the node's only hub, or `demo`.
-pub(crate) fn usual_hub(health: &Health) -> Outcome<String> {
+pub(crate) fn default_hub(health: &Health) -> Outcome<String> {
     match health.hubs.as_slice() {
         [only] => Ok(only.clone()),
         several if several.iter().any(|hub| hub == "demo") => Ok("demo".to_owned()),

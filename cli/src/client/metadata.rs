@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::http::segment;
-use super::{at, if_served, print_json, table};
+use super::{none_if_unknown_route, print_json, resolve_hub, table};
 use crate::api::{ChildRow, MetadataBody};
 use crate::args::MetadataArgs;
 use crate::failure::{Failure, Outcome};
@@ -20,7 +20,7 @@ pub(crate) fn set_metadata(args: &MetadataArgs) -> Outcome {
         body.set.insert(key.to_owned(), value.into());
     }
     let path = format!("/children/{}/metadata", segment(&args.id));
-    let row: ChildRow = if_served(at(&args.at)?.post(&path, &body, WAIT))?
+    let row: ChildRow = none_if_unknown_route(resolve_hub(&args.at)?.post(&path, &body, WAIT))?
         .ok_or_else(|| Failure::failed("this node's release cannot change metadata").hint("upgrade all nodes first"))?;
     if args.at.client.json {
         return print_json(&row);

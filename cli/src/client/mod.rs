@@ -35,7 +35,7 @@ use serde_json::{Value, json};
 use crate::api::{ChildRow, Counts, FailureRow, HubRow, MemberRow, RegistryRows, StopResultRow};
 use crate::args::{CallArgs, ClientArgs, GetArgs, HubArgs, LsArgs, StopArgs};
 use crate::failure::{Failure, Outcome};
-use crate::output::{complain, is_json, line};
+use crate::output::{is_json, line, print_error};
 use crate::{exact, input};
 pub(crate) use doctor::doctor;
 pub(crate) use durable::durable;
@@ -54,7 +54,7 @@ pub(crate) use top::top;
 pub(crate) use transfer::{export, import};
 
 /// A hub, accessed through one node's admin API.
-pub(crate) struct At {
+pub(crate) struct HubClient {
     client: Client,
     /// The hub's name.
     name: String,
@@ -63,13 +63,13 @@ pub(crate) struct At {
 }
 
 /// Resolves the node and hub that a command's arguments select.
-fn at(args: &HubArgs) -> Outcome<At> {
+fn resolve_hub(args: &HubArgs) -> Outcome<HubClient> {
     let client = Client::from_args(&args.client)?;
     let name = client.hub(args.hub.as_deref())?;
-    Ok(At::new(client, name))
+    Ok(HubClient::new(client, name))
 }
 
-impl At {
+impl HubClient {
     fn new(client: Client, name: String) -> Self {
         let path = format!("/v1/hubs/{}", segment(&name));
         Self { client, name, path }
@@ -95,11 +95,11 @@ impl At {
 
     /// The numbers of children and of shards, if the hub has shards and the node counts them apart.
     fn shard_counts(&self) -> Outcome<Option<Counts>> {
-        Ok(if_served::<Counts>(self.get("/counts"))?.filter(|counts| counts.shards.nodes.is_some()))
+        Ok(none_if_unknown_route::<Counts>(self.get("/counts"))?.filter(|counts| counts.shards.nodes.is_some()))
     }
 
     /// Prints a note that the node's data may be out of date.
-    fn say_stale(&self) {
+    fn print_stale_note(&self) {
         line(format_args!("stale: hub {} is locked on this node, and what it knows may be out of date", self.name));
     }
 }
@@ -121,7 +121,7 @@ pub(crate) fn members(args: &ClientArgs) -> Outcome {
 
 /// Runs `process-hub ls`: lists the hub's children that match the filters.
 pub(crate) fn ls(args: &LsArgs) -> Outcome {
-    let hub = at(&args.at)?;
+    let hub = resolve_hub(&args.at)?;
     let mut rows: RegistryRows = hub.get("/registry")?;
     let durable = BTreeSet::from_iter(
         rows.values().filter(|row| row.is_shard).flat_map(|row| &row.spec).map(|it| it.kind.clone()),
@@ -155,9 +155,9 @@ pub(crate) fn ls(args: &LsArgs) -> Outcome {
         line(format_args!("{kind} is durable: `process-hub durable list {kind}` lists its children"));
     }
     // Each row has a `stale` flag for data that may be out of date. An empty registry has no rows, so in that case ask
-    // whether the hub is locked (lacks its quorum).
+    // whether the hub is locked.
     if stale || (total == 0 && hub.is_locked()?) {
-        hub.say_stale();
+        hub.print_stale_note();
     }
     Ok(())
 }
@@ -168,7 +168,7 @@ fn has_tag(row: &ChildRow, tag: &str) -> bool {
 
 /// Runs `process-hub get`: shows one child.
 pub(crate) fn get(args: &GetArgs) -> Outcome {
-    let hub = at(&args.at)?;
+    let hub = resolve_hub(&args.at)?;
     let row: ChildRow = hub.get(&format!("/children/{}", segment(&args.id)))?;
     if args.at.client.json {
         return print_json(&row);
@@ -179,7 +179,7 @@ pub(crate) fn get(args: &GetArgs) -> Outcome {
             let shard = if row.is_shard { " (a shard, which hosts durable children of this kind)" } else { "" };
             line(format_args!("kind      {}{shard}", spec.kind));
             line(format_args!("args      {}", spec.args));
-            line(format_args!("restart   {}", table::word(&spec.restart)));
+            line(format_args!("restart   {}", table::variant_name(&spec.restart)));
             if !spec.requires.is_empty() {
                 line(format_args!("requires  {}", spec.requires.join(" ")));
             }
@@ -195,19 +195,19 @@ pub(crate) fn get(args: &GetArgs) -> Outcome {
             "runs on   {} as {} ({}, token {})",
             place.node,
             place.pid,
-            table::word(&place.role),
+            table::variant_name(&place.role),
             place.token
         ));
     }
     if row.stale {
-        hub.say_stale();
+        hub.print_stale_note();
     }
     Ok(())
 }
 
 /// Runs `process-hub stop`: stops the children with the given ids or tag.
 pub(crate) fn stop(args: &StopArgs) -> Outcome {
-    let hub = at(&args.at)?;
+    let hub = resolve_hub(&args.at)?;
     let ids = match &args.tag {
         Some(tag) => with_tag(&hub, tag)?,
         None => args.ids.clone(),
@@ -222,23 +222,26 @@ pub(crate) fn stop(args: &StopArgs) -> Outcome {
         print_json(&answer)?;
     }
     if let (Some(tag), []) = (&args.tag, ids.as_slice()) {
-        say(args.at.client.json, &format!("no child of hub {} has the tag {tag}: there is nothing to stop", hub.name));
+        print_unless_json(
+            args.at.client.json,
+            &format!("no child of hub {} has the tag {tag}: there is nothing to stop", hub.name),
+        );
         return Ok(());
     }
     if args.wait.no_wait {
-        say(args.at.client.json, &format!("{} children are no longer declared; they end", ids.len()));
+        print_unless_json(args.at.client.json, &format!("{} children are no longer declared; they end", ids.len()));
         return Ok(());
     }
     let result: StopResultRow = from_json(answer)?;
     for child in &result.stopped {
         let nodes = if child.nodes.is_empty() { "nowhere".to_owned() } else { child.nodes.join(", ") };
-        say(args.at.client.json, &format!("{} stopped (it ran on {nodes})", child.id));
+        print_unless_json(args.at.client.json, &format!("{} stopped (it ran on {nodes})", child.id));
     }
-    verdict(result.status, &result.errors, "stop")
+    batch_outcome(result.status, &result.errors, "stop")
 }
 
 /// The ids of the children that have this tag and are still declared (no stop has been requested for them).
-fn with_tag(hub: &At, tag: &str) -> Outcome<Vec<String>> {
+fn with_tag(hub: &HubClient, tag: &str) -> Outcome<Vec<String>> {
     let rows: RegistryRows = hub.get("/registry")?;
     let tagged = rows.into_iter().filter(|(_, row)| row.spec.is_some() && has_tag(row, tag));
     Ok(tagged.map(|(id, _)| id).collect())
@@ -246,8 +249,8 @@ fn with_tag(hub: &At, tag: &str) -> Outcome<Vec<String>> {
 
 /// Runs `process-hub call`: sends a message to a child and prints the reply.
 pub(crate) fn call(args: &CallArgs) -> Outcome {
-    let message = given_message(&args.message)?;
-    let hub = at(&args.at)?;
+    let message = read_message(&args.message)?;
+    let hub = resolve_hub(&args.at)?;
     let path = format!("/children/{}/call?timeout_ms={}", segment(&args.id), args.timeout);
     let answer: Value = hub.post(&path, &message, Duration::from_millis(args.timeout))?;
     line(answer);
@@ -255,44 +258,45 @@ pub(crate) fn call(args: &CallArgs) -> Outcome {
 }
 
 /// The message of a call. `-` stands for standard input, since the system limits the size of an argument.
-fn given_message(argument: &str) -> Outcome<Value> {
+fn read_message(argument: &str) -> Outcome<Value> {
     if argument != "-" {
-        return given_json("the message", argument);
+        return parse_json_argument("the message", argument);
     }
     let text = input::read(argument.as_ref())
         .map_err(|problem| Failure::usage(format!("cannot read standard input: {problem}")))?;
-    given_json("standard input", &text).map_err(|failure| failure.hint("pipe in one JSON value, such as {\"add\":3}"))
+    parse_json_argument("standard input", &text)
+        .map_err(|failure| failure.hint("pipe in one JSON value, such as {\"add\":3}"))
 }
 
-fn given_json(what: &str, text: &str) -> Outcome<Value> {
+fn parse_json_argument(description: &str, text: &str) -> Outcome<Value> {
     let value = serde_json::from_str(text).map_err(|error| {
-        Failure::usage(format!("{what} is not JSON: {}", input::json_problem(text, &error)))
+        Failure::usage(format!("{description} is not JSON: {}", input::json_problem(text, &error)))
             .hint("quote it for the shell, such as '{\"add\":3}'")
     })?;
     match exact::beyond_64_bits(text) {
         None => Ok(value),
         Some(number) => {
-            Err(Failure::usage(format!("{what}: {}", exact::problem(number))).hint("send it as text: '\"...\"'"))
+            Err(Failure::usage(format!("{description}: {}", exact::problem(number))).hint("send it as text: '\"...\"'"))
         }
     }
 }
 
-fn verdict(status: Status, errors: &[FailureRow], what: &str) -> Outcome {
+fn batch_outcome(status: Status, errors: &[FailureRow], verb: &str) -> Outcome {
     // With `--json`, the errors were already printed as part of the answer.
     for error in errors.iter().filter(|_| !is_json()) {
         let place = error.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
-        complain(format_args!("{}{place}: {}", error.id, error.reason));
+        print_error(format_args!("{}{place}: {}", error.id, error.reason));
     }
     match status {
         Status::Ok => Ok(()),
         Status::Error => {
             let children = if errors.len() == 1 { "child" } else { "children" };
-            Err(Failure::failed(format!("{} {children} did not {what}", errors.len())))
+            Err(Failure::failed(format!("{} {children} did not {verb}", errors.len())))
         }
     }
 }
 
-fn say(json: bool, text: &str) {
+fn print_unless_json(json: bool, text: &str) {
     if !json {
         line(text);
     }
@@ -312,7 +316,7 @@ fn from_json<T: DeserializeOwned>(value: Value) -> Outcome<T> {
 }
 
 /// Turns an `unknown_route` error into `None`, because a node of an older release may lack the requested route.
-fn if_served<T>(answer: Outcome<T>) -> Outcome<Option<T>> {
+fn none_if_unknown_route<T>(answer: Outcome<T>) -> Outcome<Option<T>> {
     match answer {
         Err(failure) if failure.code() == "unknown_route" => Ok(None),
         answer => answer.map(Some),

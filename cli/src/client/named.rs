@@ -3,8 +3,8 @@
 
 use std::io::{self, BufRead, IsTerminal};
 
-use super::At;
-use super::http::{Client, usual_hub};
+use super::HubClient;
+use super::http::{Client, default_hub};
 use crate::api::MemberRow;
 use crate::api::checkup::Reports;
 use crate::args::HubArgs;
@@ -15,24 +15,24 @@ use crate::output::{prompt, warn};
 /// messages.
 ///
 /// Without a name, an interactive user is prompted for one. A script gets a warning and uses the answering node.
-pub(super) fn at_node(args: &HubArgs, named: Option<&str>, act: &str) -> Outcome<At> {
+pub(super) fn resolve_hub_on_node(args: &HubArgs, named: Option<&str>, act: &str) -> Outcome<HubClient> {
     let client = Client::from_args(&args.client)?;
     let health = client.health()?;
     let asked = &health.node;
     match named {
         Some(name) if name == asked => {}
-        Some(name) => return Err(another(&client, asked, name, act)),
+        Some(name) => return Err(wrong_node_error(&client, asked, name, act)),
         None if io::stdin().is_terminal() => confirm(&client, asked, act)?,
         None => warn(format_args!(
             "{act} without the name of a node is deprecated; {asked} is taken, which answers at {}",
             client.base()
         )),
     }
-    let hub = args.hub.clone().map_or_else(|| usual_hub(&health), Ok)?;
-    Ok(At::new(client, hub))
+    let hub = args.hub.clone().map_or_else(|| default_hub(&health), Ok)?;
+    Ok(HubClient::new(client, hub))
 }
 
-fn another(client: &Client, asked: &str, name: &str, act: &str) -> Failure {
+fn wrong_node_error(client: &Client, asked: &str, name: &str, act: &str) -> Failure {
     let members = members(client);
     if !members.is_empty() && !members.iter().any(|member| member == name) {
         return Failure::usage(format!("{asked} knows no node `{name}`"))
@@ -69,7 +69,7 @@ fn request(act: &str) -> &'static str {
 
 fn confirm(client: &Client, asked: &str, act: &str) -> Outcome {
     prompt(format_args!("{act} which node? {asked} answers at {}. Type its name to go on: ", client.base()));
-    if is_typed(asked) {
+    if user_confirms(asked) {
         return Ok(());
     }
     Err(Failure::usage(format!("{act} needs the name of a node: nothing was done")).hint(format!(
@@ -85,14 +85,14 @@ pub(super) fn confirm_risk(risk: &str) -> Outcome {
         return Ok(());
     }
     prompt(format_args!("Type yes to go on: "));
-    if is_typed("yes") {
+    if user_confirms("yes") {
         Ok(())
     } else {
         Err(Failure::usage("nothing was done").hint("correct the command, or type yes"))
     }
 }
 
-fn is_typed(word: &str) -> bool {
+fn user_confirms(word: &str) -> bool {
     let mut typed = String::new();
     io::stdin().lock().read_line(&mut typed).is_ok() && typed.trim() == word
 }

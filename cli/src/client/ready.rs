@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::http::Client;
-use super::{print_json, say};
+use super::{print_json, print_unless_json};
 use crate::args::ReadyArgs;
 use crate::failure::{Exit, Outcome};
 
 /// The polling interval of `--wait`.
-const EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Checks whether a node is ready. With `--wait`, retries until the timeout, even if the node is not reachable yet.
 pub(crate) fn ready(args: &ReadyArgs) -> Outcome {
@@ -21,13 +21,13 @@ pub(crate) fn ready(args: &ReadyArgs) -> Outcome {
         match client.get::<Value>("/v1/ready") {
             Ok(answer) if args.client.json => return print_json(&answer),
             Ok(_) => {
-                say(false, "ready");
+                print_unless_json(false, "ready");
                 return Ok(());
             }
             Err(failure) if !args.wait || failure.exit == Exit::Usage || Instant::now() >= until => {
                 return Err(failure);
             }
-            Err(_) => thread::sleep(EVERY),
+            Err(_) => thread::sleep(POLL_INTERVAL),
         }
     }
 }

@@ -5,7 +5,7 @@
 use process_hub_durable::Selector;
 
 use super::http::segment;
-use super::{At, at};
+use super::{HubClient, resolve_hub};
 use crate::api::durable::{KindsRow, StoredRow};
 use crate::api::inbox::InboxRow;
 use crate::args::{DurableCommand, DurableInbox, HubArgs, MessageChoice};
@@ -13,37 +13,37 @@ use crate::failure::{Failure, Outcome};
 use crate::output::warn;
 
 /// Fails if a slip explains why a selector has matched no child.
-pub(super) fn refuse_slip(selector: Selector<'_>) -> Outcome {
+pub(super) fn reject_likely_typo(selector: Selector<'_>) -> Outcome {
     let Some(slip) = selector.slip() else { return Ok(()) };
     let (problem, remedy) = slip.rsplit_once(": ").unwrap_or((&slip, ""));
     Err(Failure::failed(format!("no child matches, and {problem}")).hint(remedy))
 }
 
 /// A listing may be empty for a correct prefix, such as `$sys:`, so a likely slip is only a warning.
-pub(super) fn warn_of_slip(selector: Selector<'_>) {
+pub(super) fn warn_of_likely_typo(selector: Selector<'_>) {
     if let Some(slip) = selector.slip() {
         warn(format_args!("no child matches, and {slip}"));
     }
 }
 
 /// Leaves other failures to the command's own request.
-fn lacks_record(hub: &At, kind: &str, id: &str) -> bool {
+fn lacks_record(hub: &HubClient, kind: &str, id: &str) -> bool {
     let row = hub.get::<StoredRow>(&format!("/durable/{}/{}", segment(kind), segment(id)));
     row.is_err_and(|failure| failure.code() == "no_record")
 }
 
 pub(super) fn report_absent(kind: &str, id: &str) -> Outcome {
-    refuse_slip(Selector::Id(id))?;
+    reject_likely_typo(Selector::Id(id))?;
     warn(format_args!("{kind} `{id}` has no record: check the id"));
     Ok(())
 }
 
 fn check_id(args: &HubArgs, kind: &str, id: &str) -> Outcome {
-    if lacks_record(&at(args)?, kind, id) { report_absent(kind, id) } else { Ok(()) }
+    if lacks_record(&resolve_hub(args)?, kind, id) { report_absent(kind, id) } else { Ok(()) }
 }
 
 fn check_kind(args: &HubArgs, kind: &str) -> Outcome {
-    let hub = at(args)?;
+    let hub = resolve_hub(args)?;
     if let Ok(KindsRow { kinds }) = hub.get("/archive")
         && !kinds.iter().any(|known| known == kind)
         && !hub.get::<InboxRow>("/inbox").is_ok_and(|inbox| inbox.kinds.iter().any(|it| it.kind == kind))
@@ -70,7 +70,7 @@ pub(super) fn check(command: &DurableCommand) -> Outcome {
     };
     // These commands also serve a new child, which may have any id.
     if let Some(slip) = Selector::Id(&child.id).slip()
-        && lacks_record(&at(&child.at)?, &child.kind, &child.id)
+        && lacks_record(&resolve_hub(&child.at)?, &child.kind, &child.id)
     {
         warn(format_args!("this is a new child, and {slip}"));
     }

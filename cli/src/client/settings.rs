@@ -7,17 +7,17 @@ use std::time::{Duration, Instant};
 use process_hub_core::config::Migration;
 
 use super::named::confirm_risk;
-use super::{At, at, print_json, table};
+use super::{HubClient, print_json, resolve_hub, table};
 use crate::api::steering::{SettingBody, SettingsRow, UnsetBody};
 use crate::args::SettingsArgs;
 use crate::failure::{Failure, Outcome};
 use crate::output::{line, warn};
 
 /// The interval for polling whether all members have applied a change.
-const EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) fn settings(args: &SettingsArgs) -> Outcome {
-    let (hub, timeout) = (at(&args.at)?, Duration::from_millis(args.timeout));
+    let (hub, timeout) = (resolve_hub(&args.at)?, Duration::from_millis(args.timeout));
     let unset = args.unset.as_deref().map(str::trim);
     let settings = match (&args.set, unset) {
         (Some(change), _) => wait(&hub, set(&hub, change)?, timeout, |settings| settings.behind.is_empty())?,
@@ -54,7 +54,7 @@ pub(crate) fn settings(args: &SettingsArgs) -> Outcome {
     Ok(())
 }
 
-fn set(hub: &At, change: &str) -> Outcome<SettingsRow> {
+fn set(hub: &HubClient, change: &str) -> Outcome<SettingsRow> {
     let Some((name, value)) = change.split_once('=') else {
         return Err(Failure::usage(format!("--set `{change}` has no value")).hint("write it as migration=hot:handover"));
     };
@@ -70,14 +70,14 @@ fn set(hub: &At, change: &str) -> Outcome<SettingsRow> {
 
 /// Polls the settings until a change is complete or the timeout expires.
 fn wait(
-    hub: &At,
+    hub: &HubClient,
     mut settings: SettingsRow,
     timeout: Duration,
     is_complete: impl Fn(&SettingsRow) -> bool,
 ) -> Outcome<SettingsRow> {
     let began = Instant::now();
     while !is_complete(&settings) && began.elapsed() < timeout {
-        thread::sleep(EVERY);
+        thread::sleep(POLL_INTERVAL);
         settings = hub.get("/settings")?;
     }
     Ok(settings)

@@ -8,8 +8,11 @@ use process_hub_core::request::{OnFailure, Status};
 use process_hub_core::spec::Restart;
 use serde_json::{Map, Value};
 
-use super::explain::why_late;
-use super::{At, at, from_json, given_json, print_json, say, table, to_json, verdict};
+use super::explain::explain_timeouts;
+use super::{
+    HubClient, batch_outcome, from_json, parse_json_argument, print_json, print_unless_json, resolve_hub, table,
+    to_json,
+};
 use crate::api::{LARGEST_BODY, LARGEST_PARSED, Mapping, NewChild, StartBody, StartResultRow};
 use crate::args::StartArgs;
 use crate::failure::{Failure, Outcome};
@@ -18,7 +21,7 @@ use crate::size;
 
 /// How many bytes the children of one start request may take: first as JSON text, then in memory once parsed. Both
 /// limits leave room for the request's other fields.
-pub(super) const ROOM: [usize; 2] = [LARGEST_BODY - (1 << 10), LARGEST_PARSED - (4 << 10)];
+pub(super) const MAX_BATCH_BYTES: [usize; 2] = [LARGEST_BODY - (1 << 10), LARGEST_PARSED - (4 << 10)];
 
 /// Runs `process-hub start`: starts the child given by the flags, or all children of a manifest.
 pub(crate) fn start(args: &StartArgs) -> Outcome {
@@ -27,14 +30,14 @@ pub(crate) fn start(args: &StartArgs) -> Outcome {
         (None, Some(id), Some(kind)) => one_child(args, id, kind)?,
         _ => return Err(Failure::usage("nothing to start").hint("start ID --kind KIND, or start --file children.toml")),
     };
-    let hub = at(&args.at)?;
+    let hub = resolve_hub(&args.at)?;
     let count = manifest.children.len();
     let answer = start_all(args, &hub, &manifest)?;
     if args.at.client.json {
         print_json(&answer)?;
     }
     if args.wait.no_wait {
-        say(args.at.client.json, &format!("{count} children are declared; they start"));
+        print_unless_json(args.at.client.json, &format!("{count} children are declared; they start"));
         return Ok(());
     }
     let result: StartResultRow = from_json(answer)?;
@@ -47,15 +50,15 @@ pub(crate) fn start(args: &StartArgs) -> Outcome {
         }
         table::print(&table);
     }
-    let what = if result.rollback { "started and stopped again: the batch was rolled back" } else { "started" };
-    say(args.at.client.json, &format!("{} {what}", result.started.len()));
-    verdict(result.status, &result.errors, "start")
-        .map_err(|failure| failure.hint(why_late(&hub, &manifest.children, &result.errors)))
+    let outcome_text = if result.rollback { "started and stopped again: the batch was rolled back" } else { "started" };
+    print_unless_json(args.at.client.json, &format!("{} {outcome_text}", result.started.len()));
+    batch_outcome(result.status, &result.errors, "start")
+        .map_err(|failure| failure.hint(explain_timeouts(&hub, &manifest.children, &result.errors)))
 }
 
 /// Starts all children, in several requests if necessary, and merges the answers.
-fn start_all(args: &StartArgs, hub: &At, manifest: &Manifest) -> Outcome<Value> {
-    let batches = batches(&manifest.children, manifest.mapping.as_ref(), ROOM)?;
+fn start_all(args: &StartArgs, hub: &HubClient, manifest: &Manifest) -> Outcome<Value> {
+    let batches = batches(&manifest.children, manifest.mapping.as_ref(), MAX_BATCH_BYTES)?;
     if args.rollback && batches.len() > 1 {
         return Err(Failure::usage(format!(
             "these children need {} requests, and --rollback holds for one",
@@ -67,8 +70,12 @@ fn start_all(args: &StartArgs, hub: &At, manifest: &Manifest) -> Outcome<Value> 
     let mut declared = 0;
     for children in &batches {
         let answer = start_batch(args, hub, children, manifest.mapping.as_ref()).map_err(|failure| {
-            let failure = manifest.place(failure);
-            if declared == 0 { failure } else { failure.after(format_args!("the first {declared} were started; then")) }
+            let failure = manifest.locate_failure(failure);
+            if declared == 0 {
+                failure
+            } else {
+                failure.with_context(format_args!("the first {declared} were started; then"))
+            }
         })?;
         declared += children.len();
         if batches.len() == 1 || args.wait.no_wait {
@@ -92,7 +99,7 @@ fn start_all(args: &StartArgs, hub: &At, manifest: &Manifest) -> Outcome<Value> 
     to_json(&whole)
 }
 
-fn start_batch(args: &StartArgs, hub: &At, children: &[NewChild], mapping: Option<&Mapping>) -> Outcome<Value> {
+fn start_batch(args: &StartArgs, hub: &HubClient, children: &[NewChild], mapping: Option<&Mapping>) -> Outcome<Value> {
     let body = StartBody {
         on_failure: if args.rollback { OnFailure::Rollback } else { OnFailure::Continue },
         check_existing: !args.skip_existing_check,
@@ -111,8 +118,8 @@ pub(super) fn mapping_of(children: &[NewChild], mapping: &Mapping) -> Mapping {
     nodes.map(|(id, nodes)| (id.clone(), nodes.clone())).collect()
 }
 
-/// Splits the children into batches that fit the size limits in `room` (see [`ROOM`]). A child that exceeds them by
-/// itself gets a separate batch.
+/// Splits the children into batches that fit the size limits in `room` (see [`MAX_BATCH_BYTES`]). A child that exceeds
+/// them by itself gets a separate batch.
 pub(super) fn batches<'a>(
     children: &'a [NewChild],
     mapping: Option<&Mapping>,
@@ -150,11 +157,11 @@ fn one_child(args: &StartArgs, id: &str, kind: &str) -> Outcome<Manifest> {
             .ok_or_else(|| Failure::usage(format!("--metadata {pair}: not a pair")).hint("--metadata tag=blue"))?;
         metadata.insert(key.to_owned(), Value::from(value));
     }
-    let given = args.args.as_deref().map_or(Ok(Value::Null), |text| given_json("--args", text))?;
+    let given = args.args.as_deref().map_or(Ok(Value::Null), |text| parse_json_argument("--args", text))?;
     let (requires, mapping) = (args.requires.clone(), BTreeMap::from([(id.to_owned(), args.on.clone())]));
     let child =
         NewChild { id: id.to_owned(), kind: kind.to_owned(), args: given, args_hex: None, restart, metadata, requires };
-    Ok(Manifest::of(child, (!args.on.is_empty()).then_some(mapping)))
+    Ok(Manifest::from_child(child, (!args.on.is_empty()).then_some(mapping)))
 }
 
 #[cfg(test)]
@@ -189,8 +196,8 @@ mod tests {
                 let body =
                     StartBody { child_mapping: Some(mapping_of(batch, &mapping)), ..StartBody::of(batch.to_vec()) };
                 let body = serde_json::to_string(&body).unwrap();
-                assert!(body.len().saturating_sub(LARGEST_BODY - ROOM[0]) <= room[0]);
-                assert!(size::in_memory(&body).saturating_sub(LARGEST_PARSED - ROOM[1]) <= room[1]);
+                assert!(body.len().saturating_sub(LARGEST_BODY - MAX_BATCH_BYTES[0]) <= room[0]);
+                assert!(size::in_memory(&body).saturating_sub(LARGEST_PARSED - MAX_BATCH_BYTES[1]) <= room[1]);
             }
         }
     }

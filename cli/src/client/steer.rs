@@ -7,8 +7,8 @@ use process_hub_core::request::Status;
 use serde_json::{Value, json};
 
 use super::http::{Client, segment};
-use super::named::{at_node, confirm_risk};
-use super::{At, at, print_json, say, table, to_json};
+use super::named::{confirm_risk, resolve_hub_on_node};
+use super::{HubClient, print_json, print_unless_json, resolve_hub, table, to_json};
 use crate::api::quorum::{PlanRow, QuorumRow};
 use crate::api::steering::{
     Done, DrainedRow, ForgetBody, LAST_STEP_OF_LEAVE, LabelsBody, MigrateBody, MigratedRow, NodeRow, PlanBody,
@@ -23,7 +23,7 @@ use crate::failure::{Failure, Outcome};
 use crate::output::line;
 
 /// The extra time to wait for an operation that the node completes immediately: none beyond the client's usual timeout.
-const AT_ONCE: Duration = Duration::ZERO;
+const NO_EXTRA_WAIT: Duration = Duration::ZERO;
 
 /// Runs `process-hub hubs`: lists a node's hubs and the nodes in each.
 pub(crate) fn hubs(args: &ClientArgs) -> Outcome {
@@ -45,7 +45,7 @@ pub(crate) fn hubs(args: &ClientArgs) -> Outcome {
     for (hub, steering) in &rows {
         let locked = if hub.locked { "; locked" } else { "" };
         let paused = if steering.paused { "; paused: nothing is moved" } else { "" };
-        let counts = At::new(client.clone(), hub.name.clone()).shard_counts()?;
+        let counts = HubClient::new(client.clone(), hub.name.clone()).shard_counts()?;
         let children = match &counts {
             Some(it) => format!("{} ordinary children, {} shards for durable ones", it.children.total, it.shards.total),
             None => format!("{} children", hub.children),
@@ -56,7 +56,7 @@ pub(crate) fn hubs(args: &ClientArgs) -> Outcome {
             line(format_args!("remedy: {}", lock.hint));
         }
         if let Some(quorum) = &hub.quorum {
-            line(quorum_words(quorum));
+            line(describe_quorum(quorum));
         }
         line(format_args!("at most {} at a time move away from a node", steering.concurrent_moves));
         table::print(&nodes(hub, steering, counts.as_ref()));
@@ -70,7 +70,7 @@ pub(crate) fn hubs(args: &ClientArgs) -> Outcome {
     Ok(())
 }
 
-fn quorum_words(quorum: &QuorumRow) -> String {
+fn describe_quorum(quorum: &QuorumRow) -> String {
     let margin = match quorum.margin {
         ..0 => format!("{} lacking", -quorum.margin),
         spare => format!("{spare} more may fail"),
@@ -92,12 +92,12 @@ fn nodes(hub: &HubRow, steering: &SteeringRow, counts: Option<&Counts>) -> comfy
             Some(counts) => format!("{} + {} shards", here(&counts.children), here(&counts.shards)),
             None => hub.running.get(name).copied().unwrap_or(0).to_string(),
         };
-        rows.add_row([name, &runs, &node.weight.to_string(), given(node), &node.labels.join(" ")]);
+        rows.add_row([name, &runs, &node.weight.to_string(), describe_intake(node), &node.labels.join(" ")]);
     }
     rows
 }
 
-fn given(node: &NodeRow) -> &'static str {
+fn describe_intake(node: &NodeRow) -> &'static str {
     match (node.draining, node.cordoned) {
         (true, _) => "nothing (draining)",
         (false, true) => "nothing new (cordoned)",
@@ -107,7 +107,7 @@ fn given(node: &NodeRow) -> &'static str {
 
 /// Runs `process-hub plan`: shows which children would move if a node joined, left or changed its weight.
 pub(crate) fn plan(args: &PlanArgs) -> Outcome {
-    let (hub_args, body, what) = match &args.change {
+    let (hub_args, body, description) = match &args.change {
         PlanChange::Join { node, weight, label, at } => {
             let body = PlanBody::Join { node: node.clone(), weight: *weight, labels: label.clone() };
             (at, body, format!("{node} joined"))
@@ -118,13 +118,13 @@ pub(crate) fn plan(args: &PlanArgs) -> Outcome {
             (at, body, format!("{node} had weight {weight}"))
         }
     };
-    let hub = at(hub_args)?;
-    let row: PlanRow = hub.post("/plan", &to_json(&body)?, AT_ONCE)?;
+    let hub = resolve_hub(hub_args)?;
+    let row: PlanRow = hub.post("/plan", &to_json(&body)?, NO_EXTRA_WAIT)?;
     if hub_args.client.json {
         return print_json(&row);
     }
     let PlanRow { plan, margin, quorum } = row;
-    let children = placed(&hub);
+    let children = children_noun(&hub);
     let mut ways: BTreeMap<[String; 2], usize> = BTreeMap::new();
     for planned in &plan.moves {
         *ways.entry([&planned.from, &planned.to].map(|nodes| joined(nodes))).or_default() += 1;
@@ -138,19 +138,19 @@ pub(crate) fn plan(args: &PlanArgs) -> Outcome {
     }
     let listed = plan.moves.len() as u64;
     let part = if listed < plan.total { format!("; the table counts the first {listed}") } else { String::new() };
-    line(format_args!("if {what}, {} {children} would belong elsewhere{part}", plan.total));
+    line(format_args!("if {description}, {} {children} would belong elsewhere{part}", plan.total));
     if let Some((margin, quorum)) = margin.zip(quorum) {
-        line(quorum_words(&quorum));
+        line(describe_quorum(&quorum));
         match margin {
-            ..0 => line(format_args!("if {what}, the hub would have no quorum")),
-            spare => line(format_args!("if {what}, {spare} more could fail")),
+            ..0 => line(format_args!("if {description}, the hub would have no quorum")),
+            spare => line(format_args!("if {description}, {spare} more could fail")),
         }
     }
     Ok(())
 }
 
 /// The word for all that a hub places on its nodes.
-fn placed(hub: &At) -> &'static str {
+fn children_noun(hub: &HubClient) -> &'static str {
     if super::durable::kinds(hub).is_ok() { "children and shards" } else { "children" }
 }
 
@@ -163,7 +163,7 @@ fn joined(nodes: &[process_hub_core::id::NodeId]) -> String {
 
 /// Runs `process-hub migrate`: moves a child to the given node.
 pub(crate) fn migrate(args: &MigrateArgs) -> Outcome {
-    let hub = at(&args.at)?;
+    let hub = resolve_hub(&args.at)?;
     let body = to_json(&MigrateBody { to: args.node.clone(), timeout_ms: Some(args.timeout) })?;
     let path = format!("/children/{}/migrate", segment(&args.id));
     let moved: MigratedRow = hub.post(&path, &body, Duration::from_millis(args.timeout))?;
@@ -176,23 +176,23 @@ pub(crate) fn migrate(args: &MigrateArgs) -> Outcome {
 
 /// Runs `process-hub drain`: moves all children off a node, and keeps new ones from being placed on it.
 pub(crate) fn drain(args: &DrainArgs) -> Outcome {
-    let hub = at_node(&args.at, args.node.as_deref(), "drain")?;
+    let hub = resolve_hub_on_node(&args.at, args.node.as_deref(), "drain")?;
     let path = format!("/drain?timeout_ms={}", args.timeout);
     let drained: DrainedRow = hub.post(&path, &json!({}), Duration::from_millis(args.timeout))?;
     if args.at.client.json {
         print_json(&drained)?;
     }
-    say(args.at.client.json, &format!("{} gets no children until it is undrained", drained.node));
+    print_unless_json(args.at.client.json, &format!("{} gets no children until it is undrained", drained.node));
     match drained.status {
         Status::Ok => {
-            say(args.at.client.json, "none runs there any more");
+            print_unless_json(args.at.client.json, "none runs there any more");
             Ok(())
         }
         Status::Error => {
-            let work = placed(&hub).replace(" and shards", ", shards and activities");
+            let work = children_noun(&hub).replace(" and shards", ", shards and activities");
             let text = format!("{} {work} still run on {}", drained.left, drained.node);
             Err(Failure::failed(text)
-                .hint("they move once another node can take them; see process-hub explain for what is in the way"))
+                .hint("they move once another node can take them; see process-hub explain for the obstacle"))
         }
     }
 }
@@ -200,8 +200,8 @@ pub(crate) fn drain(args: &DrainArgs) -> Outcome {
 /// Runs `process-hub leave-hub`: moves all children off a node, and removes the node from the hub.
 pub(crate) fn leave_hub(args: &LeaveHubArgs) -> Outcome {
     let (force, args) = (args.force, &args.drain);
-    let hub = at_node(&args.at, args.node.as_deref(), "leave-hub")?;
-    let children = placed(&hub);
+    let hub = resolve_hub_on_node(&args.at, args.node.as_deref(), "leave-hub")?;
+    let children = children_noun(&hub);
     if !force
         && let Some(row) =
             row_of(&hub)?.filter(|row| row.nodes.len() == 1 && row.other_settings.is_empty() && row.children > 0)
@@ -216,7 +216,7 @@ pub(crate) fn leave_hub(args: &LeaveHubArgs) -> Outcome {
     if args.at.client.json {
         print_json(&gone)?;
     }
-    say(args.at.client.json, &format!("{} has left hub {}", gone.node, hub.name));
+    print_unless_json(args.at.client.json, &format!("{} has left hub {}", gone.node, hub.name));
     match gone.status {
         Status::Ok => Ok(()),
         Status::Error => {
@@ -228,50 +228,54 @@ pub(crate) fn leave_hub(args: &LeaveHubArgs) -> Outcome {
 
 /// Runs `process-hub cordon`: the node keeps its children, but gets no new ones.
 pub(crate) fn cordon(args: &OneNodeArgs) -> Outcome {
-    let hub = at_node(&args.at, args.node.as_deref(), "cordon")?;
-    simple(&args.at, &hub, "cordon", &json!({}), |node| format!("{node} gets no new children until it is uncordoned"))
+    let hub = resolve_hub_on_node(&args.at, args.node.as_deref(), "cordon")?;
+    post_and_print(&args.at, &hub, "cordon", &json!({}), |node| {
+        format!("{node} gets no new children until it is uncordoned")
+    })
 }
 
 /// Runs `process-hub uncordon`: lets a node get new children again.
 pub(crate) fn uncordon(args: &OneNodeArgs) -> Outcome {
-    let hub = at_node(&args.at, args.node.as_deref(), "uncordon")?;
-    simple(&args.at, &hub, "uncordon", &json!({}), |node| format!("{node} gets its share again"))
+    let hub = resolve_hub_on_node(&args.at, args.node.as_deref(), "uncordon")?;
+    post_and_print(&args.at, &hub, "uncordon", &json!({}), |node| format!("{node} gets its share again"))
 }
 
 /// Runs `process-hub undrain`: lets a drained node run children again.
 pub(crate) fn undrain(args: &OneNodeArgs) -> Outcome {
-    let hub = at_node(&args.at, args.node.as_deref(), "undrain")?;
-    simple(&args.at, &hub, "undrain", &json!({}), |node| format!("{node} gets children again"))
+    let hub = resolve_hub_on_node(&args.at, args.node.as_deref(), "undrain")?;
+    post_and_print(&args.at, &hub, "undrain", &json!({}), |node| format!("{node} gets children again"))
 }
 
 /// Runs `process-hub pause`: suspends the rebalancing of the hub's children.
 pub(crate) fn pause(args: &HubArgs) -> Outcome {
-    simple(args, &at(args)?, "pause", &json!({}), |_| "nothing is moved until rebalancing is resumed".to_owned())
+    post_and_print(args, &resolve_hub(args)?, "pause", &json!({}), |_| {
+        "nothing is moved until rebalancing is resumed".to_owned()
+    })
 }
 
 /// Runs `process-hub resume`: resumes rebalancing after a pause.
 pub(crate) fn resume(args: &HubArgs) -> Outcome {
-    simple(args, &at(args)?, "resume", &json!({}), |_| "what belongs elsewhere moves".to_owned())
+    post_and_print(args, &resolve_hub(args)?, "resume", &json!({}), |_| "rebalancing resumes".to_owned())
 }
 
 /// Runs `process-hub set-weight`: sets a node's share of the children.
 pub(crate) fn set_weight(args: &WeightArgs) -> Outcome {
-    let hub = at_node(&args.at, args.node.as_deref(), "set-weight")?;
+    let hub = resolve_hub_on_node(&args.at, args.node.as_deref(), "set-weight")?;
     let body = to_json(&WeightBody { weight: args.weight })?;
-    simple(&args.at, &hub, "weight", &body, |node| format!("{node} has weight {}", args.weight))
+    post_and_print(&args.at, &hub, "weight", &body, |node| format!("{node} has weight {}", args.weight))
 }
 
 /// Runs `process-hub set-labels`: replaces a node's labels, which children can require.
 pub(crate) fn set_labels(args: &LabelsArgs) -> Outcome {
-    let hub = at_node(&args.at, args.node.as_deref(), "set-labels")?;
+    let hub = resolve_hub_on_node(&args.at, args.node.as_deref(), "set-labels")?;
     confirm_lost_labels(&hub, &args.labels)?;
     let body = to_json(&LabelsBody { labels: args.labels.clone() })?;
     let has = if args.labels.is_empty() { "no labels".to_owned() } else { args.labels.join(" ") };
-    simple(&args.at, &hub, "labels", &body, |node| format!("{node} has {has}"))
+    post_and_print(&args.at, &hub, "labels", &body, |node| format!("{node} has {has}"))
 }
 
 /// Asks before the node drops a label that a child requires, if no other node has all labels of that child.
-fn confirm_lost_labels(hub: &At, kept: &[String]) -> Outcome {
+fn confirm_lost_labels(hub: &HubClient, kept: &[String]) -> Outcome {
     let mut others = hub.get::<SteeringRow>("/steering")?.nodes;
     let mut lost = others.remove(&hub.client.health()?.node).map(|row| row.labels).unwrap_or_default();
     // The node offers these labels by itself, and keeps them.
@@ -292,11 +296,14 @@ fn confirm_lost_labels(hub: &At, kept: &[String]) -> Outcome {
 /// Runs `process-hub forget`: removes a node that is gone for good from the hub.
 pub(crate) fn forget(args: &ForgetArgs) -> Outcome {
     let body = to_json(&ForgetBody { node: args.node.clone() })?;
-    let hub = at(&args.at)?;
-    simple(&args.at, &hub, "forget", &body, |_| format!("{} is forgotten", args.node))?;
+    let hub = resolve_hub(&args.at)?;
+    post_and_print(&args.at, &hub, "forget", &body, |_| format!("{} is forgotten", args.node))?;
     let members: Vec<MemberRow> = hub.client.get("/v1/members")?;
     if members.iter().any(|member| member.name == args.node) {
-        say(args.at.client.json, "it stays among the members until the node's other hubs forget it too: use --hub");
+        print_unless_json(
+            args.at.client.json,
+            "it stays among the members until the node's other hubs forget it too: use --hub",
+        );
     }
     Ok(())
 }
@@ -304,7 +311,7 @@ pub(crate) fn forget(args: &ForgetArgs) -> Outcome {
 /// Runs `process-hub reset-cluster-size`: sets the cluster size on which the quorum is based.
 pub(crate) fn reset_cluster_size(args: &ResetArgs) -> Outcome {
     let body = to_json(&SizeBody { size: args.size })?;
-    let hub = at(&args.at)?;
+    let hub = resolve_hub(&args.at)?;
     if !args.force
         && let Some(HubRow { locked: true, quorum, .. }) = row_of(&hub)?
     {
@@ -313,15 +320,15 @@ pub(crate) fn reset_cluster_size(args: &ResetArgs) -> Outcome {
         confirm_risk(&format!("if {absent} still serve out of this node's reach, a reset runs every child twice"))?;
     }
     let path = format!("cluster-size?force={}", args.force);
-    simple(&args.at, &hub, &path, &body, |_| format!("the cluster's size is now {}", args.size))
+    post_and_print(&args.at, &hub, &path, &body, |_| format!("the cluster's size is now {}", args.size))
 }
 
-fn row_of(hub: &At) -> Outcome<Option<HubRow>> {
+fn row_of(hub: &HubClient) -> Outcome<Option<HubRow>> {
     Ok(hub.client.get::<Vec<HubRow>>("/v1/hubs")?.into_iter().find(|row| row.name == hub.name))
 }
 
-fn simple(args: &HubArgs, hub: &At, act: &str, body: &Value, words: impl Fn(&str) -> String) -> Outcome {
-    let done: Done = hub.post(&format!("/{act}"), body, AT_ONCE)?;
+fn post_and_print(args: &HubArgs, hub: &HubClient, act: &str, body: &Value, words: impl Fn(&str) -> String) -> Outcome {
+    let done: Done = hub.post(&format!("/{act}"), body, NO_EXTRA_WAIT)?;
     if args.client.json {
         return print_json(&done);
     }

@@ -35,7 +35,7 @@ pub(crate) fn members(rows: &[MemberRow]) -> Table {
     let mut table = plain(["NAME", "STATE", "BOOT", "PROTOCOL"]);
     for row in rows {
         let protocol = row.protocol.map(|version| version.to_string()).unwrap_or_default();
-        table.add_row([&row.name, &word(&row.state), &row.boot, &protocol]);
+        table.add_row([&row.name, &variant_name(&row.state), &row.boot, &protocol]);
     }
     table
 }
@@ -44,7 +44,7 @@ pub(crate) fn children<'a>(rows: impl IntoIterator<Item = (&'a String, &'a Child
     let mut table = plain(["ID", "KIND", "RESTART", "NODE", "PID", "METADATA"]);
     for (id, row) in rows {
         let (kind, restart) = match &row.spec {
-            Some(spec) => (spec.kind.clone(), word(&spec.restart)),
+            Some(spec) => (spec.kind.clone(), variant_name(&spec.restart)),
             None => ("(stopping)".to_owned(), String::new()),
         };
         let nodes = joined(&row.placements, |place| &place.node);
@@ -64,7 +64,7 @@ pub(crate) fn metadata(entries: &Map<String, Value>) -> String {
 }
 
 /// The JSON name of a unit enum variant, without the quotes.
-pub(crate) fn word(value: &impl serde::Serialize) -> String {
+pub(crate) fn variant_name(value: &impl serde::Serialize) -> String {
     match serde_json::to_value(value) {
         Ok(Value::String(text)) => text,
         other => format!("{other:?}"),

@@ -8,10 +8,10 @@ use process_hub_core::request::Status;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::explain::why_late;
+use super::explain::explain_timeouts;
 use super::http::segment;
-use super::start::{ROOM, batches, mapping_of};
-use super::{At, at, verdict};
+use super::start::{MAX_BATCH_BYTES, batches, mapping_of};
+use super::{HubClient, batch_outcome, resolve_hub};
 use crate::api::steering::{ExplanationRow, RuleRow, SteeringRow};
 use crate::api::{ChildRow, HubRow, Mapping, NewChild, RegistryRows, SpecRow, StartBody, StartResultRow, hex_args};
 use crate::args::{HubArgs, ImportArgs};
@@ -30,7 +30,7 @@ struct Line<'a> {
 
 /// Runs `process-hub export`: prints the spec of each of the hub's children as a JSON line.
 pub(crate) fn export(args: &HubArgs) -> Outcome {
-    let hub = at(args)?;
+    let hub = resolve_hub(args)?;
     let children = declared(&hub)?;
     let mapping = guided_nodes(&hub, &children)?;
     let hubs: Vec<HubRow> = hub.client.get("/v1/hubs")?;
@@ -57,8 +57,8 @@ pub(crate) fn export(args: &HubArgs) -> Outcome {
     Ok(())
 }
 
-/// Fetches the hub's declared children (those that should exist, whether or not they run), sorted by id.
-fn declared(hub: &At) -> Outcome<Vec<NewChild>> {
+/// Fetches the hub's declared children, sorted by id.
+fn declared(hub: &HubClient) -> Outcome<Vec<NewChild>> {
     let child = |row: ChildRow| {
         let SpecRow { id, kind, args, restart, requires } = row.spec?;
         let args_hex = hex_args(&args).map(str::to_owned);
@@ -70,12 +70,14 @@ fn declared(hub: &At) -> Outcome<Vec<NewChild>> {
 
 /// Fetches the nodes assigned to each child, whether or not they are up, if the hub is guided (callers choose each
 /// child's nodes). Empty for any other hub.
-fn guided_nodes(hub: &At, children: &[NewChild]) -> Outcome<Mapping> {
+fn guided_nodes(hub: &HubClient, children: &[NewChild]) -> Outcome<Mapping> {
     let mut is_guided = hub.get::<SteeringRow>("/steering")?.guided;
     let mut mapping = Mapping::new();
     for child in children {
         let why: ExplanationRow = hub.get(&format!("/children/{}/explain", segment(&child.id))).map_err(|failure| {
-            failure.after("nothing was exported").hint("run the export again; a child may have been stopped meanwhile")
+            failure
+                .with_context("nothing was exported")
+                .hint("run the export again; a child may have been stopped meanwhile")
         })?;
         // Older nodes do not report `guided`; a `Mapping` rule is their only sign of a guided hub.
         is_guided |= matches!(why.rule, RuleRow::Mapping { .. });
@@ -93,7 +95,7 @@ fn guided_nodes(hub: &At, children: &[NewChild]) -> Outcome<Mapping> {
 /// Runs `process-hub import`: starts the children of an export that do not exist yet.
 pub(crate) fn import(args: &ImportArgs) -> Outcome {
     let manifest = manifest::read_export(&args.file)?;
-    let hub = at(&args.at)?;
+    let hub = resolve_hub(&args.at)?;
     let existing = declared(&hub)?;
     let mut missing = Vec::new();
     for child in &manifest.children {
@@ -104,7 +106,9 @@ pub(crate) fn import(args: &ImportArgs) -> Outcome {
         }
     }
     let (mut imported, mut errors) = (0, Vec::new());
-    for children in batches(&missing, manifest.mapping.as_ref(), ROOM)?.into_iter().filter(|batch| !batch.is_empty()) {
+    for children in
+        batches(&missing, manifest.mapping.as_ref(), MAX_BATCH_BYTES)?.into_iter().filter(|batch| !batch.is_empty())
+    {
         let body = StartBody {
             check_existing: false,
             child_mapping: manifest.mapping.as_ref().map(|mapping| mapping_of(children, mapping)),
@@ -113,7 +117,9 @@ pub(crate) fn import(args: &ImportArgs) -> Outcome {
         };
         let result: StartResultRow =
             hub.post("/children", &body, Duration::from_millis(args.timeout)).map_err(|failure| {
-                manifest.place(failure).after(format_args!("the import stopped after {imported} children"))
+                manifest
+                    .locate_failure(failure)
+                    .with_context(format_args!("the import stopped after {imported} children"))
             })?;
         imported += result.started.len();
         errors.extend(result.errors);
@@ -126,6 +132,6 @@ pub(crate) fn import(args: &ImportArgs) -> Outcome {
     }
     let hint =
         "children that timed out stay declared and start when they can; fix the others, and import the file again";
-    verdict(if errors.is_empty() { Status::Ok } else { Status::Error }, &errors, "start")
-        .map_err(|failure| failure.hint(format!("{hint}\n{}", why_late(&hub, &missing, &errors)).trim_end()))
+    batch_outcome(if errors.is_empty() { Status::Ok } else { Status::Error }, &errors, "start")
+        .map_err(|failure| failure.hint(format!("{hint}\n{}", explain_timeouts(&hub, &missing, &errors)).trim_end()))
 }

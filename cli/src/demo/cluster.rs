@@ -6,10 +6,10 @@ use std::time::Instant;
 use process_hub_core::request::Status;
 use serde_json::json;
 
-use super::crew::{Crew, Node};
-use super::sight::{Places, agreed, all_see_each_other, balanced, count_on, shares};
-use super::stage::{CHILDREN, all_nodes_leave, all_run, call, gather, start, value};
-use super::story::{Story, span, until};
+use super::crew::{Node, NodeProcesses};
+use super::sight::{Placements, agreed_placements, all_see_each_other, balanced, count_on, shares};
+use super::stage::{CHILDREN, all_nodes_leave, all_run, call, start, start_cluster, value};
+use super::story::{Story, format_duration, until};
 use super::{WAIT_LIMIT, WAIT_MS};
 use crate::api::StopResultRow;
 use crate::client::table;
@@ -19,7 +19,7 @@ use crate::manifest;
 /// The demo's manifest, embedded so that the program needs no file.
 const MANIFEST: &str = include_str!("children.toml");
 
-pub(super) fn tell(crew: &mut Crew) -> Outcome {
+pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
     let mut story = Story::begin("ProcessHub: a cluster of processes on this machine");
     let mut nodes = three_nodes(&mut story, crew)?;
     let before = children_start(&mut story, &nodes)?;
@@ -33,32 +33,32 @@ pub(super) fn tell(crew: &mut Crew) -> Outcome {
     Ok(())
 }
 
-fn three_nodes(story: &mut Story, crew: &mut Crew) -> Outcome<Vec<Node>> {
+fn three_nodes(story: &mut Story, crew: &mut NodeProcesses) -> Outcome<Vec<Node>> {
     story.step("Three nodes start, each a process of its own");
-    gather(story, crew, &["n1", "n2", "n3"], None)
+    start_cluster(story, crew, &["n1", "n2", "n3"], None)
 }
 
-fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<Places> {
+fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<Placements> {
     let children = manifest::parse(MANIFEST).map_err(Failure::failed)?.children;
     let count = children.len();
     story.step(&format!("{count} children of a manifest are started, by a request to n1"));
     let began = Instant::now();
     let result = start(&nodes[0], children)?;
     let answered = began.elapsed();
-    let (places, _) = until("the registries agree", WAIT_LIMIT, || agreed(nodes, count))?;
+    let (places, _) = until("the registries agree", WAIT_LIMIT, || agreed_placements(nodes, count))?;
     let share = |name: &str| format!("{:.0} %", 100.0 * count_on(&places, name) as f64 / count as f64);
     let rows =
         nodes.iter().map(|node| [node.name.clone(), count_on(&places, &node.name).to_string(), share(&node.name)]);
     story.table(&shares(["NODE", "CHILDREN", "SHARE"], rows));
     let all = all_run(&result, count);
-    story.check(all, &format!("all {count} run; the answer took {}", span(answered)))?;
+    story.check(all, &format!("all {count} run; the answer took {}", format_duration(answered)))?;
     let spread = nodes.iter().all(|node| count_on(&places, &node.name) * 6 > count);
     story.check(spread, "each node has its part of them")?;
     story.check(true, "the three registries are equal, and hold each child once")?;
     Ok(places)
 }
 
-fn calls(story: &mut Story, nodes: &[Node], places: &Places) -> Outcome<Watched> {
+fn calls(story: &mut Story, nodes: &[Node], places: &Placements) -> Outcome<ExpectedCounts> {
     story.step("Children are called, each through a node that does not run it");
     let mut rows = table::plain(["CHILD", "RUNS ON", "ASKED OF", "MESSAGE", "ANSWER"]);
     let mut right = true;
@@ -78,24 +78,31 @@ fn calls(story: &mut Story, nodes: &[Node], places: &Places) -> Outcome<Watched>
     story.table(&rows);
     story.check(right, "every answer is right")?;
     let began = Instant::now();
-    let mut watched = Watched::new();
-    for turn in 1..=COUNTED {
-        let id = order(turn);
+    let mut watched = ExpectedCounts::new();
+    for turn in 1..=CHECKED_COUNTERS {
+        let id = order_id(turn);
         call(&nodes[turn % nodes.len()], &id, &json!({"add": 1_000 + turn}))?;
         watched.insert(id.clone(), value(&nodes[(turn + 1) % nodes.len()], &id)?);
     }
-    let took = span(began.elapsed());
-    let sure = (1..=COUNTED).all(|turn| usize::try_from(watched[&order(turn)]) == Ok(1_000 + turn));
-    story
-        .check(sure, &format!("{COUNTED} counters were raised through one node and read through another, in {took}"))?;
+    let took = format_duration(began.elapsed());
+    let sure = (1..=CHECKED_COUNTERS).all(|turn| usize::try_from(watched[&order_id(turn)]) == Ok(1_000 + turn));
+    story.check(
+        sure,
+        &format!("{CHECKED_COUNTERS} counters were raised through one node and read through another, in {took}"),
+    )?;
     Ok(watched)
 }
 
-fn a_node_joins(story: &mut Story, crew: &mut Crew, nodes: &mut Vec<Node>, before: &Places) -> Outcome<Places> {
+fn a_node_joins(
+    story: &mut Story,
+    crew: &mut NodeProcesses,
+    nodes: &mut Vec<Node>,
+    before: &Placements,
+) -> Outcome<Placements> {
     story.step("A fourth node joins");
     let began = Instant::now();
     let old = nodes.clone();
-    let node = crew.start("n4", &[old[0].reached_at.clone()])?;
+    let node = crew.start("n4", &[old[0].advertised_addr.clone()])?;
     nodes.push(node);
     let count = before.len();
     let (after, _) = until("four nodes share the children", WAIT_LIMIT, || {
@@ -104,7 +111,7 @@ fn a_node_joins(story: &mut Story, crew: &mut Crew, nodes: &mut Vec<Node>, befor
         let owned = count_on(&places, "n4");
         if owned * 8 > count { Ok(places) } else { Err(format!("n4 has {owned} children")) }
     })?;
-    let took = span(began.elapsed());
+    let took = format_duration(began.elapsed());
     let moved = |id: &&String| after[*id].0 != before[*id].0;
     let rows = nodes.iter().map(|node| {
         let gave = before.keys().filter(moved).filter(|id| before[*id].0 == node.name).count();
@@ -124,7 +131,12 @@ fn a_node_joins(story: &mut Story, crew: &mut Crew, nodes: &mut Vec<Node>, befor
     Ok(after)
 }
 
-fn a_node_dies(story: &mut Story, crew: &mut Crew, nodes: &mut Vec<Node>, before: &Places) -> Outcome<Places> {
+fn a_node_dies(
+    story: &mut Story,
+    crew: &mut NodeProcesses,
+    nodes: &mut Vec<Node>,
+    before: &Placements,
+) -> Outcome<Placements> {
     story.step("n2 is killed with SIGKILL");
     let began = Instant::now();
     crew.kill("n2")?;
@@ -132,9 +144,9 @@ fn a_node_dies(story: &mut Story, crew: &mut Crew, nodes: &mut Vec<Node>, before
     let count = before.len();
     let (after, _) = until("the survivors take over", WAIT_LIMIT, || {
         all_see_each_other(nodes)?;
-        agreed(nodes, count)
+        agreed_placements(nodes, count)
     })?;
-    let took = span(began.elapsed());
+    let took = format_duration(began.elapsed());
     let orphan = |id: &&String| before[*id].0 == "n2";
     let rows = nodes.iter().map(|node| {
         let got = before.keys().filter(orphan).filter(|id| after[*id].0 == node.name).count();
@@ -151,21 +163,27 @@ fn a_node_dies(story: &mut Story, crew: &mut Crew, nodes: &mut Vec<Node>, before
     Ok(after)
 }
 
-fn everything_stops(story: &mut Story, crew: &mut Crew, nodes: &[Node], places: &Places) -> Outcome {
+fn everything_stops(story: &mut Story, crew: &mut NodeProcesses, nodes: &[Node], places: &Placements) -> Outcome {
     story.step("Everything is stopped");
     let ids: Vec<&String> = places.keys().collect();
     let body = json!({ "ids": ids, "await": true, "timeout_ms": WAIT_MS });
     let result: StopResultRow = nodes[0].client.delete(CHILDREN, &body, WAIT_LIMIT)?;
     let all = result.status == Status::Ok && result.stopped.len() == places.len();
     story.check(all, &format!("all {} children ended, as their nodes confirm", places.len()))?;
-    until("the registries are empty", WAIT_LIMIT, || agreed(nodes, 0))?;
+    until("the registries are empty", WAIT_LIMIT, || agreed_placements(nodes, 0))?;
     story.check(true, "the three registries are empty")?;
     all_nodes_leave(story, crew, nodes)
 }
 
 /// Checks the value of each counter in `watched`. A counter that did not move must have kept its count; a restarted
 /// counter must be at 0.
-fn check_counts(story: &mut Story, nodes: &[Node], watched: &mut Watched, before: &Places, after: &Places) -> Outcome {
+fn check_counts(
+    story: &mut Story,
+    nodes: &[Node],
+    watched: &mut ExpectedCounts,
+    before: &Placements,
+    after: &Placements,
+) -> Outcome {
     let mut stayed = 0;
     let mut wrong = Vec::new();
     for (turn, (id, count)) in watched.iter_mut().enumerate() {
@@ -180,26 +198,27 @@ fn check_counts(story: &mut Story, nodes: &[Node], watched: &mut Watched, before
         }
     }
     for line in &wrong {
-        story.say(line);
+        story.print(line);
     }
-    let anew = watched.len() - stayed;
-    let text = format!("of {} counters, {stayed} stayed and kept their counts, {anew} restarted", watched.len());
+    let restarted = watched.len() - stayed;
+    let text = format!("of {} counters, {stayed} stayed and kept their counts, {restarted} restarted", watched.len());
     story.check(wrong.is_empty(), &text)
 }
 
 /// The expected values of the counters that the demo adds to and checks later, by child id.
-type Watched = BTreeMap<String, i64>;
+type ExpectedCounts = BTreeMap<String, i64>;
 
 /// How many of the counters the demo adds to, so that it can check their values later ("watched" counters).
-const COUNTED: usize = 60;
+const CHECKED_COUNTERS: usize = 60;
 
-fn order(turn: usize) -> String {
+fn order_id(turn: usize) -> String {
     format!("order-{turn}")
 }
 
-/// Picks two counters from each node, skipping the first `COUNTED` counters, whose values the demo checks later.
-fn samples(places: &Places, nodes: &[Node]) -> Vec<String> {
-    let fresh = |id: &&String| id.starts_with("order-") && id[6..].parse().is_ok_and(|n: usize| n > COUNTED);
+/// Picks two counters from each node, skipping the first `CHECKED_COUNTERS` counters, whose values the demo checks
+/// later.
+fn samples(places: &Placements, nodes: &[Node]) -> Vec<String> {
+    let fresh = |id: &&String| id.starts_with("order-") && id[6..].parse().is_ok_and(|n: usize| n > CHECKED_COUNTERS);
     let of = |node: &Node| {
         let here = places.iter().filter(|(_, (at, _))| *at == node.name).map(|(id, _)| id);
         here.filter(fresh).take(2).cloned().collect::<Vec<_>>()

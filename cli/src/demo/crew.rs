@@ -21,10 +21,10 @@ type Running = Arc<Mutex<BTreeMap<String, Child>>>;
 type Log = Arc<Mutex<VecDeque<String>>>;
 
 /// All running node processes. Dropping it kills them.
-pub(crate) struct Crew {
+pub(crate) struct NodeProcesses {
     running: Running,
     /// Extra command-line flags for every node.
-    told: Vec<String>,
+    node_flags: Vec<String>,
     logs: BTreeMap<String, Log>,
     verbose: bool,
     interrupted: Arc<AtomicBool>,
@@ -37,21 +37,21 @@ pub(crate) struct Node {
     pub(crate) os_pid: u32,
     pub(crate) listen: String,
     /// The address at which the other nodes reach this node.
-    pub(crate) reached_at: String,
+    pub(crate) advertised_addr: String,
     pub(crate) admin: String,
     pub(crate) client: Client,
 }
 
-impl Crew {
+impl NodeProcesses {
     /// Creates an empty crew. From now on, ctrl-c and SIGTERM kill all its nodes before this process exits.
-    pub(crate) fn new(verbose: bool) -> Outcome<Crew> {
+    pub(crate) fn new(verbose: bool) -> Outcome<NodeProcesses> {
         let running = Running::default();
         let interrupted = Arc::new(AtomicBool::new(false));
-        let (theirs, told) = (running.clone(), interrupted.clone());
+        let (theirs, interrupt_flag) = (running.clone(), interrupted.clone());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().map_err(Failure::failed)?;
         thread::spawn(move || {
             let why = runtime.block_on(async { process_hub_admin::Signals::new().next().await });
-            told.store(true, Ordering::SeqCst);
+            interrupt_flag.store(true, Ordering::SeqCst);
             kill_all(&theirs);
             // Exit with 128 plus the signal number, following the shell convention.
             let number = match why {
@@ -61,12 +61,12 @@ impl Crew {
             };
             std::process::exit(128 + number);
         });
-        Ok(Crew { running, told: Vec::new(), logs: BTreeMap::new(), verbose, interrupted })
+        Ok(NodeProcesses { running, node_flags: Vec::new(), logs: BTreeMap::new(), verbose, interrupted })
     }
 
     /// Sets extra flags for all nodes started from now on.
     pub(crate) fn set_node_flags(&mut self, flags: &[&str]) {
-        self.told = flags.iter().map(ToString::to_string).collect();
+        self.node_flags = flags.iter().map(ToString::to_string).collect();
     }
 
     /// Starts the current executable as the node `name`, and waits until it reports that it is ready.
@@ -74,9 +74,9 @@ impl Crew {
         self.launch(name, join, None)
     }
 
-    /// Like [`Crew::start`], but puts the node behind a proxy of `network`, so that its links can be cut.
-    pub(crate) fn start_behind(&mut self, network: &Network, name: &str, join: &[String]) -> Outcome<Node> {
-        let door = network.door(name).map_err(Failure::failed)?;
+    /// Like [`NodeProcesses::start`], but puts the node behind a proxy of `network`, so that its links can be cut.
+    pub(crate) fn start_behind_proxy(&mut self, network: &Network, name: &str, join: &[String]) -> Outcome<Node> {
+        let door = network.bind_proxy(name).map_err(Failure::failed)?;
         let node = self.launch(name, join, Some(&door.addr))?;
         network.open(door, &node.listen);
         Ok(node)
@@ -87,7 +87,7 @@ impl Crew {
         let mut command = Command::new(program);
         command.args(["node", "--name", name, "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--hub", "demo"]);
         command.args(["--cluster", "process-hub-demo", "--leave-timeout", "60", "--until-stdin-closes"]);
-        command.args(&self.told).env_remove(crate::store::VARIABLE);
+        command.args(&self.node_flags).env_remove(crate::store::VARIABLE);
         for addr in join {
             command.args(["--join", addr]);
         }
@@ -108,7 +108,7 @@ impl Crew {
         let [listen, admin] = ["listen", "admin"].map(|key| field(&ready, key));
         let client = Client::new(&admin, None)?;
         let reached_at = advertise.unwrap_or(&listen).to_owned();
-        Ok(Node { name: name.to_owned(), os_pid, listen, reached_at, admin, client })
+        Ok(Node { name: name.to_owned(), os_pid, listen, advertised_addr: reached_at, admin, client })
     }
 
     /// Blocks forever if a signal is terminating the process, so that failures caused by the killed nodes go
@@ -138,7 +138,7 @@ impl Crew {
     }
 
     /// Makes all nodes leave by closing their standard input, and waits for them to exit.
-    pub(crate) fn dismiss(&mut self) -> Outcome<Vec<(String, ExitStatus)>> {
+    pub(crate) fn leave_all(&mut self) -> Outcome<Vec<(String, ExitStatus)>> {
         for child in locked(&self.running).values_mut() {
             drop(child.stdin.take());
         }
@@ -176,7 +176,7 @@ impl Crew {
     }
 }
 
-impl Drop for Crew {
+impl Drop for NodeProcesses {
     fn drop(&mut self) {
         kill_all(&self.running);
     }
@@ -198,7 +198,7 @@ fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 fn keep_log(stderr: impl Read, log: &Log, echo: Option<&str>) {
     for line in BufReader::new(stderr).lines().map_while(Result::ok) {
         if let Some(name) = echo {
-            crate::output::complain(format_args!("  {name} | {line}"));
+            crate::output::print_error(format_args!("  {name} | {line}"));
         }
         let mut log = locked(log);
         if log.len() == LOG_TAIL_LINES {
@@ -210,14 +210,14 @@ fn keep_log(stderr: impl Read, log: &Log, echo: Option<&str>) {
 
 /// Waits for the node's `ready` line. Returns `None` if the node exits or times out first.
 fn ready_line(stdout: impl Read + Send + 'static) -> Option<String> {
-    let (tell, told) = mpsc::channel();
+    let (sender, receiver) = mpsc::channel();
     thread::spawn(move || {
         for line in BufReader::new(stdout).lines().map_while(Result::ok) {
             // The receiver takes only the first line. Keep reading so that the node never writes to a closed pipe.
-            let _ = tell.send(line);
+            let _ = sender.send(line);
         }
     });
-    told.recv_timeout(WAIT_LIMIT).ok().filter(|line| line.starts_with("ready "))
+    receiver.recv_timeout(WAIT_LIMIT).ok().filter(|line| line.starts_with("ready "))
 }
 
 /// The value of `key=value` in a line of such pairs.

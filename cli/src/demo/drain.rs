@@ -7,22 +7,22 @@ use process_hub_core::steering::Plan;
 use serde_json::{Value, json};
 
 use super::WAIT_LIMIT;
-use super::crew::{Crew, Node};
-use super::sight::{Places, agreed, all_see_each_other, count_on, explain, shares};
-use super::stage::{CHILDREN, all_nodes_leave, all_run, gather, start_counters, value};
-use super::story::{Story, span, until};
+use super::crew::{Node, NodeProcesses};
+use super::sight::{Placements, agreed_placements, all_see_each_other, count_on, explain, shares};
+use super::stage::{CHILDREN, all_nodes_leave, all_run, start_cluster, start_counters, value};
+use super::story::{Story, format_duration, until};
 use crate::api::steering::{Done, DrainedRow, MigratedRow, ObstacleRow, RuleRow, SteeringRow};
 use crate::failure::Outcome;
 
 const COUNT: usize = 90;
 const HUB: &str = "/v1/hubs/demo";
 
-pub(super) fn tell(crew: &mut Crew) -> Outcome {
+pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
     let mut story = Story::begin("ProcessHub: a node is emptied for maintenance, and filled again");
     story.step("Three nodes start, and 90 counters");
-    let nodes = gather(&mut story, crew, &["n1", "n2", "n3"], None)?;
+    let nodes = start_cluster(&mut story, crew, &["n1", "n2", "n3"], None)?;
     let started = start_counters(&nodes[0], "order", COUNT)?;
-    let (before, _) = until("the registries agree", WAIT_LIMIT, || agreed(&nodes, COUNT))?;
+    let (before, _) = until("the registries agree", WAIT_LIMIT, || agreed_placements(&nodes, COUNT))?;
     story.check(all_run(&started, COUNT), &format!("all {COUNT} run"))?;
     let plan = a_plan(&mut story, &nodes, &before)?;
     let drained = a_drain(&mut story, &nodes, &before, &plan)?;
@@ -35,7 +35,7 @@ pub(super) fn tell(crew: &mut Crew) -> Outcome {
     Ok(())
 }
 
-fn a_plan(story: &mut Story, nodes: &[Node], before: &Places) -> Outcome<Plan> {
+fn a_plan(story: &mut Story, nodes: &[Node], before: &Placements) -> Outcome<Plan> {
     story.step("What would move if n3 went?");
     let plan: Plan = nodes[0].client.post(&format!("{HUB}/plan"), &json!({"leave": {"node": "n3"}}), WAIT_LIMIT)?;
     let mut ways: BTreeMap<&str, usize> = BTreeMap::new();
@@ -46,19 +46,19 @@ fn a_plan(story: &mut Story, nodes: &[Node], before: &Places) -> Outcome<Plan> {
     story.table(&shares(["FROM", "TO", "CHILDREN"], rows));
     let all = usize::try_from(plan.total) == Ok(count_on(before, "n3"));
     story.check(all, &format!("the {} children of n3, and no others", plan.total))?;
-    let same = agreed(nodes, COUNT).is_ok_and(|now| now == *before);
+    let same = agreed_placements(nodes, COUNT).is_ok_and(|now| now == *before);
     story.check(same, "nothing has moved: it was only asked")?;
     Ok(plan)
 }
 
-fn a_drain(story: &mut Story, nodes: &[Node], before: &Places, plan: &Plan) -> Outcome<Places> {
+fn a_drain(story: &mut Story, nodes: &[Node], before: &Placements, plan: &Plan) -> Outcome<Placements> {
     story.step("n3 is drained");
     let began = std::time::Instant::now();
     let drained: DrainedRow = nodes[2].client.post(&format!("{HUB}/drain"), &json!({}), WAIT_LIMIT)?;
-    let took = span(began.elapsed());
+    let took = format_duration(began.elapsed());
     let (after, _) = until("the registries agree", WAIT_LIMIT, || {
         all_see_each_other(nodes)?;
-        agreed(nodes, COUNT)
+        agreed_placements(nodes, COUNT)
     })?;
     story.table(&shares(["NODE", "BEFORE", "AFTER"], two_counts(nodes, before, &after)));
     let empty = drained.status == Status::Ok && count_on(&after, "n3") == 0;
@@ -78,23 +78,23 @@ fn new_children_stay_away(story: &mut Story, nodes: &[Node]) -> Outcome {
     story.step("n2 is cordoned, too; new children are started, by a request to n3");
     let done: Done = nodes[1].client.post(&format!("{HUB}/cordon"), &json!({}), WAIT_LIMIT)?;
     until("all nodes know of the cordon", WAIT_LIMIT, || {
-        let heard = |node: &Node| steering(node).map(|seen| seen.nodes.get("n2").is_some_and(|n2| n2.cordoned));
-        let heard = nodes.iter().map(heard).collect::<Result<Vec<_>, _>>()?;
-        if heard.iter().all(|heard| *heard) { Ok(()) } else { Err(format!("known to {heard:?}")) }
+        let sees_drain = |node: &Node| steering(node).map(|seen| seen.nodes.get("n2").is_some_and(|n2| n2.cordoned));
+        let sees_drain = nodes.iter().map(sees_drain).collect::<Result<Vec<_>, _>>()?;
+        if sees_drain.iter().all(|sees_drain| *sees_drain) { Ok(()) } else { Err(format!("known to {sees_drain:?}")) }
     })?;
     let started = start_counters(&nodes[2], "late", 20)?;
-    let (places, _) = until("the registries agree", WAIT_LIMIT, || agreed(nodes, COUNT + 20))?;
+    let (places, _) = until("the registries agree", WAIT_LIMIT, || agreed_placements(nodes, COUNT + 20))?;
     let on_n1 = places.iter().filter(|(id, _)| id.starts_with("late-")).all(|(_, (at, _))| at == "n1");
     let text = "all 20 run on n1: a drained node is given none, and a cordoned one none that are new";
     story.check(done.status == Status::Ok && all_run(&started, 20) && on_n1, text)?;
     let ids: Vec<String> = (1..=20).map(|n| format!("late-{n}")).collect();
     let _: Value = nodes[0].client.delete(CHILDREN, &json!({ "ids": ids }), WAIT_LIMIT)?;
     let undone: Done = nodes[1].client.post(&format!("{HUB}/uncordon"), &json!({}), WAIT_LIMIT)?;
-    until("the registries agree", WAIT_LIMIT, || agreed(nodes, COUNT))?;
+    until("the registries agree", WAIT_LIMIT, || agreed_placements(nodes, COUNT))?;
     story.check(undone.status == Status::Ok, "they are stopped, and n2 takes its share again")
 }
 
-fn a_pause(story: &mut Story, nodes: &[Node], before: &Places, drained: &Places) -> Outcome {
+fn a_pause(story: &mut Story, nodes: &[Node], before: &Placements, drained: &Placements) -> Outcome {
     story.step("The hub is paused, then n3 is taken back");
     let _: Done = nodes[0].client.post(&format!("{HUB}/pause"), &json!({}), WAIT_LIMIT)?;
     until("all nodes know of the pause", WAIT_LIMIT, || {
@@ -109,31 +109,31 @@ fn a_pause(story: &mut Story, nodes: &[Node], before: &Places, drained: &Places)
         if why.owners == ["n3"] && paused { Ok(why) } else { Err(format!("{waiting}: {why:?}")) }
     })?;
     let runs_on: Vec<&str> = why.copies.iter().map(|copy| copy.node.as_str()).collect();
-    story.say(&format!(
+    story.print(&format!(
         "{waiting} belongs to {}, runs on {}: rebalancing is paused",
         why.owners.join(", "),
         runs_on.join(", ")
     ));
-    let still = agreed(nodes, COUNT).is_ok_and(|now| now == *drained);
+    let still = agreed_placements(nodes, COUNT).is_ok_and(|now| now == *drained);
     story.check(still, "nothing moves, and `explain` says why")?;
     let _: Done = nodes[1].client.post(&format!("{HUB}/resume"), &json!({}), WAIT_LIMIT)?;
     let (after, took) = until("n3 has its children again", WAIT_LIMIT, || {
-        let now = agreed(nodes, COUNT)?;
+        let now = agreed_placements(nodes, COUNT)?;
         let moved = now.iter().filter(|(id, (at, _))| *at != before[*id].0).count();
         if moved == 0 { Ok(now) } else { Err(format!("{moved} are not where they were")) }
     })?;
     story.table(&shares(["NODE", "DRAINED", "RESUMED"], two_counts(nodes, drained, &after)));
-    story.check(true, &format!("resumed, each runs where it ran in the beginning, after {}", span(took)))?;
+    story.check(true, &format!("resumed, each runs where it ran in the beginning, after {}", format_duration(took)))?;
     let touched = after.iter().filter(|(id, (at, _))| at != "n3" && after[*id] != drained[*id]).count();
     story.check(touched == 0, "none but those of n3 was touched")
 }
 
-fn a_migration(story: &mut Story, nodes: &[Node], before: &Places) -> Outcome {
+fn a_migration(story: &mut Story, nodes: &[Node], before: &Placements) -> Outcome {
     story.step("One child is given to n2");
     let busy = before.iter().find(|(_, (at, _))| at == "n1").map(|(id, _)| id.clone()).unwrap_or_default();
     let path = format!("{CHILDREN}/{busy}/migrate");
     let moved: MigratedRow = nodes[2].client.post(&path, &json!({"to": "n2"}), WAIT_LIMIT)?;
-    let (after, _) = until("the registries agree", WAIT_LIMIT, || agreed(nodes, COUNT))?;
+    let (after, _) = until("the registries agree", WAIT_LIMIT, || agreed_placements(nodes, COUNT))?;
     let there = moved.node == "n2" && after[&busy] == ("n2".to_owned(), moved.pid.clone());
     story.check(there, &format!("{busy} went from n1 to n2, where it runs as {}", moved.pid))?;
     let (why, _) = until("it can be explained", WAIT_LIMIT, || explain(&nodes[0], &busy))?;
@@ -145,7 +145,7 @@ fn steering(node: &Node) -> Result<SteeringRow, String> {
     node.client.get(&format!("{HUB}/steering")).map_err(|failure| failure.to_string())
 }
 
-fn two_counts(nodes: &[Node], before: &Places, after: &Places) -> Vec<[String; 3]> {
+fn two_counts(nodes: &[Node], before: &Placements, after: &Placements) -> Vec<[String; 3]> {
     let row = |node: &Node| {
         let counts = [before, after].map(|places| count_on(places, &node.name).to_string());
         let [before, after] = counts;

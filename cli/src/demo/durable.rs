@@ -8,9 +8,9 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::WAIT_LIMIT;
-use super::crew::{Crew, Node};
-use super::stage::{all_nodes_leave, gather};
-use super::story::{Story, span, until};
+use super::crew::{Node, NodeProcesses};
+use super::stage::{all_nodes_leave, start_cluster};
+use super::story::{Story, format_duration, until};
 use crate::failure::{Failure, Outcome};
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
@@ -18,15 +18,15 @@ const TALLIES: usize = 20;
 const CALLS: usize = 900;
 const CALLERS: usize = 6;
 
-pub(super) fn tell(crew: &mut Crew) -> Outcome {
+pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
     let mut story = Story::begin("ProcessHub: all nodes are killed, and every sum is right");
     story.step("Three nodes start, with one SQLite file as their store");
     let dir = tempfile::tempdir().map_err(Failure::failed)?;
     crew.set_node_flags(&["--store", &format!("sqlite:{}", dir.path().join("demo.db").display())]);
-    let nodes = Mutex::new(gather(&mut story, crew, &NAMES, None)?);
+    let nodes = Mutex::new(start_cluster(&mut story, crew, &NAMES, None)?);
     let current = || nodes.lock().unwrap_or_else(PoisonError::into_inner).clone();
     ask(&current()[0], "reminder/call", None, &json!({"later": {"add": 1, "after_ms": 3_000}}))?;
-    story.say("the tally `reminder` sets an alarm that adds 1 in three seconds");
+    story.print("the tally `reminder` sets an alarm that adds 1 in three seconds");
 
     story.step(&format!("{CALLERS} callers send {CALLS} calls to {TALLIES} tallies; each call has a key, and is repeated until it is answered"));
     let (answered, repeats) = (AtomicUsize::new(0), AtomicUsize::new(0));
@@ -49,7 +49,7 @@ pub(super) fn tell(crew: &mut Crew) -> Outcome {
             })?;
             NAMES.iter().try_for_each(|name| crew.kill(name))?;
             story.step(&format!("All three nodes are killed after {} answers, and start again", count()));
-            let restarted = gather(&mut story, crew, &NAMES, None)?;
+            let restarted = start_cluster(&mut story, crew, &NAMES, None)?;
             *nodes.lock().unwrap_or_else(PoisonError::into_inner) = restarted;
         }
         callers
@@ -59,7 +59,7 @@ pub(super) fn tell(crew: &mut Crew) -> Outcome {
 
     story.step("The sums are read");
     let nodes = current();
-    story.say(&format!("{} attempts had failed, and were repeated", repeats.into_inner()));
+    story.print(&format!("{} attempts had failed, and were repeated", repeats.into_inner()));
     let sums = (0..TALLIES)
         .map(|tally| value(&nodes[tally % NAMES.len()], &format!("t{tally}")))
         .collect::<Outcome<Vec<_>>>()?;
@@ -79,7 +79,10 @@ pub(super) fn tell(crew: &mut Crew) -> Outcome {
     })?;
     story.check(
         true,
-        &format!("the alarm has fired (after a wait of {}), although the node that set it is gone", span(took)),
+        &format!(
+            "the alarm has fired (after a wait of {}), although the node that set it is gone",
+            format_duration(took)
+        ),
     )?;
     story.step("All nodes leave");
     all_nodes_leave(&mut story, crew, &nodes)?;

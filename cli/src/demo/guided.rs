@@ -6,10 +6,10 @@ use process_hub_core::request::Status;
 use serde_json::{Map, Value};
 
 use super::WAIT_LIMIT;
-use super::crew::{Crew, Node};
+use super::crew::{Node, NodeProcesses};
 use super::sight::{Copies, all_see_each_other, copies, explain, shares};
-use super::stage::{all_nodes_leave, all_run, gather, start_with, value};
-use super::story::{Story, span, until};
+use super::stage::{all_nodes_leave, all_run, start_cluster, start_with, value};
+use super::story::{Story, format_duration, until};
 use crate::api::steering::{ObstacleRow, RuleRow};
 use crate::api::{Mapping, NewChild, StartBody};
 use crate::client::table;
@@ -18,17 +18,17 @@ use crate::failure::Outcome;
 const COUNT: usize = 30;
 const NODE_FLAGS: [&str; 2] = ["--distribution", "guided"];
 
-pub(super) fn tell(crew: &mut Crew) -> Outcome {
+pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
     let mut story = Story::begin("ProcessHub: children run on the nodes that their caller names");
     crew.set_node_flags(&NODE_FLAGS);
     story.step("Three nodes start");
-    story.say(&format!("each runs with {}", NODE_FLAGS.join(" ")));
-    let mut nodes = gather(&mut story, crew, &["n1", "n2", "n3"], None)?;
+    story.print(&format!("each runs with {}", NODE_FLAGS.join(" ")));
+    let mut nodes = start_cluster(&mut story, crew, &["n1", "n2", "n3"], None)?;
     invalid_mappings_are_rejected(&mut story, &nodes)?;
     let before = children_start(&mut story, &nodes)?;
     a_node_joins(&mut story, crew, &mut nodes, &before)?;
-    let (survivors, waiting) = their_node_dies(&mut story, crew, &nodes, &before)?;
-    let nodes = they_come_back(&mut story, crew, &survivors, &waiting)?;
+    let (survivors, waiting) = assigned_node_dies(&mut story, crew, &nodes, &before)?;
+    let nodes = assigned_node_returns(&mut story, crew, &survivors, &waiting)?;
     story.step("All nodes leave");
     all_nodes_leave(&mut story, crew, &nodes)?;
     story.end();
@@ -71,11 +71,11 @@ fn invalid_mappings_are_rejected(story: &mut Story, nodes: &[Node]) -> Outcome {
     ];
     let mut rows = table::plain(["THE MAPPING", "THE ANSWER"]);
     let mut right = true;
-    for (what, child_mapping, words) in cases {
+    for (description, child_mapping, words) in cases {
         let answer = start_with(&nodes[0], &StartBody { child_mapping, ..two() });
-        let said = answer.err().map(|failure| failure.to_string()).unwrap_or_default();
-        right &= said.contains(words);
-        rows.add_row([what, said.lines().next().unwrap_or_default()]);
+        let error_text = answer.err().map(|failure| failure.to_string()).unwrap_or_default();
+        right &= error_text.contains(words);
+        rows.add_row([description, error_text.lines().next().unwrap_or_default()]);
     }
     story.table(&rows);
     let nothing = until("nothing was started", WAIT_LIMIT, || copies(&nodes[1]))?.0.is_empty();
@@ -93,9 +93,9 @@ fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<Copies> {
     Ok(places)
 }
 
-fn a_node_joins(story: &mut Story, crew: &mut Crew, nodes: &mut Vec<Node>, before: &Copies) -> Outcome {
+fn a_node_joins(story: &mut Story, crew: &mut NodeProcesses, nodes: &mut Vec<Node>, before: &Copies) -> Outcome {
     story.step("n4 joins");
-    let node = crew.start("n4", &[nodes[0].reached_at.clone()])?;
+    let node = crew.start("n4", &[nodes[0].advertised_addr.clone()])?;
     nodes.push(node);
     until("n4 is known", WAIT_LIMIT, || all_see_each_other(nodes))?;
     let (after, _) = until("each runs where it hangs", WAIT_LIMIT, || lamps_placed(nodes, &["n1", "n2", "n3"]))?;
@@ -105,9 +105,9 @@ fn a_node_joins(story: &mut Story, crew: &mut Crew, nodes: &mut Vec<Node>, befor
     story.check(named, "n4 knows of lamp-2, which was started before it came, that its start named n2")
 }
 
-fn their_node_dies(
+fn assigned_node_dies(
     story: &mut Story,
-    crew: &mut Crew,
+    crew: &mut NodeProcesses,
     nodes: &[Node],
     before: &Copies,
 ) -> Outcome<(Vec<Node>, Copies)> {
@@ -119,7 +119,7 @@ fn their_node_dies(
         all_see_each_other(&survivors)?;
         lamps_placed(&survivors, &["n1", "n3"])
     })?;
-    let took = span(began.elapsed());
+    let took = format_duration(began.elapsed());
     story.table(&counts(nodes, &after));
     let waiting = after.values().filter(|places| places.is_empty()).count();
     story.check(
@@ -134,17 +134,22 @@ fn their_node_dies(
     Ok((survivors, after))
 }
 
-fn they_come_back(story: &mut Story, crew: &mut Crew, survivors: &[Node], before: &Copies) -> Outcome<Vec<Node>> {
+fn assigned_node_returns(
+    story: &mut Story,
+    crew: &mut NodeProcesses,
+    survivors: &[Node],
+    before: &Copies,
+) -> Outcome<Vec<Node>> {
     story.step("n2 starts again, with only the address of another node");
     let began = Instant::now();
-    let returned = crew.start("n2", &[survivors[2].reached_at.clone()])?;
+    let returned = crew.start("n2", &[survivors[2].advertised_addr.clone()])?;
     let mut nodes: Vec<Node> = survivors.iter().cloned().chain([returned]).collect();
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
     let (after, _) = until("its lamps are back", WAIT_LIMIT, || {
         all_see_each_other(&nodes)?;
         lamps_placed(&nodes, &["n1", "n2", "n3"])
     })?;
-    let took = span(began.elapsed());
+    let took = format_duration(began.elapsed());
     story.table(&counts(&nodes, &after));
     story.check(true, &format!("its {} lamps are back with it, {took} after it was started", COUNT / 3))?;
     let still = before.iter().filter(|(_, places)| !places.is_empty()).all(|(id, places)| after[id] == *places);

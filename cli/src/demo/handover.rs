@@ -9,34 +9,34 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use super::WAIT_LIMIT;
-use super::crew::{Crew, Node};
-use super::sight::{Places, agreed, all_see_each_other, balanced, count_on, shares};
-use super::stage::{add, all_nodes_leave, all_run, gather, start_counters, value};
-use super::story::{Story, span, until};
+use super::crew::{Node, NodeProcesses};
+use super::sight::{Placements, agreed_placements, all_see_each_other, balanced, count_on, shares};
+use super::stage::{add, all_nodes_leave, all_run, start_cluster, start_counters, value};
+use super::story::{Story, format_duration, until};
 use crate::api::steering::DrainedRow;
 use crate::failure::{Failure, Outcome};
 
 const COUNT: usize = 60;
 const NODE_FLAGS: [&str; 3] = ["--migration", "hot", "--handover"];
 
-pub(super) fn tell(crew: &mut Crew) -> Outcome {
+pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
     let mut story = Story::begin("ProcessHub: children move with their state, while they are called");
     crew.set_node_flags(&NODE_FLAGS);
     story.step(&format!("Three nodes start, and {COUNT} counters"));
-    story.say(&format!("each runs with {}", NODE_FLAGS.join(" ")));
-    let nodes = gather(&mut story, crew, &["n1", "n2", "n3"], None)?;
+    story.print(&format!("each runs with {}", NODE_FLAGS.join(" ")));
+    let nodes = start_cluster(&mut story, crew, &["n1", "n2", "n3"], None)?;
     let (before, mut ledger) = children_start(&mut story, &nodes)?;
 
     story.step("n4 joins, while every counter is raised again and again through n1");
-    let (nodes, before) = moved(&mut story, &before, &mut ledger, &nodes[0].clone(), || {
-        let joined = crew.start("n4", &[nodes[0].reached_at.clone()])?;
+    let (nodes, before) = move_under_load(&mut story, &before, &mut ledger, &nodes[0].clone(), || {
+        let joined = crew.start("n4", &[nodes[0].advertised_addr.clone()])?;
         let nodes: Vec<Node> = nodes.iter().cloned().chain([joined]).collect();
         let places = until("n4 has its share", WAIT_LIMIT, || share_of(&nodes, "n4", COUNT / 8))?.0;
         Ok((nodes, places))
     })?;
 
     story.step("n2 is drained meanwhile");
-    let (nodes, before) = moved(&mut story, &before, &mut ledger, &nodes[0].clone(), || {
+    let (nodes, before) = move_under_load(&mut story, &before, &mut ledger, &nodes[0].clone(), || {
         let path = "/v1/hubs/demo/drain";
         let drained: DrainedRow = nodes[1].client.post(path, &json!({}), WAIT_LIMIT)?;
         if drained.left > 0 {
@@ -47,7 +47,7 @@ pub(super) fn tell(crew: &mut Crew) -> Outcome {
     })?;
 
     story.step("n3 leaves meanwhile, as it does on ctrl-c");
-    let (nodes, before) = moved(&mut story, &before, &mut ledger, &nodes[0].clone(), || {
+    let (nodes, before) = move_under_load(&mut story, &before, &mut ledger, &nodes[0].clone(), || {
         crew.leave("n3")?;
         let nodes: Vec<Node> = nodes.iter().filter(|node| node.name != "n3").cloned().collect();
         let places = until("the others have its children", WAIT_LIMIT, || share_of(&nodes, "n2", 0))?.0;
@@ -63,12 +63,12 @@ pub(super) fn tell(crew: &mut Crew) -> Outcome {
 }
 
 /// The expected value of each counter, by child id.
-type Ledger = BTreeMap<String, i64>;
+type ExpectedCounts = BTreeMap<String, i64>;
 
-fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<(Places, Ledger)> {
+fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<(Placements, ExpectedCounts)> {
     let started = start_counters(&nodes[0], "order", COUNT)?;
-    let (places, _) = until("the registries agree", WAIT_LIMIT, || agreed(nodes, COUNT))?;
-    let mut ledger = Ledger::new();
+    let (places, _) = until("the registries agree", WAIT_LIMIT, || agreed_placements(nodes, COUNT))?;
+    let mut ledger = ExpectedCounts::new();
     for turn in 1..=COUNT {
         let id = format!("order-{turn}");
         let holds = add(&nodes[turn % nodes.len()], &id, 1_000 + turn)?;
@@ -80,17 +80,17 @@ fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<(Places, Ledger)
 
 /// Runs `act`, which moves children, while threads increment all counters. Then checks that each counter includes every
 /// acknowledged increment, and no more than were attempted.
-fn moved(
+fn move_under_load(
     story: &mut Story,
-    before: &Places,
-    ledger: &mut Ledger,
+    before: &Placements,
+    ledger: &mut ExpectedCounts,
     through: &Node,
-    act: impl FnOnce() -> Outcome<(Vec<Node>, Places)>,
-) -> Outcome<(Vec<Node>, Places)> {
+    act: impl FnOnce() -> Outcome<(Vec<Node>, Placements)>,
+) -> Outcome<(Vec<Node>, Placements)> {
     let callers = Callers::begin(through, ledger.keys().cloned().collect());
     let began = Instant::now();
     let acted = act();
-    let took = span(began.elapsed());
+    let took = format_duration(began.elapsed());
     let tallies = callers.end()?;
     let (nodes, after) = acted?;
     let names: Vec<&String> = before.values().chain(after.values()).map(|(node, _)| node).collect();
@@ -115,16 +115,22 @@ fn moved(
         acknowledged += tally.acknowledged;
         longest = longest.max(tally.longest);
     }
-    wrong.iter().for_each(|line| story.say(line));
+    wrong.iter().for_each(|line| story.print(line));
     let text = format!(
         "of {attempted} raises meanwhile {acknowledged} were acknowledged, each counted once: no value was lost; the longest took {}",
-        span(longest)
+        format_duration(longest)
     );
     story.check(wrong.is_empty() && acknowledged > 0, &text)?;
     Ok((nodes, after))
 }
 
-fn a_crash(story: &mut Story, crew: &mut Crew, nodes: &[Node], before: &Places, ledger: &Ledger) -> Outcome {
+fn a_crash(
+    story: &mut Story,
+    crew: &mut NodeProcesses,
+    nodes: &[Node],
+    before: &Placements,
+    ledger: &ExpectedCounts,
+) -> Outcome {
     story.step("n4 is killed with SIGKILL: what no handover can save");
     let _: serde_json::Value = nodes[1].client.post("/v1/hubs/demo/undrain", &json!({}), WAIT_LIMIT)?;
     let (before, _) = until("n2 has its share again", WAIT_LIMIT, || share_of(nodes, "n2", before.len() / 8))?;
@@ -132,20 +138,20 @@ fn a_crash(story: &mut Story, crew: &mut Crew, nodes: &[Node], before: &Places, 
     let survivors: Vec<Node> = nodes.iter().filter(|node| node.name != "n4").cloned().collect();
     until("the survivors take over", WAIT_LIMIT, || {
         all_see_each_other(&survivors)?;
-        agreed(&survivors, COUNT)
+        agreed_placements(&survivors, COUNT)
     })?;
-    let (mut kept, mut anew, mut right) = (0, 0, true);
+    let (mut kept, mut restarted, mut right) = (0, 0, true);
     for (id, held) in ledger {
         let holds = value(&survivors[0], id)?;
         let lost = before[id].0 == "n4";
         right &= holds == if lost { 0 } else { *held };
-        (kept, anew) = if lost { (kept, anew + 1) } else { (kept + 1, anew) };
+        (kept, restarted) = if lost { (kept, restarted + 1) } else { (kept + 1, restarted) };
     }
-    story.check(right, &format!("{kept} counters keep their values; the {anew} that ran on n4 restart"))
+    story.check(right, &format!("{kept} counters keep their values; the {restarted} that ran on n4 restart"))
 }
 
 /// Returns the placement if node `name` runs more than `least` children. If `least` is 0, the node must run none.
-fn share_of(nodes: &[Node], name: &str, least: usize) -> Result<Places, String> {
+fn share_of(nodes: &[Node], name: &str, least: usize) -> Result<Placements, String> {
     all_see_each_other(nodes)?;
     let places = balanced(nodes, COUNT)?;
     let own = count_on(&places, name);
@@ -154,7 +160,7 @@ fn share_of(nodes: &[Node], name: &str, least: usize) -> Result<Places, String> 
 
 /// Statistics on the calls that incremented one counter.
 #[derive(Clone, Copy, Debug, Default)]
-struct Tally {
+struct CallStats {
     attempted: i64,
     acknowledged: i64,
     longest: Duration,
@@ -163,7 +169,7 @@ struct Tally {
 /// Threads that increment counters continuously.
 struct Callers {
     stop: Arc<AtomicBool>,
-    workers: Vec<JoinHandle<BTreeMap<String, Tally>>>,
+    workers: Vec<JoinHandle<BTreeMap<String, CallStats>>>,
 }
 
 impl Callers {
@@ -179,7 +185,7 @@ impl Callers {
         Callers { workers: workers.collect(), stop }
     }
 
-    fn end(self) -> Outcome<BTreeMap<String, Tally>> {
+    fn end(self) -> Outcome<BTreeMap<String, CallStats>> {
         self.stop.store(true, Ordering::SeqCst);
         let mut all = BTreeMap::new();
         for worker in self.workers {
@@ -189,8 +195,8 @@ impl Callers {
     }
 }
 
-fn call_all(through: &Node, ids: &[String], stop: &AtomicBool) -> BTreeMap<String, Tally> {
-    let mut tallies: BTreeMap<String, Tally> = BTreeMap::new();
+fn call_all(through: &Node, ids: &[String], stop: &AtomicBool) -> BTreeMap<String, CallStats> {
+    let mut tallies: BTreeMap<String, CallStats> = BTreeMap::new();
     for id in ids.iter().cycle() {
         if stop.load(Ordering::SeqCst) && !tallies.is_empty() {
             break;

@@ -1,4 +1,4 @@
-//! A network that can be partitioned, built from a TCP proxy (a `Door`) in front of each node.
+//! A network that can be partitioned, built from a TCP proxy in front of each node.
 //!
 //! Each node advertises its proxy's address. The proxy reads the dialling node's name from the first bytes of a
 //! connection, so a link can be cut by the names of its two ends, regardless of which end opened it.
@@ -26,7 +26,7 @@ struct State {
 
 /// The proxy listener in front of a node. It is bound before the node starts, so the node can advertise its address.
 #[derive(Debug)]
-pub(crate) struct Door {
+pub(crate) struct Proxy {
     name: String,
     listener: TcpListener,
     pub(crate) addr: String,
@@ -34,21 +34,21 @@ pub(crate) struct Door {
 
 impl Network {
     /// Binds a proxy for the node `name` on a free port. It accepts no connections until [`Network::open`].
-    pub(crate) fn door(&self, name: &str) -> io::Result<Door> {
+    pub(crate) fn bind_proxy(&self, name: &str) -> io::Result<Proxy> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let addr = listener.local_addr()?.to_string();
         self.state().names.insert(name.to_owned());
-        Ok(Door { name: name.to_owned(), listener, addr })
+        Ok(Proxy { name: name.to_owned(), listener, addr })
     }
 
     /// Starts forwarding the proxy's connections to the node at `target`, except those from nodes that are cut off.
-    pub(crate) fn open(&self, door: Door, target: &str) {
+    pub(crate) fn open(&self, door: Proxy, target: &str) {
         let (network, target) = (self.clone(), target.to_owned());
         thread::spawn(move || {
             for stream in door.listener.incoming().map_while(Result::ok) {
                 let (network, name, target) = (network.clone(), door.name.clone(), target.clone());
                 // Ignore errors: the nodes notice a failed link themselves.
-                thread::spawn(move || network.carry(stream, &name, &target));
+                thread::spawn(move || network.forward(stream, &name, &target));
             }
         });
     }
@@ -75,11 +75,11 @@ impl Network {
         self.state().cut.clear();
     }
 
-    fn carry(&self, mut near: TcpStream, to: &str, target: &str) -> io::Result<()> {
+    fn forward(&self, mut near: TcpStream, to: &str, target: &str) -> io::Result<()> {
         let mut bytes = [0; 4_096];
         let read = near.read(&mut bytes)?;
         let first = &bytes[..read];
-        let Some(from) = self.who(first, to) else { return Ok(()) };
+        let Some(from) = self.identify_dialler(first, to) else { return Ok(()) };
         let mut far = TcpStream::connect(target)?;
         near.set_nodelay(true)?;
         far.set_nodelay(true)?;
@@ -107,13 +107,13 @@ impl Network {
     }
 
     /// Identifies the dialling node by searching the first bytes for a known name, encoded with a length prefix.
-    fn who(&self, first: &[u8], to: &str) -> Option<String> {
-        let said = |name: &&String| {
+    fn identify_dialler(&self, first: &[u8], to: &str) -> Option<String> {
+        let is_named = |name: &&String| {
             let mut written = vec![u8::try_from(name.len()).unwrap_or(u8::MAX)];
             written.extend_from_slice(name.as_bytes());
             first.windows(written.len()).any(|window| window == written)
         };
-        self.state().names.iter().filter(|name| *name != to).find(said).cloned()
+        self.state().names.iter().filter(|name| *name != to).find(is_named).cloned()
     }
 
     /// Locks the state, ignoring poisoning: a panic cannot leave it half updated.

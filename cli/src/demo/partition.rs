@@ -7,17 +7,17 @@ use std::time::Instant;
 use serde_json::Value;
 
 use super::WAIT_LIMIT;
-use super::crew::{Crew, Node};
+use super::crew::{Node, NodeProcesses};
 use super::network::Network;
 use super::sight::{Copies, agreed_copies, all_see_each_other, balanced, copies, hub, shares};
-use super::stage::{CHILDREN, add, all_nodes_leave, all_run, gather, start_counters, value};
-use super::story::{Story, span, until};
+use super::stage::{CHILDREN, add, all_nodes_leave, all_run, start_cluster, start_counters, value};
+use super::story::{Story, format_duration, until};
 use crate::api::{ChildRow, StopResultRow};
 use crate::failure::Outcome;
 
 const COUNT: usize = 60;
 /// How many of the counters the demo adds to, so that it can check their values later.
-const RAISED: usize = 30;
+const CHECKED_COUNTERS: usize = 30;
 /// Flags for every node. They shorten the time until the majority takes over the minority's children, which is 9 s by
 /// default.
 const NODE_FLAGS: [&str; 10] = [
@@ -35,13 +35,13 @@ const NODE_FLAGS: [&str; 10] = [
 const MAJORITY: [&str; 3] = ["n1", "n2", "n3"];
 const MINORITY: [&str; 2] = ["n4", "n5"];
 
-pub(super) fn tell(crew: &mut Crew) -> Outcome {
+pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
     let mut story = Story::begin("ProcessHub: a partition, and a quorum that says who goes on");
     crew.set_node_flags(&NODE_FLAGS);
     let network = Network::default();
     story.step("Five nodes start, behind a network that can be cut");
-    story.say(&format!("each runs with {}", NODE_FLAGS.join(" ")));
-    let nodes = gather(&mut story, crew, &["n1", "n2", "n3", "n4", "n5"], Some(&network))?;
+    story.print(&format!("each runs with {}", NODE_FLAGS.join(" ")));
+    let nodes = start_cluster(&mut story, crew, &["n1", "n2", "n3", "n4", "n5"], Some(&network))?;
     let before = children_start(&mut story, &nodes)?;
     let (majority, minority) = nodes.split_at(MAJORITY.len());
     let cut_at = the_cut(&mut story, &network, minority)?;
@@ -55,11 +55,11 @@ pub(super) fn tell(crew: &mut Crew) -> Outcome {
 }
 
 fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<Copies> {
-    story.step(&format!("{COUNT} counters are started, by a request to n1, and {RAISED} of them raised"));
+    story.step(&format!("{COUNT} counters are started, by a request to n1, and {CHECKED_COUNTERS} of them raised"));
     let result = start_counters(&nodes[0], "order", COUNT)?;
     let (copies, _) = until("the registries agree", WAIT_LIMIT, || agreed_copies(nodes, COUNT, 1))?;
-    for turn in 1..=RAISED {
-        add(&nodes[turn % nodes.len()], &order(turn), 100 + turn)?;
+    for turn in 1..=CHECKED_COUNTERS {
+        add(&nodes[turn % nodes.len()], &order_id(turn), 100 + turn)?;
     }
     let rows = nodes.iter().map(|node| [node.name.clone(), count_on(&copies, &node.name).to_string()]);
     story.table(&shares(["NODE", "CHILDREN"], rows));
@@ -72,15 +72,15 @@ fn the_cut(story: &mut Story, network: &Network, minority: &[Node]) -> Outcome<I
     network.cut(&MAJORITY, &MINORITY);
     let cut_at = Instant::now();
     let (_, took) = until("the minority is locked", WAIT_LIMIT, || minority.iter().try_for_each(is_locked))?;
-    story.check(true, &format!("n4 and n5 have no quorum, and are locked, {} after the cut", span(took)))?;
+    story.check(true, &format!("n4 and n5 have no quorum, and are locked, {} after the cut", format_duration(took)))?;
     let runs = |node: &Node| copies(node).map(|copies| count_on(&copies, &node.name));
     let (_, took) = until("the minority runs nothing", WAIT_LIMIT, || {
         let still = minority.iter().map(runs).sum::<Result<usize, String>>()?;
         if still == 0 { Ok(()) } else { Err(format!("{still} children run on n4 and n5")) }
     })?;
-    story.check(true, &format!("not one child runs there any more, {} later", span(took)))?;
+    story.check(true, &format!("not one child runs there any more, {} later", format_duration(took)))?;
     let refused = start_counters(&minority[0], "minority", 1).err().map(|failure| failure.to_string());
-    story.say(&format!(
+    story.print(&format!(
         "n4, asked to start a child: {}",
         refused.as_deref().unwrap_or("it starts").replace("\n  ", "; ")
     ));
@@ -98,13 +98,13 @@ fn majority_takes_over(
     cut_at: Instant,
 ) -> Outcome<Copies> {
     story.step("The majority takes over, once the leases of n4 and n5 must have run out");
-    let mut watch = Watch::default();
+    let mut watch = DuplicateDetector::default();
     let (after, _) = until("the majority takes over", WAIT_LIMIT, || {
-        watch.look(&majority[0], minority)?;
+        watch.sample(&majority[0], minority)?;
         all_see_each_other(majority)?;
         agreed_copies(majority, COUNT, 1)
     })?;
-    let took = span(cut_at.elapsed());
+    let took = format_duration(cut_at.elapsed());
     let orphan = |id: &&String| before[*id].iter().any(|place| MINORITY.contains(&place.node.as_str()));
     let rows = majority.iter().map(|node| {
         let got = before.keys().filter(orphan).filter(|id| after[*id][0].node == node.name).count();
@@ -115,12 +115,13 @@ fn majority_takes_over(
     story.table(&shares(["NODE", "BEFORE", "TOOK OVER", "AFTER"], rows));
     let orphans = before.keys().filter(orphan).count();
     story.check(true, &format!("the {orphans} children of n4 and n5 run here, {took} after the cut"))?;
-    for id in &watch.twice {
-        story.say(&format!("{id} ran on both sides"));
+    for id in &watch.duplicates {
+        story.print(&format!("{id} ran on both sides"));
     }
-    let text = format!("in {} looks at both sides, no child ran on both", watch.looks);
-    story.check(watch.twice.is_empty(), &text)?;
-    let newer = before.keys().filter(orphan).all(|id| rank(&after[id][0].token) > rank(&before[id][0].token));
+    let text = format!("in {} looks at both sides, no child ran on both", watch.samples);
+    story.check(watch.duplicates.is_empty(), &text)?;
+    let newer =
+        before.keys().filter(orphan).all(|id| token_rank(&after[id][0].token) > token_rank(&before[id][0].token));
     story.check(newer, "each has a newer token than before: a resource that checks it is safe from the old one")?;
     let still = before.keys().filter(|id| !orphan(id)).all(|id| before[id][0].pid == after[id][0].pid);
     story.check(still, &format!("the other {} were not touched", COUNT - orphans))?;
@@ -130,8 +131,8 @@ fn majority_takes_over(
 fn majority_keeps_serving(story: &mut Story, majority: &[Node]) -> Outcome {
     story.step("The majority keeps serving: a child is stopped, another one is started, a counter is raised");
     let stopped: StopResultRow =
-        majority[1].client.delete(&format!("{CHILDREN}/{}", order(COUNT)), &Value::Null, WAIT_LIMIT)?;
-    story.check(stopped.errors.is_empty() && stopped.stopped.len() == 1, &format!("{} is stopped", order(COUNT)))?;
+        majority[1].client.delete(&format!("{CHILDREN}/{}", order_id(COUNT)), &Value::Null, WAIT_LIMIT)?;
+    story.check(stopped.errors.is_empty() && stopped.stopped.len() == 1, &format!("{} is stopped", order_id(COUNT)))?;
     let started = start_counters(&majority[2], "late", 1)?;
     story.check(all_run(&started, 1), "late-1 is started")?;
     let raised = add(&majority[0], "late-1", 7)?;
@@ -160,21 +161,24 @@ fn the_heal(story: &mut Story, network: &Network, nodes: &[Node], before: &Copie
     let unlocked = nodes.iter().map(|node| hub(node).map(|hub| !hub.locked)).collect::<Result<Vec<_>, _>>();
     story.check(
         unlocked.is_ok_and(|all| all.iter().all(|open| *open)),
-        &format!("all five serve, {} after the heal", span(took)),
+        &format!("all five serve, {} after the heal", format_duration(took)),
     )?;
-    story
-        .check(!after.contains_key(&order(COUNT)), &format!("{} was stopped, and does not come back", order(COUNT)))?;
+    story.check(
+        !after.contains_key(&order_id(COUNT)),
+        &format!("{} was stopped, and does not come back", order_id(COUNT)),
+    )?;
     story.check(after.contains_key("late-1"), "late-1, which n4 and n5 had never seen, is known everywhere")?;
     let back = before.iter().filter(|(id, _)| after.contains_key(*id));
     let strays = back
         .filter(|(id, places)| places[0].pid != after[*id][0].pid && !MINORITY.contains(&after[*id][0].node.as_str()));
     story.check(strays.count() == 0, "children moved to n4 and n5 alone: what need not move stays")?;
     let (mut kept, mut right) = (0, true);
-    for turn in (1..=RAISED).filter(|turn| before[&order(*turn)][0].pid == after[&order(*turn)][0].pid) {
-        let said = value(&nodes[4], &order(turn))?;
+    for turn in (1..=CHECKED_COUNTERS).filter(|turn| before[&order_id(*turn)][0].pid == after[&order_id(*turn)][0].pid)
+    {
+        let counter_value = value(&nodes[4], &order_id(turn))?;
         // A counter that was taken over has restarted at 0; one that always ran on the majority side kept its value.
-        right &= said == 0 || usize::try_from(said) == Ok(100 + turn);
-        kept += usize::from(said != 0);
+        right &= counter_value == 0 || usize::try_from(counter_value) == Ok(100 + turn);
+        kept += usize::from(counter_value != 0);
     }
     story.check(
         right && kept > 0,
@@ -184,16 +188,16 @@ fn the_heal(story: &mut Story, network: &Network, nodes: &[Node], before: &Copie
 
 /// Repeatedly samples both sides of the partition, to detect children that run on both.
 #[derive(Default)]
-struct Watch {
-    looks: usize,
+struct DuplicateDetector {
+    samples: usize,
     /// Children that were seen to run on both sides.
-    twice: BTreeSet<String>,
+    duplicates: BTreeSet<String>,
 }
 
-impl Watch {
+impl DuplicateDetector {
     /// Takes one sample. Reads the majority first: a child found there, and afterwards still on the minority side, ran
     /// on both at once.
-    fn look(&mut self, witness: &Node, minority: &[Node]) -> Result<(), String> {
+    fn sample(&mut self, witness: &Node, minority: &[Node]) -> Result<(), String> {
         let here = copies(witness)?;
         for node in minority {
             let there = copies(node)?;
@@ -202,9 +206,9 @@ impl Watch {
                 let served = here.get(*id).into_iter().flatten();
                 served.into_iter().any(|place| MAJORITY.contains(&place.node.as_str()))
             };
-            self.twice.extend(own.map(|(id, _)| id).filter(taken).cloned());
+            self.duplicates.extend(own.map(|(id, _)| id).filter(taken).cloned());
         }
-        self.looks += 1;
+        self.samples += 1;
         Ok(())
     }
 }
@@ -219,11 +223,11 @@ fn count_on(copies: &Copies, name: &str) -> usize {
 
 /// Extracts the first two numbers of a fencing token (`LINEAGE.COUNTER.NODE.BOOT`). They determine the order of tokens,
 /// in which a child's later instance ranks above its earlier ones.
-fn rank(token: &str) -> Option<(u64, u64)> {
+fn token_rank(token: &str) -> Option<(u64, u64)> {
     let mut numbers = token.splitn(3, '.').map(|part| part.parse().ok());
     Some((numbers.next()??, numbers.next()??))
 }
 
-fn order(turn: usize) -> String {
+fn order_id(turn: usize) -> String {
     format!("order-{turn}")
 }

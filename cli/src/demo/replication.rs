@@ -6,28 +6,28 @@ use std::time::Instant;
 use process_hub_core::spec::Role;
 
 use super::WAIT_LIMIT;
-use super::crew::{Crew, Node};
+use super::crew::{Node, NodeProcesses};
 use super::sight::{Copies, agreed_copies, all_see_each_other, shares};
-use super::stage::{add, all_nodes_leave, all_run, gather, start_counters, value};
-use super::story::{Story, span, until};
+use super::stage::{add, all_nodes_leave, all_run, start_cluster, start_counters, value};
+use super::story::{Story, format_duration, until};
 use crate::api::PlacementRow;
 use crate::client::table;
 use crate::failure::Outcome;
 
 const COUNT: usize = 60;
 /// How many of the counters the demo adds to, so that it can check their values later.
-const RAISED: usize = 30;
+const CHECKED_COUNTERS: usize = 30;
 const NODE_FLAGS: [&str; 2] = ["--redundancy", "replication:2:active-passive"];
 
-pub(super) fn tell(crew: &mut Crew) -> Outcome {
+pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
     let mut story = Story::begin("ProcessHub: two copies of each child, one of them active");
     crew.set_node_flags(&NODE_FLAGS);
     story.step("Three nodes start");
-    story.say(&format!("each runs with {}", NODE_FLAGS.join(" ")));
-    let nodes = gather(&mut story, crew, &["n1", "n2", "n3"], None)?;
+    story.print(&format!("each runs with {}", NODE_FLAGS.join(" ")));
+    let nodes = start_cluster(&mut story, crew, &["n1", "n2", "n3"], None)?;
     let before = copies_start(&mut story, &nodes)?;
     calls(&mut story, &nodes, &before)?;
-    let (survivors, after) = the_active_die(&mut story, crew, &nodes, &before)?;
+    let (survivors, after) = active_copies_die(&mut story, crew, &nodes, &before)?;
     let nodes = the_node_returns(&mut story, crew, &survivors, &after)?;
     story.step("All nodes leave");
     all_nodes_leave(&mut story, crew, &nodes)?;
@@ -53,22 +53,28 @@ fn calls(story: &mut Story, nodes: &[Node], copies: &Copies) -> Outcome {
     story.step("Counters are raised: a message goes to the active copy, through any node");
     let mut rows = table::plain(["CHILD", "ACTIVE ON", "PASSIVE ON", "ASKED OF", "MESSAGE", "VALUE"]);
     let mut right = true;
-    for turn in 1..=RAISED {
-        let (id, asked) = (order(turn), &nodes[turn % nodes.len()]);
-        let said = add(asked, &id, 100 + turn)?;
-        right &= holds(said, turn) && holds(value(&nodes[(turn + 1) % nodes.len()], &id)?, turn);
+    for turn in 1..=CHECKED_COUNTERS {
+        let (id, asked) = (order_id(turn), &nodes[turn % nodes.len()]);
+        let counter_value = add(asked, &id, 100 + turn)?;
+        right &= is_expected_count(counter_value, turn)
+            && is_expected_count(value(&nodes[(turn + 1) % nodes.len()], &id)?, turn);
         if turn <= 5 {
             let [active, passive] =
                 [Role::Active, Role::Passive].map(|role| place(&copies[&id], role).map_or("", |place| &place.node));
             let message = format!("{{\"add\":{}}}", 100 + turn);
-            rows.add_row([&id, active, passive, &asked.name, &message, &said.to_string()]);
+            rows.add_row([&id, active, passive, &asked.name, &message, &counter_value.to_string()]);
         }
     }
     story.table(&rows);
-    story.check(right, &format!("{RAISED} counters were raised through one node and read through another"))
+    story.check(right, &format!("{CHECKED_COUNTERS} counters were raised through one node and read through another"))
 }
 
-fn the_active_die(story: &mut Story, crew: &mut Crew, nodes: &[Node], before: &Copies) -> Outcome<(Vec<Node>, Copies)> {
+fn active_copies_die(
+    story: &mut Story,
+    crew: &mut NodeProcesses,
+    nodes: &[Node],
+    before: &Copies,
+) -> Outcome<(Vec<Node>, Copies)> {
     story.step("n2 is killed with SIGKILL");
     let began = Instant::now();
     crew.kill("n2")?;
@@ -80,7 +86,7 @@ fn the_active_die(story: &mut Story, crew: &mut Crew, nodes: &[Node], before: &C
         all_see_each_other(&survivors)?;
         settled(&survivors)
     })?;
-    let took = span(began.elapsed());
+    let took = format_duration(began.elapsed());
     let rows = survivors.iter().map(|node| {
         let promoted = orphans.iter().filter(|id| is_on(&after[**id], Role::Active, &node.name)).count();
         let counts = [
@@ -100,7 +106,7 @@ fn the_active_die(story: &mut Story, crew: &mut Crew, nodes: &[Node], before: &C
     let text = format!(
         "the {} children that were active on n2 are served by the copies that stood by: same pids, {} after the kill",
         orphans.len(),
-        span(promoted_after)
+        format_duration(promoted_after)
     );
     story.check(promoted && !orphans.is_empty(), &text)?;
     let untouched = before.iter().filter(|(id, _)| !orphans.contains(id)).all(|(id, places)| {
@@ -114,28 +120,33 @@ fn the_active_die(story: &mut Story, crew: &mut Crew, nodes: &[Node], before: &C
 
 /// Checks that counters active on a surviving node kept their values, and that promoted passive copies start at 0.
 fn counts_after_the_kill(story: &mut Story, survivors: &[Node], orphans: &[&String]) -> Outcome {
-    let (mut kept, mut anew, mut right) = (0, 0, true);
-    for turn in 1..=RAISED {
-        let id = order(turn);
-        let said = value(&survivors[turn % survivors.len()], &id)?;
+    let (mut kept, mut restarted, mut right) = (0, 0, true);
+    for turn in 1..=CHECKED_COUNTERS {
+        let id = order_id(turn);
+        let counter_value = value(&survivors[turn % survivors.len()], &id)?;
         if orphans.contains(&&id) {
-            anew += 1;
-            right &= said == 0;
+            restarted += 1;
+            right &= counter_value == 0;
         } else {
             kept += 1;
-            right &= holds(said, turn);
+            right &= is_expected_count(counter_value, turn);
         }
     }
     let text = format!(
-        "of {RAISED} raised counters, {kept} kept their values; {anew} are served by copies that received no message, and start at 0"
+        "of {CHECKED_COUNTERS} raised counters, {kept} kept their values; {restarted} are served by copies that received no message, and start at 0"
     );
     story.check(right, &text)
 }
 
-fn the_node_returns(story: &mut Story, crew: &mut Crew, survivors: &[Node], before: &Copies) -> Outcome<Vec<Node>> {
+fn the_node_returns(
+    story: &mut Story,
+    crew: &mut NodeProcesses,
+    survivors: &[Node],
+    before: &Copies,
+) -> Outcome<Vec<Node>> {
     story.step("n2 starts again");
     let began = Instant::now();
-    let returned = crew.start("n2", &[survivors[0].reached_at.clone()])?;
+    let returned = crew.start("n2", &[survivors[0].advertised_addr.clone()])?;
     let mut nodes: Vec<Node> = survivors.iter().cloned().chain([returned]).collect();
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
     let (after, _) = until("copies move to n2", WAIT_LIMIT, || {
@@ -144,7 +155,7 @@ fn the_node_returns(story: &mut Story, crew: &mut Crew, survivors: &[Node], befo
         let own = count(&copies, "n2", Role::Active) + count(&copies, "n2", Role::Passive);
         if own * 6 > COUNT { Ok(copies) } else { Err(format!("n2 has {own} copies")) }
     })?;
-    let took = span(began.elapsed());
+    let took = format_duration(began.elapsed());
     let rows = nodes.iter().map(|node| {
         let [active, passive] = [Role::Active, Role::Passive].map(|role| count(&after, &node.name, role).to_string());
         [node.name.clone(), active, passive]
@@ -191,10 +202,10 @@ fn count(copies: &Copies, node: &str, role: Role) -> usize {
     copies.values().filter(|places| is_on(places, role, node)).count()
 }
 
-fn order(turn: usize) -> String {
+fn order_id(turn: usize) -> String {
     format!("order-{turn}")
 }
 
-fn holds(said: i64, turn: usize) -> bool {
-    usize::try_from(said) == Ok(100 + turn)
+fn is_expected_count(counter_value: i64, turn: usize) -> bool {
+    usize::try_from(counter_value) == Ok(100 + turn)
 }

@@ -11,10 +11,10 @@ use crate::api::{HubRow, MemberRow, PlacementRow, RegistryRows};
 use crate::client::table;
 
 /// Where each child runs: its node and its pid.
-pub(crate) type Places = BTreeMap<String, (String, String)>;
+pub(crate) type Placements = BTreeMap<String, (String, String)>;
 
 /// The sorted names of the members that `node` considers up.
-fn up(node: &Node) -> Result<Vec<String>, String> {
+fn members_up(node: &Node) -> Result<Vec<String>, String> {
     let rows: Vec<MemberRow> = node.client.get("/v1/members").map_err(|failure| failure.to_string())?;
     let up = rows.into_iter().filter(|row| row.state == MemberState::Up).map(|row| row.name);
     Ok(sorted(up))
@@ -36,9 +36,9 @@ fn sorted(names: impl Iterator<Item = String>) -> Vec<String> {
 pub(crate) fn all_see_each_other(nodes: &[Node]) -> Result<(), String> {
     let wanted = sorted(nodes.iter().map(|node| node.name.clone()));
     for node in nodes {
-        for (what, seen) in [("up", up(node)?), ("in the hub", sorted(hub(node)?.nodes.into_iter()))] {
+        for (description, seen) in [("up", members_up(node)?), ("in the hub", sorted(hub(node)?.nodes.into_iter()))] {
             if seen != wanted {
-                return Err(format!("{} takes {seen:?} to be {what}", node.name));
+                return Err(format!("{} takes {seen:?} to be {description}", node.name));
             }
         }
     }
@@ -85,7 +85,7 @@ pub(crate) fn agreed_copies(nodes: &[Node], count: usize, each: usize) -> Result
 }
 
 /// Like [`agreed_copies`], for children with a single copy.
-pub(crate) fn agreed(nodes: &[Node], count: usize) -> Result<Places, String> {
+pub(crate) fn agreed_placements(nodes: &[Node], count: usize) -> Result<Placements, String> {
     let one = |mut places: Vec<PlacementRow>| places.pop().map(|place| (place.node, place.pid));
     let copies = agreed_copies(nodes, count, 1)?;
     Ok(copies.into_iter().filter_map(|(id, places)| Some((id, one(places)?))).collect())
@@ -96,9 +96,9 @@ pub(crate) fn explain(node: &Node, id: &str) -> Result<ExplanationRow, String> {
     node.client.get(&format!("/v1/hubs/demo/children/{id}/explain")).map_err(|failure| failure.to_string())
 }
 
-/// Like [`agreed`], but every child must also run on its owner. Registries may agree between two moves.
-pub(crate) fn balanced(nodes: &[Node], count: usize) -> Result<Places, String> {
-    let places = agreed(nodes, count)?;
+/// Like [`agreed_placements`], but every child must also run on its owner. Registries may agree between two moves.
+pub(crate) fn balanced(nodes: &[Node], count: usize) -> Result<Placements, String> {
+    let places = agreed_placements(nodes, count)?;
     for (id, (at, _)) in &places {
         if explain(&nodes[0], id)?.owners != [at.as_str()] {
             return Err(format!("{id} has yet to move from {at}"));
@@ -108,7 +108,7 @@ pub(crate) fn balanced(nodes: &[Node], count: usize) -> Result<Places, String> {
 }
 
 /// The number of children that run on the node `name`.
-pub(crate) fn count_on(places: &Places, name: &str) -> usize {
+pub(crate) fn count_on(places: &Placements, name: &str) -> usize {
     places.values().filter(|(node, _)| node == name).count()
 }
 

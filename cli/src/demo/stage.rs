@@ -5,10 +5,10 @@ use std::time::Instant;
 use process_hub_core::request::Status;
 use serde_json::{Map, Value, json};
 
-use super::crew::{Crew, Node};
+use super::crew::{Node, NodeProcesses};
 use super::network::Network;
 use super::sight::all_see_each_other;
-use super::story::{Story, span, until};
+use super::story::{Story, format_duration, until};
 use super::{WAIT_LIMIT, WAIT_MS};
 use crate::api::{NewChild, StartBody, StartResultRow};
 use crate::client::http::segment;
@@ -19,19 +19,19 @@ use crate::failure::{Failure, Outcome};
 pub(super) const CHILDREN: &str = "/v1/hubs/demo/children";
 
 /// Starts the named nodes, behind the proxies of `network` if given, and prints them once they all see each other.
-pub(super) fn gather(
+pub(super) fn start_cluster(
     story: &mut Story,
-    crew: &mut Crew,
+    crew: &mut NodeProcesses,
     names: &[&str],
     network: Option<&Network>,
 ) -> Outcome<Vec<Node>> {
     let began = Instant::now();
     let mut nodes: Vec<Node> = Vec::new();
     for name in names {
-        let join: Vec<String> = nodes.iter().take(1).map(|node| node.reached_at.clone()).collect();
+        let join: Vec<String> = nodes.iter().take(1).map(|node| node.advertised_addr.clone()).collect();
         nodes.push(match network {
             None => crew.start(name, &join)?,
-            Some(network) => crew.start_behind(network, name, &join)?,
+            Some(network) => crew.start_behind_proxy(network, name, &join)?,
         });
     }
     until("the nodes find each other", WAIT_LIMIT, || all_see_each_other(&nodes))?;
@@ -41,7 +41,10 @@ pub(super) fn gather(
     }
     story.table(&rows);
     let count = in_words(nodes.len());
-    story.check(true, &format!("each sees all {count} up, {} after the first was started", span(began.elapsed())))?;
+    story.check(
+        true,
+        &format!("each sees all {count} up, {} after the first was started", format_duration(began.elapsed())),
+    )?;
     Ok(nodes)
 }
 
@@ -96,8 +99,8 @@ fn number(id: &str, answer: &Value) -> Outcome<i64> {
 }
 
 /// Makes all nodes leave, and checks that every process exits with status 0.
-pub(super) fn all_nodes_leave(story: &mut Story, crew: &mut Crew, nodes: &[Node]) -> Outcome {
-    let ended = crew.dismiss()?;
+pub(super) fn all_nodes_leave(story: &mut Story, crew: &mut NodeProcesses, nodes: &[Node]) -> Outcome {
+    let ended = crew.leave_all()?;
     let clean = ended.len() == nodes.len() && ended.iter().all(|(_, status)| status.success());
     story.check(clean, &format!("the {} processes left the cluster and ended with status 0", in_words(nodes.len())))
 }

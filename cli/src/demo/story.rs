@@ -20,7 +20,7 @@ const GREEN: u8 = 32;
 
 /// Prints a scenario's progress, and counts its steps and checks.
 pub(crate) struct Story {
-    began: Instant,
+    began_at: Instant,
     steps: u32,
     checks: u32,
     colours: bool,
@@ -29,7 +29,7 @@ pub(crate) struct Story {
 impl Story {
     pub(crate) fn begin(title: &str) -> Story {
         let colours = std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-        let story = Story { began: Instant::now(), steps: 0, checks: 0, colours };
+        let story = Story { began_at: Instant::now(), steps: 0, checks: 0, colours };
         story.paint(BOLD, title, "");
         story
     }
@@ -37,13 +37,13 @@ impl Story {
     /// Prints the heading of the next step.
     pub(crate) fn step(&mut self, title: &str) {
         self.steps += 1;
-        let at = self.began.elapsed().as_secs_f64();
+        let at = self.began_at.elapsed().as_secs_f64();
         line("");
         self.paint(BOLD, &format!("{at:>5.1} s  {}. {title}", self.steps), "");
     }
 
     /// Prints an indented line of information.
-    pub(crate) fn say(&self, text: &str) {
+    pub(crate) fn print(&self, text: &str) {
         line(format_args!("         {text}"));
     }
 
@@ -63,7 +63,7 @@ impl Story {
     }
 
     pub(crate) fn end(&self) {
-        let took = self.began.elapsed().as_secs_f64();
+        let took = self.began_at.elapsed().as_secs_f64();
         line("");
         self.paint(BOLD, &format!("All {} checks held, in {took:.1} s.", self.checks), "");
     }
@@ -78,7 +78,7 @@ impl Story {
 /// # Errors
 /// Fails with the last error of `look` if it does not succeed within `limit`.
 pub(crate) fn until<T>(
-    what: &str,
+    description: &str,
     limit: Duration,
     mut look: impl FnMut() -> Result<T, String>,
 ) -> Outcome<(T, Duration)> {
@@ -87,7 +87,7 @@ pub(crate) fn until<T>(
         match look() {
             Ok(found) => return Ok((found, began.elapsed())),
             Err(lacks) if began.elapsed() > limit => {
-                return Err(Failure::failed(format!("{what}: not within {} s; {lacks}", limit.as_secs())));
+                return Err(Failure::failed(format!("{description}: not within {} s; {lacks}", limit.as_secs())));
             }
             Err(_) => thread::sleep(POLL_INTERVAL),
         }
@@ -95,7 +95,7 @@ pub(crate) fn until<T>(
 }
 
 /// Formats a duration for display.
-pub(crate) fn span(time: Duration) -> String {
+pub(crate) fn format_duration(time: Duration) -> String {
     match time.as_millis() {
         0 => "under 1 ms".to_owned(),
         ms @ 1..1_000 => format!("{ms} ms"),

@@ -12,10 +12,10 @@ use process_hub_core::spec::ChildSpec;
 use super::{Manifest, read_for_node};
 use crate::api::NewChild;
 use crate::failure::{Failure, Outcome};
-use crate::watched::Watched;
+use crate::watched::WatchedFile;
 
 /// The maximum number of children that one log line lists by name.
-const NAMED: usize = 10;
+const MAX_LISTED_CHILDREN: usize = 10;
 
 impl Manifest {
     /// Fails if a hub with this configuration would reject an entry.
@@ -94,7 +94,7 @@ pub(crate) fn warn_of_changes(hub: &Hub, wanted: &[ChildSpec]) {
         tracing::warn!(
             hub = %hub.id(),
             children = changed.len(),
-            first = changed[..changed.len().min(NAMED)].join(", "),
+            first = changed[..changed.len().min(MAX_LISTED_CHILDREN)].join(", "),
             "children keep their declared specs, which differ from the manifest: to apply it, and lose their state, run \
              `process-hub stop` on them and then `process-hub import FILE`"
         );
@@ -118,7 +118,7 @@ fn changed_fields(hub: &Hub, declared: &ChildSpec, wanted: &ChildSpec) -> Vec<&'
 
 /// Warns whenever the manifest of a running node is edited. The node does not apply edits, since it would then start
 /// children that an operator has stopped, and would also apply half-finished edits.
-pub(crate) async fn warn_of_edits(hub: Hub, mut file: Watched) {
+pub(crate) async fn warn_of_edits(hub: Hub, mut file: WatchedFile) {
     loop {
         let (path, hub) = (file.changed().await, hub.clone());
         let check = move || match read_for_node(&path).and_then(|read| read.check_for(hub.config()).map(|()| read)) {

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Deserializer, Map, Value};
 
-use super::{At, Entry};
+use super::{Entry, Located};
 use crate::api::LARGEST_PARSED_VALUE;
 use crate::input::{Lines, json_problem, shortened};
 use crate::{exact, size};
@@ -51,19 +51,19 @@ fn entry(text: &str, line: usize) -> Result<Entry, String> {
         return Err(format!("line {line}: {}: write it as text", exact::problem(number)));
     }
     let written: Written = serde_json::from_str(text).map_err(|error| {
-        let said = error.to_string();
-        let (problem, _) = said.rsplit_once(" at line ").unwrap_or((&said, ""));
+        let error_text = error.to_string();
+        let (problem, _) = error_text.rsplit_once(" at line ").unwrap_or((&error_text, ""));
         format!("line {}: {}", line + error.line().saturating_sub(1), shortened(problem, 2_000))
     })?;
     Ok(Entry {
-        id: At { line, value: written.id },
-        kind: At { line, value: written.kind },
+        id: Located { line, value: written.id },
+        kind: Located { line, value: written.kind },
         args: written.args,
         args_hex: written.args_hex,
         restart: written.restart,
         metadata: written.metadata,
         requires: written.requires,
         nodes: written.nodes,
-        count: written.count.map(|value| At { line, value }),
+        count: written.count.map(|value| Located { line, value }),
     })
 }

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 use toml::Spanned;
 
-use super::{At, Entry};
+use super::{Entry, Located};
 use crate::input::{Lines, toml_problem};
 
 #[derive(Deserialize)]
@@ -41,7 +41,7 @@ pub(super) fn entries(text: &str) -> Result<Vec<Entry>, String> {
 
 fn entry(written: Written, lines: &Lines) -> Result<Entry, String> {
     let id = at(written.id, lines);
-    let wrong = |what: &str, error: String| format!("line {}: {what}: {error}", id.line);
+    let wrong = |field: &str, error: String| format!("line {}: {field}: {error}", id.line);
     let args = written.args.map_or(Ok(Value::Null), json).map_err(|error| wrong("args", error))?;
     let metadata = table(written.metadata).map_err(|error| wrong("metadata", error))?;
     Ok(Entry {
@@ -57,8 +57,8 @@ fn entry(written: Written, lines: &Lines) -> Result<Entry, String> {
     })
 }
 
-fn at<T>(spanned: Spanned<T>, lines: &Lines) -> At<T> {
-    At { line: lines.at(spanned.span().start), value: spanned.into_inner() }
+fn at<T>(spanned: Spanned<T>, lines: &Lines) -> Located<T> {
+    Located { line: lines.at(spanned.span().start), value: spanned.into_inner() }
 }
 
 fn table(table: toml::Table) -> Result<Map<String, Value>, String> {

@@ -39,10 +39,10 @@ use crate::written::Values;
 use crate::{input, output, programs, size};
 
 /// The largest `count` of an entry. A higher one is assumed to be a typo.
-const MOST: usize = 1_000_000;
+const MAX_COUNT: usize = 1_000_000;
 
 /// The most memory that expanding every entry's `count` may add, in bytes: enough for over four million plain children.
-const MOST_ADDED: usize = 2_000 << 20;
+const MAX_EXPANSION_BYTES: usize = 2_000 << 20;
 
 /// A parsed manifest.
 #[derive(Debug, Default)]
@@ -60,35 +60,35 @@ pub(crate) struct Manifest {
 }
 
 /// A field of an entry, with its line number.
-struct At<T> {
+struct Located<T> {
     line: usize,
     value: T,
 }
 
 /// One manifest entry, independent of the file format.
 struct Entry {
-    id: At<String>,
-    kind: At<String>,
+    id: Located<String>,
+    kind: Located<String>,
     args: Value,
     args_hex: Option<String>,
     restart: Option<Restart>,
     metadata: Map<String, Value>,
     requires: Vec<String>,
     nodes: Vec<String>,
-    count: Option<At<usize>>,
+    count: Option<Located<usize>>,
 }
 
 /// Reads and checks a manifest; `-` is standard input. Nothing is started.
 pub(crate) fn read(path: &Path) -> Outcome<Manifest> {
-    read_by(path, parse, output::warn)
+    read_with(path, parse, output::warn)
 }
 
 /// Like [`read`], but takes JSON as an export, and accepts an empty file, which is the export of an empty hub.
 pub(crate) fn read_export(path: &Path) -> Outcome<Manifest> {
-    read_by(path, parse_export, output::warn)
+    read_with(path, parse_export, output::warn)
 }
 
-fn read_by(path: &Path, parse: fn(&str) -> Result<Manifest, String>, warn: fn(String)) -> Outcome<Manifest> {
+fn read_with(path: &Path, parse: fn(&str) -> Result<Manifest, String>, warn: fn(String)) -> Outcome<Manifest> {
     let name = input::name(path);
     let text = input::read(path).map_err(|problem| {
         Failure::usage(format!("cannot read the manifest {name}: {problem}"))
@@ -102,7 +102,7 @@ fn read_by(path: &Path, parse: fn(&str) -> Result<Manifest, String>, warn: fn(St
 
 /// Like [`read`], but also checks each child's kind and arguments against this program's built-in kinds.
 pub(crate) fn read_for_node(path: &Path) -> Outcome<Manifest> {
-    let manifest = read_by(path, parse, |warning| tracing::warn!("{warning}"))?;
+    let manifest = read_with(path, parse, |warning| tracing::warn!("{warning}"))?;
     for (child, line) in manifest.children.iter().zip(&manifest.lines) {
         check(child).map_err(|problem| {
             unusable(&input::name(path), &format!("line {line}: child `{}`: {problem}", child.id))
@@ -119,13 +119,13 @@ fn unusable(name: &str, problem: &str) -> Failure {
 }
 
 fn check(child: &NewChild) -> Result<(), String> {
-    fn takes<C: Child>(args: &Value) -> Result<(), String> {
+    fn check_args_for<C: Child>(args: &Value) -> Result<(), String> {
         let read = serde_json::from_value::<C::Args>(args.clone());
         read.map(drop).map_err(|error| format!("kind `{}` does not take these args: {error}", C::KIND))
     }
     match child.kind.as_str() {
-        Counter::KIND => takes::<Counter>(&child.args),
-        Echo::KIND => takes::<Echo>(&child.args),
+        Counter::KIND => check_args_for::<Counter>(&child.args),
+        Echo::KIND => check_args_for::<Echo>(&child.args),
         programs::KIND => programs::check_args(&child.args),
         other => Err(format!("unknown kind `{other}`: use {}, {} or {}", Counter::KIND, Echo::KIND, programs::KIND)),
     }
@@ -133,15 +133,15 @@ fn check(child: &NewChild) -> Result<(), String> {
 
 impl Manifest {
     /// A manifest with a single child and no source file.
-    pub(crate) fn of(child: NewChild, mapping: Option<Mapping>) -> Self {
+    pub(crate) fn from_child(child: NewChild, mapping: Option<Mapping>) -> Self {
         Self { children: vec![programs::with_label(child)], mapping, ..Self::default() }
     }
 
     /// If the failure refers to a child of this manifest, prefixes it with that child's file name and line.
-    pub(crate) fn place(&self, failure: Failure) -> Failure {
+    pub(crate) fn locate_failure(&self, failure: Failure) -> Failure {
         let found = failure.child.as_ref().and_then(|id| self.children.iter().position(|child| child.id == *id));
         match (&self.name, found.and_then(|at| self.lines.get(at))) {
-            (Some(name), Some(line)) => failure.after(format_args!("{name}, line {line}")),
+            (Some(name), Some(line)) => failure.with_context(format_args!("{name}, line {line}")),
             _ => failure,
         }
     }
@@ -196,21 +196,21 @@ fn of_entries(entries: Vec<Entry>, values: Values) -> Result<Manifest, String> {
 fn check_counts(entries: &[Entry]) -> Result<(), String> {
     let (mut children, mut added) = (0_usize, 0_usize);
     for entry in entries {
-        let Some(At { line, value: count }) = entry.count else { continue };
+        let Some(Located { line, value: count }) = entry.count else { continue };
         let id = &entry.id.value;
         if !id.contains("{n}") {
             return Err(format!("line {line}: with a count, the id must hold {{n}}, such as \"{id}-{{n}}\""));
         }
-        if count == 0 || count > MOST {
-            return Err(format!("line {line}: a count is 1 to {MOST}, this one is {count}"));
+        if count == 0 || count > MAX_COUNT {
+            return Err(format!("line {line}: a count is 1 to {MAX_COUNT}, this one is {count}"));
         }
         children = children.saturating_add(count);
-        added = added.saturating_add(in_memory(entry).saturating_mul(count - 1));
-        if added > MOST_ADDED {
+        added = added.saturating_add(estimated_bytes(entry).saturating_mul(count - 1));
+        if added > MAX_EXPANSION_BYTES {
             return Err(format!(
                 "line {line}: the counts up to here make {children} children, which take more than {} MiB: lower the \
                  counts, make args and metadata smaller, or split the file",
-                MOST_ADDED >> 20
+                MAX_EXPANSION_BYTES >> 20
             ));
         }
     }
@@ -218,7 +218,7 @@ fn check_counts(entries: &[Entry]) -> Result<(), String> {
 }
 
 /// Estimates the memory of one of the entry's children, in bytes.
-fn in_memory(entry: &Entry) -> usize {
+fn estimated_bytes(entry: &Entry) -> usize {
     let Entry { id, kind, args, args_hex, metadata, requires, nodes, .. } = entry;
     let json = serde_json::to_string(&(&kind.value, args, args_hex, metadata)).unwrap_or_default();
     // Count the id three times: it is also kept to find duplicates, and in the mapping.
@@ -396,8 +396,11 @@ mod tests {
             ("kind = \"echo\"", ""),
         ] {
             let manifest = parse(&format!("[[child]]\nid = \"a\"\n{text}\n")).unwrap();
-            let said = check(&manifest.children[0]).err().unwrap_or_default();
-            assert!(said.starts_with(words) && said.is_empty() == words.is_empty(), "{text} said {said}");
+            let error_text = check(&manifest.children[0]).err().unwrap_or_default();
+            assert!(
+                error_text.starts_with(words) && error_text.is_empty() == words.is_empty(),
+                "{text} said {error_text}"
+            );
         }
     }
 }

@@ -18,13 +18,13 @@ pub(crate) type AllowList = BTreeMap<String, Allowed>;
 
 /// The environment variables that every program inherits from the node, in addition to `LC_*`. Other variables are
 /// withheld by default, because they may hold the node's secrets.
-const INHERITED: [&str; 8] = ["PATH", "HOME", "USER", "LOGNAME", "TMPDIR", "TZ", "LANG", "LANGUAGE"];
+const INHERITED_VARIABLES: [&str; 8] = ["PATH", "HOME", "USER", "LOGNAME", "TMPDIR", "TZ", "LANG", "LANGUAGE"];
 /// The variables that the node sets for a program.
-pub(super) const OWN: [&str; 3] = ["PROCESS_HUB_ID", "PROCESS_HUB_TOKEN", "PROCESS_HUB_ARGS"];
+pub(super) const NODE_SET_VARIABLES: [&str; 3] = ["PROCESS_HUB_ID", "PROCESS_HUB_TOKEN", "PROCESS_HUB_ARGS"];
 /// How long before `stop_timeout` a program is killed, so that its processes are gone by then.
 const KILL_MARGIN: Duration = Duration::from_millis(500);
 /// The maximum length of a program's name, in bytes. The name must fit into the node label `program:NAME`.
-const LONGEST_NAME: usize = 120;
+const MAX_NAME_BYTES: usize = 120;
 
 /// One entry of the allow-list.
 #[derive(Clone, Debug, Deserialize)]
@@ -45,8 +45,8 @@ pub(crate) struct Allowed {
     pub(crate) grace: Option<Grace>,
     #[serde(default)]
     pub(super) messages: Messages,
-    /// Set for the program of `process-hub run`, which promises that it runs at most once at a time. It therefore starts
-    /// only in a hub with leases (time-limited rights to serve, granted by a quorum).
+    /// Set for the program of `process-hub run`, which promises that it runs at most once at a time. It therefore
+    /// starts only in a hub with leases.
     #[serde(skip)]
     pub(super) job: Option<RestartRule>,
 }
@@ -141,7 +141,7 @@ impl Allowed {
             if variable.is_empty() || variable.contains(['=', '\0']) {
                 return Err(format!("`{variable}` is not a variable's name: use letters, digits and `_`"));
             }
-            if OWN.contains(&variable.as_str()) {
+            if NODE_SET_VARIABLES.contains(&variable.as_str()) {
                 return Err(format!("the node sets {variable} itself: remove it"));
             }
         }
@@ -179,19 +179,19 @@ impl Allowed {
     }
 
     /// Builds the program's environment from the node's environment (`node`) and this entry's `env`. The variables in
-    /// [`OWN`] are added later.
+    /// [`NODE_SET_VARIABLES`] are added later.
     pub(super) fn environment(&self, node: impl Iterator<Item = (OsString, OsString)>) -> BTreeMap<OsString, OsString> {
         let inherited = node.filter(|(name, _)| self.inherits(&name.to_string_lossy()));
         inherited.chain(self.env.iter().map(|(name, Scalar(value))| (name.into(), value.into()))).collect()
     }
 
     fn inherits(&self, name: &str) -> bool {
-        let is_usual = INHERITED.contains(&name) || name.starts_with("LC_");
+        let is_usual = INHERITED_VARIABLES.contains(&name) || name.starts_with("LC_");
         is_usual || self.inherit.iter().any(|named| named == name) || (self.inherit_env && !is_for_node(name))
     }
 
     /// The names of the node's variables that `inherit_env` would add.
-    pub(super) fn withheld(&self) -> Vec<String> {
+    pub(super) fn withheld_variables(&self) -> Vec<String> {
         let names = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
         names.filter(|name| !(self.inherits(name) || self.env.contains_key(name) || is_for_node(name))).collect()
     }
@@ -220,10 +220,10 @@ fn is_for_node(variable: &str) -> bool {
 
 pub(super) fn check_name(name: &str) -> Result<(), String> {
     let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
-    if is_plain && (1..=LONGEST_NAME).contains(&name.len()) {
+    if is_plain && (1..=MAX_NAME_BYTES).contains(&name.len()) {
         return Ok(());
     }
-    Err(format!("`{name}` is not a program's name: use 1 to {LONGEST_NAME} letters, digits, `-`, `_` and `.`"))
+    Err(format!("`{name}` is not a program's name: use 1 to {MAX_NAME_BYTES} letters, digits, `-`, `_` and `.`"))
 }
 
 fn longest_grace(hub: &HubConfig) -> Duration {
@@ -232,7 +232,7 @@ fn longest_grace(hub: &HubConfig) -> Duration {
 
 /// The hub's configuration with the cluster-wide settings that are in effect, which may differ from the values
 /// configured on this node.
-pub(super) fn in_effect(hub: &Hub) -> HubConfig {
+pub(super) fn effective_config(hub: &Hub) -> HubConfig {
     let mut config = hub.config().clone();
     for (name, value) in &hub.operator().settings().effective {
         // This fails only for custom strategies, which the nodes of `process-hub` never use.

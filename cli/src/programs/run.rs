@@ -15,7 +15,7 @@ use crate::failure::{Failure, Outcome};
 use crate::input::Scalar;
 
 /// How often a node checks that the program's child exists in the hub, and where it runs.
-const EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The program of `process-hub run`. It runs in the node's first hub.
 #[derive(Clone, Debug)]
@@ -118,7 +118,7 @@ impl Job {
                 logged.clone_from(&status);
             }
             seen = status;
-            tokio::time::sleep(EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -129,7 +129,7 @@ impl Job {
         has_served: bool,
         declare: &impl Fn() -> F,
     ) -> Result<String, String> {
-        let config = allowed::in_effect(hub);
+        let config = allowed::effective_config(hub);
         let takeover = (config.lease + config.stop_timeout + config.pause_bound).as_secs_f32();
         match (hub.readiness(), hub.operator().lock_cause()) {
             (Ok(()) | Err(NotReady::NeededForQuorum), _) => {}
@@ -142,7 +142,7 @@ impl Job {
             (Err(NotReady::Locked), Some(lock)) => return Err(format!("the hub is locked: {lock}")),
             (Err(why), _) => return Err(why.to_string()),
         }
-        if finished::is_marked(hub, &self.id) {
+        if finished::has_marker(hub, &self.id) {
             if hub
                 .child(&self.id)
                 .lookup()

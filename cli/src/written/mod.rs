@@ -11,11 +11,11 @@ use std::path::Path;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-pub(crate) use self::value::{LITERAL, Role, is_doubtful_secret};
+pub(crate) use self::value::{LITERAL, Role, is_suspect_secret};
 use crate::input::Lines;
 
 /// The most warnings about one file.
-const WARNINGS: usize = 10;
+const MAX_WARNINGS: usize = 10;
 
 /// The role of the value at these keys, where an array's keys are its positions. `None` leaves the value alone.
 type Roles<'a> = &'a dyn Fn(&[&str]) -> Option<Role>;
@@ -59,7 +59,7 @@ impl Values {
             meaning = value::resolve(&format!("{LITERAL}{text}"), role, &variable);
         }
         let meaning = meaning.map_err(|problem| format!("{place}: {problem}"))?;
-        if meaning.is_doubtful {
+        if meaning.has_suspect_placeholder {
             let escape = format!(", or begin it with `{LITERAL}` if it is meant as written");
             let escape = if role == Role::Secret { "" } else { escape.as_str() };
             self.warn(format_args!(
@@ -93,7 +93,7 @@ impl Values {
     }
 
     pub(crate) fn warn(&mut self, warning: impl Display) {
-        if self.warnings.len() < WARNINGS {
+        if self.warnings.len() < MAX_WARNINGS {
             self.warnings.push(warning.to_string());
         }
     }

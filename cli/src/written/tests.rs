@@ -30,13 +30,17 @@ fn variables_and_the_home_directory_are_expanded() {
         (Secret, "literal:${PW}", "${PW}"),
         (Data, "literal:${STAGE}", "${STAGE}"),
     ] {
-        assert_eq!(resolve(text, role), Ok(Meaning { text: expected.to_owned(), is_doubtful: false }), "{text}");
+        assert_eq!(
+            resolve(text, role),
+            Ok(Meaning { text: expected.to_owned(), has_suspect_placeholder: false }),
+            "{text}"
+        );
     }
 }
 
 #[test]
 fn values_that_mean_themselves_are_kept() {
-    for (role, text, is_doubtful) in [
+    for (role, text, has_suspect_placeholder) in [
         (Setting, "5$ or 50%, a: {b}", false),
         (Setting, "user:{{n}}", false),
         (Setting, "Outer$Inner", true),
@@ -54,7 +58,7 @@ fn values_that_mean_themselves_are_kept() {
         (Data, "/opt/bin:$PATH", true),
         (Data, "--log=~/log", true),
     ] {
-        assert_eq!(resolve(text, role), Ok(Meaning { text: text.to_owned(), is_doubtful }), "{text}");
+        assert_eq!(resolve(text, role), Ok(Meaning { text: text.to_owned(), has_suspect_placeholder }), "{text}");
     }
 }
 

@@ -30,7 +30,7 @@ pub(crate) enum Role {
 pub(crate) struct Meaning {
     pub(crate) text: String,
     /// Whether a part that looks like a placeholder was kept as written.
-    pub(crate) is_doubtful: bool,
+    pub(crate) has_suspect_placeholder: bool,
 }
 
 /// Looks up an environment variable.
@@ -38,7 +38,7 @@ pub(crate) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Interprets a value. An error has the problem and its remedy.
 pub(crate) fn resolve(text: &str, role: Role, variables: Variables<'_>) -> Result<Meaning, String> {
-    let mut reader = Reader { variables, is_doubtful: false };
+    let mut reader = Reader { variables, has_suspect_placeholder: false };
     let text = match (text.strip_prefix(LITERAL), role) {
         // The path goes on to the command line, which expands `~` too.
         (Some(text), Role::Path | Role::DataDir) if text.starts_with('~') => format!("./{text}"),
@@ -51,11 +51,12 @@ pub(crate) fn resolve(text: &str, role: Role, variables: Variables<'_>) -> Resul
         (None, Role::Secret) => reader.secret(text)?,
         (None, Role::Data) => {
             let is_home = text.starts_with("~/") || text.contains("=~/");
-            reader.is_doubtful = is_home || marks(text).any(|rest| placeholder(rest).is_some());
+            reader.has_suspect_placeholder =
+                is_home || placeholder_candidates(text).any(|rest| placeholder(rest).is_some());
             text.to_owned()
         }
     };
-    Ok(Meaning { text, is_doubtful: reader.is_doubtful })
+    Ok(Meaning { text, has_suspect_placeholder: reader.has_suspect_placeholder })
 }
 
 fn refusal(problem: &str) -> String {
@@ -68,7 +69,7 @@ fn not_expanded(form: &str) -> String {
 
 struct Reader<'a> {
     variables: Variables<'a>,
-    is_doubtful: bool,
+    has_suspect_placeholder: bool,
 }
 
 impl Reader<'_> {
@@ -81,7 +82,7 @@ impl Reader<'_> {
 
     fn expand(&mut self, text: &str) -> Result<String, String> {
         let (mut expanded, mut copied) = (String::new(), 0);
-        for rest in marks(text) {
+        for rest in placeholder_candidates(text) {
             if let Some((name, after)) = reference(rest) {
                 expanded.push_str(&text[copied..text.len() - rest.len()]);
                 expanded.push_str(&self.variable(name)?);
@@ -89,7 +90,7 @@ impl Reader<'_> {
             } else if let Some((form, _)) = placeholder(rest) {
                 return Err(not_expanded(form));
             } else {
-                self.is_doubtful |= rest.strip_prefix('$').is_some_and(|rest| !name_at(rest).is_empty());
+                self.has_suspect_placeholder |= rest.strip_prefix('$').is_some_and(|rest| !name_at(rest).is_empty());
             }
         }
         expanded.push_str(&text[copied..]);
@@ -126,7 +127,7 @@ impl Reader<'_> {
         if let Some((name, "")) = reference(text) {
             return self.variable(name);
         }
-        self.is_doubtful |= is_doubtful_secret(text);
+        self.has_suspect_placeholder |= is_suspect_secret(text);
         Ok(text.to_owned())
     }
 
@@ -145,14 +146,14 @@ impl Reader<'_> {
 }
 
 /// Whether a secret is a placeholder as a whole, or has a `${NAME}` in it.
-pub(crate) fn is_doubtful_secret(text: &str) -> bool {
+pub(crate) fn is_suspect_secret(text: &str) -> bool {
     placeholder(text).is_some_and(|(_, is_whole)| is_whole)
         || bracketed(text).is_some()
-        || marks(text).any(|rest| reference(rest).is_some())
+        || placeholder_candidates(text).any(|rest| reference(rest).is_some())
 }
 
 /// The ends of `text` that begin with a character with which a placeholder can begin.
-fn marks(text: &str) -> impl Iterator<Item = &str> {
+fn placeholder_candidates(text: &str) -> impl Iterator<Item = &str> {
     text.match_indices(['$', '%', '{', '<']).map(move |(at, _)| &text[at..])
 }
 

@@ -171,8 +171,8 @@ fn missing_token_gets_a_bearer_challenge() {
     let file = dir.path().join("token");
     std::fs::write(&file, "0123456789abcdef0123456789abcdef\n").unwrap();
     let node = Node::start("n1", &["--admin-token-file", file.to_str().unwrap()]);
-    let said = answer(&node, "GET /v1/members HTTP/1.1\r\nhost: localhost\r\n\r\n");
-    assert!(said.starts_with("HTTP/1.1 401") && said.contains("\r\nwww-authenticate: Bearer"), "{said}");
+    let response = answer(&node, "GET /v1/members HTTP/1.1\r\nhost: localhost\r\n\r\n");
+    assert!(response.starts_with("HTTP/1.1 401") && response.contains("\r\nwww-authenticate: Bearer"), "{response}");
 }
 
 #[test]
@@ -197,8 +197,8 @@ fn the_page_needs_no_token_but_passes_the_other_checks() {
         (&node, "GET /v1/hubs/demo/children", "localhost", "unauthorized"),
         (&node, "GET /v1/hubs/demo/counts", "localhost", "unauthorized"),
     ] {
-        let said = answer(node, &format!("{request} HTTP/1.1\r\nhost: {headers}\r\n\r\n"));
-        assert!(wanted.split('|').all(|part| said.contains(part)), "{request} {headers}: {said}");
+        let response = answer(node, &format!("{request} HTTP/1.1\r\nhost: {headers}\r\n\r\n"));
+        assert!(wanted.split('|').all(|part| response.contains(part)), "{request} {headers}: {response}");
     }
 }
 
@@ -227,8 +227,8 @@ fn malformed_http_gets_a_bare_status() {
         (format!("GET /{} HTTP/1.1\r\nhost: localhost\r\n\r\n", "x".repeat(70_000)), 414),
         (format!("GET / HTTP/1.1\r\nhost: localhost\r\n{headers}\r\n"), 431),
     ] {
-        let said = answer(&node, &request);
-        assert!(said.starts_with(&format!("HTTP/1.1 {status}")) && said.ends_with("\r\n\r\n"), "{said}");
+        let response = answer(&node, &request);
+        assert!(response.starts_with(&format!("HTTP/1.1 {status}")) && response.ends_with("\r\n\r\n"), "{response}");
     }
 }
 

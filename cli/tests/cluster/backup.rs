@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::events::Follower;
 use crate::support::cluster::cluster_with;
 use crate::support::http::refused;
-use crate::support::process::{Node, client, eventually_says, says};
+use crate::support::process::{Node, assert_prints, client, eventually_prints};
 
 pub(crate) const HUB: &str = "/v1/hubs/demo";
 /// `a` holds 3 and has a log; `s` has two parked messages for `z`, of which only number 1 may have taken effect.
@@ -24,11 +24,11 @@ pub(crate) fn alone(dir: &Path) -> Node {
 }
 
 pub(crate) fn call(node: &Node, id: &str, message: &Value) {
-    says(node, &["durable", "call", "tally", id, &message.to_string(), "--timeout", "60000"], "value");
+    assert_prints(node, &["durable", "call", "tally", id, &message.to_string(), "--timeout", "60000"], "value");
 }
 
 pub(crate) fn reaches(node: &Node, id: &str, value: i64) {
-    eventually_says(
+    eventually_prints(
         node,
         &["durable", "query", "tally", id, r#"{"get":null}"#],
         &json!({ "value": value }).to_string(),
@@ -36,8 +36,11 @@ pub(crate) fn reaches(node: &Node, id: &str, value: i64) {
 }
 
 pub(crate) fn fails(node: &Node, args: &[&str], status: i32, words: &str) {
-    let (ended, said) = client(node, &[&["durable"], args].concat());
-    assert!(ended == status && said.contains(words), "{args:?} ended with {ended} and said {said:?}, not {words:?}");
+    let (ended, printed) = client(node, &[&["durable"], args].concat());
+    assert!(
+        ended == status && printed.contains(words),
+        "{args:?} ended with {ended} and said {printed:?}, not {words:?}"
+    );
 }
 
 #[test]
@@ -47,7 +50,7 @@ fn a_restore_reuses_no_number_and_erases_later_children() {
     let pay = |to: &str, amount: i64| call(&node, "s", &json!({"pay": {"to": to, "amount": amount}}));
     pay("z", 1);
     reaches(&node, "z", 1);
-    says(&node, &["durable", "backup", &file], "2 children are in");
+    assert_prints(&node, &["durable", "backup", &file], "2 children are in");
     let follower = Follower::start(&node, &["durable", "subscribe", "tally", "s"]);
     follower.prints("gap");
     (0..5).for_each(|_| pay("z", 1));
@@ -57,8 +60,8 @@ fn a_restore_reuses_no_number_and_erases_later_children() {
 
     fails(&node, &["restore", &file], 1, "add --replace");
     fails(&node, &["import", &file], 1, "2 children were NOT imported");
-    says(&node, &["durable", "restore", &file, "--replace"], "2 restored, 1 erased");
-    says(&node, &["durable", "import", &file], "0 imported, 2 existed");
+    assert_prints(&node, &["durable", "restore", &file, "--replace"], "2 restored, 1 erased");
+    assert_prints(&node, &["durable", "import", &file], "0 imported, 2 existed");
     follower.prints_lines(8);
     pay("z", 10);
     assert_eq!(follower.prints("8 ")[7..], ["gap", r#"8 {"value":-11}"#]);
@@ -69,7 +72,7 @@ fn a_restore_reuses_no_number_and_erases_later_children() {
     let text = std::fs::read_to_string(&file).unwrap().replace("\"records\":2", "\"records\":1");
     std::fs::write(&file, String::from_iter(text.split_inclusive('\n').filter(|line| !line.contains(r#""z""#))))
         .unwrap();
-    says(&node, &["durable", "import", &file, "--replace"], "1 imported");
+    assert_prints(&node, &["durable", "import", &file, "--replace"], "1 imported");
     (0..7).for_each(|_| pay("z", 100));
     reaches(&node, "z", 711);
 }
@@ -82,7 +85,7 @@ fn a_move_loses_nothing_while_alarms_pay() {
     call(&n1, "z", &json!({"add": 1_000}));
     (0..8).for_each(|nth| call(&n1, "c", &json!({"pay": {"to": "z", "amount": 1, "after_ms": nth * 1_500}})));
     fails(&n1, &["move", "--store", &old], 1, "uses that store");
-    says(&n1, &["durable", "move", "--store", &new], "2 children have moved");
+    assert_prints(&n1, &["durable", "move", "--store", &new], "2 children have moved");
     refused(&n2.post(&format!("{HUB}/durable/tally/z/call?timeout_ms=300"), &json!({"add": 1})), 503, "maintenance");
     assert!(client(&n1, &["doctor"]).1.contains("error maintenance"));
 
@@ -111,42 +114,42 @@ fn children_move_to_postgres_are_restored_there_and_move_back() {
     let count_to = |node: &Node, last: u32| {
         for key in (1..=last).map(|key| key.to_string()) {
             let args = ["durable", "call", "tally", "k", r#"{"add":1}"#, "--key", &key, "--timeout", "60000"];
-            says(node, &args, &format!(r#"{{"value":{key}}}"#));
+            assert_prints(node, &args, &format!(r#"{{"value":{key}}}"#));
         }
     };
     let pay = |node: &Node| {
         (0..5).for_each(|nth| call(node, "c", &json!({"pay": {"to": "d", "amount": 1, "after_ms": nth * 2_000}})));
     };
     let nodes = cluster_with(["n1", "n2"], &["--store", &sqlite]);
-    says(&nodes[0], &["durable", "import", FIXTURE], "3 imported");
+    assert_prints(&nodes[0], &["durable", "import", FIXTURE], "3 imported");
     count_to(&nodes[0], 30);
     pay(&nodes[0]);
-    says(&nodes[0], &["durable", "move", "--store", &postgres], "children have moved");
+    assert_prints(&nodes[0], &["durable", "move", "--store", &postgres], "children have moved");
     let nodes = restart(nodes, &postgres);
     count_to(&nodes[1], 31);
     reaches(&nodes[1], "d", 5);
 
     pay(&nodes[0]);
-    says(&nodes[0], &["durable", "backup", &file], "6 children are in");
+    assert_prints(&nodes[0], &["durable", "backup", &file], "6 children are in");
     count_to(&nodes[0], 60);
     call(&nodes[0], "later", &json!({"add": 1}));
-    says(&nodes[1], &["durable", "restore", &file, "--replace"], "6 restored, 1 erased");
+    assert_prints(&nodes[1], &["durable", "restore", &file, "--replace"], "6 restored, 1 erased");
     count_to(&nodes[0], 32);
     reaches(&nodes[0], "k", 32);
 
     pay(&nodes[1]);
-    says(&nodes[1], &["durable", "move", "--store", &sqlite], "6 children have moved");
+    assert_prints(&nodes[1], &["durable", "move", "--store", &sqlite], "6 children have moved");
     let [n1, n2] = restart(nodes, &sqlite);
     count_to(&n1, 33);
     [("a", 3), ("c", -15), ("d", 15), ("k", 33)].into_iter().for_each(|(id, value)| reaches(&n2, id, value));
-    says(&n1, &["durable", "messages", "tally"], "s: 0 unsent, 2 parked");
+    assert_prints(&n1, &["durable", "messages", "tally"], "s: 0 unsent, 2 parked");
 }
 
 #[test]
 fn a_damaged_record_does_not_keep_the_others_from_a_backup() {
     let dir = tempfile::tempdir().unwrap();
     let (node, file) = (alone(dir.path()), dir.path().join("backup").display().to_string());
-    says(&node, &["durable", "import", FIXTURE], "3 imported");
+    assert_prints(&node, &["durable", "import", FIXTURE], "3 imported");
     let database = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
     database
         .execute("UPDATE process_hub_children SET body = x'00', version = zeroblob(16) WHERE id = 's'", [])
@@ -155,10 +158,10 @@ fn a_damaged_record_does_not_keep_the_others_from_a_backup() {
         fails(&node, command, 1, "1 children cannot be read: tally `s`");
     }
     assert!(!Path::new(&file).exists());
-    says(&node, &["durable", "maintenance"], "no maintenance");
+    assert_prints(&node, &["durable", "maintenance"], "no maintenance");
     std::fs::rename(format!("{file}.incomplete"), &file).unwrap();
     fails(&node, &["restore", &file, "--replace"], 1, "the backup is incomplete");
-    says(&node, &["durable", "restore", &file, "--replace", "--force"], "2 restored, 1 erased");
+    assert_prints(&node, &["durable", "restore", &file, "--replace", "--force"], "2 restored, 1 erased");
     reaches(&node, "a", 3);
 }
 
@@ -181,10 +184,10 @@ fn an_unfinished_restore_lasts_until_it_is_repeated() {
     assert_eq!(node.post(&format!("{HUB}/maintenance/hold"), &json!({"token": token, "reason": "restore"})).0, 200);
     node.kill();
     let node = alone(dir.path());
-    says(&node, &["durable", "maintenance"], "until a restore has finished");
+    assert_prints(&node, &["durable", "maintenance"], "until a restore has finished");
     fails(&node, &["backup", &copy], 1, "repeat a restore");
     std::fs::write(&copy, format!("\u{feff}{}\r\n", fixture.replace('\n', "\r\n"))).unwrap();
-    says(&node, &["durable", "restore", &copy], "3 restored, 0 erased");
+    assert_prints(&node, &["durable", "restore", &copy], "3 restored, 0 erased");
     reaches(&node, "a", 3);
 }
 
@@ -192,19 +195,19 @@ fn an_unfinished_restore_lasts_until_it_is_repeated() {
 fn parked_messages_are_listed_redelivered_and_dropped() {
     let dir = tempfile::tempdir().unwrap();
     let node = alone(dir.path());
-    says(&node, &["durable", "import", FIXTURE], "3 imported");
-    says(&node, &["durable", "messages", "tally"], "s: 0 unsent, 2 parked");
-    says(&node, &["durable", "show", "tally", "s"], "parked: 2");
-    says(&node, &["durable", "show", "tally", "s"], "message   0 to tally z (parked");
-    says(&node, &["durable", "messages", "tally", "s"], "0 to tally z (parked, has not taken effect");
+    assert_prints(&node, &["durable", "import", FIXTURE], "3 imported");
+    assert_prints(&node, &["durable", "messages", "tally"], "s: 0 unsent, 2 parked");
+    assert_prints(&node, &["durable", "show", "tally", "s"], "parked: 2");
+    assert_prints(&node, &["durable", "show", "tally", "s"], "message   0 to tally z (parked");
+    assert_prints(&node, &["durable", "messages", "tally", "s"], "0 to tally z (parked, has not taken effect");
     call(&node, "s", &json!({"add": 0}));
     assert!(client(&node, &["doctor"]).1.contains("warning messages_parked"));
     fails(&node, &["redeliver", "tally", "s", "--all"], 1, "message 1 may have taken effect");
-    says(&node, &["durable", "redeliver", "tally", "s", "0"], "1 redelivered");
+    assert_prints(&node, &["durable", "redeliver", "tally", "s", "0"], "1 redelivered");
     reaches(&node, "z", 13);
     fails(&node, &["redeliver", "tally", "s", "0"], 1, "no parked message 0");
-    says(&node, &["durable", "drop-message", "tally", "s", "--all", "--force"], "1 dropped");
-    eventually_says(&node, &["durable", "messages", "tally"], "no tally has unsent or parked messages");
+    assert_prints(&node, &["durable", "drop-message", "tally", "s", "--all", "--force"], "1 dropped");
+    eventually_prints(&node, &["durable", "messages", "tally"], "no tally has unsent or parked messages");
 }
 
 #[test]

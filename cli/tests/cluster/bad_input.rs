@@ -7,25 +7,25 @@ use serde_json::{Value, json};
 
 use crate::support::cluster::{CHILDREN, add, agreed, cluster, meet, start_counters};
 use crate::support::process::{Node, run};
-use crate::support::{PATIENCE, until, when};
+use crate::support::{WAIT_TIMEOUT, until, when};
 
 /// Runs the program and asserts that it exits with `status` and prints all of `words` to standard error.
 fn fails(args: &[&str], status: i32, words: &[&str]) {
     let output = run(args);
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(status), "{args:?} said {said}");
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(status), "{args:?} said {printed}");
     for word in words {
-        assert!(said.contains(word), "{args:?} said {said:?}, which lacks {word:?}");
+        assert!(printed.contains(word), "{args:?} said {printed:?}, which lacks {word:?}");
     }
-    assert!(!said.contains("panicked"), "{said}");
+    assert!(!printed.contains("panicked"), "{printed}");
 }
 
 fn refused(node: &Node, children: Value, status: u16, code: &str, words: &[&str]) {
     let (got, body) = node.post(CHILDREN, &json!({ "children": children }));
     assert_eq!((got, &body["error"]["code"]), (status, &json!(code)), "{body}");
-    let said = body.to_string();
+    let body_text = body.to_string();
     for word in words {
-        assert!(said.contains(word), "{said} lacks {word:?}");
+        assert!(body_text.contains(word), "{body_text} lacks {word:?}");
     }
 }
 
@@ -89,10 +89,10 @@ fn invalid_addresses_prevent_startup() {
         let args: Vec<&str> = args.iter().chain(more).copied().collect();
         // Run a node with valid base arguments followed by the invalid flags in `more`, and expect a usage error.
         let output = run(&args);
-        let said = String::from_utf8_lossy(&output.stderr);
+        let printed = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(2), "{args:?}");
         for word in words {
-            assert!(said.contains(word), "{args:?} said {said:?}, which lacks {word:?}");
+            assert!(printed.contains(word), "{args:?} said {printed:?}, which lacks {word:?}");
         }
     };
     node(&["--join", "nowhere"], &["`nowhere`", "HOST:PORT"]);
@@ -124,9 +124,13 @@ fn invalid_addresses_prevent_startup() {
 #[test]
 fn dns_failure_is_not_a_usage_error() {
     // A DNS label this long is invalid, so the lookup fails without querying a name server.
-    let nobody = format!("{}.invalid:7401", "x".repeat(70));
-    fails(&["node", "--name", "n1", "--admin", "off", "--listen", &nobody], 1, &[&nobody, "name server"]);
-    fails(&["node", "--name", "n1", "--listen", "127.0.0.1:0", "--admin", &nobody], 1, &[&nobody, "name server"]);
+    let unresolvable = format!("{}.invalid:7401", "x".repeat(70));
+    fails(&["node", "--name", "n1", "--admin", "off", "--listen", &unresolvable], 1, &[&unresolvable, "name server"]);
+    fails(
+        &["node", "--name", "n1", "--listen", "127.0.0.1:0", "--admin", &unresolvable],
+        1,
+        &[&unresolvable, "name server"],
+    );
 }
 
 /// Secret files may be group-readable. Kubernetes shares a secret with the pod's group, and Docker with all users of
@@ -254,7 +258,7 @@ fn garbage_on_the_node_port_is_harmless() {
     for bytes in &shapes {
         for node in [&n1, &n2] {
             let mut stream = TcpStream::connect(&node.listen).unwrap();
-            stream.set_read_timeout(Some(PATIENCE)).unwrap();
+            stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
             // Ignore errors: the node may close the connection at any point.
             let _ = stream.write_all(bytes);
             let _ = stream.shutdown(std::net::Shutdown::Write);

@@ -65,7 +65,7 @@ fn commands_verify_the_proxy_certificate() {
         (&node.admin, &["--admin-ca", &right], &right, 2, "--admin-ca is for https://"),
         (&node.admin.replace("http:", "https:"), &["--admin-ca", &right], &right, 3, "nodes speak http://"),
     ] {
-        let (got, said) = members(admin, args, system);
-        assert!(got == status && said.contains(words), "{admin} {args:?} ended with {got}: {said}");
+        let (got, printed) = members(admin, args, system);
+        assert!(got == status && printed.contains(words), "{admin} {args:?} ended with {got}: {printed}");
     }
 }

@@ -26,7 +26,7 @@ use crate::support::links::{Doors, Links};
 #[cfg(target_os = "linux")]
 use crate::support::namespaces::Namespaces;
 use crate::support::processes::{Cluster, keep};
-use crate::support::{PATIENCE, http, until, when};
+use crate::support::{WAIT_TIMEOUT, http, until, when};
 
 const NAMES: [&str; 5] = ["alpha", "bravo", "cedar", "delta", "eagle"];
 /// The number of counters that callers keep adding to.
@@ -206,7 +206,7 @@ fn break_things(cluster: &mut Cluster<impl Links>, callers: &Callers, dice: &mut
             if answered > answered_before + 100 && known > known_before + 10 && instances > COUNTERS as usize {
                 break;
             }
-            assert!(end.elapsed() < 3 * PATIENCE, "the callers have seen too little: {seen:?}");
+            assert!(end.elapsed() < 3 * WAIT_TIMEOUT, "the callers have seen too little: {seen:?}");
         }
         let one = dice.random_range(0..NAMES.len());
         let other = (one + dice.random_range(1..NAMES.len())) % NAMES.len();

@@ -95,8 +95,8 @@ fn shared_manifest_runs_each_child_once() {
     meet(&[&n1, &n2]);
     agreed(&[&n1, &n2], 20);
     until("n2 has dealt with its manifest", || {
-        let said = n2.log().iter().any(|line| line.contains("manifest's children were started"));
-        when(said, ()).map_err(|()| n2.log())
+        let is_logged = n2.log().iter().any(|line| line.contains("manifest's children were started"));
+        when(is_logged, ()).map_err(|()| n2.log())
     });
     settled(&[&n1, &n2], 20);
     assert_eq!(add(&n1, "m20", 1), 8);

@@ -21,21 +21,21 @@ fn one_child_from_start_to_stop() {
     let [n1, n2] = cluster(["n1", "n2"]);
     let start =
         ["start", "c 1/x", "--kind", "counter", "--args", "5", "--restart", "transient", "--metadata", "tag=blue"];
-    let (status, said) = client(&n1, &start);
-    assert_eq!(status, 0, "{said}");
-    assert!(said.contains("c 1/x") && said.contains("1 started"), "{said}");
+    let (status, printed) = client(&n1, &start);
+    assert_eq!(status, 0, "{printed}");
+    assert!(printed.contains("c 1/x") && printed.contains("1 started"), "{printed}");
     agreed(&[&n1, &n2], 1);
     assert_eq!(client(&n2, &["call", "c 1/x", "{\"add\":3}"]), (0, "{\"value\":8}\n".to_owned()));
-    let (status, said) = client(&n2, &["get", "c 1/x"]);
+    let (status, printed) = client(&n2, &["get", "c 1/x"]);
     assert_eq!(status, 0);
     for word in ["counter", "transient", "tag=blue", "active"] {
-        assert!(said.contains(word), "{said} lacks {word}");
+        assert!(printed.contains(word), "{printed} lacks {word}");
     }
-    let (_, said) = client(&n2, &["get", "c 1/x", "--json"]);
-    assert_eq!(json_of(&said)["spec"]["args"], json!(5));
+    let (_, printed) = client(&n2, &["get", "c 1/x", "--json"]);
+    assert_eq!(json_of(&printed)["spec"]["args"], json!(5));
     assert_eq!(client(&n1, &start).0, 1, "it exists already");
-    let (status, said) = client(&n2, &["stop", "c 1/x"]);
-    assert!(status == 0 && said.contains("stopped"), "{said}");
+    let (status, printed) = client(&n2, &["stop", "c 1/x"]);
+    assert!(status == 0 && printed.contains("stopped"), "{printed}");
     agreed(&[&n1, &n2], 0);
     assert_eq!(client(&n1, &["stop", "c 1/x"]).0, 1, "it is gone");
     assert_eq!(client(&n1, &["get", "c 1/x"]).0, 1);
@@ -44,19 +44,19 @@ fn one_child_from_start_to_stop() {
 #[test]
 fn listings_print_tables_and_json() {
     let [n1, n2] = cluster(["n1", "n2"]);
-    let (status, said) = client(&n1, &["ls"]);
-    assert!(status == 0 && said.contains("no children in hub demo"), "{said}");
+    let (status, printed) = client(&n1, &["ls"]);
+    assert!(status == 0 && printed.contains("no children in hub demo"), "{printed}");
     start_counters(&n1, "c", 12);
     let places = agreed(&[&n1, &n2], 12);
-    let (_, said) = client(&n2, &["members"]);
-    assert!(said.starts_with("NAME"), "{said}");
-    assert_eq!(said.lines().filter(|line| line.contains(" up ")).count(), 2, "{said}");
+    let (_, printed) = client(&n2, &["members"]);
+    assert!(printed.starts_with("NAME"), "{printed}");
+    assert_eq!(printed.lines().filter(|line| line.contains(" up ")).count(), 2, "{printed}");
     assert_eq!(json_of(&client(&n2, &["members", "--json"]).1).as_array().unwrap().len(), 2);
-    let (_, said) = client(&n1, &["ls"]);
-    assert!(said.lines().next().unwrap().starts_with("ID") && said.contains("12 of 12 children"), "{said}");
-    let (_, said) = client(&n1, &["ls", "--json", "--node", "n2"]);
+    let (_, printed) = client(&n1, &["ls"]);
+    assert!(printed.lines().next().unwrap().starts_with("ID") && printed.contains("12 of 12 children"), "{printed}");
+    let (_, printed) = client(&n1, &["ls", "--json", "--node", "n2"]);
     let on_n2 = places.values().filter(|(node, _)| node == "n2").count();
-    assert_eq!(json_of(&said).as_object().unwrap().len(), on_n2);
+    assert_eq!(json_of(&printed).as_object().unwrap().len(), on_n2);
     assert_eq!(json_of(&client(&n1, &["ls", "--json", "--limit", "5"]).1).as_object().unwrap().len(), 5);
     assert_eq!(json_of(&client(&n1, &["ls", "--json", "--tag", "none"]).1), json!({}));
 }
@@ -65,15 +65,15 @@ fn listings_print_tables_and_json() {
 fn manifest_start_reports_its_result() {
     let node = Node::start("n1", &[]);
     let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/children.toml");
-    let (status, said) = client(&node, &["start", "--file", manifest, "--json"]);
-    let result = json_of(&said);
+    let (status, printed) = client(&node, &["start", "--file", manifest, "--json"]);
+    let result = json_of(&printed);
     assert_eq!((status, &result["status"]), (0, &json!("ok")));
     assert_eq!(result["started"].as_array().unwrap().len(), 300);
-    let (_, said) = client(&node, &["ls", "--tag", "mirrors", "--json"]);
-    assert_eq!(json_of(&said).as_object().unwrap().len(), 10);
+    let (_, printed) = client(&node, &["ls", "--tag", "mirrors", "--json"]);
+    assert_eq!(json_of(&printed).as_object().unwrap().len(), 10);
     assert_eq!(client(&node, &["start", "--file", manifest]).0, 1, "they exist already");
-    let (status, said) = client(&node, &["start", "--file", manifest, "--skip-existing-check", "--json"]);
-    assert_eq!((status, json_of(&said)["errors"].as_array().unwrap().len()), (1, 300));
+    let (status, printed) = client(&node, &["start", "--file", manifest, "--skip-existing-check", "--json"]);
+    assert_eq!((status, json_of(&printed)["errors"].as_array().unwrap().len()), (1, 300));
 }
 
 #[test]
@@ -117,9 +117,9 @@ fn exit_status_identifies_the_failure() {
     let node = Node::start("n1", &["--hub", "one", "--hub", "two"]);
     let ends = |args: &[&str], status: i32, words: &str| {
         let output = run(args);
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(status), "{args:?}: {said}");
-        assert!(said.contains(words), "{args:?} said {said:?}, which lacks {words:?}");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(status), "{args:?}: {printed}");
+        assert!(printed.contains(words), "{args:?} said {printed:?}, which lacks {words:?}");
     };
     let admin = ["--admin", node.admin.as_str()];
     let at = |args: &[&'static str]| [args, &admin].concat();
@@ -134,8 +134,8 @@ fn exit_status_identifies_the_failure() {
     ends(&["members", "--admin", "http://127.0.0.1:1"], 3, "check that the node runs");
     ends(&["members", "--admin", "ftp://127.0.0.1:1"], 2, "`ftp`");
     ends(&["members", "--admin", "http://not a url"], 2, "HOST:PORT");
-    let (status, said) = client(&node, &["members", "--json"]);
-    assert_eq!((status, json_of(&said)[0]["name"].clone()), (0, json!("n1")));
+    let (status, printed) = client(&node, &["members", "--json"]);
+    assert_eq!((status, json_of(&printed)[0]["name"].clone()), (0, json!("n1")));
 }
 
 #[test]
@@ -150,19 +150,19 @@ fn ls_and_stop_filter_children() {
     start("c", &["--kind", "echo", "--metadata", "tag=red"]);
     start("waits", &["--kind", "echo", "--requires", "ssd"]);
     let ids = |args: &[&str]| -> Vec<String> {
-        let (_, said) = client(&node, &[&["ls", "--json"], args].concat());
-        json_of(&said).as_object().unwrap().keys().cloned().collect()
+        let (_, printed) = client(&node, &[&["ls", "--json"], args].concat());
+        json_of(&printed).as_object().unwrap().keys().cloned().collect()
     };
     until("three run", || when(ids(&["--node", "n1"]).len() == 3, ids(&[])));
     assert_eq!(ids(&["--kind", "echo"]), ["b", "c", "waits"]);
     assert_eq!(ids(&["--not-running"]), ["waits"]);
     assert_eq!(ids(&["--kind", "echo", "--tag", "blue"]), ["b"]);
-    let (status, said) = client(&node, &["stop", "--tag", "blue"]);
-    assert!(status == 0 && said.contains("a stopped") && said.contains("b stopped"), "{said}");
+    let (status, printed) = client(&node, &["stop", "--tag", "blue"]);
+    assert!(status == 0 && printed.contains("a stopped") && printed.contains("b stopped"), "{printed}");
     assert_eq!(ids(&[]), ["c", "waits"]);
     let nothing = json!({"status": "ok", "stopped": [], "errors": []});
-    let (status, said) = client(&node, &["stop", "--tag", "blue", "--json"]);
-    assert_eq!((status, json_of(&said)), (0, nothing));
+    let (status, printed) = client(&node, &["stop", "--tag", "blue", "--json"]);
+    assert_eq!((status, json_of(&printed)), (0, nothing));
 }
 
 #[test]
@@ -197,8 +197,8 @@ fn errors_name_flags_and_support_json() {
         String::from_utf8(output.stderr).unwrap()
     };
     let again = ["start", "c0", "--kind", "counter", "--admin", &node.admin];
-    let said = fails(&again, 1);
-    assert!(said.contains("--skip-existing-check") && !said.contains("check_existing"), "{said}");
+    let printed = fails(&again, 1);
+    assert!(printed.contains("--skip-existing-check") && !printed.contains("check_existing"), "{printed}");
     let as_json = |args: &[&str], status| json_of(&fails(&[args, &["--json"]].concat(), status))["error"].clone();
     let error = as_json(&again, 1);
     assert_eq!(error["code"], json!("already_started"));
@@ -224,8 +224,8 @@ fn output_that_cannot_be_written_is_an_error() {
         let mut command = Command::new(PROGRAM);
         command.args(["members", "--admin", &node.admin]).args(format).stdin(Stdio::null()).stdout(full);
         let output = command.stderr(Stdio::piped()).output().unwrap();
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(1), "{said}");
-        assert!(said.contains("the output cannot be written"), "{said}");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{printed}");
+        assert!(printed.contains("the output cannot be written"), "{printed}");
     }
 }

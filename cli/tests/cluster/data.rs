@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use crate::backup::{HUB, alone, call, fails, reaches, url};
-use crate::support::process::{Node, PROGRAM, client, run_with, says};
+use crate::support::process::{Node, PROGRAM, assert_prints, client, run_with};
 use crate::support::{until, when};
 
 /// `a` holds 3 and has a log; `s` has two parked messages in rows.
@@ -81,7 +81,7 @@ fn an_erasure_shows_its_children_first_and_spares_their_neighbours() {
     let dir = tempfile::tempdir().unwrap();
     let node = alone(dir.path());
     await_protocol_6(&node);
-    says(&node, &["durable", "import", FIXTURE], "3 imported");
+    assert_prints(&node, &["durable", "import", FIXTURE], "3 imported");
     call(&node, "a2", &json!({"add": 1}));
     let first = json!({"log": "lines", "number": 1, "value": "hello", "version": 0});
     assert_eq!(json_lines(&node, &["rows", "tally", "a", "lines", "--limit", "1"]), [first]);
@@ -90,9 +90,9 @@ fn an_erasure_shows_its_children_first_and_spares_their_neighbours() {
     fails(&node, &["erase", "--prefix", "", "--force", "--yes"], 1, "empty prefix");
     fails(&node, &["erase", "--prefix", "a", "--yes"], 1, "--force");
     fails(&node, &["erase", "--prefix", "a", "--force"], 2, "tally: 2 children and 0 deleted ones, from a to a2;");
-    says(&node, &["durable", "erase", "--id", "a", "--yes"], "1 erased");
-    says(&node, &["durable", "erase", "--id", "s", "--yes"], "parked: 2");
-    says(&node, &["durable", "erase", "--id", "s"], "0 erased");
+    assert_prints(&node, &["durable", "erase", "--id", "a", "--yes"], "1 erased");
+    assert_prints(&node, &["durable", "erase", "--id", "s", "--yes"], "parked: 2");
+    assert_prints(&node, &["durable", "erase", "--id", "s"], "0 erased");
     assert_eq!(json_lines(&node, &["list", "tally", "--json"]), [json!("a2"), json!("z")]);
     let database = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
     assert_eq!(database.query_row("SELECT count(*) FROM process_hub_rows", [], |row| row.get::<_, i64>(0)).unwrap(), 0);

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use crate::support::http::{self, refused};
-use crate::support::process::{Node, client, run, says};
+use crate::support::process::{Node, assert_prints, client, run};
 use crate::support::{until, when};
 
 const TALLY: &str = "/v1/hubs/demo/durable/tally";
@@ -29,12 +29,12 @@ fn a_key_makes_a_call_take_effect_once_across_a_crash() {
     node.kill();
     let node = on(dir.path());
     assert_eq!(call(&node, &["\"k\""], r#"{"add":3}"#), (200, json!({"value": 3})));
-    says(&node, &["durable", "call", "tally", "a/b", r#"{"add":3}"#, "--key", "k"], r#"{"value":3}"#);
-    says(&node, &["durable", "query", "tally", "a/b", r#"{"get":null}"#], r#"{"value":7}"#);
+    assert_prints(&node, &["durable", "call", "tally", "a/b", r#"{"add":3}"#, "--key", "k"], r#"{"value":3}"#);
+    assert_prints(&node, &["durable", "query", "tally", "a/b", r#"{"get":null}"#], r#"{"value":7}"#);
     refused(&call(&node, &["k"], r#"{"add":500}"#), 422, "key_reused");
-    says(&node, &["durable", "keep-keys", "tally", "10m"], "tally keeps keys for 600 s");
+    assert_prints(&node, &["durable", "keep-keys", "tally", "10m"], "tally keeps keys for 600 s");
     assert!(client(&node, &["durable", "keep-keys", "tally", "2d"]).1.contains("cannot be kept"));
-    says(&node, &["export"], "omits the durable children (tally)");
+    assert_prints(&node, &["export"], "omits the durable children (tally)");
     refused(&call(&node, &["k", "l"], r#"{"add":3}"#), 400, "bad_key");
     refused(&call(&node, &[], r#"{"subtract":3}"#), 400, "bad_message");
     refused(&node.post("/v1/hubs/demo/durable/cart/a/call", &json!(1)), 404, "unknown_kind");
@@ -92,14 +92,14 @@ fn an_export_of_format_1_is_imported_whole() {
         (&utf_16, "UTF-16"),
         (b"{\"id\":\"c\"}", "line 1"),
     ] {
-        let (status, said) = import(text);
-        assert!(status == 2 && said.contains(words) && said.contains("nothing was imported"), "{said}");
+        let (status, printed) = import(text);
+        assert!(status == 2 && printed.contains(words) && printed.contains("nothing was imported"), "{printed}");
     }
     assert_eq!(
         import(format!("\u{feff}{}\r\n", fixture.replace('\n', "\r\n")).as_bytes()),
         (0, "2 imported, 0 existed\n".to_owned())
     );
-    says(&node, &["durable", "import", FIXTURE], "0 imported, 2 existed");
+    assert_prints(&node, &["durable", "import", FIXTURE], "0 imported, 2 existed");
     let (status, mut exported) = client(&node, &["durable", "export"]);
     // A seal takes 16 characters before its record.
     while let Some(at) = exported.find(r#":"UEhQ"#) {
@@ -108,24 +108,24 @@ fn an_export_of_format_1_is_imported_whole() {
     assert_eq!((status, exported), (0, fixture.replace("export\":1", "export\":2")));
     assert_eq!(client(&node, &["durable", "list", "tally"]), (0, "a\nb\n".to_owned()));
     assert_eq!(client(&node, &["durable", "list", "tally", "--after", "a", "--json"]), (0, "\"b\"\n".to_owned()));
-    says(&node, &["durable", "show", "tally", "b"], "alarm     later-1: in ");
+    assert_prints(&node, &["durable", "show", "tally", "b"], "alarm     later-1: in ");
     let shown: Value = serde_json::from_str(&client(&node, &["durable", "show", "tally", "a", "--json"]).1).unwrap();
     assert_eq!(shown["state"], json!({"value": 3}));
-    says(&node, &["durable", "delete", "tally", "a"], "tally a is deleted");
-    says(&node, &["durable", "list", "tally", "--limit", "1"], "b\n");
+    assert_prints(&node, &["durable", "delete", "tally", "a"], "tally a is deleted");
+    assert_prints(&node, &["durable", "list", "tally", "--limit", "1"], "b\n");
 }
 
 /// Asserts that a node refuses the store `url` for this `reason`, and does not print the password `secret`.
 fn assert_refused(url: &str, reason: &str) {
     let output = run(&["node", "--name", "n1", "--admin", "off", "--listen", "127.0.0.1:0", "--store", url]);
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.code() == Some(2) && said.contains(reason) && !said.contains("secret"), "{said}");
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(2) && printed.contains(reason) && !printed.contains("secret"), "{printed}");
 }
 
 #[test]
 fn a_missing_or_bad_store_is_explained_without_its_password() {
-    let (status, said) = client(&Node::start("n1", &[]), &["durable", "list"]);
-    assert!(status == 1 && said.contains("--store URL"), "{said}");
+    let (status, printed) = client(&Node::start("n1", &[]), &["durable", "list"]);
+    assert!(status == 1 && printed.contains("--store URL"), "{printed}");
     assert_refused("postgress://u:secret@h/d", "--store: ");
 }
 
@@ -146,8 +146,8 @@ fn unreachable_postgres_is_explained_without_its_password() {
         when(answer.1["error"]["code"] == "store_failed", answer)
     });
     refused(&answer, 503, "store_failed");
-    let said = format!("{answer:?} {:?}", node.log());
-    assert!(said.contains(&format!("PostgreSQL at {closed}")) && !said.contains("u:secret"), "{said}");
+    let printed = format!("{answer:?} {:?}", node.log());
+    assert!(printed.contains(&format!("PostgreSQL at {closed}")) && !printed.contains("u:secret"), "{printed}");
     std::fs::write(dir.path().join("url"), format!("postgres://u:secret@{closed}/rotated")).unwrap();
     until("the node has read the file again", || {
         let answer = node.post(&format!("{TALLY}/a/query?timeout_ms=200"), &json!({"get": null}));

@@ -59,11 +59,11 @@ async fn shop() -> (NodeHandle, TcpListener, String) {
 }
 
 #[track_caller]
-fn says(command: &str, more: &[&str], words: &str) -> String {
+fn assert_prints(command: &str, more: &[&str], words: &str) -> String {
     let output = run(&[&command.split(' ').collect::<Vec<_>>(), more].concat());
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success() && said.contains(words), "{command}: {output:?}");
-    said
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success() && printed.contains(words), "{command}: {output:?}");
+    printed
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -88,16 +88,16 @@ async fn commands_work_against_a_users_listener() {
         ("hubs", "shop"),
         ("events --limit 1", "view"),
     ] {
-        says(command, &at, words);
+        assert_prints(command, &at, words);
     }
     assert_eq!(text(&format!("{url}/metrics")), "carts 1\n");
 
     // The arguments of the child `endless` contain infinity, which JSON cannot represent. Check that export and import
     // still preserve them.
     let file = tempfile::NamedTempFile::new().unwrap();
-    fs::write(&file, says("export", &at, r#""args":{"limit":2.5}"#).replace("endless", "copy")).unwrap();
-    says("import", &[file.path().to_str().unwrap(), "--admin", &url], "1 imported, 1 existed");
-    says(r#"call copy {"type":"put","item":1}"#, &at, r#"[1,"inf"]"#);
+    fs::write(&file, assert_prints("export", &at, r#""args":{"limit":2.5}"#).replace("endless", "copy")).unwrap();
+    assert_prints("import", &[file.path().to_str().unwrap(), "--admin", &url], "1 imported, 1 existed");
+    assert_prints(r#"call copy {"type":"put","item":1}"#, &at, r#"[1,"inf"]"#);
 
     let agent: ureq::Agent = ureq::Agent::config_builder().proxy(None).build().into();
     let mut stream = agent.get(format!("{url}/v1/hubs/shop/events")).call().unwrap();
@@ -132,8 +132,8 @@ async fn token_guards_only_the_admin_routes() {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, token).unwrap();
     let at = ["--admin", &url, "--token-file", file.path().to_str().unwrap()];
-    says("ready --wait", &at, "ready");
-    says("events --limit 1", &at, "view");
+    assert_prints("ready --wait", &at, "ready");
+    assert_prints("events --limit 1", &at, "view");
     assert!(probes.leave());
     refused(&ask("/v1/ready"), 503, "leaving");
 }
@@ -183,20 +183,20 @@ async fn commands_name_a_failing_activity_a_nearly_full_child_and_abandoned_call
     Admin::new(node).serve(listener).unwrap();
     let at = ["--admin", &url, "--hub", "bills"];
     for call in ["large 600000", "small 0"] {
-        says(&format!("durable call invoice {call} --timeout 120000"), &at, "");
+        assert_prints(&format!("durable call invoice {call} --timeout 120000"), &at, "");
     }
     let stuck = hub.durable_ref::<Invoice>("stuck").unwrap();
     let give_up = || tokio::time::timeout(Duration::from_secs(2), async { stuck.call(HANG).await });
     let _ = tokio::join!(give_up(), give_up(), give_up());
     until("doctor names all three", || {
-        let said = String::from_utf8(run(&["doctor", "--admin", &url]).stdout).unwrap();
+        let printed = String::from_utf8(run(&["doctor", "--admin", &url]).stdout).unwrap();
         let parts = [
             "warning activities_failing",
             "the bank is closed",
             "invoice `large` is more than half full",
             "error calls_failing",
         ];
-        when(parts.iter().all(|part| said.contains(part)), said)
+        when(parts.iter().all(|part| printed.contains(part)), printed)
     });
-    says("durable show invoice small", &at, "activity  charge");
+    assert_prints("durable show invoice small", &at, "activity  charge");
 }

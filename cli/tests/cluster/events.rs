@@ -9,7 +9,7 @@ use rustix::process::Signal;
 
 use crate::support::cluster::{agreed, cluster_with};
 use crate::support::http::refused;
-use crate::support::process::{Node, PROGRAM, client, keep, says};
+use crate::support::process::{Node, PROGRAM, assert_prints, client, keep};
 use crate::support::{until, when};
 
 /// A running `events` or `watch` command and its output lines. Killed on drop.
@@ -55,8 +55,8 @@ impl Drop for Follower {
 #[test]
 fn event_commands_stream_until_node_exits() {
     let [n1, n2] = cluster_with(["n1", "n2"], &["--distribution", "guided"]);
-    says(&n1, &["start", "c", "--kind", "counter", "--on", "n1", "--metadata", "tag=blue"], "1 started");
-    says(&n1, &["start", "untagged", "--kind", "counter", "--on", "n2"], "1 started");
+    assert_prints(&n1, &["start", "c", "--kind", "counter", "--on", "n1", "--metadata", "tag=blue"], "1 started");
+    assert_prints(&n1, &["start", "untagged", "--kind", "counter", "--on", "n2"], "1 started");
     agreed(&[&n1, &n2], 2);
     let mut watch = Follower::start(&n1, &["watch", "--tag", "blue"]);
     let mut all = Follower::start(&n1, &["events", "--json"]);
@@ -65,12 +65,12 @@ fn event_commands_stream_until_node_exits() {
     all.prints(r#"{"event":"view","nodes":["n1","n2"]}"#);
     some.prints("view");
 
-    says(&n1, &["migrate", "c", "n2"], "n2");
+    assert_prints(&n1, &["migrate", "c", "n2"], "n2");
     watch.prints("c running n2/");
     all.prints(r#"{"event":"child_unregistered","id":"c","node":"n1""#);
     let lines = some.prints("child_registered id=c node=n2");
     assert!(lines.iter().all(|line| line.starts_with("view") || line.starts_with("child_registered")), "{lines:?}");
-    says(&n1, &["stop", "c"], "stopped");
+    assert_prints(&n1, &["stop", "c"], "stopped");
     assert!(watch.prints("c stopped").iter().all(|line| line.starts_with("c ")));
 
     n1.signal(Signal::TERM);
@@ -84,8 +84,8 @@ fn event_commands_stream_until_node_exits() {
 fn streams_leave_room_for_other_requests() {
     let node = Node::start("n1", &[]);
     assert_eq!(client(&node, &["events", "--only", "lunch"]).0, 2);
-    let (status, said) = client(&node, &["events", "--hub", "other"]);
-    assert!(status == 1 && said.contains("hub `other`"), "{said}");
+    let (status, printed) = client(&node, &["events", "--hub", "other"]);
+    assert!(status == 1 && printed.contains("hub `other`"), "{printed}");
     let open = |_| {
         let mut stream = TcpStream::connect(node.admin.trim_start_matches("http://")).unwrap();
         stream.write_all(b"GET /v1/hubs/demo/events HTTP/1.1\r\nhost: localhost\r\n\r\n").unwrap();
@@ -95,9 +95,9 @@ fn streams_leave_room_for_other_requests() {
     let streams: Vec<_> = (0..64).map(open).collect();
     refused(&node.get("/v1/hubs/demo/events"), 503, "overloaded");
     drop(streams);
-    says(&node, &["start", "c", "--kind", "counter"], "1 started");
+    assert_prints(&node, &["start", "c", "--kind", "counter"], "1 started");
     until("closed streams make room", || {
-        let said = client(&node, &["events", "--limit", "1"]);
-        when(said == (0, "view nodes=[\"n1\"]\n".to_owned()), said)
+        let printed = client(&node, &["events", "--limit", "1"]);
+        when(printed == (0, "view nodes=[\"n1\"]\n".to_owned()), printed)
     });
 }

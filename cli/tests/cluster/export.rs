@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::{Value, json};
 
 use crate::support::cluster::{add, agreed, cluster_with, sees};
-use crate::support::process::{Node, client, run, says};
+use crate::support::process::{Node, assert_prints, client, run};
 use crate::support::{until, when};
 
 fn alone(flags: &[&str]) -> Node {
@@ -25,8 +25,8 @@ fn export(node: &Node) -> String {
 fn feed(node: &Node, command: &[&str], lines: &str, status: i32, words: &str) {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, lines).unwrap();
-    let said = client(node, &[command, &[file.path().to_str().unwrap()]].concat());
-    assert!(said.0 == status && said.1.contains(words), "{said:?}");
+    let printed = client(node, &[command, &[file.path().to_str().unwrap()]].concat());
+    assert!(printed.0 == status && printed.1.contains(words), "{printed:?}");
 }
 
 #[test]
@@ -55,8 +55,8 @@ fn export_round_trips_even_unplaceable_children() {
 fn export_keeps_a_guided_childs_dead_node() {
     let guided = ["--distribution", "guided"];
     let [n1, n2] = cluster_with(["n1", "n2"], &guided);
-    says(&n1, &["start", "c", "--kind", "counter", "--args", "4", "--on", "n1"], "1 started");
-    says(&n1, &["migrate", "c", "n2"], "n2");
+    assert_prints(&n1, &["start", "c", "--kind", "counter", "--args", "4", "--on", "n1"], "1 started");
+    assert_prints(&n1, &["migrate", "c", "n2"], "n2");
     n2.kill();
     sees(&n1, &["n1"]);
     let line = export(&n1);
@@ -75,8 +75,8 @@ fn export_keeps_a_guided_childs_dead_node() {
 fn a_node_that_has_not_joined_exports_nothing() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let node = Node::start("n1", &["--join", &silent.local_addr().unwrap().to_string()]);
-    let (status, said) = client(&node, &["export"]);
+    let (status, printed) = client(&node, &["export"]);
     // The export must fail while the node is still looking for peers. On a busy machine that search may already be
     // over, so the assertion also accepts a node that is ready.
-    assert!(status == 1 && said.contains("ready --wait") || node.get("/v1/ready").0 == 200, "{said}");
+    assert!(status == 1 && printed.contains("ready --wait") || node.get("/v1/ready").0 == 200, "{printed}");
 }

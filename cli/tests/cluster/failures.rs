@@ -68,9 +68,9 @@ fn restarted_node_gets_a_new_incarnation() {
     assert!(boot_of(&n1, "n3") > old && boot_of(&n2, "n3") > old);
     let own = after.values().filter(|(node, _)| node == "n3").count();
     assert!(own >= 5, "n3 has {own} of 60 again");
-    let life = format!("n3/{}/", boot_of(&n1, "n3"));
+    let incarnation = format!("n3/{}/", boot_of(&n1, "n3"));
     for (id, (node, pid)) in &after {
-        assert!(node != "n3" || pid.starts_with(&life), "{id} runs as {pid}");
+        assert!(node != "n3" || pid.starts_with(&incarnation), "{id} runs as {pid}");
         add(&n2, id, 1);
     }
 }
@@ -216,8 +216,8 @@ fn a_node_with_another_cookie_is_refused() {
     let stranger = Node::start("stranger", &["--cookie-file", &theirs, "--join", &n1.listen]);
     until("the refusal is logged", || {
         let lines: Vec<String> = n1.log().into_iter().chain(stranger.log()).collect();
-        let said = lines.iter().any(|line| line.contains("cookie") && !line.contains("chmod"));
-        if said { Ok(()) } else { Err(lines) }
+        let is_logged = lines.iter().any(|line| line.contains("cookie") && !line.contains("chmod"));
+        if is_logged { Ok(()) } else { Err(lines) }
     });
     let n2 = Node::start("n2", &["--cookie-file", &ours, "--join", &n1.listen]);
     meet(&[&n1, &n2]);
@@ -279,11 +279,11 @@ fn node_survives_an_unwritable_log() {
 /// A node logs a warning if it cannot resolve a `--join` host.
 #[test]
 fn unresolvable_join_host_is_logged() {
-    let nobody = format!("{}.invalid:7401", "x".repeat(70));
-    let node = Node::start("n1", &["--join", &nobody]);
+    let unresolvable = format!("{}.invalid:7401", "x".repeat(70));
+    let node = Node::start("n1", &["--join", &unresolvable]);
     until("it says so", || {
         let log = node.log();
-        let says = log.iter().any(|line| line.contains("WARN") && line.contains(&nobody));
-        when(says, log)
+        let is_logged = log.iter().any(|line| line.contains("WARN") && line.contains(&unresolvable));
+        when(is_logged, log)
     });
 }

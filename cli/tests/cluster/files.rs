@@ -15,10 +15,10 @@ const MANIFEST: &str = "[[child]]\r\nid = \"a\"\r\nkind = \"counter\"\r\n";
 
 fn fails(args: &[&str], words: &[&str]) {
     let output = run(args);
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(2), "{args:?} said {said}");
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(2), "{args:?} said {printed}");
     for word in words {
-        assert!(said.contains(word), "{args:?} said {said:?}, which lacks {word:?}");
+        assert!(printed.contains(word), "{args:?} said {printed:?}, which lacks {word:?}");
     }
 }
 
@@ -156,8 +156,11 @@ fn mistakes_in_the_flags_of_a_file_name_their_key() {
     ] {
         let path = write(dir.path(), "config.toml", text);
         let output = run(&["node", "--name", "n1", "--admin", "off", "--listen", "127.0.0.1:0", "--config", &path]);
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.code() == Some(2) && said.contains(&path) && said.contains(words), "{text}: {said}");
-        assert!(!said.contains("hidden"), "{said}");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            output.status.code() == Some(2) && printed.contains(&path) && printed.contains(words),
+            "{text}: {printed}"
+        );
+        assert!(!printed.contains("hidden"), "{printed}");
     }
 }

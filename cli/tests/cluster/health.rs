@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::support::cluster::{CHILDREN, agreed, cluster, meet, sees, settled, start_counters};
-use crate::support::process::{Node, client, eventually_says, says};
+use crate::support::process::{Node, assert_prints, client, eventually_prints};
 use crate::support::{http, ports, until, when};
 
 /// The errors and warnings, except those that a busy machine causes.
@@ -22,10 +22,10 @@ fn faults(node: &Node) -> BTreeSet<String> {
     found.map(|it| it["check"].as_str().unwrap().to_owned()).filter(|check| check != "overloaded").collect()
 }
 
-fn doctor_says(node: &Node, parts: &[&str]) {
+fn doctor_reports(node: &Node, parts: &[&str]) {
     until(&format!("doctor prints {parts:?}"), || {
-        let (status, said) = client(node, &["doctor"]);
-        when(status == 1 && parts.iter().all(|part| said.contains(part)), said)
+        let (status, printed) = client(node, &["doctor"]);
+        when(status == 1 && parts.iter().all(|part| printed.contains(part)), printed)
     });
 }
 
@@ -63,7 +63,7 @@ fn a_node_without_the_peers_on_its_disk_is_reported() {
     n3.logs(&["WARN", "peers_missing", "n1, n2"]);
     until("the metric agrees", || when(metrics(&n3).contains("check=\"peers_missing\""), ()));
     for name in ["n1", "n2"] {
-        says(&n3, &["forget", name], "");
+        assert_prints(&n3, &["forget", name], "");
     }
     assert!(!faults(&n3).contains("peers_missing"));
 }
@@ -78,7 +78,7 @@ fn the_last_node_expects_its_peers_at_a_new_address() {
     stop(n1);
     sees(&n2, &["n2"]);
     stop(n2);
-    doctor_says(&with_disk(dir.path(), "n2", &unused, &[]), &["peers_missing"]);
+    doctor_reports(&with_disk(dir.path(), "n2", &unused, &[]), &["peers_missing"]);
 }
 
 #[test]
@@ -124,12 +124,12 @@ fn unused_handover_callbacks_are_reported_and_their_losses_counted() {
     let [n1, n2] = cluster(["n1", "n2"]);
     start_counters(&n1, "c", 20);
     let on_n2 = settled(&[&n1, &n2], 20).values().filter(|(at, _)| at == "n2").count();
-    doctor_says(&n1, &["warning handover_unused", "`prepare_handover` of counter"]);
+    doctor_reports(&n1, &["warning handover_unused", "`prepare_handover` of counter"]);
     n2.logs(&["WARN", "never calls", "kind=counter"]);
-    says(&n2, &["drain", "n2"], "");
+    assert_prints(&n2, &["drain", "n2"], "");
     let counts = |line: &str| line.starts_with("process_hub_lost_states_total") && line.ends_with(&format!(" {on_n2}"));
     until("the metric counts each move", || when(metrics(&n2).lines().any(counts), on_n2));
-    says(&n2, &["undrain", "n2"], "");
+    assert_prints(&n2, &["undrain", "n2"], "");
     settled(&[&n1, &n2], 20);
     let before = n2.log().len();
     assert!(stop(n2)[before..].iter().any(|line| line.contains("lost their states")), "a leave loses states too");
@@ -142,7 +142,7 @@ fn an_old_node_past_the_point_of_no_return_is_reported() {
     let n1 = Node::start("n1", &["--store", &store, "--set", "first_start=true"]);
     n1.ready();
     let _n2 = Node::start("n2", &["--store", &store, "--join", &n1.listen, "--max-protocol", "5"]);
-    doctor_says(&n1, &["warning node_too_old", "speak an older one: n2"]);
+    doctor_reports(&n1, &["warning node_too_old", "speak an older one: n2"]);
     n1.logs(&["WARN", "node_too_old"]);
 }
 
@@ -150,7 +150,7 @@ fn an_old_node_past_the_point_of_no_return_is_reported() {
 fn a_member_that_cannot_be_checked_fails_the_doctor() {
     let n1 = Node::start("n1", &[]);
     let _n2 = Node::start("n2", &["--join", &n1.listen, "--max-protocol", "4"]);
-    doctor_says(&n1, &["warning unchecked"]);
+    doctor_reports(&n1, &["warning unchecked"]);
     assert!(!metrics(&n1).contains("unchecked"), "n2 exports its own findings");
 }
 
@@ -199,7 +199,7 @@ fn a_wrong_port_to_join_is_named() {
     let node = Node::start("n1", &["--join", "127.0.0.1:1"]);
     node.logs(&["INFO", "no node is found at this address to join", "127.0.0.1:1", "refuses"]);
     node.ready();
-    says(&node, &["doctor"], "has found no other node at 127.0.0.1:1");
+    assert_prints(&node, &["doctor"], "has found no other node at 127.0.0.1:1");
 }
 
 #[test]
@@ -207,7 +207,7 @@ fn unequal_barrier_timeouts_are_reported() {
     let n1 = Node::start("n1", &[]);
     let n2 = Node::start("n2", &["--join", &n1.listen, "--set", "barrier_timeout=20s"]);
     meet(&[&n1, &n2]);
-    doctor_says(&n1, &["warning options_differ", "barrier_timeout: 20s on n2; 5s on n1"]);
+    doctor_reports(&n1, &["warning options_differ", "barrier_timeout: 20s on n2; 5s on n1"]);
 }
 
 #[test]
@@ -224,28 +224,28 @@ fn hanging_children_full_mailboxes_and_unequal_options_are_reported() {
     let n1 = start("n1", &[]);
     let n2 = start("n2", &["--join", &n1.listen]);
     meet(&[&n1, &n2]);
-    eventually_says(&n2, &["ready"], "");
+    eventually_prints(&n2, &["ready"], "");
     let child = |id, hangs, ms| json!({"children": [{"id": id, "kind": "hanging", "args": hangs}], "timeout_ms": ms});
     n1.post(CHILDREN, &child("stuck", false, 90_000));
     let host = if settled(&[&n1, &n2], 1)["stuck"].0 == "n1" { &n1 } else { &n2 };
     host.post(&format!("{CHILDREN}/stuck/call?timeout_ms=2000"), &json!(0));
     n1.post(CHILDREN, &child("unborn", true, 2_000));
-    doctor_says(&n1, &["warning mailbox_full", "of stuck (hanging) was full", "note kinds_differ"]);
-    doctor_says(&n1, &["warning options_differ", "takeover_delay of hanging: 9s on n2; unset on n1"]);
+    doctor_reports(&n1, &["warning mailbox_full", "of stuck (hanging) was full", "note kinds_differ"]);
+    doctor_reports(&n1, &["warning options_differ", "takeover_delay of hanging: 9s on n2; unset on n1"]);
     host.logs(&["WARN", "callback_hanging", "a callback of stuck"]);
-    doctor_says(&n1, &["warning callback_hanging", "warning start_hanging", "the start of unborn"]);
+    doctor_reports(&n1, &["warning callback_hanging", "warning start_hanging", "the start of unborn"]);
     assert!(!faults(&n1).contains("handover_unused"), "no running kind has handover callbacks");
     for node in [&n1, &n2] {
-        eventually_says(node, &["explain", "stuck"], "a callback hangs: it has run for ");
-        eventually_says(node, &["explain", "stuck"], "messages in the mailbox: 1024");
-        eventually_says(node, &["explain", "unborn"], "has not returned");
+        eventually_prints(node, &["explain", "stuck"], "a callback hangs: it has run for ");
+        eventually_prints(node, &["explain", "stuck"], "messages in the mailbox: 1024");
+        eventually_prints(node, &["explain", "unborn"], "has not returned");
     }
     client(&n1, &["stop", "stuck", "unborn"]);
     until("the findings end", || when(faults(&n1).iter().all(|check| !check.ends_with("hanging")), ()));
 }
 
 #[test]
-fn a_program_with_test_features_says_so() {
+fn a_build_with_test_features_is_reported() {
     let version = String::from_utf8(crate::support::process::run(&["--version"]).stdout).unwrap();
     assert!(version.contains("with test features"), "{version}");
     Node::start("n1", &[]).logs(&["with test features"]);
@@ -253,7 +253,7 @@ fn a_program_with_test_features_says_so() {
 
 /// The fixture of the format: the addresses to join, one in a line.
 #[test]
-fn the_mark_of_a_last_node_keeps_its_format() {
+fn the_marker_of_a_last_node_keeps_its_format() {
     let (dir, unused) = (tempfile::tempdir().unwrap(), ports::closed().to_string());
     let n1 = with_disk(dir.path(), "n1", &unused, &[]);
     let n2 = with_disk(dir.path(), "n2", &n1.listen, &[]);
@@ -263,6 +263,6 @@ fn the_mark_of_a_last_node_keeps_its_format() {
     n2.kill();
     std::fs::write(dir.path().join("n1/demo-07f72fb3af456330.phlast"), format!("seed:7000\n{unused}")).unwrap();
     let [n1, n2] = ["n1", "n2"].map(|name| with_disk(dir.path(), name, &unused, &[]));
-    doctor_says(&n2, &["peers_missing"]);
+    doctor_reports(&n2, &["peers_missing"]);
     assert!(!faults(&n1).contains("peers_missing"));
 }

@@ -11,8 +11,8 @@ use driver::core::steering::Obstacle;
 use driver::{Child, ChildError, Context, SpecExt};
 
 use crate::support::cluster::{add, agreed, cluster_with, settled, start_counters};
-use crate::support::process::{Node, eventually_says};
-use crate::support::{PATIENCE, http, until, when};
+use crate::support::process::{Node, eventually_prints};
+use crate::support::{WAIT_TIMEOUT, http, until, when};
 
 const PAGE: &str = include_str!("../../../docs/reference/metrics.md");
 
@@ -84,7 +84,7 @@ fn manual_lists_exactly_the_exported_metrics() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start("n1", &["--data-dir", dir.path().to_str().unwrap()]);
     start_counters(&node, "c", 3);
-    let told = Metrics::of(&node).kinds;
+    let exported = Metrics::of(&node).kinds;
     let rows = PAGE.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` | "));
     let rows = rows.filter(|(name, _)| name.starts_with("process_") && !name.contains([' ', '{']));
     // This node has no store. The tests of the guide compare the durable metrics.
@@ -92,12 +92,12 @@ fn manual_lists_exactly_the_exported_metrics() {
     let listed: BTreeMap<String, String> =
         rows.map(|(name, rest)| (name.to_owned(), rest.split(' ').next().unwrap().to_owned())).collect();
     let names = |of: &BTreeMap<String, String>| of.keys().cloned().collect::<BTreeSet<_>>();
-    let (missing, invented) = (&names(&told) - &names(&listed), &names(&listed) - &names(&told));
+    let (missing, invented) = (&names(&exported) - &names(&listed), &names(&listed) - &names(&exported));
     assert!(
         missing.is_empty() && invented.is_empty(),
         "docs/reference/metrics.md lacks {missing:#?} and invents {invented:#?}"
     );
-    assert_eq!(told, listed, "docs/reference/metrics.md says another kind");
+    assert_eq!(exported, listed, "docs/reference/metrics.md says another kind");
 }
 
 #[test]
@@ -236,14 +236,14 @@ async fn start_failure_is_logged_and_explained() {
     // node is left.
     let n1 = Node::start("n1", &["--join", own.listens_at()]);
     let program = if cfg!(target_os = "linux") { ", `program`" } else { "" };
-    let said = format!("unknown kind `foreign`, this node knows: `counter`, `echo`{program}");
-    let said = said.as_str();
-    n1.logs(&[" WARN ", "cannot read a child's spec", said]);
+    let cause = format!("unknown kind `foreign`, this node knows: `counter`, `echo`{program}");
+    let cause = cause.as_str();
+    n1.logs(&[" WARN ", "cannot read a child's spec", cause]);
     n1.ready();
-    let failed = |obstacle: &Obstacle| matches!(obstacle, Obstacle::Failed { reason, .. } if reason == said);
+    let failed = |obstacle: &Obstacle| matches!(obstacle, Obstacle::Failed { reason, .. } if reason == cause);
     let (mut is_explained, began) = (false, Instant::now());
     while !is_explained {
-        assert!(began.elapsed() < PATIENCE, "the other node does not say why");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "the other node does not say why");
         for id in (0..20).map(|n| ChildId::new(format!("f{n}")).unwrap()) {
             let why = hub.operator().explain(&id).await.unwrap();
             assert_eq!(why.copies[0].pid.node.as_str(), "own");
@@ -251,10 +251,10 @@ async fn start_failure_is_logged_and_explained() {
         }
     }
     own.shutdown().await;
-    n1.logs(&[" WARN ", "a child cannot be started", "hub=demo", "kind=\"foreign\"", said]);
+    n1.logs(&[" WARN ", "a child cannot be started", "hub=demo", "kind=\"foreign\"", cause]);
     let line = lines(&n1, &["a child cannot be started"]).remove(0);
     let id = line.split(" id=").nth(1).unwrap().split(' ').next().unwrap();
-    eventually_says(&n1, &["explain", id], &format!("it failed on n1: {said}"));
+    eventually_prints(&n1, &["explain", id], &format!("it failed on n1: {cause}"));
     let failures = Metrics::of(&n1).get("process_hub_start_failures_total", &[]);
     assert!(failures >= 1.0, "{failures}");
     // Repeated start failures must not flood the log.

@@ -31,10 +31,10 @@ fn duplicate_node_name_exits_with_error() {
         let second = run(&[&own[..], &["--children", manifest.path().to_str().unwrap()]].concat());
         let log = String::from_utf8(second.stderr).unwrap();
         assert_eq!(second.status.code(), Some(1), "{log}");
-        let says = |words: &[&str]| log.lines().any(|line| words.iter().all(|word| line.contains(word)));
-        assert!(says(&["ERROR", "`host` belongs to another process", &first.listen]), "{log}");
-        assert!(says(&["hint", "another name"]), "{log}");
-        assert!(!says(&["started="]) && second.stdout.is_empty(), "it was ready, or has started children: {log}");
+        let is_logged = |words: &[&str]| log.lines().any(|line| words.iter().all(|word| line.contains(word)));
+        assert!(is_logged(&["ERROR", "`host` belongs to another process", &first.listen]), "{log}");
+        assert!(is_logged(&["hint", "another name"]), "{log}");
+        assert!(!is_logged(&["started="]) && second.stdout.is_empty(), "it was ready, or has started children: {log}");
     }
     assert_eq!(([&n1, &first].map(links), boot_of(&n1, "host")), (before, boot), "no link was lost");
     assert_eq!(agreed(&[&n1, &first], 20), places);

@@ -4,12 +4,12 @@ use serde_json::{Value, json};
 
 use crate::support::cluster::CHILDREN;
 use crate::support::http::raw;
-use crate::support::process::{Node, run, says};
+use crate::support::process::{Node, assert_prints, run};
 
 #[test]
 fn numbers_come_back_as_they_were_sent() {
     let node = Node::start("n1", &[]);
-    says(&node, &["start", "e", "--kind", "echo", "--metadata", "tag=x"], "1 started");
+    assert_prints(&node, &["start", "e", "--kind", "echo", "--metadata", "tag=x"], "1 started");
     for number in [
         "31.245270191439438",
         "449.49106478873813",
@@ -32,12 +32,12 @@ fn numbers_come_back_as_they_were_sent() {
 #[test]
 fn oversized_integers_are_rejected() {
     let node = Node::start("n1", &[]);
-    says(&node, &["start", "e", "--kind", "echo"], "1 started");
+    assert_prints(&node, &["start", "e", "--kind", "echo"], "1 started");
     let output = run(&["call", "e", "12345678901234567890123", "--admin", &node.admin]);
-    let said = String::from_utf8_lossy(&output.stderr);
+    let printed = String::from_utf8_lossy(&output.stderr);
     assert!(
-        output.status.code() == Some(2) && said.contains("12345678901234567890123 has more than 64 bits"),
-        "{said}"
+        output.status.code() == Some(2) && printed.contains("12345678901234567890123 has more than 64 bits"),
+        "{printed}"
     );
     let headers = [("content-type", "application/json")];
     let send = |path: &str, body: &str| raw("POST", &format!("{}{CHILDREN}{path}", node.admin), &headers, Some(body));
@@ -52,19 +52,19 @@ fn oversized_integers_are_rejected() {
 #[test]
 fn negative_numbers_parse_as_values() {
     let node = Node::start("n1", &[]);
-    says(&node, &["start", "c", "--kind", "counter", "--args", "-10"], "1 started");
-    says(&node, &["call", "c", "{\"get\":null}"], "{\"value\":-10}");
+    assert_prints(&node, &["start", "c", "--kind", "counter", "--args", "-10"], "1 started");
+    assert_prints(&node, &["call", "c", "{\"get\":null}"], "{\"value\":-10}");
     for args in [&["set-weight", "-1"][..], &["ls", "--limit", "-1"], &["stop", "c", "--timeout", "-1"]] {
         let output = run(&[args, &["--admin", &node.admin]].concat());
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.code() == Some(2) && said.contains("invalid value '-1'"), "{said}");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(2) && printed.contains("invalid value '-1'"), "{printed}");
     }
 }
 
 #[test]
 fn durations_take_units() {
     let node = Node::start("n1", &["--leave-timeout", "1.5m", "--leave-delay", "500ms", "--join-timeout", "1d"]);
-    says(&node, &["ready", "--wait", "--timeout", "2m"], "ready");
-    says(&node, &["start", "c", "--kind", "echo", "--timeout", "90s"], "1 started");
-    says(&node, &["call", "c", "7", "--timeout", "0.5h"], "7");
+    assert_prints(&node, &["ready", "--wait", "--timeout", "2m"], "ready");
+    assert_prints(&node, &["start", "c", "--kind", "echo", "--timeout", "90s"], "1 started");
+    assert_prints(&node, &["call", "c", "7", "--timeout", "0.5h"], "7");
 }

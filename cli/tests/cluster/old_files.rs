@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::backup::{alone, reaches};
 use crate::support::cluster::{CHILDREN, add, agreed, meet};
-use crate::support::process::{Node, run, says};
+use crate::support::process::{Node, assert_prints, run};
 use crate::support::{until, when};
 
 const CASES: [&str; 4] = ["plain", "guided", "moved", "steered"];
@@ -104,10 +104,10 @@ fn old_stores_keep_states_alarms_and_rows() {
         node.ready();
         for (id, value) in [("keyed", 41), ("payer", -4), ("payee", 6), ("a", 4)] {
             let call = ["durable", "call", "tally", id, r#"{"add":1}"#, "--key", "new", "--timeout", "60s"];
-            says(&node, &call, &json!({ "value": value }).to_string());
+            assert_prints(&node, &call, &json!({ "value": value }).to_string());
         }
-        says(&node, &["durable", "show", "tally", "payer"], "later-1");
-        says(&node, &["durable", "messages", "tally", "s"], "0 to tally z (parked");
+        assert_prints(&node, &["durable", "show", "tally", "payer"], "later-1");
+        assert_prints(&node, &["durable", "messages", "tally", "s"], "0 to tally z (parked");
     }
 }
 
@@ -120,15 +120,15 @@ fn old_stores_and_backups_keep_long_queues_and_the_inbox() {
         }
         let node = alone(dir.path());
         if is_backup {
-            says(&node, &["durable", "restore", fixture.join("backup.jsonl").to_str().unwrap()], "restored");
+            assert_prints(&node, &["durable", "restore", fixture.join("backup.jsonl").to_str().unwrap()], "restored");
         }
         let (_, busy) = node.get("/v1/hubs/demo/durable/tally/busy");
         let busy: process_hub_admin::shared::api::durable::StoredRow = serde_json::from_value(busy).unwrap();
         assert_eq!(busy.alarms.len() as u64 + busy.unlisted_alarms.unwrap_or(0), 800);
-        says(&node, &["durable", "fire", "tally", "busy", "later-800"], "later-800");
+        assert_prints(&node, &["durable", "fire", "tally", "busy", "later-800"], "later-800");
         reaches(&node, "busy", 1);
-        says(&node, &["durable", "messages", "tally", "s"], "0 to tally z (parked");
-        says(&node, &["durable", "inbox", "tally", "--retry", "--parked"], "1 retried");
+        assert_prints(&node, &["durable", "messages", "tally", "s"], "0 to tally z (parked");
+        assert_prints(&node, &["durable", "inbox", "tally", "--retry", "--parked"], "1 retried");
         reaches(&node, "c", if is_backup { 7 } else { 17 });
     }
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::support::cluster::{cluster_with, start_counters};
 use crate::support::http;
-use crate::support::process::{Node, client, eventually_says, says};
+use crate::support::process::{Node, assert_prints, client, eventually_prints};
 use crate::support::{until, when};
 
 const RULES: &str = include_str!("../../../deploy/prometheus/rules.yml");
@@ -38,22 +38,22 @@ fn doctor_fails_on_warnings_but_not_on_notes() {
     // The warning about a stall lasts, so a node that has stalled is replaced.
     let start = || Node::start("n1", &["--set", "first_start=true"]);
     let mut node = start();
-    let said = until("the node is calm", || {
+    let printed = until("the node is calm", || {
         node.ready();
-        let (status, said) = client(&node, &["doctor"]);
-        if status != 0 && said.contains("stalls") {
+        let (status, printed) = client(&node, &["doctor"]);
+        if status != 0 && printed.contains("stalls") {
             node = start();
         }
-        when(status == 0, said)
+        when(status == 0, printed)
     });
     assert!(
-        said.contains("note no_data_dir (hub demo; n1): ") && said.contains("\n  remedy: give each node"),
-        "{said}"
+        printed.contains("note no_data_dir (hub demo; n1): ") && printed.contains("\n  remedy: give each node"),
+        "{printed}"
     );
 
     assert_eq!(client(&node, &["pause"]).0, 0);
-    let (status, said) = client(&node, &["doctor", "--json", &node.admin]);
-    let report: Value = serde_json::from_str(said.lines().next().unwrap()).unwrap();
+    let (status, printed) = client(&node, &["doctor", "--json", &node.admin]);
+    let report: Value = serde_json::from_str(printed.lines().next().unwrap()).unwrap();
     assert_eq!((status, &report["status"], &report["nodes"]), (1, &json!("error"), &json!(["n1"])));
     let paused = json!({
         "level": "warning", "check": "paused", "hub": "demo", "nodes": ["n1"],
@@ -65,8 +65,8 @@ fn doctor_fails_on_warnings_but_not_on_notes() {
 
     // Point `doctor` at the node's port for peers. That port does not serve the admin API, so `doctor` must report that
     // it got no answer.
-    let (status, said) = client(&node, &["doctor", &node.listen]);
-    assert!(status == 1 && said.starts_with("error no_answer: "), "{said}");
+    let (status, printed) = client(&node, &["doctor", &node.listen]);
+    assert!(status == 1 && printed.starts_with("error no_answer: "), "{printed}");
     assert_eq!(crate::support::process::run(&["doctor", "--admin", &node.listen]).status.code(), Some(3));
     assert_eq!(client(&node, &["doctor", "ftp://127.0.0.1"]).0, 2);
 }
@@ -82,9 +82,9 @@ fn one_node_reports_the_store_of_another_while_the_hub_is_locked() {
     );
     std::fs::remove_file(file).unwrap();
     until("doctor names both", || {
-        let (_, said) = client(&n1, &["doctor"]);
+        let (_, printed) = client(&n1, &["doctor"]);
         let parts = ["error locked", "error store_down (hub demo; n2)", "moved or deleted", "checked n1, n2;"];
-        when(parts.iter().all(|part| said.contains(part)), said)
+        when(parts.iter().all(|part| printed.contains(part)), printed)
     });
     until("the metric agrees", || {
         let metrics = http::text(&format!("{}/metrics", n2.admin));
@@ -100,8 +100,8 @@ fn doctor_warns_of_a_bloated_store() {
     until("doctor names the log", || {
         // SQLite ignores the zeros behind the log's last page, and they take no room on the disk.
         std::fs::File::options().write(true).open(dir.path().join("db-wal")).unwrap().set_len(300_000_000).unwrap();
-        let (_, said) = client(&node, &["doctor"]);
-        when(said.contains("warning store_bloated") && said.contains("its -wal file has 300 MB"), said)
+        let (_, printed) = client(&node, &["doctor"]);
+        when(printed.contains("warning store_bloated") && printed.contains("its -wal file has 300 MB"), printed)
     });
 }
 
@@ -111,15 +111,15 @@ fn commands_show_durable_children_apart_from_their_shards() {
     let [n1, n2] = &cluster_with(["n1", "n2"], &["--store", &format!("sqlite:{}", dir.path().join("db").display())]);
     start_counters(n1, "c", 1);
     until("n1 shows the calls through n2", || {
-        says(n2, &["durable", "call", "tally", "hot", r#"{"add":1}"#], "value");
-        let (_, said) = client(n1, &["top", "tally"]);
-        when(said.contains("\nhot ") && said.contains('█') && !said.contains("shard"), said)
+        assert_prints(n2, &["durable", "call", "tally", "hot", r#"{"add":1}"#], "value");
+        let (_, printed) = client(n1, &["top", "tally"]);
+        when(printed.contains("\nhot ") && printed.contains('█') && !printed.contains("shard"), printed)
     });
-    says(n1, &["explain", "hot"], "hot is a durable tally, hosted by the shard tally.shard.");
-    says(n1, &["explain", "unused", "--kind", "tally"], "unused is a durable tally");
+    assert_prints(n1, &["explain", "hot"], "hot is a durable tally, hosted by the shard tally.shard.");
+    assert_prints(n1, &["explain", "unused", "--kind", "tally"], "unused is a durable tally");
     assert_eq!(client(n1, &["explain", "unused"]).0, 1);
-    eventually_says(n1, &["hubs"], "1 ordinary children, 256 shards");
-    says(n1, &["ls"], "1 of 1 ordinary children");
-    says(n1, &["ls", "--shards"], "256 of 256 shards");
-    says(n1, &["ls", "--json"], "tally.shard.255");
+    eventually_prints(n1, &["hubs"], "1 ordinary children, 256 shards");
+    assert_prints(n1, &["ls"], "1 of 1 ordinary children");
+    assert_prints(n1, &["ls", "--shards"], "256 of 256 shards");
+    assert_prints(n1, &["ls", "--json"], "tally.shard.255");
 }

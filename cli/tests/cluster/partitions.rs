@@ -9,14 +9,14 @@ use crate::support::process::Node;
 use crate::support::{until, when};
 
 /// Starts three nodes with the extra arguments `told`, each behind a proxy that can cut its links.
-fn three(network: &Network, told: &[&str]) -> [Node; 3] {
+fn three(network: &Network, flags: &[&str]) -> [Node; 3] {
     let names = ["alpha", "bravo", "cedar"];
-    let doors = names.map(|name| network.door(name).unwrap());
+    let doors = names.map(|name| network.bind_proxy(name).unwrap());
     let addrs: Vec<String> = doors.iter().map(|door| door.addr.clone()).collect();
     let mut doors = doors.into_iter();
     let nodes = names.map(|name| {
         let door = doors.next().unwrap();
-        let mut args = [told, &["--advertise", &door.addr]].concat();
+        let mut args = [flags, &["--advertise", &door.addr]].concat();
         for addr in addrs.iter().filter(|addr| **addr != door.addr) {
             args.extend(["--join", addr]);
         }

@@ -8,8 +8,8 @@ use serde_json::json;
 
 use crate::support::cluster::{add, cluster_with, start_counters};
 use crate::support::http::{raw, refused};
-use crate::support::process::{Node, client, run, says};
-use crate::support::{PATIENCE, ports, until, when};
+use crate::support::process::{Node, assert_prints, client, run};
+use crate::support::{WAIT_TIMEOUT, ports, until, when};
 
 /// How long a starting node looks for its peers.
 const SEARCH: Duration = Duration::from_secs(3);
@@ -45,21 +45,21 @@ fn readiness_waits_for_possible_peers() {
     let (node, began) = until("a node is probed during its search", || {
         let began = Instant::now();
         let node = Node::start("n0", &["--listen", &listen]);
-        let (ready, health, (status, said)) =
+        let (ready, health, (status, text)) =
             (node.get("/v1/ready"), node.get("/v1/health"), client(&node, &["ready"]));
         if status == 0 && began.elapsed() >= SEARCH {
-            return Err(said);
+            return Err(text);
         }
         refused(&ready, 503, "joining");
         assert_eq!(health.0, 200, "it is alive");
-        assert!(status == 1 && said.contains("the node looks for the others"), "{status}: {said}");
+        assert!(status == 1 && text.contains("the node looks for the others"), "{status}: {text}");
         Ok((node, began))
     });
     // This request blocks until the node has finished looking for peers, and so knows that no other node runs these
     // children.
     start_counters(&node, "c", 3);
     assert!(began.elapsed() >= SEARCH);
-    says(&node, &["ready", "--wait"], "ready");
+    assert_prints(&node, &["ready", "--wait"], "ready");
     node.ready();
 
     let node = node.restart(&["--set", "first_start=true"]);
@@ -81,12 +81,12 @@ fn ready_wait_retries_an_unreachable_node() {
 /// next node would hang.
 #[test]
 fn quorum_nodes_can_start_sequentially() {
-    let told = ["--partition", "static:2:startup-confirm", "--set", "first_start=true"];
-    let n1 = Node::start("n1", &told);
+    let flags = ["--partition", "static:2:startup-confirm", "--set", "first_start=true"];
+    let n1 = Node::start("n1", &flags);
     assert!(n1.ready().ends_with(" locked=demo"), "{}", n1.ready());
     refused(&n1.get("/v1/ready"), 503, "locked");
     let began = Instant::now();
-    let n2 = Node::start("n2", &[&told[..], &["--join", &n1.listen]].concat());
+    let n2 = Node::start("n2", &[&flags[..], &["--join", &n1.listen]].concat());
     assert!(!n2.ready().contains("locked") || began.elapsed() >= SEARCH, "{}", n2.ready());
     until("n1 is ready", || when(n1.get("/v1/ready").0 == 200, n1.get("/v1/ready")));
     n2.kill();
@@ -123,17 +123,17 @@ fn systemd_receives_ready_and_stopping() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
-    let hear = || {
+    socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+    let receive = || {
         let mut bytes = [0; 1_024];
         let len = socket.recv(&mut bytes).unwrap();
         String::from_utf8(bytes[..len].to_vec()).unwrap()
     };
     let node = Node::start_in("n1", &[], &[("NOTIFY_SOCKET", path.to_str().unwrap())]);
-    let told = hear();
-    assert!(told.lines().any(|line| line == "READY=1"), "{told}");
+    let notification = receive();
+    assert!(notification.lines().any(|line| line == "READY=1"), "{notification}");
     assert_eq!(node.get("/v1/ready"), (200, node.get("/v1/health").1));
     node.signal(Signal::TERM);
-    assert!(hear().lines().any(|line| line == "STOPPING=1"));
+    assert!(receive().lines().any(|line| line == "STOPPING=1"));
     assert!(node.ended().0.success());
 }

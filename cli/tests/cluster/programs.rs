@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::support::cluster::{CHILDREN, call, meet};
-use crate::support::process::{Node, client, run, says};
+use crate::support::process::{Node, assert_prints, client, run};
 use crate::support::script::Script;
 use crate::support::{until, when};
 
@@ -19,14 +19,14 @@ fn program_answers_in_lines_and_ends_on_stop() {
     let config = script.config("messages = 'lines'");
     let node = Node::start_in(&script.node_name(), &["--config", &config], &[("SECRET", "s")]);
     node.ready();
-    says(&node, &START, "1 started");
+    assert_prints(&node, &START, "1 started");
     for message in [json!({"a": [1, "b c"]}), json!([null])] {
         assert_eq!(call(&node, "w", &message), (200, message));
     }
     assert_eq!(script.await_lines(1), [r#"w {"n":1} hidden hidden"#]);
     let is_output = |line: &String| line.contains("not a reply") && line.contains("id=w");
     until("the other line is logged", || when(node.log().iter().any(is_output), ()));
-    says(&node, &["stop", "w"], "w stopped");
+    assert_prints(&node, &["stop", "w"], "w stopped");
     let left = script.processes();
     assert!(left.iter().all(|process| process.is_keeper), "{left:?}");
     script.await_gone();
@@ -87,9 +87,9 @@ fn start_names_why_a_program_cannot_run() {
     ] {
         let args = json!({"program": name}).to_string();
         until(words, || {
-            let (status, said) = client(&asked, &["start", name, "--kind=program", "--args", &args, "--timeout=1s"]);
-            says(&asked, &["stop", name], "stopped");
-            when(status == 1 && said.contains("0 started") && said.contains(words), said)
+            let (status, printed) = client(&asked, &["start", name, "--kind=program", "--args", &args, "--timeout=1s"]);
+            assert_prints(&asked, &["stop", name], "stopped");
+            when(status == 1 && printed.contains("0 started") && printed.contains(words), printed)
         });
     }
 }
@@ -109,8 +109,8 @@ fn entry_sets_directory_signal_and_variables() {
     let node = Node::start_in(&script.node_name(), &["--config", &config, "--set", "stop_timeout=60s"], &variables);
     node.ready();
     assert!(!node.logs(&["does not get", "worker", "DATABASE_URL", "inherit_env"]).contains("the-value"));
-    says(&node, &["start", "w", "--kind", "program", "--args", r#"{"program":"web"}"#], "1 started");
+    assert_prints(&node, &["start", "w", "--kind", "program", "--args", r#"{"program":"web"}"#], "1 started");
     script.await_lines(1);
-    says(&node, &["stop", "w"], "w stopped");
+    assert_prints(&node, &["stop", "w"], "w stopped");
     assert_eq!(script.log(), ["8080 true the-value hidden", "hup"]);
 }

@@ -5,14 +5,14 @@ use serde_json::{Value, json};
 
 use crate::support::cluster::{CHILDREN, add, agreed, call, cluster_with, meet, sees, settled, start_counters};
 use crate::support::http::refused;
-use crate::support::process::{Node, client, eventually_says, says};
+use crate::support::process::{Node, assert_prints, client, eventually_prints};
 use crate::support::{until, when};
 
 /// Short quorum timeouts that keep the tests fast. The lease has its default, so that a busy node renews it in time.
 const QUICK: [&str; 4] = ["--set", "stop_timeout=500ms", "--set", "pause_bound=500ms"];
 const STALE: &str = "stale: hub demo is locked on this node, and what it knows may be out of date";
 
-fn told(partition: &str) -> Vec<&str> {
+fn quorum_flags(partition: &str) -> Vec<&str> {
     [&["--partition", partition], &QUICK[..]].concat()
 }
 
@@ -49,8 +49,8 @@ fn assert_locked(node: &Node, count: usize) {
     refused(&call(node, "c1", &json!({"get": null})), 503, "locked");
     refused(&node.post(&format!("{child}/migrate"), &json!({ "to": node.name })), 503, "locked");
     refused(&node.post("/v1/hubs/demo/drain", &json!({})), 503, "locked");
-    let (status, said) = client(node, &["start", "new", "--kind", "counter"]);
-    assert!(status == 1 && said.contains("is locked: it needs 2 nodes for its quorum"), "{said}");
+    let (status, printed) = client(node, &["start", "new", "--kind", "counter"]);
+    assert!(status == 1 && printed.contains("is locked: it needs 2 nodes for its quorum"), "{printed}");
 
     let (status, row) = node.get(&child);
     assert_eq!((status, &row["stale"], &row["placements"]), (200, &json!(true), &json!([])), "{row}");
@@ -58,7 +58,7 @@ fn assert_locked(node: &Node, count: usize) {
     let rows = rows.as_object().unwrap();
     assert!(rows.len() == count && rows.values().all(|row| row["stale"] == json!(true)), "{rows:?}");
     for command in [&["get", "c1"][..], &["ls"], &["ls", "--tag", "none"]] {
-        says(node, command, STALE);
+        assert_prints(node, command, STALE);
     }
 }
 
@@ -76,8 +76,8 @@ fn serves_all(nodes: &[&Node], count: usize) {
     for node in nodes {
         let (_, row) = node.get(&format!("{CHILDREN}/c1"));
         assert!(row.get("stale").is_none(), "{row}");
-        let (_, said) = client(node, &["ls"]);
-        assert!(!said.contains("stale"), "{said}");
+        let (_, printed) = client(node, &["ls"]);
+        assert!(!printed.contains("stale"), "{printed}");
     }
 }
 
@@ -107,8 +107,8 @@ fn wait_for_first_quorum(node: &Node) -> usize {
 
 #[test]
 fn static_quorum_locks_the_last_node() {
-    let told = told("static:2");
-    let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &told);
+    let flags = quorum_flags("static:2");
+    let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &flags);
     start_counters(&n1, "c", 30);
     let count = 30 + wait_for_first_quorum(&n1);
     for id in agreed(&[&n1, &n2, &n3], count).keys() {
@@ -117,7 +117,7 @@ fn static_quorum_locks_the_last_node() {
     n2.kill();
     n3.kill();
     assert_locked(&n1, count);
-    let n2 = Node::start("n2", &[&told[..], &["--join", &n1.listen]].concat());
+    let n2 = Node::start("n2", &[&flags[..], &["--join", &n1.listen]].concat());
     meet(&[&n1, &n2]);
     serves_all(&[&n1, &n2], count);
 }
@@ -126,7 +126,7 @@ fn static_quorum_locks_the_last_node() {
 /// yet granted it a lease. This is scenario I11 in `simtests/CONFORMANCE.md`.
 #[test]
 fn quorum_lost_before_first_lease_locks() {
-    let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &told("static:2"));
+    let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &quorum_flags("static:2"));
     n2.kill();
     n3.kill();
     is_locked(&n1);
@@ -135,7 +135,7 @@ fn quorum_lost_before_first_lease_locks() {
 #[test]
 fn startup_nodes_lock_a_new_hub() {
     let n1 = Node::start("n1", &["--startup-nodes", "2"]);
-    eventually_says(&n1, &["hubs"], "locked because it needs 2 nodes to begin (`startup_nodes`) and reaches 1");
+    eventually_prints(&n1, &["hubs"], "locked because it needs 2 nodes to begin (`startup_nodes`) and reaches 1");
     let findings = client(&n1, &["doctor"]).1;
     assert!(findings.contains("error locked") && findings.contains("a lower `startup_nodes`"), "{findings}");
     let n2 = Node::start("n2", &["--startup-nodes", "2", "--join", &n1.listen]);
@@ -148,21 +148,21 @@ fn startup_nodes_lock_a_new_hub() {
 
 #[test]
 fn startup_confirm_locks_until_first_quorum() {
-    let told = [&told("static:2:startup-confirm")[..], &["--set", "first_start=true"]].concat();
-    let n1 = Node::start("n1", &told);
+    let flags = [&quorum_flags("static:2:startup-confirm")[..], &["--set", "first_start=true"]].concat();
+    let n1 = Node::start("n1", &flags);
     is_locked(&n1);
     refused(&n1.post(CHILDREN, &json!({"children": [{"id": "c0", "kind": "counter"}]})), 503, "locked");
-    says(&n1, &["ls"], "no children in hub demo");
-    says(&n1, &["ls"], STALE);
+    assert_prints(&n1, &["ls"], "no children in hub demo");
+    assert_prints(&n1, &["ls"], STALE);
     let unknown = n1.get(&format!("{CHILDREN}/c0"));
     refused(&unknown, 404, "unknown_child");
     assert!(unknown.1["error"]["hint"].as_str().unwrap().contains("locked"), "{}", unknown.1);
-    let n2 = Node::start("n2", &[&told[..], &["--join", &n1.listen]].concat());
+    let n2 = Node::start("n2", &[&flags[..], &["--join", &n1.listen]].concat());
     meet(&[&n1, &n2]);
     [&n1, &n2].into_iter().for_each(serves);
     start_counters(&n1, "c", 10);
     agreed(&[&n1, &n2], 10);
-    says(&n2, &["leave-hub", "--force"], "n2 has left hub demo");
+    assert_prints(&n2, &["leave-hub", "--force"], "n2 has left hub demo");
     n2.signal(Signal::TERM);
     let (status, log) = n2.ended();
     assert!(status.success(), "{status}: {log:#?}");
@@ -174,8 +174,8 @@ fn startup_confirm_locks_until_first_quorum() {
 /// `simtests/CONFORMANCE.md`.
 #[test]
 fn dynamic_quorum_needs_two_of_three() {
-    let told = told("dynamic:60:threshold_time=5m");
-    let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &told);
+    let flags = quorum_flags("dynamic:60:threshold_time=5m");
+    let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &flags);
     start_counters(&n2, "c", 30);
     agreed(&[&n1, &n2, &n3], 30);
     n3.kill();
@@ -183,7 +183,7 @@ fn dynamic_quorum_needs_two_of_three() {
     serves_all(&[&n1, &n2], 30);
     n2.kill();
     assert_locked(&n1, 30);
-    let n2 = Node::start("n2", &[&told[..], &["--join", &n1.listen]].concat());
+    let n2 = Node::start("n2", &[&flags[..], &["--join", &n1.listen]].concat());
     meet(&[&n1, &n2]);
     serves_all(&[&n1, &n2], 30);
 }
@@ -197,5 +197,5 @@ fn explain_names_the_lease_of_a_lost_node() {
     start_counters(&n1, "c", 30);
     let (id, _) = settled(&[&n1, &n2, &n3], 30).into_iter().find(|(_, place)| place.0 == "n3").unwrap();
     n3.kill();
-    eventually_says(&n1, &["explain", &id], "after the loss of a node that takes 604 s, until its lease");
+    eventually_prints(&n1, &["explain", &id], "after the loss of a node that takes 604 s, until its lease");
 }

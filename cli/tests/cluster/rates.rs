@@ -25,7 +25,7 @@ use ureq::Agent;
 
 use crate::support::cluster::{TIMEOUT_MS, meet};
 use crate::support::process::{Node, run};
-use crate::support::{PATIENCE, has_time_limits, until, when};
+use crate::support::{WAIT_TIMEOUT, has_time_limits, until, when};
 
 /// A request to the server at this URL.
 #[derive(Serialize, Deserialize)]
@@ -110,7 +110,7 @@ async fn serve(flags: &[&str]) {
     let (node, _hub, admin) = start(value("--name").unwrap(), value("--join"), store).await;
     eprintln!("the node runs listen={} admin={admin}", node.listens_at());
     terminate.recv().await;
-    node.leave(PATIENCE).await.unwrap();
+    node.leave(WAIT_TIMEOUT).await.unwrap();
 }
 
 /// Starts this test program again, as a node.
@@ -186,7 +186,7 @@ fn output(admin: &str, command: &str) -> String {
 async fn an_operator_changes_the_limits() {
     let (_node, hub, admin) = start("n1", None, Memory::default()).await;
     // The first call waits for the mark of the protocol.
-    hub.durable_ref::<Sender>("s").unwrap().with_timeout(PATIENCE).query(()).await.unwrap();
+    hub.durable_ref::<Sender>("s").unwrap().with_timeout(WAIT_TIMEOUT).query(()).await.unwrap();
     for (flags, expected) in [
         ("", "post 50/s - program on"),
         (" post --rate 90/m --concurrency 5", "post 90/m 5 operator on"),
@@ -208,7 +208,7 @@ async fn an_operator_changes_the_limits() {
 async fn top_and_doctor_show_the_failing_attempts_of_another_node() {
     let store = Memory::default();
     let (n1, hub, _) = start("n1", None, store.clone()).await;
-    hub.durable_ref::<Sender>("s").unwrap().with_timeout(PATIENCE).call("no address".into()).await.unwrap();
+    hub.durable_ref::<Sender>("s").unwrap().with_timeout(WAIT_TIMEOUT).call("no address".into()).await.unwrap();
     hub.durables().change_limits("post", |limits| limits.rate = Some(Rate::per_second(5))).await.unwrap();
     // This node has no store, so it runs none of the work.
     let n2 = process_hub_tcp::Node::builder("n2").listen("127.0.0.1:0").join([n1.listens_at().as_str()]);

@@ -15,9 +15,9 @@ fn replay(args: &[&str]) -> (i32, String, String) {
 }
 
 fn outcome(dir: &str) -> Value {
-    let (status, said, errors) = replay(&["--json", dir]);
-    assert_eq!(status, 0, "{said} {errors}");
-    serde_json::from_str(&said).unwrap()
+    let (status, printed, errors) = replay(&["--json", dir]);
+    assert_eq!(status, 0, "{printed} {errors}");
+    serde_json::from_str(&printed).unwrap()
 }
 
 /// The files of a directory, in order, and their sizes.
@@ -46,9 +46,9 @@ fn killed_nodes_record_replays_exactly() {
     agreed(&[&n1, &n2], 200);
     // The node writes its record in the background.
     until("enough steps are written", || {
-        let (_, said, _) = replay(&["--json", records, "--html", page]);
-        let steps = serde_json::from_str::<Value>(&said).unwrap_or_default()["replayed"].as_u64();
-        when(steps > Some(50) && std::fs::read_to_string(page).unwrap().contains(START), said)
+        let (_, printed, _) = replay(&["--json", records, "--html", page]);
+        let steps = serde_json::from_str::<Value>(&printed).unwrap_or_default()["replayed"].as_u64();
+        when(steps > Some(50) && std::fs::read_to_string(page).unwrap().contains(START), printed)
     });
     n2.kill();
     sees(&n1, &["n1"]);
@@ -56,8 +56,8 @@ fn killed_nodes_record_replays_exactly() {
     let done = outcome(records);
     assert_eq!((&done["node"], &done["equal"], &done["missing"]), (&json!("n2"), &json!(true), &json!(0)));
     assert!(done["replayed"].as_u64().unwrap() > 50, "{done}");
-    let (status, said, _) = replay(&[records, "--html", page]);
-    assert!(status == 0 && said.contains("all with the effects that were recorded"), "{said}");
+    let (status, printed, _) = replay(&[records, "--html", page]);
+    assert!(status == 0 && printed.contains("all with the effects that were recorded"), "{printed}");
     let html = std::fs::read_to_string(page).unwrap();
     assert!(html.contains("flight record of n2/") && html.contains(START), "the page shows the recorded events");
 
@@ -76,15 +76,15 @@ fn killed_nodes_record_replays_exactly() {
     let mut bytes = std::fs::read(&file).unwrap();
     bytes[usize::try_from(size).unwrap() / 2] ^= 4;
     std::fs::write(&file, bytes).unwrap();
-    let (status, said, errors) = replay(&[&file]);
-    assert!(status == 1 && errors.contains("its checksum does not match"), "{said} {errors}");
-    assert!(said.contains("were replayed"), "{said}");
+    let (status, printed, errors) = replay(&[&file]);
+    assert!(status == 1 && errors.contains("its checksum does not match"), "{printed} {errors}");
+    assert!(printed.contains("were replayed"), "{printed}");
     // Flip a bit in the file's header, which leaves no step to replay.
     let mut bytes = std::fs::read(&file).unwrap();
     bytes[40] ^= 4;
     std::fs::write(&file, bytes).unwrap();
-    let (status, said, errors) = replay(&[&file]);
-    assert!(status == 1 && errors.contains("the record is damaged"), "{said} {errors}");
+    let (status, printed, errors) = replay(&[&file]);
+    assert!(status == 1 && errors.contains("the record is damaged"), "{printed} {errors}");
 }
 
 #[test]
@@ -99,8 +99,8 @@ fn records_are_bounded_and_report_gaps() {
         let children: Vec<_> = (0..20)
             .map(|n| json!({"id": format!("{batch}-{n}"), "kind": "echo", "args": null, "metadata": {"pad": pad}}))
             .collect();
-        let (status, said) = node.post("/v1/hubs/demo/children", &json!({"children": children}));
-        assert_eq!(status, 200, "{said}");
+        let (status, response) = node.post("/v1/hubs/demo/children", &json!({"children": children}));
+        assert_eq!(status, 200, "{response}");
     }
     node.kill();
     let kept = files(dir.path());

@@ -153,9 +153,9 @@ fn unusable_data_directory_is_rejected() {
     let fails = |args: &[&str], words: &[&str]| {
         let node = ["node", "--name", "x", "--listen", "127.0.0.1:0", "--admin", "off", "--data-dir", text];
         let output = run(&[&node, args].concat());
-        let said = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(2), "{said}");
-        words.iter().for_each(|word| assert!(said.contains(word), "{word:?} is not in {said}"));
+        let printed = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(2), "{printed}");
+        words.iter().for_each(|word| assert!(printed.contains(word), "{word:?} is not in {printed}"));
     };
     let n1 = disks.start("n1", &[]);
     start_counters(&n1, "c", 3);

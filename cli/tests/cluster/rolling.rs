@@ -97,12 +97,12 @@ fn shared_manifest_restarts_no_running_child() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("children.toml");
     std::fs::write(&file, "[[child]]\nid = \"m{n}\"\ncount = 40\nkind = \"counter\"\n").unwrap();
-    let told = [&HANDOVER[..], &["--children", file.to_str().unwrap()]].concat();
-    let [n1, n2] = cluster_with(["n1", "n2"], &told);
+    let flags = [&HANDOVER[..], &["--children", file.to_str().unwrap()]].concat();
+    let [n1, n2] = cluster_with(["n1", "n2"], &flags);
     agreed(&[&n1, &n2], 40);
     let ids: Vec<String> = (1..=40).map(|n| format!("m{n}")).collect();
     ids.iter().for_each(|id| assert_eq!(add(&n1, id, 7), 7));
-    let n1 = n1.restart(&told);
+    let n1 = n1.restart(&flags);
     until("n1 has dealt with its manifest", || {
         let log = n1.log();
         when(log.iter().any(|line| line.contains("manifest's children were started")), log)

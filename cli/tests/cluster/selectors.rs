@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
 use crate::backup::fails;
-use crate::support::process::{Node, client, eventually_says, says};
+use crate::support::process::{Node, assert_prints, client, eventually_prints};
 
 #[derive(Serialize, Deserialize)]
 struct Charge;
@@ -100,7 +100,7 @@ fn start(dir: Option<TempDir>) -> (Node, TempDir) {
 }
 
 fn write(node: &Node, kind: &str, id: &str, line: &str) {
-    says(node, &["durable", "call", kind, id, &format!("{line:?}"), "--timeout", "1m"], "Ok");
+    assert_prints(node, &["durable", "call", kind, id, &format!("{line:?}"), "--timeout", "1m"], "Ok");
 }
 
 /// Runs command lines, each with its status and some of its output.
@@ -175,5 +175,5 @@ fn the_default_leave_gives_an_attempt_its_declared_time() {
     node.signal(Signal::TERM);
     assert!(node.ended().0.success());
     let (node, _dir) = start(Some(dir));
-    eventually_says(&node, &["durable", "show", "order", "1"], r#""0":"Ok(())""#);
+    eventually_prints(&node, &["durable", "show", "order", "1"], r#""0":"Ok(())""#);
 }

@@ -4,7 +4,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::support::cluster::{add, agreed, cluster, cluster_with, meet, settled, start_counters, with_state};
-use crate::support::process::{Node, client, eventually_says};
+use crate::support::process::{Node, client, eventually_prints};
 use crate::support::{until, when};
 
 /// Limits a node to protocol version 2, in which it cannot adopt other nodes' settings.
@@ -62,8 +62,8 @@ fn settings_show_pending_and_apply_everywhere() {
         let (_, settings) = n2.get("/v1/hubs/demo/settings");
         when(settings["waiting"] == json!({"n1": {"migration": "hot"}}), settings)
     });
-    eventually_says(&n1, &["settings"], "hot by n1");
-    eventually_says(&n1, &["settings"], "this node's wish waits, because other settings are wished by n2, n3");
+    eventually_prints(&n1, &["settings"], "hot by n1");
+    eventually_prints(&n1, &["settings"], "this node's wish waits, because other settings are wished by n2, n3");
 
     for (change, status, words) in [
         ("partition", 2, "write it as migration=hot:handover"),
@@ -71,8 +71,8 @@ fn settings_show_pending_and_apply_everywhere() {
         ("partition=majority:7", 1, "start more nodes first"),
         ("partition=majority:3", 0, "changed on all nodes"),
     ] {
-        let said = client(&n2, &["settings", "--set", change]);
-        assert!(said.0 == status && said.1.contains(words), "{said:?}");
+        let printed = client(&n2, &["settings", "--set", change]);
+        assert!(printed.0 == status && printed.1.contains(words), "{printed:?}");
     }
     for node in [&n1, &n2, &n3] {
         let (_, settings) = node.get("/v1/hubs/demo/settings");
@@ -90,17 +90,17 @@ fn settings_mismatch_is_reported_without_loss() {
     n1 = restart(n1, &[&n2, &n3], &changed);
     logs_error(&n1, &["migration is hot here and cold there", "n2"]);
     logs_error(&n2, &["migration is cold here and hot there", "n1"]);
-    eventually_says(
+    eventually_prints(
         &n1,
         &["members"],
         "n2 does not share hub demo with this node: migration is hot here and cold there",
     );
-    eventually_says(
+    eventually_prints(
         &n2,
         &["hubs"],
         "n1 has other settings and does not share it: migration is cold here and hot there",
     );
-    eventually_says(&n3, &["explain", "c7"], "n1 does not share the hub");
+    eventually_prints(&n3, &["explain", "c7"], "n1 does not share the hub");
     let differs = json!([{"setting": "migration", "here": "cold", "there": "hot"}]);
     let (_, members) = n2.get("/v1/members");
     let row = members.as_array().unwrap().iter().find(|row| row["name"] == "n1").cloned().unwrap();
@@ -115,8 +115,8 @@ fn settings_mismatch_is_reported_without_loss() {
     logs_error(&n3, &["not leaving", "50 children of hub `demo` would end", "a second signal"]);
     assert!(n3.runs());
     assert_eq!((children(&n3), add(&n3, "c7", 2)), (json!(50), 2));
-    let (status, said) = client(&n3, &["leave-hub"]);
-    assert!(status == 1 && said.contains("50 children") && said.contains("--force"), "{said}");
+    let (status, printed) = client(&n3, &["leave-hub"]);
+    assert!(status == 1 && printed.contains("50 children") && printed.contains("--force"), "{printed}");
 
     // Roll back the change. n3 leaves as soon as a node with matching settings takes over its children.
     n1 = restart(n1, &[&n2, &n3], &[]);

@@ -3,13 +3,13 @@
 use serde_json::json;
 
 use crate::support::cluster::{add, cluster_with, meet, settled, start_counters};
-use crate::support::process::{Node, client, says};
+use crate::support::process::{Node, assert_prints, client};
 
 const COUNT: usize = 100;
 
 fn fails(node: &Node, args: &[&str], words: &str) {
-    let (status, said) = client(node, args);
-    assert!(status == 1 && said.contains(words), "{args:?} ended with {status} and said {said:?}, not {words:?}");
+    let (status, printed) = client(node, args);
+    assert!(status == 1 && printed.contains(words), "{args:?} ended with {status} and said {printed:?}, not {words:?}");
 }
 
 fn all_count_to(node: &Node, value: i64) {
@@ -35,7 +35,7 @@ fn leave_hub_stays_at_its_deadline_and_leaves_no_drain_behind() {
         fails(&n2, &["leave-hub", "n2", "--timeout", "3"], "remain after 3ms");
         has_its_share(&n2);
         all_count_to(&n1, 2);
-        says(&n2, &["leave-hub", "n2"], "n2 has left");
+        assert_prints(&n2, &["leave-hub", "n2"], "n2 has left");
         all_count_to(&n1, 3);
         fails(&n2, &["doctor", "--json"], "no_hub");
         has_its_share(&n2.restart(&flags));
@@ -45,7 +45,7 @@ fn leave_hub_stays_at_its_deadline_and_leaves_no_drain_behind() {
 #[test]
 fn only_force_ends_a_child_that_cannot_move() {
     let [n1, n2] = cluster_with(["n1", "n2"], &["--distribution", "guided"]);
-    says(&n2, &["start", "tied", "--kind", "counter", "--on", "n2", "--timeout", "60s"], "tied");
+    assert_prints(&n2, &["start", "tied", "--kind", "counter", "--on", "n2", "--timeout", "60s"], "tied");
     add(&n2, "tied", 7);
     fails(&n2, &["leave-hub", "n2", "--timeout", "200"], "n2 stays");
     fails(&n2, &["drain", "n2", "--timeout", "200"], "still run");
@@ -55,7 +55,7 @@ fn only_force_ends_a_child_that_cannot_move() {
     assert!(client(&n2, &["leave-hub", "n2", "--timeout", "200", "--force"]).1.contains("n2 has left"));
     drop(n2);
     meet(&[&n1]);
-    says(&n1, &["leave-hub", "n1"], "a leave ends its 1 children");
+    assert_prints(&n1, &["leave-hub", "n1"], "a leave ends its 1 children");
 }
 
 #[test]
@@ -64,9 +64,9 @@ fn a_reset_does_not_lock_a_serving_hub() {
     node.ready();
     fails(&node, &["reset-cluster-size", "11"], "would lock hub `demo`");
     start_counters(&node, "c", 1);
-    says(&node, &["reset-cluster-size", "11", "--force"], "is now 11");
+    assert_prints(&node, &["reset-cluster-size", "11", "--force"], "is now 11");
     node.logs(&["the hub is locked"]);
-    says(&node, &["reset-cluster-size", "1"], "a reset runs every child twice");
+    assert_prints(&node, &["reset-cluster-size", "1"], "a reset runs every child twice");
 }
 
 #[test]
@@ -74,15 +74,15 @@ fn a_reset_does_not_lock_a_serving_hub() {
 fn a_terminal_must_confirm_an_act_that_loses_states() {
     let node = Node::start("n1", &["--label", "ssd", "--handover"]);
     node.ready();
-    says(&node, &["start", "tied", "--kind", "counter", "--requires", "ssd", "--timeout", "60s"], "tied");
+    assert_prints(&node, &["start", "tied", "--kind", "counter", "--requires", "ssd", "--timeout", "60s"], "tied");
     add(&node, "tied", 7);
     for (line, words) in [
         ("set-labels --node n1 gpu", "such as tied"),
         ("settings --set migration=hot", "turns `handover` off"),
         ("leave-hub n1", "no other node"),
     ] {
-        let (status, said) = crate::whom_to_ask::at_a_terminal(&node, line, "");
-        assert!(status == 2 && said.contains(words), "{line}: {said}");
+        let (status, printed) = crate::whom_to_ask::at_a_terminal(&node, line, "");
+        assert!(status == 2 && printed.contains(words), "{line}: {printed}");
         assert_eq!(add(&node, "tied", 0), 7);
     }
     assert_eq!(crate::whom_to_ask::at_a_terminal(&node, "set-labels --node n1 ssd gpu", "").0, 0);

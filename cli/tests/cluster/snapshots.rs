@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::backup::{HUB, alone, call, fails, reaches, url};
 use crate::support::cluster::cluster_with;
-use crate::support::process::{Node, PROGRAM, client, run, run_with, says};
+use crate::support::process::{Node, PROGRAM, assert_prints, client, run, run_with};
 use crate::support::{until, when};
 
 /// Sealed records. `s` has paid `z` 3 and 4. Both messages are unsent and long overdue, but `z` has applied the first.
@@ -54,7 +54,7 @@ fn a_backup_passes_through_pipes_whole_or_not_at_all() {
 fn the_messages_of_an_old_backup_arrive_once() {
     let dir = tempfile::tempdir().unwrap();
     let node = alone(dir.path());
-    says(&node, &["durable", "restore", OLD], "2 restored");
+    assert_prints(&node, &["durable", "restore", OLD], "2 restored");
     until("no message is left", || {
         let (_, sender) = node.get(&format!("{HUB}/durable/tally/s"));
         when(sender["unsent"] == 0 && sender["parked"] == 0, sender)
@@ -71,24 +71,24 @@ fn a_kind_that_no_node_has_is_backed_up_restored_moved_and_erased() {
     let copy = "INSERT INTO process_hub_children SELECT 'demo/cart', id, shard, version, due, deleted, body \
                 FROM process_hub_children WHERE space = 'demo/tally'";
     database.execute(copy, []).unwrap();
-    says(&node, &["durable", "backup", &file], "2 children are in");
-    says(&node, &["durable", "move", "--store", &url(dir.path(), "new.db")], "2 children have moved");
+    assert_prints(&node, &["durable", "backup", &file], "2 children are in");
+    assert_prints(&node, &["durable", "move", "--store", &url(dir.path(), "new.db")], "2 children have moved");
     fails(&node, &["backup", &file], 1, "have moved to another store");
 
     let node = alone(other.path());
     fails(&node, &["backup", &file], 1, "it has children, and the new backup has none");
     fails(&node, &["restore", &file], 1, "add --any-kind");
-    says(&node, &["durable", "restore", &file, "--any-kind"], "2 restored");
+    assert_prints(&node, &["durable", "restore", &file, "--any-kind"], "2 restored");
     fails(&node, &["retire", "tally", "--erase"], 1, "node n1 has the kind");
-    says(&node, &["durable", "retire", "cart"], "stay in the store");
+    assert_prints(&node, &["durable", "retire", "cart"], "stay in the store");
     let (status, exported) = client(&node, &["durable", "export"]);
     assert!(status == 0 && exported.contains("omits the kind `cart`") && !exported.contains(r#""cart""#), "{exported}");
-    says(&node, &["durable", "restore", OLD, "--replace"], "children of kind `cart` are kept");
+    assert_prints(&node, &["durable", "restore", OLD, "--replace"], "children of kind `cart` are kept");
     fails(&node, &["backup", &file], 1, "the new backup is of another store");
-    says(&node, &["durable", "backup", &file, "--force"], "3 children are in");
-    says(&node, &["durable", "retire", "crat", "--erase"], "has no such children");
-    says(&node, &["durable", "retire", "cart", "--erase"], "are erased");
-    says(&node, &["durable", "backup", &file], "2 children are in");
+    assert_prints(&node, &["durable", "backup", &file, "--force"], "3 children are in");
+    assert_prints(&node, &["durable", "retire", "crat", "--erase"], "has no such children");
+    assert_prints(&node, &["durable", "retire", "cart", "--erase"], "are erased");
+    assert_prints(&node, &["durable", "backup", &file], "2 children are in");
 }
 
 #[test]
@@ -108,6 +108,6 @@ fn retiring_a_kind_ends_the_error_of_its_shards() {
         })
     };
     doctor_has("durable retire KIND", true);
-    says(&n1, &["durable", "retire", "tally"], "256 shards of tally have stopped");
+    assert_prints(&n1, &["durable", "retire", "tally"], "256 shards of tally have stopped");
     doctor_has("run nowhere", false);
 }

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::support::cluster::{CHILDREN, add, agreed, cluster, meet, places, start_counters};
 use crate::support::http::refused;
-use crate::support::process::{Node, client, eventually_says, says};
+use crate::support::process::{Node, assert_prints, client, eventually_prints};
 use crate::support::{until, when};
 
 const HUB: &str = "/v1/hubs/demo";
@@ -26,9 +26,9 @@ fn migrated_child_stays_on_its_target() {
     assert_eq!((after[id].0.as_str(), json!(after[id].1)), ("n2", moved["pid"].clone()));
     assert!(before.iter().all(|(other, place)| other == id || after[other] == *place), "another one moved");
     assert_eq!(add(&n1, id, 2), 2);
-    eventually_says(&n2, &["explain", id], "it was given to n2 through n1");
-    eventually_says(&n2, &["explain", id], "it is where it belongs");
-    says(&n2, &["migrate", id, "n1"], &format!("{id} runs on n1"));
+    eventually_prints(&n2, &["explain", id], "it was given to n2 through n1");
+    eventually_prints(&n2, &["explain", id], "it is where it belongs");
+    assert_prints(&n2, &["migrate", id, "n1"], &format!("{id} runs on n1"));
     agreed(&[&n1, &n2], 10);
     let migrate = |id: &str, to: &str| n1.post(&format!("{CHILDREN}/{id}/migrate"), &json!({ "to": to }));
     refused(&migrate(id, "n1"), 409, "same_node");
@@ -49,9 +49,9 @@ fn drain_empties_and_undrain_refills() {
     let (_, plan) = client(&n1, &["plan", "leave", "n3", "--json"]);
     let plan: Value = serde_json::from_str(&plan).unwrap();
     assert_eq!(plan["total"], json!(on_n3), "{plan}");
-    says(&n1, &["plan", "leave", "n3"], &format!("if n3 went, {on_n3} children would belong elsewhere"));
+    assert_prints(&n1, &["plan", "leave", "n3"], &format!("if n3 went, {on_n3} children would belong elsewhere"));
     assert_eq!(agreed(&[&n1, &n2, &n3], 60), before, "a plan changes nothing");
-    says(&n3, &["drain"], "none runs there any more");
+    assert_prints(&n3, &["drain"], "none runs there any more");
     let drained = agreed(&[&n1, &n2, &n3], 60);
     assert_eq!(drained.values().filter(|(at, _)| at == "n3").count(), 0);
     for planned in plan["moves"].as_array().unwrap() {
@@ -59,10 +59,10 @@ fn drain_empties_and_undrain_refills() {
         assert_eq!(json!([drained[id].0]), planned["to"], "{id} went elsewhere than planned");
     }
     meet(&[&n1, &n2, &n3]);
-    eventually_says(&n1, &["hubs"], "nothing (draining)");
+    eventually_prints(&n1, &["hubs"], "nothing (draining)");
     refused(&n3.post(&format!("{HUB}/drain"), &json!({})), 409, "draining");
     assert_eq!(add(&n3, "c1", 1), 1, "it still takes requests");
-    says(&n3, &["undrain"], "n3 gets children again");
+    assert_prints(&n3, &["undrain"], "n3 gets children again");
     until("n3 has its share again", || {
         let own = count_on(&n1, "n3")?;
         when(own == on_n3, own).map_err(|own| format!("{own} of {on_n3}"))
@@ -78,7 +78,7 @@ fn leaving_one_hub_keeps_the_other() {
     meet(&[&n1, &n2]);
     start_counters(&n1, "c", 30);
     agreed(&[&n1, &n2], 30);
-    says(&n2, &["leave-hub", "--hub", "demo"], "n2 has left hub demo");
+    assert_prints(&n2, &["leave-hub", "--hub", "demo"], "n2 has left hub demo");
     let after = agreed(&[&n1], 30);
     assert!(after.values().all(|(at, _)| at == "n1"), "{after:?}");
     refused(&n2.get(&format!("{HUB}/registry")), 404, "unknown_hub");
@@ -91,8 +91,8 @@ fn the_last_node_cannot_be_drained() {
     let n1 = Node::start("n1", &[]);
     start_counters(&n1, "c", 3);
     refused(&n1.post(&format!("{HUB}/drain"), &json!({})), 409, "no_target_nodes");
-    let (status, said) = client(&n1, &["drain"]);
-    assert!(status == 1 && said.contains("start or undrain one first"), "{said}");
+    let (status, printed) = client(&n1, &["drain"]);
+    assert!(status == 1 && printed.contains("start or undrain one first"), "{printed}");
     agreed(&[&n1], 3);
 }
 
@@ -101,17 +101,17 @@ fn cordoned_node_gets_no_new_children() {
     let [n1, n2] = cluster(["n1", "n2"]);
     start_counters(&n1, "old", 20);
     let before = agreed(&[&n1, &n2], 20);
-    says(&n2, &["cordon"], "n2 gets no new children");
+    assert_prints(&n2, &["cordon"], "n2 gets no new children");
     until("n1 has heard of it", || {
         let (_, steering) = n1.get(&format!("{HUB}/steering"));
         when(steering["nodes"]["n2"]["cordoned"] == json!(true), steering)
     });
-    says(&n1, &["hubs"], "nothing new (cordoned)");
+    assert_prints(&n1, &["hubs"], "nothing new (cordoned)");
     start_counters(&n1, "new", 20);
     let after = agreed(&[&n1, &n2], 40);
     assert!(after.iter().all(|(id, (at, _))| id.starts_with("old") || at == "n1"), "{after:?}");
     assert!(before.iter().all(|(id, place)| after[id] == *place), "existing children stay");
-    says(&n2, &["uncordon"], "n2 gets its share again");
+    assert_prints(&n2, &["uncordon"], "n2 gets its share again");
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn pause_defers_moves_until_resume() {
     let [n1, n2] = cluster(["n1", "n2"]);
     start_counters(&n1, "c", 60);
     let before = agreed(&[&n1, &n2], 60);
-    says(&n1, &["pause"], "nothing is moved");
+    assert_prints(&n1, &["pause"], "nothing is moved");
     until("n2 has heard of it", || {
         let (_, steering) = n2.get(&format!("{HUB}/steering"));
         when(steering["paused"] == json!(true), steering)
@@ -134,9 +134,9 @@ fn pause_defers_moves_until_resume() {
         });
         stuck.ok_or("nobody belongs to n3")
     });
-    eventually_says(&n1, &["explain", waits], "rebalancing is paused");
-    says(&n1, &["hubs"], "paused: nothing is moved");
-    says(&n2, &["resume"], "what belongs elsewhere moves");
+    eventually_prints(&n1, &["explain", waits], "rebalancing is paused");
+    assert_prints(&n1, &["hubs"], "paused: nothing is moved");
+    assert_prints(&n2, &["resume"], "rebalancing resumes");
     until("n3 has its share", || {
         let own = count_on(&n1, "n3")?;
         when(own >= 8, own).map_err(|own| format!("{own} of 8"))
@@ -149,7 +149,7 @@ fn move_budget_is_reported() {
     let node = Node::start("n1", &["--set", "concurrent_moves=7"]);
     let (status, steering) = node.get(&format!("{HUB}/steering"));
     assert_eq!((status, &steering["concurrent_moves"]), (200, &json!(7)), "{steering}");
-    says(&node, &["hubs"], "at most 7 at a time move away from a node");
+    assert_prints(&node, &["hubs"], "at most 7 at a time move away from a node");
 }
 
 #[test]
@@ -163,11 +163,11 @@ fn dead_node_can_be_forgotten() {
     refused(&forget("n9"), 404, "unknown_name");
     refused(&forget(""), 400, "bad_name");
     refused(&n1.post(&format!("{HUB}/forget"), &json!({})), 400, "malformed_request");
-    let (status, said) = client(&n1, &["forget", "n2"]);
-    assert!(status == 1 && said.contains("stop it, and forget it when it is down"), "{said}");
+    let (status, printed) = client(&n1, &["forget", "n2"]);
+    assert!(status == 1 && printed.contains("stop it, and forget it when it is down"), "{printed}");
     n3.kill();
     meet(&[&n1, &n2]);
-    says(&n1, &["forget", "n3"], "n3 is forgotten");
+    assert_prints(&n1, &["forget", "n3"], "n3 is forgotten");
     refused(&forget("n3"), 404, "unknown_name");
     agreed(&[&n1, &n2], 30);
     // After a restart, the forgotten node joins like any other.
@@ -184,20 +184,20 @@ fn weights_and_labels_change_at_runtime() {
     meet(&[&n1, &n2]);
     let ssd = json!({"children": [{"id": "s", "kind": "counter", "requires": ["ssd"]}], "await": false});
     assert_eq!(n1.post(CHILDREN, &ssd).0, 200);
-    eventually_says(&n2, &["explain", "s"], "belongs to no node");
-    eventually_says(&n2, &["explain", "s"], "no eligible node is up and has its required labels");
-    eventually_says(&n2, &["explain", "s"], "it requires a node with these labels: ssd");
-    says(&n2, &["set-labels", "ssd", "gpu"], "n2 has ssd gpu");
+    eventually_prints(&n2, &["explain", "s"], "belongs to no node");
+    eventually_prints(&n2, &["explain", "s"], "no eligible node is up and has its required labels");
+    eventually_prints(&n2, &["explain", "s"], "it requires a node with these labels: ssd");
+    assert_prints(&n2, &["set-labels", "ssd", "gpu"], "n2 has ssd gpu");
     until("s runs on n2", || {
         let (_, row) = n1.get(&format!("{CHILDREN}/s"));
         when(row["placements"][0]["node"] == json!("n2"), row)
     });
-    says(&n1, &["get", "s"], "requires  ssd");
-    says(&n1, &["start", "d", "--kind", "counter", "--requires", "disk"], "n1");
+    assert_prints(&n1, &["get", "s"], "requires  ssd");
+    assert_prints(&n1, &["start", "d", "--kind", "counter", "--requires", "disk"], "n1");
     let (_, steering) = n2.get(&format!("{HUB}/steering"));
     assert_eq!(steering["nodes"]["n1"], json!({"weight": 2, "labels": ["disk"], "cordoned": false, "draining": false}));
-    says(&n1, &["plan", "weight", "n1", "0"], "if n1 had weight 0");
-    says(&n1, &["set-weight", "0"], "n1 has weight 0");
+    assert_prints(&n1, &["plan", "weight", "n1", "0"], "if n1 had weight 0");
+    assert_prints(&n1, &["set-weight", "0"], "n1 has weight 0");
     refused(&n1.post(&format!("{HUB}/weight"), &json!({"weight": 1_000})), 400, "bad_weight");
     refused(&n1.post(&format!("{HUB}/labels"), &json!({"labels": ["x".repeat(10_000)]})), 400, "bad_labels");
 }
@@ -219,10 +219,10 @@ fn guided_mappings_are_validated_and_followed() {
     agreed(&[&n1, &n2], 0);
     let (status, result) = start(json!({"children": two, "child_mapping": {"a": ["n2"], "b": ["n1"]}}));
     assert_eq!((status, &result["status"]), (200, &json!("ok")), "{result}");
-    says(&n1, &["start", "c", "--kind", "echo", "--on", "n2"], "n2");
+    assert_prints(&n1, &["start", "c", "--kind", "echo", "--on", "n2"], "n2");
     let places = agreed(&[&n1, &n2], 3);
     assert_eq!(["a", "b", "c"].map(|id| places[id].0.as_str()), ["n2", "n1", "n2"]);
-    eventually_says(&n2, &["explain", "a"], "its start named n2");
+    eventually_prints(&n2, &["explain", "a"], "its start named n2");
     let other = Node::start("n9", &[]);
     let body = json!({"children": two, "child_mapping": {"a": ["n9"], "b": ["n9"]}});
     refused(&other.post(CHILDREN, &body), 400, "invalid_child_mapping");
@@ -254,8 +254,8 @@ fn cluster_size_reset_requires_quorum_strategy() {
         let (_, hubs) = alone.get("/v1/hubs");
         when(hubs[0]["locked"] == json!(true), hubs)
     });
-    says(&alone, &["hubs"], "locked because it needs 2 nodes for its quorum and reaches 1");
-    says(&alone, &["reset-cluster-size", "1"], "the cluster's size is now 1");
+    assert_prints(&alone, &["hubs"], "locked because it needs 2 nodes for its quorum and reaches 1");
+    assert_prints(&alone, &["reset-cluster-size", "1"], "the cluster's size is now 1");
     until("it serves", || {
         let (_, hubs) = alone.get("/v1/hubs");
         when(hubs[0].get("locked").is_none(), hubs)

@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::json;
 
 use crate::backup::{HUB, alone, call, fails, reaches, url};
-use crate::support::process::{Node, client, run_with, says};
+use crate::support::process::{Node, assert_prints, client, run_with};
 use crate::support::{until, when};
 
 /// An incomplete backup with settings.
@@ -32,7 +32,7 @@ fn a_backup_spares_the_store_and_a_node_spares_the_backup() {
         fails(&node, &["backup", &file(name), "--force"], 2, "is not written");
     }
     call(&node, "a", &json!({"add": 1}));
-    says(&node, &["durable", "backup", &file("backup")], "1 children");
+    assert_prints(&node, &["durable", "backup", &file("backup")], "1 children");
     let backup = fs::read_to_string(file("backup")).unwrap();
     fs::write(file("shop"), backup.replace("\"demo\"", "\"shop\"")).unwrap();
     fails(&node, &["backup", &file("shop")], 1, "of another hub");
@@ -82,22 +82,26 @@ fn a_restore_names_its_effects_and_can_hold_them() {
     let drill = Node::start("drill", &flags);
     drill.ready();
     call(&live, "acme:1", &json!({"later": {"add": 1, "after_ms": 3_600_000}}));
-    says(&live, &["durable", "backup", &file], "1 children");
-    says(&drill, &["durable", "backup", &empty], "0 children");
+    assert_prints(&live, &["durable", "backup", &file], "1 children");
+    assert_prints(&drill, &["durable", "backup", &empty], "0 children");
     fails(&live, &["restore", &empty, "--replace"], 1, "the backup is empty and of another store");
-    says(&live, &["durable", "erase", "--prefix", "acme:", "--yes"], "erased");
-    says(&live, &["durable", "restore", &file, "--replace"], "come back, such as tally `acme:1`");
-    says(&drill, &["durable", "restore", &file], "its 1 alarms, 0 activities or asks, and 0 messages will run here");
+    assert_prints(&live, &["durable", "erase", "--prefix", "acme:", "--yes"], "erased");
+    assert_prints(&live, &["durable", "restore", &file, "--replace"], "come back, such as tally `acme:1`");
+    assert_prints(
+        &drill,
+        &["durable", "restore", &file],
+        "its 1 alarms, 0 activities or asks, and 0 messages will run here",
+    );
 
     let overdue = SETTINGS.replace("-settings.jsonl", "-sealed.jsonl");
-    says(&drill, &["durable", "restore", &overdue, "--replace", "--hold"], "2 messages wait");
+    assert_prints(&drill, &["durable", "restore", &overdue, "--replace", "--hold"], "2 messages wait");
     let drill = drill.restart(&flags);
     drill.ready();
     fails(&drill, &["call", "tally", "s", r#"{"add":1}"#, "--timeout", "1s"], 1, "a restore holds");
     fails(&drill, &["move", "--store", &url(other.path(), "new.db")], 1, "a restore holds");
-    says(&drill, &["durable", "show", "tally", "s"], "unsent messages: 2");
+    assert_prints(&drill, &["durable", "show", "tally", "s"], "unsent messages: 2");
     assert!(client(&drill, &["doctor"]).1.contains("warning maintenance"));
-    says(&drill, &["durable", "maintenance", "--end"], "no maintenance");
+    assert_prints(&drill, &["durable", "maintenance", "--end"], "no maintenance");
     reaches(&drill, "z", 7);
 }
 
@@ -107,8 +111,8 @@ fn a_backup_keeps_the_settings_of_an_operator() {
     let (node, file) = (alone(dir.path()), path(dir.path(), "backup"));
     fs::write(&file, fs::read_to_string(SETTINGS).unwrap().replace("\"rate\":120", "\"rate\":0")).unwrap();
     fails(&node, &["restore", &file, "--force"], 2, "`pay` is too low");
-    says(&node, &["durable", "restore", SETTINGS, "--force"], "restored");
-    says(&node, &["durable", "backup", &file, "--force"], "children");
+    assert_prints(&node, &["durable", "restore", SETTINGS, "--force"], "restored");
+    assert_prints(&node, &["durable", "backup", &file, "--force"], "children");
     let [before, after] = [SETTINGS, &file].map(|path| {
         let text = fs::read_to_string(path).unwrap();
         serde_json::from_str::<serde_json::Value>(text.lines().last().unwrap()).unwrap()["settings"].take()
@@ -124,8 +128,8 @@ fn a_store_that_is_empty_or_was_left_is_used_only_by_force() {
         Node::start("n1", &["--data-dir", &data, "--store", &url(dir.path(), "a.db"), "--set", "first_start=true"]);
     node.ready();
     call(&node, "a", &json!({"add": 3}));
-    says(&node, &["durable", "backup", &file], "1 children");
-    says(&node, &["durable", "move", "--store", &url(dir.path(), "b.db")], "1 children have moved");
+    assert_prints(&node, &["durable", "backup", &file], "1 children");
+    assert_prints(&node, &["durable", "move", "--store", &url(dir.path(), "b.db")], "1 children have moved");
     fails(&node, &["restore", &file, "--replace"], 1, "have moved from this node's store");
 
     let node = node.restart(&["--data-dir", &data, "--store", &url(dir.path(), "mistyped.db")]);
@@ -134,5 +138,5 @@ fn a_store_that_is_empty_or_was_left_is_used_only_by_force() {
         when(answer["error"]["code"] == "other_store", answer)
     });
     fails(&node, &["adopt-store"], 1, "it is empty");
-    says(&node, &["durable", "adopt-store", "--force"], "256 shards");
+    assert_prints(&node, &["durable", "adopt-store", "--force"], "256 shards");
 }

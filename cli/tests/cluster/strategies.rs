@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use crate::support::cluster::{CHILDREN, add, agreed, cluster_with, meet, start_counters};
-use crate::support::process::{Node, says};
+use crate::support::process::{Node, assert_prints};
 use crate::support::{until, when};
 
 /// The number of running children per node, as `node` sees it.
@@ -44,8 +44,8 @@ fn gossip_reaches_children_from_every_node() {
 /// the balancer's leader: the oldest node, which assigns children to nodes.
 #[test]
 fn load_balancer_spreads_and_survives_leader_loss() {
-    let told = ["--distribution", "load-balancer:push_interval=200ms"];
-    let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &told);
+    let flags = ["--distribution", "load-balancer:push_interval=200ms"];
+    let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &flags);
     start_counters(&n2, "c", 90);
     let before = agreed(&[&n1, &n2, &n3], 90);
     for name in ["n1", "n2", "n3"] {
@@ -57,7 +57,7 @@ fn load_balancer_spreads_and_survives_leader_loss() {
     for (id, node) in before.keys().zip([&n1, &n2, &n3].into_iter().cycle()) {
         assert_eq!(add(node, id, 2), 2);
     }
-    says(&n3, &["explain", "c7"], &format!("the load balancer chose {}", before["c7"].0));
+    assert_prints(&n3, &["explain", "c7"], &format!("the load balancer chose {}", before["c7"].0));
     n1.kill();
     meet(&[&n2, &n3]);
     let after = agreed(&[&n2, &n3], 90);
@@ -74,10 +74,10 @@ fn load_balancer_spreads_and_survives_leader_loss() {
 fn loaded_nodes_receive_fewer_children() {
     const MANY: usize = 8_000;
     const BATCH: usize = 300;
-    let told = ["--distribution", "load-balancer:push_interval=200ms:max_history_size=1"];
-    let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &told);
+    let flags = ["--distribution", "load-balancer:push_interval=200ms:max_history_size=1"];
+    let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &flags);
     for node in [&n2, &n3] {
-        says(node, &["cordon"], "gets no new children");
+        assert_prints(node, &["cordon"], "gets no new children");
     }
     until("n1 has heard of it", || {
         let (_, steering) = n1.get("/v1/hubs/demo/steering");
@@ -86,7 +86,7 @@ fn loaded_nodes_receive_fewer_children() {
     start_counters(&n1, "many", MANY);
     assert_eq!(running(&n1), BTreeMap::from([("n1".to_owned(), MANY)]));
     for node in [&n2, &n3] {
-        says(node, &["uncordon"], "gets its share again");
+        assert_prints(node, &["uncordon"], "gets its share again");
     }
     // Retry until load samples have reached the balancer: before that, the nodes' shares differ by at most one child.
     // The number of children makes up a fifth of a node's load score, with the maximum at 10,000, so n1's 8,000 raise

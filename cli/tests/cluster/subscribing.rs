@@ -3,7 +3,7 @@
 use crate::events::Follower;
 use crate::support::cluster::cluster_with;
 use crate::support::http::refused;
-use crate::support::process::{Node, says};
+use crate::support::process::{Node, assert_prints};
 
 #[test]
 fn the_events_of_a_durable_child_reach_every_node() {
@@ -14,15 +14,15 @@ fn the_events_of_a_durable_child_reach_every_node() {
     let json = Follower::start(&n2, &["durable", "subscribe", "tally", "a/b", "--json"]);
     plain.prints("gap");
     json.prints(r#"{"gap":true}"#);
-    says(&n1, &["durable", "call", "tally", "a/b", r#"{"add":3}"#], r#"{"value":3}"#);
-    says(&n2, &["durable", "call", "tally", "a/b", r#"{"later":{"add":4,"after_ms":1}}"#], r#"{"value":3}"#);
+    assert_prints(&n1, &["durable", "call", "tally", "a/b", r#"{"add":3}"#], r#"{"value":3}"#);
+    assert_prints(&n2, &["durable", "call", "tally", "a/b", r#"{"later":{"add":4,"after_ms":1}}"#], r#"{"value":3}"#);
     assert_eq!(plain.prints("2 "), ["gap", r#"1 {"value":3}"#, r#"2 {"value":7}"#]);
     assert_eq!(plain.status(), Some(0));
     json.prints(r#"{"event":{"value":7},"number":2}"#);
     // A tally stores no events, so a subscriber that is behind gets a gap.
     let behind = Follower::start(&n2, &["durable", "subscribe", "tally", "a/b", "--after", "1"]);
     behind.prints("gap");
-    says(&n1, &["durable", "call", "tally", "a/b", r#"{"add":1}"#], r#"{"value":8}"#);
+    assert_prints(&n1, &["durable", "call", "tally", "a/b", r#"{"add":1}"#], r#"{"value":8}"#);
     assert_eq!(behind.prints("3 "), ["gap", r#"3 {"value":8}"#]);
     refused(&n1.get("/v1/hubs/demo/durable/tally/a/events?after=last"), 400, "bad_event_id");
     refused(&n1.get("/v1/hubs/demo/durable/cart/a/events"), 404, "unknown_kind");
@@ -32,9 +32,9 @@ fn the_events_of_a_durable_child_reach_every_node() {
 fn a_subscriber_learns_that_its_child_has_stopped() {
     let node = Node::start("n1", &[]);
     refused(&node.get("/v1/hubs/demo/children/c/events"), 404, "unknown_child");
-    says(&node, &["start", "c", "--kind", "counter"], "1 started");
+    assert_prints(&node, &["start", "c", "--kind", "counter"], "1 started");
     let follower = Follower::start(&node, &["subscribe", "c"]);
     assert_eq!(follower.prints("gap"), ["gap"]);
-    says(&node, &["stop", "c"], "stopped");
+    assert_prints(&node, &["stop", "c"], "stopped");
     follower.prints_lines(2);
 }

@@ -19,7 +19,7 @@ fn secured(certificates: &Certificates, name: &str, args: &[&str]) -> Node {
     Node::start(name, &[args, &["--tls", &certificates.make(name)]].concat())
 }
 
-fn says(node: &Node, words: &str) {
+fn wait_for_log(node: &Node, words: &str) {
     until(&format!("{} says {words:?}", node.name), || {
         when(node.log().iter().any(|line| line.contains(words)), node.log())
     });
@@ -58,8 +58,8 @@ fn a_hanging_seed_extends_the_search_with_and_without_tls() {
     let (certificates, seed) = (Certificates::new(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
     let seed = seed.local_addr().unwrap().to_string();
     for node in [secured(&certificates, "n1", &["--join", &seed]), Node::start("n2", &["--join", &seed])] {
-        says(&node, "the connection stays silent");
-        says(&node, "doubt=Silence");
+        wait_for_log(&node, "the connection stays silent");
+        wait_for_log(&node, "doubt=Silence");
     }
 }
 
@@ -69,15 +69,15 @@ fn nodes_without_trusted_certificates_are_rejected() {
     let n1 = secured(&certificates, "n1", &[]);
     let join = ["--join", n1.listen.as_str()];
     let open = Node::start("open", &join);
-    says(&open, "speaks TLS");
+    wait_for_log(&open, "speaks TLS");
     // n2 uses TLS and also dials the plaintext node.
     let n2 = secured(&certificates, "n2", &[&join[..], &["--join", &open.listen]].concat());
     meet(&[&n1, &n2]);
     let stranger = certificates.sign("stranger", "another");
     let stranger = Node::start("stranger", &[&join[..], &["--tls", &stranger]].concat());
-    says(&stranger, "another authority has signed the certificate");
-    says(&n1, "a node from there was rejected");
-    says(&n2, &format!("cannot be joined addr={}", open.listen));
+    wait_for_log(&stranger, "another authority has signed the certificate");
+    wait_for_log(&n1, "a node from there was rejected");
+    wait_for_log(&n2, &format!("cannot be joined addr={}", open.listen));
     for (node, names) in [(&open, &["open"][..]), (&stranger, &["stranger"]), (&n1, &["n1", "n2"])] {
         sees(node, names);
     }
@@ -95,7 +95,7 @@ fn node_logs_rejection_of_its_certificate() {
     let theirs = std::fs::read_to_string(format!("{dir}/authority.pem")).unwrap();
     std::fs::write(format!("{dir}/authority.pem"), ours + &theirs).unwrap();
     let n2 = Node::start("n2", &["--join", &n1.listen, "--tls", &dir]);
-    says(&n2, "the other side does not take this node's certificate");
+    wait_for_log(&n2, "the other side does not take this node's certificate");
 }
 
 /// Whether `openssl` is OpenSSL 3 or later. Apple's is LibreSSL, which lacks Ed25519 and `-traditional`.
@@ -133,11 +133,11 @@ fn authorities_made_by_openssl_work() {
         assert!(std::fs::read_to_string(&key).unwrap().contains(&format!("BEGIN {label}")));
         openssl(&["req", "-x509", "-new", "-key", &key, "-subj", "/CN=ours", "-days", "30", "-out", &certificate]);
         let made = run(&["certificate", "--name", "n1", "--authority", &authority, "--out", &at("n1")]);
-        let said = String::from_utf8_lossy(&made.stderr);
+        let printed = String::from_utf8_lossy(&made.stderr);
         if make.contains(&"secp521r1") {
-            assert!(made.status.code() == Some(2) && said.contains("P-256, P-384 or Ed25519"), "{said}");
+            assert!(made.status.code() == Some(2) && printed.contains("P-256, P-384 or Ed25519"), "{printed}");
         } else {
-            assert!(made.status.success(), "{make:?}: {said}");
+            assert!(made.status.success(), "{make:?}: {printed}");
         }
     }
 }
@@ -169,7 +169,7 @@ fn certificates_and_authority_reload_at_runtime() {
     certificates.sign("n1", "next");
     let n2 = Node::start("n2", &[&join[..], &["--tls", &certificates.sign("n2", "next")]].concat());
     meet(&[&n1, &n2]);
-    says(&n1, "were reloaded");
+    wait_for_log(&n1, "were reloaded");
 }
 
 #[test]
@@ -178,10 +178,10 @@ fn invalid_tls_files_prevent_startup() {
     let (n1, n2) = (certificates.make("n1"), certificates.make("n2"));
     let fails = |dir: &str, words: &[&str]| {
         let output = run(&["node", "--name", "n1", "--admin", "off", "--listen", "127.0.0.1:0", "--tls", dir]);
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(2), "{said}");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{printed}");
         for word in words {
-            assert!(said.contains(word), "{said:?} lacks {word:?}");
+            assert!(printed.contains(word), "{printed:?} lacks {word:?}");
         }
     };
     fails("/does/not/exist", &["/does/not/exist", "process-hub certificate"]);

@@ -7,7 +7,7 @@ use std::process::Command;
 use process_hub_client::Client;
 use serde_json::json;
 
-use crate::support::process::{Node, PROGRAM, eventually_says, run_with};
+use crate::support::process::{Node, PROGRAM, eventually_prints, run_with};
 
 /// It has characters that would end a TOML string, or be expanded a second time.
 const SECRET: &str = r#"0123456789abcdef"\c$HOME${STAGE}0123456789"#;
@@ -47,7 +47,7 @@ async fn variables_and_the_home_directory_work_in_every_file() {
     node.ready();
     assert!(["data", "test.db", "record"].iter().all(|name| dir.path().join("home").join(name).exists()));
     assert_eq!(node.get("/v1/hubs/test/steering").1["nodes"]["n1"]["labels"][0], "$HOME");
-    eventually_says(&node, &["get", "test-1", "--json"], "${STAGE}");
+    eventually_prints(&node, &["get", "test-1", "--json"], "${STAGE}");
     node.logs(&["WARN", "children: line 2: args or metadata", "not expanded here"]);
 
     let line = node.logs(&["the gateway listens"]);
@@ -59,7 +59,7 @@ async fn variables_and_the_home_directory_work_in_every_file() {
 }
 
 #[test]
-fn a_value_that_cannot_be_meant_and_a_file_of_another_type_are_refused() {
+fn placeholders_and_files_of_another_type_are_refused() {
     let dir = directory(&[]);
     let gateway = "--store sqlite:db --gateway";
     let token = |allow: &str| {
@@ -113,7 +113,7 @@ fn files_from_before_variables_work_with_a_warning() {
 }
 
 #[test]
-fn doubtful_values_are_kept_with_a_warning() {
+fn suspect_values_are_kept_with_a_warning() {
     let dir = directory(&[("etc/config", "record_mb = 1\ndata_dir = 'data'"), ("cookie", SECRET)]);
     let (status, log) = briefly(dir.path(), "--config etc/config --cookie-file cookie");
     for words in [

@@ -92,7 +92,7 @@ fn guide_lists_every_hub_default() {
 
 #[test]
 fn the_limits_are_those_of_the_guide() {
-    let told = [1 << 20, 64 << 10, 16 << 10, 512 << 10, 4_096, 4_096, 1_024, 256, 65_536, 1_024, 4 << 20];
+    let documented = [1 << 20, 64 << 10, 16 << 10, 512 << 10, 4_096, 4_096, 1_024, 256, 65_536, 1_024, 4 << 20];
     let real = [
         limits::FRAME,
         limits::SPEC,
@@ -106,7 +106,7 @@ fn the_limits_are_those_of_the_guide() {
         limits::WAITING_MESSAGES,
         limits::WINDOW,
     ];
-    assert_eq!(told, real, "docs/reference/limits.md states the limits");
+    assert_eq!(documented, real, "docs/reference/limits.md states the limits");
 }
 
 #[test]

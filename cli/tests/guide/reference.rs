@@ -120,7 +120,7 @@ fn the_findings_are_current() {
     let (code, not_ready) = (all.join("\n"), not_ready());
     let findings = entries(&code, "Finding");
     // In a file that reports findings, a literal names a check if it has an underscore or stands in a check's place.
-    let reports = |file: &&String| ["Symptom", ".symptom(", "About<"].iter().any(|sign| file.contains(sign));
+    let reports = |file: &&String| ["Symptom", ".symptom(", "ScopedFindings<"].iter().any(|sign| file.contains(sign));
     let places = ["Error,", "Warning,", "Note,", "Note },", "level,", "Symptom::new(", "report(", "[("];
     let no_checks = ["_", "activity", "barrier_timeout", "kind", "kinds", "node", "snake_case", "startup_nodes"];
     let is_check = |(before, name): &(&str, &str)| {

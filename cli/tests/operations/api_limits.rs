@@ -6,16 +6,16 @@ use std::net::{Shutdown, TcpStream};
 
 use serde_json::{Value, json};
 
-use crate::support::PATIENCE;
+use crate::support::WAIT_TIMEOUT;
 use crate::support::cluster::{CHILDREN, start_counters};
 use crate::support::http::{BEARER, ask_within, raw, refused};
-use crate::support::process::{Node, says};
+use crate::support::process::{Node, assert_prints};
 
 const JSON: (&str, &str) = ("content-type", "application/json");
 
 fn send(addr: &str, request: &str) -> TcpStream {
     let mut stream = TcpStream::connect(addr.trim_start_matches("http://")).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     // Ignore write errors, because the node may close the connection at once.
     let _ = stream.write_all(request.as_bytes());
     stream
@@ -63,7 +63,7 @@ fn waiting_call(node: &Node, timeout_ms: u32) -> String {
 fn waiting_calls_block_no_probe_and_end_with_their_clients() {
     let node = Node::start("n1", &[]);
     let call = waiting_call(&node, 600_000);
-    let get = |path: &str| ask_within(PATIENCE / 2, "GET", &format!("{}{path}", node.admin), &Value::Null).0;
+    let get = |path: &str| ask_within(WAIT_TIMEOUT / 2, "GET", &format!("{}{path}", node.admin), &Value::Null).0;
     let clients = Vec::from_iter((0..300).map(|_| send(&node.admin, &call)));
     assert_eq!(get("/v1/health"), 200);
     drop(clients);
@@ -94,7 +94,7 @@ fn closed_event_streams_make_room_at_once() {
         assert_eq!(lines.next().unwrap(), "HTTP/1.1 200 OK", "round {round}");
         assert!(lines.any(|line| line.starts_with("data: ")));
     }
-    says(&node, &["events", "--limit", "1"], "view");
+    assert_prints(&node, &["events", "--limit", "1"], "view");
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn limits_apply_before_parsing() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn strangers_cannot_keep_a_probe_out() {
+fn unauthenticated_connections_cannot_block_a_probe() {
     let Some(network) = crate::support::namespaces::Namespaces::or_skipped(&["n1"]) else { return };
     network.hosts[0].within(|| {
         let script = "ip link set lo up && for n in 1 2 3 4 5; do ip addr add 192.0.2.$n/32 dev lo; done";

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::support::cluster::CHILDREN;
 use crate::support::process::{Node, PROGRAM, client};
-use crate::support::{PATIENCE, http};
+use crate::support::{WAIT_TIMEOUT, http};
 
 const FORGERY: &str = "a\u{1b}[2J\u{9b}\u{202e}\nforged";
 
@@ -18,7 +18,7 @@ fn is_harmless(text: &str) {
 }
 
 #[test]
-fn commands_print_text_as_text() {
+fn commands_escape_control_characters() {
     let node = Node::start("n1", &["--label", FORGERY]);
     let child = json!({"id": "c", "kind": "counter", "metadata": {"note": FORGERY}, "requires": [FORGERY]});
     assert_eq!(node.post(CHILDREN, &json!({"children": [child]})).0, 200);
@@ -75,13 +75,13 @@ fn oversized_manifests_are_refused_before_they_take_memory() {
     command.args(["-c", "ulimit -v 1500000; exec \"$0\" \"$@\"", PROGRAM, "node", "--name", "n1"]);
     let output =
         command.args(["--listen", "127.0.0.1:0", "--admin", "off", "--children"]).arg(file.path()).output().unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.code() == Some(2) && said.contains("line 4: the counts"), "{}: {said}", output.status);
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(2) && printed.contains("line 4: the counts"), "{}: {printed}", output.status);
 }
 
 /// Waits for a systemd notification that contains a line for which `wanted` returns true.
 fn notified(socket: &UnixDatagram, wanted: impl Fn(&str) -> bool) {
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     let mut bytes = [0; 1_024];
     loop {
         let len = socket.recv(&mut bytes).unwrap();

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::support::certificates::Certificates;
 use crate::support::cluster::{CHILDREN, add, agreed, cluster_with, meet, start_counters};
-use crate::support::process::{Node, PROGRAM, client, says};
+use crate::support::process::{Node, PROGRAM, assert_prints, client};
 use crate::support::{until, when};
 
 const COUNT: usize = 12;
@@ -70,8 +70,8 @@ fn assert_held_up(node: &Node, reason: &str) {
         assert_eq!(answer.0, 503, "{answer:?}");
         when(answer.1.to_string().contains(&format!("\"{reason}\"")), answer)
     });
-    let (status, said) = client(node, &["ready", "--wait", "--timeout", "5000"]);
-    assert!(status == 1 && said.contains("first_start=true"), "{status}: {said}");
+    let (status, printed) = client(node, &["ready", "--wait", "--timeout", "5000"]);
+    assert!(status == 1 && printed.contains("first_start=true"), "{status}: {printed}");
     let (status, answer) = node.get("/v1/ready");
     assert!(status == 503 && answer.to_string().contains(&format!("\"{reason}\"")), "{answer}");
     assert_eq!(node.get("/v1/health").0, 200);
@@ -178,7 +178,7 @@ fn running_children_survive_a_lone_nodes_starts() {
     // were decided by a simple start count, the first starts on the isolated node n3 would then win.
     start_counters(&n1, "c", COUNT);
     let ids: Vec<String> = (0..COUNT).map(|at| format!("c{at}")).collect();
-    says(&n1, &[vec!["stop"], ids.iter().map(String::as_str).collect()].concat(), "stopped");
+    assert_prints(&n1, &[vec!["stop"], ids.iter().map(String::as_str).collect()].concat(), "stopped");
     populate(&n1);
     let lone = Node::start("n3", &HANDOVER);
     start_counters(&lone, "c", COUNT);
@@ -215,7 +215,7 @@ fn an_export_from_a_lone_node_warns() {
     assert_eq!(client(&n1, &["export"]), (0, String::new()));
     n2.kill();
     meet(&[&n1]);
-    says(&n1, &["export"], "this node is alone in hub demo");
+    assert_prints(&n1, &["export"], "this node is alone in hub demo");
 }
 
 #[test]

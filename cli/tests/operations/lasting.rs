@@ -7,9 +7,9 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use crate::support::cluster::{CHILDREN, agreed, meet, start_counters};
-use crate::support::process::{Node, PROGRAM, client, run, run_with, says};
+use crate::support::process::{Node, PROGRAM, assert_prints, client, run, run_with};
 use crate::support::processes::{Cluster, Loopback};
-use crate::support::{PATIENCE, http, until, when};
+use crate::support::{WAIT_TIMEOUT, http, until, when};
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 const COUNT: usize = 30;
@@ -56,7 +56,7 @@ impl Cluster {
 #[test]
 fn a_set_quorum_survives_a_restart_of_all_nodes() {
     let mut cluster = Cluster::with_flags("--data-dir {name} --set stop_timeout=500ms --set recovery_grace=1s");
-    says(&cluster.nodes[0], &["settings", "--set", "partition=majority:3"], "changed on all nodes");
+    assert_prints(&cluster.nodes[0], &["settings", "--set", "partition=majority:3"], "changed on all nodes");
     cluster.kill_and_start_all();
     cluster.has_setting("partition", "majority:initial_cluster_size=3");
     cluster.nodes[0].logs(&["WARN", "partition is majority:initial_cluster_size=3 instead of divergence"]);
@@ -66,16 +66,16 @@ fn a_set_quorum_survives_a_restart_of_all_nodes() {
 fn a_set_migration_survives_a_roll_without_disks() {
     let mut cluster = Cluster::with_flags("");
     start_counters(&cluster.nodes[0], "c", COUNT);
-    let (status, said) = client(&cluster.nodes[0], &["settings", "--set", "migration=hot:handover"]);
-    assert_eq!(status, 0, "{said}");
+    let (status, printed) = client(&cluster.nodes[0], &["settings", "--set", "migration=hot:handover"]);
+    assert_eq!(status, 0, "{printed}");
     cluster.counts(COUNT, 0);
     (0..NAMES.len()).for_each(|at| cluster.restart(at));
     cluster.has_setting("migration", "hot:handover");
     cluster.counts(COUNT, 1);
-    assert!(said.contains("lost when all nodes are down at once"), "{said}");
+    assert!(printed.contains("lost when all nodes are down at once"), "{printed}");
 
-    says(&cluster.nodes[2], &["settings"], "an order overrides the flags for migration (cold on n1, n2, n3)");
-    says(&cluster.nodes[1], &["settings", "--unset", "migration"], "all nodes follow their flags");
+    assert_prints(&cluster.nodes[2], &["settings"], "an order overrides the flags for migration (cold on n1, n2, n3)");
+    assert_prints(&cluster.nodes[1], &["settings", "--unset", "migration"], "all nodes follow their flags");
     cluster.has_setting("migration", "cold");
 }
 
@@ -83,7 +83,7 @@ fn a_set_migration_survives_a_roll_without_disks() {
 fn a_drain_a_cordon_and_a_pause_survive_restarts() {
     let mut cluster = Cluster::with_flags("--data-dir {name} --set recovery_grace=1s");
     start_counters(&cluster.nodes[0], "c", COUNT);
-    says(&cluster.nodes[2], &["drain"], "");
+    assert_prints(&cluster.nodes[2], &["drain"], "");
     cluster.restart(2);
     let steering = |cluster: &Cluster| {
         let (_, it) = cluster.nodes[0].get("/v1/hubs/demo/steering");
@@ -94,7 +94,7 @@ fn a_drain_a_cordon_and_a_pause_survive_restarts() {
     cluster.nodes[2].logs(&["WARN", "still drained"]);
 
     for (commands, holds) in [(["pause", "cordon", "cordon"], true), (["resume", "uncordon", "undrain"], false)] {
-        cluster.nodes.iter().zip(commands).for_each(|(node, command)| says(node, &[command], ""));
+        cluster.nodes.iter().zip(commands).for_each(|(node, command)| assert_prints(node, &[command], ""));
         cluster.kill_and_start_all();
         until("the steering is restored", || when(steering(&cluster) == [holds; 3], steering(&cluster)));
     }
@@ -106,7 +106,7 @@ fn changed_flags_replace_a_saved_weight() {
     let data = dir.path().to_str().unwrap();
     let flags = |weight| ["--data-dir", data, "--set", "recovery_grace=0s", "--leave-delay", "0", "--weight", weight];
     let mut node = Node::start("n1", &flags("1"));
-    says(&node, &["set-weight", "5"], "");
+    assert_prints(&node, &["set-weight", "5"], "");
     for (flag, weight) in [("1", 5), ("2", 2), ("1", 1)] {
         node = node.restart(&flags(flag));
         node.ready();
@@ -126,7 +126,7 @@ fn a_replaced_token_file_takes_effect() {
             .0
     };
     assert_eq!([status(&old), status(&new)], [200, 401]);
-    let agent = ureq::Agent::config_builder().timeout_global(Some(PATIENCE)).proxy(None).build().new_agent();
+    let agent = ureq::Agent::config_builder().timeout_global(Some(WAIT_TIMEOUT)).proxy(None).build().new_agent();
     let events =
         agent.get(format!("{}/v1/hubs/demo/events", node.admin)).header("authorization", format!("Bearer {old}"));
     node.ready();
@@ -160,8 +160,8 @@ fn a_changed_manifest_is_warned_of() {
     }
 
     // Apply the remedy that the warning suggests: stop the edited child and import the manifest again.
-    says(&n1, &["stop", "edited"], "");
-    says(&n1, &["import", flags[1]], "");
+    assert_prints(&n1, &["stop", "edited"], "");
+    assert_prints(&n1, &["import", flags[1]], "");
     let (_, child): (_, Value) = n1.get(&format!("{CHILDREN}/edited"));
     assert_eq!(child["spec"]["args"], 2, "{child}");
 
@@ -187,10 +187,10 @@ fn a_manifest_that_the_hub_would_reject_starts_no_node() {
         let node =
             ["node", "--name", "n1", "--listen", "127.0.0.1:0", "--admin", "off", "--distribution", distribution];
         let output = run(&[&node[..], &["--children", path.to_str().unwrap()]].concat());
-        let said = String::from_utf8_lossy(&output.stderr);
+        let printed = String::from_utf8_lossy(&output.stderr);
         assert!(
-            output.status.code() == Some(2) && said.contains("line 2: child `a`") && said.contains(words),
-            "{said}"
+            output.status.code() == Some(2) && printed.contains("line 2: child `a`") && printed.contains(words),
+            "{printed}"
         );
     }
 }
@@ -210,9 +210,9 @@ fn a_new_certificate_drops_no_trusted_authority() {
     let dir = tempfile::tempdir().unwrap();
     let read = |path: &str| fs::read_to_string(dir.path().join(path)).unwrap();
     for (authority, warns) in [("old", false), ("new", true), ("new", false), ("old", false)] {
-        let said = certificate(dir.path(), "n1", &["--new-authority", "--authority", authority]);
+        let printed = certificate(dir.path(), "n1", &["--new-authority", "--authority", authority]);
         assert!(read("tls/n1/authority.pem").starts_with(&read("old/authority.pem")));
-        assert_eq!(said.contains("--trust-only"), warns, "{said}");
+        assert_eq!(printed.contains("--trust-only"), warns, "{printed}");
     }
     assert_eq!(read("tls/n1/authority.pem"), read("old/authority.pem") + &read("new/authority.pem"));
 }

@@ -13,7 +13,7 @@ use crate::support::certificates::Certificates;
 use crate::support::cluster::{agreed, cluster_with, meet, sees, start_counters};
 use crate::support::http::text;
 use crate::support::links::{Doors, Links};
-use crate::support::process::{Node, run, says};
+use crate::support::process::{Node, assert_prints, run};
 use crate::support::{until, when};
 
 /// A loopback address that no other test uses, so that nodes can share a port number and keep it while they are down.
@@ -41,8 +41,8 @@ fn duplicates_count_but_moves_do_not(args: &[&str]) {
     meet(&[n1, n2]);
     start_counters(n1, "c", 12);
     let owned = agreed(&[n1, n2], 12).into_values().filter(|(at, _)| at == "n1").count();
-    says(n1, &["drain", "n1"], "");
-    says(n1, &["undrain", "n1"], "");
+    assert_prints(n1, &["drain", "n1"], "");
+    assert_prints(n1, &["undrain", "n1"], "");
     until("the children are back", || {
         when(agreed(&[n1, n2], 12).values().filter(|(at, _)| at == "n1").count() == owned, ())
     });
@@ -82,7 +82,7 @@ fn duplicates_count_under_handover() {
 fn a_lock_after_a_stall_names_the_stall() {
     let args = ["--partition", "majority:3", "--set", "first_start=true"];
     let [n1, _n2, n3] = &cluster_with(["n1", "n2", "n3"], &args);
-    says(n3, &["ready", "--wait"], "");
+    assert_prints(n3, &["ready", "--wait"], "");
     n3.signal(Signal::STOP);
     sleep(Duration::from_secs(4));
     sees(n1, &["n1", "n2"]);

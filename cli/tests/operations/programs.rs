@@ -7,7 +7,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
 use crate::support::cluster::{call, cluster_with};
-use crate::support::process::{Node, client, eventually_says, says};
+use crate::support::process::{Node, assert_prints, client, eventually_prints};
 use crate::support::script::Script;
 use crate::support::{until, when};
 
@@ -25,7 +25,7 @@ fn allowing(script: &Script, more: &str, id: &str, restart: &str) -> Node {
     let node = Node::start(&script.node_name(), &["--config", &script.config(more)]);
     node.ready();
     let args = r#"{"program":"worker"}"#;
-    says(&node, &["start", id, "--kind", "program", "--args", args, "--restart", restart], "1 started");
+    assert_prints(&node, &["start", id, "--kind", "program", "--args", args, "--restart", restart], "1 started");
     node
 }
 
@@ -71,7 +71,7 @@ fn stop_ends_a_back_off() {
         let node = run(&script, &["--set", "stop_timeout=60s"]);
         await_log(&node, "seconds=8");
         let began = Instant::now();
-        says(&node, &["stop", "worker"], "worker stopped");
+        assert_prints(&node, &["stop", "worker"], "worker stopped");
         script.await_lines(5);
         when(began.elapsed() < Duration::from_secs(6), began.elapsed())
     });
@@ -131,7 +131,7 @@ fn stubborn_program_is_killed_and_declared_again() {
     let script = Script::new(STUBBORN);
     let node = run(&script, &["--grace", "1s"]);
     let (main, began) = (first_main(&script), Instant::now());
-    says(&node, &["stop", "worker"], "worker stopped");
+    assert_prints(&node, &["stop", "worker"], "worker stopped");
     assert!(began.elapsed() >= Duration::from_secs(1));
     assert!(script.processes().iter().all(|process| process.pid != main));
     await_log(&node, "outlasted its grace");
@@ -215,7 +215,7 @@ fn restart_rule_decides_when_a_program_has_finished() {
         let node = run(&script, &["--restart", rule]);
         await_finish(&node);
         assert_eq!(script.log().len(), runs, "{rule}");
-        says(&node, &["stop", "worker:finished"], "stopped");
+        assert_prints(&node, &["stop", "worker:finished"], "stopped");
         script.await_lines(runs + 1);
     }
 }
@@ -260,7 +260,7 @@ fn doctor_reports_a_later_setting_that_conflicts_with_a_program() {
     let [node, _other] = cluster_with(["n1", "n2"], &flags);
     assert!(!client(&node, &["doctor", "--json"]).1.contains("no_handover"));
     for (setting, check) in [("stop_timeout=2s", "grace_shortened"), ("migration=hot", "program_ruled_out")] {
-        eventually_says(&node, &["settings", "--set", setting], "");
+        eventually_prints(&node, &["settings", "--set", setting], "");
         until(check, || {
             let (_, findings) = client(&node, &["doctor", "--json"]);
             when(findings.contains(check), findings)
@@ -279,10 +279,10 @@ fn settings_that_rule_out_a_declared_program_are_refused() {
         (0, "partition=divergence", "use majority"),
         (1, "migration=hot:handover", "use cold"),
     ] {
-        let (status, said) = client(&nodes[node], &["settings", "--set", setting]);
-        assert!(status == 1 && said.contains(words), "{setting}: {said}");
+        let (status, printed) = client(&nodes[node], &["settings", "--set", setting]);
+        assert!(status == 1 && printed.contains(words), "{setting}: {printed}");
     }
-    eventually_says(&nodes[1], &["settings", "--set", "redundancy=replication:2"], "replication");
+    eventually_prints(&nodes[1], &["settings", "--set", "redundancy=replication:2"], "replication");
 }
 
 #[test]
@@ -295,7 +295,7 @@ fn child_of_a_manifest_waits_for_its_file() {
     let config = script.config("[programs.typo]\ncommand = ['no-such-worker']");
     let node = Node::start(&script.node_name(), &["--config", &config, "--children", &manifest]);
     node.logs(&["waits for its files", &script.path]);
-    eventually_says(&node, &["ready"], "");
+    eventually_prints(&node, &["ready"], "");
     std::fs::rename(&aside, &script.path).unwrap();
     script.await_lines(1);
     node.signal(Signal::TERM);

@@ -40,7 +40,7 @@ fn calls_outlast_a_broken_link() {
     let network = Network::default();
     let mut join = Vec::new();
     let [n1, n2] = ["n1", "n2"].map(|name| {
-        let door = network.door(name).unwrap();
+        let door = network.bind_proxy(name).unwrap();
         let join_first = join.iter().flat_map(|addr: &String| ["--join", addr]);
         let args = ["--advertise", &door.addr].into_iter().chain(LONG_SUSPICION).chain(RARE_SYNC).chain(join_first);
         let node = Node::start(name, &args.collect::<Vec<_>>());
@@ -107,7 +107,7 @@ fn a_stop_reports_a_lost_member_that_had_no_copy() {
 }
 
 #[test]
-fn a_failed_call_says_whether_it_may_have_been_handled() {
+fn a_failed_call_reports_whether_it_may_have_been_handled() {
     let [n1, n2] = cluster_with(["n1", "n2"], &LONG_SUSPICION);
     let id = counters_on(&[&n1, &n2], "n2").remove(0);
     let verdict = |(status, body): Answer| (status, body["error"]["may_have_been_handled"].as_bool());

@@ -11,7 +11,7 @@ use crate::support::cluster::{
     LONG_SUSPICION, add, agreed, call, cluster, cluster_with, meet, start_counters, with_state,
 };
 use crate::support::http::{self, refused};
-use crate::support::process::{Node, client, eventually_says, says};
+use crate::support::process::{Node, assert_prints, client, eventually_prints};
 use crate::support::{until, when};
 
 const MAJORITY: [&str; 11] = [
@@ -87,7 +87,7 @@ fn forgotten_node_leaves_members_metrics_and_dialling() {
     port.set_nonblocking(true).unwrap();
     until("n3 is dialled", || port.accept());
 
-    says(&n1, &["forget", "n3"], "n3 is forgotten");
+    assert_prints(&n1, &["forget", "n3"], "n3 is forgotten");
     for node in [&n1, &n2] {
         until("n3 is not listed", || when(with_state(node, "down").is_empty(), node.name.clone()));
         until("n3 has no series", || when(!metrics(node).contains("\"n3\""), metrics(node)));
@@ -109,19 +109,19 @@ fn forgotten_node_leaves_members_metrics_and_dialling() {
 #[test]
 fn margin_is_shown_before_it_is_used_up() {
     let [n1, n2, n3] = majority(&[]);
-    eventually_says(&n1, &["hubs"], "quorum: 2 needed, 3 counting, 1 more may fail");
-    says(&n1, &["plan", "leave", "n2"], "if n2 went, 0 more could fail");
+    eventually_prints(&n1, &["hubs"], "quorum: 2 needed, 3 counting, 1 more may fail");
+    assert_prints(&n1, &["plan", "leave", "n2"], "if n2 went, 0 more could fail");
     assert_eq!(metric(&n1, "process_hub_quorum_margin", ""), "1");
     leaves(n3);
     meet(&[&n1, &n2]);
-    eventually_says(&n1, &["hubs"], "quorum: 2 needed, 2 counting, 0 more may fail; absent: n3");
-    says(&n1, &["plan", "leave", "n2"], "if n2 went, the hub would have no quorum");
+    eventually_prints(&n1, &["hubs"], "quorum: 2 needed, 2 counting, 0 more may fail; absent: n3");
+    assert_prints(&n1, &["plan", "leave", "n2"], "if n2 went, the hub would have no quorum");
     assert_eq!(metric(&n1, "process_hub_quorum_margin", ""), "0");
     assert_eq!(metric(&n1, "process_hub_quorum_absent_nodes", ""), "1");
 
     refused(&n2.post("/v1/hubs/demo/leave?timeout_ms=600", &json!({})), 409, "needed_for_quorum");
     assert_states_kept(&n2);
-    says(&n2, &["leave-hub", "--force"], "n2 has left hub demo");
+    assert_prints(&n2, &["leave-hub", "--force"], "n2 has left hub demo");
     n2.logs(&["WARN", "this leave ends a quorum"]);
 }
 
@@ -130,7 +130,7 @@ fn leaver_stops_counting_once_the_cluster_has_grown() {
     let [n1, n2, n3] = majority(&[]);
     leaves(n3);
     meet(&[&n1, &n2]);
-    eventually_says(&n1, &["hubs"], "absent: n3");
+    eventually_prints(&n1, &["hubs"], "absent: n3");
     // The flag has no effect, but is still accepted.
     let n4 = Node::start("n4", &[&MAJORITY[..], &["--forget-leavers", "--join", &n1.listen]].concat());
     for node in [&n1, &n2, &n4] {
@@ -188,7 +188,7 @@ fn deadline_forces_a_leave_that_ends_the_quorum() {
     assert!(has_line(&log, &["ERROR", "ended a quorum", "children=0"]), "{log:#?}");
 
     n3.logs(&["the hub is locked", "reaches 1 (absent: n1, n2)", "`forget`"]);
-    says(&n3, &["hubs"], "remedy: start or reconnect n1, n2");
+    assert_prints(&n3, &["hubs"], "remedy: start or reconnect n1, n2");
     for answer in [n3.get("/v1/ready"), call(&n3, "c1", &json!({"get": null}))] {
         refused(&answer, 503, "locked");
         assert!(answer.1["error"]["hint"].as_str().unwrap().contains("reconnect n1, n2"), "{}", answer.1);
@@ -213,7 +213,7 @@ fn all_nodes_stop_together() {
 fn deadline_stops_children_that_no_node_takes() {
     let [n1, n2] = cluster_with(["n1", "n2"], &["--leave-timeout", "12"]);
     start_counters(&n1, "c", CHILDREN);
-    says(&n2, &["drain"], "none runs there any more");
+    assert_prints(&n2, &["drain"], "none runs there any more");
     agreed(&[&n1], CHILDREN);
     n1.signal(Signal::TERM);
     let (status, log) = n1.ended();
@@ -231,8 +231,8 @@ fn expired_lease_is_not_called_a_lack_of_nodes() {
     n3.signal(Signal::STOP);
     n1.logs(&["the hub is locked", "it has 3 nodes and needs 2, but this node has no lease"]);
     assert_eq!(hub(&n1)["lock"]["cause"], "no_lease");
-    let (status, said) = client(&n1, &["start", "new", "--kind", "counter"]);
-    assert!(status == 1 && said.contains("stalls and network cuts"), "{said}");
+    let (status, printed) = client(&n1, &["start", "new", "--kind", "counter"]);
+    assert!(status == 1 && printed.contains("stalls and network cuts"), "{printed}");
 }
 
 #[test]

@@ -36,11 +36,11 @@ const TABLE: [u8; 3] = [0xc7, 0, 4];
 /// Begins a reference to the table of a dense value. MessagePack does not use this byte.
 const NAMED: u8 = 0xc1;
 /// The longest name in a table, in bytes. It is limited because the reader may copy the name for each reference.
-const LONGEST_NAME: usize = 128;
+const MAX_NAME_LEN: usize = 128;
 /// How deep arrays and maps may nest. Earlier releases cannot read deeper values.
-const DEPTH: usize = 256;
+const MAX_DEPTH: usize = 256;
 /// How deep arrays and maps may nest in a dense value.
-const DENSE_DEPTH: usize = 1_024;
+const MAX_DENSE_DEPTH: usize = 1_024;
 
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]

@@ -8,7 +8,7 @@ use rmp::Marker;
 use serde::de::value::{BorrowedStrDeserializer, MapAccessDeserializer};
 use serde::de::{Deserialize, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
-use super::{BYTE_ARRAY, DENSE_DEPTH, DEPTH, Error, I128, LONGEST_NAME, SOME_NIL, TABLE, U128};
+use super::{BYTE_ARRAY, Error, I128, MAX_DENSE_DEPTH, MAX_DEPTH, MAX_NAME_LEN, SOME_NIL, TABLE, U128};
 use crate::stack::Stack;
 
 type Read<T> = Result<T, Error>;
@@ -30,14 +30,14 @@ pub(crate) fn read<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Read<T> {
 struct Reader<'de> {
     rest: &'de [u8],
     depth: usize,
-    deepest: usize,
+    max_depth: usize,
     stack: Stack,
     /// `names` holds all names in a dense value's table. `lists` holds each of the table's lists as a range of `names`.
     names: Vec<&'de str>,
     lists: Vec<Range<usize>>,
     /// Options entered since the last token. `Some` takes no bytes, so without this count a type that is an option of
     /// itself would recurse forever.
-    somes: u8,
+    option_depth: u8,
 }
 
 /// A scalar, or the header of an array or a map.
@@ -59,31 +59,31 @@ enum Token<'de> {
     Named(Range<usize>),
 }
 
-fn cut_short() -> Error {
+fn truncated_error() -> Error {
     Error::new("the value is cut short")
 }
 
 impl<'de> Reader<'de> {
     #[inline]
     fn new(rest: &'de [u8], stack: Stack) -> Self {
-        Self { rest, depth: 0, deepest: DEPTH, stack, names: Vec::new(), lists: Vec::new(), somes: 0 }
+        Self { rest, depth: 0, max_depth: MAX_DEPTH, stack, names: Vec::new(), lists: Vec::new(), option_depth: 0 }
     }
 
     fn read_table(&mut self) -> Read<()> {
         let lists = Vec::<Vec<&str>>::deserialize(&mut *self)?;
-        if lists.iter().flatten().any(|name| name.len() > LONGEST_NAME) {
+        if lists.iter().flatten().any(|name| name.len() > MAX_NAME_LEN) {
             return Err(Error::new("a name is too long"));
         }
         for list in lists {
             self.lists.push(self.names.len()..self.names.len() + list.len());
             self.names.extend(list);
         }
-        self.deepest = DENSE_DEPTH;
+        self.max_depth = MAX_DENSE_DEPTH;
         Ok(())
     }
 
     /// Reads the number after a `NAMED` byte, and looks it up in the table of names.
-    fn named(&mut self) -> Read<Token<'de>> {
+    fn read_name_list(&mut self) -> Read<Token<'de>> {
         let number: i32 = rmp::decode::read_int(&mut self.rest).map_err(Error::new)?;
         let list = |number: i32| self.lists.get(usize::try_from(number).ok()?).cloned();
         let token = match (list(number), list(-1 - number)) {
@@ -104,7 +104,7 @@ impl<'de> Reader<'de> {
 
     #[inline]
     fn take<const N: usize>(&mut self) -> Read<[u8; N]> {
-        let (taken, rest) = self.rest.split_first_chunk().ok_or_else(cut_short)?;
+        let (taken, rest) = self.rest.split_first_chunk().ok_or_else(truncated_error)?;
         self.rest = rest;
         Ok(*taken)
     }
@@ -116,7 +116,7 @@ impl<'de> Reader<'de> {
 
     #[inline]
     fn bytes(&mut self, len: usize) -> Read<&'de [u8]> {
-        self.rest.split_off(..len).ok_or_else(cut_short)
+        self.rest.split_off(..len).ok_or_else(truncated_error)
     }
 
     #[inline]
@@ -125,11 +125,11 @@ impl<'de> Reader<'de> {
     }
 
     fn token(&mut self) -> Read<Token<'de>> {
-        self.somes = 0;
+        self.option_depth = 0;
         let [marker] = self.take()?;
         let unknown = || Error::new(format_args!("unknown MessagePack type {marker:#04x}"));
         Ok(match Marker::from_u8(marker) {
-            Marker::Null => Token::Nil(Nil { somes: 0 }),
+            Marker::Null => Token::Nil(Nil { option_depth: 0 }),
             Marker::True => Token::Bool(true),
             Marker::False => Token::Bool(false),
             Marker::FixPos(value) => Token::Unsigned(value.into()),
@@ -158,7 +158,7 @@ impl<'de> Reader<'de> {
             Marker::Map16 => Token::Map(self.length::<2>()?),
             Marker::Map32 => Token::Map(self.length::<4>()?),
             Marker::FixExt1 => match self.take()? {
-                [SOME_NIL, somes] => Token::Nil(Nil { somes }),
+                [SOME_NIL, somes] => Token::Nil(Nil { option_depth: somes }),
                 _ => return Err(unknown()),
             },
             Marker::FixExt16 => match self.take()? {
@@ -169,7 +169,7 @@ impl<'de> Reader<'de> {
             Marker::Ext8 => self.extension::<1>()?,
             Marker::Ext16 => self.extension::<2>()?,
             Marker::Ext32 => self.extension::<4>()?,
-            Marker::Reserved => self.named()?,
+            Marker::Reserved => self.read_name_list()?,
             _ => return Err(unknown()),
         })
     }
@@ -212,11 +212,11 @@ impl<'de> Reader<'de> {
             Token::Named(keys) => (keys.len(), keys.clone()),
             _ => (0, 0..0),
         };
-        if self.depth == self.deepest || !self.stack.has_room(self.depth) {
+        if self.depth == self.max_depth || !self.stack.has_room(self.depth) {
             return Err(Error::too_deep(self.depth));
         }
         if len > self.rest.len() {
-            return Err(cut_short());
+            return Err(truncated_error());
         }
         self.depth += 1;
         Ok(Items { reader: self, len, left: len, keys, bytes: [].iter() })
@@ -231,7 +231,7 @@ macro_rules! integers {
             let token = match *self.rest {
                 // Fast path for the two encodings of a byte, since a `Vec<u8>` comes here for each element.
                 [value @ ..0x80, ref rest @ ..] | [0xcc, value, ref rest @ ..] => {
-                    (self.rest, self.somes) = (rest, 0);
+                    (self.rest, self.option_depth) = (rest, 0);
                     Token::Unsigned(value.into())
                 }
                 _ => self.token()?,
@@ -263,7 +263,8 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         {
             return nil.deserialize_option(visitor);
         }
-        self.somes = self.somes.checked_add(1).ok_or_else(|| Error::too_deep(self.somes.into()))?;
+        self.option_depth =
+            self.option_depth.checked_add(1).ok_or_else(|| Error::too_deep(self.option_depth.into()))?;
         visitor.visit_some(self)
     }
 
@@ -335,7 +336,7 @@ struct Items<'a, 'de> {
 }
 
 /// The MessagePack encoding of each byte value.
-static ENCODED: [[u8; 2]; 256] = {
+static ENCODED_BYTES: [[u8; 2]; 256] = {
     let (mut all, mut byte) = ([[0xcc, 0]; 256], u8::MAX);
     while byte > 0 {
         all[byte as usize][1] = byte;
@@ -356,7 +357,7 @@ impl<'a, 'de> Items<'a, 'de> {
     #[inline]
     fn advance(&mut self) -> bool {
         if let Some(byte) = self.bytes.next() {
-            self.reader.rest = &ENCODED[usize::from(*byte)];
+            self.reader.rest = &ENCODED_BYTES[usize::from(*byte)];
             return true;
         }
         let Some(left) = self.left.checked_sub(1) else { return false };
@@ -417,21 +418,21 @@ impl<'de> MapAccess<'de> for Items<'_, 'de> {
     }
 }
 
-/// `None` or a unit, wrapped in `somes` levels of `Some`.
+/// `None` or a unit, wrapped in `option_depth` levels of `Some`.
 struct Nil {
-    somes: u8,
+    option_depth: u8,
 }
 
 impl<'de> Deserializer<'de> for Nil {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Read<V::Value> {
-        if self.somes == 0 { visitor.visit_unit() } else { self.deserialize_option(visitor) }
+        if self.option_depth == 0 { visitor.visit_unit() } else { self.deserialize_option(visitor) }
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Read<V::Value> {
-        match self.somes.checked_sub(1) {
-            Some(somes) => visitor.visit_some(Self { somes }),
+        match self.option_depth.checked_sub(1) {
+            Some(somes) => visitor.visit_some(Self { option_depth: somes }),
             None => visitor.visit_none(),
         }
     }

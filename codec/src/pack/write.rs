@@ -3,8 +3,8 @@
 use rmp::encode::{self, ValueWriteError};
 use serde::ser::{self, Serialize};
 
-use super::names::{Names, refer};
-use super::{BYTE_ARRAY, DENSE_DEPTH, DEPTH, Error, I128, NAMED, SOME_NIL, U128};
+use super::names::{Names, write_reference};
+use super::{BYTE_ARRAY, Error, I128, MAX_DENSE_DEPTH, MAX_DEPTH, NAMED, SOME_NIL, U128};
 
 const NIL: u8 = 0xc0;
 const UINT_8: u8 = 0xcc;
@@ -51,8 +51,8 @@ impl Shape {
         let written: Result<_, ValueWriteError> = match self {
             Self::Array => encode::write_array_len(out, len),
             Self::Map => encode::write_map_len(out, len),
-            // Write a placeholder. `correct` replaces it once the field names are known.
-            Self::Named => return refer(0, out),
+            // Write a placeholder. `patch_header` replaces it once the field names are known.
+            Self::Named => return write_reference(0, out),
         };
         written.map(drop).map_err(Error::new)
     }
@@ -63,31 +63,31 @@ impl Writer {
     #[inline]
     fn open(&mut self, shape: Shape, announced: usize) -> Written<Items<'_>> {
         let (start, outer_depth) = (self.out.len(), self.depth);
-        if outer_depth == if self.names.is_some() { DENSE_DEPTH } else { DEPTH } {
+        if outer_depth == if self.names.is_some() { MAX_DENSE_DEPTH } else { MAX_DEPTH } {
             return Err(Error::too_deep(outer_depth));
         }
         self.depth += 1;
         shape.header(announced, &mut self.out)?;
-        Ok(Items { header: start..self.out.len(), writer: self, shape, announced, count: 0, outer_depth })
+        Ok(Items { header: start..self.out.len(), writer: self, shape, declared_len: announced, count: 0, outer_depth })
     }
 
     /// Begins an array or a map that is the content of a variant.
     #[inline]
     fn open_variant(&mut self, variant: &'static str, shape: Shape, len: usize) -> Written<Items<'_>> {
         let outer_depth = self.depth;
-        let mut outer = self.open(self.of_fields(), 1)?;
+        let mut outer = self.open(self.struct_shape(), 1)?;
         outer.name(variant)?;
-        outer.correct()?;
+        outer.patch_header()?;
         Ok(Items { outer_depth, ..self.open(shape, len)? })
     }
 
     /// The shape of a struct or a variant.
     #[inline]
-    fn of_fields(&self) -> Shape {
+    fn struct_shape(&self) -> Shape {
         if self.names.is_some() { Shape::Named } else { Shape::Map }
     }
 
-    fn wide(&mut self, extension: u8, bytes: [u8; 16]) -> Written {
+    fn write_128_bits(&mut self, extension: u8, bytes: [u8; 16]) -> Written {
         self.out.extend([EXT_16, extension]);
         self.out.extend(bytes);
         Ok(())
@@ -99,7 +99,7 @@ struct Items<'a> {
     writer: &'a mut Writer,
     shape: Shape,
     header: std::ops::Range<usize>,
-    announced: usize,
+    declared_len: usize,
     count: usize,
     outer_depth: usize,
 }
@@ -129,12 +129,12 @@ impl Items<'_> {
     #[inline]
     fn close(self) -> Written {
         self.writer.depth = self.outer_depth;
-        self.correct()
+        self.patch_header()
     }
 
     /// Rewrites the header with the final length or list of names, once all items are written.
     #[inline]
-    fn correct(self) -> Written {
+    fn patch_header(self) -> Written {
         let Writer { out, names, .. } = self.writer;
         let mut header = Vec::new();
         match (self.shape, names) {
@@ -143,7 +143,7 @@ impl Items<'_> {
                     out[self.header].copy_from_slice(&[NAMED, number.to_le_bytes()[0]]);
                     return Ok(());
                 }
-                number => refer(number, &mut header)?,
+                number => write_reference(number, &mut header)?,
             },
             (Shape::Array, Some(_)) if let Some(bytes) = as_bytes(&out[self.header.end..], self.count) => {
                 out.truncate(self.header.start);
@@ -152,7 +152,7 @@ impl Items<'_> {
                 out.extend(bytes);
                 return Ok(());
             }
-            _ if self.count == self.announced => return Ok(()),
+            _ if self.count == self.declared_len => return Ok(()),
             // Rewrite the length, because flattened structs and iterators do not know theirs beforehand.
             (shape, _) => shape.header(self.count, &mut header)?,
         }
@@ -216,14 +216,14 @@ impl<'a> ser::Serializer for &'a mut Writer {
     fn serialize_u128(self, value: u128) -> Written {
         match u64::try_from(value) {
             Ok(value) => self.serialize_u64(value),
-            Err(_) => self.wide(U128, value.to_be_bytes()),
+            Err(_) => self.write_128_bits(U128, value.to_be_bytes()),
         }
     }
 
     fn serialize_i128(self, value: i128) -> Written {
         match i64::try_from(value) {
             Ok(value) => self.serialize_i64(value),
-            Err(_) => self.wide(I128, value.to_be_bytes()),
+            Err(_) => self.write_128_bits(I128, value.to_be_bytes()),
         }
     }
 
@@ -260,7 +260,7 @@ impl<'a> ser::Serializer for &'a mut Writer {
     fn serialize_unit_variant(self, _: &str, _: u32, variant: &'static str) -> Written {
         let Some(names) = &mut self.names else { return self.serialize_str(variant) };
         names.push(variant);
-        refer(-1 - names.take(1)?, &mut self.out)
+        write_reference(-1 - names.take(1)?, &mut self.out)
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &str, value: &T) -> Written {
@@ -274,7 +274,7 @@ impl<'a> ser::Serializer for &'a mut Writer {
         variant: &'static str,
         value: &T,
     ) -> Written {
-        let mut map = self.open(self.of_fields(), 1)?;
+        let mut map = self.open(self.struct_shape(), 1)?;
         map.field(variant, value)?;
         map.close()
     }
@@ -300,11 +300,11 @@ impl<'a> ser::Serializer for &'a mut Writer {
     }
 
     fn serialize_struct(self, _: &str, len: usize) -> Written<Items<'a>> {
-        self.open(self.of_fields(), len)
+        self.open(self.struct_shape(), len)
     }
 
     fn serialize_struct_variant(self, _: &str, _: u32, variant: &'static str, len: usize) -> Written<Items<'a>> {
-        self.open_variant(variant, self.of_fields(), len)
+        self.open_variant(variant, self.struct_shape(), len)
     }
 }
 

@@ -30,7 +30,7 @@ fn the_table_of_values_is_true() {
         ($($value:expr),* $(,)?) => {[$({
             round_trip($value);
             reads_bincode($value);
-            format!("| `{}` |{}{}", stringify!($value), cell(&named(&$value)[MARK.len()..]), cell(&plain(&$value)))
+            format!("| `{}` |{}{}", stringify!($value), cell(&named(&$value)[PACK_PREFIX.len()..]), cell(&plain(&$value)))
         }),*]};
     }
     let rows = rows![
@@ -68,7 +68,7 @@ fn the_table_of_values_is_true() {
 fn the_prefixes_and_the_denser_forms_are_true() {
     let shown = |bytes: &[u8]| assert!(PAGE.contains(&cell(bytes)), "the page lacks{}", cell(bytes));
     let (dense, sealed) = (dense(&(Point { x: 1, y: 2 }, Shape::Dot)), sealed(&Point { x: 1, y: 2 }).unwrap());
-    for bytes in [&dense[..7], &sealed[..6], &dense[MARK.len()..], &sealed[MARK.len()..]] {
+    for bytes in [&dense[..7], &sealed[..6], &dense[PACK_PREFIX.len()..], &sealed[PACK_PREFIX.len()..]] {
         shown(bytes);
     }
     let words = "struct x y u8 u8 end";

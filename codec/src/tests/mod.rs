@@ -23,7 +23,7 @@ fn plain<T: Serialize>(value: &T) -> Bytes {
 }
 
 fn dense<T: Serialize>(value: &T) -> Vec<u8> {
-    pack::write_dense(value, MARK.to_vec()).unwrap()
+    pack::write_dense(value, PACK_PREFIX.to_vec()).unwrap()
 }
 
 #[track_caller]
@@ -70,7 +70,7 @@ fn trees() -> impl Strategy<Value = Tree> {
 proptest! {
     #[test]
     fn encoding_matches_rmp_serde(tree in trees()) {
-        assert_eq!(named(&tree)[MARK.len()..], rmp_serde::to_vec_named(&tree).unwrap());
+        assert_eq!(named(&tree)[PACK_PREFIX.len()..], rmp_serde::to_vec_named(&tree).unwrap());
         reads_bincode(tree.clone());
         round_trip(tree);
     }
@@ -115,14 +115,14 @@ fn the_stored_form_is_fixed() {
 }
 
 #[test]
-fn bincode_starting_with_the_mark_decodes() {
+fn bincode_starting_with_the_prefix_decodes() {
     for byte in 0..=u8::MAX {
         reads_bincode(byte);
-        reads_bincode((MARK[0], byte));
-        reads_bincode((MARK, byte, "text".to_owned(), u64::MAX, 0xc1_u8, [0xc1_u8; 32]));
+        reads_bincode((PACK_PREFIX[0], byte));
+        reads_bincode((PACK_PREFIX, byte, "text".to_owned(), u64::MAX, 0xc1_u8, [0xc1_u8; 32]));
     }
     reads_bincode(());
-    reads_bincode(MARK);
+    reads_bincode(PACK_PREFIX);
     reads_bincode(f64::from_bits(0x4000_0000_fffe_c1ff));
 }
 
@@ -191,8 +191,8 @@ fn claimed_lengths_and_depths_are_bounded() {
     #[derive(Debug, Deserialize)]
     struct Chain(#[expect(dead_code, reason = "only read by serde")] Option<Box<Chain>>);
 
-    assert!(decode::<Vec<u64>>(&[&MARK[..], b"\xdd\xff\xff\xff\xff"].concat()).is_err());
-    assert!(decode::<Value>(&[&MARK[..], &vec![0x91; 100_000], &[0]].concat()).is_err());
+    assert!(decode::<Vec<u64>>(&[&PACK_PREFIX[..], b"\xdd\xff\xff\xff\xff"].concat()).is_err());
+    assert!(decode::<Value>(&[&PACK_PREFIX[..], &vec![0x91; 100_000], &[0]].concat()).is_err());
     assert!(decode::<Chain>(&named(&1)).is_err());
 }
 
@@ -258,7 +258,7 @@ fn another_type_cannot_read_sealed_bincode() {
 
     let table = Table { rows: vec![Row { customer_number: 1, amount_in_cents: 2 }; 140_000], limit: 60_u32 };
     let bytes = named(&table);
-    assert!(bytes[MARK.len()..].starts_with(&SEAL));
+    assert!(bytes[PACK_PREFIX.len()..].starts_with(&SEAL_HEADER));
     for error in [decode::<Table<Row, i64>>(&bytes).unwrap_err(), decode::<Table<Swapped, u32>>(&bytes).unwrap_err()] {
         assert!(error.to_string().ends_with("this is another type"), "{error}");
     }

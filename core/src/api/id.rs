@@ -138,18 +138,18 @@ fn compare(one: &SmolStr, other: &SmolStr) -> Ordering {
     if one == other { Ordering::Equal } else { one.cmp(other) }
 }
 
-fn check(what: &'static str, limit: usize, text: &str) -> Result<(), IdError> {
+fn check(noun: &'static str, limit: usize, text: &str) -> Result<(), IdError> {
     if text.is_empty() {
-        return Err(IdError::Empty { what, limit });
+        return Err(IdError::Empty { what: noun, limit });
     }
     if text.len() > limit {
-        return Err(IdError::TooLong { what, limit, len: text.len() });
+        return Err(IdError::TooLong { what: noun, limit, len: text.len() });
     }
     if text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
         return Ok(());
     }
     match text.char_indices().find(|(_, c)| c.is_control()) {
-        Some((at, _)) => Err(IdError::Control { what, at }),
+        Some((at, _)) => Err(IdError::Control { what: noun, at }),
         None => Ok(()),
     }
 }

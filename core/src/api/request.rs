@@ -120,7 +120,7 @@ pub enum StartError {
     #[error("no children were given: name at least one")]
     NoChildren,
     /// Children with these ids already exist, and `check_existing` is on.
-    #[error("{} of the children exist already, the first is `{}`: stop them first, or start with check_existing = false", .0.len(), First(.0))]
+    #[error("{} of the children exist already, the first is `{}`: stop them first, or start with check_existing = false", .0.len(), FirstChild(.0))]
     AlreadyStarted(Vec<ChildId>),
     /// A spec exceeds a size limit.
     #[error("child `{id}`: its {what} has {len} bytes, the limit is {limit}: make it smaller")]
@@ -480,9 +480,9 @@ impl StopResult {
 /// Children that were stopped, and which nodes confirmed it.
 pub type Stopped = Vec<(ChildId, Vec<NodeId>)>;
 
-struct First<'a>(&'a [ChildId]);
+struct FirstChild<'a>(&'a [ChildId]);
 
-impl fmt::Display for First<'_> {
+impl fmt::Display for FirstChild<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.first().map_or(Ok(()), |id| fmt::Display::fmt(id, f))
     }

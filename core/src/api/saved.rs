@@ -28,8 +28,8 @@ pub type DurableState = SavedState;
 pub struct SavedPart {
     /// The hub.
     pub(crate) hub: HubId,
-    /// The member that saved the part. Its boot (incarnation number) is the one that it puts into the unique id of each
-    /// child start that it issues.
+    /// The member that saved the part. Its boot is the one that it puts into the unique id of each child start that it
+    /// issues.
     pub(crate) by: Member,
     /// The highest fencing token counter that the saving member knew.
     pub(crate) token: u64,
@@ -57,7 +57,7 @@ impl SavedPart {
         &self.hub
     }
 
-    /// The member that saved this part, with the boot (incarnation number) under which it started children.
+    /// The member that saved this part, with the boot under which it started children.
     #[must_use]
     pub fn by(&self) -> &Member {
         &self.by
@@ -66,8 +66,8 @@ impl SavedPart {
     /// The boot of the incarnation that wrote this part. `by` has the boot in the ids of its starts, which is higher if
     /// it has moved them above an earlier incarnation's.
     pub(crate) fn writer_boot(&self) -> Boot {
-        let writer = self.context.names.iter().find(|life| life.member.node == self.by.node);
-        writer.map_or(self.by.boot, |life| life.member.boot.min(self.by.boot))
+        let writer = self.context.names.iter().find(|incarnation| incarnation.member.node == self.by.node);
+        writer.map_or(self.by.boot, |incarnation| incarnation.member.boot.min(self.by.boot))
     }
 
     /// The specs of the children in this part, with the metadata of their starts.
@@ -130,16 +130,15 @@ impl SavedPart {
 /// The progress of a save. [`crate::Hub::begin_saving`] creates it, and [`crate::Hub::save_part`] advances it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Saving {
-    /// The member that is saving. Its boot (incarnation number) may change before the last part is saved. That is safe:
-    /// a child started under the later boot is either missing from the snapshot, or treated as new when the snapshot is
-    /// restored.
-    pub(crate) by: Member,
+    /// The member that is saving. Its boot may change before the last part is saved. That is safe: a child started
+    /// under the later boot is either missing from the snapshot, or treated as new when the snapshot is restored.
+    pub(crate) writer: Member,
     /// The ids of the child starts seen when the save began, split into one chunk per part. If there are more parts
     /// than chunks, the last chunk is repeated. Later starts are missing, which is safe: a restore treats a start as
     /// stopped only if it is listed here and absent from the part.
     pub(crate) contexts: VecDeque<WireContext>,
     /// The hash at which the next part begins; `None` after the last part.
-    pub(crate) next: Option<u64>,
+    pub(crate) next_hash: Option<u64>,
 }
 
 /// A saved part was rejected; nothing changed.

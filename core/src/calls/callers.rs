@@ -14,35 +14,35 @@ use crate::time::Time;
 
 /// How many message numbers are remembered for each caller. A message that arrives after more than this many later ones
 /// is treated as a duplicate.
-const REMEMBERED: usize = 4_096;
-/// How many bytes of replies are kept for each caller. Each reply counts as its length plus [`OVERHEAD`].
-const KEPT_BYTES: usize = 2 << 20;
-const OVERHEAD: usize = 256;
+const MAX_SEEN_NUMBERS: usize = 4_096;
+/// How many bytes of replies are kept for each caller. Each reply counts as its length plus [`REPLY_OVERHEAD`].
+const MAX_REPLY_BYTES: usize = 2 << 20;
+const REPLY_OVERHEAD: usize = 256;
 /// How long a reply is kept. A caller that has been unable to ask for it for this long has given up on this node.
-const KEPT_FOR: Duration = Duration::from_secs(30);
+const REPLY_TTL: Duration = Duration::from_secs(30);
 
 /// The outcome of a call that is not in progress on the node that it was sent to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Fate {
+pub(super) enum CallOutcome {
     /// The call has not arrived, and is dropped if it arrives later.
     Missed,
     Answered(Result<Bytes, CallError>),
     Unknown,
 }
 
-impl Fate {
-    fn weight(&self) -> usize {
+impl CallOutcome {
+    fn stored_size(&self) -> usize {
         match self {
-            Fate::Answered(Ok(reply)) => OVERHEAD + reply.len(),
-            Fate::Answered(Err(CallError::Failed(_, reason))) => OVERHEAD + reason.len(),
-            _ => OVERHEAD,
+            CallOutcome::Answered(Ok(reply)) => REPLY_OVERHEAD + reply.len(),
+            CallOutcome::Answered(Err(CallError::Failed(_, reason))) => REPLY_OVERHEAD + reason.len(),
+            _ => REPLY_OVERHEAD,
         }
     }
 }
 
 /// The recent messages of one caller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Recent {
+pub(super) struct CallerHistory {
     boot: Boot,
     /// All numbers up to this one count as seen.
     floor: u64,
@@ -51,62 +51,61 @@ pub(super) struct Recent {
     /// The calls that have arrived, and have no reply yet.
     open: BTreeSet<u64>,
     /// The outcomes of the latest calls, oldest first. `bytes` is their total size.
-    fates: VecDeque<(Time, u64, Fate)>,
+    outcomes: VecDeque<(Time, u64, CallOutcome)>,
     bytes: usize,
-    /// The caller's previous boot (incarnation number), and the highest message number seen under any earlier boot.
-    former: Option<(Boot, u64)>,
-    /// Since when the caller has been down.
-    gone: Option<Time>,
+    /// The caller's previous boot, and the highest message number seen under any earlier boot.
+    previous_boot: Option<(Boot, u64)>,
+    down_since: Option<Time>,
 }
 
-impl Recent {
+impl CallerHistory {
     pub(super) fn highest(&self) -> u64 {
         self.numbers.back().copied().unwrap_or(self.floor)
     }
 
-    pub(super) fn is_first(&mut self, number: u64) -> bool {
+    pub(super) fn record_if_new(&mut self, number: u64) -> bool {
         let place = if number > self.highest() { Err(self.numbers.len()) } else { self.numbers.binary_search(&number) };
         let Some(at) = place.err().filter(|_| number > self.floor) else { return false };
         self.numbers.insert(at, number);
-        if self.numbers.len() > REMEMBERED {
+        if self.numbers.len() > MAX_SEEN_NUMBERS {
             self.floor = self.numbers.pop_front().unwrap_or(self.floor);
         }
         true
     }
 
-    pub(super) fn keep(&mut self, now: Time, number: u64, fate: Fate) {
-        self.bytes += fate.weight();
-        self.fates.push_back((now, number, fate));
-        while self.bytes > KEPT_BYTES {
+    pub(super) fn store_outcome(&mut self, now: Time, number: u64, outcome: CallOutcome) {
+        self.bytes += outcome.stored_size();
+        self.outcomes.push_back((now, number, outcome));
+        while self.bytes > MAX_REPLY_BYTES {
             self.drop_oldest();
         }
     }
 
     fn drop_oldest(&mut self) {
-        self.bytes -= self.fates.pop_front().map_or(self.bytes, |(.., fate)| fate.weight());
+        self.bytes -= self.outcomes.pop_front().map_or(self.bytes, |(.., outcome)| outcome.stored_size());
     }
 }
 
 /// The recent messages of each calling node, for its latest incarnation that has called.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Callers(BTreeMap<NodeId, Recent>);
+pub(super) struct Callers(BTreeMap<NodeId, CallerHistory>);
 
 impl Callers {
-    fn of(&mut self, caller: &Member) -> &mut Recent {
-        let new = || Recent { boot: caller.boot, ..Recent::default() };
+    fn history_of(&mut self, caller: &Member) -> &mut CallerHistory {
+        let new = || CallerHistory { boot: caller.boot, ..CallerHistory::default() };
         let recent = self.0.entry(caller.node.clone()).or_insert_with(new);
         if recent.boot != caller.boot {
-            let highest = recent.highest().max(recent.former.map_or(0, |(_, highest)| highest));
-            *recent = Recent { former: Some((recent.boot, highest)), ..new() };
+            let highest = recent.highest().max(recent.previous_boot.map_or(0, |(_, highest)| highest));
+            *recent = CallerHistory { previous_boot: Some((recent.boot, highest)), ..new() };
         }
-        recent.gone = None;
+        recent.down_since = None;
         recent
     }
 
     /// Records a message, which is owed a reply if `reply` is set. Returns false if the message is a duplicate.
-    pub(super) fn is_first(&mut self, caller: &Member, number: u64, reply: bool) -> bool {
-        let recent = self.of(caller);
-        let is_first = recent.is_first(number);
+    pub(super) fn record_if_new(&mut self, caller: &Member, number: u64, reply: bool) -> bool {
+        let recent = self.history_of(caller);
+        let is_first = recent.record_if_new(number);
         if is_first && reply {
             recent.open.insert(number);
         }
@@ -115,73 +114,80 @@ impl Callers {
 
     /// An empty record for the caller's messages after those seen here. [`Callers::merge`] must get it back before this
     /// record sees another message of the caller.
-    pub(super) fn continuation(&self, caller: &Member) -> Option<Recent> {
-        let recent = self.0.get(&caller.node).filter(|recent| recent.boot == caller.boot && recent.gone.is_none())?;
-        Some(Recent { boot: recent.boot, floor: recent.highest(), ..Recent::default() })
+    pub(super) fn continuation(&self, caller: &Member) -> Option<CallerHistory> {
+        let recent =
+            self.0.get(&caller.node).filter(|recent| recent.boot == caller.boot && recent.down_since.is_none())?;
+        Some(CallerHistory { boot: recent.boot, floor: recent.highest(), ..CallerHistory::default() })
     }
 
     /// Appends a [continuation](Callers::continuation). The calls in `open` have no reply yet.
-    pub(super) fn merge(&mut self, caller: &Member, later: Recent, open: impl Iterator<Item = u64>) {
+    pub(super) fn merge(&mut self, caller: &Member, later: CallerHistory, open: impl Iterator<Item = u64>) {
         let Some(recent) = self.0.get_mut(&caller.node).filter(|recent| recent.boot == caller.boot) else { return };
         invariant!(recent.highest() <= later.floor, "the record of {caller} has grown beside its continuation");
         if later.floor > recent.highest() {
             (recent.floor, recent.numbers) = (later.floor, later.numbers);
         } else {
             for number in later.numbers {
-                recent.is_first(number);
+                recent.record_if_new(number);
             }
         }
         recent.open.extend(open);
-        for (since, number, fate) in later.fates {
-            recent.keep(since, number, fate);
+        for (since, number, outcome) in later.outcomes {
+            recent.store_outcome(since, number, outcome);
         }
     }
 
     /// Keeps the reply to a call, in case it is lost on its way.
-    pub(super) fn replied(&mut self, now: Time, call: &CallKey, reply: &Result<Bytes, CallError>) {
+    pub(super) fn store_reply(&mut self, now: Time, call: &CallKey, reply: &Result<Bytes, CallError>) {
         if let Some(recent) = self.0.get_mut(&call.caller.node).filter(|recent| recent.boot == call.caller.boot)
             && recent.open.remove(&call.number)
         {
-            recent.keep(now, call.number, Fate::Answered(reply.clone()));
+            recent.store_outcome(now, call.number, CallOutcome::Answered(reply.clone()));
         }
     }
 
     /// The outcomes of the calls in `numbers`, except those in progress. The caller's process began with `first_boot`.
-    pub(super) fn fates(&mut self, now: Time, caller: &Member, first_boot: Boot, numbers: &[u64]) -> Vec<(u64, Fate)> {
-        let recent = self.of(caller);
+    pub(super) fn outcomes(
+        &mut self,
+        now: Time,
+        caller: &Member,
+        first_boot: Boot,
+        numbers: &[u64],
+    ) -> Vec<(u64, CallOutcome)> {
+        let recent = self.history_of(caller);
         let ended = numbers.iter().filter(|number| !recent.open.contains(number));
-        let mut fates: BTreeMap<u64, Fate> = ended.map(|number| (*number, Fate::Unknown)).collect();
-        if fates.is_empty() {
+        let mut outcomes: BTreeMap<u64, CallOutcome> = ended.map(|number| (*number, CallOutcome::Unknown)).collect();
+        if outcomes.is_empty() {
             return Vec::new();
         }
-        for (_, number, kept) in &recent.fates {
-            if let Some(fate) = fates.get_mut(number) {
-                *fate = kept.clone();
+        for (_, number, kept) in &recent.outcomes {
+            if let Some(outcome) = outcomes.get_mut(number) {
+                *outcome = kept.clone();
             }
         }
-        // A process keeps its call numbering when it raises its boot (incarnation number), so a call may have arrived
-        // under the old boot. Such a call must not be reported as missed.
-        let former = recent.former.filter(|(boot, _)| *boot >= first_boot).map_or(0, |(_, highest)| highest);
-        for (number, fate) in fates.iter_mut() {
-            if *number > former && recent.is_first(*number) {
-                *fate = Fate::Missed;
-                recent.keep(now, *number, Fate::Missed);
+        // A process keeps its call numbering when it raises its boot, so a call may have arrived under the old boot.
+        // Such a call must not be reported as missed.
+        let former = recent.previous_boot.filter(|(boot, _)| *boot >= first_boot).map_or(0, |(_, highest)| highest);
+        for (number, outcome) in outcomes.iter_mut() {
+            if *number > former && recent.record_if_new(*number) {
+                *outcome = CallOutcome::Missed;
+                recent.store_outcome(now, *number, CallOutcome::Missed);
             }
         }
-        fates.into_iter().collect()
+        outcomes.into_iter().collect()
     }
 
     /// Compacts the record of a caller that is down: all numbers up to its highest now count as seen. The record stays,
     /// since the caller may come back and a relay may repeat its frames.
-    pub(super) fn is_gone(&mut self, now: Time, caller: &Member) {
-        if self.0.len() > REMEMBERED {
-            let gone = self.0.iter().filter_map(|(node, recent)| Some((recent.gone?, node)));
+    pub(super) fn caller_down(&mut self, now: Time, caller: &Member) {
+        if self.0.len() > MAX_SEEN_NUMBERS {
+            let gone = self.0.iter().filter_map(|(node, recent)| Some((recent.down_since?, node)));
             if let Some(longest) = gone.min().map(|(_, node)| node.clone()) {
                 self.0.remove(&longest);
             }
         }
         if let Some(recent) = self.0.get_mut(&caller.node) {
-            (recent.floor, recent.gone) = (recent.highest(), Some(now));
+            (recent.floor, recent.down_since) = (recent.highest(), Some(now));
             recent.numbers = VecDeque::new();
         }
     }
@@ -189,12 +195,12 @@ impl Callers {
     /// Drops the replies that have been kept long enough.
     pub(super) fn expire(&mut self, now: Time) {
         for recent in self.0.values_mut() {
-            while recent.fates.front().is_some_and(|(since, ..)| *since + KEPT_FOR <= now) {
+            while recent.outcomes.front().is_some_and(|(since, ..)| *since + REPLY_TTL <= now) {
                 recent.drop_oldest();
             }
-            if recent.fates.is_empty() {
+            if recent.outcomes.is_empty() {
                 invariant!(recent.bytes == 0, "no reply is kept, but {} bytes are counted", recent.bytes);
-                recent.fates = VecDeque::new();
+                recent.outcomes = VecDeque::new();
             }
         }
     }
@@ -212,51 +218,51 @@ mod tests {
         Member { node: NodeId::new("n1").unwrap(), boot: Boot(boot) }
     }
 
-    fn answer(callers: &mut Callers, number: u64, len: usize) -> Fate {
+    fn answer(callers: &mut Callers, number: u64, len: usize) -> CallOutcome {
         let reply = Ok(Bytes::from(vec![7; len]));
-        assert!(callers.is_first(&caller(5), number, true));
-        callers.replied(NOW, &CallKey { caller: caller(5), number }, &reply);
-        Fate::Answered(reply)
+        assert!(callers.record_if_new(&caller(5), number, true));
+        callers.store_reply(NOW, &CallKey { caller: caller(5), number }, &reply);
+        CallOutcome::Answered(reply)
     }
 
-    fn fate(callers: &mut Callers, boot: u64, first_boot: u64, number: u64) -> Option<Fate> {
-        callers.fates(NOW, &caller(boot), Boot(first_boot), &[number]).pop().map(|(_, fate)| fate)
+    fn outcome(callers: &mut Callers, boot: u64, first_boot: u64, number: u64) -> Option<CallOutcome> {
+        callers.outcomes(NOW, &caller(boot), Boot(first_boot), &[number]).pop().map(|(_, outcome)| outcome)
     }
 
     #[test]
     fn a_missed_call_stays_missed() {
         let mut callers = Callers::default();
-        assert_eq!(fate(&mut callers, 5, 5, 1), Some(Fate::Missed));
-        assert!(!callers.is_first(&caller(5), 1, true));
-        assert_eq!(fate(&mut callers, 5, 5, 1), Some(Fate::Missed));
+        assert_eq!(outcome(&mut callers, 5, 5, 1), Some(CallOutcome::Missed));
+        assert!(!callers.record_if_new(&caller(5), 1, true));
+        assert_eq!(outcome(&mut callers, 5, 5, 1), Some(CallOutcome::Missed));
     }
 
     #[test]
     fn a_slow_call_outlasts_many_later_ones() {
         let mut callers = Callers::default();
-        assert!(callers.is_first(&caller(5), 1, true));
+        assert!(callers.record_if_new(&caller(5), 1, true));
         (3..10_000).for_each(|number| drop(answer(&mut callers, number, 0)));
-        callers.is_gone(NOW, &caller(5));
-        assert_eq!([1, 2].map(|number| fate(&mut callers, 5, 5, number)), [None, Some(Fate::Unknown)]);
+        callers.caller_down(NOW, &caller(5));
+        assert_eq!([1, 2].map(|number| outcome(&mut callers, 5, 5, number)), [None, Some(CallOutcome::Unknown)]);
     }
 
     #[test]
     fn kept_replies_are_bounded_in_size_and_age() {
         let mut callers = Callers::default();
-        let replies = [1, 2, 3, 4].map(|number| answer(&mut callers, number, KEPT_BYTES / 4));
-        assert_eq!(fate(&mut callers, 5, 5, 1), Some(Fate::Unknown));
-        assert_eq!(fate(&mut callers, 5, 5, 2).as_ref(), Some(&replies[1]));
-        callers.expire(NOW + KEPT_FOR);
-        assert_eq!(fate(&mut callers, 5, 5, 4), Some(Fate::Unknown));
+        let replies = [1, 2, 3, 4].map(|number| answer(&mut callers, number, MAX_REPLY_BYTES / 4));
+        assert_eq!(outcome(&mut callers, 5, 5, 1), Some(CallOutcome::Unknown));
+        assert_eq!(outcome(&mut callers, 5, 5, 2).as_ref(), Some(&replies[1]));
+        callers.expire(NOW + REPLY_TTL);
+        assert_eq!(outcome(&mut callers, 5, 5, 4), Some(CallOutcome::Unknown));
     }
 
     #[test]
     fn only_a_new_process_begins_its_numbers_again() {
-        for (first_boot, expected) in [(5, Fate::Unknown), (9, Fate::Missed)] {
+        for (first_boot, expected) in [(5, CallOutcome::Unknown), (9, CallOutcome::Missed)] {
             let mut callers = Callers::default();
             answer(&mut callers, 1, 0);
-            assert_eq!(fate(&mut callers, 9, first_boot, 1), Some(expected));
-            assert_eq!(fate(&mut callers, 9, first_boot, 2), Some(Fate::Missed));
+            assert_eq!(outcome(&mut callers, 9, first_boot, 1), Some(expected));
+            assert_eq!(outcome(&mut callers, 9, first_boot, 2), Some(CallOutcome::Missed));
         }
     }
 }

@@ -7,7 +7,7 @@ use smol_str::{SmolStr, format_smolstr};
 
 use super::{Calls, Routes};
 use crate::config::limits;
-use crate::coordinator::{Step, bounded};
+use crate::coordinator::{Step, truncate_error};
 use crate::driver::{CallKey, Effect, QueuedMessage};
 use crate::id::{Boot, ChildId, Member, NodeId, Pid};
 use crate::peers::Topology;
@@ -19,7 +19,7 @@ use crate::supervision::Supervisor;
 impl Calls {
     /// Records a start that another member has forwarded, which is owed a reply. Returns false if it is a duplicate.
     pub(crate) fn accept_start(&mut self, call: &CallKey) -> bool {
-        self.callers.is_first(&call.caller, call.number, true)
+        self.callers.record_if_new(&call.caller, call.number, true)
     }
 
     pub(super) fn call_arrived(
@@ -32,7 +32,7 @@ impl Calls {
     ) {
         let running = routes.supervisor.get(sequence).is_some_and(|local| local.key.id == *id && local.stop.is_none());
         let up = |row: &Row| row.sequence == sequence && row.state == RowState::Running;
-        let serves = running && routes.registry.record(&Key::new(id)).and_then(Record::mine).is_some_and(up);
+        let serves = running && routes.registry.record(&Key::new(id)).and_then(Record::own_row).is_some_and(up);
         let (call, cast) = (message.call.clone(), message.call.is_none().then(|| message.clone()));
         let delivered = if serves {
             self.deliver(step, routes, id, sequence, message)
@@ -63,13 +63,13 @@ impl Calls {
             false => routes.buffers.intercept(id, sequence, message)?,
         };
         if let Some(message) = passed {
-            self.hand(step, id, sequence, message);
+            self.put_in_mailbox(step, id, sequence, message);
         }
         Ok(())
     }
 
     /// Puts a message into the mailbox of a local instance.
-    pub(crate) fn hand(&mut self, step: &mut Step<'_>, id: &ChildId, sequence: u64, message: QueuedMessage) {
+    pub(crate) fn put_in_mailbox(&mut self, step: &mut Step<'_>, id: &ChildId, sequence: u64, message: QueuedMessage) {
         let QueuedMessage { call, payload, trace } = message;
         if let Some(call) = &call {
             self.delivered.insert((sequence, call.clone()));
@@ -85,13 +85,13 @@ impl Calls {
     }
 
     /// Records that an instance has answered or returned a call. Returns false if the instance did not have the call.
-    pub(crate) fn take_back(&mut self, sequence: u64, call: &CallKey) -> bool {
+    pub(crate) fn remove_delivered(&mut self, sequence: u64, call: &CallKey) -> bool {
         self.delivered.remove(&(sequence, call.clone()))
     }
 
     /// The calls that an instance has not answered.
     pub(crate) fn delivered_to(&self, sequence: u64) -> impl Iterator<Item = &CallKey> {
-        let first = (sequence, CallKey { caller: lowest(), number: 0 });
+        let first = (sequence, CallKey { caller: lowest_member(), number: 0 });
         self.delivered.range(first..).take_while(move |(of, _)| *of == sequence).map(|(_, call)| call)
     }
 
@@ -100,14 +100,14 @@ impl Calls {
     }
 
     /// One unanswered call of each instance that has any, with the instance's sequence number.
-    pub(crate) fn one_delivered_of_each(&self) -> impl Iterator<Item = &(u64, CallKey)> {
+    pub(crate) fn one_call_per_instance(&self) -> impl Iterator<Item = &(u64, CallKey)> {
         core::iter::successors(self.delivered.first(), |(sequence, _)| {
-            self.delivered.range((sequence.checked_add(1)?, CallKey { caller: lowest(), number: 0 })..).next()
+            self.delivered.range((sequence.checked_add(1)?, CallKey { caller: lowest_member(), number: 0 })..).next()
         })
     }
 
     /// Handles a message that a local copy will not process. A call is returned to the caller's node, which sends it
-    /// again. A cast (a message without a reply) is forwarded by this node itself, since no caller waits for it.
+    /// again. A cast is forwarded by this node itself, since no caller waits for it.
     pub(crate) fn bounce(
         &mut self,
         step: &mut Step<'_>,
@@ -120,7 +120,7 @@ impl Calls {
         let not_found = Err(CallError::NotFound(key.id.clone()));
         if call.caller.node == routes.topology.me.node {
             // This node sent the call to itself. Answer under the identity that it had then (`call.caller`), since it
-            // may have raised its boot (incarnation number) meanwhile.
+            // may have raised its boot meanwhile.
             self.reply_arrived(step, routes, &call.caller, call.number, not_found);
         } else {
             self.reply(step, &routes.topology, call, not_found);
@@ -136,7 +136,7 @@ impl Calls {
         call: &CallKey,
         reply: Result<Bytes, SmolStr>,
     ) {
-        let Some(id) = self.answered_by(supervisor, sequence, call) else { return };
+        let Some(id) = self.take_answered_call(supervisor, sequence, call) else { return };
         let reply = match reply {
             Ok(bytes) if bytes.len() > limits::PAYLOAD => {
                 let (len, limit) = (bytes.len(), limits::PAYLOAD);
@@ -144,7 +144,7 @@ impl Calls {
                 Err(CallError::Failed(id, why))
             }
             Ok(bytes) => Ok(bytes),
-            Err(reason) => Err(CallError::Failed(id, bounded(reason))),
+            Err(reason) => Err(CallError::Failed(id, truncate_error(reason))),
         };
         self.reply(step, topology, call, reply);
     }
@@ -158,17 +158,17 @@ impl Calls {
         sequence: u64,
         call: &CallKey,
     ) {
-        if let Some(id) = self.answered_by(supervisor, sequence, call) {
+        if let Some(id) = self.take_answered_call(supervisor, sequence, call) {
             self.reply(step, topology, call, Err(CallError::Overloaded(id)));
         }
     }
 
     /// Takes a call back from an instance, and returns its child's id. `None` if the instance did not have the call.
-    fn answered_by(&mut self, supervisor: &Supervisor, sequence: u64, call: &CallKey) -> Option<ChildId> {
+    fn take_answered_call(&mut self, supervisor: &Supervisor, sequence: u64, call: &CallKey) -> Option<ChildId> {
         if sequence == Pid::SERVICES {
-            return self.serving.remove(call);
+            return self.service_calls.remove(call);
         }
-        self.take_back(sequence, call).then(|| supervisor.get(sequence))?.map(|local| local.key.id.clone())
+        self.remove_delivered(sequence, call).then(|| supervisor.get(sequence))?.map(|local| local.key.id.clone())
     }
 
     /// Returns or forwards the messages that an instance has left in its mailbox.
@@ -181,7 +181,7 @@ impl Calls {
     ) {
         let Some(local) = routes.supervisor.get(sequence) else { return };
         for message in queued {
-            if message.call.as_ref().is_none_or(|call| self.take_back(sequence, call)) {
+            if message.call.as_ref().is_none_or(|call| self.remove_delivered(sequence, call)) {
                 self.bounce(step, routes, &local.key, sequence, message);
             }
         }
@@ -190,7 +190,7 @@ impl Calls {
     /// Fails the calls that an ended instance left unanswered. It may or may not have handled them.
     pub(crate) fn child_ended(&mut self, step: &mut Step<'_>, topology: &Topology<'_>, sequence: u64, key: &Key) {
         for call in self.delivered_to(sequence).cloned().collect::<Vec<_>>() {
-            self.take_back(sequence, &call);
+            self.remove_delivered(sequence, &call);
             self.reply(step, topology, &call, Err(CallError::Gone(key.id.clone())));
         }
     }
@@ -206,7 +206,7 @@ impl Calls {
         if call.caller.node == topology.me.node {
             return self.answer(step, call.number, reply);
         }
-        self.callers.replied(step.now, call, &reply);
+        self.callers.store_reply(step.now, call, &reply);
         if topology.peers.of(&call.caller).is_some() {
             step.send(&call.caller, HubMessage::CallReply { number: call.number, reply });
         }
@@ -214,7 +214,7 @@ impl Calls {
 }
 
 /// The smallest possible member, as the lower bound of a range.
-fn lowest() -> Member {
+fn lowest_member() -> Member {
     #[expect(clippy::expect_used, reason = "a constant that passes the check")]
     let node = NodeId::new(" ").expect("a valid name");
     Member { node, boot: Boot(0) }

@@ -8,7 +8,7 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::callers::Fate;
+use super::callers::CallOutcome;
 use super::{Calls, Routes};
 use crate::config::limits;
 use crate::coordinator::Step;
@@ -21,9 +21,9 @@ use crate::small_map::SmallMap;
 use crate::time::Time;
 
 /// The first protocol version in which a node can ask about its unanswered calls.
-const SINCE: u16 = 4;
+const INQUIRY_PROTOCOL: u16 = 4;
 /// The interval at which a node asks about its calls that have no answer.
-const INTERVAL: Duration = Duration::from_millis(500);
+const INQUIRY_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Calls {
     pub(crate) fn inquiry_at(&self) -> Option<Time> {
@@ -32,41 +32,40 @@ impl Calls {
 
     /// Schedules an inquiry about unanswered calls, unless one is already scheduled.
     pub(super) fn plan_inquiry(&mut self, now: Time) {
-        self.inquiry.get_or_insert((now + INTERVAL, self.next));
+        self.inquiry.get_or_insert((now + INQUIRY_INTERVAL, self.next_number));
     }
 
     /// The calls up to number `upto` that may have been lost, each with the member that it was sent to. Calls to a
-    /// node's driver (the code that runs its core) are left out: the core does not see them, so it cannot answer an
-    /// inquiry about them.
-    fn in_doubt(&self, upto: u64) -> impl Iterator<Item = (u64, &Member)> {
+    /// node's driver are left out: the core does not see them, so it cannot answer an inquiry about them.
+    fn possibly_lost(&self, upto: u64) -> impl Iterator<Item = (u64, &Member)> {
         let calls = self.open.range(..=upto).filter(|(_, call)| call.pid.as_ref().and_then(Pid::driver).is_none());
         calls.filter_map(|(number, call)| Some((*number, call.host()?)))
     }
 
     /// Asks `host` about the unanswered calls to it when a new link opens, since the old link may have lost calls or
     /// replies. A node of an older protocol version cannot be asked, so the calls to it fail at once.
-    pub(crate) fn recover(&mut self, step: &mut Step<'_>, topology: &Topology<'_>, host: &Member) {
-        if topology.protocol_with(&host.node) >= SINCE {
+    pub(crate) fn inquire_after_reconnect(&mut self, step: &mut Step<'_>, topology: &Topology<'_>, host: &Member) {
+        if topology.protocol_with(&host.node) >= INQUIRY_PROTOCOL {
             self.inquire(step, topology, host)
         } else {
-            self.abandon(step, host)
+            self.fail_calls_to(step, host)
         }
     }
 
     /// Asks a host about all calls that it has not answered.
     pub(crate) fn inquire(&self, step: &mut Step<'_>, topology: &Topology<'_>, host: &Member) {
-        let its = self.in_doubt(u64::MAX).filter(|(_, to)| *to == host);
+        let its = self.possibly_lost(u64::MAX).filter(|(_, to)| *to == host);
         self.send_inquiry(step, topology, host, &its.map(|(number, _)| number).collect::<Vec<_>>(), false);
     }
 
     /// Asks each called node about the calls that have been unanswered for a whole interval.
     pub(crate) fn inquire_slow(&mut self, step: &mut Step<'_>, topology: &Topology<'_>) {
         let upto = self.inquiry.take().map_or(0, |(_, upto)| upto);
-        if self.in_doubt(u64::MAX).next().is_some() {
+        if self.possibly_lost(u64::MAX).next().is_some() {
             self.plan_inquiry(step.now);
         }
         let mut by_host: SmallMap<&Member, Vec<u64>> = SmallMap::new();
-        for (number, host) in self.in_doubt(upto) {
+        for (number, host) in self.possibly_lost(upto) {
             by_host.entry(host).or_default().push(number);
         }
         for (host, numbers) in by_host {
@@ -75,7 +74,7 @@ impl Calls {
     }
 
     fn send_inquiry(&self, step: &mut Step<'_>, topology: &Topology<'_>, host: &Member, numbers: &[u64], repeat: bool) {
-        if topology.protocol_with(&host.node) < SINCE || !topology.can_call(host) {
+        if topology.protocol_with(&host.node) < INQUIRY_PROTOCOL || !topology.can_call(host) {
             return;
         }
         for numbers in numbers.chunks(limits::BATCH) {
@@ -86,12 +85,14 @@ impl Calls {
 
     pub(super) fn inquiry_arrived(&mut self, step: &mut Step<'_>, from: &Member, inquiry: &CallInquiry) {
         let mut report = CallReport::default();
-        for (number, fate) in self.callers.fates(step.now, from, inquiry.first_boot, &inquiry.numbers) {
+        for (number, fate) in self.callers.outcomes(step.now, from, inquiry.first_boot, &inquiry.numbers) {
             match fate {
-                Fate::Answered(reply) if inquiry.repeat => step.send(from, HubMessage::CallReply { number, reply }),
-                Fate::Answered(_) => report.answered.push(number),
-                Fate::Missed => report.missed.push(number),
-                Fate::Unknown => report.unknown.push(number),
+                CallOutcome::Answered(reply) if inquiry.repeat => {
+                    step.send(from, HubMessage::CallReply { number, reply })
+                }
+                CallOutcome::Answered(_) => report.answered.push(number),
+                CallOutcome::Missed => report.missed.push(number),
+                CallOutcome::Unknown => report.unknown.push(number),
             }
         }
         if report != CallReport::default() {
@@ -130,12 +131,12 @@ impl Calls {
             // forwards a new start if it still needs one.
             return self.fail(step, number, CallError::NotFound);
         }
-        call.sent.pop();
+        call.sent_to.pop();
         self.dispatch_again(step, routes, number);
     }
 
     /// Fails the calls to a member that will not answer them. It may or may not have handled them.
-    pub(super) fn abandon(&mut self, step: &mut Step<'_>, member: &Member) {
+    pub(super) fn fail_calls_to(&mut self, step: &mut Step<'_>, member: &Member) {
         let its = self.open.iter().filter(|(_, call)| call.host() == Some(member));
         for number in its.map(|(number, _)| *number).collect::<Vec<_>>() {
             self.fail(step, number, CallError::Gone);

@@ -32,7 +32,7 @@ use crate::protocol::HubMessage;
 use crate::registry::{Key, Registry};
 use crate::request::CallError;
 use crate::requests::Caller;
-use crate::sabotage::Injected;
+use crate::sabotage::InjectedDefect;
 use crate::supervision::Supervisor;
 use crate::time::Time;
 use callers::Callers;
@@ -53,8 +53,7 @@ pub(crate) struct Routes<'a> {
 /// A local caller's message that has no answer yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Call {
-    /// The caller's request; `None` for a cast (a message without a reply) that a local instance did not handle, and
-    /// that this node forwards.
+    /// The caller's request; `None` for a cast that a local instance did not handle, and that this node forwards.
     caller: Option<Caller>,
     key: Key,
     /// If set, only this instance may receive the message.
@@ -62,10 +61,10 @@ struct Call {
     payload: Bytes,
     trace: Option<Trace>,
     /// True for a call. False for a cast, which expects no reply: its caller is answered as soon as it is sent.
-    reply: bool,
+    expects_reply: bool,
     deadline: Time,
     /// The copies that the message was sent to, oldest first, with at most one for each member.
-    sent: SmallVec<[Sent; 1]>,
+    sent_to: SmallVec<[Destination; 1]>,
     /// Whether the message has gone to another node under its present number.
     is_remote: bool,
 }
@@ -73,7 +72,7 @@ struct Call {
 /// A copy of a child that a message was sent to. The message is not sent there again unless the copy's fencing token
 /// changes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Sent {
+struct Destination {
     to: Member,
     sequence: u64,
     /// The counter of the copy's fencing token.
@@ -82,24 +81,24 @@ struct Sent {
 
 impl Call {
     /// Whether the message was last sent to `member`, which therefore owes the answer.
-    fn asks(&self, member: &Member) -> bool {
-        self.sent.last().is_some_and(|sent| sent.to == *member)
+    fn awaits_reply_from(&self, member: &Member) -> bool {
+        self.sent_to.last().is_some_and(|sent| sent.to == *member)
     }
 
     /// The remote member that owes the answer; `None` if the message is not with another node.
     fn host(&self) -> Option<&Member> {
-        self.sent.last().filter(|_| self.is_remote).map(|sent| &sent.to)
+        self.sent_to.last().filter(|_| self.is_remote).map(|sent| &sent.to)
     }
 
-    fn send(&mut self, to: Sent, is_remote: bool) {
+    fn record_sent(&mut self, to: Destination, is_remote: bool) {
         invariant!(!self.is_remote, "[sent-once] a message to {} is sent twice under one number", self.key.id);
         self.is_remote = is_remote;
-        self.sent.retain(|sent| sent.to != to.to);
-        self.sent.push(to);
+        self.sent_to.retain(|sent| sent.to != to.to);
+        self.sent_to.push(to);
     }
 
     fn answer(&self, step: &mut Step<'_>, reply: Result<Bytes, CallError>) {
-        let reply = if self.reply { Reply::Call(reply) } else { Reply::Cast(reply.map(|_| ())) };
+        let reply = if self.expects_reply { Reply::Call(reply) } else { Reply::Cast(reply.map(|_| ())) };
         if let Some(caller) = self.caller {
             step.reply(caller, reply);
         }
@@ -109,9 +108,9 @@ impl Call {
 /// All messages in flight on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Calls {
-    /// The boot (incarnation number) that this process began with. Call numbers continue when it raises its boot.
+    /// The boot that this process began with. Call numbers continue when it raises its boot.
     first_boot: Boot,
-    next: u64,
+    next_number: u64,
     /// The open calls by number. They are boxed because a B-tree moves its values whenever a neighbouring entry is
     /// inserted or removed.
     open: BTreeMap<u64, Box<Call>>,
@@ -121,16 +120,16 @@ pub(crate) struct Calls {
     /// The calls that local instances have yet to answer, by the instance's sequence number.
     delivered: BTreeSet<(u64, CallKey)>,
     /// The calls that this node's services have yet to answer, with the service's name.
-    serving: BTreeMap<CallKey, ChildId>,
+    service_calls: BTreeMap<CallKey, ChildId>,
     /// When this node next asks about its unanswered calls, and the highest call number that it will ask about.
     inquiry: Option<(Time, u64)>,
     callers: Callers,
-    defect: Injected,
+    defect: InjectedDefect,
 }
 
 impl Calls {
     pub(crate) fn new(config: &HubConfig, first_boot: Boot) -> Self {
-        Self { first_boot, defect: Injected::of(config), ..Self::default() }
+        Self { first_boot, defect: InjectedDefect::of(config), ..Self::default() }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -138,12 +137,12 @@ impl Calls {
     }
 
     /// The largest number of messages that wait for any one child.
-    pub(crate) fn most_waiting(&self) -> usize {
+    pub(crate) fn longest_queue(&self) -> usize {
         self.waiting.values().map(VecDeque::len).max().unwrap_or(0)
     }
 
     /// Whether a cast that a local instance has left waits here for its child's next copy.
-    pub(crate) fn holds_casts(&self) -> bool {
+    pub(crate) fn has_queued_casts(&self) -> bool {
         self.waiting.values().flatten().any(|number| self.open.get(number).is_some_and(|call| call.caller.is_none()))
     }
 
@@ -163,12 +162,12 @@ impl Calls {
             HubMessage::CallReport(report) => return self.report_arrived(step, routes, from, report),
             _ => return,
         };
-        let is_first = self.callers.is_first(from, number, reply);
+        let is_first = self.callers.record_if_new(from, number, reply);
         if is_first && !(number.is_multiple_of(7) && sabotaged!(self.defect, Deaf)) {
             let call = reply.then(|| CallKey { caller: from.clone(), number });
             let message = QueuedMessage { call, payload, trace };
             match sequence {
-                Pid::SERVICES => self.serve(step, &routes.topology, id, message),
+                Pid::SERVICES => self.deliver_to_service(step, &routes.topology, id, message),
                 _ => self.call_arrived(step, routes, &id, sequence, message),
             }
         }
@@ -176,8 +175,8 @@ impl Calls {
 
     /// Handles a member that is down. It may or may not have handled the calls that it has not answered.
     pub(crate) fn member_down(&mut self, step: &mut Step<'_>, member: &Member) {
-        self.callers.is_gone(step.now, member);
-        self.abandon(step, member);
+        self.callers.caller_down(step.now, member);
+        self.fail_calls_to(step, member);
     }
 
     /// Times out up to `most` calls whose deadline is not after `now`.
@@ -199,10 +198,10 @@ impl Calls {
 
     /// Opens a call under a fresh number, and returns the number.
     fn insert(&mut self, call: Box<Call>) -> u64 {
-        self.next += 1;
-        self.deadlines.insert((call.deadline, self.next));
-        self.open.insert(self.next, call);
-        self.next
+        self.next_number += 1;
+        self.deadlines.insert((call.deadline, self.next_number));
+        self.open.insert(self.next_number, call);
+        self.next_number
     }
 
     fn remove(&mut self, number: u64) -> Option<Box<Call>> {

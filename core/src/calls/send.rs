@@ -9,7 +9,7 @@ use core::time::Duration;
 use bytes::Bytes;
 use smallvec::{SmallVec, smallvec};
 
-use super::{Call, Calls, Routes, Sent};
+use super::{Call, Calls, Destination, Routes};
 use crate::config::limits;
 use crate::coordinator::Step;
 use crate::driver::{CallKey, QueuedMessage, Request, Trace, TraceContext};
@@ -20,10 +20,10 @@ use crate::request::{CallError, Target};
 use crate::requests::Caller;
 use crate::spec::{ChildSpec, Role};
 
-/// How long a cast (a message that expects no reply) waits for its child to come up before it is dropped.
+/// How long a cast waits for its child to come up before it is dropped.
 const CAST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first protocol version with trace contexts.
-pub(super) const TRACES_SINCE: u16 = 4;
+pub(super) const TRACES_PROTOCOL: u16 = 4;
 
 impl Calls {
     /// Accepts a local caller's call or cast. Ignores any other request.
@@ -41,7 +41,8 @@ impl Calls {
         };
         let (reply, deadline, len) = (timeout.is_some(), step.now + timeout.unwrap_or(CAST_TIMEOUT), payload.len());
         let (caller, key, sent) = (Some(Caller::Driver(id)), Key::new(&child), SmallVec::new());
-        let call = Call { caller, key, pid, payload, trace, reply, deadline, sent, is_remote: false };
+        let call =
+            Call { caller, key, pid, payload, trace, expects_reply: reply, deadline, sent_to: sent, is_remote: false };
         if len > limits::PAYLOAD {
             return call.answer(step, Err(CallError::TooLarge { len, limit: limits::PAYLOAD }));
         }
@@ -59,13 +60,13 @@ impl Calls {
         }
     }
 
-    /// Sends a call to another node's driver (the code that runs its core) rather than to a child. A reserved pid
-    /// addresses the driver, so no new kind of message is needed.
+    /// Sends a call to another node's driver rather than to a child. A reserved pid addresses the driver, so no new
+    /// kind of message is needed.
     fn call_driver(&mut self, step: &mut Step<'_>, to: &Member, number: u64) {
         let Some(call) = self.open.get_mut(&number) else { return };
         let Some(sequence) = call.pid.as_ref().map(|pid| pid.sequence) else { return };
         let (id, payload) = (call.key.id.clone(), call.payload.clone());
-        call.send(Sent { to: to.clone(), sequence, token: 0 }, true);
+        call.record_sent(Destination { to: to.clone(), sequence, token: 0 }, true);
         step.send(to, HubMessage::Call { number, id, sequence, reply: true, payload });
     }
 
@@ -86,9 +87,9 @@ impl Calls {
             pid: Some(Pid { node: to.node.clone(), boot: to.boot, sequence: 0 }),
             payload: Bytes::new(),
             trace: None,
-            reply: true,
+            expects_reply: true,
             deadline: step.now + timeout,
-            sent: smallvec![Sent { to: to.clone(), sequence: 0, token: 0 }],
+            sent_to: smallvec![Destination { to: to.clone(), sequence: 0, token: 0 }],
             is_remote: true,
         }));
         step.send(to, HubMessage::StartOnce { number, spec, timeout });
@@ -107,11 +108,20 @@ impl Calls {
         if self.is_full(routes) {
             return;
         }
-        let token = routes.registry.mine(key).map_or(0, |row| row.token);
-        let sent = smallvec![Sent { to: routes.topology.me.clone(), sequence, token }];
+        let token = routes.registry.own_row(key).map_or(0, |row| row.token);
+        let sent = smallvec![Destination { to: routes.topology.me.clone(), sequence, token }];
         let (key, deadline) = (key.clone(), step.now + CAST_TIMEOUT);
-        let call =
-            Call { caller: None, key, pid: None, payload, trace, reply: false, deadline, sent, is_remote: false };
+        let call = Call {
+            caller: None,
+            key,
+            pid: None,
+            payload,
+            trace,
+            expects_reply: false,
+            deadline,
+            sent_to: sent,
+            is_remote: false,
+        };
         let number = self.insert(Box::new(call));
         self.dispatch(step, routes, number);
     }
@@ -130,7 +140,7 @@ impl Calls {
             // A joining node does not yet know which children are declared, so it assumes that this child may be.
             let may_be_declared = topology.phase == Phase::Joining || record.is_some_and(Record::is_declared);
             if call.pid.is_none() && may_be_declared {
-                return self.wait(step, key, number);
+                return self.enqueue(step, key, number);
             }
             return self.fail(step, number, CallError::NotFound);
         };
@@ -139,11 +149,11 @@ impl Calls {
             // Fail at once, since the congested link would drop the message.
             return self.fail(step, number, CallError::Overloaded);
         }
-        // A cast (a message without a reply) to a pid is sent as a call. Otherwise, if that instance did not handle it,
-        // the receiving node would forward it to the child's next instance.
-        let (reply, payload, trace) = (call.reply, call.payload.clone(), call.trace.clone());
+        // A cast to a pid is sent as a call. Otherwise, if that instance did not handle it, the receiving node would
+        // forward it to the child's next instance.
+        let (reply, payload, trace) = (call.expects_reply, call.payload.clone(), call.trace.clone());
         let answered = reply || call.pid.is_some();
-        call.send(Sent { to: to.clone(), sequence, token: row.token }, row.host != ME);
+        call.record_sent(Destination { to: to.clone(), sequence, token: row.token }, row.host != ME);
         if row.host == ME {
             let call = answered.then(|| CallKey { caller: to.clone(), number });
             match self.deliver(step, routes, &key.id, sequence, QueuedMessage { call, payload, trace }) {
@@ -153,7 +163,7 @@ impl Calls {
             }
         } else {
             let context = trace.as_ref().and_then(Trace::context);
-            let context = context.filter(|_| topology.protocol_with(&to.node) >= TRACES_SINCE);
+            let context = context.filter(|_| topology.protocol_with(&to.node) >= TRACES_PROTOCOL);
             step.send(to, message(number, key.id, sequence, answered, payload, context));
             if reply {
                 self.plan_inquiry(step.now);
@@ -181,7 +191,7 @@ impl Calls {
         number: u64,
         reply: Result<Bytes, CallError>,
     ) {
-        let Some(call) = self.open.get(&number).filter(|call| call.asks(from)) else { return };
+        let Some(call) = self.open.get(&number).filter(|call| call.awaits_reply_from(from)) else { return };
         // `NotFound` means that the call was not handled, so it may go to the next copy.
         if matches!(reply, Err(CallError::NotFound(_))) && call.pid.is_none() {
             self.dispatch_again(step, routes, number);
@@ -191,7 +201,7 @@ impl Calls {
     }
 
     /// Queues a message for the child's next instance, or rejects it if the queue is full.
-    fn wait(&mut self, step: &mut Step<'_>, key: Key, number: u64) {
+    fn enqueue(&mut self, step: &mut Step<'_>, key: Key, number: u64) {
         let waiting = self.waiting.entry(key).or_default();
         if waiting.len() >= limits::WAITING_MESSAGES {
             return self.fail(step, number, CallError::Overloaded);
@@ -247,9 +257,11 @@ pub(crate) fn local_receiver(registry: &Registry, to: &Target) -> Option<u64> {
     let is_active = |row: &Row| serves(row, registry) && row.role == Role::Active;
     let receives = |mine: &&Row| match to {
         Target::Pid(_, pid) => serves(mine, registry) && registry.pid(mine) == *pid,
-        Target::Child(_) => is_active(mine) || mine.state == RowState::Starting && record.theirs(registry).count() == 0,
+        Target::Child(_) => {
+            is_active(mine) || mine.state == RowState::Starting && record.peer_rows(registry).count() == 0
+        }
     };
-    record.mine().filter(receives).map(|mine| mine.sequence)
+    record.own_row().filter(receives).map(|mine| mine.sequence)
 }
 
 /// Whether the copy in `row` takes messages.
@@ -260,11 +272,11 @@ pub(super) fn serves(row: &Row, registry: &Registry) -> bool {
 impl Call {
     /// Whether the copy in `row` serves, is addressed by this message, and has not returned it before.
     fn may_go_to(&self, row: &Row, registry: &Registry) -> bool {
-        let is_this_copy = |Sent { to, sequence, token }: &Sent| {
+        let is_this_copy = |Destination { to, sequence, token }: &Destination| {
             (*sequence, *token) == (row.sequence, row.token) && *to == registry.host(row.host).member
         };
         serves(row, registry)
             && self.pid.as_ref().map_or(row.role == Role::Active, |pid| *pid == registry.pid(row))
-            && !self.sent.iter().any(is_this_copy)
+            && !self.sent_to.iter().any(is_this_copy)
     }
 }

@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use super::strategy::{Distribution, Migration, Partition, Redundancy, Synchronization};
-use super::{ConfigError, as_text, limits, positive};
+use super::{ConfigError, as_text, check_duration, limits};
 use crate::hashing::stable_hash;
 use crate::id::HubId;
 #[cfg(feature = "sabotage")]
 use crate::sabotage::Sabotage;
 
 /// The most nodes of a small hub.
-const SMALL: usize = 8;
+const MAX_SMALL_HUB: usize = 8;
 
 /// The configuration of a hub. For the [`HubConfig::shared_fields`], it holds only the values that this node would like
 /// (its *wish*). The node joins with the hub's current values, which change once all members want the same new ones.
@@ -105,7 +105,7 @@ pub struct HubConfig {
 
 impl HubConfig {
     /// The limit on unacknowledged bytes sent to one member.
-    pub(crate) fn window(&self) -> usize {
+    pub(crate) fn send_window(&self) -> usize {
         #[cfg(feature = "buggify")]
         return self.window.unwrap_or(limits::WINDOW);
         #[cfg(not(feature = "buggify"))]
@@ -113,13 +113,13 @@ impl HubConfig {
     }
 
     /// A limit on memory, at least 1. It is `usual` unless a simulation has a small window.
-    pub(crate) fn scaled(&self, usual: usize) -> usize {
-        (usual / (limits::WINDOW / self.window().max(1)).max(1)).max(1)
+    pub(crate) fn scaled_limit(&self, usual: usize) -> usize {
+        (usual / (limits::WINDOW / self.send_window().max(1)).max(1)).max(1)
     }
 
     /// The most children that one step processes for start and stop requests, or includes when it sends the list of
     /// this node's instances to a member.
-    pub(crate) fn slice(&self) -> usize {
+    pub(crate) fn slice_len(&self) -> usize {
         #[cfg(feature = "buggify")]
         return self.slice.unwrap_or(limits::SLICE);
         #[cfg(not(feature = "buggify"))]
@@ -127,8 +127,8 @@ impl HubConfig {
     }
 
     /// How many child starts are saved in each part of the on-disk state.
-    pub(crate) fn part(&self) -> usize {
-        let usual = self.slice().div_ceil(2);
+    pub(crate) fn saved_part_len(&self) -> usize {
+        let usual = self.slice_len().div_ceil(2);
         #[cfg(feature = "buggify")]
         return self.part.unwrap_or(usual);
         #[cfg(not(feature = "buggify"))]
@@ -137,7 +137,7 @@ impl HubConfig {
 
     /// Up to this number of children, a change of members checks each child's placement instead of comparing the old
     /// and new hash rings.
-    pub(crate) fn few(&self) -> usize {
+    pub(crate) fn full_scan_limit(&self) -> usize {
         #[cfg(feature = "buggify")]
         return self.slice.unwrap_or(limits::FEW);
         #[cfg(not(feature = "buggify"))]
@@ -145,7 +145,7 @@ impl HubConfig {
     }
 
     /// The most children whose placement one step rechecks after a change of members.
-    pub(crate) fn pass(&self) -> usize {
+    pub(crate) fn rechecks_per_step(&self) -> usize {
         #[cfg(feature = "buggify")]
         return self.slice.unwrap_or(limits::PASS);
         #[cfg(not(feature = "buggify"))]
@@ -154,10 +154,10 @@ impl HubConfig {
 
     /// The size of a hub of `nodes` nodes, if that is so large that a message from each node to each other is costly.
     /// A simulation with a small slice counts each node four times.
-    pub(crate) fn large_size(&self, nodes: usize) -> Option<usize> {
+    pub(crate) fn size_if_large(&self, nodes: usize) -> Option<usize> {
         #[cfg(feature = "buggify")]
         let nodes = if self.slice.is_some() { nodes * 4 } else { nodes };
-        (nodes > SMALL).then_some(nodes)
+        (nodes > MAX_SMALL_HUB).then_some(nodes)
     }
 
     /// A configuration with default settings for the hub `id`.
@@ -209,12 +209,12 @@ impl HubConfig {
         if self.concurrent_moves == 0 {
             return Err(ConfigError::new("concurrent_moves", 0, "must be at least 1: nothing could ever move"));
         }
-        positive("restart_window", self.restart_window)?;
-        positive("restart_backoff", self.restart_backoff)?;
-        positive("stop_timeout", self.stop_timeout)?;
-        positive("barrier_timeout", self.barrier_timeout)?;
-        positive("lease", self.lease)?;
-        positive("pause_bound", self.pause_bound)?;
+        check_duration("restart_window", self.restart_window)?;
+        check_duration("restart_backoff", self.restart_backoff)?;
+        check_duration("stop_timeout", self.stop_timeout)?;
+        check_duration("barrier_timeout", self.barrier_timeout)?;
+        check_duration("lease", self.lease)?;
+        check_duration("pause_bound", self.pause_bound)?;
         if self.clock_drift_ppm > 100_000 {
             let problem = "must be at most 100000: no clock is off by more than a tenth";
             return Err(ConfigError::new("clock_drift_ppm", self.clock_drift_ppm, problem));

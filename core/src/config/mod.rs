@@ -18,8 +18,8 @@ pub use crate::sabotage::Sabotage;
 pub use hub::HubConfig;
 pub use node::{MembershipConfig, NodeConfig};
 pub use options::HubOptions;
-pub(crate) use shared::Shared;
-pub(crate) use strategy::Way;
+pub(crate) use shared::SharedValues;
+pub(crate) use strategy::MoveSettings;
 pub use strategy::{
     Distribution, Factor, LoadBalancer, Migration, Model, Partition, Redundancy, Signal, Synchronization,
 };
@@ -117,9 +117,9 @@ mod as_text {
     }
 }
 
-fn positive(field: &'static str, span: Duration) -> Result<(), ConfigError> {
-    const LONGEST: Duration = Duration::from_secs(365 * 24 * 3_600);
-    if span.is_zero() || span > LONGEST {
+fn check_duration(field: &'static str, span: Duration) -> Result<(), ConfigError> {
+    const MAX_DURATION: Duration = Duration::from_secs(365 * 24 * 3_600);
+    if span.is_zero() || span > MAX_DURATION {
         return Err(ConfigError::new(field, format!("{span:?}"), "must be more than zero and at most a year"));
     }
     Ok(())

@@ -6,7 +6,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ConfigError, limits, positive};
+use super::{ConfigError, check_duration, limits};
 use crate::hashing::MAX_WEIGHT;
 use crate::id::{Addr, NodeId};
 use crate::protocol::Attributes;
@@ -108,7 +108,7 @@ impl MembershipConfig {
             ("membership.redial_max", self.redial_max),
         ];
         for (field, span) in fields {
-            positive(field, span)?;
+            check_duration(field, span)?;
         }
         if self.probe_rtt * 2 > self.probe_period {
             let value = format!("{:?}", self.probe_rtt);

@@ -26,11 +26,11 @@ impl HubConfig {
     pub fn shared_fields(&self) -> Vec<(SmolStr, SmolStr)> {
         let field = |name: &str, value: String| (SmolStr::new(name), SmolStr::new(value));
         let mut shared = alloc::vec![
-            field("distribution", self.distribution.shared().to_string()),
-            field("redundancy", self.redundancy.shared().to_string()),
-            field("migration", self.migration.shared().to_string()),
-            field("synchronization", self.synchronization.shared().to_string()),
-            field("partition", self.partition.shared().to_string()),
+            field("distribution", self.distribution.without_local_options().to_string()),
+            field("redundancy", self.redundancy.without_local_options().to_string()),
+            field("migration", self.migration.without_local_options().to_string()),
+            field("synchronization", self.synchronization.without_local_options().to_string()),
+            field("partition", self.partition.without_local_options().to_string()),
         ];
         if self.partition.is_leased() {
             shared.extend([
@@ -84,11 +84,11 @@ impl HubConfig {
     }
 }
 
-/// Each strategy's `shared` method resets the node-local options to their defaults, which the text form omits.
+/// Each strategy's `without_local_options` resets the node-local options to their defaults, which the text form omits.
 impl Distribution {
     /// Resets the load balancer's options, which may differ between nodes: each node picks its own reporting interval,
     /// and the leader scores the nodes' load with its own options.
-    fn shared(&self) -> Self {
+    fn without_local_options(&self) -> Self {
         match self {
             Distribution::CentralizedLoadBalancer(_) => Distribution::CentralizedLoadBalancer(LoadBalancer::default()),
             other => other.clone(),
@@ -98,7 +98,7 @@ impl Distribution {
 
 impl Redundancy {
     /// Resets `signal`, which may differ between nodes: each node decides whether to notify its copies of their roles.
-    fn shared(&self) -> Self {
+    fn without_local_options(&self) -> Self {
         match self {
             Redundancy::Replication { factor, model, .. } => {
                 Redundancy::Replication { factor: *factor, model: *model, signal: Signal::default() }
@@ -111,7 +111,7 @@ impl Redundancy {
 impl Migration {
     /// Resets the timeouts. They may differ between nodes, because a node that gives up on a move notifies the other
     /// node involved.
-    fn shared(&self) -> Self {
+    fn without_local_options(&self) -> Self {
         let usual = match self {
             Migration::ColdSwap { .. } => Migration::cold_swap(),
             Migration::HotSwap { .. } => Migration::hot_swap(),
@@ -130,7 +130,7 @@ impl Synchronization {
     }
 
     /// Resets `sync_interval` and the number of gossip recipients, which may differ between nodes.
-    fn shared(&self) -> Self {
+    fn without_local_options(&self) -> Self {
         match self {
             Synchronization::PubSub { .. } => Synchronization::default(),
             Synchronization::Gossip { .. } => Synchronization::gossip(),
@@ -142,7 +142,7 @@ impl Synchronization {
 impl Partition {
     /// Resets `threshold_time`, which may differ between nodes: nodes report how long ago each member was lost, so
     /// every node can apply its own threshold.
-    fn shared(&self) -> Self {
+    fn without_local_options(&self) -> Self {
         match self {
             Partition::DynamicQuorum { quorum_size, .. } => {
                 Partition::DynamicQuorum { quorum_size: *quorum_size, threshold_time: Partition::THRESHOLD_TIME }
@@ -155,14 +155,14 @@ impl Partition {
 /// The values of the settings that nodes must agree on, as text. Cheap to clone and to compare.
 #[derive(Clone, Debug, Default, Eq, Hash)]
 #[expect(clippy::derived_hash_with_manual_eq, reason = "the comparison only takes a shortcut")]
-pub(crate) struct Shared {
+pub(crate) struct SharedValues {
     /// A hash of all fields, and a hash of the fields that decide which side serves in a partition.
     digests: (u64, u64),
     fields: Arc<[Field]>,
 }
 
 /// Each step compares two values, which are usually clones.
-impl PartialEq for Shared {
+impl PartialEq for SharedValues {
     fn eq(&self, other: &Self) -> bool {
         self.digests == other.digests && (Arc::ptr_eq(&self.fields, &other.fields) || self.fields == other.fields)
     }
@@ -171,9 +171,9 @@ impl PartialEq for Shared {
 type Field = (SmolStr, SmolStr);
 
 /// The timing fields that members must agree on only under a quorum with leases (time-limited permissions to serve).
-const TIMES: [&str; 4] = ["lease", "stop_timeout", "pause_bound", "clock_drift_ppm"];
+const LEASE_TIME_FIELDS: [&str; 4] = ["lease", "stop_timeout", "pause_bound", "clock_drift_ppm"];
 
-impl Shared {
+impl SharedValues {
     pub(crate) fn of(config: &HubConfig) -> Self {
         Self::from_fields(config.shared_fields()).unwrap_or_default()
     }
@@ -186,7 +186,7 @@ impl Shared {
             let parts = fields.iter().filter(|(name, _)| counts(name)).flat_map(|(name, value)| [name, value]);
             parts.fold(0, |digest: u64, part| digest.rotate_left(7) ^ stable_hash(part.as_bytes()))
         };
-        let digests = (digest(|_| true), digest(|name| name == "partition" || TIMES.contains(&name)));
+        let digests = (digest(|_| true), digest(|name| name == "partition" || LEASE_TIME_FIELDS.contains(&name)));
         (!fields.is_empty()).then_some(Self { digests, fields })
     }
 
@@ -203,12 +203,12 @@ impl Shared {
     }
 
     /// Whether both have the same partition strategy and lease times.
-    pub(crate) fn has_rule_of(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_quorum_rule(&self, other: &Self) -> bool {
         self.digests.1 == other.digests.1
     }
 
     /// The fields that name custom strategies. A custom strategy is code, so a node cannot construct it from its name.
-    pub(crate) fn custom(&self) -> impl Iterator<Item = &Field> {
+    pub(crate) fn custom_fields(&self) -> impl Iterator<Item = &Field> {
         self.fields.iter().filter(|(_, value)| value.starts_with("custom "))
     }
 

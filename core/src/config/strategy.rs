@@ -3,7 +3,7 @@
 use alloc::sync::Arc;
 use core::time::Duration;
 
-use super::{ConfigError, positive};
+use super::{ConfigError, check_duration};
 use crate::spec::{ChildSpec, Role};
 use crate::strategy::{Distribute, Migrate, Replicate, Synchronize, Tolerate};
 
@@ -52,9 +52,9 @@ impl Distribution {
         match self {
             Distribution::ConsistentHashing | Distribution::Guided | Distribution::Custom(_) => Ok(()),
             Distribution::CentralizedLoadBalancer(options) => {
-                between("distribution.max_history_size", options.max_history_size, 1, 1_000)?;
-                between("distribution.weight_decay_permille", options.weight_decay_permille, 1, 1_000)?;
-                positive("distribution.push_interval", options.push_interval)
+                check_range("distribution.max_history_size", options.max_history_size, 1, 1_000)?;
+                check_range("distribution.weight_decay_permille", options.weight_decay_permille, 1, 1_000)?;
+                check_duration("distribution.push_interval", options.push_interval)
             }
         }
     }
@@ -178,7 +178,7 @@ impl Redundancy {
     pub fn check(&self) -> Result<(), ConfigError> {
         match self {
             Redundancy::Replication { factor: Factor::Copies(copies), .. } => {
-                between("redundancy.factor", *copies, 1, 64)
+                check_range("redundancy.factor", *copies, 1, 64)
             }
             Redundancy::Singularity
             | Redundancy::Replication { factor: Factor::ClusterSize, .. }
@@ -223,18 +223,18 @@ pub enum Migration {
 
 /// The resolved migration settings for one child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Way {
+pub(crate) struct MoveSettings {
     /// The new copy is up before the old one stops.
-    pub(crate) hot: bool,
+    pub(crate) is_hot: bool,
     pub(crate) hands_over: bool,
     /// How long a copy may take to provide a snapshot, or to accept one.
     pub(crate) query_timeout: Duration,
     /// The timeout within which a move must be committed.
-    pub(crate) limit: Option<Duration>,
+    pub(crate) commit_timeout: Option<Duration>,
     /// How long the old copy buffers messages while the outcome of its move is unknown.
     pub(crate) retention: Option<Duration>,
     /// How long the state of an ended copy is kept.
-    pub(crate) kept_for: Duration,
+    pub(crate) state_ttl: Duration,
 }
 
 impl Default for Migration {
@@ -285,42 +285,46 @@ impl Migration {
     pub fn check(&self) -> Result<(), ConfigError> {
         match self {
             Migration::ColdSwap { state_ttl, state_query_timeout, .. } => {
-                positive("migration.state_ttl", *state_ttl)?;
-                positive("migration.state_query_timeout", *state_query_timeout)
+                check_duration("migration.state_ttl", *state_ttl)?;
+                check_duration("migration.state_query_timeout", *state_query_timeout)
             }
             Migration::HotSwap { state_query_timeout, child_migration_timeout, retention, .. } => {
-                positive("migration.state_query_timeout", *state_query_timeout)?;
-                positive("migration.child_migration_timeout", *child_migration_timeout)?;
-                positive("migration.retention", *retention)
+                check_duration("migration.state_query_timeout", *state_query_timeout)?;
+                check_duration("migration.child_migration_timeout", *child_migration_timeout)?;
+                check_duration("migration.retention", *retention)
             }
             Migration::Autonomous | Migration::Custom(_) => Ok(()),
         }
     }
 
     /// Resolves the migration settings for one child. Only a custom strategy calls `child` to get the spec.
-    pub(crate) fn way<'a>(&self, child: impl FnOnce() -> Option<&'a ChildSpec>) -> Way {
-        let Migration::Custom(own) = self else { return self.for_all() };
+    pub(crate) fn move_settings<'a>(&self, child: impl FnOnce() -> Option<&'a ChildSpec>) -> MoveSettings {
+        let Migration::Custom(own) = self else { return self.builtin_settings() };
         match child().map(|child| own.way(child)) {
-            Some(way @ (Migration::ColdSwap { .. } | Migration::HotSwap { .. })) => way.for_all().at_least(MIN_TIMEOUT),
-            _ => COLD,
+            Some(builtin @ (Migration::ColdSwap { .. } | Migration::HotSwap { .. })) => {
+                builtin.builtin_settings().with_min_timeouts(MIN_TIMEOUT)
+            }
+            _ => COLD_SWAP,
         }
     }
 
-    fn for_all(&self) -> Way {
+    fn builtin_settings(&self) -> MoveSettings {
         match *self {
             Migration::ColdSwap { handover, state_ttl, state_query_timeout } => {
-                Way { hands_over: handover, query_timeout: state_query_timeout, kept_for: state_ttl, ..COLD }
+                MoveSettings { hands_over: handover, query_timeout: state_query_timeout, state_ttl, ..COLD_SWAP }
             }
-            Migration::HotSwap { handover, state_query_timeout, child_migration_timeout, retention } => Way {
-                hot: true,
+            Migration::HotSwap { handover, state_query_timeout, child_migration_timeout, retention } => MoveSettings {
+                is_hot: true,
                 hands_over: handover,
                 query_timeout: state_query_timeout,
-                limit: Some(child_migration_timeout),
+                commit_timeout: Some(child_migration_timeout),
                 retention: Some(retention),
-                kept_for: child_migration_timeout,
+                state_ttl: child_migration_timeout,
             },
-            Migration::Autonomous => Way { query_timeout: Duration::ZERO, kept_for: Duration::ZERO, ..COLD },
-            Migration::Custom(_) => COLD,
+            Migration::Autonomous => {
+                MoveSettings { query_timeout: Duration::ZERO, state_ttl: Duration::ZERO, ..COLD_SWAP }
+            }
+            Migration::Custom(_) => COLD_SWAP,
         }
     }
 }
@@ -329,22 +333,22 @@ impl Migration {
 const MIN_TIMEOUT: Duration = Duration::from_millis(1);
 
 /// Cold swap without handover.
-const COLD: Way = Way {
-    hot: false,
+const COLD_SWAP: MoveSettings = MoveSettings {
+    is_hot: false,
     hands_over: false,
     query_timeout: Duration::from_secs(5),
-    limit: None,
+    commit_timeout: None,
     retention: None,
-    kept_for: Duration::from_secs(30),
+    state_ttl: Duration::from_secs(30),
 };
 
-impl Way {
-    fn at_least(self, span: Duration) -> Self {
+impl MoveSettings {
+    fn with_min_timeouts(self, span: Duration) -> Self {
         Self {
             query_timeout: self.query_timeout.max(span),
-            limit: self.limit.map(|limit| limit.max(span)),
+            commit_timeout: self.commit_timeout.map(|limit| limit.max(span)),
             retention: self.retention.map(|retention| retention.max(span)),
-            kept_for: self.kept_for.max(span),
+            state_ttl: self.state_ttl.max(span),
             ..self
         }
     }
@@ -413,10 +417,12 @@ impl Synchronization {
     /// # Errors
     /// Names the first option that is out of its range.
     pub fn check(&self) -> Result<(), ConfigError> {
-        positive("synchronization.sync_interval", self.sync_interval())?;
+        check_duration("synchronization.sync_interval", self.sync_interval())?;
         match self {
             Synchronization::PubSub { .. } | Synchronization::Custom(_) => Ok(()),
-            Synchronization::Gossip { recipients, .. } => between("synchronization.recipients", *recipients, 1, 1_024),
+            Synchronization::Gossip { recipients, .. } => {
+                check_range("synchronization.recipients", *recipients, 1, 1_024)
+            }
         }
     }
 }
@@ -473,19 +479,19 @@ impl Partition {
     pub fn check(&self) -> Result<(), ConfigError> {
         match self {
             Partition::Divergence | Partition::Custom(_) => Ok(()),
-            Partition::StaticQuorum { quorum_size, .. } => between("partition.quorum_size", *quorum_size, 1, 1_024),
+            Partition::StaticQuorum { quorum_size, .. } => check_range("partition.quorum_size", *quorum_size, 1, 1_024),
             Partition::DynamicQuorum { quorum_size, threshold_time } => {
-                between("partition.quorum_size", *quorum_size, 1, 100)?;
-                positive("partition.threshold_time", *threshold_time)
+                check_range("partition.quorum_size", *quorum_size, 1, 100)?;
+                check_duration("partition.threshold_time", *threshold_time)
             }
             Partition::MajorityQuorum { initial_cluster_size, .. } => {
-                between("partition.initial_cluster_size", *initial_cluster_size, 1, 1_024)
+                check_range("partition.initial_cluster_size", *initial_cluster_size, 1, 1_024)
             }
         }
     }
 }
 
-fn between(field: &'static str, value: u32, least: u32, most: u32) -> Result<(), ConfigError> {
+fn check_range(field: &'static str, value: u32, least: u32, most: u32) -> Result<(), ConfigError> {
     if (least..=most).contains(&value) {
         return Ok(());
     }

@@ -17,7 +17,7 @@ use super::{
 };
 
 /// A strategy that is read from, and printed as, its name and options.
-trait Text: Sized {
+trait StrategyText: Sized {
     /// The name of the `HubConfig` field that holds this strategy.
     const FIELD: &'static str;
     /// The valid strategy names, for error messages.
@@ -42,7 +42,7 @@ trait Text: Sized {
     }
 }
 
-fn read<T: Text>(text: &str) -> Result<T, ConfigError> {
+fn read<T: StrategyText>(text: &str) -> Result<T, ConfigError> {
     let mut words = text.split(':').map(str::trim);
     let name = words.next().unwrap_or_default();
     let mut strategy = begin::<T>(name)?;
@@ -59,27 +59,27 @@ fn read<T: Text>(text: &str) -> Result<T, ConfigError> {
     Ok(strategy)
 }
 
-fn begin<T: Text>(name: &str) -> Result<T, ConfigError> {
+fn begin<T: StrategyText>(name: &str) -> Result<T, ConfigError> {
     T::named(name).ok_or_else(|| {
         ConfigError::new(T::FIELD, name, &format!("there is no such strategy: use one of {}", T::NAMES.join(", ")))
     })
 }
 
-fn set<T: Text>(strategy: &mut T, name: &str, option: &str, value: &str) -> Result<(), String> {
+fn set<T: StrategyText>(strategy: &mut T, name: &str, option: &str, value: &str) -> Result<(), String> {
     if !strategy.options().contains(&option) {
         return Err(format!("`{name}` has no option `{option}`: {}", options_of(strategy)));
     }
     strategy.set(option, value).map_err(|problem| format!("{option}: {problem}"))
 }
 
-fn options_of<T: Text>(strategy: &T) -> String {
+fn options_of<T: StrategyText>(strategy: &T) -> String {
     match strategy.options() {
         [] => "it has no options".to_string(),
         options => format!("its options are {}", options.join(", ")),
     }
 }
 
-impl Text for Distribution {
+impl StrategyText for Distribution {
     const FIELD: &'static str = "distribution";
     const NAMES: &'static [&'static str] = &["consistent-hashing", "guided", "load-balancer"];
 
@@ -102,9 +102,9 @@ impl Text for Distribution {
     fn set(&mut self, option: &str, value: &str) -> Result<(), String> {
         let Distribution::CentralizedLoadBalancer(options) = self else { return Ok(()) };
         match option {
-            "max_history_size" => options.max_history_size = number(value)?,
-            "weight_decay_permille" => options.weight_decay_permille = number(value)?,
-            _ => options.push_interval = span(value)?,
+            "max_history_size" => options.max_history_size = parse_number(value)?,
+            "weight_decay_permille" => options.weight_decay_permille = parse_number(value)?,
+            _ => options.push_interval = parse_duration(value)?,
         }
         Ok(())
     }
@@ -118,16 +118,26 @@ impl fmt::Display for Distribution {
             Distribution::CentralizedLoadBalancer(options) => {
                 let usual = LoadBalancer::default();
                 f.write_str("load-balancer")?;
-                unless(f, "max_history_size", &options.max_history_size, &usual.max_history_size)?;
-                unless(f, "weight_decay_permille", &options.weight_decay_permille, &usual.weight_decay_permille)?;
-                unless(f, "push_interval", &Span(options.push_interval), &Span(usual.push_interval))
+                write_unless_default(f, "max_history_size", &options.max_history_size, &usual.max_history_size)?;
+                write_unless_default(
+                    f,
+                    "weight_decay_permille",
+                    &options.weight_decay_permille,
+                    &usual.weight_decay_permille,
+                )?;
+                write_unless_default(
+                    f,
+                    "push_interval",
+                    &DurationText(options.push_interval),
+                    &DurationText(usual.push_interval),
+                )
             }
             Distribution::Custom(own) => write!(f, "custom {own:?}"),
         }
     }
 }
 
-impl Text for Redundancy {
+impl StrategyText for Redundancy {
     const FIELD: &'static str = "redundancy";
     const NAMES: &'static [&'static str] = &["singularity", "replication"];
 
@@ -160,14 +170,16 @@ impl Text for Redundancy {
         match option {
             "factor" if value == "cluster-size" => *factor = Factor::ClusterSize,
             "factor" => {
-                let copies = number(value).map_err(|problem| format!("{problem}, or cluster-size"))?;
+                let copies = parse_number(value).map_err(|problem| format!("{problem}, or cluster-size"))?;
                 *factor = Factor::Copies(copies);
             }
             "model" => {
-                *model =
-                    one_of(value, &[("active-active", Model::ActiveActive), ("active-passive", Model::ActivePassive)])?;
+                *model = parse_choice(
+                    value,
+                    &[("active-active", Model::ActiveActive), ("active-passive", Model::ActivePassive)],
+                )?;
             }
-            _ => *signal = one_of(value, SIGNALS)?,
+            _ => *signal = parse_choice(value, SIGNALS)?,
         }
         Ok(())
     }
@@ -191,11 +203,11 @@ impl fmt::Display for Redundancy {
             f.write_str(":active-passive")?;
         }
         let word = SIGNALS.iter().find(|(_, other)| other == signal).map_or("none", |(word, _)| *word);
-        unless(f, "signal", &word, &"none")
+        write_unless_default(f, "signal", &word, &"none")
     }
 }
 
-impl Text for Migration {
+impl StrategyText for Migration {
     const FIELD: &'static str = "migration";
     const NAMES: &'static [&'static str] = &["cold", "hot", "autonomous"];
 
@@ -224,15 +236,17 @@ impl Text for Migration {
     fn set(&mut self, option: &str, value: &str) -> Result<(), String> {
         match (self, option) {
             (Migration::ColdSwap { handover, .. } | Migration::HotSwap { handover, .. }, "handover") => {
-                *handover = truth(value)?;
+                *handover = parse_bool(value)?;
             }
-            (Migration::ColdSwap { state_ttl, .. }, "state_ttl") => *state_ttl = span(value)?,
+            (Migration::ColdSwap { state_ttl, .. }, "state_ttl") => *state_ttl = parse_duration(value)?,
             (Migration::ColdSwap { state_query_timeout, .. }, _)
             | (Migration::HotSwap { state_query_timeout, .. }, "state_query_timeout") => {
-                *state_query_timeout = span(value)?;
+                *state_query_timeout = parse_duration(value)?;
             }
-            (Migration::HotSwap { retention, .. }, "retention") => *retention = span(value)?,
-            (Migration::HotSwap { child_migration_timeout, .. }, _) => *child_migration_timeout = span(value)?,
+            (Migration::HotSwap { retention, .. }, "retention") => *retention = parse_duration(value)?,
+            (Migration::HotSwap { child_migration_timeout, .. }, _) => {
+                *child_migration_timeout = parse_duration(value)?
+            }
             (Migration::Autonomous | Migration::Custom(_), _) => {}
         }
         Ok(())
@@ -261,13 +275,13 @@ impl fmt::Display for Migration {
             f.write_str(":handover")?;
         }
         for (option, span, usual) in spans {
-            unless(f, option, &Span(*span), &Span(Duration::from_secs(*usual)))?;
+            write_unless_default(f, option, &DurationText(*span), &DurationText(Duration::from_secs(*usual)))?;
         }
         Ok(())
     }
 }
 
-impl Text for Synchronization {
+impl StrategyText for Synchronization {
     const FIELD: &'static str = "synchronization";
     const NAMES: &'static [&'static str] = &["pubsub", "gossip"];
 
@@ -289,9 +303,9 @@ impl Text for Synchronization {
 
     fn set(&mut self, option: &str, value: &str) -> Result<(), String> {
         match (self, option) {
-            (Synchronization::Gossip { recipients, .. }, "recipients") => *recipients = number(value)?,
+            (Synchronization::Gossip { recipients, .. }, "recipients") => *recipients = parse_number(value)?,
             (Synchronization::PubSub { sync_interval } | Synchronization::Gossip { sync_interval, .. }, _) => {
-                *sync_interval = span(value)?;
+                *sync_interval = parse_duration(value)?;
             }
             // A custom strategy cannot be parsed from text, so it has no options to set.
             (Synchronization::Custom(_), _) => {}
@@ -302,23 +316,23 @@ impl Text for Synchronization {
 
 impl fmt::Display for Synchronization {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let usual = Span(Duration::from_secs(15));
+        let usual = DurationText(Duration::from_secs(15));
         match self {
             Synchronization::PubSub { sync_interval } => {
                 f.write_str("pubsub")?;
-                unless(f, "sync_interval", &Span(*sync_interval), &usual)
+                write_unless_default(f, "sync_interval", &DurationText(*sync_interval), &usual)
             }
             Synchronization::Gossip { sync_interval, recipients } => {
                 f.write_str("gossip")?;
-                unless(f, "sync_interval", &Span(*sync_interval), &usual)?;
-                unless(f, "recipients", recipients, &3)
+                write_unless_default(f, "sync_interval", &DurationText(*sync_interval), &usual)?;
+                write_unless_default(f, "recipients", recipients, &3)
             }
             Synchronization::Custom(own) => write!(f, "custom {own:?}"),
         }
     }
 }
 
-impl Text for Partition {
+impl StrategyText for Partition {
     const FIELD: &'static str = "partition";
     const NAMES: &'static [&'static str] = &["divergence", "static:N", "dynamic:PERCENT", "majority"];
 
@@ -353,14 +367,20 @@ impl Text for Partition {
 
     fn set(&mut self, option: &str, value: &str) -> Result<(), String> {
         match (self, option) {
-            (Partition::StaticQuorum { startup_confirm, .. }, "startup_confirm") => *startup_confirm = truth(value)?,
-            (Partition::DynamicQuorum { threshold_time, .. }, "threshold_time") => *threshold_time = span(value)?,
-            (Partition::DynamicQuorum { quorum_size, .. }, _) => {
-                *quorum_size = number(value.strip_suffix('%').unwrap_or(value))?;
+            (Partition::StaticQuorum { startup_confirm, .. }, "startup_confirm") => {
+                *startup_confirm = parse_bool(value)?
             }
-            (Partition::StaticQuorum { quorum_size, .. }, _) => *quorum_size = number(value)?,
-            (Partition::MajorityQuorum { track_max_size, .. }, "track_max_size") => *track_max_size = truth(value)?,
-            (Partition::MajorityQuorum { initial_cluster_size, .. }, _) => *initial_cluster_size = number(value)?,
+            (Partition::DynamicQuorum { threshold_time, .. }, "threshold_time") => {
+                *threshold_time = parse_duration(value)?
+            }
+            (Partition::DynamicQuorum { quorum_size, .. }, _) => {
+                *quorum_size = parse_number(value.strip_suffix('%').unwrap_or(value))?;
+            }
+            (Partition::StaticQuorum { quorum_size, .. }, _) => *quorum_size = parse_number(value)?,
+            (Partition::MajorityQuorum { track_max_size, .. }, "track_max_size") => {
+                *track_max_size = parse_bool(value)?
+            }
+            (Partition::MajorityQuorum { initial_cluster_size, .. }, _) => *initial_cluster_size = parse_number(value)?,
             _ => {}
         }
         Ok(())
@@ -377,12 +397,17 @@ impl fmt::Display for Partition {
             }
             Partition::DynamicQuorum { quorum_size, threshold_time } => {
                 write!(f, "dynamic:{quorum_size}")?;
-                unless(f, "threshold_time", &Span(*threshold_time), &Span(Partition::THRESHOLD_TIME))
+                write_unless_default(
+                    f,
+                    "threshold_time",
+                    &DurationText(*threshold_time),
+                    &DurationText(Partition::THRESHOLD_TIME),
+                )
             }
             Partition::MajorityQuorum { initial_cluster_size, track_max_size } => {
                 f.write_str("majority")?;
-                unless(f, "initial_cluster_size", initial_cluster_size, &1)?;
-                unless(f, "track_max_size", track_max_size, &true)
+                write_unless_default(f, "initial_cluster_size", initial_cluster_size, &1)?;
+                write_unless_default(f, "track_max_size", track_max_size, &true)
             }
             Partition::Custom(own) => write!(f, "custom {own:?}"),
         }
@@ -445,18 +470,18 @@ impl HubConfig {
             "migration" => self.migration = value.parse()?,
             "synchronization" => self.synchronization = value.parse()?,
             "partition" => self.partition = value.parse()?,
-            "concurrent_moves" => self.concurrent_moves = number(value).map_err(wrong)?,
-            "max_restarts" => self.max_restarts = number(value).map_err(wrong)?,
-            "restart_window" => self.restart_window = span(value).map_err(wrong)?,
-            "restart_backoff" => self.restart_backoff = span(value).map_err(wrong)?,
-            "stop_timeout" => self.stop_timeout = span(value).map_err(wrong)?,
-            "barrier_timeout" => self.barrier_timeout = span(value).map_err(wrong)?,
-            "lease" => self.lease = span(value).map_err(wrong)?,
-            "pause_bound" => self.pause_bound = span(value).map_err(wrong)?,
-            "clock_drift_ppm" => self.clock_drift_ppm = number(value).map_err(wrong)?,
-            "recovery_grace" => self.recovery_grace = span(value).map_err(wrong)?,
-            "past_lives" => self.past_lives = number(value).map_err(wrong)?,
-            _ => self.first_start = truth(value).map_err(wrong)?,
+            "concurrent_moves" => self.concurrent_moves = parse_number(value).map_err(wrong)?,
+            "max_restarts" => self.max_restarts = parse_number(value).map_err(wrong)?,
+            "restart_window" => self.restart_window = parse_duration(value).map_err(wrong)?,
+            "restart_backoff" => self.restart_backoff = parse_duration(value).map_err(wrong)?,
+            "stop_timeout" => self.stop_timeout = parse_duration(value).map_err(wrong)?,
+            "barrier_timeout" => self.barrier_timeout = parse_duration(value).map_err(wrong)?,
+            "lease" => self.lease = parse_duration(value).map_err(wrong)?,
+            "pause_bound" => self.pause_bound = parse_duration(value).map_err(wrong)?,
+            "clock_drift_ppm" => self.clock_drift_ppm = parse_number(value).map_err(wrong)?,
+            "recovery_grace" => self.recovery_grace = parse_duration(value).map_err(wrong)?,
+            "past_lives" => self.past_lives = parse_number(value).map_err(wrong)?,
+            _ => self.first_start = parse_bool(value).map_err(wrong)?,
         }
         Ok(())
     }
@@ -483,25 +508,30 @@ impl MembershipConfig {
                 return Err(ConfigError::new("membership", field, &problem));
             }
         };
-        *place = span(value).map_err(|problem| ConfigError::new(known, value, &problem))?;
+        *place = parse_duration(value).map_err(|problem| ConfigError::new(known, value, &problem))?;
         Ok(())
     }
 }
 
 /// Writes `:name=value` unless `value` equals the default, `usual`.
-fn unless<T: fmt::Display + PartialEq>(f: &mut fmt::Formatter<'_>, name: &str, value: &T, usual: &T) -> fmt::Result {
+fn write_unless_default<T: fmt::Display + PartialEq>(
+    f: &mut fmt::Formatter<'_>,
+    name: &str,
+    value: &T,
+    usual: &T,
+) -> fmt::Result {
     if value == usual { Ok(()) } else { write!(f, ":{name}={value}") }
 }
 
-fn number(text: &str) -> Result<u32, String> {
+fn parse_number(text: &str) -> Result<u32, String> {
     text.parse().map_err(|_| format!("`{text}` is not a whole number from 0 to {}", u32::MAX))
 }
 
-fn truth(text: &str) -> Result<bool, String> {
-    one_of(text, &[("true", true), ("false", false)])
+fn parse_bool(text: &str) -> Result<bool, String> {
+    parse_choice(text, &[("true", true), ("false", false)])
 }
 
-fn one_of<T: Copy>(text: &str, known: &[(&str, T)]) -> Result<T, String> {
+fn parse_choice<T: Copy>(text: &str, known: &[(&str, T)]) -> Result<T, String> {
     known.iter().find(|(word, _)| *word == text).map(|(_, value)| *value).ok_or_else(|| {
         let words: Vec<_> = known.iter().map(|(word, _)| *word).collect();
         format!("`{text}` is not one of {}", words.join(", "))
@@ -519,7 +549,7 @@ const UNITS: &[(&str, u64)] = &[
 ];
 
 /// Parses a duration: a number and a unit. Accepts all `Debug` output of `Duration`, because nodes exchange that form.
-fn span(text: &str) -> Result<Duration, String> {
+fn parse_duration(text: &str) -> Result<Duration, String> {
     let (count, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
     let (whole, fraction) = count.split_once('.').unwrap_or((count, ""));
     let unit = UNITS.iter().find(|(name, _)| *name == unit.trim().replace('µ', "u")).map(|(_, nanos)| *nanos);
@@ -532,11 +562,11 @@ fn span(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| format!("`{text}` is not a duration: write it as 10s, 500ms, 2m or 1h"))
 }
 
-/// Displays a duration in a form that `span` can parse.
+/// Displays a duration in a form that `parse_duration` can parse.
 #[derive(PartialEq)]
-struct Span(Duration);
+struct DurationText(Duration);
 
-impl fmt::Display for Span {
+impl fmt::Display for DurationText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let nanos = self.0.as_nanos();
         let fits = UNITS.iter().find(|(_, unit)| nanos > 0 && nanos.is_multiple_of(u128::from(*unit)));

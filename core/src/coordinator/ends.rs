@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use crate::coordinator::{Hub, Step, bounded};
+use crate::coordinator::{Hub, Step, truncate_error};
 use crate::driver::{Effects, ExitReason, StopReason};
 use crate::id::{Boot, NodeId, Pid};
 use crate::monitor::EndReason;
@@ -12,13 +12,14 @@ use crate::time::Time;
 impl Hub {
     pub(super) fn note_end(&mut self, now: Time, sequence: u64, stop: Option<StopReason>, exit: &ExitReason) {
         let pid = Pid { node: self.me.node.clone(), boot: self.presence.pid_boot(), sequence };
-        self.monitors.learn(now, &pid, self.ends.record(sequence, stop, exit));
+        self.monitors.record_reason(now, &pid, self.ends.record(sequence, stop, exit));
     }
 
-    pub(super) fn ends_arrived(&mut self, now: Time, from: &NodeId, boot: Boot, ends: Vec<(u64, EndReason)>) {
+    pub(super) fn receive_end_reasons(&mut self, now: Time, from: &NodeId, boot: Boot, ends: Vec<(u64, EndReason)>) {
         for (sequence, reason) in ends {
-            let reason = if let EndReason::Failed(text) = reason { EndReason::Failed(bounded(text)) } else { reason };
-            self.monitors.learn(now, &Pid { node: from.clone(), boot, sequence }, reason);
+            let reason =
+                if let EndReason::Failed(text) = reason { EndReason::Failed(truncate_error(text)) } else { reason };
+            self.monitors.record_reason(now, &Pid { node: from.clone(), boot, sequence }, reason);
         }
     }
 
@@ -37,7 +38,7 @@ impl Hub {
             && let Some(dots) = idle_starts(site!(self), &key)
         {
             self.ends.note_idle(site!(self), &key.id, sequence);
-            self.retract(step, &key, &dots);
+            self.retract_starts(step, &key, &dots);
         }
     }
 }

@@ -6,12 +6,12 @@ use alloc::vec::Vec;
 use crate::config::Distribution;
 use crate::coordinator::Hub;
 use crate::id::{Boot, ChildId, NodeId};
-use crate::peers::apart::Mismatch;
+use crate::peers::takeover::Mismatch;
 use crate::protocol::{Attributes, Phase, RowState};
 use crate::registry::{Key, RangeStart, Record};
 use crate::steering::{Change, Copy, Explanation, Move, NodeSteering, Obstacle, Plan, Rule, SteerError, Steering};
 use crate::time::Time;
-use crate::view::{Members, Seat, View};
+use crate::view::{Members, View, ViewMember};
 
 impl Hub {
     /// Operators' placement settings, as this node knows them.
@@ -31,7 +31,7 @@ impl Hub {
     pub fn explain(&self, id: &ChildId) -> Result<Explanation, SteerError> {
         let key = Key::new(id);
         let record = self.registry.record(&key).ok_or_else(|| SteerError::NotFound(id.clone()))?;
-        let owners = match record.subject(&key) {
+        let owners = match record.placement_subject(&key) {
             Some(subject) => self.view.owners(&subject).into_iter().cloned().collect(),
             None => Vec::new(),
         };
@@ -40,10 +40,10 @@ impl Hub {
             .map(|row| Copy { pid: self.registry.pid(row), role: row.role, serves: row.state == RowState::Running })
             .collect();
         let obstacles = self.obstacles(&key, record, &owners, &copies);
-        Ok(Explanation { id: id.clone(), rule: self.rule(&key, record), owners, copies, obstacles })
+        Ok(Explanation { id: id.clone(), rule: self.placement_rule(&key, record), owners, copies, obstacles })
     }
 
-    fn rule(&self, key: &Key, record: &Record) -> Rule {
+    fn placement_rule(&self, key: &Key, record: &Record) -> Rule {
         let assigned = record.winner().and_then(|start| start.pin());
         let assigned = assigned.filter(|assigned| !assigned.nodes.is_empty());
         let avoided = |node: &NodeId| {
@@ -85,7 +85,9 @@ impl Hub {
             return obstacles;
         }
         if !self.view.is_complete() {
-            obstacles.push(Obstacle::ViewIncomplete(self.view.silent(&self.peers, &self.settings).cloned().collect()));
+            obstacles.push(Obstacle::ViewIncomplete(
+                self.view.awaited_members(&self.peers, &self.settings).cloned().collect(),
+            ));
         }
         if self.placement.is_paused() && !misplaced.is_empty() {
             obstacles.push(Obstacle::Paused);
@@ -101,13 +103,13 @@ impl Hub {
             obstacles.push(Obstacle::HandoverFailed { node: to.clone(), reason: reason.clone() });
         }
         obstacles.extend(misplaced.into_iter().cloned().map(Obstacle::Occupied));
-        if self.supervisor.is_held(key) {
-            let runs = record.mine().is_some_and(|mine| mine.state == RowState::Running);
+        if self.supervisor.is_backing_off(key) {
+            let runs = record.own_row().is_some_and(|mine| mine.state == RowState::Running);
             obstacles.push(if runs { Obstacle::Deferred } else { Obstacle::BackOff });
-        } else if record.mine().is_some_and(|mine| self.placement.holds_move(mine.sequence)) {
+        } else if record.own_row().is_some_and(|mine| self.placement.delays_move(mine.sequence)) {
             obstacles.push(Obstacle::Deferred);
         }
-        if self.migrations.waits(key) {
+        if self.migrations.is_queued(key) {
             obstacles.push(Obstacle::Queued);
         }
         obstacles.extend(missing.into_iter().cloned().map(Obstacle::Starting));
@@ -124,13 +126,13 @@ impl Hub {
         let mut after = self.view.clone();
         after.install(self.changed_members(change)?, Time::ZERO);
         let ranges = match self.view.is_complete() {
-            true => after.completed(&self.registry.children(self.config.few())),
+            true => after.set_complete(&self.registry.children(self.config.full_scan_limit())),
             false => alloc::vec![(0, u64::MAX)],
         };
         let mut plan = Plan::default();
         for (from, to) in ranges {
             for (key, record) in self.registry.range(&RangeStart::Hash(from), to) {
-                let Some(planned) = moves(&self.view, &after, key, record) else { continue };
+                let Some(planned) = predicted_move(&self.view, &after, key, record) else { continue };
                 plan.total += 1;
                 if plan.moves.len() < Plan::MOST {
                     plan.moves.push(planned);
@@ -146,7 +148,7 @@ impl Hub {
             Change::Join { node, weight, labels } => {
                 let attributes =
                     Attributes { weight: *weight, labels: labels.iter().collect(), ..Attributes::default() };
-                let seat = Seat { boot: Boot(0), phase: Phase::Ready, attributes };
+                let seat = ViewMember { boot: Boot(0), phase: Phase::Ready, attributes };
                 if members.insert(node.clone(), seat).is_some() {
                     return Err(SteerError::NotAMember(node.clone()));
                 }
@@ -165,7 +167,7 @@ impl Hub {
     /// The member that chooses nodes for children, if there is one and all agree on it.
     #[must_use]
     pub fn leader(&self) -> Option<&NodeId> {
-        site!(self).balancing().and_then(|_| self.view.leader()).filter(|_| self.view.is_complete())
+        site!(self).balancer_options().and_then(|_| self.view.leader()).filter(|_| self.view.is_complete())
     }
 
     /// The orders (grants) that this node would issue as the member that decides the child's placement; empty if
@@ -179,10 +181,9 @@ impl Hub {
     }
 }
 
-/// The move that a child would make if the view (the set of members) changed from `before` to `after`; `None` if its
-/// owners stay the same.
-fn moves(before: &View, after: &View, key: &Key, record: &Record) -> Option<Move> {
-    let subject = record.subject(key)?;
+/// The move that a child would make if the view changed from `before` to `after`; `None` if its owners stay the same.
+fn predicted_move(before: &View, after: &View, key: &Key, record: &Record) -> Option<Move> {
+    let subject = record.placement_subject(key)?;
     let (from, to) = (before.owners(&subject), after.owners(&subject));
     let mut sorted = (from.clone(), to.clone());
     sorted.0.sort_unstable();

@@ -3,7 +3,7 @@
 
 use smol_str::SmolStr;
 
-use crate::config::{Way, limits};
+use crate::config::{MoveSettings, limits};
 use crate::coordinator::{Hub, Step};
 use crate::driver::{Effect, StopReason};
 use crate::hook::HookEvent;
@@ -11,20 +11,23 @@ use crate::id::Pid;
 use crate::protocol::{Act, RowState};
 use crate::registry::{Dot, Key, ME, Row};
 use crate::spec::Role;
-use crate::supervision::{Local, announce_superseded, emit_role, note_moving};
+use crate::supervision::{LocalInstance, announce_superseded, emit_role, note_moving};
 
 impl Hub {
     /// Starts an instance from the child's winning start, as `act` specifies, and returns its sequence number. Its row
-    /// (registry entry) is broadcast when it is up, or before this node announces its next view.
+    /// is broadcast when it is up, or before this node announces its next view.
     pub(super) fn start_instance(&mut self, step: &mut Step<'_>, key: &Key, act: &Act) -> Option<u64> {
         let record = self.registry.record(key)?;
         let (dot, spec) = record.winner().map(|start| (start.dot, start.current_spec().clone()))?;
-        invariant!(record.mine().is_none_or(Row::is_waiting), "[one-claim] a node starts a child that it has already");
+        invariant!(
+            record.own_row().is_none_or(Row::is_waiting),
+            "[one-claim] a node starts a child that it has already"
+        );
         invariant!(!site!(self).is_stale(key), "[fresh] a node starts a child whose stop it may have missed");
-        let reserved = record.mine().map(|row| row.sequence);
+        let reserved = record.own_row().map(|row| row.sequence);
         let token = self.take_token(step, key)?;
         // A restart that a view change delayed counts from now, not from its planned time.
-        self.supervisor.began(key, step.now);
+        self.supervisor.restart_began(key, step.now);
         let sequence = match reserved {
             Some(sequence) => self.supervisor.launch(sequence),
             None => {
@@ -44,12 +47,12 @@ impl Hub {
             return None;
         }
         step.starting.push(Effect::Start { hub: self.config.id.clone(), spec, pid, token, role, standby });
-        self.start_wrongly(step, key);
+        self.inject_start_defects(step, key);
         Some(sequence)
     }
 
-    /// Issues the next fencing token. `None` if this node's ballot or lineage (the upper parts of its tokens) is
-    /// outdated: the child then waits until the view is confirmed again.
+    /// Issues the next fencing token. `None` if this node's ballot or lineage is outdated: the child then waits until
+    /// the view is confirmed again.
     fn take_token(&mut self, step: &Step<'_>, key: &Key) -> Option<u64> {
         invariant!(!self.quorum.is_locked(), "[lock] a locked hub issues a token");
         invariant!(
@@ -59,7 +62,7 @@ impl Hub {
         let token = self.quorum.issue_token();
         if token.is_none() {
             self.reopen_view(step);
-            self.work.wait(key);
+            self.work.await_view(key);
         }
         token
     }
@@ -68,36 +71,36 @@ impl Hub {
     pub(super) fn renew_token(&mut self, step: &Step<'_>, key: &Key) -> bool {
         let Some(token) = self.take_token(step, key) else { return false };
         let lineage = self.quorum.lineage();
-        self.registry.edit_mine(key, |row| (row.token, row.lineage) = (token, lineage));
+        self.registry.edit_own_row(key, |row| (row.token, row.lineage) = (token, lineage));
         true
     }
 
     /// Promotes or demotes this node's running copy of a child, and broadcasts that.
     pub(super) fn change_role(&mut self, step: &mut Step<'_>, key: &Key, role: Role) {
-        if !self.take_role(step, key, role) {
+        if !self.set_local_role(step, key, role) {
             return;
         }
-        let Some(row) = self.publish(key) else { return };
+        let Some(row) = self.publish_row(key) else { return };
         emit_role(step, &self.registry, key, &row);
         let (id, pid) = (key.id.clone(), self.registry.pid(&row));
         step.hook(HookEvent::ChildRoleChanged { id, pid, role });
-        self.changed(step, &key.id);
+        self.emit_registry_changed(step, &key.id);
         if role == Role::Active {
             self.calls.retry_waiting(step, routes!(self), key);
         }
         self.placement.claim_changed(key);
-        step.look_at(key);
+        step.queue_reconcile(key);
     }
 
     /// Sets the role in this node's registry entry for a child. Returns false if a promotion has to wait for its new
     /// fencing token.
-    pub(super) fn take_role(&mut self, step: &Step<'_>, key: &Key, role: Role) -> bool {
+    pub(super) fn set_local_role(&mut self, step: &Step<'_>, key: &Key, role: Role) -> bool {
         let may = role == Role::Passive || !self.quorum.is_locked() && self.renew_token(step, key);
-        may && self.registry.edit_mine(key, |row| row.role = role).is_some()
+        may && self.registry.edit_own_row(key, |row| row.role = role).is_some()
     }
 
     pub(super) fn stop_instance(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, why: StopReason) {
-        if self.supervisor.get(sequence).is_some_and(Local::is_idle) {
+        if self.supervisor.get(sequence).is_some_and(LocalInstance::is_placeholder) {
             return self.drop_claim(step, sequence);
         }
         if self.begin_to_stop(step, key, sequence, why) {
@@ -114,26 +117,26 @@ impl Hub {
         }
         // Emit pending starts first, in case this instance starts and stops in the same step.
         self.supervisor.announce_starts(step, &self.config);
-        let was_up = self.registry.mine(key).is_some_and(|row| row.state == RowState::Running);
+        let was_up = self.registry.own_row(key).is_some_and(|row| row.state == RowState::Running);
         match why {
             StopReason::Superseded => announce_superseded(step, &self.registry, key),
             StopReason::Moved => note_moving(step, site!(self), key),
             _ => {}
         }
-        // Set the state first, so that the buffered messages which `leave_source` routes again do not go back to this
+        // Set the state first, so that the buffered messages which `reroute_buffered` routes again do not go back to this
         // instance.
-        self.registry.edit_mine(key, |row| row.state = RowState::Stopping);
-        self.leave_source(step, key, sequence);
+        self.registry.edit_own_row(key, |row| row.state = RowState::Stopping);
+        self.reroute_buffered(step, key, sequence);
         // Publish `Stopping`, or a member that later decides the child's placement might keep this copy and end the
         // other one. A stop, or a cold swap without handover, has no other copy, so it can skip the update.
-        let is_plain = |way: Way| !way.hot && !way.hands_over;
-        if why == StopReason::Stopped || why == StopReason::Moved && is_plain(site!(self).way(key)) {
-            self.publish_once(key);
+        let is_plain = |way: MoveSettings| !way.is_hot && !way.hands_over;
+        if why == StopReason::Stopped || why == StopReason::Moved && is_plain(site!(self).move_settings(key)) {
+            self.publish_row_once(key);
         } else {
-            self.publish(key);
+            self.publish_row(key);
         }
         if was_up {
-            self.child_is_hidden(step, key, sequence);
+            self.report_not_serving(step, key, sequence);
         }
         if self.supervisor.cancel_alter(sequence) {
             self.child_start_failed(step, sequence, SmolStr::new_static("was stopped before it was started"));
@@ -143,9 +146,9 @@ impl Hub {
     }
 
     /// Reports that a local instance no longer serves, although it may not have ended yet.
-    pub(super) fn child_is_hidden(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+    pub(super) fn report_not_serving(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let pid = Pid { node: self.me.node.clone(), boot: self.presence.pid_boot(), sequence };
-        self.changed(step, &key.id);
+        self.emit_registry_changed(step, &key.id);
         step.hook(HookEvent::ChildUnregistered { id: key.id.clone(), pid });
     }
 
@@ -156,43 +159,43 @@ impl Hub {
     }
 
     /// Removes an ended instance from all tables, and broadcasts that this node no longer has it.
-    pub(super) fn end_instance(&mut self, step: &mut Step<'_>, sequence: u64) -> Option<(Local, Row)> {
+    pub(super) fn end_instance(&mut self, step: &mut Step<'_>, sequence: u64) -> Option<(LocalInstance, Row)> {
         let (local, row) = self.remove_instance(step, sequence)?;
         if sabotaged!(self, SilentEnd) {
             return Some((local, row));
         }
-        self.outbox.gone(&local.key.id, sequence);
+        self.outbox.add_row_removal(&local.key.id, sequence);
         Some((local, row))
     }
 
     /// Removes a failed instance from all tables. This node keeps its claim on the child for the next instance, unless
     /// the child now belongs elsewhere.
-    pub(super) fn end_failed(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+    pub(super) fn end_failed_instance(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         if !self.placement.may_keep_claim(site!(self), key) || self.registry.rows_of(ME) > limits::ROWS {
             self.end_instance(step, sequence);
         } else if let Some((_, row)) = self.remove_instance(step, sequence) {
-            self.reserve(key, row.dot());
+            self.reserve_claim(key, row.dot());
         }
     }
 
-    /// Claims a child for an instance that is not started yet. The new row (registry entry) replaces the previous
-    /// instance's row, so other members never see the child unclaimed.
-    fn reserve(&mut self, key: &Key, dot: Dot) {
+    /// Claims a child for an instance that is not started yet. The new row replaces the previous instance's row, so
+    /// other members never see the child unclaimed.
+    fn reserve_claim(&mut self, key: &Key, dot: Dot) {
         let mut row = Row::new(ME, dot, self.supervisor.reserve(key.clone()), self.quorum.lineage(), Row::NO_TOKEN);
         row.role = self.config.redundancy.first_role();
         self.registry.put_row(key, row);
-        self.publish(key);
+        self.publish_row(key);
     }
 
-    /// Like `end_instance`, but broadcasts no removal: other members keep the instance's row (registry entry) until the
-    /// caller publishes the next instance's row.
-    pub(super) fn remove_instance(&mut self, step: &mut Step<'_>, sequence: u64) -> Option<(Local, Row)> {
+    /// Like `end_instance`, but broadcasts no removal: other members keep the instance's row until the caller publishes
+    /// the next instance's row.
+    pub(super) fn remove_instance(&mut self, step: &mut Step<'_>, sequence: u64) -> Option<(LocalInstance, Row)> {
         let key = self.supervisor.get(sequence)?.key.clone();
-        self.leave_source(step, &key, sequence);
+        self.reroute_buffered(step, &key, sequence);
         self.migrations.end_source(sequence);
         if self.migrations.had_long_freeze(sequence) {
             // Cancel the back-off that followed a failed move: it applied only to this copy.
-            self.supervisor.release(&key);
+            self.supervisor.cancel_backoff(&key);
         }
         if self.supervisor.is_starting(sequence) {
             self.migrations.note_unstarted(&key, sequence);
@@ -205,27 +208,27 @@ impl Hub {
         if !row.published {
             // Publish the row although its instance has ended. The member that granted the start expects to see the
             // row, and the next copy needs a higher fencing token than this one had.
-            self.outbox.row(&self.registry, &key.id, &row);
+            self.outbox.add_row(&self.registry, &key.id, &row);
         }
-        step.look_at(&key);
+        step.queue_reconcile(&key);
         if sabotaged!(self, SilentEnd) {
             return Some((local, row));
         }
-        self.unregister(step, &key, &row, true);
+        self.report_row_removed(step, &key, &row, true);
         Some((local, row))
     }
 
-    /// Broadcasts this node's row for a child (the record of its instance), and returns the row.
-    pub(super) fn publish(&mut self, key: &Key) -> Option<Row> {
-        let row = self.registry.edit_mine(key, |row| row.published = true)?.clone();
-        self.outbox.row(&self.registry, &key.id, &row);
+    /// Broadcasts this node's row for a child, and returns the row.
+    pub(super) fn publish_row(&mut self, key: &Key) -> Option<Row> {
+        let row = self.registry.edit_own_row(key, |row| row.published = true)?.clone();
+        self.outbox.add_row(&self.registry, &key.id, &row);
         Some(row)
     }
 
-    /// Broadcasts this node's row for a child (the record of its instance), unless it has been broadcast before.
-    pub(super) fn publish_once(&mut self, key: &Key) {
-        if self.registry.mine(key).is_some_and(|row| !row.published) {
-            self.publish(key);
+    /// Broadcasts this node's row for a child, unless it has been broadcast before.
+    pub(super) fn publish_row_once(&mut self, key: &Key) {
+        if self.registry.own_row(key).is_some_and(|row| !row.published) {
+            self.publish_row(key);
         }
     }
 }

@@ -24,7 +24,7 @@ macro_rules! routes {
             supervisor: &$hub.supervisor,
             is_locked: $hub.quorum.is_locked(),
             other_requests: $hub.requests.len() + $hub.placement.moves().len() + $hub.disk.open_requests(),
-            buffers: $hub.migrations.buffers($hub.config.scaled(crate::config::limits::WAITING_MESSAGES)),
+            buffers: $hub.migrations.buffers($hub.config.scaled_limit(crate::config::limits::WAITING_MESSAGES)),
         }
     };
 }
@@ -45,10 +45,10 @@ macro_rules! cluster {
     };
 }
 
-/// Lends the state that this node's streams describe: [`Own`](crate::sync::Own).
+/// Lends the state that this node's streams describe: [`LocalState`](crate::sync::Own).
 macro_rules! own {
     ($hub:ident) => {
-        &crate::sync::Own {
+        &crate::sync::LocalState {
             config: &$hub.config,
             me: &$hub.me,
             phase: $hub.phase,

@@ -2,12 +2,12 @@
 
 use crate::coordinator::{Hub, Step};
 use crate::protocol::VersionedMetadata;
-use crate::registry::{Assigned, Dot, Key};
+use crate::registry::{AttachOutcome, Dot, Key};
 
 impl Hub {
     /// Sends and answers a bounded number of the open changes.
     pub(super) fn advance_metadata(&mut self, step: &mut Step<'_>) {
-        for _ in 0..self.config.few() {
+        for _ in 0..self.config.full_scan_limit() {
             if self.is_metadata_confirmed() {
                 self.metadata.confirm(step, &self.registry);
             } else if !self.can_send_metadata() {
@@ -28,10 +28,10 @@ impl Hub {
 
     /// Whether all members have the oldest sent change, and are a quorum where the hub needs one.
     fn is_metadata_confirmed(&self) -> bool {
-        self.metadata.awaited().is_some_and(|op| {
+        self.metadata.awaited_op().is_some_and(|op| {
             !self.quorum.is_locked()
-                && topology!(self).is_confirmed(op)
-                && self.requests.is_recorded(cluster!(self), op)
+                && topology!(self).is_acked_by_all(op)
+                && self.requests.is_replicated(cluster!(self), op)
         })
     }
 
@@ -42,10 +42,10 @@ impl Hub {
         key: &Key,
         dot: Dot,
         metadata: &VersionedMetadata,
-    ) -> Assigned {
+    ) -> AttachOutcome {
         let taken = self.registry.merge_metadata(key, dot, metadata);
-        if taken == Assigned::Taken {
-            self.changed(step, &key.id);
+        if taken == AttachOutcome::Applied {
+            self.emit_registry_changed(step, &key.id);
         }
         taken
     }

@@ -7,7 +7,7 @@ use smol_str::SmolStr;
 
 use crate::coordinator::{Hub, Step};
 use crate::driver::{Effect, QueuedMessage, StopReason};
-use crate::migration::{Next, RETRY, Target, emit_serve};
+use crate::migration::{HandoverAction, InstanceRef, RETRY_BACKOFF, emit_serve};
 use crate::protocol::{Act, HubMessage, RowState};
 use crate::registry::Key;
 use crate::supervision::announce_started;
@@ -15,13 +15,13 @@ use crate::time::Time;
 
 impl Hub {
     /// Makes the change to a local instance that its handover needs.
-    pub(super) fn carry_out(&mut self, step: &mut Step<'_>, sequence: u64, next: Option<Next>) {
+    pub(super) fn apply_handover_step(&mut self, step: &mut Step<'_>, sequence: u64, next: Option<HandoverAction>) {
         let Some(next) = next else { return };
         let Some(key) = &self.supervisor.key_of(sequence) else { return };
         match next {
-            Next::Wait => {}
-            Next::Stop(why) => self.stop_instance(step, key, sequence, why),
-            Next::Save(ask) => {
+            HandoverAction::Wait => {}
+            HandoverAction::Stop(why) => self.stop_instance(step, key, sequence, why),
+            HandoverAction::Save(ask) => {
                 if self.begin_to_stop(step, key, sequence, StopReason::Locked)
                     && let Some((attempt, deadline)) = ask
                 {
@@ -29,29 +29,29 @@ impl Hub {
                     step.fx.push(Effect::TakeState { hub, id, sequence, attempt, deadline });
                 }
             }
-            Next::Discard => {
+            HandoverAction::Discard => {
                 self.stop_instance(step, key, sequence, StopReason::Locked);
                 self.migrations.end_source(sequence);
             }
-            Next::Release => self.drop_claim(step, sequence),
-            Next::BackOff => self.supervisor.hold(key, step.now + RETRY),
-            Next::Thaw => self.thaw(step, key, sequence),
-            Next::Retry(wait) => {
-                self.supervisor.hold(key, step.now + wait);
+            HandoverAction::Release => self.drop_claim(step, sequence),
+            HandoverAction::BackOff => self.supervisor.back_off(key, step.now + RETRY_BACKOFF),
+            HandoverAction::Thaw => self.thaw(step, key, sequence),
+            HandoverAction::Retry(wait) => {
+                self.supervisor.back_off(key, step.now + wait);
                 if !sabotaged!(self, StayFrozen) {
                     self.thaw(step, key, sequence);
                 }
             }
-            Next::Resume { lost, backs_off } => self.resume(step, key, sequence, lost, backs_off),
-            Next::Bounce(messages) => {
+            HandoverAction::Resume { lost, backs_off } => self.resume(step, key, sequence, lost, backs_off),
+            HandoverAction::Bounce(messages) => {
                 for message in messages {
                     self.calls.bounce(step, routes!(self), key, sequence, message);
                 }
             }
-            Next::Reclaim => self.reclaim(step, key, sequence),
-            Next::Serve => self.serve(step, key, sequence),
-            Next::Abort => self.abort_standby(step, key, sequence),
-            Next::Reject(answer) => {
+            HandoverAction::Reclaim => self.start_from_kept_state(step, key, sequence),
+            HandoverAction::Serve => self.serve(step, key, sequence),
+            HandoverAction::Abort => self.abort_standby(step, key, sequence),
+            HandoverAction::Reject(answer) => {
                 self.abort_standby(step, key, sequence);
                 step.send(&answer.0, answer.1);
             }
@@ -59,19 +59,19 @@ impl Hub {
     }
 
     /// Lets the copies of this leaving node wait for a member that can take their states.
-    pub(crate) fn await_takers(&mut self, until: Time) {
+    pub(crate) fn await_successors(&mut self, until: Time) {
         self.migrations.await_takers(until);
     }
 
     /// Lets those copies end, if their deadline is `by` or earlier.
-    pub(crate) fn end_wait_for_takers(&mut self, by: Time) {
+    pub(crate) fn end_successor_wait(&mut self, by: Time) {
         if self.migrations.end_wait_for_takers(by) {
             self.work.reconcile_all();
         }
     }
 
     /// Handles the snapshot, or the error, that a copy has returned.
-    pub(super) fn child_state(
+    pub(super) fn receive_snapshot(
         &mut self,
         step: &mut Step<'_>,
         sequence: u64,
@@ -82,7 +82,7 @@ impl Hub {
         let Some(local) = self.supervisor.get(sequence) else { return };
         let (key, ending) = (local.key.clone(), local.stop.is_some());
         for call in queued.iter().filter_map(|message| message.call.as_ref()) {
-            self.calls.take_back(sequence, call);
+            self.calls.remove_delivered(sequence, call);
         }
         if !self.migrations.awaits_snapshot(sequence, attempt) {
             reached!(SnapshotTooLate);
@@ -91,29 +91,29 @@ impl Hub {
                 if ending {
                     self.calls.bounce(step, routes!(self), &key, sequence, message)
                 } else {
-                    self.calls.hand(step, &key.id, sequence, message)
+                    self.calls.put_in_mailbox(step, &key.id, sequence, message)
                 }
             }
             return;
         }
-        self.migrations.unread(sequence, queued);
+        self.migrations.buffer_unread(sequence, queued);
         if self.migrations.is_saving(sequence) {
-            self.leave_source(step, &key, sequence);
+            self.reroute_buffered(step, &key, sequence);
         }
         let next = self.migrations.snapshot_taken(step, site!(self), &key, sequence, state);
-        self.carry_out(step, sequence, next);
+        self.apply_handover_step(step, sequence, next);
     }
 
     /// Lets a frozen copy serve again, and delivers its buffered messages.
     fn thaw(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         for message in self.migrations.unfreeze(step, site!(self), key, sequence) {
-            self.calls.hand(step, &key.id, sequence, message);
+            self.calls.put_in_mailbox(step, &key.id, sequence, message);
         }
-        step.look_at(key);
+        step.queue_reconcile(key);
     }
 
     /// Resumes this node's copy with a new fencing token, because its successor was lost after `Commit` was sent.
-    fn resume(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, lost: Target, backs_off: bool) {
+    fn resume(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, lost: InstanceRef, backs_off: bool) {
         invariant!(
             self.view.has(&lost.0) || !self.quorum.is_leased() || self.view.is_complete(),
             "[resume] a copy resumes while its lost successor's lease may last"
@@ -124,46 +124,46 @@ impl Hub {
         self.migrations.note_serving(key, sequence);
         reached!(FrozenCopyResumes);
         reached!(ResumedUnderLeases, if self.quorum.is_leased());
-        self.migrations.abandon(sequence, lost);
+        self.migrations.abandon_standby(sequence, lost);
         if backs_off {
-            self.supervisor.hold(key, step.now + RETRY);
+            self.supervisor.back_off(key, step.now + RETRY_BACKOFF);
         }
         self.thaw(step, key, sequence);
-        self.publish(key);
-        self.changed(step, &key.id);
+        self.publish_row(key);
+        self.emit_registry_changed(step, &key.id);
         self.calls.retry_waiting(step, routes!(self), key);
     }
 
     /// Routes the buffered messages of an ending copy again.
-    pub(super) fn leave_source(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+    pub(super) fn reroute_buffered(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         for message in self.migrations.close_buffer(step, &self.config, sequence) {
             self.calls.bounce(step, routes!(self), key, sequence, message);
         }
     }
 
     /// Keeps the state of an ended copy for the child's next owner, and announces the copy's registry row as `Kept`.
-    pub(super) fn keep(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+    pub(super) fn keep_state(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         self.migrations.keep_state(step.now, site!(self), key, sequence);
-        self.supervisor.keep(sequence);
-        self.registry.edit_mine(key, |row| row.state = RowState::Kept);
-        self.publish(key);
-        step.look_at(key);
+        self.supervisor.keep_state(sequence);
+        self.registry.edit_own_row(key, |row| row.state = RowState::Kept);
+        self.publish_row(key);
+        step.queue_reconcile(key);
     }
 
     /// Starts a copy with the state that this node has kept.
-    fn reclaim(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+    fn start_from_kept_state(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         if self.quorum.next_token().is_none() {
             // No fencing token can be issued until the members confirm the view again. Wait for that: without a token
             // the copy would not start, and the state would be lost.
             self.reopen_view(step);
-            return self.work.wait(key);
+            return self.work.await_view(key);
         }
         let left = self.migrations.end_source(sequence);
         self.remove_instance(step, sequence);
         if let Some((begun, left)) = self.start_instance(step, key, &Act::StandBy { inherits: true }).zip(left) {
             self.migrations.inherit(step.now, begun, (self.me.clone(), sequence), left);
         }
-        self.publish(key);
+        self.publish_row(key);
     }
 
     /// Handles a standby that has come up.
@@ -172,15 +172,15 @@ impl Hub {
         // `Starting`, not `Standby`, until it serves.
         let is_sent = !self.migrations.inherits(sequence);
         if is_sent {
-            self.registry.edit_mine(key, |row| row.state = RowState::Standby);
+            self.registry.edit_own_row(key, |row| row.state = RowState::Standby);
         }
-        let Some(row) = self.publish(key) else { return };
+        let Some(row) = self.publish_row(key) else { return };
         announce_started(step, &self.registry, key, row.dot(), Ok(self.registry.pid(&row)));
         if is_sent {
-            let next = self.migrations.give_if_complete(step, site!(self), key, sequence);
-            self.carry_out(step, sequence, next);
+            let next = self.migrations.deliver_if_complete(step, site!(self), key, sequence);
+            self.apply_handover_step(step, sequence, next);
         }
-        step.look_at(key);
+        step.queue_reconcile(key);
     }
 
     fn serve(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
@@ -191,17 +191,17 @@ impl Hub {
         );
         let is_outdated = self.migrations.standby_view(sequence) != Some(self.view.serial());
         reached!(TokenRenewedToServe, if is_outdated);
-        // If the view (list of members) has changed since this copy's fencing token was issued, renew the token:
-        // another member may have issued a higher one.
+        // If the view has changed since this copy's fencing token was issued, renew the token: another member may have
+        // issued a higher one.
         if is_outdated && !self.renew_token(step, key) {
             return;
         }
         self.migrations.standby_serves(key, sequence);
-        self.registry.edit_mine(key, |row| row.state = RowState::Running);
-        let Some(row) = self.publish(key) else { return };
+        self.registry.edit_own_row(key, |row| row.state = RowState::Running);
+        let Some(row) = self.publish_row(key) else { return };
         emit_serve(step, &self.registry, key);
         self.child_is_up(step, key, &row);
-        step.look_at(key);
+        step.queue_reconcile(key);
     }
 
     /// Stops a standby that can no longer serve. Its replacement waits for a back-off.
@@ -209,18 +209,18 @@ impl Hub {
         if sabotaged!(self, KeepStandby) {
             return;
         }
-        self.supervisor.hold(key, step.now + RETRY);
+        self.supervisor.back_off(key, step.now + RETRY_BACKOFF);
         self.stop_instance(step, key, sequence, StopReason::NotNeeded);
     }
 
     /// Answers the members' requests for this node's history, once all members have confirmed the current view. From
     /// then on, this node knows which instances and states those members have before it starts any child.
     pub(super) fn report_history(&mut self, step: &mut Step<'_>) {
-        for (to, since) in self.migrations.take_questions(site!(self)) {
+        for (to, since) in self.migrations.take_history_requests(site!(self)) {
             let takeovers = self.migrations.takeovers(site!(self), &to.node, since);
             if !takeovers.is_empty() {
                 self.stop_unneeded(step, takeovers);
-                self.migrations.history_asked(&to.node, self.view.name(), since);
+                self.migrations.history_asked(&to.node, self.view.id(), since);
                 continue;
             }
             let history = self.migrations.history_for(site!(self), &to.node, since);
@@ -228,11 +228,13 @@ impl Hub {
             // its way cannot make them serve.
             let standbys = history.unserved.iter().copied().filter(|at| self.migrations.taker(*at).is_some());
             self.stop_unneeded(step, standbys.collect());
-            step.send(&to, HubMessage::History { view: self.view.name(), history });
+            step.send(&to, HubMessage::History { view: self.view.id(), history });
         }
     }
 
     fn stop_unneeded(&mut self, step: &mut Step<'_>, instances: Vec<u64>) {
-        instances.into_iter().for_each(|at| self.carry_out(step, at, Some(Next::Stop(StopReason::NotNeeded))));
+        instances
+            .into_iter()
+            .for_each(|at| self.apply_handover_step(step, at, Some(HandoverAction::Stop(StopReason::NotNeeded))));
     }
 }

@@ -42,7 +42,7 @@ use crate::driver::{ChildEvent, LoadSample, Request};
 use crate::hashing::Subject;
 use crate::id::{ChildId, Member, NodeId, RequestId};
 use crate::migration::Migrations;
-use crate::monitors::{Ends, Monitors};
+use crate::monitors::{EndReasons, Monitors};
 use crate::peers::{Peers, Presence};
 use crate::placement::Placement;
 use crate::protocol::{Attributes, HubMessage, Phase};
@@ -50,17 +50,17 @@ use crate::quorum::Quorum;
 use crate::registry::{Key, Registry};
 use crate::request::Target;
 use crate::requests::finishing::Finishing;
-use crate::requests::{Getters, MetadataChanges, Requests};
-use crate::sabotage::Injected;
+use crate::requests::{GetOrStarts, MetadataChanges, Requests};
+use crate::sabotage::InjectedDefect;
 use crate::settings::Settings;
-use crate::supervision::{Streaks, Supervisor};
+use crate::supervision::{FailureStreaks, Supervisor};
 use crate::sync::Synchronizer;
 use crate::sync::outbox::Outbox;
 use crate::sync::stream::Outbound;
 use crate::time::Time;
 use crate::view::View;
 use crate::wire::version::{OLDEST, PROTOCOL};
-pub(crate) use step::{Delivery, Step, bounded};
+pub(crate) use step::{Delivery, Step, truncate_error};
 
 /// An input to a hub's state machine.
 #[derive(Clone, Debug, PartialEq)]
@@ -75,7 +75,7 @@ pub enum HubInput {
     MemberLeft(Member),
     /// A new route to a live member has opened. Messages that were sent to the member earlier may have been lost.
     Reachable(Member),
-    /// This node has raised its boot (incarnation number) without restarting. The value is its new identity.
+    /// This node has raised its boot without restarting. The value is its new identity.
     Raised(Member),
     /// A message arrived over a direct link to its sender.
     Message {
@@ -188,7 +188,7 @@ pub struct Hub {
     /// The effective configuration.
     config: HubConfig,
     options: HubOptions,
-    streaks: Streaks,
+    failure_streaks: FailureStreaks,
     // This node, as other members see it:
     me: Member,
     phase: Phase,
@@ -207,11 +207,11 @@ pub struct Hub {
     requests: Requests,
     metadata: MetadataChanges,
     calls: Calls,
-    getters: Getters,
+    get_or_starts: GetOrStarts,
     disk: Disk,
     finishing: Finishing,
     monitors: Monitors,
-    ends: Ends,
+    ends: EndReasons,
     // Work deferred to later steps:
     outbox: Outbox,
     work: Work,
@@ -254,7 +254,7 @@ impl Hub {
         alone: bool,
         now: Time,
     ) -> Result<Hub, ConfigError> {
-        let disk = Disk::holding(last, &config.id, &me);
+        let disk = Disk::with_saved(last, &config.id, &me);
         Self::create(config, me, Attributes::default(), alone, disk, now)
     }
 
@@ -273,7 +273,7 @@ impl Hub {
         let config = settings.wish().clone();
         let mut quorum = Quorum::new(&config, now);
         if disk.is_present() {
-            quorum.mount(disk.restored().and_then(|state| state.sections().quorum.as_ref()), now);
+            quorum.attach_disk(disk.restored().and_then(|state| state.sections().quorum.as_ref()), now);
             quorum.note_leavers(restored.map_or(&[], |restored| &restored.leavers));
         }
         // A node that remembers other members is not alone, even if it has no addresses to join: it waits for those
@@ -281,7 +281,7 @@ impl Hub {
         let alone = alone && quorum.names().iter().all(|name| *name == me.node);
         let counted = quorum.standing() == crate::protocol::Standing::Counted;
         let (mut registry, view) = (Registry::new(me.clone(), me.boot), View::new(me.node.clone(), &config));
-        registry.defect = Injected::of(&config);
+        registry.defect = InjectedDefect::of(&config);
         let is_ready = alone && counted;
         Ok(Hub {
             phase: if is_ready { Phase::Ready } else { Phase::Joining },
@@ -300,13 +300,13 @@ impl Hub {
             requests: Requests::default(),
             metadata: MetadataChanges::default(),
             calls: Calls::new(&config, me.boot),
-            getters: Getters::default(),
+            get_or_starts: GetOrStarts::default(),
             disk,
             finishing: Finishing::default(),
             monitors: Monitors::default(),
-            ends: Ends::default(),
+            ends: EndReasons::default(),
             options: HubOptions::default(),
-            streaks: Streaks::default(),
+            failure_streaks: FailureStreaks::default(),
             outbox: Outbox::of(&config),
             work: Work::default(),
             defects: sabotage::Defects::default(),
@@ -357,7 +357,7 @@ impl Hub {
     /// Whether all members have confirmed the view, and this node has nothing left to move, start or stop.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        let waits = self.supervisor.waiting() > 0 || self.supervisor.alter_deadline().is_some();
+        let waits = self.supervisor.backoff_count() > 0 || self.supervisor.alter_deadline().is_some();
         self.view.is_complete()
             && self.work.is_done()
             && !waits
@@ -394,7 +394,7 @@ impl Hub {
     /// decreases.
     #[must_use]
     pub fn epoch(&self) -> Option<(u32, u64)> {
-        self.quorum.needed().map(|_| (self.quorum.lineage(), self.quorum.ballot()))
+        self.quorum.votes_needed().map(|_| (self.quorum.lineage(), self.quorum.ballot()))
     }
 
     /// Whether this node is joining the hub, ready, or leaving.
@@ -414,7 +414,7 @@ impl Hub {
     #[must_use]
     pub fn owners(&self, id: &ChildId) -> Vec<&NodeId> {
         let key = Key::new(id);
-        let declared = self.registry.record(&key).and_then(|record| record.subject(&key));
+        let declared = self.registry.record(&key).and_then(|record| record.placement_subject(&key));
         self.view.owners(&declared.unwrap_or(Subject::undeclared(key.hash))).into_vec()
     }
 
@@ -428,7 +428,7 @@ impl Hub {
     /// The instances on this node that are starting, running or stopping, oldest first, each as its child's id and its
     /// sequence number.
     pub fn local(&self) -> impl Iterator<Item = (&ChildId, u64)> {
-        let running = self.supervisor.iter().filter(|(_, local)| !local.is_idle());
+        let running = self.supervisor.iter().filter(|(_, local)| !local.is_placeholder());
         running.map(|(sequence, local)| (&local.key.id, sequence))
     }
 
@@ -447,7 +447,7 @@ impl Hub {
     /// The number of children that are backing off on this node after a failure or a failed move.
     #[must_use]
     pub fn held_len(&self) -> usize {
-        self.supervisor.waiting()
+        self.supervisor.backoff_count()
     }
 
     /// The id of the child that the local instance `sequence` runs. `None` if there is no such instance, if it was
@@ -476,7 +476,7 @@ impl Hub {
     #[must_use]
     pub fn waiting(&self) -> (usize, usize) {
         let unacknowledged = self.peers.values().filter_map(|peer| peer.channel.outbound()).map(Outbound::bytes);
-        (unacknowledged.max().unwrap_or(0), self.calls.most_waiting())
+        (unacknowledged.max().unwrap_or(0), self.calls.longest_queue())
     }
 
     /// The total number of records and instances visited since the hub was opened. The increase during a step measures
@@ -484,14 +484,14 @@ impl Hub {
     #[cfg(feature = "buggify")]
     #[must_use]
     pub fn looked(&self) -> usize {
-        self.registry.looks.count() + self.supervisor.looked()
+        self.registry.visits.count() + self.supervisor.visit_count()
     }
 
     /// How many received changes are buffered because an earlier one is missing. The next step may apply them all.
     #[cfg(feature = "buggify")]
     #[must_use]
     pub fn held_changes(&self) -> usize {
-        self.peers.values().map(|peer| peer.channel.inbound().held_changes()).sum()
+        self.peers.values().map(|peer| peer.channel.inbound().buffered_changes()).sum()
     }
 
     /// The number of batches of changes that were sent to other members and are not acknowledged yet.
@@ -503,7 +503,7 @@ impl Hub {
     /// Makes the deferred acknowledgements due now, for a model checker that lets no time pass.
     #[cfg(feature = "internals")]
     pub fn hurry_acks(&mut self) {
-        self.sync.hurry_acks();
+        self.sync.expedite_acks();
     }
 
     /// Limits a new hub to protocol versions up to `max_protocol`, which is clamped to

@@ -36,7 +36,7 @@ impl Hub {
             self.resume_retracted(&node);
         }
         self.send_hello(step, &node, true);
-        step.came_up = Some(node);
+        step.last_member_up = Some(node);
         self.refresh_view(step);
     }
 
@@ -68,45 +68,45 @@ impl Hub {
         if self.peers.of(member).is_none() {
             return false;
         }
-        self.requests.doubt_stops(topology!(self), &member.node);
+        self.requests.fail_unacked_stops(topology!(self), &member.node);
         let Some(peer) = self.peers.remove(&member.node) else { return false };
         self.presence.peer_dropped(self.phase, &mut self.peers, &peer);
         self.presence.count_crash(step.now, &self.quorum, &peer);
         if sabotaged!(self, RetractInsteadOfFilter) {
-            self.defects.retracted.insert(member.clone(), peer.channel.inbound().clone());
+            self.defects.lost_stream_positions.insert(member.clone(), peer.channel.inbound().clone());
         }
-        self.forget_rows(peer.channel.inbound(), member);
+        self.hide_peer_rows(peer.channel.inbound(), member);
         if sabotaged!(self, CountBrokenOff) {
-            self.count_broken_off(&member.node);
+            self.inject_count_broken_off(&member.node);
         }
         self.sync.forget(&member.node);
-        self.placement.forget(&member.node);
+        self.placement.forget_load(&member.node);
         self.calls.member_down(step, member);
-        self.requests.recount();
+        self.requests.wake_unacked();
         true
     }
 
     /// Ignores a peer until its next hello, and hides its instances in the registry.
     pub(super) fn reset_peer(&mut self, now: Time, node: &NodeId) {
-        self.requests.doubt_stops(topology!(self), node);
+        self.requests.fail_unacked_stops(topology!(self), node);
         let Some(peer) = self.peers.get_mut(node) else { return };
         let (rows, member) = (peer.reset(now), peer.member.clone());
-        self.forget_rows(&rows, &member);
+        self.hide_peer_rows(&rows, &member);
         self.presence.forget_lone_instances(&mut self.peers);
     }
 
-    /// Hides a member's instance records (rows) and queues their removal. In a large registry the removal begins with
-    /// the hash ranges that the member owns, which hold most of its records.
-    fn forget_rows(&mut self, inbound: &Inbound, member: &Member) {
+    /// Hides a member's rows and queues their removal. In a large registry the removal begins with the hash ranges that
+    /// the member owns, which hold most of its records.
+    fn hide_peer_rows(&mut self, inbound: &Inbound, member: &Member) {
         for host in inbound.all_rows() {
-            self.retire(host, member);
+            self.hide_host_rows(host, member);
         }
     }
 
-    pub(super) fn retire(&mut self, host: HostIx, member: &Member) {
+    pub(super) fn hide_host_rows(&mut self, host: HostIx, member: &Member) {
         self.registry.retire(host);
         if self.registry.rows_of(host) > 0 {
-            if self.registry.len() > self.config.pass() {
+            if self.registry.len() > self.config.rechecks_per_step() {
                 self.work.add_ranges(self.view.arcs_of(&member.node), Job::Sweep(host));
             }
             self.work.add_ranges([(0, u64::MAX)], Job::Sweep(host));
@@ -114,7 +114,7 @@ impl Hub {
     }
 
     /// Repeats the hellos and stream messages that peers have not answered in time.
-    pub(super) fn expire_peers(&mut self, step: &mut Step<'_>) {
+    pub(super) fn retransmit_to_peers(&mut self, step: &mut Step<'_>) {
         let is_due = |deadline: Option<Time>| deadline.is_some_and(|deadline| deadline <= step.now);
         let due = self.peers.values().filter(|peer| is_due(peer.deadline()));
         let due: Vec<_> = due.map(|peer| (peer.member.node.clone(), is_due(peer.hello_deadline()))).collect();
@@ -122,17 +122,21 @@ impl Hub {
             if greets {
                 self.send_hello(step, &node, true);
             }
-            if self.peers.channel_mut(&node).is_some_and(|channel| channel.expire(step.now) && !channel.remind(step)) {
-                self.retry(step, &node);
+            if self
+                .peers
+                .channel_mut(&node)
+                .is_some_and(|channel| channel.expire(step.now) && !channel.probe_tail(step))
+            {
+                self.retransmit(step, &node);
             }
         }
     }
 
     /// Handles a new route to a member: retransmits at once the messages that the old route may have lost.
-    pub(super) fn reachable(&mut self, step: &mut Step<'_>, member: &Member) {
+    pub(super) fn peer_reachable(&mut self, step: &mut Step<'_>, member: &Member) {
         let Some(peer) = self.peers.of(member) else { return };
         // A member often comes up together with its link. Only a hello of the same step is sure to take the new link.
-        let is_repeat = step.came_up.as_ref() == Some(&member.node);
+        let is_repeat = step.last_member_up.as_ref() == Some(&member.node);
         let (is_accepted, greets) = (peer.is_accepted(), peer.hello_deadline().is_some() && !is_repeat);
         if greets {
             self.send_hello(step, &member.node, true);
@@ -141,15 +145,15 @@ impl Hub {
             channel.set_congested(false);
             channel.resend(step);
             self.sync.restart_comparison(&member.node);
-            self.migrations.repeat_to(member, step.now);
-            if self.quorum.needed().is_some() {
+            self.migrations.resend_to(member, step.now);
+            if self.quorum.votes_needed().is_some() {
                 // Resend the quorum's list of node names. Changes to it are sent only once, outside the retransmitted
                 // stream, so they may have been lost too.
                 self.quorum.send_memory(step, member);
                 self.quorum.ask_member(step, topology!(self), &member.node);
             }
         }
-        self.calls.recover(step, topology!(self), member);
+        self.calls.inquire_after_reconnect(step, topology!(self), member);
     }
 
     /// Records which peers have an open link. A hub that never learns this repeats its messages as if through relays.
@@ -158,7 +162,7 @@ impl Hub {
     }
 
     /// Pauses the stream of changes to a member whose link is congested and drops messages.
-    pub(super) fn congested(&mut self, member: &Member) {
+    pub(super) fn link_congested(&mut self, member: &Member) {
         if let Some(peer) = self.peers.of_mut(member) {
             peer.channel.set_congested(true);
         }
@@ -166,7 +170,7 @@ impl Hub {
 
     /// Resumes the stream to a member after congestion, and repeats the hello or the acknowledgement that the link may
     /// have dropped.
-    pub(super) fn drained(&mut self, step: &mut Step<'_>, member: &Member) {
+    pub(super) fn link_drained(&mut self, step: &mut Step<'_>, member: &Member) {
         if let Some(peer) = self.peers.of_mut(member).filter(|peer| peer.channel.is_congested()) {
             peer.channel.set_congested(false);
             if let Some((epoch, expected @ 1..)) = peer.channel.inbound().position() {
@@ -176,7 +180,7 @@ impl Hub {
             if asks || peer.channel.outbound().is_some_and(Outbound::is_unanswered) {
                 self.send_hello(step, &member.node, asks);
             }
-            self.retry(step, &member.node);
+            self.retransmit(step, &member.node);
         }
         self.calls.inquire(step, topology!(self), member);
     }
@@ -195,42 +199,43 @@ impl Hub {
         self.outbox.close();
         let Some(peer) = self.peers.get_mut(to) else { return };
         peer.hello_sent(step.now);
-        let (member, (position, told)) = (peer.member.clone(), peer.channel.greet(self.outbox.batches()));
+        let (member, (position, stream_position)) =
+            (peer.member.clone(), peer.channel.hello_positions(self.outbox.batches()));
         let (config, terms) =
-            self.settings.for_hello(topology!(self), self.peers.get(to).and_then(|peer| peer.terms.as_ref()));
+            self.settings.for_hello(topology!(self), self.peers.get(to).and_then(|peer| peer.settings.as_ref()));
         // The hellos of version 2 carry no version.
         let protocol = Some(self.max_protocol()).filter(|version| *version > 2);
         let hello = Hello {
             config,
             terms: WireTerms {
                 protocol,
-                lone: self.presence.lone_for_hello(topology!(self), &self.supervisor),
+                lone: self.presence.announced_lone_sequence(topology!(self), &self.supervisor),
                 ..terms
             },
-            phase: self.presence.greeting_phase(self.phase),
+            phase: self.presence.announced_phase(self.phase),
             minted: self.presence.pid_boot(),
             position,
-            told,
+            told: stream_position,
             answer,
             attributes: self.attributes.clone(),
             memory: self.quorum.wire_memory(step.now),
-            known: self.presence.incarnations().past(&member),
+            known: self.presence.incarnations().newest_if_past(&member),
         };
         step.send(&member, HubMessage::Hello(hello.into()));
     }
 
-    pub(super) fn hello(&mut self, step: &mut Step<'_>, from: &NodeId, hello: Hello, delivery: Delivery) {
+    pub(super) fn receive_hello(&mut self, step: &mut Step<'_>, from: &NodeId, hello: Hello, delivery: Delivery) {
         if let Some(known) = &hello.known {
-            return self.rejected(step, from, known);
+            return self.receive_rejection(step, from, known);
         }
         let Some(peer) = self.peers.get_mut(from) else { return };
         let delivery = peer.hello_arrived(&hello, delivery);
-        if let Err(differing) = self.meet_settings(step, from, &hello, delivery) {
-            return self.refuse(step, from, &hello, differing);
+        if let Err(differing) = self.merge_peer_settings(step, from, &hello, delivery) {
+            return self.refuse_incompatible(step, from, &hello, differing);
         }
         let Some(peer) = self.peers.get_mut(from) else { return };
         self.presence.accept(&self.supervisor, peer, &hello, delivery);
-        let has_crossed = peer.channel.is_crossed_by(&hello) && !self.placement.grants().involve(from);
+        let has_crossed = peer.channel.raced_with_hello(&hello) && !self.placement.grants().has_exchanged_with(from);
         // The peer sent this answer as it accepted this node, so the peer takes all that follows on the link.
         let lacks_nothing = has_crossed
             && !hello.answer
@@ -239,7 +244,7 @@ impl Hub {
             && peer.channel.is_linked();
         if hello.position.is_none() && !has_crossed && peer.channel.replace_mark(None).is_some() {
             // The peer had accepted this node, and has dropped it since.
-            self.doubt_view(step, from);
+            self.break_continuity(step, from);
             self.presence.forget_lone_instances(&mut self.peers);
         }
         let resumed =
@@ -248,21 +253,21 @@ impl Hub {
             self.send_hello(step, from, false);
         }
         if !resumed {
-            self.begin_epoch(step, from, hello.position.map_or(0, |(epoch, _)| epoch));
+            self.begin_stream(step, from, hello.position.map_or(0, |(epoch, _)| epoch));
             // The peer enters the view before its stream begins.
             self.sync.pulls_mut().note_gap(step.now, from);
         } else if !lacks_nothing {
-            self.settle_acks(from);
+            self.propagate_acks(from);
             self.peers.channel_mut(from).into_iter().for_each(|channel| channel.resend(step));
         }
         if !lacks_nothing {
-            // The peer has dropped any request for a registry comparison (pull) that arrived before it accepted this
-            // node, so ask again.
+            // The peer has dropped any request for a registry comparison that arrived before it accepted this node, so
+            // ask again.
             self.sync.restart_comparison(from);
             self.sync.compare_with(from);
         }
-        if self.peers.get(from).is_some_and(|peer| self.settings.has_my_rule(peer)) {
-            self.remember(step, from, &hello.memory);
+        if self.peers.get(from).is_some_and(|peer| self.settings.has_my_quorum_rule(peer)) {
+            self.merge_quorum_memory(step, from, &hello.memory);
         }
         self.refuse_joiner(step, from);
         self.refresh_view(step);
@@ -283,7 +288,7 @@ impl Hub {
     }
 
     /// Keeps a member with settings that cannot be reconciled out of the view, and reports the fields by a hook.
-    fn refuse(&mut self, step: &mut Step<'_>, from: &NodeId, hello: &Hello, fields: Vec<Difference>) {
+    fn refuse_incompatible(&mut self, step: &mut Step<'_>, from: &NodeId, hello: &Hello, fields: Vec<Difference>) {
         if self.peers.get(from).is_some_and(Peer::is_accepted) {
             self.reset_peer(step.now, from);
             self.refresh_view(step);
@@ -298,7 +303,7 @@ impl Hub {
     /// Drops a message from an incarnation that is superseded, or that an operator has forgotten. If the message is a
     /// hello, replies with the reason. If the sender has forgotten this node too, the side without a majority accepts
     /// the rejection, since neither would otherwise learn why they stay apart.
-    pub(super) fn reject_past(&mut self, step: &mut Step<'_>, from: &Member, body: &HubMessage) {
+    pub(super) fn reject_past_incarnation(&mut self, step: &mut Step<'_>, from: &Member, body: &HubMessage) {
         let HubMessage::Hello(hello) = body else { return };
         if hello.answer {
             self.send_hello(step, &from.node, false);
@@ -306,12 +311,12 @@ impl Hub {
         let has_majority = 2 * (self.peers.accepted().count() + 1) > self.peers.len() + 1;
         let gives_way = !has_majority && self.presence.incarnations().is_forgotten(&from.node);
         if let Some(known) = hello.known.as_ref().filter(|_| gives_way) {
-            self.rejected(step, &from.node, known);
+            self.receive_rejection(step, &from.node, known);
         }
     }
 
     /// Handles a member's report that this node's incarnation is superseded or forgotten.
-    fn rejected(&mut self, step: &mut Step<'_>, by: &NodeId, known: &WireLife) {
+    fn receive_rejection(&mut self, step: &mut Step<'_>, by: &NodeId, known: &WireLife) {
         if self.presence.handle_rejection(step, topology!(self), by, known) {
             self.withdraw_forgotten(step);
         }

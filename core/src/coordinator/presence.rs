@@ -20,13 +20,13 @@ const LOG: &str = "process_hub_core::hub::presence";
 const END_OF_TIME: Time = Time(u64::MAX);
 
 /// Once the registry tracks more node incarnations than this, unused entries are freed even while requests are open.
-const MANY: usize = 20_000;
+const MANY_INCARNATIONS: usize = 20_000;
 
 impl Hub {
     /// Ends the joining phase, if this node may become ready.
     pub(super) fn join(&mut self, step: &mut Step<'_>) {
         if self.phase == Phase::Joining && self.quorum.end_startup(&self.peers) {
-            self.review(step);
+            self.review_quorum(step);
         }
         if self.phase != Phase::Joining
             || self.sync.is_restoring()
@@ -39,7 +39,7 @@ impl Hub {
         // Send this node's seniority together with its new phase, so that all members that have it in their view
         // agree on its seniority.
         let highest = self.peers.values().map(|peer| peer.attributes().seniority).max().unwrap_or(0);
-        self.describe(step, |attributes| attributes.seniority = highest.saturating_add(1));
+        self.change_attributes(step, |attributes| attributes.seniority = highest.saturating_add(1));
         self.refresh_view(step);
     }
 
@@ -52,7 +52,7 @@ impl Hub {
     }
 
     /// Changes this node's attributes, and broadcasts them.
-    pub(super) fn describe(&mut self, step: &mut Step<'_>, change: impl FnOnce(&mut Attributes)) {
+    pub(super) fn change_attributes(&mut self, step: &mut Step<'_>, change: impl FnOnce(&mut Attributes)) {
         let mut attributes = self.attributes.clone();
         change(&mut attributes);
         if attributes == self.attributes {
@@ -60,7 +60,7 @@ impl Hub {
         }
         attributes.version += 1;
         let before = core::mem::replace(&mut self.attributes, attributes.clone());
-        self.outbox.attributes(attributes);
+        self.outbox.set_attributes(attributes);
         if self.placement.has_unsent_reports(site!(self), &before.labels) {
             self.restart_streams(step);
         }
@@ -76,7 +76,7 @@ impl Hub {
             self.requests.reject_all(step, cluster!(self));
         }
         step.hook(HookEvent::CoordinatorShutdown { reason: SmolStr::new_static("leaving") });
-        self.outbox.phase(Phase::Leaving);
+        self.outbox.set_phase(Phase::Leaving);
         self.refresh_view(step);
     }
 
@@ -84,13 +84,13 @@ impl Hub {
     /// The acknowledgements of the first broadcast show that all calls to this node have arrived; those of the second
     /// show that its answers have arrived.
     pub(super) fn send_goodbye(&mut self) {
-        if self.phase == Phase::Leaving && !self.presence.has_parted() && self.is_idle_and_acknowledged() {
+        if self.phase == Phase::Leaving && !self.presence.has_sent_goodbye() && self.is_idle_and_acknowledged() {
             invariant!(
                 self.supervisor.runs_none(),
                 "[goodbye] a node sends its goodbye while an instance may still answer"
             );
-            self.presence.part();
-            self.outbox.phase(Phase::Leaving);
+            self.presence.note_goodbye_sent();
+            self.outbox.set_phase(Phase::Leaving);
         }
     }
 
@@ -98,7 +98,7 @@ impl Hub {
     /// replies.
     #[must_use]
     pub fn has_left(&self) -> bool {
-        let has_parted = || self.presence.has_parted() && self.is_idle_and_acknowledged();
+        let has_parted = || self.presence.has_sent_goodbye() && self.is_idle_and_acknowledged();
         (self.leaves_locked() || has_parted()) && self.disk.open_requests() == 0
     }
 
@@ -112,10 +112,10 @@ impl Hub {
         self.has_ended()
             && !self.has_changes_to_send()
             && self.in_flight() == 0
-            && !(self.presence.has_list_to_pass_on(&self.registry)
-                && self.presence.is_needed(&self.peers, &self.quorum, &self.outbox))
-            && (self.presence.all_partners_leave(topology!(self))
-                || !(self.requests.may_undo() || self.calls.holds_casts()))
+            && !(self.presence.has_registry_to_share(&self.registry)
+                && self.presence.is_needed_by_joiner(&self.peers, &self.quorum, &self.outbox))
+            && (self.presence.all_view_peers_leave(topology!(self))
+                || !(self.requests.may_roll_back() || self.calls.has_queued_casts()))
     }
 
     /// Whether this leaving node runs no instance and will start none, and no member waits for a state that it keeps.
@@ -127,7 +127,7 @@ impl Hub {
     /// Closes the hub on this node, and answers every waiting caller as if its deadline had passed.
     pub(super) fn close(&mut self, step: &mut Step<'_>) {
         while let Some(number) = self.requests.next_expired(END_OF_TIME) {
-            if self.requests.is_undoing(number) {
+            if self.requests.is_rolling_back(number) {
                 // Finish the rollback now, because no other node would.
                 self.stop_slice(step, number, usize::MAX);
             }
@@ -135,38 +135,38 @@ impl Hub {
         }
         self.metadata.expire(step, site!(self), END_OF_TIME, usize::MAX);
         self.calls.expire(step, END_OF_TIME, usize::MAX);
-        self.advance_getters(step);
-        self.getters.abandon(step);
+        self.advance_get_or_starts(step);
+        self.get_or_starts.abandon(step);
         self.end_monitors(step.now, step.fx);
         self.placement.abandon_moves(step);
         self.disk.answer_due(step, END_OF_TIME);
         self.migrations.report_unproven(step, site!(self));
-        self.reconcile_named(step);
+        self.reconcile_dirty(step);
         // The stops of a rollback must precede `Bye`, however long the next broadcast would wait.
         self.sync.broadcast(step, own!(self), &mut self.peers, &mut self.outbox);
-        self.sync.hurry_acks();
+        self.sync.expedite_acks();
         self.sync.flush(step, own!(self), &mut self.peers, &mut self.outbox);
         // Even a locked node may have been granted a lease, for which the members would otherwise wait.
         self.release_lease(step, |hub| hub.supervisor.runs_none());
         self.peers.values().for_each(|peer| step.send(&peer.member, HubMessage::Bye));
     }
 
-    /// Called when this node has raised its boot (incarnation number) above that of an earlier process with the same
-    /// name. Existing pids and ids of child starts keep the old boot.
-    pub(super) fn raised(&mut self, step: &mut Step<'_>, me: Member) {
+    /// Called when this node has raised its boot above that of an earlier process with the same name. Existing pids and
+    /// ids of child starts keep the old boot.
+    pub(super) fn boot_raised(&mut self, step: &mut Step<'_>, me: Member) {
         self.registry.rename_me(me.clone());
-        self.presence.raised(&me);
+        self.presence.boot_raised(&me);
         self.me = me;
         self.refresh_view(step);
     }
 
-    pub(crate) fn take_outlived(&mut self) -> Option<Boot> {
-        self.presence.take_outlived()
+    pub(crate) fn take_boot_to_exceed(&mut self) -> Option<Boot> {
+        self.presence.take_boot_to_exceed()
     }
 
-    /// Reissues this node's child starts under a boot (incarnation number) above `closed`; otherwise they would count
-    /// as removed once a node compacts the incarnations up to `closed`. Needed when this node's clock was set back.
-    pub(super) fn mint_above(&mut self, closed: Boot) {
+    /// Reissues this node's child starts under a boot above `closed`; otherwise they would count as removed once a node
+    /// compacts the incarnations up to `closed`. Needed when this node's clock was set back.
+    pub(super) fn reissue_starts_above(&mut self, closed: Boot) {
         let (former, new) = self.presence.raise_start_boot(&self.me, closed);
         self.outbox.close();
         let Some((live, known_as)) = self.registry.rename_origin(&former, &new) else { return };
@@ -179,15 +179,15 @@ impl Hub {
             );
         }
         for (key, dot) in live {
-            self.outbox.count_op();
+            self.outbox.advance_op();
             let Some(start) = self.registry.start(&key, dot) else { continue };
-            self.outbox.restate(&self.registry, start);
+            self.outbox.add_start_with_attachments(&self.registry, start);
             let former = Dot::new(known_as, dot.counter());
-            self.outbox.stop(&self.registry, &key.id, &[former]);
+            self.outbox.add_stop(&self.registry, &key.id, &[former]);
             self.placement.rename_start(&key, dot, former);
             self.placement.announce_unfit(site!(self), &mut self.outbox, &key);
-            if let Some(row) = self.registry.mine(&key).filter(|row| row.published && row.dot() == dot) {
-                self.outbox.row(&self.registry, &key.id, row);
+            if let Some(row) = self.registry.own_row(&key).filter(|row| row.published && row.dot() == dot) {
+                self.outbox.add_row(&self.registry, &key.id, row);
             }
         }
         self.work.reconcile_all();
@@ -195,19 +195,19 @@ impl Hub {
         self.metadata.send_again();
     }
 
-    /// Compacts (closes) the past incarnations for which all nodes have acknowledged the same child starts, and frees
-    /// their indices in the registry.
-    pub(super) fn compact(&mut self) {
-        self.presence.close_past(&self.config, &self.me, &mut self.registry);
+    /// Closes the past incarnations for which all nodes have acknowledged the same child starts, and frees their
+    /// indices in the registry.
+    pub(super) fn compact_incarnations(&mut self) {
+        self.presence.close_past_incarnations(&self.config, &self.me, &mut self.registry);
         // An incarnation's index (origin) cannot be freed while a request, move or grant refers to one of its child
         // starts. Finding those references takes a scan, so a node with open requests, moves or grants waits until it
-        // tracks more than `MANY` incarnations.
+        // tracks more than `MANY_INCARNATIONS` incarnations.
         let idle = self.requests.len() + self.placement.moves().len() == 0 && self.placement.grants().is_empty();
-        if (idle || self.registry.lives() > MANY) && !self.sync.pulls().keeps_context() {
+        if (idle || self.registry.lives() > MANY_INCARNATIONS) && !self.sync.pulls().keeps_context() {
             let named: BTreeSet<u16> = self
                 .requests
                 .dots()
-                .chain(self.placement.moves().on_the_way.dots())
+                .chain(self.placement.moves().pending.dots())
                 .chain(self.placement.grants().starts())
                 .map(Dot::origin)
                 .collect();
@@ -222,13 +222,13 @@ impl Hub {
     /// After an operator has forgotten a node name, sends a hello to each member. That prompts them to compare
     /// registries with this node, so they learn of it before their next periodic sync.
     pub(super) fn announce_forgotten(&mut self, step: &mut Step<'_>) {
-        if self.presence.take_news() {
+        if self.presence.take_newly_forgotten() {
             self.peers.names(Peer::is_accepted).iter().for_each(|node| self.send_hello(step, node, false));
         }
     }
 
-    pub(crate) fn introduce_absent(&mut self, member: &Member) {
-        self.presence.introduce_absent(self.phase, &self.quorum, member)
+    pub(crate) fn record_absent_member(&mut self, member: &Member) {
+        self.presence.record_absent_member(self.phase, &self.quorum, member)
     }
 
     /// Withdraws this node from the hub and ends its instances, after an operator has marked it as forgotten. If it

@@ -9,7 +9,7 @@ use crate::hook::HookEvent;
 use crate::id::{Boot, Member, NodeId, RequestId};
 use crate::protocol::{Known, Phase, WireMemory};
 use crate::quorum::margin::{Lock, Margin};
-use crate::quorum::{Answer, Epoch, Gained, LockChange, Merged};
+use crate::quorum::{LeaseAnswer, LockChange, MergeOutcome, QuorumEpochOrder, RoundOutcome};
 use crate::registry::Key;
 use crate::small_map::SmallMap;
 use crate::time::Time;
@@ -37,7 +37,7 @@ impl Hub {
     /// Both change the view: locking raises this node's `term` attribute, which is part of the view, and unlocking may
     /// admit new members.
     pub(super) fn apply_verdict(&mut self, step: &mut Step<'_>) -> bool {
-        match self.quorum.review(step.now) {
+        match self.quorum.update_lock(step.now) {
             Some(LockChange::Locked) => self.lock(step),
             Some(LockChange::Unlocked) => self.unlock(step),
             None => return false,
@@ -52,18 +52,18 @@ impl Hub {
         reached!(Locked);
         self.migrations.suspend(site!(self));
         self.abandon_starts(step);
-        step.hook(HookEvent::QuorumLost { members: self.quorum.connected(), needed: self.quorum.needed() });
+        step.hook(HookEvent::QuorumLost { members: self.quorum.connected(), needed: self.quorum.votes_needed() });
         step.fx.push(Effect::ViewChanged { hub: Some(self.config.id.clone()) });
-        self.view.forget();
-        self.work.locking = Some(0);
-        self.stop_locked(step);
+        self.view.clear_history();
+        self.work.lock_cursor = Some(0);
+        self.stop_locked_instances(step);
         self.attributes.term += 1;
         self.attributes.version += 1;
-        self.outbox.attributes(self.attributes.clone());
+        self.outbox.set_attributes(self.attributes.clone());
     }
 
     fn unlock(&mut self, step: &mut Step<'_>) {
-        self.work.locking = None;
+        self.work.lock_cursor = None;
         step.hook(HookEvent::QuorumRegained { members: self.quorum.connected() });
         step.fx.push(Effect::ViewChanged { hub: Some(self.config.id.clone()) });
         if self.view.is_complete() {
@@ -71,7 +71,7 @@ impl Hub {
         } else {
             // Nothing could start in a view that completed while the hub was locked, so make the next complete view
             // reconcile all children.
-            self.view.forget();
+            self.view.clear_history();
         }
     }
 
@@ -80,8 +80,8 @@ impl Hub {
         for effect in core::mem::take(&mut step.starting) {
             if let Effect::Start { spec, pid, .. } = effect {
                 let key = Key::new(&spec.id);
-                if self.migrations.leaves_inherited(site!(self), &key, pid.sequence) {
-                    self.keep(step, &key, pid.sequence);
+                if self.migrations.keep_inherited_state(site!(self), &key, pid.sequence) {
+                    self.keep_state(step, &key, pid.sequence);
                 } else {
                     self.end_instance(step, pid.sequence);
                 }
@@ -90,27 +90,28 @@ impl Hub {
     }
 
     /// Ends a bounded number of the instances of a locked hub.
-    pub(super) fn stop_locked(&mut self, step: &mut Step<'_>) {
-        let Some(from) = self.work.locking else { return };
+    pub(super) fn stop_locked_instances(&mut self, step: &mut Step<'_>) {
+        let Some(from) = self.work.lock_cursor else { return };
         if sabotaged!(self, NeverLock) {
-            self.work.locking = None;
+            self.work.lock_cursor = None;
             return;
         }
-        let some = self.supervisor.after(from).take(self.config.slice());
+        let some = self.supervisor.instances_after(from).take(self.config.slice_len());
         let some: Vec<(u64, Key)> = some.map(|(sequence, local)| (sequence, local.key.clone())).collect();
-        self.work.locking = some.last().filter(|_| some.len() == self.config.slice()).map(|(sequence, _)| *sequence);
-        reached!(LockInSlices, if self.work.locking.is_some());
+        self.work.lock_cursor =
+            some.last().filter(|_| some.len() == self.config.slice_len()).map(|(sequence, _)| *sequence);
+        reached!(LockInSlices, if self.work.lock_cursor.is_some());
         for (sequence, key) in some {
             let next = self.migrations.lock_instance(step, site!(self), &key, sequence);
-            self.carry_out(step, sequence, next);
+            self.apply_handover_step(step, sequence, next);
         }
     }
 
     /// Announces that this node has installed the view, as soon as the quorum allows it.
     pub(super) fn mark_view(&mut self, step: &Step<'_>) {
-        invariant!(self.view.claiming().is_none(), "[claims-first] a mark overtakes claims");
+        invariant!(self.view.claim_cursor().is_none(), "[claims-first] a mark overtakes claims");
         if let Some(mark) = self.quorum.mark(step.now, &self.view) {
-            self.outbox.installed(mark);
+            self.outbox.set_mark(mark);
         }
     }
 
@@ -120,7 +121,7 @@ impl Hub {
         if !self.quorum.must_confirm() {
             return !self.quorum.owes_mark();
         }
-        let Some(confirm) = self.quorum.to_confirm(step.now, topology!(self)) else { return false };
+        let Some(confirm) = self.quorum.confirmation_to_seek(step.now, topology!(self)) else { return false };
         if !self.quorum.is_confirming(confirm) {
             self.begin_round(step);
         }
@@ -129,20 +130,20 @@ impl Hub {
 
     pub(super) fn note_members(&mut self, step: &mut Step<'_>, lost: &[Member]) {
         if self.quorum.note_members(step, topology!(self), self.presence.incarnations(), lost) {
-            self.requests.recount();
+            self.requests.wake_unacked();
         }
     }
 
     pub(super) fn expire_quorum(&mut self, step: &mut Step<'_>) {
-        if self.quorum.age_losses(step.now) {
-            self.review(step);
+        if self.quorum.expire_losses(step.now) {
+            self.review_quorum(step);
         }
-        self.quorum.end_wait(step.now);
+        self.quorum.end_restart_wait(step.now);
         if self.quorum.is_mark_due(step.now) {
             self.mark_view(step);
         }
         if let Some(owed) = self.quorum.end_abstention(step.now, &self.view) {
-            self.answer_again(step, owed);
+            self.send_owed_answers(step, owed);
         }
         if self.quorum.is_round_due(step.now, self.phase) {
             self.begin_round(step);
@@ -151,60 +152,60 @@ impl Hub {
 
     fn begin_round(&mut self, step: &mut Step<'_>) {
         self.quorum.begin_round(step, topology!(self));
-        self.tally(step);
+        self.tally_round(step);
     }
 
-    fn tally(&mut self, step: &mut Step<'_>) {
+    fn tally_round(&mut self, step: &mut Step<'_>) {
         match self.quorum.tally(step.now, topology!(self)) {
             // The view completed without a round to confirm it.
-            Some(Gained::FirstLease) => self.reopen_view(step),
+            Some(RoundOutcome::FirstLease) => self.reopen_view(step),
             // This node's name was dropped from the quorum while the node was running, so add the name again.
-            Some(Gained::Standing) if self.phase != Phase::Joining => self.note_members(step, &[]),
+            Some(RoundOutcome::Recovered) if self.phase != Phase::Joining => self.note_members(step, &[]),
             _ => {}
         }
         self.save_promises(step);
-        self.review(step);
+        self.review_quorum(step);
     }
 
     pub(super) fn lease_asked(&mut self, step: &mut Step<'_>, from: &Member, round: u64, ballot: u64, known: Known) {
-        if self.quorum.needed().is_none() {
+        if self.quorum.votes_needed().is_none() {
             return;
         }
         self.quorum.repeat_reset(step, topology!(self), from);
-        match self.quorum.meet_epoch(step, topology!(self), from, known) {
-            Epoch::Shared => {
-                self.learn(step, known, None);
+        match self.quorum.check_quorum_epoch(step, topology!(self), from, known) {
+            QuorumEpochOrder::Shared => {
+                self.merge_quorum_state(step, known, None);
                 self.quorum.record_ballot(ballot);
             }
-            Epoch::Earlier => {}
-            Epoch::Later => return self.quorum.refuse(step, from, round),
+            QuorumEpochOrder::Earlier => {}
+            QuorumEpochOrder::Later => return self.quorum.refuse(step, from, round),
         }
         self.answer_round(step, from, round);
     }
 
     fn answer_round(&mut self, step: &mut Step<'_>, to: &Member, round: u64) {
-        let Some(ruling) = self.quorum.rule(step.now, topology!(self), to, round) else { return };
+        let Some(ruling) = self.quorum.prepare_answer(step.now, topology!(self), to, round) else { return };
         if ruling.is_surplus {
             self.report_refused(step, &to.node);
         }
         self.save_promises(step);
-        self.quorum.answer(step, topology!(self), to, ruling);
+        self.quorum.send_answer(step, topology!(self), to, ruling);
     }
 
-    pub(super) fn lease_answered(&mut self, step: &mut Step<'_>, from: &Member, answer: Answer) {
-        if self.quorum.needed().is_none()
-            || self.quorum.meet_epoch(step, topology!(self), from, answer.known) != Epoch::Shared
+    pub(super) fn lease_answered(&mut self, step: &mut Step<'_>, from: &Member, answer: LeaseAnswer) {
+        if self.quorum.votes_needed().is_none()
+            || self.quorum.check_quorum_epoch(step, topology!(self), from, answer.known) != QuorumEpochOrder::Shared
         {
             return;
         }
-        self.learn(step, answer.known, None);
-        if !self.quorum.answered(step, from, answer) {
+        self.merge_quorum_state(step, answer.known, None);
+        if !self.quorum.record_answer(step, from, answer) {
             return;
         }
-        self.tally(step);
+        self.tally_round(step);
         self.review_leavers(step);
         if self.quorum.shrink(step, topology!(self)) {
-            self.requests.recount();
+            self.requests.wake_unacked();
             self.refresh_view(step);
             self.begin_round(step);
         }
@@ -212,9 +213,9 @@ impl Hub {
 
     pub(super) fn lease_released(&mut self, step: &mut Step<'_>, from: &Member, round: u64) {
         if let Some(peer) = self.peers.of_mut(from) {
-            peer.release(round);
+            peer.note_lease_released(round);
         }
-        if self.quorum.released(from, round) {
+        if self.quorum.record_release(from, round) {
             reached!(ReleaseEndsFence);
             self.mark_view(step);
         }
@@ -223,7 +224,7 @@ impl Hub {
 
     /// Releases the lease of a leaving node, once `has_ended` shows that it runs nothing and will start nothing.
     pub(super) fn release_lease(&mut self, step: &mut Step<'_>, has_ended: fn(&Self) -> bool) {
-        let leaves = self.phase == Phase::Leaving && self.quorum.needed().is_some();
+        let leaves = self.phase == Phase::Leaving && self.quorum.votes_needed().is_some();
         if leaves && !self.quorum.has_released() && has_ended(self) {
             invariant!(self.supervisor.runs_none(), "[release] a lease is released while an instance relies on it");
             self.quorum.release(step, topology!(self));
@@ -231,22 +232,22 @@ impl Hub {
         }
     }
 
-    fn learn(&mut self, step: &mut Step<'_>, known: Known, names: Option<&[NodeId]>) {
+    fn merge_quorum_state(&mut self, step: &mut Step<'_>, known: Known, names: Option<&[NodeId]>) {
         match self.quorum.merge(step, topology!(self), known, names) {
-            Merged::Nothing => return,
-            Merged::Growth => {}
-            Merged::NewEpoch => self.requests.recount(),
+            MergeOutcome::Nothing => return,
+            MergeOutcome::Growth => {}
+            MergeOutcome::NewEpoch => self.requests.wake_unacked(),
         }
-        self.review(step);
+        self.review_quorum(step);
         // The merged state may allow nodes that were rejected before.
         self.refresh_view(step);
     }
 
     /// Merges another member's record of the cluster, including its node names and its lost members.
-    pub(super) fn remember(&mut self, step: &mut Step<'_>, from: &NodeId, theirs: &WireMemory) {
-        self.learn(step, theirs.known, Some(&theirs.names));
+    pub(super) fn merge_quorum_memory(&mut self, step: &mut Step<'_>, from: &NodeId, theirs: &WireMemory) {
+        self.merge_quorum_state(step, theirs.known, Some(&theirs.names));
         self.quorum.merge_members(step.now, topology!(self), from, theirs);
-        self.review(step);
+        self.review_quorum(step);
         self.refresh_view(step);
         self.save_promises(step);
         // Send the member the current lease request if it has not answered: it may only now have been accepted, or have
@@ -260,8 +261,8 @@ impl Hub {
         step.fx.push(Effect::Reply { id, reply: Reply::Reset(outcome) });
         if accepted {
             self.quorum.reset(step, topology!(self), size);
-            self.requests.recount();
-            self.review(step);
+            self.requests.wake_unacked();
+            self.review_quorum(step);
             self.refresh_view(step);
         }
     }
@@ -298,29 +299,29 @@ impl Hub {
         if self.disk.confirm(step, number)
             && let Some(owed) = self.quorum.write_confirmed(number)
         {
-            self.answer_again(step, owed);
+            self.send_owed_answers(step, owed);
         }
     }
 
     /// Answers again the lease requests that waited for the disk or for a fence, and counts this node's vote in its own
     /// round.
-    fn answer_again(&mut self, step: &mut Step<'_>, owed: SmallMap<Member, u64>) {
+    fn send_owed_answers(&mut self, step: &mut Step<'_>, owed: SmallMap<Member, u64>) {
         for (member, round) in owed {
-            if self.quorum.needed().is_some()
-                && self.peers.of(&member).is_some_and(|peer| self.settings.has_my_rule(peer))
+            if self.quorum.votes_needed().is_some()
+                && self.peers.of(&member).is_some_and(|peer| self.settings.has_my_quorum_rule(peer))
             {
                 self.answer_round(step, &member, round);
             }
         }
-        if self.quorum.renews(self.phase) {
-            self.tally(step);
+        if self.quorum.renews_lease(self.phase) {
+            self.tally_round(step);
         }
     }
 
     /// Handles evidence that this node's name once had the incarnation `boot`.
-    pub(crate) fn had_incarnation(&mut self, boot: Boot) {
+    pub(crate) fn note_own_past_boot(&mut self, boot: Boot) {
         if self.phase == Phase::Joining && boot != self.me.boot {
-            self.quorum.had_incarnation(boot);
+            self.quorum.note_own_past_boot(boot);
         }
     }
 }

@@ -1,5 +1,5 @@
 //! Reconciles changed children, that is, brings their instances in line with their placement. Other code only queues
-//! children, with [`Step::look_at`] or as ranges of work, so reconciliation is never re-entered.
+//! children, with [`Step::queue_reconcile`] or as ranges of work, so reconciliation is never re-entered.
 
 use alloc::vec::Vec;
 
@@ -8,7 +8,7 @@ use crate::coordinator::work::{Job, Pass};
 use crate::coordinator::{Hub, Step};
 use crate::driver::StopReason;
 use crate::id::NodeId;
-use crate::migration::Room;
+use crate::migration::MoveBudget;
 use crate::placement::{Decision, disobeys};
 use crate::protocol::{Act, Assignment, RowState, WireGrant};
 use crate::registry::{Dot, HostIx, Key, Record, Row};
@@ -16,18 +16,17 @@ use crate::spec::Role;
 
 impl Hub {
     /// Reconciles all children that this step has queued so far.
-    pub(super) fn reconcile_named(&mut self, step: &mut Step<'_>) {
-        while let Some(key) = step.next_named() {
+    pub(super) fn reconcile_dirty(&mut self, step: &mut Step<'_>) {
+        while let Some(key) = step.next_dirty() {
             self.reconcile(step, &key);
         }
     }
 
-    /// Makes the placement decision for a child if this node is responsible for it (is its home), then carries out this
-    /// node's own action.
+    /// Makes the placement decision for a child if this node is its home, then carries out this node's own action.
     fn reconcile(&mut self, step: &mut Step<'_>, key: &Key) {
         let record = self.registry.record(key);
         let winner = record.and_then(Record::winner).map(|start| start.dot);
-        let mine = record.and_then(Record::mine).cloned();
+        let mine = record.and_then(Record::own_row).cloned();
         let is_concerned = || record.is_some_and(|record| self.placement.is_concerned(site!(self), key, record));
         let is_stale = site!(self).is_stale(key);
         if is_stale && is_concerned() {
@@ -36,32 +35,32 @@ impl Hub {
         if !self.view.is_complete() && is_concerned() {
             // Queue the child for when all members have confirmed the view. If the hash ring is the same by then, no
             // changed hash range would cause the child to be checked.
-            self.work.wait(key);
+            self.work.await_view(key);
         }
 
         let is_home = self.view.is_home(key.hash);
         let mut act = if is_home {
-            let decision = self.placement.decision_on(site!(self), key, record);
-            self.direct(step, key, decision, is_stale)
+            let decision = self.placement.decision_for_record(site!(self), key, record);
+            self.issue_grants(step, key, decision, is_stale)
         } else {
-            self.placement.granted(&self.view, key, winner, mine.as_ref())
+            self.placement.granted_act(&self.view, key, winner, mine.as_ref())
         };
-        if site!(self).acts_alone() {
-            act = self.placement.unasked(site!(self), &mut self.outbox, &mut self.work, key).or(act);
+        if site!(self).is_autonomous() {
+            act = self.placement.autonomous_act(site!(self), &mut self.outbox, &mut self.work, key).or(act);
         } else if !is_home && self.view.is_redistributing() {
             self.placement.expect_grant(site!(self), key, mine.is_some() && act.is_none());
         }
 
         match (mine, act.filter(|_| !is_stale)) {
-            (Some(mine), act) => self.obey(step, key, winner, &mine, act),
-            (None, Some(act)) => self.run(step, key, &act),
-            (None, None) => self.free_room(key),
+            (Some(mine), act) => self.execute_grant(step, key, winner, &mine, act),
+            (None, Some(act)) => self.start_granted(step, key, &act),
+            (None, None) => self.free_move_slot(key),
         }
     }
 
-    /// Carries out the placement decision for a child that this node is responsible for (as its home). Sends other
-    /// members their orders, and returns the action for this node itself.
-    fn direct(&mut self, step: &mut Step<'_>, key: &Key, mut decision: Decision, is_stale: bool) -> Option<Act> {
+    /// Carries out the placement decision for a child whose home is this node. Sends other members their orders, and
+    /// returns the action for this node itself.
+    fn issue_grants(&mut self, step: &mut Step<'_>, key: &Key, mut decision: Decision, is_stale: bool) -> Option<Act> {
         if is_stale || self.migrations.awaits_return(site!(self), &mut self.work, key) {
             decision.postpone();
         }
@@ -70,41 +69,45 @@ impl Hub {
             self.sync.compare_with(node);
         }
         if decision.is_provisional() && self.view.is_complete() && !is_stale {
-            if self.placement.nodes_to_pin(site!(self), key).and_then(|nodes| self.assign(step, key, nodes)).is_some() {
+            if self
+                .placement
+                .nodes_to_pin(site!(self), key)
+                .and_then(|nodes| self.pin_child(step, key, nodes))
+                .is_some()
+            {
                 return None;
             }
-            self.work.stay(key);
+            self.work.keep_misplaced(key);
         }
         self.placement.issue(site!(self), &mut self.outbox, key, decision)
     }
 
-    /// Assigns (pins) the child's current start to `nodes`, and broadcasts the assignment.
-    pub(super) fn assign(&mut self, step: &mut Step<'_>, key: &Key, nodes: Vec<NodeId>) -> Option<Assignment> {
+    /// Pins the child's current start to `nodes`, and broadcasts the assignment.
+    pub(super) fn pin_child(&mut self, step: &mut Step<'_>, key: &Key, nodes: Vec<NodeId>) -> Option<Assignment> {
         let start = self.registry.winner(key)?;
         let (dot, version) = (start.dot, start.pin().map_or(0, |assigned| assigned.version + 1));
         let is_preference = self.config.distribution != Distribution::Guided;
         let assignment = Assignment { version, by: self.me.node.clone(), nodes, is_preference };
-        self.outbox.count_op();
-        self.outbox.assign(&self.registry, &key.id, dot, assignment.clone());
-        self.assigned(step, key, dot, assignment.clone());
+        self.outbox.advance_op();
+        self.outbox.add_pin(&self.registry, &key.id, dot, assignment.clone());
+        self.apply_pin(step, key, dot, assignment.clone());
         Some(assignment)
     }
 
-    /// Handles a placement order (grant) for this node, or its withdrawal, that arrived in a member's stream of
-    /// changes.
+    /// Handles a grant for this node, or its withdrawal, that arrived in a member's stream of changes.
     pub(super) fn receive_grant(&mut self, step: &mut Step<'_>, from: &NodeId, start: Dot, grant: &WireGrant) {
         let key = Key::new(&grant.id);
         // On a withdrawal, publish the state of this node's instance even if the sender's view differs: once the
         // withdrawal is acknowledged, the sender assumes that it has seen every effect of the grant.
         let is_news = |row: &Row| !row.published || row.state == RowState::Stopping;
-        if grant.act.is_none() && self.registry.mine(&key).is_some_and(is_news) {
-            self.publish(&key);
+        if grant.act.is_none() && self.registry.own_row(&key).is_some_and(is_news) {
+            self.publish_row(&key);
         }
         self.placement.store_grant(step, &self.view, &key, from, start, grant);
     }
 
     /// Advances this node's instance of a child: carries out the ordered action `act`, or a step that needs no order.
-    fn obey(&mut self, step: &mut Step<'_>, key: &Key, winner: Option<Dot>, mine: &Row, act: Option<Act>) {
+    fn execute_grant(&mut self, step: &mut Step<'_>, key: &Key, winner: Option<Dot>, mine: &Row, act: Option<Act>) {
         let sequence = mine.sequence;
         if disobeys(&self.config, winner, act.as_ref()) {
             return;
@@ -124,15 +127,15 @@ impl Hub {
         let next = self
             .migrations
             .drop_handover(step, site!(self), key, mine)
-            .or_else(|| self.migrations.prove(step, site!(self), key, sequence));
+            .or_else(|| self.migrations.check_freshness(step, site!(self), key, sequence));
         if next.is_some() {
-            return self.carry_out(step, sequence, next);
+            return self.apply_handover_step(step, sequence, next);
         }
         let act = act.filter(|act| !self.migrations.yields_to_ending_copy(site!(self), key, mine, act));
         let act = act.filter(|act| !self.migrations.awaits_taker(site!(self), key, mine, act));
         if self.migrations.source(sequence).is_some() {
-            let next = self.migrations.follow(step, site!(self), &mut self.work, key, sequence, act);
-            return self.carry_out(step, sequence, next);
+            let next = self.migrations.advance_source(step, site!(self), &mut self.work, key, sequence, act);
+            return self.apply_handover_step(step, sequence, next);
         }
         if mine.state == RowState::Running
             && (self.placement.defers(step, site!(self), key, sequence, act.as_ref())
@@ -141,28 +144,28 @@ impl Hub {
             return;
         }
         match (mine.state, act) {
-            (_, Some(Act::End(why))) => self.end(step, key, mine, why),
+            (_, Some(Act::End(why))) => self.stop_granted(step, key, mine, why),
             (RowState::Running, Some(Act::Promote)) => self.change_role(step, key, Role::Active),
             (RowState::Running, Some(Act::Demote)) => self.change_role(step, key, Role::Passive),
             (RowState::Starting, _) if mine.is_waiting() => self.restart(step, key, sequence),
             (_, act) => {
                 let next = self.migrations.advance(step, site!(self), &mut self.work, key, mine, act);
-                self.carry_out(step, sequence, next);
+                self.apply_handover_step(step, sequence, next);
             }
         }
     }
 
     /// Starts a copy as ordered, unless it must wait for a back-off or because too many moves are in progress. The
     /// order stays valid meanwhile.
-    fn run(&mut self, step: &mut Step<'_>, key: &Key, act: &Act) {
+    fn start_granted(&mut self, step: &mut Step<'_>, key: &Key, act: &Act) {
         let room = match act {
             Act::Run => None,
-            Act::Replace => Some(Room::Start),
-            Act::StandBy { inherits: true } => Some(Room::Inherit),
-            Act::StandBy { inherits: false } => Some(Room::StandBy),
+            Act::Replace => Some(MoveBudget::Start),
+            Act::StandBy { inherits: true } => Some(MoveBudget::Inherit),
+            Act::StandBy { inherits: false } => Some(MoveBudget::StandBy),
             _ => return,
         };
-        if self.quorum.is_locked() || self.supervisor.is_held(key) {
+        if self.quorum.is_locked() || self.supervisor.is_backing_off(key) {
             return;
         }
         if room.is_some_and(|room| !self.migrations.admit(&self.config, room, key)) {
@@ -170,18 +173,18 @@ impl Hub {
             return;
         }
         invariant!(
-            self.view.is_complete() || site!(self).acts_alone() || site!(self).has_continuity(key),
+            self.view.is_complete() || site!(self).is_autonomous() || site!(self).has_continuity(key),
             "[granted] a copy starts in an incomplete view, without continuity"
         );
         self.start_instance(step, key, act);
     }
 
-    fn end(&mut self, step: &mut Step<'_>, key: &Key, mine: &Row, why: StopReason) {
+    fn stop_granted(&mut self, step: &mut Step<'_>, key: &Key, mine: &Row, why: StopReason) {
         if (mine.state, why) == (RowState::Running, StopReason::Moved) && site!(self).moves_cold(key) {
-            if !self.migrations.admit(&self.config, Room::Leave, key) {
+            if !self.migrations.admit(&self.config, MoveBudget::Leave, key) {
                 return;
             }
-            self.migrations.leaves(key, step.now + 2 * self.config.stop_timeout);
+            self.migrations.take_leave_slot(key, step.now + 2 * self.config.stop_timeout);
         }
         self.stop_instance(step, key, mine.sequence, why);
     }
@@ -190,8 +193,8 @@ impl Hub {
     fn restart(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         if !self.placement.may_keep_claim(site!(self), key) {
             self.stop_instance(step, key, sequence, StopReason::NotNeeded);
-        } else if !self.supervisor.is_held(key)
-            && !self.view.is_doubted()
+        } else if !self.supervisor.is_backing_off(key)
+            && !self.view.is_continuity_broken()
             && !site!(self).may_run_unseen(key)
             && !site!(self).is_stale(key)
         {
@@ -201,25 +204,25 @@ impl Hub {
 
     /// Stops counting a child that has left this node against the limit on concurrent moves, if enough copies serve
     /// already. Otherwise the child counts until its next copy serves.
-    fn free_room(&mut self, key: &Key) {
-        if self.migrations.has_left(key) && self.placement.has_enough_copies(site!(self), key) {
-            self.migrations.arrived(key);
+    fn free_move_slot(&mut self, key: &Key) {
+        if self.migrations.has_leave_slot(key) && self.placement.has_enough_copies(site!(self), key) {
+            self.migrations.free_leave_slot(key);
         }
     }
 
     /// Reconciles children that were held back by a limit on concurrent moves, now that the limit allows more.
-    pub(super) fn reconcile_queued(&mut self, step: &mut Step<'_>) {
-        if !Room::ALL.into_iter().any(|room| self.migrations.has_waiting_for(room)) {
+    pub(super) fn reconcile_throttled(&mut self, step: &mut Step<'_>) {
+        if !MoveBudget::ALL.into_iter().any(|room| self.migrations.has_waiting_for(room)) {
             return;
         }
         self.migrations.expire_slots(step.now);
-        for room in Room::ALL {
+        for room in MoveBudget::ALL {
             for _ in 0..16 {
-                if !self.migrations.has_waiting_for(room) || !self.migrations.has_room_to(&self.config, room) {
+                if !self.migrations.has_waiting_for(room) || !self.migrations.has_room_in(&self.config, room) {
                     break;
                 }
-                self.migrations.next_waiting(room).inspect(|key| step.look_at(key));
-                self.reconcile_named(step);
+                self.migrations.next_waiting(room).inspect(|key| step.queue_reconcile(key));
+                self.reconcile_dirty(step);
             }
         }
     }
@@ -228,10 +231,10 @@ impl Hub {
     pub(super) fn work_slice(&mut self, step: &mut Step<'_>) {
         // Skip the backlog if this step has switched to a new view, since that has already used up the step's share of
         // work.
-        if self.work.is_empty() || self.is_congested() || step.installed {
+        if self.work.is_empty() || self.is_congested() || step.has_new_view {
             return;
         }
-        let mut left = self.config.pass();
+        let mut left = self.config.rechecks_per_step();
         // Bound the number of ranges too, since thousands may be empty.
         for _ in 0..limits::PASS {
             let Some(pass) = self.work.next_pass() else { return };
@@ -250,7 +253,7 @@ impl Hub {
         for (key, record) in self.registry.range(&pass.from, pass.to).take(most) {
             (looked, last) = (looked + 1, Some(key));
             if self.placement.is_concerned(site!(self), key, record) {
-                step.look_at(key);
+                step.queue_reconcile(key);
             }
             if self.requests.awaits_starts() && self.requests.awaits_winner(cluster!(self), record) {
                 awaited.push(key.clone());
@@ -263,11 +266,11 @@ impl Hub {
         looked
     }
 
-    /// Removes from a range of the registry the hidden instance records (rows), such as those of lost members. Returns
-    /// how many entries it visited.
+    /// Removes from a range of the registry the hidden rows, such as those of lost members. Returns how many entries it
+    /// visited.
     fn sweep_pass(&mut self, step: &mut Step<'_>, pass: Pass, host: HostIx, most: usize) -> usize {
         if self.registry.is_visible(host) || self.registry.rows_of(host) == 0 {
-            self.work.swept(host);
+            self.work.cancel_sweeps(host);
             return 0;
         }
         let (rows, looked, resume) = self.registry.sweep(&pass.from, pass.to, most);

@@ -9,44 +9,44 @@ use crate::id::{Boot, Member, NodeId};
 use crate::peers::incarnations::FORGOTTEN_WINDOW;
 use crate::peers::peer::Peer;
 use crate::protocol::{Phase, WireContext};
-use crate::registry::{ALL, BUCKETS, Context, Dot, Key};
+use crate::registry::{ALL_STARTS, BUCKETS, Context, Dot, Key};
 use crate::saved::{RestoreError, SavedPart, Saving};
-use crate::sync::compare::{Listing, Taken, compares_metadata, differing, list_range, repeat_removals};
+use crate::sync::compare::{AppliedListing, Listing, compares_metadata, differing_ranges, list_range, repeat_removals};
 use crate::sync::outbox::resolve;
 use crate::sync::{save_part, whole_context};
 
 const LOG: &str = "process_hub_core::hub::repair";
 
 /// A restore advances the fencing token counter by this much, since tokens may have been issued after the last save.
-const TOKENS: u64 = 1 << 20;
+const RESTORE_TOKEN_GAP: u64 = 1 << 20;
 
 impl Hub {
     /// Runs once per sync interval: plans comparisons, and drops old history.
     pub(super) fn anti_entropy(&mut self, step: &mut Step<'_>) {
-        let late = self.compare_wrongly(step);
+        let late = self.inject_sync_defects(step);
         self.sync.plan_comparisons(step.now, own!(self), &self.peers, late);
         // Check the requests that wait for acknowledgements again: the quorum may have changed without any
         // acknowledgement arriving.
-        self.requests.recount();
+        self.requests.wake_unacked();
         self.placement.prune_early_reports(site!(self));
-        self.compact();
+        self.compact_incarnations();
         self.sync.prune(step.now);
         self.calls.prune(step.now);
         self.supervisor.prune(step.now, self.config.restart_window);
     }
 
-    pub(super) fn pull_same(&mut self, step: &mut Step<'_>, from: &Member, round: u32, context: &WireContext) {
-        let context = self.answer_context(&from.node, context);
-        let ranges = self.sync.pulls().unsure_ranges(&from.node);
+    pub(super) fn receive_pull_same(&mut self, step: &mut Step<'_>, from: &Member, round: u32, context: &WireContext) {
+        let context = self.read_answer_context(&from.node, context);
+        let ranges = self.sync.pulls().dirty_ranges(&from.node);
         if self.sync.pulls_mut().answered(step.now, &from.node, round, context, ranges) {
             if let Some(peer) = self.peers.get_mut(&from.node) {
                 peer.found_in_sync();
             }
-            self.next_range(step, from);
+            self.pull_next_range(step, from);
         }
     }
 
-    pub(super) fn pull_digests(
+    pub(super) fn receive_pull_digests(
         &mut self,
         step: &mut Step<'_>,
         from: &Member,
@@ -57,14 +57,14 @@ impl Hub {
         if theirs.len() != BUCKETS {
             return;
         }
-        let context = self.answer_context(&from.node, context);
-        let ranges = differing(&self.registry, theirs, compares_metadata(own!(self), &self.peers, &from.node));
-        let may_defer = self.serves_during_join_of(&from.node) && self.peers.are_many(&self.config, step.now);
+        let context = self.read_answer_context(&from.node, context);
+        let ranges = differing_ranges(&self.registry, theirs, compares_metadata(own!(self), &self.peers, &from.node));
+        let may_defer = self.serves_during_join_of(&from.node) && self.peers.is_large_hub(&self.config, step.now);
         if may_defer && self.sync.pulls_mut().defer(&from.node, round, &ranges) {
             return;
         }
         if self.sync.pulls_mut().answered(step.now, &from.node, round, context, ranges) {
-            self.next_range(step, from);
+            self.pull_next_range(step, from);
         }
     }
 
@@ -84,16 +84,16 @@ impl Hub {
         self.sync.begin_pull(step, own!(self), &self.peers, &self.presence);
     }
 
-    /// Requests the next hash range that differs. After the last range, merges the peer's context (the set of starts
-    /// that it has seen) and ends the comparison.
-    fn next_range(&mut self, step: &mut Step<'_>, from: &Member) {
+    /// Requests the next hash range that differs. After the last range, merges the peer's context and ends the
+    /// comparison.
+    fn pull_next_range(&mut self, step: &mut Step<'_>, from: &Member) {
         let seen = self.sync.end_comparison(step.now, &from.node);
         self.resume_postponed();
         let Some(seen) = seen else {
-            return self.sync.ask(step, own!(self), &self.peers, &self.presence, &from.node);
+            return self.sync.send_next_request(step, own!(self), &self.peers, &self.presence, &from.node);
         };
         self.registry.join_context(&seen);
-        self.compact();
+        self.compact_incarnations();
         self.peers.get_mut(&from.node).into_iter().for_each(Peer::end_comparison);
         self.join(step);
     }
@@ -103,7 +103,7 @@ impl Hub {
         self.work.resume_postponed(|hash| self.sync.pulls().is_stale(&self.view, hash));
     }
 
-    pub(super) fn pull_range_asked(
+    pub(super) fn answer_pull_range(
         &mut self,
         step: &mut Step<'_>,
         from: &Member,
@@ -119,38 +119,38 @@ impl Hub {
             // node may leave.
             self.sync.compare_with(&from.node);
         }
-        let asker = self.context(asker);
+        let asker = self.context_from_wire(asker);
         step.send(from, list_range(&self.config, &self.presence, &self.registry, round, range, &asker));
     }
 
-    pub(super) fn pull_listing(&mut self, step: &mut Step<'_>, from: &Member, round: u32, listing: Listing) {
+    pub(super) fn receive_pull_listing(&mut self, step: &mut Step<'_>, from: &Member, round: u32, listing: Listing) {
         let (first, last) = listing.range;
         if !self.sync.awaits_listing(&from.node, round, listing.range) {
             return;
         }
-        let taken = self.take_listing(step, first, last, &listing);
+        let taken = self.apply_listing(step, first, last, &listing);
         repeat_removals(&mut self.registry, &mut self.outbox, &listing);
-        if self.sync.listing_taken(&from.node, round, &listing, taken) {
-            self.next_range(step, from);
+        if self.sync.listing_applied(&from.node, round, &listing, taken) {
+            self.pull_next_range(step, from);
         }
     }
 
     /// Applies a listing: adds the peer's starts in the range, and drops the starts that the peer has removed.
-    fn take_listing(&mut self, step: &mut Step<'_>, first: u64, last: u64, listing: &Listing) -> Taken {
-        let origins = self.registry.origins_of(&listing.origins);
-        let theirs = self.context(&listing.context);
+    fn apply_listing(&mut self, step: &mut Step<'_>, first: u64, last: u64, listing: &Listing) -> AppliedListing {
+        let origins = self.registry.intern_origins(&listing.origins);
+        let theirs = self.context_from_wire(&listing.context);
         let listed = listing.dots.iter().chain(listing.entries.iter().map(|entry| &entry.dot));
         let listed: Vec<Dot> = listed.filter_map(|dot| resolve(&origins, *dot)).collect();
         let lacking = |hub: &Hub| listed.iter().filter(|dot| !hub.registry.context().covers(**dot)).count();
         let before = lacking(self);
-        let (removed, to) = self.registry.removed_at(first, last, &theirs, &listed, self.config.slice());
+        let (removed, to) = self.registry.removed_by_peer(first, last, &theirs, &listed, self.config.slice_len());
         removed.iter().for_each(|(key, dot)| self.warn_if_closed_unseen(&theirs, key, *dot));
         for starts in removed.chunk_by(|one, next| one.0 == next.0) {
             let dots: SmallVec<[Dot; 1]> = starts.iter().map(|(_, dot)| *dot).collect();
             self.undeclare(step, &starts[0].0, &dots);
         }
         self.apply_starts(step, &origins, listing.entries.iter(), &listing.assigns.pins, &listing.assigns.metadata);
-        Taken { to, before, lacking: lacking(self) }
+        AppliedListing { to, unseen_before: before, still_unseen: lacking(self) }
     }
 
     /// Warns if a start counts as removed only because other nodes have closed its incarnation. They may never have
@@ -167,32 +167,31 @@ impl Hub {
         }
     }
 
-    /// Decodes the answerer's context (the set of starts that it has seen). Also records the incarnations that it
-    /// lists, and which past incarnations it acknowledges.
-    fn answer_context(&mut self, from: &NodeId, wire: &WireContext) -> Context {
+    /// Decodes the answerer's context. Also records the incarnations that it lists, and which past incarnations it
+    /// acknowledges.
+    fn read_answer_context(&mut self, from: &NodeId, wire: &WireContext) -> Context {
         let known = self.presence.incarnations().count();
         self.presence.merge_incarnations(topology!(self), from, &wire.names);
         let count = self.presence.incarnations().count();
         if wire.names.len() >= FORGOTTEN_WINDOW && (count > known || self.sync.pulls().catches_up_with(from)) {
             // The list of incarnations may be incomplete. Each further comparison brings its next part. An answer
             // without new names may only repeat the part that another peer has sent.
-            self.sync.pulls_mut().want_series(from, count / FORGOTTEN_WINDOW + 1);
+            self.sync.pulls_mut().enqueue_series(from, count / FORGOTTEN_WINDOW + 1);
         }
-        self.presence.acknowledged(&self.config, &self.registry, from, wire);
-        self.context(wire)
+        self.presence.record_context_acks(&self.config, &self.registry, from, wire);
+        self.context_from_wire(wire)
     }
 
-    /// Converts another member's context (the set of starts that it has seen) to the indices by which this node
-    /// identifies incarnations.
-    pub(super) fn context(&mut self, wire: &WireContext) -> Context {
+    /// Converts another member's context to the indices by which this node identifies incarnations.
+    pub(super) fn context_from_wire(&mut self, wire: &WireContext) -> Context {
         let mut context = Context::default();
         for seen in &wire.seen {
             // Closing an incarnation closes all lower boots too. So move above an earlier incarnation even if it is
             // open here: an absent node may have closed it already.
             let (boot, mine) = (seen.origin.boot, self.presence.start_boot());
-            let covers_mine = boot > mine || (boot == mine && seen.upto == ALL);
+            let covers_mine = boot > mine || (boot == mine && seen.upto == ALL_STARTS);
             if seen.origin.node == self.me.node && covers_mine && boot <= Boot::MAX {
-                self.mint_above(boot);
+                self.reissue_starts_above(boot);
             }
             self.sync.read_seen(&self.me, &self.presence, &mut self.registry, &mut context, seen);
         }
@@ -203,7 +202,7 @@ impl Hub {
     #[must_use]
     pub fn begin_saving(&self) -> Saving {
         let by = Member { node: self.me.node.clone(), boot: self.presence.start_boot() };
-        Saving { by, contexts: whole_context(&self.presence, &self.registry), next: Some(0) }
+        Saving { writer: by, contexts: whole_context(&self.presence, &self.registry), next_hash: Some(0) }
     }
 
     /// Returns the next part of the save, of about 200 KiB; `None` after the last. The hub may handle inputs between
@@ -216,7 +215,7 @@ impl Hub {
     /// rejected a part.
     pub(super) fn restore(&mut self, step: &mut Step<'_>, part: SavedPart) -> Result<(), RestoreError> {
         let is_last = part.is_last();
-        let restored = self.merge_part(step, part);
+        let restored = self.merge_saved_part(step, part);
         if restored.is_ok() && !is_last && self.phase == Phase::Joining {
             self.sync.await_part(step.now);
         } else {
@@ -230,19 +229,19 @@ impl Hub {
     pub(super) fn end_restore(&mut self, step: &Step<'_>) {
         if self.sync.end_restore() && !self.peers.is_empty() {
             self.presence.extend_search(step.now, self.phase);
-            self.peers.greet_all(step.now);
+            self.peers.schedule_hellos(step.now);
         }
     }
 
-    fn merge_part(&mut self, step: &mut Step<'_>, part: SavedPart) -> Result<(), RestoreError> {
+    fn merge_saved_part(&mut self, step: &mut Step<'_>, part: SavedPart) -> Result<(), RestoreError> {
         self.sync.accept_part(&self.config, &part)?;
         let (from, to) = part.range;
-        self.presence.outlive_saved(&self.me, &part);
+        self.presence.exceed_saved_boots(&self.me, &part);
         if from == 0 {
             if part.by.node == self.me.node {
-                self.had_incarnation(part.writer_boot());
+                self.note_own_past_boot(part.writer_boot());
             }
-            self.quorum.saw_token(part.token.saturating_add(TOKENS).min(1 << 62));
+            self.quorum.saw_token(part.token.saturating_add(RESTORE_TOKEN_GAP).min(1 << 62));
             self.quorum.saw_lineage(part.lineage);
         }
         self.presence.merge_incarnations(topology!(self), &self.me.node, &part.context.names);
@@ -256,10 +255,10 @@ impl Hub {
         let listing = self.sync.open_part(part);
         let mut next = Some(from);
         while let Some(from) = next {
-            next = self.take_listing(step, from, to, &listing).to.checked_add(1).filter(|next| *next <= to);
+            next = self.apply_listing(step, from, to, &listing).to.checked_add(1).filter(|next| *next <= to);
         }
         if last {
-            let seen = self.context(&listing.context);
+            let seen = self.context_from_wire(&listing.context);
             self.registry.join_context(&seen);
         } else {
             self.sync.keep_context(listing);
@@ -271,7 +270,7 @@ impl Hub {
     #[must_use]
     pub fn saved_print(&self) -> u64 {
         let lineage = u64::from(self.quorum.known().lineage).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        self.registry.digest(true) ^ self.registry.context().print() ^ self.presence.incarnations().print() ^ lineage
+        self.registry.digest(true) ^ self.registry.context().digest() ^ self.presence.incarnations().digest() ^ lineage
     }
 }
 

@@ -18,13 +18,12 @@ use crate::sabotage::Sabotage;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Defects {
     /// For `RetractInsteadOfFilter`: how far each lost member's stream of changes had been received.
-    pub(crate) retracted: BTreeMap<Member, crate::sync::stream::Inbound>,
-    /// For `AcceptOldBoot`: each member's last batch of instance records (rows), which is replayed after the member
-    /// restarts.
-    late: BTreeMap<crate::id::NodeId, (crate::id::Boot, alloc::sync::Arc<crate::protocol::Batch>)>,
+    pub(crate) lost_stream_positions: BTreeMap<Member, crate::sync::stream::Inbound>,
+    /// For `AcceptOldBoot`: each member's last batch of rows, which is replayed after the member restarts.
+    batches_to_replay: BTreeMap<crate::id::NodeId, (crate::id::Boot, alloc::sync::Arc<crate::protocol::Batch>)>,
     pub(super) hoard: alloc::vec::Vec<HubMessage>,
     /// Consecutive anti-entropy rounds during which the hub was settled.
-    rests: u32,
+    settled_rounds: u32,
 }
 
 impl Node {
@@ -40,7 +39,7 @@ impl Hub {
     }
 
     /// Injects `StartTwice` or `AnswerEarly` after a copy was started.
-    pub(super) fn start_wrongly(&mut self, step: &mut Step<'_>, key: &Key) {
+    pub(super) fn inject_start_defects(&mut self, step: &mut Step<'_>, key: &Key) {
         if sabotaged!(self, StartTwice)
             && let Some(Effect::Start { hub, spec, pid, token, role, standby }) = step.starting.last().cloned()
         {
@@ -48,7 +47,7 @@ impl Hub {
             step.starting.push(Effect::Start { hub, spec, pid, token, role, standby });
         }
         if sabotaged!(self, AnswerEarly)
-            && let Some(row) = self.registry.mine(key).cloned()
+            && let Some(row) = self.registry.own_row(key).cloned()
         {
             self.copy_is_up(step, key, &row);
         }
@@ -62,18 +61,18 @@ impl Hub {
             return false;
         };
         if peer.member != *from {
-            self.apply(step, &from.node, batch);
+            self.apply_batch(step, &from.node, batch);
             return true;
         }
         let known = peer.channel.inbound().rows.is_some();
         if let Some((_, late)) =
-            self.defects.late.get(&from.node).filter(|(boot, _)| known && *boot != from.boot).cloned()
+            self.defects.batches_to_replay.get(&from.node).filter(|(boot, _)| known && *boot != from.boot).cloned()
         {
-            self.defects.late.remove(&from.node);
-            self.apply(step, &from.node, &late);
+            self.defects.batches_to_replay.remove(&from.node);
+            self.apply_batch(step, &from.node, &late);
         }
         if !batch.rows.is_empty() {
-            self.defects.late.insert(from.node.clone(), (from.boot, batch.clone()));
+            self.defects.batches_to_replay.insert(from.node.clone(), (from.boot, batch.clone()));
         }
         false
     }
@@ -81,13 +80,13 @@ impl Hub {
     /// Injects `RetractInsteadOfFilter`: resumes the stream of a member that has returned, without its former rows.
     pub(super) fn resume_retracted(&mut self, node: &NodeId) {
         let Some(peer) = self.peers.get_mut(node) else { return };
-        let Some(inbound) = self.defects.retracted.remove(&peer.member) else { return };
+        let Some(inbound) = self.defects.lost_stream_positions.remove(&peer.member) else { return };
         peer.channel.skip_listing(inbound, self.registry.add_host(peer.member.clone(), peer.member.boot));
     }
 
     /// Injects `StopUnseen`: when the start with the id `dot` is removed, also removes all other starts of the same
     /// child.
-    pub(super) fn remove_unseen(&mut self, key: &Key, dot: Dot) {
+    pub(super) fn inject_stop_unseen(&mut self, key: &Key, dot: Dot) {
         let starts = self.registry.record(key).map_or(&[][..], |record| record.starts());
         let others: alloc::vec::Vec<Dot> = starts.iter().map(|start| start.dot).filter(|other| *other != dot).collect();
         for other in others {
@@ -97,8 +96,8 @@ impl Hub {
 
     /// Injects `CountBrokenOff`: when a member is lost during a registry comparison, counts all child starts that it
     /// has seen as seen here too, as if the comparison had finished.
-    pub(super) fn count_broken_off(&mut self, node: &NodeId) {
-        if let Some(seen) = self.sync.pulls().of(node).and_then(|round| round.context.as_ref()) {
+    pub(super) fn inject_count_broken_off(&mut self, node: &NodeId) {
+        if let Some(seen) = self.sync.pulls().comparison_with(node).and_then(|round| round.context.as_ref()) {
             self.registry.join_context(seen);
         }
     }
@@ -115,12 +114,12 @@ impl Hub {
         if sabotaged!(self, Shout)
             && let Some(id) = self.local().next().map(|(id, _)| id.clone())
         {
-            (0..64 * limits::SLICE).for_each(|_| self.changed(step, &id));
+            (0..64 * limits::SLICE).for_each(|_| self.emit_registry_changed(step, &id));
         }
     }
 
     /// Injects `OutsideState` or `Unrest` when anti-entropy is due. Returns the extra delay before the next round.
-    pub(super) fn compare_wrongly(&mut self, step: &mut Step<'_>) -> Duration {
+    pub(super) fn inject_sync_defects(&mut self, step: &mut Step<'_>) -> Duration {
         if sabotaged!(self, OutsideState) {
             static COMPARISONS: AtomicU32 = AtomicU32::new(0);
             return Duration::from_micros(COMPARISONS.fetch_add(1, Ordering::Relaxed).into());
@@ -132,12 +131,12 @@ impl Hub {
     }
 
     fn end_one_at_rest(&mut self, step: &mut Step<'_>) {
-        self.defects.rests = if self.is_settled() { self.defects.rests + 1 } else { 0 };
+        self.defects.settled_rounds = if self.is_settled() { self.defects.settled_rounds + 1 } else { 0 };
         let first = self.supervisor.iter().next().map(|(sequence, local)| (sequence, local.key.clone()));
-        if self.defects.rests > 40
+        if self.defects.settled_rounds > 40
             && let Some((sequence, key)) = first
         {
-            self.defects.rests = 0;
+            self.defects.settled_rounds = 0;
             self.stop_instance(step, &key, sequence, StopReason::Superseded);
         }
     }

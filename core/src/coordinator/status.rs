@@ -7,11 +7,11 @@ use crate::calls::Calls;
 use crate::config::HubConfig;
 use crate::coordinator::Hub;
 use crate::id::NodeId;
-use crate::peers::apart::Mismatch;
 use crate::peers::departure::NeededForQuorum;
 use crate::peers::forget::Crowded;
 use crate::peers::peer::Peer;
 use crate::peers::readiness::NotReady;
+use crate::peers::takeover::Mismatch;
 use crate::peers::{Peers, Presence};
 use crate::protocol::{Phase, RowState, Standing};
 use crate::registry::Key;
@@ -34,7 +34,7 @@ impl Hub {
     /// The reason why the node is not ready.
     pub fn readiness(&self) -> Result<(), NotReady> {
         let readiness = self.presence.readiness(&self.config, topology!(self), &self.quorum);
-        readiness.map_err(|why| self.disk.explain(why, self.quorum.standing() == Standing::Counted))
+        readiness.map_err(|why| self.disk.explain_not_ready(why, self.quorum.standing() == Standing::Counted))
     }
 
     /// The number of the last write that the driver has confirmed with
@@ -67,17 +67,17 @@ impl Hub {
     }
 
     /// Whether the quorum needs this node, or may need it because some members have not answered its wish to leave.
-    pub(crate) fn awaits_turn(&self) -> bool {
-        self.presence.objection(&self.config, topology!(self), &self.quorum, true).is_some()
+    pub(crate) fn awaits_turn_to_leave(&self) -> bool {
+        self.presence.leave_blocker(&self.config, topology!(self), &self.quorum, true).is_some()
     }
 
     /// Whether the declared children would be lost with this node: it has no disk, and no member stays or joins.
-    pub(crate) fn lacks_heir(&self) -> bool {
+    pub(crate) fn would_lose_registry(&self) -> bool {
         let stays = |peer: &Peer| matches!(peer.phase(), Some(Phase::Joining | Phase::Ready));
         !self.has_disk() && !self.registry.is_empty() && !self.peers.values().any(stays)
     }
 
-    /// Whether a former member is up, and has not said yet whether it runs the hub.
+    /// Whether a former member is up, and has not reported yet whether it runs the hub.
     pub(crate) fn awaits_former_member(&self) -> bool {
         let is_silent = |peer: &&Peer| !peer.is_accepted() && peer.mismatch().is_none();
         self.peers.values().filter(is_silent).any(|peer| self.presence.incarnations().get(&peer.member.node).is_some())
@@ -91,11 +91,11 @@ impl Hub {
     pub(crate) fn last_copies(&self) -> u64 {
         let elsewhere = |key: &Key| {
             self.registry
-                .theirs(key)
+                .peer_rows(key)
                 .filter(|row| row.state == RowState::Running)
                 .any(|row| !self.view.is_leaving(self.registry.node_of(row)))
         };
-        let here = self.supervisor.iter().filter(|(_, local)| !local.kept && !elsewhere(&local.key));
+        let here = self.supervisor.iter().filter(|(_, local)| !local.is_kept_state && !elsewhere(&local.key));
         here.count() as u64
     }
 

@@ -41,19 +41,19 @@ impl Hub {
                 Err(error) => Err(error),
             },
             Steer::Cordon => {
-                self.describe(step, |attributes| attributes.cordoned = true);
+                self.change_attributes(step, |attributes| attributes.cordoned = true);
                 Ok(())
             }
             Steer::Uncordon => {
-                self.describe(step, |attributes| attributes.cordoned = false);
+                self.change_attributes(step, |attributes| attributes.cordoned = false);
                 Ok(())
             }
             Steer::Undrain => {
-                self.describe(step, |attributes| attributes.draining = false);
+                self.change_attributes(step, |attributes| attributes.draining = false);
                 Ok(())
             }
             Steer::Weight(weight) => self.set_weight(step, weight),
-            Steer::Labels(labels) => self.replace_labels(step, &labels, self.disk.offered().clone()),
+            Steer::Labels(labels) => self.replace_labels(step, &labels, self.disk.offered_labels().clone()),
             Steer::Offer { labels, on } => self.offer_labels(step, &labels, on),
             Steer::Set { name, value } => self
                 .settings
@@ -66,7 +66,7 @@ impl Hub {
             Steer::Forget { node } => {
                 let forgotten = self.presence.forget_name(topology!(self), &node);
                 if forgotten.is_ok() {
-                    self.compact();
+                    self.compact_incarnations();
                 }
                 // Succeed if the name could be removed from the quorum, even if `forget_name` failed: a name may count
                 // in the quorum although it was forgotten before, or never took part in the hub.
@@ -90,7 +90,7 @@ impl Hub {
                 let write = self.persist(step);
                 self.disk.answer_when_saved(step, id, Steered::Done, write);
             }
-            done => step.answer(id, done.map(|()| Steered::Done)),
+            done => step.answer_operator(id, done.map(|()| Steered::Done)),
         }
     }
 
@@ -98,13 +98,14 @@ impl Hub {
         if weight > MAX_WEIGHT {
             return Err(SteerError::TooHeavy(weight));
         }
-        self.describe(step, |attributes| attributes.weight = weight);
+        self.change_attributes(step, |attributes| attributes.weight = weight);
         Ok(())
     }
 
     fn offer_labels(&mut self, step: &mut Step<'_>, labels: &Labels, on: bool) -> Result<(), SteerError> {
-        let lasting = self.attributes.labels.without(self.disk.offered());
-        let offered = if on { self.disk.offered().with(labels) } else { self.disk.offered().without(labels) };
+        let lasting = self.attributes.labels.without(self.disk.offered_labels());
+        let offered =
+            if on { self.disk.offered_labels().with(labels) } else { self.disk.offered_labels().without(labels) };
         self.replace_labels(step, &lasting, offered)
     }
 
@@ -113,25 +114,25 @@ impl Hub {
         if !labels.are_within_limits() {
             return Err(SteerError::BadLabels);
         }
-        self.disk.set_offered(offered);
-        self.describe(step, |attributes| attributes.labels = labels);
+        self.disk.set_offered_labels(offered);
+        self.change_attributes(step, |attributes| attributes.labels = labels);
         Ok(())
     }
 
     fn drain(&mut self, step: &mut Step<'_>) -> Result<(), SteerError> {
         site!(self).check_drain()?;
-        self.describe(step, |attributes| attributes.draining = true);
+        self.change_attributes(step, |attributes| attributes.draining = true);
         self.persist(step);
         Ok(())
     }
 
     /// Advances a few operator moves, and answers those that have finished.
     pub(super) fn advance_moves(&mut self, step: &mut Step<'_>, is_only_a_tick: bool) {
-        for dot in self.placement.moves_to_check(is_only_a_tick, self.config.few()) {
+        for dot in self.placement.moves_to_check(is_only_a_tick, self.config.full_scan_limit()) {
             if let Some((key, nodes)) = self.placement.pin_when_probed(step, site!(self), dot)
-                && let Some(pin) = self.assign(step, &key, nodes)
+                && let Some(pin) = self.pin_child(step, &key, nodes)
             {
-                self.placement.pinned(dot, pin);
+                self.placement.record_move_pinned(dot, pin);
             }
             self.placement.answer_move(step, &self.registry, dot);
         }

@@ -47,23 +47,23 @@ pub(crate) struct Step<'a> {
     pub(crate) moving: Vec<(NodeId, ChildId)>,
     pub(crate) moving_at: (usize, Option<TopologyChange>),
     /// Children whose state has been handed over to a copy on another node.
-    pub(crate) delivered: Vec<(NodeId, ChildId)>,
+    pub(crate) handed_over: Vec<(NodeId, ChildId)>,
     /// Children whose handover has failed, each with the node that was to get the state, and the reason.
     pub(crate) failed_handovers: Vec<(Key, NodeId, SmolStr)>,
     /// Children that were due to start here but got another owner before they were up.
     pub(crate) forwarded: Vec<(NodeId, ChildId)>,
     /// Whether this step has switched to a new view of the hub's members.
-    pub(crate) installed: bool,
+    pub(crate) has_new_view: bool,
     /// The last member that has come up in this step, and so has been sent a hello.
-    pub(crate) came_up: Option<NodeId>,
+    pub(crate) last_member_up: Option<NodeId>,
     /// The outcomes of child starts, each with the number of the get-or-start request that waits for it.
-    pub(crate) decided: Vec<(u64, Decision)>,
+    pub(crate) start_decisions: Vec<(u64, Decision)>,
     /// Children that have changed while a get-or-start waits for them.
-    pub(crate) awaited: Vec<ChildId>,
+    pub(crate) awaited_changes: Vec<ChildId>,
     /// Children affected by this step that have yet to be reconciled: the first, and the rest. Most steps have only
     /// one, and need no allocation for it.
-    named: Option<Key>,
-    named_later: VecDeque<Key>,
+    first_dirty: Option<Key>,
+    more_dirty: VecDeque<Key>,
 }
 
 impl<'a> Step<'a> {
@@ -76,15 +76,15 @@ impl<'a> Step<'a> {
             moved: Vec::new(),
             moving: Vec::new(),
             moving_at: (0, None),
-            delivered: Vec::new(),
+            handed_over: Vec::new(),
             failed_handovers: Vec::new(),
             forwarded: Vec::new(),
-            installed: false,
-            came_up: None,
-            decided: Vec::new(),
-            awaited: Vec::new(),
-            named: None,
-            named_later: VecDeque::new(),
+            has_new_view: false,
+            last_member_up: None,
+            start_decisions: Vec::new(),
+            awaited_changes: Vec::new(),
+            first_dirty: None,
+            more_dirty: VecDeque::new(),
         }
     }
 
@@ -95,7 +95,7 @@ impl<'a> Step<'a> {
 
     /// Sends a message through the link's priority queue (the probe lane), so that it does not wait behind batches of
     /// changes.
-    pub(crate) fn send_first(&mut self, to: &Member, body: HubMessage) {
+    pub(crate) fn send_priority(&mut self, to: &Member, body: HubMessage) {
         let message = Packet(Message::Hub { hub: self.hub.clone(), body });
         self.fx.push(Effect::Send { to: to.clone(), lane: Lane::Probe, message });
     }
@@ -111,10 +111,10 @@ impl<'a> Step<'a> {
     }
 
     /// Queues a child for reconciliation later in this step.
-    pub(crate) fn look_at(&mut self, key: &Key) {
-        match self.named_later.back().or(self.named.as_ref()) {
-            None => self.named = Some(key.clone()),
-            Some(last) if last != key => self.named_later.push_back(key.clone()),
+    pub(crate) fn queue_reconcile(&mut self, key: &Key) {
+        match self.more_dirty.back().or(self.first_dirty.as_ref()) {
+            None => self.first_dirty = Some(key.clone()),
+            Some(last) if last != key => self.more_dirty.push_back(key.clone()),
             Some(_) => {}
         }
     }
@@ -122,20 +122,20 @@ impl<'a> Step<'a> {
     pub(crate) fn reply(&mut self, caller: Caller, reply: Reply) {
         match caller {
             Caller::Driver(id) => self.fx.push(Effect::Reply { id, reply }),
-            Caller::GetOrStart(number) => self.decide(number, reply.into()),
+            Caller::GetOrStart(number) => self.push_start_decision(number, reply.into()),
         }
     }
 
-    pub(crate) fn decide(&mut self, number: u64, decision: Decision) {
-        self.decided.push((number, decision));
+    pub(crate) fn push_start_decision(&mut self, number: u64, decision: Decision) {
+        self.start_decisions.push((number, decision));
     }
 
-    pub(crate) fn next_named(&mut self) -> Option<Key> {
-        core::mem::replace(&mut self.named, self.named_later.pop_front())
+    pub(crate) fn next_dirty(&mut self) -> Option<Key> {
+        core::mem::replace(&mut self.first_dirty, self.more_dirty.pop_front())
     }
 
     /// Answers an operator's request.
-    pub(crate) fn answer(&mut self, id: RequestId, answer: Result<Steered, SteerError>) {
+    pub(crate) fn answer_operator(&mut self, id: RequestId, answer: Result<Steered, SteerError>) {
         self.fx.push(Effect::Reply { id, reply: Reply::Steered(answer) });
     }
 }
@@ -164,7 +164,7 @@ impl Hub {
     ) -> bool {
         let step = &mut Step::new(self.config.id.clone(), now, effects);
         let effects_before = step.fx.len();
-        self.review(step);
+        self.review_quorum(step);
         let (mut tick, mut only, mut only_calls) = (false, true, self.is_steady() && step.fx.len() == effects_before);
         let mut is_urgent = false;
         for input in inputs {
@@ -177,13 +177,13 @@ impl Hub {
                 HubInput::MemberUp(member) => self.member_up(step, member),
                 HubInput::MemberDown(member) => self.member_down(step, &member),
                 HubInput::MemberLeft(member) => self.member_left(step, &member),
-                HubInput::Reachable(member) => self.reachable(step, &member),
-                HubInput::Raised(me) => self.raised(step, me),
-                HubInput::Message { from, body } => self.message(step, from, body, Delivery::Direct),
-                HubInput::Relayed { origin, body } => self.message(step, origin, body, Delivery::Relayed),
-                HubInput::Request { id, request } => self.request(step, id, request),
+                HubInput::Reachable(member) => self.peer_reachable(step, &member),
+                HubInput::Raised(me) => self.boot_raised(step, me),
+                HubInput::Message { from, body } => self.handle_message(step, from, body, Delivery::Direct),
+                HubInput::Relayed { origin, body } => self.handle_message(step, origin, body, Delivery::Relayed),
+                HubInput::Request { id, request } => self.handle_request(step, id, request),
                 HubInput::Child { sequence, event } => self.child(step, sequence, event),
-                HubInput::Load(sample) => self.placement.load(step, site!(self), sample),
+                HubInput::Load(sample) => self.placement.broadcast_load(step, site!(self), sample),
                 HubInput::Leave => self.leave(step),
                 HubInput::WishToLeave(ticket) => {
                     self.presence.wish_to_leave(step, topology!(self), &self.quorum, ticket)
@@ -192,12 +192,12 @@ impl Hub {
                     self.close(step);
                     return false;
                 }
-                HubInput::Congested(member) => self.congested(&member),
-                HubInput::Drained(member) => self.drained(step, &member),
+                HubInput::Congested(member) => self.link_congested(&member),
+                HubInput::Drained(member) => self.link_drained(step, &member),
                 HubInput::Altering { wanted } => self.supervisor.set_altering(wanted),
                 HubInput::HandlerLimits { starts, moves } => {
-                    self.supervisor.extend_alters(starts);
-                    self.placement.limit_notices(moves);
+                    self.supervisor.extend_alter_timeout(starts);
+                    self.placement.set_notice_timeout(moves);
                 }
                 HubInput::Unreadable { id, reason } => {
                     self.placement.report_unreadable(step, site!(self), &mut self.outbox, &id, reason)
@@ -209,18 +209,18 @@ impl Hub {
                     self.placement.set_deferral(step, &self.supervisor, sequence, limit)
                 }
                 HubInput::Cancel(id) => {
-                    self.getters.cancel(step, id);
+                    self.get_or_starts.cancel(step, id);
                     self.monitors.cancel(step, id);
                 }
                 HubInput::Persisted(number) => self.confirm_write(step, number),
                 HubInput::Datagram { to, payload } => topology!(self).send_datagram(step, &to, payload),
             }
-            only_calls &= step.named.is_none();
-            self.reconcile_named(step);
+            only_calls &= step.first_dirty.is_none();
+            self.reconcile_dirty(step);
         }
         // Skip `finish` if the step only handled calls: in a steady hub a call unblocks no other work, and the checks
         // in `finish` would cost more than the call itself.
-        only_calls &= step.decided.is_empty() && step.awaited.is_empty();
+        only_calls &= step.start_decisions.is_empty() && step.awaited_changes.is_empty();
         if !only_calls {
             self.finish(step, tick, only, is_urgent);
         }
@@ -232,13 +232,13 @@ impl Hub {
         self.phase == Phase::Ready && self.view.is_complete() && self.migrations.is_empty()
     }
 
-    fn request(&mut self, step: &mut Step<'_>, id: RequestId, request: Request) {
+    fn handle_request(&mut self, step: &mut Step<'_>, id: RequestId, request: Request) {
         match request {
             Request::Start { children, options, .. } => {
                 self.requests.start(step, cluster!(self), Caller::Driver(id), children, options)
             }
             Request::GetOrStart { spec, timeout, .. } => {
-                if let Some(number) = self.getters.open(step, id, spec, timeout) {
+                if let Some(number) = self.get_or_starts.open(step, id, spec, timeout) {
                     self.ask_starter(step, number);
                 }
             }
@@ -273,13 +273,13 @@ impl Hub {
     /// Changes are broadcast only on a tick. So if a driver handles many inputs before it ticks, all their changes go
     /// out in one batch.
     fn finish(&mut self, step: &mut Step<'_>, tick: bool, only_ticks: bool, is_urgent: bool) {
-        self.stop_locked(step);
+        self.stop_locked_instances(step);
         self.join(step);
         if self.presence.may_resume_leave(&self.peers, &self.quorum, &self.outbox) {
             self.leave(step);
         }
-        // Do this before new work. The other members wait for this node to confirm (mark) the view, and remove the node
-        // from it if that takes too long.
+        // Do this before new work. The other members wait for this node to mark the view, and remove the node from it
+        // if that takes too long.
         self.continue_claiming(step);
         self.tabulate_ring();
         // Lease messages overtake the backlog. If each did a slice of it, they would hold each other up.
@@ -288,10 +288,10 @@ impl Hub {
             self.advance_metadata(step);
             self.work_slice(step);
         }
-        self.reconcile_named(step);
+        self.reconcile_dirty(step);
         self.complete_view(step);
         self.report_history(step);
-        self.migrations.follow_lock(step, site!(self), &mut self.work);
+        self.migrations.advance_recovery(step, site!(self), &mut self.work);
         self.presence.note_acting(step.now, &self.config, topology!(self));
         self.presence.note_readiness(topology!(self), &self.quorum);
         if self.view.is_complete() {
@@ -302,17 +302,17 @@ impl Hub {
         if self.disk.is_outdated() {
             self.persist(step);
         }
-        self.reconcile_queued(step);
+        self.reconcile_throttled(step);
         self.release_lease(step, Self::has_ended);
         self.answer_requests(step);
         self.advance_moves(step, only_ticks);
         // Repeat until no child is queued. Answering requests can roll back a failed start, and the reply to that
         // request may then wait only for the affected children to be reconciled.
-        while step.named.is_some() {
-            self.reconcile_named(step);
+        while step.first_dirty.is_some() {
+            self.reconcile_dirty(step);
             self.answer_requests(step);
         }
-        self.advance_getters(step);
+        self.advance_get_or_starts(step);
         self.supervisor.announce_starts(step, &self.config);
         self.supervisor.note_failed_handovers(step);
         announce_moves(step);
@@ -325,7 +325,7 @@ impl Hub {
         // acknowledgement that would trigger another step.
         self.send_goodbye();
         self.begin_comparisons(step);
-        self.migrations.count();
+        self.migrations.reindex_sources();
     }
 
     /// Whether the backlog has work that the next step can do right away.
@@ -337,15 +337,15 @@ impl Hub {
             || self.requests.can_proceed(cluster!(self))
             || self.migrations.has_moves_to_begin(&self.config);
         (self.sync.owes_acks() && self.outbox.is_empty())
-            || self.work.locking.is_some()
-            || self.presence.incarnations().has_news()
+            || self.work.lock_cursor.is_some()
+            || self.presence.incarnations().has_newly_forgotten()
             || self.has_claims_to_publish()
             || self.has_metadata_work()
-            || self.placement.moves().on_the_way.has_unchecked_moves()
+            || self.placement.moves().pending.has_unchecked_moves()
             || (waiting && !self.is_congested())
     }
 
-    fn message(&mut self, step: &mut Step<'_>, from: Member, body: HubMessage, delivery: Delivery) {
+    fn handle_message(&mut self, step: &mut Step<'_>, from: Member, body: HubMessage, delivery: Delivery) {
         if sabotaged!(self, AcceptOldBoot) && self.applies_old_batches(step, &from, &body) {
             return;
         }
@@ -362,7 +362,7 @@ impl Hub {
         }
         if self.presence.incarnations().is_past(&from) {
             reached!(PastIncarnationRejected);
-            return self.reject_past(step, &from, &body);
+            return self.reject_past_incarnation(step, &from, &body);
         }
         if self.view.is_progress(&body)
             && let Some(peer) = self.peers.get_mut(&from.node)
@@ -372,7 +372,7 @@ impl Hub {
         match body {
             HubMessage::Hello(_) if self.sync.is_restoring() => (),
             HubMessage::Hello(hello) => {
-                self.hello(step, &from.node, *hello, delivery);
+                self.receive_hello(step, &from.node, *hello, delivery);
                 // Ask the member about unanswered calls: it may have considered this node down, and dropped them
                 // meanwhile.
                 self.calls.inquire(step, topology!(self), &from);
@@ -386,45 +386,47 @@ impl Hub {
             | HubMessage::CallInquiry(_)
             | HubMessage::CallReport(_) => self.calls.receive(step, routes!(self), &from, body),
             HubMessage::StartOnce { number, spec, timeout } => {
-                self.start_arrived(step, CallKey { caller: from, number }, spec, timeout);
+                self.receive_forwarded_start(step, CallKey { caller: from, number }, spec, timeout);
             }
             HubMessage::Finishing { instances } => self.finishing_arrived(step, &from, &instances),
-            HubMessage::Watch { boot, sequences } => self.ends.asked(site!(self), &from.node, boot, &sequences),
-            HubMessage::Ended { boot, ends } => self.ends_arrived(step.now, &from.node, boot, ends),
+            HubMessage::Watch { boot, sequences } => self.ends.watch_arrived(site!(self), &from.node, boot, &sequences),
+            HubMessage::Ended { boot, ends } => self.receive_end_reasons(step.now, &from.node, boot, ends),
             HubMessage::Datagram { payload } => {
                 step.fx.push(Effect::Datagram { hub: step.hub.clone(), from: from.node, payload });
             }
             _ if !self.peers.get(&from.node).is_some_and(Peer::is_accepted) => (),
             _ if body.is_about_quorum()
-                && !self.peers.get(&from.node).is_some_and(|peer| self.settings.has_my_rule(peer)) => {}
-            HubMessage::Batch { epoch, number, batch } => self.batch(step, &from.node, epoch, number, &batch),
-            HubMessage::BatchAck { epoch, number, told } => self.batch_ack(step, &from.node, (epoch, number), told),
-            HubMessage::Resync { epoch } => self.begin_epoch(step, &from.node, epoch),
-            HubMessage::Pull { round, root, lives } => {
+                && !self.peers.get(&from.node).is_some_and(|peer| self.settings.has_my_quorum_rule(peer)) => {}
+            HubMessage::Batch { epoch, number, batch } => self.receive_batch(step, &from.node, epoch, number, &batch),
+            HubMessage::BatchAck { epoch, number, told: position } => {
+                self.receive_batch_ack(step, &from.node, (epoch, number), position)
+            }
+            HubMessage::Resync { epoch } => self.begin_stream(step, &from.node, epoch),
+            HubMessage::Pull { round, root, lives: incarnations } => {
                 self.presence.ask_to_back_off(step, topology!(self), &self.quorum, &from);
                 self.quorum.send_leavers(step, topology!(self), &from);
                 let with_metadata = compares_metadata(own!(self), &self.peers, &from.node);
-                answer_pull(step, &self.presence, &self.registry, &from, round, (root, lives), with_metadata)
+                answer_pull(step, &self.presence, &self.registry, &from, round, (root, incarnations), with_metadata)
             }
-            HubMessage::Same { round, context } => self.pull_same(step, &from, round, &context),
+            HubMessage::Same { round, context } => self.receive_pull_same(step, &from, round, &context),
             HubMessage::Digests { round, context, buckets } => {
-                self.pull_digests(step, &from, round, &context, &buckets);
+                self.receive_pull_digests(step, &from, round, &context, &buckets);
             }
             HubMessage::PullRange { round, from: first, to, context } => {
-                self.pull_range_asked(step, &from, round, (first, to), &context);
+                self.answer_pull_range(step, &from, round, (first, to), &context);
             }
             HubMessage::Listing { round, from: first, to, context, origins, dots, entries, assigns } => {
                 let listing = Listing { range: (first, to), context, origins, dots, entries, assigns };
-                self.pull_listing(step, &from, round, listing);
+                self.receive_pull_listing(step, &from, round, listing);
             }
-            HubMessage::Rumor { origin, view, told, batch } => {
+            HubMessage::Rumor { origin, view, told: sent_to, batch } => {
                 // Drop the batch of a node that is not admitted. No member applies it, so it would look new each time
                 // and circulate for ever.
                 if self.quorum.has_room_for(topology!(self), &origin.node, 0)
                     && let Some((epoch, number)) =
-                        receive_rumor(step, own!(self), &self.peers, &from, &origin, (view, &told), &batch)
+                        receive_rumor(step, own!(self), &self.peers, &from, &origin, (view, &sent_to), &batch)
                 {
-                    self.batch(step, &origin.node, epoch, number, &batch);
+                    self.receive_batch(step, &origin.node, epoch, number, &batch);
                 }
             }
             HubMessage::LeaseAsk { round, ballot, known } => {
@@ -432,19 +434,19 @@ impl Hub {
                 self.migrations.note_confirming(step.now, site!(self), &from, ballot);
             }
             HubMessage::LeaseGrant { round, granted, mark, standing, known } => {
-                let answer = crate::quorum::Answer { round, granted, mark, standing, known };
+                let answer = crate::quorum::LeaseAnswer { round, granted, marked_epoch: mark, standing, known };
                 self.lease_answered(step, &from, answer);
             }
             HubMessage::LeaseRelease { round } => self.lease_released(step, &from, round),
-            HubMessage::Memory(memory) => self.remember(step, &from.node, &memory),
+            HubMessage::Memory(memory) => self.merge_quorum_memory(step, &from.node, &memory),
             HubMessage::Reset(memory) => {
-                self.remember(step, &from.node, &memory);
+                self.merge_quorum_memory(step, &from.node, &memory);
                 self.quorum.note_reset(memory.known.epoch);
             }
             HubMessage::Departure { ticket, clock, answer } => {
                 self.presence.receive_departure(step, topology!(self), &from, (ticket, clock), answer);
             }
-            HubMessage::Retire { epoch, node } => self.quorum.retire_asked(topology!(self), epoch, &node),
+            HubMessage::Retire { epoch, node } => self.quorum.receive_retire(topology!(self), epoch, &node),
             HubMessage::Leavers { members, epoch, size } => {
                 self.quorum.merge_leavers(&members, epoch, size);
                 self.review_leavers(step);
@@ -457,9 +459,9 @@ impl Hub {
             HubMessage::Load(sample) => self.placement.record_load(step, site!(self), &from.node, &sample),
             HubMessage::Handover { id, source, to, attempt, step: handover } => {
                 let header = Header { from: &from, source, to, attempt };
-                let sequence = header.local(&handover);
+                let sequence = header.local_instance(&handover);
                 let next = self.migrations.receive(step, site!(self), &id, header, handover);
-                self.carry_out(step, sequence, next);
+                self.apply_handover_step(step, sequence, next);
             }
         }
     }
@@ -477,10 +479,10 @@ impl Hub {
         self.disk.write(step, &self.me, sections)
     }
 
-    pub(super) fn changed(&self, step: &mut Step<'_>, id: &ChildId) {
+    pub(super) fn emit_registry_changed(&self, step: &mut Step<'_>, id: &ChildId) {
         step.fx.push(Effect::RegistryChanged { hub: self.config.id.clone(), id: id.clone() });
-        if self.getters.wait_for(id) {
-            step.awaited.push(id.clone());
+        if self.get_or_starts.has_waiter(id) {
+            step.awaited_changes.push(id.clone());
         }
     }
 
@@ -492,11 +494,11 @@ impl Hub {
 }
 
 /// Truncates a child's error text, so that the message that carries it cannot exceed the frame size limit.
-pub(crate) fn bounded(reason: SmolStr) -> SmolStr {
-    const MOST: usize = 1_024;
-    if reason.len() <= MOST {
+pub(crate) fn truncate_error(reason: SmolStr) -> SmolStr {
+    const MAX_ERROR_LEN: usize = 1_024;
+    if reason.len() <= MAX_ERROR_LEN {
         return reason;
     }
-    let end = (0..=MOST).rev().find(|&at| reason.is_char_boundary(at)).unwrap_or(0);
+    let end = (0..=MAX_ERROR_LEN).rev().find(|&at| reason.is_char_boundary(at)).unwrap_or(0);
     SmolStr::new(&reason[..end])
 }

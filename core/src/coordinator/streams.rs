@@ -15,20 +15,20 @@ impl Hub {
     /// Begins a new stream of changes to a member. It opens with the unacknowledged changes of open requests, and a
     /// listing of this node's reports and instances. The member fetches the other declared children by anti-entropy
     /// (a comparison).
-    pub(super) fn begin_epoch(&mut self, step: &mut Step<'_>, node: &NodeId, above: u32) {
+    pub(super) fn begin_stream(&mut self, step: &mut Step<'_>, node: &NodeId, above: u32) {
         let mut opening = Outbox::of(&self.config);
         let Some(peer) = self.peers.get_mut(node) else { return };
         invariant!(peer.is_accepted(), "a stream begins before the hello of {node} is accepted");
-        let phase = self.presence.greeting_phase(self.phase);
-        opening.phase(phase);
-        opening.attributes(self.attributes.clone());
+        let phase = self.presence.announced_phase(self.phase);
+        opening.set_phase(phase);
+        opening.set_attributes(self.attributes.clone());
         if let Some(pause) = self.placement.pause() {
-            opening.pause(pause.clone());
+            opening.set_pause(pause.clone());
         }
         self.sync.begin_stream(step, own!(self), peer, above, opening, self.outbox.op());
         if phase != self.phase {
-            let add = |outbox: &mut Outbox| outbox.phase(self.phase);
-            self.sync.repeat(step, own!(self), &mut self.peers, &mut self.outbox, node, add);
+            let add = |outbox: &mut Outbox| outbox.set_phase(self.phase);
+            self.sync.resend_to(step, own!(self), &mut self.peers, &mut self.outbox, node, add);
         }
         self.metadata.send_again();
         self.end_grants_with(step, node);
@@ -43,23 +43,23 @@ impl Hub {
 
     pub(super) fn restart_streams(&mut self, step: &mut Step<'_>) {
         for node in self.peers.names(|peer| peer.channel.outbound().is_some()) {
-            self.begin_epoch(step, &node, 0);
+            self.begin_stream(step, &node, 0);
         }
     }
 
-    /// Begins a new view epoch if grants (orders about where a child runs) have passed between this node and `node`
-    /// (rule H3 in `docs/internals/placement.md`). The old stream may have lost a grant or the report of the resulting instance,
+    /// Begins a new view epoch if grants have passed between this node and `node` (rule H3 in
+    /// `docs/internals/placement.md`). The old stream may have lost a grant or the report of the resulting instance,
     /// and the new stream may repeat an older report.
     fn end_grants_with(&mut self, step: &mut Step<'_>, node: &NodeId) {
-        if self.placement.grants().involve(node) {
+        if self.placement.grants().has_exchanged_with(node) {
             self.renew_view(step, self.view.epoch() + 1);
         }
     }
 
     /// Retransmits a member's oldest unacknowledged batches, or begins a new epoch if the stream is stuck.
-    pub(super) fn retry(&mut self, step: &mut Step<'_>, node: &NodeId) {
+    pub(super) fn retransmit(&mut self, step: &mut Step<'_>, node: &NodeId) {
         if self.peers.channel_mut(node).is_some_and(|channel| !channel.retry(step)) {
-            self.begin_epoch(step, node, 0);
+            self.begin_stream(step, node, 0);
         }
     }
 
@@ -68,17 +68,24 @@ impl Hub {
         self.outbox.is_full() || self.peers.values().any(|peer| peer.channel.is_full())
     }
 
-    pub(super) fn batch(&mut self, step: &mut Step<'_>, from: &NodeId, epoch: u32, number: u64, batch: &Arc<Batch>) {
+    pub(super) fn receive_batch(
+        &mut self,
+        step: &mut Step<'_>,
+        from: &NodeId,
+        epoch: u32,
+        number: u64,
+        batch: &Arc<Batch>,
+    ) {
         // Drop the batches of a member that is not admitted yet. Once it is admitted, this node sends it a `Hello` that
         // asks for them again.
         if !self.quorum.has_room_for(topology!(self), from, 0) {
-            return self.peers.channel_mut(from).into_iter().for_each(Channel::miss);
+            return self.peers.channel_mut(from).into_iter().for_each(Channel::note_dropped_batch);
         }
         let Some(peer) = self.peers.get_mut(from) else { return };
         match peer.channel.receive(step, epoch, number, batch) {
-            Arrival::Again(_) if sabotaged!(self.config, ApplyAgain) => return self.apply(step, from, batch),
-            Arrival::Again(upto) => return self.sync.acknowledge(peer, (epoch, upto)),
-            Arrival::Old | Arrival::Gap | Arrival::Lost => return,
+            Arrival::Duplicate(_) if sabotaged!(self.config, ApplyAgain) => return self.apply_batch(step, from, batch),
+            Arrival::Duplicate(upto) => return self.sync.acknowledge(peer, (epoch, upto)),
+            Arrival::Old | Arrival::Gap | Arrival::MissedBeginning => return,
             Arrival::Begin => self.begin_listing(step, from, epoch),
             Arrival::Next => {}
         }
@@ -87,21 +94,21 @@ impl Hub {
             let Some(peer) = self.peers.get_mut(from) else { return };
             peer.channel.advance(step.now, (epoch, number), &batch);
             if sabotaged!(self.config, AnswerLate) && number % 8 == 7 {
-                return self.apply(step, from, &batch);
+                return self.apply_batch(step, from, &batch);
             }
             if batch.prompt.includes(&self.me.node) {
                 self.sync.acknowledge(peer, (epoch, number));
             } else {
                 self.sync.acknowledge_later(step.now, peer, (epoch, number));
             }
-            self.apply(step, from, &batch);
+            self.apply_batch(step, from, &batch);
             if let Some(ack) = batch.acks.iter().find(|ack| ack.to == self.me.node) {
-                self.batch_ack(step, from, (ack.epoch, ack.number), (epoch, number + 1));
+                self.receive_batch_ack(step, from, (ack.epoch, ack.number), (epoch, number + 1));
             }
             // Look the peer up again: applying the batch may have dropped it, or replaced it with a new incarnation.
-            next = self.peers.channel_mut(from).and_then(Channel::next_held);
+            next = self.peers.channel_mut(from).and_then(Channel::next_buffered);
         }
-        self.settle_acks(from);
+        self.propagate_acks(from);
     }
 
     /// Handles the beginning of a new stream from a member. The instances that it lists are stored separately from
@@ -109,15 +116,15 @@ impl Hub {
     /// declared children is queued.
     fn begin_listing(&mut self, step: &mut Step<'_>, from: &NodeId, epoch: u32) {
         let Some(peer) = self.peers.get_mut(from) else { return };
-        let had_installed = peer.channel.inbound().installed.is_some();
-        let (member, minted) = (peer.member.clone(), peer.minted());
+        let had_installed = peer.channel.inbound().last_mark.is_some();
+        let (member, minted) = (peer.member.clone(), peer.pid_boot());
         let staged = self.registry.add_host(member.clone(), minted);
         for gone in peer.channel.begin_listing(&self.registry, epoch, staged) {
-            self.retire(gone, &member);
+            self.hide_host_rows(gone, &member);
         }
         self.sync.pulls_mut().note_gap(step.now, from);
         if had_installed {
-            self.doubt_view(step, from);
+            self.break_continuity(step, from);
         }
         if had_installed || self.view.has(&member) {
             self.sync.repeat_mark(step, own!(self), &mut self.peers, &mut self.outbox, from);
@@ -125,22 +132,28 @@ impl Hub {
         self.end_grants_with(step, from);
     }
 
-    pub(super) fn batch_ack(&mut self, step: &mut Step<'_>, from: &NodeId, position: (u32, u64), told: (u32, u64)) {
+    pub(super) fn receive_batch_ack(
+        &mut self,
+        step: &mut Step<'_>,
+        from: &NodeId,
+        position: (u32, u64),
+        sender_position: (u32, u64),
+    ) {
         let Some(peer) = self.peers.get_mut(from) else { return };
         let is_progress = self.view.is_probe_ahead_of(peer);
-        if peer.channel.acknowledged(step, position, told) {
+        if peer.channel.acknowledged(step, position, sender_position) {
             if is_progress {
                 peer.channel.note_progress(step.now);
             }
-            self.settle_acks(from);
+            self.propagate_acks(from);
         }
     }
 
     /// Passes a member's acknowledgements on to the requests and placement orders that wait for them. An
     /// acknowledgement counts only once this node has applied all changes that the member sent before it.
-    pub(super) fn settle_acks(&mut self, from: &NodeId) {
+    pub(super) fn propagate_acks(&mut self, from: &NodeId) {
         if let Some((before, acked)) = self.peers.channel_mut(from).and_then(Channel::settle_acks) {
-            self.requests.acked(before, acked);
+            self.requests.wake_acked(before, acked);
             self.view.check_probe(from, acked);
             let freed = self.placement.acknowledged(from, acked);
             self.work.add_ranges(freed.iter().map(|key| (key.hash, key.hash)), Job::Reconcile);

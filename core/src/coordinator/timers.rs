@@ -11,8 +11,8 @@ enum Timer {
     /// A lease needs renewal or expires, a wait for old leases ends, or a lost member stops counting as lost.
     Quorum,
     /// This node stops holding its mark of the view.
-    Mark,
-    /// Members that have not confirmed (marked) the new view in time are removed from it.
+    MarkHold,
+    /// Members that have not marked the new view in time are removed from it.
     Barrier,
     /// Runs anti-entropy and prunes old history, once per `sync_interval`.
     Sync,
@@ -32,7 +32,7 @@ enum Timer {
     /// The deadline of a call.
     Call,
     /// Calls to other nodes are still unanswered, and may have been lost.
-    Inquiry,
+    CallInquiry,
     /// A get-or-start ends its back-off and checks its child again.
     GetOrStart,
     /// It is time to announce to all members the instances that have not exited yet, and whose exit will stop their
@@ -45,7 +45,7 @@ enum Timer {
     /// A busy instance reaches the limit for deferring its move.
     Deferral,
     /// The user's handlers have not answered a `BeforeMove`.
-    Notice,
+    BeforeMove,
     /// A joining node stops waiting for the next part of a restore.
     Restore,
     /// A joining node stops looking for others.
@@ -66,7 +66,7 @@ impl Timer {
     /// is checked.
     const ALL: [Self; 24] = [
         Self::Quorum,
-        Self::Mark,
+        Self::MarkHold,
         Self::Barrier,
         Self::Sync,
         Self::Load,
@@ -76,13 +76,13 @@ impl Timer {
         Self::Handover,
         Self::Request,
         Self::Call,
-        Self::Inquiry,
+        Self::CallInquiry,
         Self::GetOrStart,
         Self::Finishing,
         Self::Monitors,
         Self::BackOff,
         Self::Deferral,
-        Self::Notice,
+        Self::BeforeMove,
         Self::Restore,
         Self::Join,
         Self::Departure,
@@ -104,7 +104,7 @@ impl Hub {
 
     /// The earliest of the timers that a call can set.
     pub(crate) fn next_call_timeout(&self) -> Option<Time> {
-        earlier(self.due_at(Timer::Call), self.due_at(Timer::Inquiry))
+        earlier(self.due_at(Timer::Call), self.due_at(Timer::CallInquiry))
     }
 
     /// Handles all due timers. Each does a bounded amount of work, and is due again at once if work remains.
@@ -122,24 +122,24 @@ impl Hub {
         let takes_part = self.phase != Phase::Joining;
         match timer {
             Timer::Quorum => self.quorum.deadline(takes_part),
-            Timer::Mark => self.view.held_until(),
+            Timer::MarkHold => self.view.mark_held_until(),
             Timer::Barrier => self.view.deadline().filter(|_| takes_part),
             Timer::Sync => Some(self.sync.sync_at()),
-            Timer::Load => self.placement.load_at(),
+            Timer::Load => self.placement.sample_load_at(),
             Timer::Comparison => self.sync.pulls().deadline(),
             Timer::Retransmit => self.peers.values().map(Peer::deadline).fold(None, earlier),
             Timer::Alter => self.supervisor.alter_deadline(),
             Timer::Handover => self.migrations.deadline(),
             Timer::Request => earlier(self.requests.deadline(), self.metadata.deadline()),
             Timer::Call => self.calls.deadline(),
-            Timer::Inquiry => self.calls.inquiry_at(),
-            Timer::GetOrStart => self.getters.deadline(),
+            Timer::CallInquiry => self.calls.inquiry_at(),
+            Timer::GetOrStart => self.get_or_starts.deadline(),
             Timer::Finishing => self.finishing.deadline(),
             Timer::Monitors => earlier(self.monitors.deadline(), self.ends.deadline()),
             Timer::BackOff => self.supervisor.deadline(),
             Timer::Deferral => self.placement.deferrals().deadline(),
-            Timer::Notice => self.placement.notices().deadline(),
-            Timer::Departure => self.presence.wish_deadline(),
+            Timer::BeforeMove => self.placement.notices().deadline(),
+            Timer::Departure => self.presence.leave_intent_deadline(),
             Timer::Restore => self.sync.restore_deadline(),
             Timer::Join => self.presence.join_deadline(self.phase, &self.quorum).filter(|_| !self.sync.is_restoring()),
             Timer::Steering => self.placement.moves().deadline(),
@@ -154,44 +154,44 @@ impl Hub {
     fn expire(&mut self, step: &mut Step<'_>, timer: Timer) {
         match timer {
             Timer::Quorum => self.expire_quorum(step),
-            Timer::Mark => self.release_mark(step),
+            Timer::MarkHold => self.release_mark(step),
             Timer::Barrier => self.expire_view(step),
             Timer::Sync => self.anti_entropy(step),
             Timer::Load => self.placement.ask_for_load(step, site!(self)),
             Timer::Comparison => self.sync.repeat_pulls(step, own!(self), &self.peers, &self.presence),
-            Timer::Retransmit => self.expire_peers(step),
+            Timer::Retransmit => self.retransmit_to_peers(step),
             Timer::Alter => self.expire_alters(step),
             Timer::Handover => {
-                self.end_wait_for_takers(step.now);
-                let (sources, takers) = self.migrations.due(step.now, self.config.slice());
+                self.end_successor_wait(step.now);
+                let (sources, takers) = self.migrations.due(step.now, self.config.slice_len());
                 for sequence in sources {
                     let next = self.migrations.expire_source(step, site!(self), sequence);
-                    self.carry_out(step, sequence, next);
+                    self.apply_handover_step(step, sequence, next);
                 }
                 for sequence in takers {
                     let next = self.migrations.expire_taker(step, site!(self), sequence);
-                    self.carry_out(step, sequence, next);
+                    self.apply_handover_step(step, sequence, next);
                 }
             }
             Timer::Request => self.expire_requests(step),
-            Timer::Call => self.calls.expire(step, step.now, self.config.slice()),
-            Timer::Inquiry => self.calls.inquire_slow(step, topology!(self)),
-            Timer::GetOrStart => self.expire_getters(step),
+            Timer::Call => self.calls.expire(step, step.now, self.config.slice_len()),
+            Timer::CallInquiry => self.calls.inquire_slow(step, topology!(self)),
+            Timer::GetOrStart => self.expire_get_or_starts(step),
             Timer::Finishing => self.finishing.announce(step, topology!(self), &self.supervisor),
             Timer::Monitors => {
-                self.ends.send(step, site!(self), self.config.slice());
+                self.ends.send(step, site!(self), self.config.slice_len());
                 self.monitors.review(step, site!(self), &self.ends);
             }
             Timer::BackOff => {
-                for _ in 0..self.config.pass() {
+                for _ in 0..self.config.rechecks_per_step() {
                     let Some(key) = self.supervisor.next_due(step.now) else { break };
-                    step.look_at(&key);
+                    step.queue_reconcile(&key);
                 }
             }
             Timer::Deferral => self.placement.expire_deferrals(step, site!(self)),
-            Timer::Notice => self.placement.expire_notices(step, site!(self)),
+            Timer::BeforeMove => self.placement.expire_notices(step, site!(self)),
             Timer::Disk => self.disk.answer_due(step, step.now),
-            Timer::Departure => self.presence.repeat_wish(step, topology!(self)),
+            Timer::Departure => self.presence.repeat_leave_intent(step, topology!(self)),
             Timer::Restore => self.end_restore(step),
             // These timers need no action here. Other inputs can end the same waits, so `finish` checks them at the end
             // of every step.

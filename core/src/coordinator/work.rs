@@ -18,8 +18,8 @@ pub(crate) struct Pass {
 pub(crate) enum Job {
     /// Start or stop local instances so that they match the child's placement.
     Reconcile,
-    /// Delete from the registry the instance records (rows) that came from this member (host), and any other records
-    /// that are already hidden from readers.
+    /// Delete from the registry the rows that came from this member (host), and any other records that are already
+    /// hidden from readers.
     Sweep(HostIx),
 }
 
@@ -28,21 +28,22 @@ pub(crate) enum Job {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Work {
     passes: VecDeque<Pass>,
-    /// Children that must be reconciled again once the view is complete, that is, confirmed by all its members.
-    waiting: BTreeSet<Key>,
-    /// `waiting` has overflowed, so all children are reconciled.
-    many_wait: bool,
+    /// Children that must be reconciled again once the view is complete.
+    awaiting_view: BTreeSet<Key>,
+    /// `awaiting_view` has overflowed, so all children are reconciled.
+    has_awaiting_overflow: bool,
     /// Children whose misplaced copies stay where they are until the view changes.
-    staying: BTreeSet<Key>,
-    many_stay: bool,
+    misplaced: BTreeSet<Key>,
+    has_misplaced_overflow: bool,
     /// The buckets with children that wait for a comparison, because this node is stale there.
     postponed: BTreeSet<usize>,
     /// Set while a locked hub stops its instances, which takes several steps. Instances whose sequence number is above
     /// this value are still to be stopped.
-    pub(super) locking: Option<u64>,
+    pub(super) lock_cursor: Option<u64>,
 }
 
-/// The most children tracked individually in `waiting` or `staying`. After an overflow, all children are reconciled.
+/// The most children tracked individually in `awaiting_view` or `misplaced`. After an overflow, all children are
+/// reconciled.
 const MAX_WAITING: usize = 4_096;
 
 fn ranges(keys: &mut BTreeSet<Key>, many: &mut bool) -> Vec<(u64, u64)> {
@@ -74,33 +75,33 @@ impl Work {
         self.add_ranges(due, Job::Reconcile);
     }
 
-    /// Records that a child must be reconciled once the view is complete, that is, confirmed by all its members.
-    pub(crate) fn wait(&mut self, key: &Key) {
-        if self.waiting.len() < MAX_WAITING {
-            self.waiting.insert(key.clone());
-        } else if !self.waiting.contains(key) {
-            self.many_wait = true;
+    /// Records that a child must be reconciled once the view is complete.
+    pub(crate) fn await_view(&mut self, key: &Key) {
+        if self.awaiting_view.len() < MAX_WAITING {
+            self.awaiting_view.insert(key.clone());
+        } else if !self.awaiting_view.contains(key) {
+            self.has_awaiting_overflow = true;
         }
     }
 
     /// Records that a child's misplaced copy stays where it is until all members have confirmed the next view.
-    pub(crate) fn stay(&mut self, key: &Key) {
-        if self.staying.len() < MAX_WAITING {
-            self.staying.insert(key.clone());
-        } else if !self.staying.contains(key) {
-            self.many_stay = true;
+    pub(crate) fn keep_misplaced(&mut self, key: &Key) {
+        if self.misplaced.len() < MAX_WAITING {
+            self.misplaced.insert(key.clone());
+        } else if !self.misplaced.contains(key) {
+            self.has_misplaced_overflow = true;
         }
     }
 
     /// Removes and returns the hash ranges of the children that were waiting for all members to confirm the view.
-    pub(crate) fn take_waiting(&mut self) -> Vec<(u64, u64)> {
-        ranges(&mut self.waiting, &mut self.many_wait)
+    pub(crate) fn take_awaiting_view(&mut self) -> Vec<(u64, u64)> {
+        ranges(&mut self.awaiting_view, &mut self.has_awaiting_overflow)
     }
 
-    /// Removes and returns the hash ranges of the children recorded by `stay`. Called once all members have confirmed a
-    /// view.
-    pub(crate) fn take_staying(&mut self) -> Vec<(u64, u64)> {
-        ranges(&mut self.staying, &mut self.many_stay)
+    /// Removes and returns the hash ranges of the children recorded by `keep_misplaced`. Called once all members have
+    /// confirmed a view.
+    pub(crate) fn take_misplaced(&mut self) -> Vec<(u64, u64)> {
+        ranges(&mut self.misplaced, &mut self.has_misplaced_overflow)
     }
 
     pub(crate) fn add_ranges(&mut self, ranges: impl IntoIterator<Item = (u64, u64)>, job: Job) {
@@ -117,7 +118,7 @@ impl Work {
     }
 
     /// Drops the queued passes that would delete the instance records of `host`.
-    pub(crate) fn swept(&mut self, host: HostIx) {
+    pub(crate) fn cancel_sweeps(&mut self, host: HostIx) {
         self.passes.retain(|pass| pass.job != Job::Sweep(host));
     }
 

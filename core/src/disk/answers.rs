@@ -13,7 +13,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The answer to an operator's command, held back until the disk write with this `number` is confirmed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Waiting {
+pub(super) struct PendingAnswer {
     caller: RequestId,
     outcome: Steered,
     number: u64,
@@ -34,7 +34,7 @@ impl super::Disk {
     /// Answers `caller` once the write with this number is confirmed.
     pub(crate) fn answer_when_saved(&mut self, step: &mut Step<'_>, caller: RequestId, outcome: Steered, number: u64) {
         invariant!(number == self.requested, "an answer waits for write {number}, which is not the latest");
-        self.answers.push(Waiting { caller, outcome, number, deadline: step.now + TIMEOUT });
+        self.answers.push(PendingAnswer { caller, outcome, number, deadline: step.now + TIMEOUT });
         self.answer_due(step, step.now);
     }
 
@@ -42,7 +42,7 @@ impl super::Disk {
     pub(crate) fn answer_due(&mut self, step: &mut Step<'_>, now: Time) {
         // The list is sorted by both write number and deadline, so the answers that are due form a prefix.
         let due = self.answers.partition_point(|waiting| waiting.number <= self.confirmed || waiting.deadline <= now);
-        for Waiting { caller, outcome, number, .. } in self.answers.drain(..due) {
+        for PendingAnswer { caller, outcome, number, .. } in self.answers.drain(..due) {
             let result = if number <= self.confirmed { Ok(outcome) } else { Err(SteerError::NotSaved) };
             step.fx.push(Effect::Reply { id: caller, reply: Reply::Steered(result) });
         }

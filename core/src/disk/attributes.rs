@@ -13,8 +13,8 @@ impl Disk {
     pub(crate) fn restore_attributes(&mut self, configured: Attributes) -> Attributes {
         self.configured = configured.clone();
         let Some(saved) = self.restored().map(super::SavedState::sections) else { return configured };
-        let weight = restore(&saved.weight, &configured.weight).filter(|weight| *weight <= MAX_WEIGHT);
-        let labels = restore(&saved.labels, &configured.labels).filter(|labels| labels.are_within_limits());
+        let weight = restore_override(&saved.weight, &configured.weight).filter(|weight| *weight <= MAX_WEIGHT);
+        let labels = restore_override(&saved.labels, &configured.labels).filter(|labels| labels.are_within_limits());
         Attributes {
             cordoned: saved.cordoned,
             draining: saved.draining,
@@ -29,8 +29,8 @@ impl Disk {
         Sections {
             cordoned: attributes.cordoned,
             draining: attributes.draining,
-            weight: change(&self.configured.weight, &attributes.weight),
-            labels: change(&self.configured.labels, &attributes.labels.without(&self.offered)),
+            weight: override_of(&self.configured.weight, &attributes.weight),
+            labels: override_of(&self.configured.labels, &attributes.labels.without(&self.offered_labels)),
             ..Sections::default()
         }
     }
@@ -46,10 +46,10 @@ impl Disk {
     }
 }
 
-fn change<T: Clone + PartialEq>(configured: &T, present: &T) -> Option<(T, T)> {
+fn override_of<T: Clone + PartialEq>(configured: &T, present: &T) -> Option<(T, T)> {
     (configured != present).then(|| (configured.clone(), present.clone()))
 }
 
-fn restore<T: Clone + PartialEq>(saved: &Option<(T, T)>, configured: &T) -> Option<T> {
+fn restore_override<T: Clone + PartialEq>(saved: &Option<(T, T)>, configured: &T) -> Option<T> {
     saved.as_ref().filter(|(replaced, _)| replaced == configured).map(|(_, value)| value.clone())
 }

@@ -44,14 +44,14 @@ pub(crate) struct Disk {
     configured: Attributes,
     /// The labels that describe a current capability of this node (`Steer::Offer`). They are not saved, because the
     /// program sets them again after a restart.
-    offered: Labels,
-    answers: Vec<answers::Waiting>,
+    offered_labels: Labels,
+    answers: Vec<answers::PendingAnswer>,
 }
 
 impl Disk {
     /// Creates a `Disk` whose stored state is `last`. A state that belongs to another hub or node name is ignored,
     /// since it was copied from elsewhere or the node was renamed.
-    pub(crate) fn holding(last: Option<SavedState>, hub: &HubId, me: &Member) -> Self {
+    pub(crate) fn with_saved(last: Option<SavedState>, hub: &HubId, me: &Member) -> Self {
         let restored = last.filter(|state| state.hub() == hub && state.by().node == me.node);
         Self { is_present: true, restored, ..Self::default() }
     }
@@ -78,7 +78,7 @@ impl Disk {
 
     /// Replaces the reason why a node is not ready, if the disk is its cause. `counts` is whether the node counts
     /// towards a quorum.
-    pub(crate) fn explain(&self, why: NotReady, counts: bool) -> NotReady {
+    pub(crate) fn explain_not_ready(&self, why: NotReady, counts: bool) -> NotReady {
         match why {
             NotReady::Joining | NotReady::Comparing if self.is_overdue => NotReady::AwaitsDisk,
             NotReady::Locked if self.is_missing && !counts => NotReady::NoDisk,
@@ -92,12 +92,12 @@ impl Disk {
     }
 
     /// The labels that describe a current capability of this node.
-    pub(crate) fn offered(&self) -> &Labels {
-        &self.offered
+    pub(crate) fn offered_labels(&self) -> &Labels {
+        &self.offered_labels
     }
 
-    pub(crate) fn set_offered(&mut self, offered: Labels) {
-        self.offered = offered;
+    pub(crate) fn set_offered_labels(&mut self, offered: Labels) {
+        self.offered_labels = offered;
     }
 
     /// Asks the driver to write `sections`, unless they are unchanged since the last request. Returns the number of the

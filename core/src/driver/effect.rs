@@ -284,7 +284,7 @@ impl Effects {
     }
 
     /// Iterates mutably over the effects from index `begin` on.
-    pub(crate) fn since(&mut self, begin: usize) -> impl Iterator<Item = &mut Effect> {
+    pub(crate) fn iter_mut_from(&mut self, begin: usize) -> impl Iterator<Item = &mut Effect> {
         self.0.iter_mut().skip(begin)
     }
 

@@ -273,8 +273,8 @@ pub enum LinkEvent {
         addr: Addr,
         /// The address that this node dialled, which may be an alias of `addr`; `None` if the peer dialled.
         dialled: Option<Addr>,
-        /// The highest boot (incarnation number) that the peer knows for *this* node's name, as reported in the
-        /// handshake. A restarted node whose clock stepped back raises its own boot above this value.
+        /// The highest boot that the peer knows for *this* node's name, as reported in the handshake. A restarted node
+        /// whose clock stepped back raises its own boot above this value.
         known: Option<Boot>,
     },
     /// The open link to `member` was lost. Frames in flight may be lost too.

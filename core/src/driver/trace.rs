@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::protocol::WireTrace;
 
 /// The longest `tracestate` that a node passes on, in bytes. The W3C asks for at least this much.
-const MAX_STATE: usize = 512;
+const MAX_TRACESTATE_LEN: usize = 512;
 
 /// A [W3C trace context](https://www.w3.org/TR/trace-context/), which names a caller's span in any process. It is
 /// always valid, and displays as the header `traceparent`.
@@ -26,7 +26,7 @@ impl TraceContext {
     /// printable ASCII of at most 512 bytes.
     #[must_use]
     pub fn new(trace_id: [u8; 16], span_id: [u8; 8], flags: u8, state: &str) -> Option<Self> {
-        let state = Bytes::copy_from_slice(if is_state(state.as_bytes()) { state.as_bytes() } else { &[] });
+        let state = Bytes::copy_from_slice(if is_valid_tracestate(state.as_bytes()) { state.as_bytes() } else { &[] });
         Self::from_wire(Arc::new(WireTrace { trace_id, span_id, flags, state }))
     }
 
@@ -35,8 +35,9 @@ impl TraceContext {
     #[must_use]
     pub fn parse(traceparent: &str, tracestate: &str) -> Option<Self> {
         let mut fields = traceparent.split('-');
-        let ([version], trace_id, span_id) = (hex(fields.next()?)?, hex(fields.next()?)?, hex(fields.next()?)?);
-        let [flags] = hex(fields.next()?)?;
+        let ([version], trace_id, span_id) =
+            (parse_hex(fields.next()?)?, parse_hex(fields.next()?)?, parse_hex(fields.next()?)?);
+        let [flags] = parse_hex(fields.next()?)?;
         // Version 0xff is invalid, and only versions after 0 may have more than four fields.
         if version == 0xff || version == 0 && fields.next().is_some() {
             return None;
@@ -70,7 +71,7 @@ impl TraceContext {
 
     /// Validates a received context. Returns `None` if it is malformed.
     pub(crate) fn from_wire(wire: Arc<WireTrace>) -> Option<Self> {
-        (wire.trace_id != [0; 16] && wire.span_id != [0; 8] && is_state(&wire.state)).then_some(Self(wire))
+        (wire.trace_id != [0; 16] && wire.span_id != [0; 8] && is_valid_tracestate(&wire.state)).then_some(Self(wire))
     }
 
     pub(crate) fn to_wire(&self) -> Arc<WireTrace> {
@@ -95,12 +96,12 @@ impl fmt::Display for TraceContext {
     }
 }
 
-fn is_state(state: &[u8]) -> bool {
-    state.len() <= MAX_STATE && state.iter().all(|byte| matches!(byte, b' '..=b'~' | b'\t'))
+fn is_valid_tracestate(state: &[u8]) -> bool {
+    state.len() <= MAX_TRACESTATE_LEN && state.iter().all(|byte| matches!(byte, b' '..=b'~' | b'\t'))
 }
 
 /// Reads exactly `N` bytes from lower-case hexadecimal digits.
-fn hex<const N: usize>(text: &str) -> Option<[u8; N]> {
+fn parse_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
     let digit = |byte: u8| match byte {
         b'0'..=b'9' => Some(byte - b'0'),
         b'a'..=b'f' => Some(byte - b'a' + 10),
@@ -125,23 +126,23 @@ pub struct Trace(Arc<TraceParts>);
 struct TraceParts {
     context: Option<TraceContext>,
     #[serde(skip)]
-    local: Local,
+    local: LocalSpan,
 }
 
 /// The driver's handle of a tracing span. All handles compare equal, so that a replay of recorded inputs, which lack
 /// the handles, produces equal effects.
 #[derive(Debug, Default)]
-struct Local(AssertUnwindSafe<Option<Box<dyn Any + Send + Sync>>>);
+struct LocalSpan(AssertUnwindSafe<Option<Box<dyn Any + Send + Sync>>>);
 
-impl PartialEq for Local {
+impl PartialEq for LocalSpan {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Local {}
+impl Eq for LocalSpan {}
 
-impl Hash for Local {
+impl Hash for LocalSpan {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
@@ -150,7 +151,7 @@ impl Trace {
     /// handle of the span: it stays on this node, and is left out of flight records (saved logs of inputs).
     #[must_use]
     pub fn new(context: Option<TraceContext>, local: impl Any + Send + Sync) -> Self {
-        Self(Arc::new(TraceParts { context, local: Local(AssertUnwindSafe(Some(Box::new(local)))) }))
+        Self(Arc::new(TraceParts { context, local: LocalSpan(AssertUnwindSafe(Some(Box::new(local)))) }))
     }
 
     /// The context for other processes, if the caller had one.
@@ -168,6 +169,6 @@ impl Trace {
 
 impl From<TraceContext> for Trace {
     fn from(context: TraceContext) -> Self {
-        Self(Arc::new(TraceParts { context: Some(context), local: Local::default() }))
+        Self(Arc::new(TraceParts { context: Some(context), local: LocalSpan::default() }))
     }
 }

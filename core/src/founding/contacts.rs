@@ -7,27 +7,27 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{BROKEN, Doubt};
+use super::{BROKEN_LINK_TTL, SearchReason};
 use crate::driver::{DialFailure, Input, LinkEvent, SearchEvent};
 use crate::id::{HubId, Member};
 use crate::node::{MemberInfo, MemberState};
 use crate::small_map::SmallMap;
 use crate::time::Time;
 
-const SEARCH: Duration = SearchEvent::PERIOD;
+const SEARCH_PERIOD: Duration = SearchEvent::PERIOD;
 /// A peer sends its hello when the link opens. A frame that arrives this much later shows that no hello is stuck.
-const HELLO: Duration = Duration::from_millis(500);
-/// Replaces [`HELLO`] for a peer that was in the view, or whose link keeps closing: the nodes may first have to revive
-/// each other. If the peer stays out of the view for this long over a working link, it does not serve the hub.
-const STEADY: Duration = Duration::from_secs(5);
+const HELLO_WAIT: Duration = Duration::from_millis(500);
+/// Replaces [`HELLO_WAIT`] for a peer that was in the view, or whose link keeps closing: the nodes may first have to
+/// revive each other. If the peer stays out of the view for this long over a working link, it does not serve the hub.
+const STEADY_LINK_WAIT: Duration = Duration::from_secs(5);
 /// A starved node may stall in every round of its search, and must still finish.
-const MOST_STALLS: u8 = 3;
+const MAX_STALLS: u8 = 3;
 
 /// The state of the search, for as long as a hub is joining.
 #[derive(Debug)]
 pub(crate) struct Contacts {
     /// The earliest time at which the search can end.
-    ends: Time,
+    ends_at: Time,
     /// The peers that may have a registry which this node lacks. Each end of the search drops all but members.
     contacts: SmallMap<Member, Contact>,
     /// Whether the node has stalled since the search began or was last extended.
@@ -49,7 +49,7 @@ struct Contact {
 #[derive(Debug)]
 enum Link {
     Open,
-    Lost,
+    Down,
     /// The peer's address refuses connections, so its process has probably ended.
     Refused,
 }
@@ -61,29 +61,31 @@ impl Contact {
 
     /// Whether a frame that arrives now shows that the peer has no registry for this node.
     fn is_settled(&self, now: Time) -> bool {
-        now.since(self.since) >= if self.is_active() || self.losses > 1 { STEADY } else { HELLO }
+        now.since(self.since) >= if self.is_active() || self.losses > 1 { STEADY_LINK_WAIT } else { HELLO_WAIT }
     }
 
-    fn doubt(&self, now: Time, info: &MemberInfo) -> Option<Doubt> {
+    fn search_reason(&self, now: Time, info: &MemberInfo) -> Option<SearchReason> {
         let age = now.since(self.since);
         match self.link {
             // A member that was met through a relay is lost without a link that closes.
-            Link::Open if !self.is_active() || info.state != MemberState::Down => Some(Doubt::Meeting),
-            Link::Lost if !self.is_active() => (age < BROKEN).then(|| Doubt::BrokenLink(info.addr.clone())),
-            Link::Open | Link::Lost => Some(Doubt::LostMember(info.addr.clone())),
+            Link::Open if !self.is_active() || info.state != MemberState::Down => Some(SearchReason::Meeting),
+            Link::Down if !self.is_active() => {
+                (age < BROKEN_LINK_TTL).then(|| SearchReason::BrokenLink(info.addr.clone()))
+            }
+            Link::Open | Link::Down => Some(SearchReason::LostMember(info.addr.clone())),
             // The peer may advertise a wrong address, and answer again at the one to join.
-            Link::Refused => (age < SEARCH).then_some(Doubt::Meeting),
+            Link::Refused => (age < SEARCH_PERIOD).then_some(SearchReason::Meeting),
         }
     }
 }
 
 impl Contacts {
     pub(crate) fn new(ends: Time) -> Self {
-        Self { ends, contacts: SmallMap::new(), has_stalled: false, stalls_left: MOST_STALLS }
+        Self { ends_at: ends, contacts: SmallMap::new(), has_stalled: false, stalls_left: MAX_STALLS }
     }
 
     /// Records that `member` can send the registry of a joining hub.
-    pub(crate) fn has_registry(&mut self, now: Time, member: Member, hub: &HubId) {
+    pub(crate) fn record_registry(&mut self, now: Time, member: Member, hub: &HubId) {
         let contact = self.contact(now, member);
         contact.hubs.insert(hub.clone());
         contact.since = now;
@@ -99,13 +101,13 @@ impl Contacts {
         match input {
             // If the search is over and the hub is still joining, it waits for something else, such as the nodes that
             // went down with this one. A new peer must not prolong that.
-            Input::Link(LinkEvent::Up { member, .. }) if now < self.ends || self.contacts.contains_key(member) => {
+            Input::Link(LinkEvent::Up { member, .. }) if now < self.ends_at || self.contacts.contains_key(member) => {
                 let contact = self.contact(now, member.clone());
                 (contact.link, contact.since) = (Link::Open, now);
             }
             Input::Link(LinkEvent::Down { member }) => {
                 let contact = self.contact(now, member.clone());
-                (contact.link, contact.since) = (Link::Lost, now);
+                (contact.link, contact.since) = (Link::Down, now);
                 contact.losses = contact.losses.saturating_add(1);
             }
             Input::Link(LinkEvent::Failed { addr, reason: DialFailure::Refused, .. }) => {
@@ -136,26 +138,26 @@ impl Contacts {
 
     /// Whether a hub may end its search in a step at `now`.
     pub(crate) fn is_due(&self, now: Time) -> bool {
-        now >= self.ends
+        now >= self.ends_at
     }
 
     /// The strongest reason to search on. Forgets the peers that have left, have restarted, or give no such reason.
-    pub(crate) fn doubt(&mut self, now: Time, members: &[MemberInfo]) -> Option<Doubt> {
-        let mut strongest = (self.has_stalled && self.stalls_left > 0).then_some(Doubt::Stall);
+    pub(crate) fn search_reason(&mut self, now: Time, members: &[MemberInfo]) -> Option<SearchReason> {
+        let mut strongest = (self.has_stalled && self.stalls_left > 0).then_some(SearchReason::Stall);
         self.contacts.retain(|member, contact| {
             let info = members.iter().find(|info| info.member == *member && info.state != MemberState::Left);
-            let doubt = info.and_then(|info| contact.doubt(now, info));
-            let stays = doubt.is_some();
-            strongest = strongest.take().max(doubt);
+            let reason = info.and_then(|info| contact.search_reason(now, info));
+            let stays = reason.is_some();
+            strongest = strongest.take().max(reason);
             stays
         });
         strongest
     }
 
     /// Records that the search has been extended.
-    pub(crate) fn extended(&mut self, now: Time) {
+    pub(crate) fn record_extension(&mut self, now: Time) {
         self.stalls_left = self.stalls_left.saturating_sub(u8::from(self.has_stalled));
-        (self.ends, self.has_stalled) = (now + SEARCH, false);
+        (self.ends_at, self.has_stalled) = (now + SEARCH_PERIOD, false);
     }
 }
 

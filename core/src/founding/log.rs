@@ -3,7 +3,7 @@
 use alloc::format;
 use core::time::Duration;
 
-use super::Doubt;
+use super::SearchReason;
 use crate::id::Addr;
 use crate::log_backoff::Trouble;
 use crate::peers::readiness::NotReady;
@@ -12,7 +12,7 @@ use crate::time::Time;
 const LOG: &str = "process_hub::driver::search";
 
 const NOT_READY: &str = "not ready, and no child starts here";
-const FOUND: &str =
+const FOUNDING_HINT: &str =
     "to found a new cluster on purpose, start the node once with `--set first_start=true` (`HubConfig::first_start`)";
 
 /// How long the look-up of an address to join may take before a warning is logged.
@@ -22,33 +22,33 @@ const SLOW_LOOK_UP: Duration = Duration::from_secs(2);
 pub(crate) struct SearchLog {
     /// The latest obstacle, and since when the obstacle has held up a hub.
     latest: Option<(NotReady, Time)>,
-    obstacles: Trouble,
-    doubts: Trouble,
+    obstacle_backoff: Trouble,
+    extension_backoff: Trouble,
 }
 
 impl SearchLog {
-    pub(crate) fn doubt(&mut self, now: Time, doubt: &Doubt) {
-        let (addr, why) = match doubt {
-            Doubt::BrokenLink(addr) => (addr, "a node answers, but the link to it breaks"),
-            Doubt::LostMember(addr) => (addr, "a member was lost before this node had its registry"),
-            _ => return tracing::debug!(target: LOG, ?doubt, "the search for the cluster goes on"),
+    pub(crate) fn log_extension(&mut self, now: Time, cause: &SearchReason) {
+        let (addr, why) = match cause {
+            SearchReason::BrokenLink(addr) => (addr, "a node answers, but the link to it breaks"),
+            SearchReason::LostMember(addr) => (addr, "a member was lost before this node had its registry"),
+            _ => return tracing::debug!(target: LOG, doubt = ?cause, "the search for the cluster goes on"),
         };
-        if self.doubts.happened(now).is_some() {
+        if self.extension_backoff.happened(now).is_some() {
             let hint = "check that node, the network and any proxy in between";
-            tracing::warn!(target: LOG, %addr, reason = NotReady::Joining.code(), "{NOT_READY}: {why}: {hint}; {FOUND}");
+            tracing::warn!(target: LOG, %addr, reason = NotReady::Joining.code(), "{NOT_READY}: {why}: {hint}; {FOUNDING_HINT}");
         }
     }
 
-    pub(crate) fn obstacle(&mut self, now: Time, why: NotReady, addr: &Addr) {
+    pub(crate) fn log_obstacle(&mut self, now: Time, why: NotReady, addr: &Addr) {
         if self.latest.take_if(|(latest, _)| *latest != why).is_some() {
-            self.obstacles = Trouble::default();
+            self.obstacle_backoff = Trouble::default();
         }
         let (_, since) = *self.latest.get_or_insert((why, now));
         let is_early = why == NotReady::LookingUp && now.since(since) < SLOW_LOOK_UP;
-        if !is_early && self.obstacles.happened(now).is_some() {
+        if !is_early && self.obstacle_backoff.happened(now).is_some() {
             let hint = match why {
                 // The general hint guesses at causes, whereas the failed handshake has logged its own.
-                NotReady::Rejected => format!("an earlier warning about this address has the cause; {FOUND}"),
+                NotReady::Rejected => format!("an earlier warning about this address has the cause; {FOUNDING_HINT}"),
                 _ => why.search_hint().unwrap_or_default().into(),
             };
             tracing::warn!(target: LOG, %addr, reason = why.code(), "{NOT_READY}: {why}: {hint}");

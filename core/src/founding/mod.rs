@@ -5,7 +5,7 @@
 //! | module | knows | effect |
 //! |---|---|---|
 //! | `obstacles` | rejections, and names that do not resolve | the node founds nothing while one lasts |
-//! | `leads` | addresses that are silent, or whose handshakes break | a [`Doubt`] extends the search |
+//! | `leads` | addresses that are silent, or whose handshakes break | a [`SearchReason`] extends the search |
 //! | `contacts` | the peers that the node has met, and its own stalls | the same |
 //! | `name` | another process with this node's name | this process must end |
 //! | `log` | the warnings so far | |
@@ -27,11 +27,11 @@ use crate::config::Partition;
 use crate::id::Addr;
 
 /// How long a broken link or handshake shows that a node is there. This span outlasts a dial's timeouts and back-off.
-const BROKEN: Duration = Duration::from_secs(20);
+const BROKEN_LINK_TTL: Duration = Duration::from_secs(20);
 
 /// A reason why a node that has found no member may not found a cluster yet, from the weakest to the strongest.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Doubt {
+pub(crate) enum SearchReason {
     /// The node has stalled, and so has not used its time to search.
     Stall,
     /// The driver looks for further nodes behind a load balancer.

@@ -28,7 +28,7 @@ impl NameConflict {
 
     /// Whether this process keeps its name against `holder`, given that some peer has accepted this process. Both have
     /// then started at once, and all peers will keep the higher boot. The holder's own rejection proves nothing.
-    pub(crate) fn prevails(me: &Member, holder: &Member, by: &Member) -> bool {
+    pub(crate) fn keeps_name(me: &Member, holder: &Member, by: &Member) -> bool {
         by == holder || me.boot > holder.boot
     }
 

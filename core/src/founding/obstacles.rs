@@ -12,7 +12,7 @@ use crate::time::Time;
 
 /// How long a rejected handshake keeps this node from founding a cluster, unless the rejection is repeated. This is
 /// longer than a dial's timeout plus back-off, so that one lost dial does not let the node found a cluster.
-const REJECTION: Duration = Duration::from_secs(20);
+const REJECTION_TTL: Duration = Duration::from_secs(20);
 
 /// The most addresses for which a rejected handshake is remembered. The limit is harmless, since one rejection is
 /// enough to keep the node from founding a cluster.
@@ -82,7 +82,7 @@ impl Obstacles {
         if self.rejections.len() >= MAX_REJECTIONS {
             self.rejections.pop_last();
         }
-        self.rejections.insert(addr.clone(), now + REJECTION);
+        self.rejections.insert(addr.clone(), now + REJECTION_TTL);
     }
 
     /// Drops the rejections that were not repeated in time.

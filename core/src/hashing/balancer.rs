@@ -13,12 +13,12 @@ use crate::small_map::SmallMap;
 pub type Score = u32;
 
 /// The score of a fully loaded node.
-const FULL: u64 = 1_000_000;
+const FULL_LOAD: u64 = 1_000_000;
 /// The score assumed for a node without samples: half load.
-const UNKNOWN: Score = 500_000;
+const ASSUMED_LOAD: Score = 500_000;
 /// The minimum weight with which a node is chosen for new children, however loaded it is: a tenth of an idle node's
 /// weight.
-const LEAST: i64 = 100_000;
+const MIN_WEIGHT: i64 = 100_000;
 
 impl LoadSample {
     /// The sample's load score, a weighted sum: CPU 0.4, run queue 0.3 (full at 100), children 0.2 (full at 10,000),
@@ -30,7 +30,7 @@ impl LoadSample {
             + part(u64::from(self.run_queue), 100, 300_000)
             + part(u64::from(self.children), 10_000, 200_000)
             + part(self.memory_bytes, 1 << 30, 100_000);
-        u32::try_from(score.min(FULL)).unwrap_or(UNKNOWN)
+        u32::try_from(score.min(FULL_LOAD)).unwrap_or(ASSUMED_LOAD)
     }
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct Balancer {
     /// Scores of each node, newest first.
     history: SmallMap<NodeId, VecDeque<Score>>,
     /// Each node's credit. The node with the most is chosen next.
-    owed: SmallMap<NodeId, i64>,
+    credits: SmallMap<NodeId, i64>,
 }
 
 impl Balancer {
@@ -54,19 +54,19 @@ impl Balancer {
     /// Forgets a node.
     pub(crate) fn forget(&mut self, node: &NodeId) {
         self.history.remove(node);
-        self.owed.remove(node);
+        self.credits.remove(node);
     }
 
     /// The smoothed score of a node: the mean of its samples, older ones counting less and less.
     pub(crate) fn score(&self, node: &NodeId, options: &LoadBalancer) -> Score {
-        let Some(history) = self.history.get(node) else { return UNKNOWN };
-        let (mut weight, mut sum, mut weights) = (FULL, 0_u64, 0_u64);
+        let Some(history) = self.history.get(node) else { return ASSUMED_LOAD };
+        let (mut weight, mut sum, mut weights) = (FULL_LOAD, 0_u64, 0_u64);
         for score in history {
             sum += u64::from(*score) * weight;
             weights += weight;
             weight = weight * u64::from(options.weight_decay_permille) / 1_000;
         }
-        sum.checked_div(weights).and_then(|score| u32::try_from(score).ok()).unwrap_or(UNKNOWN)
+        sum.checked_div(weights).and_then(|score| u32::try_from(score).ok()).unwrap_or(ASSUMED_LOAD)
     }
 
     /// The scores of these nodes.
@@ -78,19 +78,19 @@ impl Balancer {
     /// weighted round-robin, which keeps each node within one choice of its exact quota, however the choices are
     /// batched.
     pub(crate) fn choose(&mut self, nodes: &[&NodeId], options: &LoadBalancer) -> Option<NodeId> {
-        let full = i64::try_from(FULL).unwrap_or(i64::MAX);
+        let full = i64::try_from(FULL_LOAD).unwrap_or(i64::MAX);
         let mut total = 0;
         for node in nodes {
-            let share = (full - i64::from(self.score(node, options))).max(LEAST);
+            let share = (full - i64::from(self.score(node, options))).max(MIN_WEIGHT);
             total += share;
-            *self.owed.entry((*node).clone()).or_default() += share;
+            *self.credits.entry((*node).clone()).or_default() += share;
         }
         // Ties go to the first node by name.
-        let owed = |node: &NodeId| self.owed.get(node).copied().unwrap_or(0);
+        let owed = |node: &NodeId| self.credits.get(node).copied().unwrap_or(0);
         let chosen = nodes.iter().copied().reduce(|best, node| if owed(node) > owed(best) { node } else { best })?;
-        *self.owed.entry(chosen.clone()).or_default() -= total;
+        *self.credits.entry(chosen.clone()).or_default() -= total;
         // Clamp the credits, so that credit earned against a different set of candidates does not persist.
-        for owed in self.owed.values_mut() {
+        for owed in self.credits.values_mut() {
             *owed = (*owed).clamp(-total, total);
         }
         Some(chosen.clone())
@@ -125,7 +125,7 @@ mod tests {
     fn older_samples_count_less() {
         let options = LoadBalancer { weight_decay_permille: 500, max_history_size: 2, ..LoadBalancer::default() };
         let mut balancer = Balancer::default();
-        assert_eq!(balancer.score(&node("a"), &options), UNKNOWN);
+        assert_eq!(balancer.score(&node("a"), &options), ASSUMED_LOAD);
         balancer.sample(&node("a"), &sample(1_000), &options);
         balancer.sample(&node("a"), &sample(0), &options);
         // The idle sample has weight 1, and the older one (score 0.4) has weight 0.5, so the mean is 0.4 / 3.
@@ -143,7 +143,7 @@ mod tests {
         assert_eq!(chosen, ["a", "b", "c", "a", "b", "c"].map(node));
         balancer.sample(&names[0], &sample(0), &options);
         balancer.forget(&names[0]);
-        assert_eq!(balancer.score(&names[0], &options), UNKNOWN);
+        assert_eq!(balancer.score(&names[0], &options), ASSUMED_LOAD);
     }
 
     proptest! {
@@ -162,7 +162,7 @@ mod tests {
             for _ in 0..choices {
                 *counts.entry(balancer.choose(&refs, &options).unwrap()).or_default() += 1;
             }
-            let share = |name: &NodeId| (1_000_000 - i64::from(balancer.score(name, &options))).max(LEAST);
+            let share = |name: &NodeId| (1_000_000 - i64::from(balancer.score(name, &options))).max(MIN_WEIGHT);
             let total: i64 = names.iter().map(share).sum();
             for name in &names {
                 let (got, quota) = (counts.get(name).copied().unwrap_or(0), choices * share(name) / total);

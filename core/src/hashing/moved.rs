@@ -27,13 +27,13 @@ pub fn moved(old: &Ring, new: &Ring) -> Vec<MovedRange> {
     if old == new {
         return Vec::new();
     }
-    let renamed = renamed(old, new);
+    let renamed = index_mapping(old, new);
     let (old, new) = (old.points(), new.points());
-    let (mut before, mut after) = (Arcs::new(&old), Arcs::new(&new));
+    let (mut before, mut after) = (ArcCursor::new(&old), ArcCursor::new(&new));
     let mut ranges: Vec<MovedRange> = Vec::new();
     let mut from = 0;
     loop {
-        let to = before.to.min(after.to);
+        let to = before.range_end.min(after.range_end);
         let kept = match (before.owner, after.owner) {
             (Some(old), Some(new)) => renamed[old] == Some(new),
             (None, None) => true,
@@ -51,75 +51,75 @@ pub fn moved(old: &Ring, new: &Ring) -> Vec<MovedRange> {
         }
         let Some(next) = to.checked_add(1) else { return ranges };
         from = next;
-        before.pass(to);
-        after.pass(to);
+        before.advance_past(to);
+        after.advance_past(to);
     }
 }
 
 /// Above this many owners per child, [`moved_owners`] reports the whole hash space: comparing so many owners at every
 /// point would cost more than checking every child.
-const MANY_OWNERS: usize = 8;
+const MAX_COMPARED_OWNERS: usize = 8;
 
 /// The hash ranges in which the list of owners differs, in names or order, between two rings. A child has `was` owners
 /// on the old ring and `is` owners on the new ring. The ranges are ascending and not adjacent. With one owner per child
-/// they are the ranges of [`moved`]. With more than `MANY_OWNERS` owners, or at least as many as there are nodes of
-/// non-zero weight, any change yields the whole hash space.
+/// they are the ranges of [`moved`]. With more than `MAX_COMPARED_OWNERS` owners, or at least as many as there are
+/// nodes of non-zero weight, any change yields the whole hash space.
 #[must_use]
 pub fn moved_owners(old: &Ring, was: usize, new: &Ring, is: usize) -> Vec<(u64, u64)> {
     if old == new && was == is {
         return Vec::new();
     }
     if was == 1 && is == 1 {
-        return of_few(old, new).unwrap_or_else(|| of_all(old, new));
+        return compare_changed_nodes(old, new).unwrap_or_else(|| compare_all_points(old, new));
     }
-    if was != is || is > MANY_OWNERS || is >= new.owning() || was >= old.owning() {
+    if was != is || is > MAX_COMPARED_OWNERS || is >= new.owning() || was >= old.owning() {
         return alloc::vec![(0, u64::MAX)];
     }
-    let renamed = renamed(old, new);
+    let renamed = index_mapping(old, new);
     let (old, new) = (old.points(), new.points());
-    let (mut before, mut after) = (Walk::new(&old), Walk::new(&new));
+    let (mut before, mut after) = (PointCursor::new(&old), PointCursor::new(&new));
     let mut ranges: Vec<(u64, u64)> = Vec::new();
     let mut from = 0;
     loop {
-        let to = before.to().min(after.to());
-        let (old, new) = (before.first(was), after.first(is));
+        let to = before.range_end().min(after.range_end());
+        let (old, new) = (before.first_owners(was), after.first_owners(is));
         if !old.iter().map(|old| renamed[*old]).eq(new.iter().map(|new| Some(*new))) {
             ranges.push((from, to));
         }
-        let Some(next) = to.checked_add(1) else { return join(ranges) };
+        let Some(next) = to.checked_add(1) else { return merge_ranges(ranges) };
         from = next;
-        before.pass(to);
-        after.pass(to);
+        before.advance_past(to);
+        after.advance_past(to);
     }
 }
 
-fn of_all(old: &Ring, new: &Ring) -> Vec<(u64, u64)> {
-    join(moved(old, new).into_iter().map(|range| (range.from, range.to)))
+fn compare_all_points(old: &Ring, new: &Ring) -> Vec<(u64, u64)> {
+    merge_ranges(moved(old, new).into_iter().map(|range| (range.from, range.to)))
 }
 
-/// The most joining or leaving nodes that [`of_few`] handles.
-const FEW: usize = 4;
+/// The most joining or leaving nodes that [`compare_changed_nodes`] handles.
+const MAX_CHANGED_NODES: usize = 4;
 
-/// A faster [`of_all`] for when few nodes join or leave and no weight changes, so that only those nodes' hash ranges
+/// A faster [`compare_all_points`] for when few nodes join or leave and no weight changes, so that only those nodes' hash ranges
 /// change owners. Returns `None` in any other case.
-fn of_few(old: &Ring, new: &Ring) -> Option<Vec<(u64, u64)>> {
+fn compare_changed_nodes(old: &Ring, new: &Ring) -> Option<Vec<(u64, u64)>> {
     let mut ranges = Vec::new();
     let mut changed = 0;
     for (here, there) in [(old, new), (new, old)] {
         for node in here.nodes().iter().filter(|node| there.weight(node) != here.weight(node)) {
             changed += 1;
-            if changed > FEW || there.weight(node).is_some() {
+            if changed > MAX_CHANGED_NODES || there.weight(node).is_some() {
                 return None;
             }
             ranges.extend(here.arcs(node));
         }
     }
     ranges.sort_unstable();
-    Some(join(ranges))
+    Some(merge_ranges(ranges))
 }
 
 /// Merges ranges that touch or overlap. They must be sorted by their beginnings.
-fn join(ranges: impl IntoIterator<Item = (u64, u64)>) -> Vec<(u64, u64)> {
+fn merge_ranges(ranges: impl IntoIterator<Item = (u64, u64)>) -> Vec<(u64, u64)> {
     let mut joined: Vec<(u64, u64)> = Vec::new();
     for (from, to) in ranges {
         match joined.last_mut() {
@@ -131,30 +131,30 @@ fn join(ranges: impl IntoIterator<Item = (u64, u64)>) -> Vec<(u64, u64)> {
 }
 
 /// A cursor over a ring's points, moving upwards from hash 0.
-struct Walk<'a> {
+struct PointCursor<'a> {
     points: &'a [u64],
     at: usize,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> PointCursor<'a> {
     fn new(points: &'a [u64]) -> Self {
-        Walk { points, at: 0 }
+        PointCursor { points, at: 0 }
     }
 
     /// The last hash that the current point owns.
-    fn to(&self) -> u64 {
+    fn range_end(&self) -> u64 {
         self.points.get(self.at).map_or(u64::MAX, |point| last_hash(*point))
     }
 
     /// Advances to the point that owns the hash after `hash`.
-    fn pass(&mut self, hash: u64) {
+    fn advance_past(&mut self, hash: u64) {
         while self.points.get(self.at).is_some_and(|point| last_hash(*point) <= hash) {
             self.at += 1;
         }
     }
 
     /// The first `most` distinct nodes from the current point on, wrapping around at the end of the ring.
-    fn first(&self, most: usize) -> SmallVec<[usize; MANY_OWNERS]> {
+    fn first_owners(&self, most: usize) -> SmallVec<[usize; MAX_COMPARED_OWNERS]> {
         let mut nodes = SmallVec::new();
         let (before, after) = self.points.split_at(self.at);
         for index in after.iter().chain(before).map(|point| index_of(*point)) {
@@ -170,31 +170,31 @@ impl<'a> Walk<'a> {
 }
 
 /// For each node of `old`, its index in `new`.
-fn renamed(old: &Ring, new: &Ring) -> Vec<Option<usize>> {
+fn index_mapping(old: &Ring, new: &Ring) -> Vec<Option<usize>> {
     old.nodes().iter().map(|node| new.nodes().binary_search(node).ok()).collect()
 }
 
 /// A cursor over a ring's arcs (the hash ranges between its points), from hash 0 upwards. It holds the current arc's
 /// owner and last hash, and the remaining points.
-struct Arcs<'a> {
+struct ArcCursor<'a> {
     owner: Option<usize>,
-    to: u64,
+    range_end: u64,
     first: Option<usize>,
     rest: &'a [u64],
 }
 
-impl<'a> Arcs<'a> {
+impl<'a> ArcCursor<'a> {
     fn new(points: &'a [u64]) -> Self {
         let first = points.first().map(|point| index_of(*point));
-        let mut arcs = Arcs { owner: first, to: 0, first, rest: points };
+        let mut arcs = ArcCursor { owner: first, range_end: 0, first, rest: points };
         arcs.take();
         arcs
     }
 
     /// Advances to the arc that contains the hash after `at`.
-    fn pass(&mut self, at: u64) {
+    fn advance_past(&mut self, at: u64) {
         // If several points share a position, the first owns the arc. Skip the others.
-        while self.to <= at {
+        while self.range_end <= at {
             self.take();
         }
     }
@@ -202,9 +202,9 @@ impl<'a> Arcs<'a> {
     fn take(&mut self) {
         match self.rest.split_first() {
             Some((point, rest)) => {
-                (self.owner, self.to, self.rest) = (Some(index_of(*point)), last_hash(*point), rest);
+                (self.owner, self.range_end, self.rest) = (Some(index_of(*point)), last_hash(*point), rest);
             }
-            None => (self.owner, self.to) = (self.first, u64::MAX),
+            None => (self.owner, self.range_end) = (self.first, u64::MAX),
         }
     }
 }
@@ -230,8 +230,8 @@ mod tests {
             came in prop::collection::vec((11..16_u8, 0..3_u32), 0..3),
         ) {
             let (old, new) = (ring(&[stay.clone(), went].concat()), ring(&[stay, came].concat()));
-            if let Some(few) = of_few(&old, &new) {
-                prop_assert_eq!(few, of_all(&old, &new));
+            if let Some(few) = compare_changed_nodes(&old, &new) {
+                prop_assert_eq!(few, compare_all_points(&old, &new));
             }
         }
     }

@@ -43,14 +43,14 @@ pub struct Ring {
     weights: Arc<Vec<u32>>,
     points: Arc<Points>,
     /// The number of nodes with a weight above 0.
-    owning: usize,
+    weighted_nodes: usize,
     /// The number of points in each stratum.
-    width: usize,
+    points_per_stratum: usize,
 }
 
 enum Points {
     Table(Vec<u64>),
-    Computed(Vec<Maker>),
+    Computed(Vec<PointGenerator>),
 }
 
 impl Default for Points {
@@ -78,14 +78,21 @@ impl Ring {
         sorted.truncate(1 << INDEX_BITS);
         let (nodes, weights): (Vec<NodeId>, Vec<u32>) =
             sorted.into_iter().map(|(node, weight)| (node, weight.min(MAX_WEIGHT))).unzip();
-        let makers: Vec<Maker> = (0..).zip(&nodes).zip(&weights).map(|((i, n), w)| Maker::new(n, *w, i)).collect();
+        let makers: Vec<PointGenerator> =
+            (0..).zip(&nodes).zip(&weights).map(|((i, n), w)| PointGenerator::new(n, *w, i)).collect();
         Ring::of(nodes, weights, Points::Computed(makers))
     }
 
     fn of(nodes: Vec<NodeId>, weights: Vec<u32>, points: Points) -> Ring {
         let owning = weights.iter().filter(|weight| **weight > 0).count();
         let width = weights.iter().map(|weight| *weight as usize).sum();
-        Ring { nodes: Arc::new(nodes), weights: Arc::new(weights), points: Arc::new(points), owning, width }
+        Ring {
+            nodes: Arc::new(nodes),
+            weights: Arc::new(weights),
+            points: Arc::new(points),
+            weighted_nodes: owning,
+            points_per_stratum: width,
+        }
     }
 
     /// The same ring with a table.
@@ -101,7 +108,7 @@ impl Ring {
         let gone = || earlier.nodes.iter().filter(|node| self.weight(node).is_none());
         let new =
             || self.nodes.iter().zip(&*self.weights).filter(|(node, weight)| earlier.weight(node) != Some(**weight));
-        if gone().count() + new().count() > FEW_CHANGES {
+        if gone().count() + new().count() > MAX_TABLE_EDITS {
             return self.tabulated();
         }
         let rest = gone().fold(earlier.tabulated(), |ring, node| ring.without(node));
@@ -110,7 +117,7 @@ impl Ring {
 
     /// Whether the ring has no table, although its lookups are frequent or would each compute many points.
     pub(crate) fn needs_table(&self, has_many_lookups: bool) -> bool {
-        (has_many_lookups || self.width > MANY) && matches!(*self.points, Points::Computed(_))
+        (has_many_lookups || self.points_per_stratum > LARGE_STRATUM) && matches!(*self.points, Points::Computed(_))
     }
 
     /// Returns the ring with `node` added, or with its weight changed. The result equals a ring built from scratch, and
@@ -132,7 +139,7 @@ impl Ring {
         nodes.insert(at, node.clone());
         let mut weights = Vec::clone(&self.weights);
         weights.insert(at, weight);
-        let points = insert(&self.points(), &Maker::new(node, weight, at as u64));
+        let points = insert(&self.points(), &PointGenerator::new(node, weight, at as u64));
         Ring::of(nodes, weights, Points::Table(points))
     }
 
@@ -146,7 +153,7 @@ impl Ring {
         let mut weights = Vec::clone(&self.weights);
         let weight = weights.remove(at) as usize;
         let at = at as u64;
-        let (old, mut points) = (self.points(), Vec::with_capacity(STRATA * (self.width - weight)));
+        let (old, mut points) = (self.points(), Vec::with_capacity(STRATA * (self.points_per_stratum - weight)));
         let rest = old.iter().filter(|point| **point & INDEX_MASK != at);
         points.extend(rest.map(|point| point - u64::from(point & INDEX_MASK > at)));
         Ring::of(nodes, weights, Points::Table(points))
@@ -167,13 +174,13 @@ impl Ring {
     /// The number of nodes that own part of the ring: those with a weight above 0.
     #[must_use]
     pub fn owning(&self) -> usize {
-        self.owning
+        self.weighted_nodes
     }
 
     /// Whether no hash has an owner: there is no node, or none with a weight.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.owning == 0
+        self.weighted_nodes == 0
     }
 
     /// The node that a hash belongs to; `None` only on an empty ring.
@@ -197,7 +204,7 @@ impl Ring {
     pub fn owners(&self, hash: u64, k: usize) -> Owners<'_> {
         let words = self.nodes.len().div_ceil(64);
         // Without this bound, asking for more owners than exist would walk the whole ring.
-        let left = k.min(self.owning);
+        let left = k.min(self.weighted_nodes);
         Owners { ring: self, hash, at: None, left, seen: SmallVec::from_elem(0, words) }
     }
 
@@ -233,7 +240,7 @@ impl Ring {
             Points::Table(points) => return Cow::Borrowed(points),
             Points::Computed(makers) => makers,
         };
-        let mut points = Vec::with_capacity(STRATA * self.width);
+        let mut points = Vec::with_capacity(STRATA * self.points_per_stratum);
         for stratum in 0..STRATA as u64 {
             let start = points.len();
             makers.iter().for_each(|maker| points.extend(maker.points(stratum)));
@@ -245,9 +252,9 @@ impl Ring {
     /// The index in the table `points` of the point that owns `hash`; 0 on an empty ring.
     fn first_point(&self, points: &[u64], hash: u64) -> usize {
         let stratum = (hash >> (64 - STRATA_BITS)) as usize;
-        let start = stratum * self.width;
+        let start = stratum * self.points_per_stratum;
         let place = hash & !INDEX_MASK;
-        let within = points[start..start + self.width].partition_point(|point| *point < place);
+        let within = points[start..start + self.points_per_stratum].partition_point(|point| *point < place);
         let at = start + within;
         if at == points.len() { 0 } else { at }
     }
@@ -264,15 +271,15 @@ pub(super) fn index_of(point: u64) -> usize {
 }
 
 /// Makes the points of one node.
-struct Maker {
+struct PointGenerator {
     seed: u64,
     weight: u64,
     index: u64,
 }
 
-impl Maker {
-    fn new(node: &NodeId, weight: u32, index: u64) -> Maker {
-        Maker { seed: stable_hash(node.as_str().as_bytes()), weight: u64::from(weight), index }
+impl PointGenerator {
+    fn new(node: &NodeId, weight: u32, index: u64) -> PointGenerator {
+        PointGenerator { seed: stable_hash(node.as_str().as_bytes()), weight: u64::from(weight), index }
     }
 
     /// The node's points in a stratum, in no order.
@@ -288,7 +295,7 @@ impl Maker {
 
 /// The index of the node with the first point at or after `hash`, among the nodes that `counts` accepts. Each node has
 /// a point in each stratum, so the search ends in the next stratum at the latest.
-fn nearest(makers: &[Maker], hash: u64, counts: impl Fn(usize) -> bool) -> Option<usize> {
+fn nearest(makers: &[PointGenerator], hash: u64, counts: impl Fn(usize) -> bool) -> Option<usize> {
     let first = |stratum: u64, place: u64| {
         let makers = makers.iter().filter(|maker| counts(index_of(maker.index)));
         makers.flat_map(|maker| maker.points(stratum)).filter(|point| *point >= place).min()
@@ -298,16 +305,16 @@ fn nearest(makers: &[Maker], hash: u64, counts: impl Fn(usize) -> bool) -> Optio
 }
 
 /// Up to this many changes of a table cost less than a new table.
-const FEW_CHANGES: usize = 4;
+const MAX_TABLE_EDITS: usize = 4;
 
 /// The stratum size up to which insertion is a branchless scan.
-const FEW: usize = 16;
+const SMALL_STRATUM: usize = 16;
 
 /// The stratum size above which insertion uses binary search, and even rare lookups need a table.
-const MANY: usize = 256;
+const LARGE_STRATUM: usize = 256;
 
 /// Merges a new node's points into `old`. Node indexes at or above the new node's index shift up by one.
-fn insert(old: &[u64], maker: &Maker) -> Vec<u64> {
+fn insert(old: &[u64], maker: &PointGenerator) -> Vec<u64> {
     let raised = |point: u64| point + u64::from(point & INDEX_MASK >= maker.index);
     let (width, weight) = (old.len() / STRATA, maker.weight as usize);
     let mut points = alloc::vec![0; old.len() + STRATA * weight];
@@ -320,7 +327,7 @@ fn insert(old: &[u64], maker: &Maker) -> Vec<u64> {
         own.extend(maker.points(stratum as u64));
         own.sort_unstable();
         let mut others = &old[stratum * width..(stratum + 1) * width];
-        if let ([point], true) = (&own[..], width <= FEW) {
+        if let ([point], true) = (&own[..], width <= SMALL_STRATUM) {
             // For a small stratum, a branchless linear scan is fastest.
             let mut before = 0;
             for (at, other) in others.iter().enumerate() {
@@ -335,7 +342,7 @@ fn insert(old: &[u64], maker: &Maker) -> Vec<u64> {
         for point in &own {
             // With normal weights a stratum has only one point per node. For so few points, a linear count is faster
             // than a binary search.
-            let before = if others.len() <= MANY {
+            let before = if others.len() <= LARGE_STRATUM {
                 others.iter().filter(|other| raised(**other) < *point).count()
             } else {
                 others.partition_point(|other| raised(*other) < *point)

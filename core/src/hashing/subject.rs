@@ -1,4 +1,4 @@
-//! The properties of a child that, together with the view (the hub's current members), determine which nodes own it.
+//! The properties of a child that, together with the view, determine which nodes own it.
 
 use alloc::sync::Arc;
 
@@ -23,7 +23,7 @@ impl<'a> Subject<'a> {
     }
 
     /// The labels that a node must have to run the child; `None` if the child requires none.
-    pub(crate) fn requires(&self) -> Option<&'a Labels> {
+    pub(crate) fn required_labels(&self) -> Option<&'a Labels> {
         self.spec.map(|spec| &spec.requires).filter(|labels| !labels.is_empty())
     }
 }

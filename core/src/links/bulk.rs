@@ -14,21 +14,21 @@ use crate::protocol::{HubMessage, Message};
 use crate::wire::version::PARTS_SINCE;
 
 /// The maximum size in bytes of a message that may overtake others.
-const SMALL: usize = 8 << 10;
+const MAX_EXPRESS_BYTES: usize = 8 << 10;
 /// The maximum number of places by which a message can be overtaken. The limit is needed because a receiver treats a
 /// call as a duplicate if it arrives after 4,096 later calls.
-const LEAD: u64 = 2_048;
+const MAX_OVERTAKES: u64 = 2_048;
 /// Large messages are split into parts only if a small call or reply was among this many most recent messages.
-const LATELY: u64 = 64;
+const RECENT_MESSAGES: u64 = 64;
 
 #[derive(Debug, Default)]
-pub(super) struct Bulk {
+pub(super) struct BulkQueue {
     express: VecDeque<Entry>,
-    rest: VecDeque<Entry>,
-    /// How many calls to each child are in `rest`.
-    behind: BTreeMap<ChildId, usize>,
-    /// The encoded first message of `rest`, and how many of its bytes have been sent as parts.
-    split: Option<(Bytes, usize)>,
+    regular: VecDeque<Entry>,
+    /// How many calls to each child are in `regular`.
+    regular_calls: BTreeMap<ChildId, usize>,
+    /// The encoded first message of `regular`, and how many of its bytes have been sent as parts.
+    partly_sent: Option<(Bytes, usize)>,
     /// The position, among all pushed messages, of the last one that was put into `express`.
     last_express: Option<u64>,
     pushed: u64,
@@ -37,12 +37,12 @@ pub(super) struct Bulk {
 
 #[derive(Debug)]
 struct Entry {
-    place: u64,
+    position: u64,
     weight: usize,
     message: Packet,
 }
 
-impl Bulk {
+impl BulkQueue {
     /// The estimated size of all queued messages, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
@@ -51,70 +51,70 @@ impl Bulk {
     pub(super) fn push(&mut self, message: Packet, weight: usize) {
         let overtakes = match (callee(&message), &message.0) {
             (Some(id), _) => {
-                let overtakes = weight <= SMALL && !self.behind.contains_key(id);
+                let overtakes = weight <= MAX_EXPRESS_BYTES && !self.regular_calls.contains_key(id);
                 if !overtakes {
-                    *self.behind.entry(id.clone()).or_default() += 1;
+                    *self.regular_calls.entry(id.clone()).or_default() += 1;
                 }
                 overtakes
             }
             // Replies may overtake other messages. So may `Finishing`, because it must stay ahead of the last reply of
             // the instance that it announces.
             (_, Message::Hub { body: HubMessage::CallReply { .. } | HubMessage::Finishing { .. }, .. }) => {
-                weight <= SMALL
+                weight <= MAX_EXPRESS_BYTES
             }
             _ => false,
         };
         self.pushed += 1;
         self.bytes += weight;
         self.last_express = overtakes.then_some(self.pushed).or(self.last_express);
-        let queue = if overtakes { &mut self.express } else { &mut self.rest };
-        queue.push_back(Entry { place: self.pushed, weight, message });
+        let queue = if overtakes { &mut self.express } else { &mut self.regular };
+        queue.push_back(Entry { position: self.pushed, weight, message });
     }
 
     /// Moves about `room` bytes of small calls and replies to `into`, and as many bytes of other messages, so that
     /// neither queue starves the other. If the link's `version` is given, a large message may be split into parts.
     pub(super) fn take(&mut self, room: usize, version: Option<u16>, into: &mut Vec<Packet>) {
-        let (last, mut taken) = (self.rest.front().map_or(u64::MAX, |first| first.place + LEAD), 0);
-        while let Some(entry) = self.express.pop_front_if(|entry| taken < room && entry.place <= last) {
+        let (last, mut taken) = (self.regular.front().map_or(u64::MAX, |first| first.position + MAX_OVERTAKES), 0);
+        while let Some(entry) = self.express.pop_front_if(|entry| taken < room && entry.position <= last) {
             taken += entry.weight;
             into.push(entry.message);
         }
         self.bytes -= taken;
-        let (last, mut taken) = (self.express.front().map_or(u64::MAX, |first| first.place), 0);
-        while taken < room && self.rest.front().is_some_and(|entry| entry.place <= last) {
+        let (last, mut taken) = (self.express.front().map_or(u64::MAX, |first| first.position), 0);
+        while taken < room && self.regular.front().is_some_and(|entry| entry.position <= last) {
             let part = self.next_part(room, version);
-            if self.split.is_some() {
+            if self.partly_sent.is_some() {
                 return into.extend(part);
             }
-            let Some(Entry { weight, message, .. }) = self.rest.pop_front() else { return };
+            let Some(Entry { weight, message, .. }) = self.regular.pop_front() else { return };
             (taken, self.bytes) = (taken + weight, self.bytes - weight);
             if let Some(id) = callee(&message)
-                && let Some(count) = self.behind.get_mut(id)
+                && let Some(count) = self.regular_calls.get_mut(id)
             {
                 *count -= 1;
                 if *count == 0 {
-                    self.behind.remove(id);
+                    self.regular_calls.remove(id);
                 }
             }
             into.push(part.unwrap_or(message));
         }
     }
 
-    /// The next `room` bytes of the first message in `rest`, if that message is split into parts. Splitting copies the
-    /// data, so only a link that has recently carried small calls does it.
+    /// The next `room` bytes of the first message in `regular`, if that message is split into parts. Splitting copies
+    /// the data, so only a link that has recently carried small calls does it.
     fn next_part(&mut self, room: usize, version: Option<u16>) -> Option<Packet> {
-        let first = self.rest.front()?;
-        let is_shared = self.last_express.is_some_and(|place| self.pushed - place < LATELY);
-        let begins = self.split.is_none() && is_shared && first.weight > 2 * room;
+        let first = self.regular.front()?;
+        let is_shared = self.last_express.is_some_and(|place| self.pushed - place < RECENT_MESSAGES);
+        let begins = self.partly_sent.is_none() && is_shared && first.weight > 2 * room;
         if let Some(version) = version.filter(|version| begins && *version >= PARTS_SINCE) {
             let mut encoded = Vec::with_capacity(first.weight);
             first.message.encode(version, &mut encoded).ok()?;
-            self.split = Some((encoded.into(), 0));
+            self.partly_sent = Some((encoded.into(), 0));
         }
-        let (whole, from) = self.split.take()?;
+        let (whole, from) = self.partly_sent.take()?;
         let to = whole.len().min(from + room);
         let (offset, bytes, is_last) = (u32::try_from(from).ok()?, whole.slice(from..to), to == whole.len());
-        self.split = (!is_last).then_some((whole, to));
+        self.partly_sent = (!is_last).then_some((whole, to));
         Some(Packet(Message::Part { offset, bytes, is_last }))
     }
 }
@@ -135,19 +135,19 @@ mod tests {
     const LARGE: usize = 500 << 10;
     const ROOM: usize = 64 << 10;
 
-    fn call(bulk: &mut Bulk, child: &str, weight: usize) {
+    fn call(bulk: &mut BulkQueue, child: &str, weight: usize) {
         let (number, id) = (bulk.pushed, ChildId::new(child).unwrap());
         let body = HubMessage::Call { number, id, sequence: 1, reply: true, payload: Bytes::new() };
         bulk.push(Packet(Message::Hub { hub: HubId::new("demo").unwrap(), body }), weight);
     }
 
     /// The numbers of the calls in the order in which they are written; `u64::MAX` for any other message.
-    fn written(bulk: &mut Bulk) -> Vec<u64> {
+    fn written(bulk: &mut BulkQueue) -> Vec<u64> {
         let mut messages = Vec::new();
         while bulk.bytes() > 0 {
             bulk.take(ROOM, None, &mut messages);
         }
-        assert!(bulk.behind.is_empty());
+        assert!(bulk.regular_calls.is_empty());
         let number = |Packet(message)| match message {
             Message::Hub { body: HubMessage::Call { number, .. } | HubMessage::TracedCall { number, .. }, .. } => {
                 number
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn small_calls_overtake_only_other_children() {
-        let mut bulk = Bulk::default();
+        let mut bulk = BulkQueue::default();
         for (child, weight) in [("a", LARGE), ("b", LARGE), ("a", 64), ("c", 64), ("c", LARGE), ("c", 64)] {
             call(&mut bulk, child, weight);
         }
@@ -168,7 +168,7 @@ mod tests {
 
     /// Queues a small and a large call, takes once, and queues two more calls. Returns all packets in the order taken.
     fn large_between_small(version: u16) -> Vec<Packet> {
-        let (mut bulk, mut messages) = (Bulk::default(), Vec::new());
+        let (mut bulk, mut messages) = (BulkQueue::default(), Vec::new());
         let (id, payload) = (ChildId::new("large").unwrap(), Bytes::from(alloc::vec![7; 3 * ROOM]));
         call(&mut bulk, "a", 64);
         let body = HubMessage::Call { number: 1, id, sequence: 1, reply: true, payload };
@@ -179,7 +179,7 @@ mod tests {
         while bulk.bytes() > 0 {
             bulk.take(ROOM, None, &mut messages);
         }
-        assert!(bulk.behind.is_empty());
+        assert!(bulk.regular_calls.is_empty());
         messages
     }
 
@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn traced_calls_keep_their_order_with_plain_ones() {
-        let mut bulk = Bulk::default();
+        let mut bulk = BulkQueue::default();
         let trace = crate::driver::TraceContext::new([1; 16], [1; 8], 1, "").unwrap().to_wire();
         let id = ChildId::new("a").unwrap();
         let body = HubMessage::TracedCall { number: 0, id, sequence: 1, reply: true, payload: Bytes::new(), trace };
@@ -212,15 +212,15 @@ mod tests {
 
     #[test]
     fn a_goodbye_stays_behind_all_small_calls() {
-        let mut bulk = Bulk::default();
-        (0..100).for_each(|_| call(&mut bulk, "a", SMALL));
+        let mut bulk = BulkQueue::default();
+        (0..100).for_each(|_| call(&mut bulk, "a", MAX_EXPRESS_BYTES));
         bulk.push(Packet(Message::Hub { hub: HubId::new("demo").unwrap(), body: HubMessage::Bye }), 64);
         assert!(written(&mut bulk).is_sorted());
     }
 
     #[test]
     fn overtaken_calls_stay_within_duplicate_window() {
-        let mut bulk = Bulk::default();
+        let mut bulk = BulkQueue::default();
         (0..16).for_each(|_| call(&mut bulk, "large", LARGE));
         (0..20_000).for_each(|_| call(&mut bulk, "small", 64));
         let late = (0..).zip(written(&mut bulk)).map(|(at, number): (u64, _)| at.saturating_sub(number)).max();

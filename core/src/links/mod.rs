@@ -39,7 +39,7 @@ use crate::{Node, Phase, Time};
 use stream::{Progress, Stage, Stream};
 
 /// The limit on queued outgoing bytes for one peer.
-const OUTBOUND_BYTES: usize = 8 << 20;
+const MAX_OUTBOUND_BYTES: usize = 8 << 20;
 /// The limit on accepted connections that have not finished their handshake.
 const MAX_HANDSHAKES: usize = 128;
 
@@ -64,7 +64,7 @@ pub enum Socket {
 pub struct Links {
     config: HandshakeConfig,
     nonces: ChaCha20Rng,
-    next: u64,
+    next_link_id: u64,
     streams: BTreeMap<LinkId, Stream>,
     table: Table<()>,
     events: VecDeque<Event>,
@@ -81,10 +81,10 @@ pub struct Links {
 /// the node always agree on which link is open.
 #[derive(Debug)]
 enum Event {
-    Proved(LinkId, Peer, Option<Addr>),
+    Authenticated(LinkId, Peer, Option<Addr>),
     /// An input from a link. It is dropped if that link is no longer the open link to the member.
     OnLink(LinkId, Member, Input),
-    Lost(LinkId, Member),
+    Down(LinkId, Member),
     Input(Input),
 }
 
@@ -94,7 +94,7 @@ fn has_lost_name(peer: &Peer, node: &Node, pending: &VecDeque<Event>) -> bool {
         other.member.node == peer.member.node && other.member.boot != peer.member.boot && other.addr != peer.addr
     };
     holder(&node.members(), &peer.member, &peer.addr).is_some()
-        || pending.iter().any(|event| matches!(event, Event::Proved(_, other, _) if is_rival(other)))
+        || pending.iter().any(|event| matches!(event, Event::Authenticated(_, other, _) if is_rival(other)))
 }
 
 impl Links {
@@ -107,7 +107,7 @@ impl Links {
             table: Table::new(config.node().clone()),
             config,
             nonces: ChaCha20Rng::from_seed(seed),
-            next: 0,
+            next_link_id: 0,
             streams: BTreeMap::new(),
             events: VecDeque::new(),
             jobs: VecDeque::new(),
@@ -134,7 +134,7 @@ impl Links {
 
     /// Bytes have arrived on a connection.
     pub fn received(&mut self, node: &Node, link: LinkId, bytes: &[u8]) {
-        let Some(stream) = self.streams.get_mut(&link).filter(|stream| !stream.closing) else { return };
+        let Some(stream) = self.streams.get_mut(&link).filter(|stream| !stream.is_closing) else { return };
         stream.progress = Progress::Answered;
         match &mut stream.stage {
             Stage::Open { frames, .. } => frames.push(bytes),
@@ -146,16 +146,16 @@ impl Links {
                         return self.end(link, DialFailure::Duplicate);
                     }
                     let dialled = stream.dialled.take();
-                    let queue = SendQueue::new(OUTBOUND_BYTES);
+                    let queue = SendQueue::new(MAX_OUTBOUND_BYTES);
                     stream.stage = Stage::Open { peer: peer.clone(), frames, queue };
-                    self.answered(node, dialled.as_ref().filter(|at| **at != peer.addr));
-                    self.events.push_back(Event::Proved(link, peer, dialled));
+                    self.dial_answered(node, dialled.as_ref().filter(|at| **at != peer.addr));
+                    self.events.push_back(Event::Authenticated(link, peer, dialled));
                 }
                 Err(error) => {
-                    stream.closing = true;
+                    stream.is_closing = true;
                     let dialled = stream.dialled.take();
                     if matches!(error, OpenError::Handshake(HandshakeError::Myself)) {
-                        self.answered(node, dialled.as_ref().filter(|at| *at != self.config.addr()));
+                        self.dial_answered(node, dialled.as_ref().filter(|at| *at != self.config.addr()));
                     }
                     return self.rejected(dialled, &error);
                 }
@@ -186,16 +186,16 @@ impl Links {
             match self.events.pop_front()? {
                 Event::Input(input) => return Some(input),
                 Event::OnLink(link, member, input) if self.table.is_open(link, &member) => return Some(input),
-                Event::Lost(link, member) if self.table.is_open(link, &member) => {
+                Event::Down(link, member) if self.table.is_open(link, &member) => {
                     self.table.remove(&member);
                     return Some(Input::Link(LinkEvent::Down { member }));
                 }
-                Event::Proved(link, peer, dialled) => {
+                Event::Authenticated(link, peer, dialled) => {
                     if let Some(event) = self.offer(link, peer, dialled) {
                         return Some(Input::Link(event));
                     }
                 }
-                Event::OnLink(..) | Event::Lost(..) => {}
+                Event::OnLink(..) | Event::Down(..) => {}
             }
         }
     }
@@ -242,7 +242,7 @@ impl Links {
                 let silent = stream.dialled.clone().map(|at| Input::Search(SearchEvent::Silent { at }));
                 self.events.extend(silent.map(Event::Input));
             }
-            if stream.closing && stream.out.is_empty() || stream.deadline().is_some_and(|at| at <= now) {
+            if stream.is_closing && stream.out.is_empty() || stream.deadline().is_some_and(|at| at <= now) {
                 ended.push(*link);
             }
         }
@@ -293,7 +293,7 @@ impl Links {
 
     /// A handshake has reached a node. If that node does not advertise the dialled address, which is then `indirect`, a
     /// joining node looks for further nodes there.
-    fn answered(&mut self, node: &Node, indirect: Option<&Addr>) {
+    fn dial_answered(&mut self, node: &Node, indirect: Option<&Addr>) {
         if node.hubs().all(|hub| hub.phase() != Phase::Joining) {
             self.survey = Survey::default();
         } else if indirect.is_some_and(|at| self.survey.answered_indirectly(at, at, true)) {
@@ -312,9 +312,9 @@ impl Links {
     }
 
     fn add(&mut self, stream: Stream) -> LinkId {
-        self.next += 1;
-        self.streams.insert(LinkId(self.next), stream);
-        LinkId(self.next)
+        self.next_link_id += 1;
+        self.streams.insert(LinkId(self.next_link_id), stream);
+        LinkId(self.next_link_id)
     }
 
     fn offer(&mut self, link: LinkId, peer: Peer, dialled: Option<Addr>) -> Option<LinkEvent> {
@@ -365,7 +365,7 @@ impl Links {
 
     fn close_when_written(&mut self, link: LinkId) {
         if let Some(stream) = self.streams.get_mut(&link) {
-            stream.closing = true;
+            stream.is_closing = true;
         }
     }
 
@@ -373,7 +373,7 @@ impl Links {
         let Some(stream) = self.streams.remove(&link) else { return };
         self.jobs.push_back(Socket::Close(link));
         match (stream.stage, stream.dialled) {
-            (Stage::Open { peer, .. }, _) => self.events.push_back(Event::Lost(link, peer.member)),
+            (Stage::Open { peer, .. }, _) => self.events.push_back(Event::Down(link, peer.member)),
             (_, Some(addr)) => self.dial_failed(addr, reason, stream.progress),
             (_, None) => {}
         }

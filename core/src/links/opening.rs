@@ -147,8 +147,8 @@ pub fn holder<'a>(members: &'a [MemberInfo], member: &Member, addr: &Addr) -> Op
     (other.state == MemberState::Up && other.addr != *addr).then_some(other)
 }
 
-/// The lowest boot (incarnation number) that a node of this name may use: its highest known boot, plus one if that
-/// incarnation has left. An incarnation that has left cannot return, even if another node forged its goodbye.
+/// The lowest boot that a node of this name may use: its highest known boot, plus one if that incarnation has left. An
+/// incarnation that has left cannot return, even if another node forged its goodbye.
 fn known_boot(members: &[MemberInfo], name: &NodeId) -> Option<Boot> {
     let known = members.iter().filter(|info| info.member.node == *name);
     known.map(|info| Boot(info.member.boot.0.saturating_add(u64::from(info.state == MemberState::Left)))).max()

@@ -4,13 +4,13 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use super::bulk::Bulk;
+use super::bulk::BulkQueue;
 use super::weight::weight;
 use crate::driver::{Lane, Packet};
 
 /// The most bytes that may be queued in the priority (probe) lane. The limit is low because probes are tiny, and stale
 /// ones are worthless.
-const PROBE_BYTES: usize = 256 << 10;
+const MAX_PROBE_BYTES: usize = 256 << 10;
 
 /// The result of [`SendQueue::enqueue`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,11 +27,11 @@ pub enum Pushed {
 /// The send queue of one link. Probes overtake all other messages, and small calls overtake large ones.
 #[derive(Debug)]
 pub struct SendQueue {
-    high: usize,
+    high_watermark: usize,
     probes: VecDeque<Packet>,
     probe_bytes: usize,
-    bulk: Bulk,
-    congested: bool,
+    bulk: BulkQueue,
+    is_congested: bool,
     version: Option<u16>,
 }
 
@@ -39,7 +39,14 @@ impl SendQueue {
     /// Creates a queue that becomes congested above `high` bytes, and recovers when it drains to a quarter of that.
     #[must_use]
     pub fn new(high: usize) -> Self {
-        Self { high, probes: VecDeque::new(), probe_bytes: 0, bulk: Bulk::default(), congested: false, version: None }
+        Self {
+            high_watermark: high,
+            probes: VecDeque::new(),
+            probe_bytes: 0,
+            bulk: BulkQueue::default(),
+            is_congested: false,
+            version: None,
+        }
     }
 
     /// Lets the queue split large messages into parts, if the link's [version](crate::wire::Peer::version) supports
@@ -53,15 +60,15 @@ impl SendQueue {
     pub fn enqueue(&mut self, lane: Lane, message: Packet) -> Pushed {
         let weight = weight(&message.0);
         match lane {
-            Lane::Probe if self.probe_bytes + weight > PROBE_BYTES => Pushed::Dropped,
+            Lane::Probe if self.probe_bytes + weight > MAX_PROBE_BYTES => Pushed::Dropped,
             Lane::Probe => {
                 self.probe_bytes += weight;
                 self.probes.push_back(message);
                 Pushed::Queued
             }
-            Lane::Bulk if self.congested => Pushed::Dropped,
-            Lane::Bulk if self.bulk.bytes() + weight > self.high => {
-                self.congested = true;
+            Lane::Bulk if self.is_congested => Pushed::Dropped,
+            Lane::Bulk if self.bulk.bytes() + weight > self.high_watermark => {
+                self.is_congested = true;
                 Pushed::Overflowed
             }
             Lane::Bulk => {
@@ -76,7 +83,7 @@ impl SendQueue {
     #[doc(hidden)]
     pub fn offer(&mut self, message: Packet) -> bool {
         let weight = weight(&message.0);
-        let has_room = !self.congested && self.bulk.bytes() + weight <= self.high / 2;
+        let has_room = !self.is_congested && self.bulk.bytes() + weight <= self.high_watermark / 2;
         if has_room {
             self.bulk.push(message, weight);
         }
@@ -89,8 +96,8 @@ impl SendQueue {
         into.extend(self.probes.drain(..));
         self.probe_bytes = 0;
         self.bulk.take(room, self.version, into);
-        let drained = self.congested && self.bulk.bytes() <= self.high / 4;
-        self.congested &= !drained;
+        let drained = self.is_congested && self.bulk.bytes() <= self.high_watermark / 4;
+        self.is_congested &= !drained;
         drained
     }
 
@@ -102,7 +109,7 @@ impl SendQueue {
 
     /// Drops all messages.
     pub fn clear(&mut self) {
-        *self = Self::new(self.high);
+        *self = Self::new(self.high_watermark);
     }
 }
 
@@ -173,19 +180,19 @@ mod tests {
         let assignment = Assignment { version: 1, by: names[0].clone(), nodes, is_preference: false };
         let assigns = vec![WireAssign { id: id.clone(), dot: WireDot { origin: 0, counter: 1 }, assignment }];
         let origin = Member { node: names[0].clone(), boot: Boot(1) };
-        let told = Bytes::from(vec![1; 2 * KIB]);
+        let bitmap = Bytes::from(vec![1; 2 * KIB]);
         for body in [
             HubMessage::Handover { id, source: 1, to: 1, attempt: 1, step },
             HubMessage::Memory(memory),
             HubMessage::Batch { epoch: 1, number: 1, batch: Arc::new(Batch { assigns, ..Batch::default() }) },
-            HubMessage::Rumor { origin, view: 1, told, batch: Arc::default() },
+            HubMessage::Rumor { origin, view: 1, told: bitmap, batch: Arc::default() },
         ] {
             let mut queue = SendQueue::new(4 * KIB);
-            let what = format!("{body:?}");
+            let description = format!("{body:?}");
             let pushed = (0..100)
                 .map(|_| queue.enqueue(Lane::Bulk, Packet(Message::Hub { hub: hub.clone(), body: body.clone() })));
             let queued = pushed.filter(|pushed| *pushed == Pushed::Queued).count();
-            assert!((1..=2).contains(&queued), "{queued} of {}", &what[..what.len().min(40)]);
+            assert!((1..=2).contains(&queued), "{queued} of {}", &description[..description.len().min(40)]);
         }
     }
 
@@ -193,6 +200,6 @@ mod tests {
     fn probes_are_bounded_too() {
         let mut queue = SendQueue::new(4 * KIB);
         let pushed = (0..1_000).filter(|_| queue.enqueue(Lane::Probe, swim(KIB)) == Pushed::Queued).count();
-        assert_eq!(pushed, PROBE_BYTES / KIB);
+        assert_eq!(pushed, MAX_PROBE_BYTES / KIB);
     }
 }

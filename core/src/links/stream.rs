@@ -13,11 +13,11 @@ use crate::wire::{FrameReader, Peer};
 /// How long connecting and the handshake may take together.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a handshake keeps its place when other connections wait for one.
-const SLOW: Duration = Duration::from_millis(500);
+const SLOW_HANDSHAKE: Duration = Duration::from_millis(500);
 /// How long the socket may accept no bytes while output is pending.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many bytes are encoded at a time, unless a single message is larger. This bounds how long a probe waits.
-const CHUNK: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
 pub(super) struct Stream {
@@ -26,11 +26,11 @@ pub(super) struct Stream {
     pub(super) dialled: Option<Addr>,
     pub(super) out: Vec<u8>,
     /// Whether to close the connection once all output is written.
-    pub(super) closing: bool,
+    pub(super) is_closing: bool,
     pub(super) progress: Progress,
-    began: Time,
+    began_at: Time,
     /// The time since which the socket has accepted no bytes from `out`; `None` if it is not stalled.
-    stalled: Option<Time>,
+    stalled_since: Option<Time>,
 }
 
 /// How far the other side has responded to a dial.
@@ -56,26 +56,26 @@ impl Stream {
             stage: Stage::Opening(Box::new(opening)),
             dialled,
             out,
-            closing: false,
+            is_closing: false,
             progress: Progress::Connecting,
-            began: now,
-            stalled: None,
+            began_at: now,
+            stalled_since: None,
         }
     }
 
     pub(super) fn is_slow(&self, now: Time) -> bool {
-        self.began + SLOW <= now
+        self.began_at + SLOW_HANDSHAKE <= now
     }
 
     /// When to report that a dial was accepted, and has no answer.
     pub(super) fn silent_at(&self) -> Option<Time> {
-        (self.dialled.is_some() && self.progress == Progress::Accepted).then(|| self.began + SearchEvent::SILENCE)
+        (self.dialled.is_some() && self.progress == Progress::Accepted).then(|| self.began_at + SearchEvent::SILENCE)
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
         match self.stage {
-            Stage::Opening(_) => Some(self.began + OPEN_TIMEOUT),
-            Stage::Open { .. } => self.stalled.map(|since| since + WRITE_TIMEOUT),
+            Stage::Opening(_) => Some(self.began_at + OPEN_TIMEOUT),
+            Stage::Open { .. } => self.stalled_since.map(|since| since + WRITE_TIMEOUT),
         }
     }
 
@@ -85,7 +85,7 @@ impl Stream {
         loop {
             if let (true, Stage::Open { peer, queue, .. }) = (self.out.is_empty(), &mut self.stage) {
                 let mut messages = Vec::new();
-                drained |= queue.dequeue(CHUNK, &mut messages);
+                drained |= queue.dequeue(CHUNK_BYTES, &mut messages);
                 for message in messages {
                     if let Err(error) = message.encode_frame(peer.version, &mut self.out) {
                         tracing::error!(peer = %peer.member, %error, "a message could not be sent");
@@ -97,11 +97,11 @@ impl Stream {
             }
             let written = socket(&self.out).min(self.out.len());
             if written == 0 {
-                self.stalled.get_or_insert(now);
+                self.stalled_since.get_or_insert(now);
                 return drained;
             }
             self.out.drain(..written);
-            (self.stalled, self.progress) = (None, self.progress.max(Progress::Accepted));
+            (self.stalled_since, self.progress) = (None, self.progress.max(Progress::Accepted));
         }
     }
 }

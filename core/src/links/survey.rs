@@ -11,9 +11,9 @@ use crate::id::Addr;
 
 /// The dials of one survey of the indirect addresses. If a balancer picks at random between this node and one other,
 /// they miss the other once in a million times. More joining nodes do not make that worse, since each of them dials.
-const DIALS: u32 = 20;
+const DIALS_PER_SURVEY: u32 = 20;
 /// The mean pause between the dials of a survey, which so ends before the search does.
-const PAUSE: Duration = Duration::from_millis(80);
+const DIAL_PAUSE: Duration = Duration::from_millis(80);
 
 /// Which indirect address to dial next, and when. All drivers share this schedule.
 #[derive(Debug, Default)]
@@ -31,7 +31,7 @@ impl Survey {
     pub fn answered_indirectly(&mut self, seed: &Addr, at: &Addr, is_searching: bool) -> bool {
         let is_new = self.indirect.insert((seed.clone(), at.clone()));
         if is_new && is_searching {
-            self.dials_left = DIALS;
+            self.dials_left = DIALS_PER_SURVEY;
         }
         is_new
     }
@@ -48,7 +48,7 @@ impl Survey {
     /// `random`, or nodes that dial in step with a round robin would each reach the same node every time.
     #[must_use]
     pub fn pause(&self, usual: Duration, random: u64) -> Duration {
-        let mean = if self.is_running() { PAUSE } else { usual };
+        let mean = if self.is_running() { DIAL_PAUSE } else { usual };
         mean / 2 + mean * u32::from(random.to_le_bytes()[0]) / 256
     }
 

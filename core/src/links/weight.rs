@@ -9,9 +9,9 @@ use crate::protocol::{
 pub(super) const OVERHEAD: usize = 64;
 /// The estimated overhead of an entry in a batch or listing, in bytes. It must not exceed the estimate that the core
 /// uses for its flow control.
-const ENTRY: usize = 16;
+const ENTRY_OVERHEAD: usize = 16;
 /// The estimated overhead, in bytes, of an entry that reports the removal of an instance from the registry.
-const GONE: usize = 12;
+const REMOVAL_OVERHEAD: usize = 12;
 
 /// Estimates a message's size in memory and on the wire, in bytes.
 pub(super) fn weight(message: &Message) -> usize {
@@ -26,30 +26,30 @@ pub(super) fn weight(message: &Message) -> usize {
 pub(crate) fn body_weight(body: &HubMessage) -> usize {
     match body {
         HubMessage::Batch { batch, .. } => batch_weight(batch),
-        HubMessage::Rumor { told, batch, .. } => told.len() + batch_weight(batch),
+        HubMessage::Rumor { told: bitmap, batch, .. } => bitmap.len() + batch_weight(batch),
         HubMessage::Listing { context, dots, entries, assigns, .. } => {
-            let entries: usize = entries.iter().map(|entry| ENTRY + entry.spec.size()).sum();
+            let entries: usize = entries.iter().map(|entry| ENTRY_OVERHEAD + entry.spec.size()).sum();
             let pins: usize = assigns.pins.iter().map(|assign| assignment_weight(&assign.assignment)).sum();
             context_weight(context) + dots.len() * 8 + entries + pins + metadata_weight(&assigns.metadata)
         }
         HubMessage::Digests { context, buckets, .. } => context_weight(context) + buckets.len() * 8,
         HubMessage::Same { context, .. } | HubMessage::PullRange { context, .. } => context_weight(context),
         HubMessage::Call { payload, .. } | HubMessage::Datagram { payload } => payload.len(),
-        HubMessage::TracedCall { payload, trace, .. } => payload.len() + 2 * ENTRY + trace.state.len(),
+        HubMessage::TracedCall { payload, trace, .. } => payload.len() + 2 * ENTRY_OVERHEAD + trace.state.len(),
         HubMessage::StartOnce { spec, .. } => spec.size(),
         HubMessage::CallReply { reply: Ok(reply), .. } => reply.len(),
-        HubMessage::Finishing { instances } => instances.iter().map(|it| GONE + it.id.as_str().len()).sum(),
+        HubMessage::Finishing { instances } => instances.iter().map(|it| REMOVAL_OVERHEAD + it.id.as_str().len()).sum(),
         HubMessage::CallInquiry(inquiry) => inquiry.numbers.len() * 8,
         HubMessage::CallReport(report) => (report.missed.len() + report.answered.len() + report.unknown.len()) * 8,
         HubMessage::Handover { step: HandoverStep::Chunk { bytes, .. }, .. } => bytes.len(),
         HubMessage::Handover { step: HandoverStep::Taken(Err(reason)), .. } => reason.len(),
         HubMessage::Handover { step: HandoverStep::OfferWithId { includes, .. }, .. } => includes.len() * 8,
         HubMessage::History { history, .. } => (history.started.len() + history.unserved.len()) * 8,
-        HubMessage::Leavers { members, .. } => members.len() * ENTRY,
+        HubMessage::Leavers { members, .. } => members.len() * ENTRY_OVERHEAD,
         HubMessage::Watch { sequences, .. } => sequences.len() * 8,
         HubMessage::Ended { ends, .. } => ends
             .iter()
-            .map(|(_, reason)| GONE + if let EndReason::Failed(text) = reason { text.len() } else { 0 })
+            .map(|(_, reason)| REMOVAL_OVERHEAD + if let EndReason::Failed(text) = reason { text.len() } else { 0 })
             .sum(),
         HubMessage::Hello(hello) => hello_weight(hello),
         HubMessage::Memory(memory) | HubMessage::Reset(memory) => memory_weight(memory),
@@ -82,12 +82,12 @@ fn memory_weight(memory: &WireMemory) -> usize {
 }
 
 fn context_weight(context: &WireContext) -> usize {
-    let seen: usize = context.seen.iter().map(|seen| ENTRY + seen.beyond.len() * 8).sum();
-    seen + context.names.len() * ENTRY
+    let seen: usize = context.seen.iter().map(|seen| ENTRY_OVERHEAD + seen.beyond.len() * 8).sum();
+    seen + context.names.len() * ENTRY_OVERHEAD
 }
 
 fn assignment_weight(assignment: &Assignment) -> usize {
-    ENTRY + assignment.nodes.iter().map(|node| node.as_str().len()).sum::<usize>()
+    ENTRY_OVERHEAD + assignment.nodes.iter().map(|node| node.as_str().len()).sum::<usize>()
 }
 
 fn metadata_weight(changed: &[WireMetadata]) -> usize {
@@ -95,14 +95,15 @@ fn metadata_weight(changed: &[WireMetadata]) -> usize {
 }
 
 fn batch_weight(batch: &Batch) -> usize {
-    let starts: usize = batch.starts.iter().map(|entry| ENTRY + entry.spec.size()).sum();
-    let stops: usize = batch.stops.iter().map(|stop| ENTRY + stop.id.as_str().len()).sum();
-    let rows: usize = batch.rows.iter().map(|row| ENTRY + row.id.as_str().len()).sum();
-    let gone: usize = batch.gone.iter().map(|gone| GONE + gone.id.as_str().len()).sum();
+    let starts: usize = batch.starts.iter().map(|entry| ENTRY_OVERHEAD + entry.spec.size()).sum();
+    let stops: usize = batch.stops.iter().map(|stop| ENTRY_OVERHEAD + stop.id.as_str().len()).sum();
+    let rows: usize = batch.rows.iter().map(|row| ENTRY_OVERHEAD + row.id.as_str().len()).sum();
+    let gone: usize = batch.gone.iter().map(|gone| REMOVAL_OVERHEAD + gone.id.as_str().len()).sum();
     let failures =
         batch.failures.iter().chain(&batch.unreadable).chain(batch.failing.iter().map(|(failure, _)| failure));
-    let failures: usize = failures.map(|failure| ENTRY + failure.reason.len()).sum();
-    let grants: usize = batch.grants.iter().map(|grant| 2 * ENTRY + grant.id.as_str().len() + grant.names_len()).sum();
+    let failures: usize = failures.map(|failure| ENTRY_OVERHEAD + failure.reason.len()).sum();
+    let grants: usize =
+        batch.grants.iter().map(|grant| 2 * ENTRY_OVERHEAD + grant.id.as_str().len() + grant.names_len()).sum();
     let assigns: usize = batch.assigns.iter().map(|assign| assignment_weight(&assign.assignment)).sum();
     let attributes = batch.attributes.as_ref().map_or(0, |attributes| attributes.labels.size());
     starts + stops + rows + gone + failures + grants + assigns + metadata_weight(&batch.metadata) + attributes

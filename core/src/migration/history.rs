@@ -1,40 +1,39 @@
-//! Pure data structures for deciding whether a child's state, kept while the hub was locked (without a quorum), is
-//! still the newest. Each member records the views (lists of members) that it has confirmed, and the conclusion is
-//! drawn from all members' reports. The correctness argument is in `docs/internals/ALGORITHM.md`, "States through a lock".
+//! Pure data structures for deciding whether a child's state, kept while the hub was locked, is still the newest. Each
+//! member records the views that it has confirmed, and the conclusion is drawn from all members' reports. The
+//! correctness argument is in `docs/internals/ALGORITHM.md`, "States through a lock".
 //!
-//! Here a member is identified by the boot (incarnation number) in the ids of its instances. That number stays the same
-//! even if the running process later raises its boot.
+//! Here a member is identified by the boot in the ids of its instances. That number stays the same even if the running
+//! process later raises its boot.
 
 #[cfg(test)]
 mod tests;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::Target;
+use super::InstanceRef;
 use crate::config::limits;
 use crate::id::{Member, NodeId};
 use crate::protocol::WireHistory;
 use crate::small_map::SmallMap;
 
-/// How many views (lists of members) the history remembers. Successive views with the same members count as one.
-const VIEWS: usize = 64;
+/// How many views the history remembers. Successive views with the same members count as one.
+const MAX_VIEWS: usize = 64;
 
-/// The views (lists of members) that this node has helped a quorum to confirm, and the children that it started in
-/// each.
+/// The views that this node has helped a quorum to confirm, and the children that it started in each.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct History {
     /// The history has no gaps after this ballot (the number that rises with each confirmed view). It is the ballot of
     /// the first recorded view, or the ballot restored from the node's disk.
-    first: Option<u64>,
+    gapless_after: Option<u64>,
     /// The highest ballot among the views that were dropped from `views`.
-    forgotten: u64,
-    views: VecDeque<Confirmed>,
+    evicted_ballot: u64,
+    views: VecDeque<ConfirmedView>,
     /// The standbys that have accepted a state but have not served, each with the node that sent the state.
-    unserved: BTreeMap<u64, NodeId>,
+    unserved_standbys: BTreeMap<u64, NodeId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Confirmed {
+struct ConfirmedView {
     ballot: u64,
     members: BTreeSet<Member>,
     /// Whether this node saw all members acknowledge the view, which allowed it to start children.
@@ -47,21 +46,26 @@ struct Confirmed {
 impl History {
     /// Records that, before its restart, this node voted for no view whose ballot is above `ballot`.
     pub(super) fn begin_after(&mut self, ballot: u64) {
-        self.first = Some(ballot);
+        self.gapless_after = Some(ballot);
     }
 
-    /// Records a view (list of members) that a quorum is confirming under the sequence number `ballot`. Starts of
-    /// children are recorded only if a known node is missing from the view (`lacks_names`): otherwise only an earlier
-    /// process of a current member could ask about them.
+    /// Records a view that a quorum is confirming under the sequence number `ballot`. Starts of children are recorded
+    /// only if a known node is missing from the view (`lacks_names`): otherwise only an earlier process of a current
+    /// member could ask about them.
     pub(super) fn confirm(&mut self, ballot: u64, members: BTreeSet<Member>, lacks_names: bool) {
-        self.first.get_or_insert(ballot);
+        self.gapless_after.get_or_insert(ballot);
         if let Some(last) = self.views.back_mut().filter(|last| last.members == members) {
             last.ballot = last.ballot.max(ballot);
             return;
         }
-        self.views.push_back(Confirmed { ballot, members, completed: false, started: lacks_names.then(BTreeMap::new) });
-        if self.views.len() > VIEWS {
-            self.forgotten = self.forgotten.max(self.views.pop_front().map_or(0, |oldest| oldest.ballot));
+        self.views.push_back(ConfirmedView {
+            ballot,
+            members,
+            completed: false,
+            started: lacks_names.then(BTreeMap::new),
+        });
+        if self.views.len() > MAX_VIEWS {
+            self.evicted_ballot = self.evicted_ballot.max(self.views.pop_front().map_or(0, |oldest| oldest.ballot));
         }
     }
 
@@ -72,7 +76,7 @@ impl History {
 
     /// Records that an instance may serve. The start is recorded under the view that authorized it: the last one that
     /// all members acknowledged.
-    pub(super) fn start(&mut self, child: u64, sequence: u64) {
+    pub(super) fn record_start(&mut self, child: u64, sequence: u64) {
         let Some(view) = self.views.iter_mut().rfind(|view| view.completed) else { return };
         let Some(started) = &mut view.started else { return };
         started.entry(child).or_insert(sequence);
@@ -82,7 +86,7 @@ impl History {
     }
 
     /// Forgets the start of an instance that never came up.
-    pub(super) fn cancel(&mut self, child: u64, sequence: u64) {
+    pub(super) fn cancel_start(&mut self, child: u64, sequence: u64) {
         for started in self.views.iter_mut().filter_map(|view| view.started.as_mut()) {
             if started.get(&child) == Some(&sequence) {
                 started.remove(&child);
@@ -92,79 +96,84 @@ impl History {
 
     /// The instances that this node started in views that lack `asker` and are newer than the ballot
     /// `since`.
-    pub(super) fn instances(&self, asker: &Member, since: u64) -> impl Iterator<Item = u64> {
-        self.without(asker, since).flat_map(|view| view.started.iter().flat_map(BTreeMap::values)).copied()
+    pub(super) fn started_without(&self, asker: &Member, since: u64) -> impl Iterator<Item = u64> {
+        self.views_without(asker, since).flat_map(|view| view.started.iter().flat_map(BTreeMap::values)).copied()
     }
 
-    fn without(&self, asker: &Member, since: u64) -> impl Iterator<Item = &Confirmed> {
+    fn views_without(&self, asker: &Member, since: u64) -> impl Iterator<Item = &ConfirmedView> {
         self.views.iter().filter(move |view| view.ballot > since && !view.members.contains(asker))
     }
 
     /// Records that a standby has taken a state from `source`.
-    pub(super) fn took(&mut self, standby: u64, source: &NodeId) {
-        if self.first.is_some() {
-            self.unserved.insert(standby, source.clone());
+    pub(super) fn standby_accepted(&mut self, standby: u64, source: &NodeId) {
+        if self.gapless_after.is_some() {
+            self.unserved_standbys.insert(standby, source.clone());
         }
-        if self.unserved.len() > limits::BATCH {
-            self.unserved.pop_first();
+        if self.unserved_standbys.len() > limits::BATCH {
+            self.unserved_standbys.pop_first();
         }
     }
 
-    pub(super) fn served(&mut self, standby: u64) {
-        self.unserved.remove(&standby);
+    pub(super) fn standby_served(&mut self, standby: u64) {
+        self.unserved_standbys.remove(&standby);
     }
 
     /// Reports the children that this node has started in the absence of `asker`. `since` is the ballot (sequence
     /// number) of the last view that was complete at `asker`. `reports` returns whether a given member also sends
     /// `asker` a report.
     pub(super) fn report(&self, asker: &Member, since: u64, reports: impl Fn(&Member) -> bool) -> WireHistory {
-        let (mut is_whole, mut started) = (self.forgotten <= since, BTreeSet::new());
-        for view in self.without(asker, since) {
+        let (mut is_whole, mut started) = (self.evicted_ballot <= since, BTreeSet::new());
+        for view in self.views_without(asker, since) {
             is_whole &= view.started.is_some() && view.members.iter().all(&reports);
             started.extend(view.started.iter().flat_map(BTreeMap::keys).copied());
         }
         is_whole &= started.len() <= limits::BATCH;
         WireHistory {
-            reaches_back: self.first.is_some_and(|first| first <= since),
+            reaches_back: self.gapless_after.is_some_and(|first| first <= since),
             is_whole,
             started: started.into_iter().filter(|_| is_whole).collect(),
-            unserved: self.unserved.iter().filter(|(_, from)| **from == asker.node).map(|(at, _)| *at).collect(),
+            unserved: self
+                .unserved_standbys
+                .iter()
+                .filter(|(_, from)| **from == asker.node)
+                .map(|(at, _)| *at)
+                .collect(),
         }
     }
 }
 
-/// A view (list of members) that all its members confirmed while this node held a lease. At that time, every child
-/// state on this node was the newest.
+/// A view that all its members confirmed while this node held a lease. At that time, every child state on this node was
+/// the newest.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Basis {
+pub(super) struct BaselineView {
     pub(super) ballot: u64,
-    pub(super) rule: Rule,
+    pub(super) rule: QuorumRule,
     /// The other members, each with its term (how often its hub has lost its quorum).
     pub(super) others: SmallMap<Member, u32>,
 }
 
 /// The quorum that is in effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Rule {
+pub(super) struct QuorumRule {
     /// The quorum's epoch, which rises when, for example, an operator resets the cluster size. Quorums of different
     /// epochs need not share a member.
-    pub(super) epoch: u32,
+    pub(super) quorum_epoch: u32,
     pub(super) needed: u32,
 }
 
 /// The conclusion that this node draws from the members' reports of the children that they started in its absence.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Finding {
+pub(super) struct Evidence {
     /// Whether `started` lists every child that any node started in a view without this node.
-    is_whole: bool,
+    is_exhaustive: bool,
     started: BTreeSet<u64>,
     /// The standbys that never served, for each member that has reported.
-    unserved: SmallMap<Member, BTreeSet<u64>>,
+    unserved_standbys: SmallMap<Member, BTreeSet<u64>>,
 }
 
 /// Whether a state that this node kept while the hub had no quorum is still the newest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Judgement {
+pub(super) enum Freshness {
     /// No other instance has served.
     Newest,
     /// The standby that was sent `Commit` has served with this state.
@@ -172,40 +181,45 @@ pub(super) enum Judgement {
     /// Another node has started the child.
     Stale,
     /// The node of the standby that was sent `Commit` has not reported.
-    InDoubt,
+    CommitUnconfirmed,
     /// The members that have reported cannot rule out another instance.
     Unknown,
 }
 
-impl Finding {
+impl Evidence {
     /// Draws the conclusion from the reports of all members that are able to report. `rule` is the current quorum.
-    pub(super) fn of(basis: &Basis, rule: Rule, reports: &SmallMap<Member, WireHistory>) -> Self {
+    pub(super) fn from_reports(
+        baseline: &BaselineView,
+        rule: QuorumRule,
+        reports: &SmallMap<Member, WireHistory>,
+    ) -> Self {
         let is_witness = |member: &&Member| reports.get(*member).is_some_and(|report| report.reaches_back);
-        let is_witnessed = if rule.epoch == basis.rule.epoch {
+        let is_witnessed = if rule.quorum_epoch == baseline.rule.quorum_epoch {
             // A quorum of witnesses (members whose history reaches back far enough) is needed. The 1 is this node,
             // which cannot have confirmed a view that excludes it.
-            1 + reports.keys().filter(is_witness).count() >= rule.needed.max(basis.rule.needed) as usize
+            1 + reports.keys().filter(is_witness).count() >= rule.needed.max(baseline.rule.needed) as usize
         } else {
-            basis.others.keys().all(|member| is_witness(&member))
+            baseline.others.keys().all(|member| is_witness(&member))
         };
         let unserved =
             reports.iter().map(|(member, report)| (member.clone(), report.unserved.iter().copied().collect()));
         Self {
-            is_whole: is_witnessed && reports.values().all(|report| report.is_whole),
+            is_exhaustive: is_witnessed && reports.values().all(|report| report.is_whole),
             started: reports.values().flat_map(|report| &report.started).copied().collect(),
-            unserved: unserved.collect(),
+            unserved_standbys: unserved.collect(),
         }
     }
 
     /// Judges the state of the child with this hash. `committed` is the standby that was sent `Commit` for it, if any.
-    pub(super) fn judge(&self, child: u64, committed: Option<&Target>) -> Judgement {
-        let served = committed.map(|(member, standby)| self.unserved.get(member).map(|all| !all.contains(standby)));
+    pub(super) fn judge(&self, child: u64, committed: Option<&InstanceRef>) -> Freshness {
+        let served =
+            committed.map(|(member, standby)| self.unserved_standbys.get(member).map(|all| !all.contains(standby)));
         match served {
-            Some(Some(true)) => Judgement::Delivered,
-            _ if self.started.contains(&child) => Judgement::Stale,
-            _ if !self.is_whole => Judgement::Unknown,
-            Some(None) => Judgement::InDoubt,
-            Some(Some(false)) | None => Judgement::Newest,
+            Some(Some(true)) => Freshness::Delivered,
+            _ if self.started.contains(&child) => Freshness::Stale,
+            _ if !self.is_exhaustive => Freshness::Unknown,
+            Some(None) => Freshness::CommitUnconfirmed,
+            Some(Some(false)) | None => Freshness::Newest,
         }
     }
 }

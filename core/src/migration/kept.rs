@@ -3,10 +3,10 @@
 use smol_str::SmolStr;
 
 use crate::config::HubConfig;
-use crate::coordinator::{Step, bounded};
+use crate::coordinator::{Step, truncate_error};
 use crate::driver::StopReason;
 use crate::hook::HookEvent;
-use crate::migration::{Migrations, Next, Room, Source, Stage, Target, Transfer, TransferStage};
+use crate::migration::{HandoverAction, InstanceRef, Migrations, MoveBudget, Source, Stage, Transfer, TransferStage};
 use crate::protocol::{RowState, StateUse};
 use crate::registry::{Key, Row};
 use crate::site::Site;
@@ -14,7 +14,7 @@ use crate::time::Time;
 
 impl Migrations {
     pub(crate) fn lost_states(&self) -> u64 {
-        self.lost
+        self.lost_states
     }
 
     pub(crate) fn is_frozen(&self, sequence: u64) -> bool {
@@ -33,17 +33,17 @@ impl Migrations {
     }
 
     /// Whether this node keeps the state of a copy that has just ended.
-    pub(crate) fn keeps(&self, site: &Site<'_>, key: &Key, sequence: u64) -> bool {
+    pub(crate) fn keeps_state(&self, site: &Site<'_>, key: &Key, sequence: u64) -> bool {
         let ending = self.source(sequence).is_some_and(|source| source.stage == Stage::Ending)
             && !sabotaged!(site.config, ForgetState);
         let Some(record) = site.registry.record(key).filter(|_| ending) else { return false };
-        record.mine().is_some_and(|mine| record.has(mine.dot()))
+        record.own_row().is_some_and(|mine| record.has(mine.dot()))
     }
 
     /// Begins to keep the state of an ended copy.
     pub(crate) fn keep_state(&mut self, now: Time, site: &Site<'_>, key: &Key, sequence: u64) {
-        let span = site.way(key).kept_for;
-        let token = site.registry.mine(key).map(|row| site.registry.token(row));
+        let span = site.move_settings(key).state_ttl;
+        let token = site.registry.own_row(key).map(|row| site.registry.token(row));
         if let Some(source) = self.source_mut(sequence) {
             source.stage = Stage::Kept;
             // A state that was already kept once expires at its original deadline, and retains its original token.
@@ -60,28 +60,33 @@ impl Migrations {
         key: &Key,
         sequence: u64,
         reason: &str,
-    ) -> Option<Next> {
+    ) -> Option<HandoverAction> {
         self.report_lost(step, site, key, reason);
         self.drop_state(step, site.config, sequence)
     }
 
     pub(crate) fn report_lost(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, reason: &str) {
-        self.lost += 1;
+        self.lost_states += 1;
         let node = site.successor(key).unwrap_or_else(|| site.me.node.clone());
-        let reason = bounded(SmolStr::new(reason));
+        let reason = truncate_error(SmolStr::new(reason));
         step.hook(HookEvent::MigrationFailed { id: key.id.clone(), node, reason });
     }
 
     /// Drops the state of an instance, and stops the instance if it has not ended yet. The instance can still be there
     /// only after the hub has lost its quorum.
-    pub(super) fn drop_state(&mut self, step: &mut Step<'_>, config: &HubConfig, sequence: u64) -> Option<Next> {
+    pub(super) fn drop_state(
+        &mut self,
+        step: &mut Step<'_>,
+        config: &HubConfig,
+        sequence: u64,
+    ) -> Option<HandoverAction> {
         self.abort_sending(step, config, sequence);
         self.end_saving(step, config, sequence);
         self.proof.forget(sequence);
         if let Some(taker) = self.taker_mut(sequence) {
             taker.inherited = None;
         }
-        Some(Next::Discard)
+        Some(HandoverAction::Discard)
     }
 
     /// Ends a standby, or drops a kept state, if its child no longer uses handover, since no node would ever order the
@@ -92,41 +97,41 @@ impl Migrations {
         site: &Site<'_>,
         key: &Key,
         mine: &Row,
-    ) -> Option<Next> {
+    ) -> Option<HandoverAction> {
         let is_kept = mine.state == RowState::Kept;
-        if !(is_kept || self.stands_by(mine.sequence)) || site.way(key).hands_over {
+        if !(is_kept || self.is_standby(mine.sequence)) || site.move_settings(key).hands_over {
             return None;
         }
         if is_kept {
             self.lose_state(step, site, key, mine.sequence, "the hub no longer hands states over")
         } else {
-            Some(Next::Stop(StopReason::NotNeeded))
+            Some(HandoverAction::Stop(StopReason::NotNeeded))
         }
     }
 
     /// Decides whether a copy may start now with the state that this node has kept.
-    pub(super) fn may_reclaim(&mut self, site: &Site<'_>, key: &Key) -> Option<Next> {
-        let may_start = !site.quorum.is_locked() && !site.supervisor.is_held(key);
-        (may_start && self.admit(site.config, Room::Inherit, key)).then_some(Next::Reclaim)
+    pub(super) fn may_reclaim(&mut self, site: &Site<'_>, key: &Key) -> Option<HandoverAction> {
+        let may_start = !site.quorum.is_locked() && !site.supervisor.is_backing_off(key);
+        (may_start && self.admit(site.config, MoveBudget::Inherit, key)).then_some(HandoverAction::Reclaim)
     }
 
     /// Passes the kept state of an ended local copy to a new local copy, as a transfer that has already arrived.
-    pub(crate) fn inherit(&mut self, now: Time, sequence: u64, from: Target, left: Source) {
+    pub(crate) fn inherit(&mut self, now: Time, sequence: u64, from: InstanceRef, left: Source) {
         let Some((taker, state)) = self.taker_mut(sequence).zip(left.state()) else { return };
         let mut transfer = Transfer::new(from, 0, StateUse::Handover, state.len(), left.checksum, now);
         transfer.state = left.identity.clone();
-        transfer.part(0, state, now);
+        transfer.append_chunk(0, state, now);
         (taker.transfer, taker.inherited) = (Some(transfer), Some(left));
     }
 
     /// Handles a copy that was started with a state kept on this node, but ended before serving: the node keeps the
     /// state again if it can. Returns whether the state is kept.
-    pub(crate) fn leaves_inherited(&mut self, site: &Site<'_>, key: &Key, sequence: u64) -> bool {
+    pub(crate) fn keep_inherited_state(&mut self, site: &Site<'_>, key: &Key, sequence: u64) -> bool {
         let inherited = self.taker_mut(sequence).and_then(|taker| taker.inherited.take());
         let Some(mut left) = inherited else { return false };
         left.stage = Stage::Ending;
         self.add_source(sequence, left);
-        let kept = self.keeps(site, key, sequence);
+        let kept = self.keeps_state(site, key, sequence);
         if kept {
             self.end_taker(sequence);
         } else {
@@ -143,17 +148,17 @@ impl Migrations {
         site: &Site<'_>,
         key: &Key,
         sequence: u64,
-    ) -> Option<Next> {
+    ) -> Option<HandoverAction> {
         let taker = self.taker(sequence).filter(|taker| taker.inherited.is_some());
         let transfer = taker.and_then(|taker| taker.transfer.as_ref())?;
         if site.supervisor.is_starting(sequence) || !site.view.is_complete() || site.quorum.is_locked() {
             return None;
         }
         match transfer.stage {
-            TransferStage::Giving(_) | TransferStage::Taken(Err(_)) => None,
-            _ if site.serves_elsewhere(key) => Some(Next::Abort),
-            TransferStage::Receiving => self.give_if_complete(step, site, key, sequence),
-            TransferStage::Taken(Ok(())) => Some(Next::Serve),
+            TransferStage::Delivering(_) | TransferStage::Finished(Err(_)) => None,
+            _ if site.serves_elsewhere(key) => Some(HandoverAction::Abort),
+            TransferStage::Receiving => self.deliver_if_complete(step, site, key, sequence),
+            TransferStage::Finished(Ok(())) => Some(HandoverAction::Serve),
         }
     }
 }

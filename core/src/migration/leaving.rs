@@ -7,7 +7,7 @@ use crate::protocol::{Act, Phase, RowState};
 use crate::registry::{Key, Row};
 use crate::site::Site;
 use crate::time::Time;
-use crate::view::Seat;
+use crate::view::ViewMember;
 
 impl Migrations {
     pub(crate) fn await_takers(&mut self, until: Time) {
@@ -22,10 +22,10 @@ impl Migrations {
     /// Whether an order to end a serving copy must wait: the order would drop a state, and a member that stays may yet
     /// take that state. If a member takes other children, labels or a mapping tie this child to this node.
     pub(crate) fn awaits_taker(&self, site: &Site<'_>, key: &Key, mine: &Row, act: &Act) -> bool {
-        let takes = |seat: &Seat| seat.owns() && !seat.attributes.cordoned && seat.attributes.weight > 0;
+        let takes = |seat: &ViewMember| seat.can_own() && !seat.attributes.cordoned && seat.attributes.weight > 0;
         self.awaits_takers_until.is_some()
             && (mine.state, act) == (RowState::Running, &Act::End(StopReason::Leaving))
-            && site.way(key).hands_over
+            && site.move_settings(key).hands_over
             && site.peers.accepted().any(|peer| peer.phase() != Some(Phase::Leaving))
             && !site.view.members().values().any(takes)
     }

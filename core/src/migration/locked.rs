@@ -9,15 +9,15 @@ use smol_str::SmolStr;
 use crate::config::HubConfig;
 use crate::coordinator::Step;
 use crate::driver::{Effect, StopReason};
-use crate::migration::{KEPT, Migrations, Next, Source, Stage};
+use crate::migration::{HandoverAction, MAX_KEPT_BYTES, Migrations, Source, Stage};
 use crate::protocol::RowState;
 use crate::registry::Key;
 use crate::site::Site;
 
 /// Stops an instance that was asked for its last snapshot. The instance gets only the remainder of `stop_timeout`,
 /// because the other members assume that it ends within that time after this node lost its quorum.
-pub(super) fn stop_saving(step: &mut Step<'_>, config: &HubConfig, source: &Source, sequence: u64) {
-    let deadline = (source.since + config.stop_timeout).since(step.now);
+pub(super) fn stop_after_snapshot(step: &mut Step<'_>, config: &HubConfig, source: &Source, sequence: u64) {
+    let deadline = (source.frozen_since + config.stop_timeout).since(step.now);
     let (hub, id) = (step.hub.clone(), source.key.id.clone());
     step.fx.push(Effect::Stop { hub, id, sequence, why: StopReason::Locked, deadline });
 }
@@ -26,20 +26,20 @@ impl Migrations {
     /// Called when the hub loses its quorum: cancels all transfers, and marks every state on this node as unproven
     /// (possibly no longer the newest).
     pub(crate) fn suspend(&mut self, site: &Site<'_>) {
-        self.proof.lock();
-        if let Some(last) = self.proof.last() {
+        self.proof.quorum_lost();
+        if let Some(last) = self.proof.last_complete_view() {
             self.outage.begin(last);
         }
         let inheriting = self.takers.iter().filter(|(_, taker)| taker.inherited.is_some());
         let states: Vec<u64> = self.sources.sequences().chain(inheriting.map(|(at, _)| *at)).collect();
-        states.into_iter().for_each(|sequence| self.proof.doubt(sequence, None));
+        states.into_iter().for_each(|sequence| self.proof.add_unproven(sequence, None));
         for sequence in self.sources.sending() {
             let Some(sending) = self.source_mut(sequence).and_then(|source| source.sending.take()) else {
                 continue;
             };
-            let committed = sending.committed.then(|| site.as_minted(&sending.to));
-            self.proof.doubt(sequence, committed);
-            self.abandon(sequence, sending.to);
+            let committed = sending.committed.then(|| site.with_pid_boot(&sending.to));
+            self.proof.add_unproven(sequence, committed);
+            self.abandon_standby(sequence, sending.to);
         }
     }
 
@@ -50,11 +50,11 @@ impl Migrations {
         site: &Site<'_>,
         key: &Key,
         sequence: u64,
-    ) -> Option<Next> {
-        let is_ending = site.supervisor.get(sequence).is_some_and(|local| local.stop.is_some() || local.kept);
-        let runs = site.registry.mine(key).is_some_and(|row| row.state == RowState::Running);
-        if !(self.proof.doubts(sequence) || runs && site.way(key).hands_over) {
-            return Some(Next::Stop(StopReason::Locked));
+    ) -> Option<HandoverAction> {
+        let is_ending = site.supervisor.get(sequence).is_some_and(|local| local.stop.is_some() || local.is_kept_state);
+        let runs = site.registry.own_row(key).is_some_and(|row| row.state == RowState::Running);
+        if !(self.proof.is_unproven(sequence) || runs && site.move_settings(key).hands_over) {
+            return Some(HandoverAction::Stop(StopReason::Locked));
         }
         if !self.proof.is_possible() {
             return self.lose_state(
@@ -71,28 +71,34 @@ impl Migrations {
         match self.source_mut(sequence) {
             Some(source) if source.stage == Stage::Frozen => {
                 (source.stage, source.until) = (Stage::Ending, None);
-                Some(Next::Stop(StopReason::Locked))
+                Some(HandoverAction::Stop(StopReason::Locked))
             }
             // No snapshot is needed: this copy was started with a kept state, which is kept again when the copy ends.
-            None if !runs => Some(Next::Stop(StopReason::Locked)),
+            None if !runs => Some(HandoverAction::Stop(StopReason::Locked)),
             _ => self.take_last_snapshot(step, site, key, sequence),
         }
     }
 
     /// Removes an instance from lookups, and asks it for its last snapshot. The snapshot may take half of
     /// `stop_timeout`, and stopping the instance may take the remaining time.
-    fn take_last_snapshot(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, sequence: u64) -> Option<Next> {
-        let deadline = site.way(key).query_timeout.min(site.config.stop_timeout / 2);
+    fn take_last_snapshot(
+        &mut self,
+        step: &mut Step<'_>,
+        site: &Site<'_>,
+        key: &Key,
+        sequence: u64,
+    ) -> Option<HandoverAction> {
+        let deadline = site.move_settings(key).query_timeout.min(site.config.stop_timeout / 2);
         let is_asked = self.source(sequence).is_some();
         if !is_asked {
             let attempt = self.next_attempt();
             self.add_source(sequence, Source::new(key.clone(), attempt, step.now, deadline));
         }
         let source = self.source_mut(sequence)?;
-        (source.stage, source.since, source.until) = (Stage::Saving, step.now, Some(step.now + deadline));
+        (source.stage, source.frozen_since, source.until) = (Stage::Saving, step.now, Some(step.now + deadline));
         let attempt = source.attempt;
-        self.proof.doubt(sequence, None);
-        Some(Next::Save((!is_asked).then_some((attempt, deadline))))
+        self.proof.add_unproven(sequence, None);
+        Some(HandoverAction::Save((!is_asked).then_some((attempt, deadline))))
     }
 
     /// Whether an instance has yet to return its last snapshot.
@@ -101,16 +107,16 @@ impl Migrations {
     }
 
     /// Handles the last snapshot of an instance, or its failure, and stops the instance.
-    pub(super) fn save(
+    pub(super) fn last_snapshot_taken(
         &mut self,
         step: &mut Step<'_>,
         site: &Site<'_>,
         key: &Key,
         sequence: u64,
         state: Result<Bytes, SmolStr>,
-    ) -> Option<Next> {
+    ) -> Option<HandoverAction> {
         let state = match state {
-            Ok(state) if self.sources.tally(false).bytes_held + state.len() <= KEPT => state,
+            Ok(state) if self.sources.tally(false).bytes_held + state.len() <= MAX_KEPT_BYTES => state,
             Ok(_) => return self.lose_state(step, site, key, sequence, "the locked hub keeps 1 GiB of states already"),
             Err(reason) => {
                 let reason = alloc::format!("it gave no state when the hub locked: {reason}");
@@ -129,7 +135,7 @@ impl Migrations {
         };
         source.stage = Stage::Ending;
         if source.until.take().is_some() {
-            stop_saving(step, config, source, sequence);
+            stop_after_snapshot(step, config, source, sequence);
         }
     }
 

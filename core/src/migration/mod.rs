@@ -2,21 +2,21 @@
 //! over a state (`taker`). The correctness argument is in `docs/internals/ALGORITHM.md`, "Handover".
 
 mod budget;
-mod give;
+mod freshness;
 mod history;
+mod incoming;
 mod kept;
 mod leaving;
-mod line;
 mod locked;
 mod outage;
-mod proof;
+mod outgoing;
 mod send;
 mod source;
 mod sources;
-mod take;
 mod taker;
 #[cfg(test)]
 mod tests;
+mod wait_queue;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -32,58 +32,58 @@ use crate::protocol::HubMessage;
 use crate::registry::Key;
 use crate::request::CallError;
 use crate::time::{Time, earlier};
-use line::Line;
+use freshness::FreshnessProof;
+pub(crate) use incoming::Header;
+pub(crate) use incoming::emit_serve;
 use outage::Outage;
-use proof::Proof;
 pub(crate) use source::{Sending, Source, Stage};
 use sources::Sources;
-pub(crate) use take::Header;
-pub(crate) use take::emit_serve;
 pub(crate) use taker::{Offer, Taker, Transfer, TransferStage};
+use wait_queue::WaitQueue;
 
-/// The back-off after a failed move.
-pub(crate) const RETRY: Duration = Duration::from_secs(1);
+pub(crate) const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// How long a transfer may make no progress before the source retransmits.
-pub(crate) const REPEAT: Duration = Duration::from_millis(500);
+pub(crate) const RESEND_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The retransmission interval grows by [`REPEAT`] for every `OFFERED` states that this node is handing over at once.
-const OFFERED: usize = 512;
+/// The retransmission interval grows by [`RESEND_INTERVAL`] for every `STATES_PER_INTERVAL` states that this node is
+/// handing over at once.
+const STATES_PER_INTERVAL: usize = 512;
 
 /// The receive window of a transfer, in bytes.
 pub(crate) const WINDOW: usize = 1 << 20;
 
 /// The memory budget for states, in bytes. Beyond it, this node neither takes snapshots nor receives more states.
-const ROOM: usize = 4 << 20;
+const MAX_STATE_BYTES: usize = 4 << 20;
 
 /// The memory limit, in bytes, for the states that a hub keeps while it has no quorum. States beyond it are dropped.
-const KEPT: usize = 1 << 30;
+const MAX_KEPT_BYTES: usize = 1 << 30;
 
 /// How many snapshots are requested at once while their usual size is unknown.
-const BLIND: usize = 4;
+const MAX_UNSIZED_SNAPSHOTS: usize = 4;
 
 /// How many received states are remembered for one copy, to detect repeated offers.
-const TAKEN: usize = 64;
+const MAX_RECEIVED_STATES: usize = 64;
 
 /// How many offers may queue for one copy while it merges another state.
-const OFFERS: usize = 64;
+const MAX_QUEUED_OFFERS: usize = 64;
 
 /// The sender or receiver of a handover: a member, and the sequence number of its instance.
-pub(crate) type Target = (Member, u64);
+pub(crate) type InstanceRef = (Member, u64);
 
 /// Identifies a state, and the earlier states that were adopted or merged into it. The identity is the same whichever
 /// instance offers the state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Identity {
+pub(crate) struct StateIdentity {
     id: u64,
     /// The ids of the most recent states that were adopted or merged into this state, by its instance or by a
     /// predecessor; oldest first.
     includes: Vec<u64>,
 }
 
-impl Identity {
+impl StateIdentity {
     /// The identity of a snapshot. The checksum is part of its id, since the instance may resume and change its state.
-    fn of((member, sequence): &Target, checksum: u64, includes: Vec<u64>) -> Self {
+    fn of((member, sequence): &InstanceRef, checksum: u64, includes: Vec<u64>) -> Self {
         let text = alloc::format!("{}/{}/{sequence}/{checksum}", member.node, member.boot);
         Self { id: stable_hash(text.as_bytes()), includes }
     }
@@ -91,28 +91,28 @@ impl Identity {
 
 /// A state that was given to a local copy, and whether the copy accepted it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Given {
+pub(crate) struct ReceivedState {
     id: u64,
     /// The instance that offered the state.
-    from: Target,
+    from: InstanceRef,
     checksum: u64,
     /// The fencing token of the copy that produced the state. Before protocol version 4, offers carry no id, so only
     /// this token identifies a kept state that is offered again in the name of another instance.
     token: Option<Token>,
     result: Result<(), SmolStr>,
     /// True if the state was given for a merge. False for a handover, whose sender may have resumed serving since.
-    merged: bool,
+    is_merge: bool,
     /// After `Commit`, the fencing token that the receiver had as a standby; otherwise 0. A sender with a lower token
     /// is still frozen, since it takes a higher token when it resumes.
-    frozen_below: u64,
+    commit_token: u64,
 }
 
 /// The kinds of move that each have a separate concurrency budget. With a single budget, two nodes could each fill
 /// theirs with moves that wait for the other node, and deadlock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Room {
+pub(crate) enum MoveBudget {
     /// Snapshots of copies that move to another node.
-    Take,
+    Snapshot,
     /// Snapshots of copies that have lost a conflict with another copy, which is to merge their state.
     Yield,
     /// Standbys that will take over from a serving copy.
@@ -126,12 +126,19 @@ pub(crate) enum Room {
     Leave,
 }
 
-impl Room {
-    pub(crate) const ALL: [Room; 6] = [Room::Take, Room::Yield, Room::StandBy, Room::Inherit, Room::Start, Room::Leave];
+impl MoveBudget {
+    pub(crate) const ALL: [MoveBudget; 6] = [
+        MoveBudget::Snapshot,
+        MoveBudget::Yield,
+        MoveBudget::StandBy,
+        MoveBudget::Inherit,
+        MoveBudget::Start,
+        MoveBudget::Leave,
+    ];
 }
 
 /// The change that a handover needs next from its local instance. `coordinator/migration.rs` makes it.
-pub(crate) enum Next {
+pub(crate) enum HandoverAction {
     /// Do nothing with the instance for now, not even by a grant.
     Wait,
     Stop(StopReason),
@@ -149,7 +156,7 @@ pub(crate) enum Next {
     Retry(Duration),
     /// Let the frozen copy serve under a new token, since its successor was lost after `Commit`.
     Resume {
-        lost: Target,
+        lost: InstanceRef,
         backs_off: bool,
     },
     /// Route these buffered messages again.
@@ -170,34 +177,33 @@ pub(crate) struct Migrations {
     attempt: u32,
     sources: Sources,
     takers: BTreeMap<u64, Taker>,
-    /// The children whose moves wait for room in a budget, with one queue for each `Room`.
-    waiting: [Line; Room::ALL.len()],
+    /// The children whose moves wait for room in a budget, with one queue for each `MoveBudget`.
+    waiting: [WaitQueue; MoveBudget::ALL.len()],
     /// Children that were ended here to run elsewhere, and until when each counts against the budget.
-    left: BTreeMap<Key, Time>,
+    leave_slots: BTreeMap<Key, Time>,
     /// Replacements that start here (hot swap without handover), and until when each counts against the budget.
-    coming: BTreeMap<u64, Time>,
+    start_slots: BTreeMap<u64, Time>,
     /// A decaying maximum of recent snapshot sizes.
-    usual: Option<usize>,
+    usual_snapshot_size: Option<usize>,
     /// For each local copy, the standbys that it has aborted or presumed dead. It never sends them a state again.
-    abandoned: BTreeMap<u64, BTreeSet<Target>>,
+    abandoned_standbys: BTreeMap<u64, BTreeSet<InstanceRef>>,
     /// The local copies that have aborted a standby only for its old token. Their back-off times the repetition of
     /// `Abort`, and does not delay the next standby.
-    renewing: BTreeSet<u64>,
+    replacing_stale_standby: BTreeSet<u64>,
     /// For each local copy, how many moves failed after a long freeze.
     long_freezes: BTreeMap<u64, u32>,
     /// For each local copy, the states that it was given, with the results.
-    taken: BTreeMap<u64, Vec<Given>>,
+    received_states: BTreeMap<u64, Vec<ReceivedState>>,
     /// For each local copy, the offers that arrived during another merge, the newest last.
     offers: BTreeMap<u64, Vec<Offer>>,
     /// For each local copy, the ids of the states that were adopted or merged into its state. Filled only in hubs that
     /// merge states.
-    includes: BTreeMap<u64, Vec<u64>>,
-    proof: Proof,
+    included_states: BTreeMap<u64, Vec<u64>>,
+    proof: FreshnessProof,
     outage: Outage,
     /// Until when the copies of this leaving node wait for a member that can take their states.
     awaits_takers_until: Option<Time>,
-    /// How many states this node has lost.
-    lost: u64,
+    lost_states: u64,
 }
 
 impl Migrations {
@@ -225,14 +231,14 @@ impl Migrations {
         next = earlier(next, earlier(self.proof.deadline(), self.outage.deadline()));
         next = earlier(next, self.awaits_takers_until);
         // Budget slots need an expiry timer only while a child waits for one.
-        if self.has_waiting_for(Room::Leave) {
-            next = earlier(next, self.left.values().copied().min());
+        if self.has_waiting_for(MoveBudget::Leave) {
+            next = earlier(next, self.leave_slots.values().copied().min());
         }
-        if self.has_waiting_for(Room::StandBy) || self.has_waiting_for(Room::Inherit) {
-            next = self.takers.values().map(|taker| taker.counts_until).fold(next, earlier);
+        if self.has_waiting_for(MoveBudget::StandBy) || self.has_waiting_for(MoveBudget::Inherit) {
+            next = self.takers.values().map(|taker| taker.holds_slot_until).fold(next, earlier);
         }
-        if self.has_waiting_for(Room::Start) {
-            next = earlier(next, self.coming.values().copied().min());
+        if self.has_waiting_for(MoveBudget::Start) {
+            next = earlier(next, self.start_slots.values().copied().min());
         }
         next
     }
@@ -246,23 +252,23 @@ impl Migrations {
 
     /// The retransmission interval. It grows with the number of states that this node is handing over, so that
     /// receivers can keep up.
-    fn repeat_after(&self) -> Duration {
-        let times = 1 + self.sources.len() / OFFERED;
-        REPEAT * u32::try_from(times).unwrap_or(u32::MAX)
+    fn resend_interval(&self) -> Duration {
+        let times = 1 + self.sources.len() / STATES_PER_INTERVAL;
+        RESEND_INTERVAL * u32::try_from(times).unwrap_or(u32::MAX)
     }
 
     /// Retransmits to a member at once: a broken link may have lost the last messages.
-    pub(crate) fn repeat_to(&mut self, member: &Member, now: Time) {
+    pub(crate) fn resend_to(&mut self, member: &Member, now: Time) {
         for sequence in self.sources.sending_to(member) {
             if let Some(sending) = self.sources.get_mut(sequence).and_then(|source| source.sending.as_mut()) {
-                sending.repeat_at = now;
+                sending.resend_at = now;
             }
         }
     }
 
     /// Called at the end of a step: updates the totals and the deadline index for the source that was changed last.
-    pub(crate) fn count(&mut self) {
-        self.sources.count();
+    pub(crate) fn reindex_sources(&mut self) {
+        self.sources.reindex();
     }
 
     pub(crate) fn source(&self, sequence: u64) -> Option<&Source> {
@@ -301,41 +307,40 @@ impl Migrations {
         if self.takers.is_empty() { None } else { self.takers.remove(&sequence) }
     }
 
-    /// Whether a local copy is a standby.
-    pub(crate) fn stands_by(&self, sequence: u64) -> bool {
-        self.taker(sequence).is_some_and(|taker| taker.stands_by)
+    pub(crate) fn is_standby(&self, sequence: u64) -> bool {
+        self.taker(sequence).is_some_and(|taker| taker.is_standby)
     }
 
     /// Forgets an instance that has ended. Its [`Source`], if it has one, stays.
     pub(crate) fn forget(&mut self, sequence: u64) {
         self.end_taker(sequence);
-        self.came(sequence);
-        self.abandoned.remove(&sequence);
-        self.renewing.remove(&sequence);
+        self.free_start_slot(sequence);
+        self.abandoned_standbys.remove(&sequence);
+        self.replacing_stale_standby.remove(&sequence);
         self.long_freezes.remove(&sequence);
-        self.taken.remove(&sequence);
+        self.received_states.remove(&sequence);
         self.offers.remove(&sequence);
-        self.includes.remove(&sequence);
+        self.included_states.remove(&sequence);
         self.proof.forget(sequence);
     }
 
     /// Rules out a standby as this copy's successor: it may hold an outdated state.
-    pub(crate) fn abandon(&mut self, sequence: u64, target: Target) {
-        self.abandoned.entry(sequence).or_default().insert(target);
+    pub(crate) fn abandon_standby(&mut self, sequence: u64, target: InstanceRef) {
+        self.abandoned_standbys.entry(sequence).or_default().insert(target);
     }
 
     /// Forgets an abandoned standby once it has been removed from the registry.
-    fn forget_abandoned(&mut self, sequence: u64, target: &Target) {
-        if let Some(abandoned) = self.abandoned.get_mut(&sequence) {
+    fn forget_abandoned(&mut self, sequence: u64, target: &InstanceRef) {
+        if let Some(abandoned) = self.abandoned_standbys.get_mut(&sequence) {
             abandoned.remove(target);
         }
     }
 
     /// Counts a move that failed after a long freeze. Returns the back-off, which doubles up to 32 s.
     fn count_long_freeze(&mut self, sequence: u64) -> Duration {
-        self.renewing.remove(&sequence);
+        self.replacing_stale_standby.remove(&sequence);
         let times = self.long_freezes.entry(sequence).or_default();
-        let wait = RETRY * (1 << *times);
+        let wait = RETRY_BACKOFF * (1 << *times);
         *times = (*times + 1).min(5);
         wait
     }
@@ -345,72 +350,72 @@ impl Migrations {
         self.long_freezes.contains_key(&sequence)
     }
 
-    fn is_abandoned(&self, sequence: u64, target: &Target) -> bool {
-        self.abandoned.get(&sequence).is_some_and(|abandoned| abandoned.contains(target))
+    fn is_abandoned(&self, sequence: u64, target: &InstanceRef) -> bool {
+        self.abandoned_standbys.get(&sequence).is_some_and(|abandoned| abandoned.contains(target))
     }
 
     /// Records that a local copy was given a state, and the result.
-    fn took(&mut self, sequence: u64, given: Given) {
-        let taken = self.taken.entry(sequence).or_default();
-        if taken.len() >= TAKEN {
+    fn record_received(&mut self, sequence: u64, given: ReceivedState) {
+        let taken = self.received_states.entry(sequence).or_default();
+        if taken.len() >= MAX_RECEIVED_STATES {
             drop(taken.remove(0));
         }
         taken.push(given);
     }
 
     /// Records that the state of a local copy now includes `state`.
-    fn include(&mut self, sequence: u64, state: &Identity) {
-        let ids = self.includes.entry(sequence).or_default();
+    fn record_included(&mut self, sequence: u64, state: &StateIdentity) {
+        let ids = self.included_states.entry(sequence).or_default();
         for id in state.includes.iter().chain([&state.id]) {
             ids.retain(|known| known != id);
             ids.push(*id);
         }
-        ids.drain(..ids.len().saturating_sub(TAKEN));
+        ids.drain(..ids.len().saturating_sub(MAX_RECEIVED_STATES));
     }
 
     /// If this copy or a predecessor was already given the offered state, returns the result of that attempt.
-    fn has_taken(&self, sequence: u64, offer: &Offer, token: &Token) -> Option<Result<(), SmolStr>> {
-        if self.includes.get(&sequence).is_some_and(|ids| ids.contains(&offer.state.id)) {
+    fn earlier_result(&self, sequence: u64, offer: &Offer, token: &Token) -> Option<Result<(), SmolStr>> {
+        if self.included_states.get(&sequence).is_some_and(|ids| ids.contains(&offer.state.id)) {
             return Some(Ok(()));
         }
-        let same = |given: &&Given| {
+        let same = |given: &&ReceivedState| {
             given.id == offer.state.id || given.checksum == offer.checksum && given.token.as_ref() == Some(token)
         };
-        self.taken.get(&sequence)?.iter().find(same).map(|given| given.result.clone())
+        self.received_states.get(&sequence)?.iter().find(same).map(|given| given.result.clone())
     }
 
     /// Records the `Commit` for the state that a standby took last. `token` is the standby's token.
-    fn committed(&mut self, sequence: u64, token: u64) {
-        if let Some(given) = self.taken.get_mut(&sequence).and_then(|taken| taken.last_mut()) {
-            given.frozen_below = token;
+    fn record_commit(&mut self, sequence: u64, token: u64) {
+        if let Some(given) = self.received_states.get_mut(&sequence).and_then(|taken| taken.last_mut()) {
+            given.commit_token = token;
         }
     }
 
     /// Whether the local copy `sequence` is the successor of `source`: `source` has sent it `Commit`, and `token`, the
     /// current fencing token of `source`, shows that `source` has not resumed serving since.
-    fn has_succeeded(&self, sequence: u64, source: &Target, token: u64) -> bool {
-        let its = |given: &Given| given.from == *source && token < given.frozen_below;
-        self.taken.get(&sequence).is_some_and(|taken| taken.iter().any(its))
+    fn is_successor_of(&self, sequence: u64, source: &InstanceRef, token: u64) -> bool {
+        let its = |given: &ReceivedState| given.from == *source && token < given.commit_token;
+        self.received_states.get(&sequence).is_some_and(|taken| taken.iter().any(its))
     }
 
     /// Whether a local copy has successfully merged the state of instance `from`.
-    fn has_merged(&self, sequence: u64, from: &Target) -> bool {
-        let its = |given: &Given| given.merged && given.from == *from && given.result.is_ok();
-        self.taken.get(&sequence).is_some_and(|taken| taken.iter().any(its))
+    fn has_merged(&self, sequence: u64, from: &InstanceRef) -> bool {
+        let its = |given: &ReceivedState| given.is_merge && given.from == *from && given.result.is_ok();
+        self.received_states.get(&sequence).is_some_and(|taken| taken.iter().any(its))
     }
 
     /// Queues an offer behind the current merge, replacing any earlier offer of the same source. If the queue is full,
     /// the offer is dropped, and the source retransmits it.
-    fn defer(&mut self, sequence: u64, offer: Offer) {
+    fn queue_offer(&mut self, sequence: u64, offer: Offer) {
         let offers = self.offers.entry(sequence).or_default();
         offers.retain(|other| other.from != offer.from);
-        if offers.len() < OFFERS {
+        if offers.len() < MAX_QUEUED_OFFERS {
             offers.push(offer);
         }
     }
 
     /// Drops the queued offer of a source.
-    pub(crate) fn withdraw(&mut self, sequence: u64, from: &Target) {
+    pub(crate) fn withdraw_offer(&mut self, sequence: u64, from: &InstanceRef) {
         if let Some(offers) = self.offers.get_mut(&sequence) {
             offers.retain(|offer| offer.from != *from);
         }

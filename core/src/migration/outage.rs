@@ -5,7 +5,7 @@
 use alloc::collections::BTreeMap;
 
 use super::Migrations;
-use super::history::Basis;
+use super::history::BaselineView;
 use crate::coordinator::work::Work;
 use crate::id::{Member, NodeId};
 use crate::registry::{Dot, Key, Record, Row};
@@ -23,25 +23,24 @@ pub(crate) struct Outage {
     /// The children that use handover and had an instance or a kept state on a lost member. Each has that member's name
     /// and the id of the request that started the child.
     children: BTreeMap<Key, (NodeId, Dot)>,
-    /// Whether this wait has delayed the start of a child.
-    delays: bool,
+    has_delayed_start: bool,
 }
 
 impl Outage {
-    /// Begins or restarts the wait for the other members when the hub loses its quorum. `last` is the last view (list
-    /// of members) that all members confirmed.
-    pub(super) fn begin(&mut self, last: &Basis) {
+    /// Begins or restarts the wait for the other members when the hub loses its quorum. `last` is the last view that
+    /// all members confirmed.
+    pub(super) fn begin(&mut self, last: &BaselineView) {
         self.members.retain(|member, _| last.others.keys().all(|other| other.node != member.node));
         self.members.extend(last.others.iter().map(|(member, term)| (member.clone(), *term)));
         self.until = None;
     }
 
-    pub(super) fn lasts(&self) -> bool {
+    pub(super) fn is_ongoing(&self) -> bool {
         !self.members.is_empty()
     }
 
     pub(super) fn delays_starts(&self) -> bool {
-        self.delays
+        self.has_delayed_start
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
@@ -52,7 +51,7 @@ impl Outage {
 impl Migrations {
     /// Records that a lost member had an instance of a child, and so may still have the child's state.
     pub(crate) fn note_lost_claim(&mut self, site: &Site<'_>, key: &Key, row: &Row) {
-        if (!site.view.is_complete() || self.outage.lasts()) && site.way(key).hands_over {
+        if (!site.view.is_complete() || self.outage.is_ongoing()) && site.move_settings(key).hands_over {
             self.outage.children.insert(key.clone(), (site.registry.node_of(row).clone(), row.dot()));
         }
     }
@@ -60,17 +59,17 @@ impl Migrations {
     /// Whether the start of a child that no current member has must wait for the member that ran it before the outage.
     pub(crate) fn awaits_return(&mut self, site: &Site<'_>, work: &mut Work, key: &Key) -> bool {
         let outage = &mut self.outage;
-        let Some((node, dot)) = outage.children.get(key).filter(|_| outage.lasts()) else { return false };
+        let Some((node, dot)) = outage.children.get(key).filter(|_| outage.is_ongoing()) else { return false };
         let is_unclaimed = |record: &Record| {
             record.winner().is_some_and(|start| start.dot == *dot)
                 && record.rows().iter().all(|row| !site.registry.is_visible(row.host))
         };
         let waits = !site.view.members().contains_key(node) && site.registry.record(key).is_some_and(is_unclaimed);
-        outage.delays |= waits;
+        outage.has_delayed_start |= waits;
         if waits {
             // Recheck the child after the next membership change. Nothing else might trigger that, since the member may
             // return without the child, and the child's owner may stay the same.
-            work.stay(key);
+            work.keep_misplaced(key);
         }
         waits
     }
@@ -90,17 +89,17 @@ impl Migrations {
 
     /// Starts the grace period (`recovery_grace`) when the hub regains its quorum, and ends the wait for missing
     /// members when that period is over.
-    pub(super) fn follow_outage(&mut self, now: Time, site: &Site<'_>, work: &mut Work) {
+    pub(super) fn advance_outage(&mut self, now: Time, site: &Site<'_>, work: &mut Work) {
         let outage = &mut self.outage;
         if site.quorum.is_locked() {
             outage.until = None;
-        } else if outage.lasts() && *outage.until.get_or_insert(now + site.config.recovery_grace) <= now {
+        } else if outage.is_ongoing() && *outage.until.get_or_insert(now + site.config.recovery_grace) <= now {
             self.end_outage(work);
         }
     }
 
     fn end_outage(&mut self, work: &mut Work) {
-        if core::mem::take(&mut self.outage).lasts() {
+        if core::mem::take(&mut self.outage).is_ongoing() {
             work.reconcile_all();
         }
     }

@@ -3,16 +3,23 @@
 use smol_str::SmolStr;
 
 use crate::config::{HubConfig, Partition};
-use crate::coordinator::{Step, bounded};
+use crate::coordinator::{Step, truncate_error};
 use crate::hook::HookEvent;
-use crate::migration::{Header, Migrations, Next, REPEAT, Sending, Stage, Target};
+use crate::migration::{HandoverAction, Header, InstanceRef, Migrations, RESEND_INTERVAL, Sending, Stage};
 use crate::protocol::{HandoverStep, HubMessage, StateUse};
 use crate::registry::{Key, Record, Row};
 use crate::site::Site;
 
-pub(super) fn send_step(step: &mut Step<'_>, key: &Key, source: u64, attempt: u32, to: &Target, what: HandoverStep) {
+pub(super) fn send_step(
+    step: &mut Step<'_>,
+    key: &Key,
+    source: u64,
+    attempt: u32,
+    to: &InstanceRef,
+    handover_step: HandoverStep,
+) {
     let (member, to) = to;
-    step.send(member, HubMessage::Handover { id: key.id.clone(), source, to: *to, attempt, step: what });
+    step.send(member, HubMessage::Handover { id: key.id.clone(), source, to: *to, attempt, step: handover_step });
 }
 
 /// Whether this hub merges the states of duplicate copies, and protocol `version` identifies each state by an id.
@@ -26,10 +33,13 @@ impl Migrations {
         step: &mut Step<'_>,
         site: &Site<'_>,
         sequence: u64,
-        to: Target,
+        to: InstanceRef,
         why: StateUse,
     ) {
-        invariant!(!self.proof.doubts(sequence), "[proven] a state is offered before it is proven to be the newest");
+        invariant!(
+            !self.proof.is_unproven(sequence),
+            "[proven] a state is offered before it is proven to be the newest"
+        );
         let with_id = merges_by_id(site, site.protocol_of(&to.0.node));
         // Give a merge a new attempt number, so that a late rejection of the earlier handover is not taken as its
         // answer.
@@ -39,33 +49,33 @@ impl Migrations {
         let rows = site.registry.record(&source.key).map_or(&[][..], Record::rows);
         let its = |row: &&Row| row.sequence == to.1 && site.registry.host(row.host).member == to.0;
         let token = rows.iter().find(its).map_or((0, 0), |row| (row.lineage, row.token));
-        if source.stage == Stage::Kept && !core::mem::replace(&mut source.tried, true) {
+        if source.stage == Stage::Kept && !core::mem::replace(&mut source.has_successor_started, true) {
             // Restart the timeout: the state may have waited long for the successor's node to have room for the move.
-            source.until = Some(step.now + site.way(&source.key).kept_for);
+            source.until = Some(step.now + site.move_settings(&source.key).state_ttl);
         }
         source.proven = false;
-        source.sending.insert(Sending::new(to, token, why, step.now)).with_id = with_id;
-        self.send_parts(step, site, sequence, false);
+        source.sending.insert(Sending::new(to, token, why, step.now)).has_state_id = with_id;
+        self.send_chunks(step, site, sequence, false);
     }
 
-    pub(super) fn send_parts(&mut self, step: &mut Step<'_>, site: &Site<'_>, sequence: u64, again: bool) {
+    pub(super) fn send_chunks(&mut self, step: &mut Step<'_>, site: &Site<'_>, sequence: u64, again: bool) {
         let now = step.now;
         let wait = self.source(sequence).filter(|_| again).map(|source| {
-            let kept_for = site.way(&source.key).kept_for;
-            self.repeat_after().min(kept_for / 4).max(REPEAT)
+            let kept_for = site.move_settings(&source.key).state_ttl;
+            self.resend_interval().min(kept_for / 4).max(RESEND_INTERVAL)
         });
         let Some(source) = self.source_mut(sequence) else { return };
         let parts = match wait {
-            Some(wait) => source.repeat(now, wait),
-            None => source.next_parts(now),
+            Some(wait) => source.resend(now, wait),
+            None => source.next_messages(now),
         };
         let (key, attempt) = (source.key.clone(), source.attempt);
         let Some(sending) = &mut source.sending else { return };
         let to = sending.to.clone();
         // A busy receiver cannot answer sooner, and a repeated offer would send its chunks twice.
         let lag = site.peers.of(&to.0).map(|peer| peer.channel.lag(now) * 2);
-        if let Some(lag) = lag.filter(|lag| *lag > REPEAT && !parts.is_empty()) {
-            sending.repeat_at = sending.repeat_at.max(now + lag.min(site.way(&key).kept_for / 4));
+        if let Some(lag) = lag.filter(|lag| *lag > RESEND_INTERVAL && !parts.is_empty()) {
+            sending.resend_at = sending.resend_at.max(now + lag.min(site.move_settings(&key).state_ttl / 4));
         }
         if again && sabotaged!(site.config, SayOnce) {
             return;
@@ -96,45 +106,45 @@ impl Migrations {
         source.acknowledged(step.now, upto, granted);
         if granted == 0 && source.stage == Stage::Kept {
             // The receiver has no room yet: keep the state longer.
-            source.until = Some(step.now + site.way(&source.key).kept_for);
+            source.until = Some(step.now + site.move_settings(&source.key).state_ttl);
         }
-        self.send_parts(step, site, sequence, false);
+        self.send_chunks(step, site, sequence, false);
     }
 
-    pub(super) fn state_was_taken(
+    pub(super) fn receiver_answered(
         &mut self,
         step: &mut Step<'_>,
         site: &Site<'_>,
         sequence: u64,
         result: Result<(), SmolStr>,
-    ) -> Option<Next> {
+    ) -> Option<HandoverAction> {
         let source = self.source_mut(sequence)?;
         let key = source.key.clone();
         let sending = source.sending.as_mut()?;
-        let (to, handover) = (sending.to.clone(), sending.why == StateUse::Handover);
+        let (to, handover) = (sending.to.clone(), sending.purpose == StateUse::Handover);
         match result {
             Ok(()) if handover => {
                 reached!(CommitSent);
-                (sending.committed, sending.repeat_at) = (true, step.now + REPEAT);
+                (sending.committed, sending.resend_at) = (true, step.now + RESEND_INTERVAL);
                 if source.stage == Stage::Frozen {
-                    source.until = site.way(&key).retention.map(|retention| step.now + retention);
+                    source.until = site.move_settings(&key).retention.map(|retention| step.now + retention);
                 }
                 let attempt = source.attempt;
                 send_step(step, &key, sequence, attempt, &to, HandoverStep::Commit);
                 None
             }
             Ok(()) => {
-                step.delivered.push((to.0.node, key.id.clone()));
-                Some(Next::Release)
+                step.handed_over.push((to.0.node, key.id.clone()));
+                Some(HandoverAction::Release)
             }
             Err(reason) => {
                 let (id, node) = (key.id.clone(), to.0.node);
                 if handover {
                     step.state_refused(&key, &node, &reason);
                 }
-                step.hook(HookEvent::MigrationFailed { id, node, reason: bounded(reason) });
+                step.hook(HookEvent::MigrationFailed { id, node, reason: truncate_error(reason) });
                 match self.source_mut(sequence) {
-                    Some(source) if source.stage == Stage::Frozen => self.give_up(step.now, site.view, sequence),
+                    Some(source) if source.stage == Stage::Frozen => self.abort_move(step.now, site.view, sequence),
                     // Keep the state: the child's new owner starts another copy, which may accept it. If the state
                     // expires first, a copy starts without it.
                     Some(source) if handover => {
@@ -142,8 +152,8 @@ impl Migrations {
                         None
                     }
                     _ => {
-                        self.lost += 1;
-                        Some(Next::Release)
+                        self.lost_states += 1;
+                        Some(HandoverAction::Release)
                     }
                 }
             }
@@ -160,9 +170,10 @@ impl Migrations {
             if sabotaged!(config, ReuseStandby) {
                 return;
             }
-            if sending.why == StateUse::Handover {
-                // `Abort` may be lost, so `standby()` resends it whenever an order to move names this receiver again.
-                self.abandon(sequence, sending.to);
+            if sending.purpose == StateUse::Handover {
+                // `Abort` may be lost, so `eligible_standby()` resends it whenever an order to move names this receiver
+                // again.
+                self.abandon_standby(sequence, sending.to);
             }
         }
     }

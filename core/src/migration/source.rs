@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Identity, REPEAT, Target};
+use super::{InstanceRef, RESEND_INTERVAL, StateIdentity};
 use crate::config::limits;
 use crate::driver::QueuedMessage;
 use crate::hashing::stable_hash;
@@ -37,30 +37,28 @@ pub(crate) struct Source {
     pub(super) attempt: u32,
     pub(super) stage: Stage,
     /// When the copy was asked for its snapshot.
-    pub(super) since: Time,
+    pub(super) frozen_since: Time,
     /// The deadline of the current stage, if it has one.
     pub(super) until: Option<Time>,
     /// Whether the child's next owner has started a copy. Until it has, a kept state's deadline is extended while that
     /// owner is busy with other children.
-    pub(super) tried: bool,
+    pub(super) has_successor_started: bool,
     /// Whether the copy has lost a conflict with a duplicate, which is to merge its state.
-    pub(super) yields: bool,
-    /// The serial number of the view in which the child's home (its deciding node) ordered this copy to move or to
-    /// yield.
-    pub(super) granted_in: u64,
+    pub(super) has_lost_conflict: bool,
+    /// The serial number of the view in which the child's home ordered this copy to move or to yield.
+    pub(super) grant_view: u64,
     pub(super) sending: Option<Sending>,
     /// For a kept state, the fencing token of the copy that produced it. The registry may show a later token, from a
     /// local copy that was started to take the state back.
     pub(super) token: Option<Token>,
     /// Whether the state was proven to be the newest after a loss of quorum, and has not been offered since.
     pub(super) proven: bool,
-    pub(super) identity: Identity,
+    pub(super) identity: StateIdentity,
     state: Option<Bytes>,
     pub(super) checksum: u64,
     /// Messages that the copy has not handled, oldest first.
     buffer: VecDeque<QueuedMessage>,
-    /// Whether buffering has ended.
-    closed: bool,
+    is_buffer_closed: bool,
 }
 
 impl Source {
@@ -70,35 +68,35 @@ impl Source {
             key,
             attempt,
             stage: Stage::Freezing,
-            since: now,
+            frozen_since: now,
             until: Some(now + limit),
-            tried: false,
-            yields: false,
-            granted_in: 0,
+            has_successor_started: false,
+            has_lost_conflict: false,
+            grant_view: 0,
             sending: None,
             token: None,
             proven: false,
-            identity: Identity::default(),
+            identity: StateIdentity::default(),
             state: None,
             checksum: 0,
             buffer: VecDeque::new(),
-            closed: false,
+            is_buffer_closed: false,
         }
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let repeat = self.sending.as_ref().map(|sending| sending.repeat_at);
+        let repeat = self.sending.as_ref().map(|sending| sending.resend_at);
         [self.until, repeat].into_iter().flatten().min()
     }
 
     /// Stores the snapshot and its checksum.
-    pub(crate) fn took(&mut self, state: Bytes) {
+    pub(crate) fn set_snapshot(&mut self, state: Bytes) {
         self.checksum = stable_hash(&state);
         self.state = Some(state);
     }
 
     /// Whether the copy has yet to return its snapshot.
-    pub(crate) fn is_asked(&self) -> bool {
+    pub(crate) fn awaits_snapshot(&self) -> bool {
         matches!(self.stage, Stage::Freezing | Stage::Saving)
     }
 
@@ -123,7 +121,7 @@ impl Source {
 
     /// Whether messages to the copy are still buffered.
     pub(crate) fn is_buffering(&self) -> bool {
-        !self.closed
+        !self.is_buffer_closed
     }
 
     /// Buffers a message. Returns false if the buffer already holds `most` messages.
@@ -136,41 +134,41 @@ impl Source {
     }
 
     /// Puts a message from the copy's mailbox in front of the buffer, whose messages are newer.
-    pub(crate) fn unread(&mut self, message: QueuedMessage) {
+    pub(crate) fn prepend_unread(&mut self, message: QueuedMessage) {
         self.buffer.push_front(message);
     }
 
     /// Takes all buffered messages. With `close`, no further messages are buffered.
     pub(crate) fn take_buffer(&mut self, close: bool) -> VecDeque<QueuedMessage> {
-        self.closed |= close;
+        self.is_buffer_closed |= close;
         core::mem::take(&mut self.buffer)
     }
 
     // ---- the transfer
 
     /// The next messages to send: first the offer, then chunks as far as the receiver's window allows.
-    pub(crate) fn next_parts(&mut self, now: Time) -> alloc::vec::Vec<HandoverStep> {
+    pub(crate) fn next_messages(&mut self, now: Time) -> alloc::vec::Vec<HandoverStep> {
         let mut parts = alloc::vec::Vec::new();
         let Some(sending) = &mut self.sending else { return parts };
         let Some(state) = &self.state else { return parts };
         if !sending.offered {
             sending.offered = true;
-            let (len, checksum, why) = (state.len() as u64, self.checksum, sending.why.clone());
-            parts.push(if sending.with_id {
-                let Identity { id, includes } = self.identity.clone();
+            let (len, checksum, why) = (state.len() as u64, self.checksum, sending.purpose.clone());
+            parts.push(if sending.has_state_id {
+                let StateIdentity { id, includes } = self.identity.clone();
                 HandoverStep::OfferWithId { len, checksum, why, id, includes }
             } else {
                 HandoverStep::Offer { len, checksum, why }
             });
         }
-        while sending.sent < sending.granted.min(state.len()) {
+        while sending.sent < sending.window_end.min(state.len()) {
             let end = (sending.sent + limits::CHUNK).min(state.len());
             let bytes = state.slice(sending.sent..end);
             parts.push(HandoverStep::Chunk { offset: sending.sent as u64, bytes });
             sending.sent = end;
         }
         if !parts.is_empty() {
-            sending.repeat_at = now + REPEAT;
+            sending.resend_at = now + RESEND_INTERVAL;
         }
         parts
     }
@@ -178,16 +176,16 @@ impl Source {
     /// Resends the offer, or `Commit` if that was already sent, and schedules the next retransmission after `wait`. A
     /// receiver that knows the transfer answers with the offset that it has reached; any other receiver starts from
     /// zero.
-    pub(crate) fn repeat(&mut self, now: Time, wait: Duration) -> alloc::vec::Vec<HandoverStep> {
+    pub(crate) fn resend(&mut self, now: Time, wait: Duration) -> alloc::vec::Vec<HandoverStep> {
         let Some(sending) = &mut self.sending else { return alloc::vec::Vec::new() };
         let parts = if sending.committed {
             alloc::vec![HandoverStep::Commit]
         } else {
-            (sending.offered, sending.acked, sending.sent, sending.granted) = (false, 0, 0, 0);
-            self.next_parts(now)
+            (sending.offered, sending.acked, sending.sent, sending.window_end) = (false, 0, 0, 0);
+            self.next_messages(now)
         };
         if let Some(sending) = &mut self.sending {
-            sending.repeat_at = now + wait;
+            sending.resend_at = now + wait;
         }
         parts
     }
@@ -200,49 +198,48 @@ impl Source {
         // Progress postpones the retransmission, but the final `Ack` does not: the `Taken` message that follows it may
         // already have been lost.
         if upto > sending.acked && upto < len {
-            sending.repeat_at = now + REPEAT;
+            sending.resend_at = now + RESEND_INTERVAL;
         }
         sending.acked = sending.acked.max(upto);
         sending.sent = sending.sent.max(sending.acked);
-        sending.granted = sending.granted.max(usize::try_from(granted).unwrap_or(usize::MAX).min(len));
+        sending.window_end = sending.window_end.max(usize::try_from(granted).unwrap_or(usize::MAX).min(len));
     }
 }
 
 /// The sender's side of a state transfer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Sending {
-    pub(super) to: Target,
-    pub(super) why: StateUse,
+    pub(super) to: InstanceRef,
+    pub(super) purpose: StateUse,
     /// The receiver's fencing token, as (lineage, counter), when it was chosen. Its successors have later tokens.
     pub(super) token: (u32, u64),
     /// `Commit` was sent.
     pub(super) committed: bool,
     /// Whether the receiver has served. `None` until the registry shows that it serves or never will.
     pub(super) served: Option<bool>,
-    /// Whether the offer names the state's id.
-    pub(super) with_id: bool,
+    pub(super) has_state_id: bool,
     offered: bool,
     acked: usize,
     sent: usize,
-    granted: usize,
-    pub(super) repeat_at: Time,
+    window_end: usize,
+    pub(super) resend_at: Time,
 }
 
 impl Sending {
-    pub(crate) fn new(to: Target, token: (u32, u64), why: StateUse, now: Time) -> Self {
-        let repeat_at = now + REPEAT;
+    pub(crate) fn new(to: InstanceRef, token: (u32, u64), why: StateUse, now: Time) -> Self {
+        let repeat_at = now + RESEND_INTERVAL;
         Self {
             to,
             token,
-            why,
+            purpose: why,
             committed: false,
             served: None,
-            with_id: false,
+            has_state_id: false,
             offered: false,
             acked: 0,
             sent: 0,
-            granted: 0,
-            repeat_at,
+            window_end: 0,
+            resend_at: repeat_at,
         }
     }
 }

@@ -18,8 +18,8 @@ pub(super) struct Sources {
     /// remote copy.
     moving: Tally,
     /// The source that was last borrowed mutably. The borrower may change it, so it is left out of the tallies and of
-    /// `due` until `count` puts it back.
-    changing: Option<u64>,
+    /// `due` until `reindex` puts it back.
+    unindexed: Option<u64>,
 }
 
 /// Sums over a set of sources.
@@ -27,7 +27,7 @@ pub(super) struct Sources {
 pub(super) struct Tally {
     pub(super) len: usize,
     /// How many sources have not returned their snapshots yet.
-    pub(super) asked: usize,
+    pub(super) pending_snapshots: usize,
     /// The total size of the stored snapshots, in bytes.
     pub(super) bytes_held: usize,
 }
@@ -35,13 +35,13 @@ pub(super) struct Tally {
 impl Tally {
     fn add(&mut self, source: &Source) {
         self.len += 1;
-        self.asked += usize::from(source.is_asked());
+        self.pending_snapshots += usize::from(source.awaits_snapshot());
         self.bytes_held += source.bytes_held();
     }
 
     fn subtract(&mut self, source: &Source) {
         self.len -= 1;
-        self.asked -= usize::from(source.is_asked());
+        self.pending_snapshots -= usize::from(source.awaits_snapshot());
         self.bytes_held -= source.bytes_held();
     }
 }
@@ -61,29 +61,29 @@ impl Sources {
 
     pub(super) fn get_mut(&mut self, sequence: u64) -> Option<&mut Source> {
         self.get(sequence)?;
-        self.count();
-        self.discount(sequence);
-        self.changing = Some(sequence);
+        self.reindex();
+        self.unindex(sequence);
+        self.unindexed = Some(sequence);
         self.all.get_mut(&sequence)
     }
 
     pub(super) fn insert(&mut self, sequence: u64, source: Source) {
         self.remove(sequence);
-        self.count();
+        self.reindex();
         self.all.insert(sequence, source);
-        self.changing = Some(sequence);
+        self.unindexed = Some(sequence);
     }
 
     pub(super) fn remove(&mut self, sequence: u64) -> Option<Source> {
         self.get(sequence)?;
-        self.count();
-        self.discount(sequence);
+        self.reindex();
+        self.unindex(sequence);
         self.all.remove(&sequence)
     }
 
     /// Puts the source that was changed last back into its tally and the index of deadlines.
-    pub(super) fn count(&mut self) {
-        let Some(sequence) = self.changing.take() else { return };
+    pub(super) fn reindex(&mut self) {
+        let Some(sequence) = self.unindexed.take() else { return };
         let Some(source) = self.all.get(&sequence) else { return };
         self.due.extend(source.deadline().map(|at| (at, sequence)));
         if let Some(tally) = tally_of(source, &mut self.ending, &mut self.moving) {
@@ -91,7 +91,7 @@ impl Sources {
         }
     }
 
-    fn discount(&mut self, sequence: u64) {
+    fn unindex(&mut self, sequence: u64) {
         let Some(source) = self.all.get(&sequence) else { return };
         if let Some(at) = source.deadline() {
             self.due.remove(&(at, sequence));
@@ -116,13 +116,13 @@ impl Sources {
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        let changing = self.changing.and_then(|sequence| self.get(sequence)?.deadline());
+        let changing = self.unindexed.and_then(|sequence| self.get(sequence)?.deadline());
         self.due.first().map(|(at, _)| *at).into_iter().chain(changing).min()
     }
 
     /// Up to `most` sources whose deadlines have passed, the earliest first.
     pub(super) fn due(&mut self, now: Time, most: usize) -> Vec<u64> {
-        self.count();
+        self.reindex();
         self.due.iter().take_while(|(at, _)| *at <= now).take(most).map(|(_, sequence)| *sequence).collect()
     }
 
@@ -130,7 +130,7 @@ impl Sources {
     /// remote copy. If `ending` is true, counts only the sources that are freezing or ending.
     pub(super) fn tally(&self, ending: bool) -> Tally {
         let (mut ends, mut moves) = (self.ending, self.moving);
-        if let Some(source) = self.changing.and_then(|sequence| self.get(sequence))
+        if let Some(source) = self.unindexed.and_then(|sequence| self.get(sequence))
             && let Some(tally) = tally_of(source, &mut ends, &mut moves)
         {
             tally.add(source);
@@ -138,12 +138,12 @@ impl Sources {
         let moves = if ending { Tally::default() } else { moves };
         Tally {
             len: ends.len + moves.len,
-            asked: ends.asked + moves.asked,
+            pending_snapshots: ends.pending_snapshots + moves.pending_snapshots,
             bytes_held: ends.bytes_held + moves.bytes_held,
         }
     }
 }
 
 fn tally_of<'a>(source: &Source, ending: &'a mut Tally, moving: &'a mut Tally) -> Option<&'a mut Tally> {
-    if is_ending(source) { Some(ending) } else { (!source.yields).then_some(moving) }
+    if is_ending(source) { Some(ending) } else { (!source.has_lost_conflict).then_some(moving) }
 }

@@ -22,7 +22,7 @@ fn key(id: &str) -> Key {
     Key::new(&ChildId::new(id).unwrap())
 }
 
-fn target(sequence: u64) -> Target {
+fn target(sequence: u64) -> InstanceRef {
     (Member { node: NodeId::new("there").unwrap(), boot: Boot(1) }, sequence)
 }
 
@@ -31,10 +31,10 @@ fn freezing() -> Source {
 }
 
 /// A frozen source that is about to send a state of `len` bytes.
-fn giving(len: usize) -> Source {
+fn sending_source(len: usize) -> Source {
     let mut source = freezing();
     source.stage = Stage::Frozen;
-    source.took(Bytes::from(vec![7; len]));
+    source.set_snapshot(Bytes::from(vec![7; len]));
     source.sending = Some(Sending::new(target(1), (0, 1), StateUse::Handover, at(0)));
     source
 }
@@ -54,53 +54,57 @@ fn summarize(steps: &[HandoverStep]) -> Vec<(&'static str, usize, usize)> {
     steps.iter().map(short).collect()
 }
 
-fn state(of: u64, checksum: u64) -> Identity {
-    Identity::of(&target(of), checksum, Vec::new())
+fn state(of: u64, checksum: u64) -> StateIdentity {
+    StateIdentity::of(&target(of), checksum, Vec::new())
 }
 
 fn offer(of: u64, attempt: u32, checksum: u64) -> Offer {
-    Offer { from: target(of), attempt, len: 1, checksum, why: StateUse::Handover, state: state(of, checksum) }
+    Offer { from: target(of), attempt, len: 1, checksum, purpose: StateUse::Handover, state: state(of, checksum) }
 }
 
 #[test]
 fn transfers_respect_the_window_and_resume() {
     let len = 2 * CHUNK + 10;
-    let mut source = giving(len);
+    let mut source = sending_source(len);
     assert_eq!(source.bytes_held(), len);
-    assert_eq!(summarize(&source.next_parts(at(1))), [("offer", 0, len)]);
-    assert_eq!(summarize(&source.next_parts(at(2))), [], "nothing was granted");
+    assert_eq!(summarize(&source.next_messages(at(1))), [("offer", 0, len)]);
+    assert_eq!(summarize(&source.next_messages(at(2))), [], "nothing was granted");
     assert_eq!(source.deadline(), Some(at(501)));
     source.acknowledged(at(3), 0, CHUNK as u64);
     assert_eq!(source.deadline(), Some(at(501)), "no bytes were acknowledged");
-    assert_eq!(summarize(&source.next_parts(at(4))), [("part", 0, CHUNK)]);
+    assert_eq!(summarize(&source.next_messages(at(4))), [("part", 0, CHUNK)]);
     source.acknowledged(at(5), CHUNK as u64, u64::MAX);
     assert_eq!(source.deadline(), Some(at(505)));
     source.acknowledged(at(6), 9, 9);
     assert_eq!(source.deadline(), Some(at(505)), "a late acknowledgement changes nothing");
-    assert_eq!(summarize(&source.next_parts(at(7))), [("part", CHUNK, CHUNK), ("part", 2 * CHUNK, 10)]);
-    assert_eq!(summarize(&source.repeat(at(507), REPEAT)), [("offer", 0, len)], "a retry begins with the offer");
+    assert_eq!(summarize(&source.next_messages(at(7))), [("part", CHUNK, CHUNK), ("part", 2 * CHUNK, 10)]);
+    assert_eq!(
+        summarize(&source.resend(at(507), RESEND_INTERVAL)),
+        [("offer", 0, len)],
+        "a retry begins with the offer"
+    );
     source.acknowledged(at(508), CHUNK as u64, u64::MAX);
-    assert_eq!(summarize(&source.next_parts(at(509))), [("part", CHUNK, CHUNK), ("part", 2 * CHUNK, 10)], "resumed");
+    assert_eq!(summarize(&source.next_messages(at(509))), [("part", CHUNK, CHUNK), ("part", 2 * CHUNK, 10)], "resumed");
     source.acknowledged(at(510), u64::MAX, u64::MAX);
     assert_eq!(source.deadline(), Some(at(1_009)), "the last `Ack` does not delay the retry");
-    assert_eq!(summarize(&source.repeat(at(1_010), REPEAT)), [("offer", 0, len)], "no `Taken` has arrived");
+    assert_eq!(summarize(&source.resend(at(1_010), RESEND_INTERVAL)), [("offer", 0, len)], "no `Taken` has arrived");
     source.sending.as_mut().unwrap().committed = true;
     assert!(source.is_committed());
-    assert_eq!(summarize(&source.repeat(at(1_508), REPEAT)), [("commit", 0, 0)]);
+    assert_eq!(summarize(&source.resend(at(1_508), RESEND_INTERVAL)), [("commit", 0, 0)]);
     assert_eq!(source.deadline(), Some(at(2_008)));
 }
 
 #[test]
 fn lost_offers_are_retransmitted() {
-    let mut source = giving(3);
-    source.next_parts(at(0));
-    assert_eq!(summarize(&source.repeat(at(500), REPEAT)), [("offer", 0, 3)]);
+    let mut source = sending_source(3);
+    source.next_messages(at(0));
+    assert_eq!(summarize(&source.resend(at(500), RESEND_INTERVAL)), [("offer", 0, 3)]);
     assert!(!source.is_committed());
     source.until = Some(at(600));
     assert_eq!(source.deadline(), Some(at(600)));
     assert_eq!(source.state().map(|state| state.len()), Some(3));
     (source.stage, source.sending.as_mut().unwrap().committed) = (Stage::Frozen, true);
-    assert_eq!((source.bytes_held(), summarize(&source.next_parts(at(501)))), (0, vec![]));
+    assert_eq!((source.bytes_held(), summarize(&source.next_messages(at(501)))), (0, vec![]));
 }
 
 #[test]
@@ -109,7 +113,7 @@ fn source_buffer_is_ordered_and_bounded() {
     let mut source = freezing();
     assert!((1..=WAITING_MESSAGES).all(|at| source.buffer(message(at), WAITING_MESSAGES)));
     assert!(!source.buffer(message(0), WAITING_MESSAGES));
-    source.unread(message(0));
+    source.prepend_unread(message(0));
     assert!(source.is_buffering());
     let kept = source.take_buffer(false);
     assert!(kept.into_iter().eq((0..=WAITING_MESSAGES).map(message)));
@@ -125,22 +129,22 @@ fn chunks_are_accepted_once_in_order() {
     let mut transfer = receiving(10, stable_hash(&state));
     assert_eq!(transfer.progress(), (0, 10));
     for (offset, bytes, got) in [(4, 4..8, 0), (0, 0..4, 4), (0, 0..4, 4), (4, 0..7, 4), (4, 4..8, 8)] {
-        transfer.part(offset, &state.slice(bytes), at(1));
+        transfer.append_chunk(offset, &state.slice(bytes), at(1));
         assert_eq!(transfer.progress(), (got, 10));
         assert_eq!(transfer.complete(at(9)), None);
     }
-    transfer.part(8, &state.slice(8..), at(2));
+    transfer.append_chunk(8, &state.slice(8..), at(2));
     assert_eq!(transfer.complete(at(9)), Some(Ok(state)));
-    assert_eq!(transfer.stage, TransferStage::Giving(at(9)));
+    assert_eq!(transfer.stage, TransferStage::Delivering(at(9)));
     assert_eq!((transfer.progress(), transfer.complete(at(10))), ((10, 10), None), "returned only once");
 }
 
 #[test]
 fn corrupted_states_are_rejected() {
     let mut transfer = receiving(1, 0);
-    transfer.part(0, &Bytes::from_static(b"x"), at(1));
+    transfer.append_chunk(0, &Bytes::from_static(b"x"), at(1));
     assert!(matches!(transfer.complete(at(9)), Some(Err(_))));
-    assert!(matches!(transfer.stage, TransferStage::Taken(Err(_))));
+    assert!(matches!(transfer.stage, TransferStage::Finished(Err(_))));
     assert_eq!(receiving(WINDOW + 1, 0).progress(), (0, WINDOW as u64), "at most one window is granted");
 }
 
@@ -148,18 +152,18 @@ fn corrupted_states_are_rejected() {
 fn only_merges_time_out_when_idle() {
     for (stands_by, idle) in [(false, [Some(at(2_000)), Some(at(2_100))]), (true, [None, None])] {
         let mut taker = Taker::new(key("a"), stands_by, 1);
-        assert_eq!((taker.deadline(), taker.coming()), (None, 0));
+        assert_eq!((taker.deadline(), taker.incoming_bytes()), (None, 0));
         taker.transfer = Some(receiving(5, 0));
-        assert_eq!((taker.deadline(), taker.coming()), (idle[0], 5));
+        assert_eq!((taker.deadline(), taker.incoming_bytes()), (idle[0], 5));
         assert!(taker.transfer_of(&target(1), 2).is_none() && taker.transfer_of(&target(2), 1).is_none());
         let transfer = taker.transfer_of(&target(1), 1).unwrap();
-        transfer.part(0, &Bytes::from_static(b"x"), at(100));
+        transfer.append_chunk(0, &Bytes::from_static(b"x"), at(100));
         assert_eq!(taker.deadline(), idle[1]);
         for (stage, deadline, coming) in
-            [(TransferStage::Giving(at(7)), Some(at(7)), 5), (TransferStage::Taken(Ok(())), None, 0)]
+            [(TransferStage::Delivering(at(7)), Some(at(7)), 5), (TransferStage::Finished(Ok(())), None, 0)]
         {
             taker.transfer.as_mut().unwrap().stage = stage;
-            assert_eq!((taker.deadline(), taker.coming()), (deadline, coming));
+            assert_eq!((taker.deadline(), taker.incoming_bytes()), (deadline, coming));
         }
     }
 }
@@ -174,9 +178,9 @@ fn snapshot_concurrency_follows_recent_sizes() {
         [(vec![], 4), (vec![2 << 20], 2), (vec![9 << 20], 1), (vec![0], 9), (small_again, 1), (smaller, 2)]
     {
         let mut moves = Migrations::default();
-        sizes.iter().for_each(|size| moves.note_size(*size));
+        sizes.iter().for_each(|size| moves.record_snapshot_size(*size));
         let asked = (0..9).take_while(|at| {
-            let may = moves.may_take_one(99, ROOM, false);
+            let may = moves.may_take_snapshot(99, MAX_STATE_BYTES, false);
             moves.add_source(*at, freezing());
             may
         });
@@ -192,16 +196,16 @@ fn tallies_equal_the_sums_over_all_sources() {
     let mut all: BTreeMap<u64, Source> = BTreeMap::new();
     for step in 0..5_000_u64 {
         let dice = stable_hash(&step.to_le_bytes());
-        let (sequence, what) = (dice % 9, dice / 9 % 8);
-        let change = |source: &mut Source| match what {
+        let (sequence, action) = (dice % 9, dice / 9 % 8);
+        let change = |source: &mut Source| match action {
             0 => source.stage = Stage::Ending,
             1 => source.stage = Stage::Kept,
-            2 => source.yields = !source.yields,
+            2 => source.has_lost_conflict = !source.has_lost_conflict,
             3 => source.until = Some(at(dice % 1_000)),
             4 => source.until = None,
-            _ => source.took(Bytes::from(vec![0; (dice % 100) as usize])),
+            _ => source.set_snapshot(Bytes::from(vec![0; (dice % 100) as usize])),
         };
-        match what {
+        match action {
             6 => {
                 moves.add_source(sequence, freezing());
                 all.insert(sequence, freezing());
@@ -214,9 +218,13 @@ fn tallies_equal_the_sums_over_all_sources() {
         }
         for ending in [true, false] {
             let ends = |source: &Source| matches!(source.stage, Stage::Freezing | Stage::Ending);
-            let counted = || all.values().filter(|source| ends(source) || !(ending || source.yields));
+            let counted = || all.values().filter(|source| ends(source) || !(ending || source.has_lost_conflict));
             let asked = counted().filter(|source| source.stage == Stage::Freezing).count();
-            let tally = Tally { len: counted().count(), asked, bytes_held: counted().map(Source::bytes_held).sum() };
+            let tally = Tally {
+                len: counted().count(),
+                pending_snapshots: asked,
+                bytes_held: counted().map(Source::bytes_held).sum(),
+            };
             assert_eq!(moves.sources.tally(ending), tally);
         }
         assert_eq!(moves.deadline(), all.values().filter_map(Source::deadline).min());
@@ -230,11 +238,11 @@ fn tallies_equal_the_sums_over_all_sources() {
 #[test]
 fn transfers_retransmit_at_once_after_reconnect() {
     let mut moves = Migrations::default();
-    moves.add_source(1, giving(10));
+    moves.add_source(1, sending_source(10));
     assert_eq!(moves.deadline(), Some(at(500)));
-    moves.repeat_to(&Member { boot: Boot(2), ..target(1).0 }, at(100));
+    moves.resend_to(&Member { boot: Boot(2), ..target(1).0 }, at(100));
     assert_eq!(moves.deadline(), Some(at(500)), "another incarnation");
-    moves.repeat_to(&target(1).0, at(100));
+    moves.resend_to(&target(1).0, at(100));
     assert_eq!(moves.due(at(100), 9).0, [1]);
 }
 
@@ -243,22 +251,25 @@ fn retransmission_interval_grows_with_sources() {
     let mut moves = Migrations::default();
     for (all, times) in [(0, 1), (511, 1), (512, 2), (1_023, 2), (1_024, 3)] {
         (moves.len() as u64..all).for_each(|sequence| moves.add_source(sequence, freezing()));
-        assert_eq!(moves.repeat_after(), REPEAT * times, "{all}");
+        assert_eq!(moves.resend_interval(), RESEND_INTERVAL * times, "{all}");
     }
 }
 
 #[test]
 fn full_memory_budget_blocks_new_states() {
-    for (bytes_held, may) in [(ROOM - 1, true), (ROOM, false)] {
+    for (bytes_held, may) in [(MAX_STATE_BYTES - 1, true), (MAX_STATE_BYTES, false)] {
         let mut moves = Migrations::default();
-        moves.add_source(1, giving(bytes_held));
-        assert_eq!((moves.may_take_one(2, ROOM, false), moves.may_take_one(1, ROOM, false)), (may, false));
+        moves.add_source(1, sending_source(bytes_held));
+        assert_eq!(
+            (moves.may_take_snapshot(2, MAX_STATE_BYTES, false), moves.may_take_snapshot(1, MAX_STATE_BYTES, false)),
+            (may, false)
+        );
     }
     let mut moves = Migrations::default();
     let config = crate::config::HubConfig::new(crate::id::HubId::new("h").unwrap());
-    assert!(moves.may_receive(&config, ROOM + 1), "a single state may exceed the budget");
+    assert!(moves.may_receive(&config, MAX_STATE_BYTES + 1), "a single state may exceed the budget");
     let mut taker = Taker::new(key("a"), true, 1);
-    taker.transfer = Some(receiving(ROOM - 9, 0));
+    taker.transfer = Some(receiving(MAX_STATE_BYTES - 9, 0));
     moves.add_taker(1, taker);
     assert!(moves.may_receive(&config, 9) && !moves.may_receive(&config, 10));
     assert!(moves.may_stand_by(2, false) && !moves.may_stand_by(1, false));
@@ -268,17 +279,17 @@ fn full_memory_budget_blocks_new_states() {
 fn idle_standbys_release_their_budget_slot() {
     let mut moves = Migrations::default();
     let mut taker = Taker::new(key("a"), true, 1);
-    taker.counts_until = Some(at(10));
+    taker.holds_slot_until = Some(at(10));
     moves.add_taker(1, taker);
     assert!(moves.may_stand_by(2, false) && !moves.may_stand_by(1, false));
     assert_eq!(moves.deadline(), None, "no child waits for the slot");
     assert!(moves.may_stand_by(1, true), "kept states have a separate budget");
-    moves.wait(Room::StandBy, &key("b"));
+    moves.enqueue(MoveBudget::StandBy, &key("b"));
     assert_eq!(moves.deadline(), Some(at(10)));
     moves.expire_slots(at(9));
     assert!(!moves.may_stand_by(1, false));
     moves.expire_slots(at(10));
-    assert!(moves.may_stand_by(1, false) && moves.stands_by(1));
+    assert!(moves.may_stand_by(1, false) && moves.is_standby(1));
     assert_eq!(moves.deadline(), None);
 }
 
@@ -290,11 +301,11 @@ fn yielding_copies_never_wait_for_moves() {
         for yields in [false, true] {
             let mut moves = Migrations::default();
             let ends = matches!(stage, Stage::Freezing | Stage::Ending);
-            let mut source = giving(ROOM);
-            (source.stage, source.yields) = (stage, yields);
+            let mut source = sending_source(MAX_STATE_BYTES);
+            (source.stage, source.has_lost_conflict) = (stage, yields);
             moves.add_source(1, source);
-            assert_eq!(moves.may_take_one(99, ROOM, false), yields && !ends, "{stage:?}");
-            assert_eq!(moves.may_take_one(99, ROOM, true), !ends, "{stage:?}");
+            assert_eq!(moves.may_take_snapshot(99, MAX_STATE_BYTES, false), yields && !ends, "{stage:?}");
+            assert_eq!(moves.may_take_snapshot(99, MAX_STATE_BYTES, true), !ends, "{stage:?}");
         }
     }
 }
@@ -302,31 +313,31 @@ fn yielding_copies_never_wait_for_moves() {
 #[test]
 fn leave_slots_free_on_arrival_or_timeout() {
     let mut moves = Migrations::default();
-    moves.leaves(&key("a"), at(10));
-    moves.leaves(&key("b"), at(20));
+    moves.take_leave_slot(&key("a"), at(10));
+    moves.take_leave_slot(&key("b"), at(20));
     assert!(moves.may_leave(3) && !moves.may_leave(2));
     assert_eq!(moves.deadline(), None, "no child waits for a slot");
-    moves.wait(Room::Leave, &key("c"));
+    moves.enqueue(MoveBudget::Leave, &key("c"));
     assert_eq!(moves.deadline(), Some(at(10)));
     moves.expire_slots(at(9));
     assert!(!moves.may_leave(2));
     moves.expire_slots(at(10));
     assert!(moves.may_leave(2) && !moves.may_leave(1));
-    moves.arrived(&key("b"));
+    moves.free_leave_slot(&key("b"));
     assert!(moves.may_leave(1));
 }
 
 #[test]
 fn replacement_slots_free_on_start_or_timeout() {
     let mut moves = Migrations::default();
-    moves.comes(1, at(10));
-    moves.comes(2, at(20));
+    moves.take_start_slot(1, at(10));
+    moves.take_start_slot(2, at(20));
     assert!(moves.may_start_replacement(3) && !moves.may_start_replacement(2));
     moves.expire_slots(at(9));
     assert!(!moves.may_start_replacement(2));
     moves.expire_slots(at(10));
     assert!(moves.may_start_replacement(2) && !moves.may_start_replacement(1));
-    moves.came(2);
+    moves.free_start_slot(2);
     assert!(moves.may_start_replacement(1));
 }
 
@@ -334,19 +345,22 @@ fn replacement_slots_free_on_start_or_timeout() {
 fn each_budget_has_a_fifo_queue() {
     let mut moves = Migrations::default();
     assert!(moves.is_empty());
-    ["c", "a", "c", "b"].iter().for_each(|id| moves.wait(Room::Start, &key(id)));
-    assert!(!moves.is_empty() && moves.waits(&key("a")) && !moves.waits(&key("d")));
-    assert!(moves.has_waiting_for(Room::Start) && !moves.has_waiting_for(Room::Take));
-    assert_eq!((moves.len(), moves.next_waiting(Room::Take)), (3, None));
-    assert_eq!([moves.next_waiting(Room::Start), moves.next_waiting(Room::Start)], [Some(key("c")), Some(key("a"))]);
+    ["c", "a", "c", "b"].iter().for_each(|id| moves.enqueue(MoveBudget::Start, &key(id)));
+    assert!(!moves.is_empty() && moves.is_queued(&key("a")) && !moves.is_queued(&key("d")));
+    assert!(moves.has_waiting_for(MoveBudget::Start) && !moves.has_waiting_for(MoveBudget::Snapshot));
+    assert_eq!((moves.len(), moves.next_waiting(MoveBudget::Snapshot)), (3, None));
+    assert_eq!(
+        [moves.next_waiting(MoveBudget::Start), moves.next_waiting(MoveBudget::Start)],
+        [Some(key("c")), Some(key("a"))]
+    );
     moves.add_source(1, freezing());
     moves.add_taker(2, Taker::new(key("a"), true, 1));
     assert_eq!(moves.len(), 3);
-    assert_eq!([moves.next_waiting(Room::Start), moves.next_waiting(Room::Start)], [Some(key("b")), None]);
+    assert_eq!([moves.next_waiting(MoveBudget::Start), moves.next_waiting(MoveBudget::Start)], [Some(key("b")), None]);
     assert!(!moves.is_empty());
     moves.end_source(1);
     assert!(!moves.is_empty());
-    assert_eq!((moves.stands_by(2), moves.stands_by(1)), (true, false));
+    assert_eq!((moves.is_standby(2), moves.is_standby(1)), (true, false));
     moves.end_taker(2);
     assert!(moves.is_empty());
 }
@@ -369,35 +383,36 @@ fn deadlines_expire_on_time() {
 fn handover_history_lasts_until_the_copy_ends() {
     let mut moves = Migrations::default();
     let token = |counter| crate::id::Token { lineage: 0, counter, node: target(0).0.node, boot: target(0).0.boot };
-    let given = |of, result, merged| Given {
+    let given = |of, result, merged| ReceivedState {
         id: state(of, 7).id,
         from: target(of),
         checksum: 7,
         token: Some(token(of)),
         result,
-        merged,
-        frozen_below: 0,
+        is_merge: merged,
+        commit_token: 0,
     };
-    (0..=TAKEN as u64).for_each(|of| moves.took(1, given(of, Ok(()), true)));
-    let has = |copy, of, checksum, counter| moves.has_taken(copy, &offer(of, 1, checksum), &token(counter)).is_some();
-    assert!(!has(1, 0, 7, 0) && has(1, 1, 7, 1) && has(1, TAKEN as u64, 7, 0) && !has(2, 1, 7, 1));
+    (0..=MAX_RECEIVED_STATES as u64).for_each(|of| moves.record_received(1, given(of, Ok(()), true)));
+    let has =
+        |copy, of, checksum, counter| moves.earlier_result(copy, &offer(of, 1, checksum), &token(counter)).is_some();
+    assert!(!has(1, 0, 7, 0) && has(1, 1, 7, 1) && has(1, MAX_RECEIVED_STATES as u64, 7, 0) && !has(2, 1, 7, 1));
     assert!(has(1, 200, 7, 1) && !has(1, 200, 7, 200) && !has(1, 1, 8, 1), "by instance or token, and checksum");
-    moves.took(1, given(100, Err("no".into()), true));
-    moves.took(1, given(101, Ok(()), false));
+    moves.record_received(1, given(100, Err("no".into()), true));
+    moves.record_received(1, given(101, Ok(()), false));
     let merged = |of| moves.has_merged(1, &target(of));
-    assert_eq!([TAKEN as u64, 100, 101, 102].map(merged), [true, false, false, false]);
-    moves.abandon(1, target(5));
+    assert_eq!([MAX_RECEIVED_STATES as u64, 100, 101, 102].map(merged), [true, false, false, false]);
+    moves.abandon_standby(1, target(5));
     assert!(
         moves.is_abandoned(1, &target(5)) && !moves.is_abandoned(1, &target(6)) && !moves.is_abandoned(2, &target(5))
     );
-    moves.abandon(1, target(6));
+    moves.abandon_standby(1, target(6));
     moves.forget_abandoned(1, &target(6));
     assert!(
         moves.is_abandoned(1, &target(5)) && !moves.is_abandoned(1, &target(6)),
         "a removed standby needs no further abort"
     );
     moves.forget(1);
-    assert!(moves.has_taken(1, &offer(1, 1, 7), &token(1)).is_none() && !moves.is_abandoned(1, &target(5)));
+    assert!(moves.earlier_result(1, &offer(1, 1, 7), &token(1)).is_none() && !moves.is_abandoned(1, &target(5)));
 }
 
 #[test]
@@ -408,17 +423,20 @@ fn back_off_doubles_after_long_freezes() {
     assert!(moves.had_long_freeze(1) && !moves.had_long_freeze(2));
     moves.forget(1);
     assert!(!moves.had_long_freeze(1));
-    assert_eq!(moves.count_long_freeze(1), RETRY);
+    assert_eq!(moves.count_long_freeze(1), RETRY_BACKOFF);
 }
 
 #[test]
 fn newest_offer_of_each_source_wins() {
     let offer = |of, attempt| offer(of, attempt, 0);
     let mut moves = Migrations::default();
-    (0..=OFFERS as u64).for_each(|of| moves.defer(1, offer(of, 1)));
-    moves.defer(1, offer(1, 2));
-    assert_eq!((moves.next_offer(1), moves.next_offer(1)), (Some(offer(1, 2)), Some(offer(OFFERS as u64 - 1, 1))));
-    assert_eq!((2..99).map_while(|_| moves.next_offer(1)).count(), OFFERS - 2);
+    (0..=MAX_QUEUED_OFFERS as u64).for_each(|of| moves.queue_offer(1, offer(of, 1)));
+    moves.queue_offer(1, offer(1, 2));
+    assert_eq!(
+        (moves.next_offer(1), moves.next_offer(1)),
+        (Some(offer(1, 2)), Some(offer(MAX_QUEUED_OFFERS as u64 - 1, 1)))
+    );
+    assert_eq!((2..99).map_while(|_| moves.next_offer(1)).count(), MAX_QUEUED_OFFERS - 2);
     assert_eq!((moves.next_offer(1), moves.next_offer(2)), (None, None));
 }
 
@@ -426,8 +444,8 @@ fn newest_offer_of_each_source_wins() {
 fn withdrawn_offers_are_not_merged() {
     let offer = |of| offer(of, 1, 0);
     let mut moves = Migrations::default();
-    [5, 6, 7].into_iter().for_each(|of| moves.defer(1, offer(of)));
-    moves.withdraw(1, &target(6));
-    moves.withdraw(2, &target(5));
+    [5, 6, 7].into_iter().for_each(|of| moves.queue_offer(1, offer(of)));
+    moves.withdraw_offer(1, &target(6));
+    moves.withdraw_offer(2, &target(5));
     assert_eq!([(); 3].map(|()| moves.next_offer(1)), [Some(offer(7)), Some(offer(5)), None]);
 }

@@ -3,7 +3,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use super::SINCE;
+use super::END_REASONS_PROTOCOL;
 use crate::config::limits;
 use crate::coordinator::Step;
 use crate::driver::{ExitReason, StopReason};
@@ -15,13 +15,13 @@ use crate::supervision::{Supervisor, describe_exit};
 use crate::time::Time;
 
 /// How many reasons a node keeps for questions that arrive after the end. Each takes up to 1 KiB.
-const RECENT: u64 = 256;
+const MAX_RECENT_REASONS: u64 = 256;
 /// The most reasons that wait to be sent. Further questions are dropped, and their senders repeat them.
-const UNSENT: usize = 16 * limits::BATCH;
+const MAX_UNSENT_REASONS: usize = 16 * limits::BATCH;
 
 /// All tables name an instance by its sequence number.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Ends {
+pub(crate) struct EndReasons {
     /// The peers that have asked about each running instance.
     watchers: BTreeMap<u64, Vec<NodeId>>,
     /// The instances that are stopping because they were idle.
@@ -29,35 +29,35 @@ pub(crate) struct Ends {
     /// Whether an idle removal has caused a warning since the last loss of a member.
     has_warned: bool,
     unsent: BTreeMap<(NodeId, u64), EndReason>,
-    recent: Recent,
+    recent: RecentEnds,
 }
 
 /// The last end for each remainder of a sequence number. Equality and hashing ignore the contents, so that a model
 /// checker does not tell states apart by their past.
 #[derive(Clone, Debug, Default)]
-struct Recent(BTreeMap<u64, (u64, EndReason)>);
+struct RecentEnds(BTreeMap<u64, (u64, EndReason)>);
 
-impl PartialEq for Recent {
+impl PartialEq for RecentEnds {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Recent {}
+impl Eq for RecentEnds {}
 
-impl core::hash::Hash for Recent {
+impl core::hash::Hash for RecentEnds {
     fn hash<H: core::hash::Hasher>(&self, _: &mut H) {}
 }
 
-impl Ends {
+impl EndReasons {
     pub(crate) fn deadline(&self) -> Option<Time> {
         (!self.unsent.is_empty()).then_some(Time::ZERO)
     }
 
     /// Why an instance has ended; `None` while the instance runs.
     pub(super) fn reason(&self, supervisor: &Supervisor, sequence: u64) -> Option<EndReason> {
-        let recent = self.recent.0.get(&(sequence % RECENT)).filter(|(of, _)| *of == sequence);
-        let has_ended = supervisor.get(sequence).is_none_or(|local| local.is_idle());
+        let recent = self.recent.0.get(&(sequence % MAX_RECENT_REASONS)).filter(|(of, _)| *of == sequence);
+        let has_ended = supervisor.get(sequence).is_none_or(|local| local.is_placeholder());
         has_ended.then(|| recent.map_or(EndReason::Unknown, |(_, reason)| reason.clone()))
     }
 
@@ -78,7 +78,7 @@ impl Ends {
         }
     }
 
-    pub(crate) fn note_lost_member(&mut self) {
+    pub(crate) fn member_down(&mut self) {
         self.has_warned = false;
     }
 
@@ -98,12 +98,12 @@ impl Ends {
         for watcher in self.watchers.remove(&sequence).unwrap_or_default() {
             self.unsent.insert((watcher, sequence), reason.clone());
         }
-        self.recent.0.insert(sequence % RECENT, (sequence, reason.clone()));
+        self.recent.0.insert(sequence % MAX_RECENT_REASONS, (sequence, reason.clone()));
         reason
     }
 
     /// Handles a [`HubMessage::Watch`].
-    pub(crate) fn asked(&mut self, site: &Site<'_>, from: &NodeId, boot: Boot, sequences: &[u64]) {
+    pub(crate) fn watch_arrived(&mut self, site: &Site<'_>, from: &NodeId, boot: Boot, sequences: &[u64]) {
         for &sequence in sequences.iter().filter(|_| boot == site.presence.pid_boot()) {
             match self.reason(site.supervisor, sequence) {
                 None => {
@@ -111,7 +111,7 @@ impl Ends {
                     watchers.retain(|node| node != from && site.topology.peers.get(node).is_some());
                     watchers.push(from.clone());
                 }
-                Some(_) if self.unsent.len() >= UNSENT => {}
+                Some(_) if self.unsent.len() >= MAX_UNSENT_REASONS => {}
                 Some(reason) => _ = self.unsent.entry((from.clone(), sequence)).or_insert(reason),
             }
         }
@@ -123,7 +123,9 @@ impl Ends {
         let due: Vec<_> = core::iter::from_fn(|| self.unsent.pop_first()).take(most).collect();
         for part in due.chunk_by(|(a, _), (b, _)| a.0 == b.0).flat_map(|of_node| of_node.chunks(limits::FEW)) {
             let ((node, _), _) = &part[0];
-            if let Some(peer) = topology.peers.get(node).filter(|_| topology.protocol_with(node) >= SINCE) {
+            if let Some(peer) =
+                topology.peers.get(node).filter(|_| topology.protocol_with(node) >= END_REASONS_PROTOCOL)
+            {
                 let ends = part.iter().map(|((_, sequence), reason)| (*sequence, reason.clone())).collect();
                 step.send(&peer.member, HubMessage::Ended { boot, ends });
             }

@@ -21,12 +21,12 @@ use crate::registry::{Key, Record, Registry, Row};
 use crate::site::Site;
 use crate::small_map::SmallMap;
 use crate::time::Time;
-pub(crate) use ends::Ends;
+pub(crate) use ends::EndReasons;
 
 /// The first protocol version in which a node reports why its instances have ended.
-pub(crate) const SINCE: u16 = 7;
+pub(crate) const END_REASONS_PROTOCOL: u16 = 7;
 /// The time between two questions, and the time that a pid may be ahead of its node's first message.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The monitors of this node's callers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -47,7 +47,7 @@ struct Watched {
     due: Option<Time>,
 }
 
-enum Next<'a> {
+enum WatchAction<'a> {
     Wait,
     Retry,
     Ask { host: &'a Member, repeats: bool },
@@ -60,21 +60,25 @@ fn is_listed(registry: &Registry, key: &Key, pid: &Pid) -> bool {
 }
 
 impl Watched {
-    fn next<'a>(&self, site: &Site<'a>, ends: &Ends, pid: &Pid) -> Next<'a> {
+    fn next_action<'a>(&self, site: &Site<'a>, ends: &EndReasons, pid: &Pid) -> WatchAction<'a> {
         let (topology, is_listed) = (&site.topology, is_listed(site.registry, &self.key, pid));
         if let Some(reason) = &self.reason {
-            return if is_listed { Next::Wait } else { Next::Report(reason.clone()) };
+            return if is_listed { WatchAction::Wait } else { WatchAction::Report(reason.clone()) };
         }
         if pid.node == topology.me.node && pid.boot == site.presence.pid_boot() {
-            return ends.reason(site.supervisor, pid.sequence).map_or(Next::Wait, Next::Report);
+            return ends.reason(site.supervisor, pid.sequence).map_or(WatchAction::Wait, WatchAction::Report);
         }
         let is_in_view = is_listed || site.registry.shown().any(|it| it.node == pid.node && it.boot == pid.boot);
-        match topology.peers.get(&pid.node).filter(|_| is_in_view && topology.protocol_with(&pid.node) >= SINCE) {
-            Some(peer) if peer.channel.is_congested() => Next::Retry,
-            Some(peer) => Next::Ask { host: &peer.member, repeats: !is_listed },
-            None if is_listed => Next::Wait,
-            None if self.is_new => Next::Retry,
-            None => Next::Report(EndReason::Lost),
+        match topology
+            .peers
+            .get(&pid.node)
+            .filter(|_| is_in_view && topology.protocol_with(&pid.node) >= END_REASONS_PROTOCOL)
+        {
+            Some(peer) if peer.channel.is_congested() => WatchAction::Retry,
+            Some(peer) => WatchAction::Ask { host: &peer.member, repeats: !is_listed },
+            None if is_listed => WatchAction::Wait,
+            None if self.is_new => WatchAction::Retry,
+            None => WatchAction::Report(EndReason::Lost),
         }
     }
 }
@@ -114,7 +118,7 @@ impl Monitors {
     }
 
     /// Records the reason that the instance's node has given.
-    pub(crate) fn learn(&mut self, now: Time, pid: &Pid, reason: EndReason) {
+    pub(crate) fn record_reason(&mut self, now: Time, pid: &Pid, reason: EndReason) {
         if let Some(watched) = self.watched.get_mut(pid) {
             watched.reason.get_or_insert(reason);
             self.review_at(now, pid);
@@ -122,21 +126,21 @@ impl Monitors {
     }
 
     /// Reviews a bounded number of the instances that are due.
-    pub(crate) fn review(&mut self, step: &mut Step<'_>, site: &Site<'_>, ends: &Ends) {
+    pub(crate) fn review(&mut self, step: &mut Step<'_>, site: &Site<'_>, ends: &EndReasons) {
         let mut questions: SmallMap<(&Member, Boot), Vec<u64>> = SmallMap::new();
-        for _ in 0..site.config.pass() {
+        for _ in 0..site.config.rechecks_per_step() {
             let Some(due) = self.due.first().filter(|(at, _)| *at <= step.now).cloned() else { break };
             let pid = &due.1;
             let Some(watched) = self.watched.get_mut(pid) else { break };
-            let repeats = match watched.next(site, ends, pid) {
-                Next::Wait => false,
-                Next::Retry => true,
-                Next::Ask { host, repeats } => {
+            let repeats = match watched.next_action(site, ends, pid) {
+                WatchAction::Wait => false,
+                WatchAction::Retry => true,
+                WatchAction::Ask { host, repeats } => {
                     questions.entry((host, pid.boot)).or_default().push(pid.sequence);
                     repeats
                 }
                 // The instance stays due until its last caller has the answer.
-                Next::Report(reason) => {
+                WatchAction::Report(reason) => {
                     let Some(&caller) = watched.callers.first() else { break };
                     self.answer(step, caller, Ok(reason));
                     continue;
@@ -145,7 +149,7 @@ impl Monitors {
             (watched.is_new, watched.due) = (false, None);
             self.due.remove(&due);
             if repeats {
-                self.review_at(step.now + RETRY, pid);
+                self.review_at(step.now + RETRY_INTERVAL, pid);
             }
         }
         for ((host, boot), sequences) in questions {

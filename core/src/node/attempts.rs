@@ -6,26 +6,26 @@ use core::time::Duration;
 use crate::coordinator::Hub;
 use crate::id::{HubId, NodeId, RequestId};
 use crate::node::{MemberState, Node};
-use crate::peers::apart::{LastCopies, NotTaking, Stance};
 use crate::peers::departure::{NeededForQuorum, Stayed};
+use crate::peers::takeover::{LastCopies, NotTaking, TakeoverAbility};
 use crate::time::Time;
 
 /// An open [`Request::TryLeave`](crate::driver::Request::TryLeave).
 #[derive(Debug)]
-pub(super) struct Attempt {
+pub(super) struct LeaveAttempt {
     pub(super) id: RequestId,
     /// The hub to leave; `None` for all hubs and the cluster.
     pub(super) hub: Option<HubId>,
     /// When the node stops waiting for its turn, and for a member that takes its states.
-    pub(super) until: Time,
+    pub(super) waits_until: Time,
     pub(super) deadline: Time,
     pub(super) guards_last_copies: bool,
 }
 
-impl Attempt {
+impl LeaveAttempt {
     pub(super) fn new(id: RequestId, hub: Option<HubId>, now: Time, span: Duration, guards_last_copies: bool) -> Self {
         // Wait for a turn to leave for only two thirds of `span`. The last third is for the children to move or stop.
-        Self { id, hub, until: now + span / 3 * 2, deadline: now + span, guards_last_copies }
+        Self { id, hub, waits_until: now + span / 3 * 2, deadline: now + span, guards_last_copies }
     }
 
     fn concerns(&self, hub: &Hub) -> bool {
@@ -35,14 +35,14 @@ impl Attempt {
     /// Whether the node leaves or stays; `None` while it waits.
     pub(super) fn outcome(&self, node: &Node, now: Time) -> Option<Result<(), Stayed>> {
         let hubs = || node.hubs().filter(|hub| self.concerns(hub));
-        if now < self.until && hubs().any(Hub::awaits_turn) {
+        if now < self.waits_until && hubs().any(Hub::awaits_turn_to_leave) {
             return None;
         }
         let needed: Vec<NeededForQuorum> = hubs().filter_map(Hub::needed_for_quorum).collect();
         if !needed.is_empty() {
             return Some(Err(Stayed::Quorum(needed)));
         }
-        let guarded = hubs().filter(|hub| self.guards_last_copies && !hub.presence().stops_with_all(hub.peers()));
+        let guarded = hubs().filter(|hub| self.guards_last_copies && !hub.presence().is_cluster_stopping(hub.peers()));
         let last: Vec<LastCopies> = guarded.filter_map(|hub| node.last_copies(&hub.config().id)).collect();
         Some(if last.is_empty() { Ok(()) } else { Err(Stayed::LastCopies(last)) })
     }
@@ -51,7 +51,7 @@ impl Attempt {
 /// The hubs in which this node must announce or withdraw a ticket (its position in the order of leaving) for these
 /// requests to leave. All hubs get the same ticket: if the order differed between hubs, two nodes could wait for each
 /// other.
-pub(super) fn wishes(node: &Node, attempts: &[Attempt]) -> Vec<(HubId, Option<u64>)> {
+pub(super) fn ticket_changes(node: &Node, attempts: &[LeaveAttempt]) -> Vec<(HubId, Option<u64>)> {
     let ticket = node.hubs().map(|hub| hub.presence().last_ticket()).max().unwrap_or(0).saturating_add(1);
     let change = |hub: &Hub| {
         let wishes = hub.has_margin() && attempts.iter().any(|attempt| attempt.concerns(hub));
@@ -71,10 +71,10 @@ impl Node {
             if info.member == *self.member() || !matches!(info.state, MemberState::Up | MemberState::Suspect) {
                 continue;
             }
-            match hub.peers().stance(hub.config(), &info.member) {
-                Stance::Takes => return Vec::new(),
-                Stance::Leaves => {}
-                Stance::TakesNone(why) => others.push((info.member.node, why)),
+            match hub.peers().takeover_ability(hub.config(), &info.member) {
+                TakeoverAbility::Able => return Vec::new(),
+                TakeoverAbility::Leaving => {}
+                TakeoverAbility::Unable(why) => others.push((info.member.node, why)),
             }
         }
         others

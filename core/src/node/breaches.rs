@@ -11,7 +11,7 @@ use crate::id::{HubId, Pid};
 use crate::time::Time;
 
 /// How much older than an earlier time a step's time may be. A driver may reuse a reading of its clock.
-const STALE: Duration = Duration::from_secs(1);
+const MAX_CLOCK_REWIND: Duration = Duration::from_secs(1);
 
 /// A mistake of the driver: see [`Node::breaches`]. `Display` describes the latest case, and its remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl Node {
     #[cold]
     pub(super) fn check_clock(&mut self, now: Time) {
         let back = self.now.since(now);
-        if back > STALE {
+        if back > MAX_CLOCK_REWIND {
             let text = format!("the clock has gone back by {back:?}, so leases last too long: use a monotonic clock");
             self.breach(BreachKind::ClockWentBack, text);
         }
@@ -78,7 +78,7 @@ impl Node {
         match input {
             Input::Disk { hub, .. } => self.check_disk(hub, true),
             Input::Request { request: Request::OpenHub(config, _), .. } => self.check_disk(&config.id, false),
-            Input::Link(_) => self.watch.input(input),
+            Input::Link(_) => self.effect_tracker.input(input),
             Input::Child { hub, .. }
             | Input::Altering { hub, .. }
             | Input::Load { hub, .. }
@@ -112,7 +112,7 @@ impl Node {
             }
             return;
         };
-        self.watch.input(input);
+        self.effect_tracker.input(input);
         match input {
             Input::Persisted { number, .. } if !(1..=hub.requested_write()).contains(number) => {
                 let text = format!(
@@ -124,7 +124,7 @@ impl Node {
             }
             Input::Child { sequence, event, .. } => {
                 let supervisor = hub.supervisor();
-                let runs = || supervisor.get(*sequence).is_some_and(|local| !local.is_idle());
+                let runs = || supervisor.get(*sequence).is_some_and(|local| !local.is_placeholder());
                 let (name, fits) = match event {
                     ChildEvent::Started => ("Started", supervisor.is_starting(*sequence)),
                     ChildEvent::StartFailed { .. } => ("StartFailed", runs()),

@@ -5,7 +5,7 @@ use core::mem;
 use core::time::Duration;
 
 use super::Node;
-use super::attempts::{self, Attempt};
+use super::attempts::{self, LeaveAttempt};
 use crate::coordinator::{Hub, HubInput};
 use crate::driver::{Effect, Effects, Lane, Packet, Reply, Request};
 use crate::id::{HubId, Member, RequestId};
@@ -13,40 +13,40 @@ use crate::protocol::{HubMessage, Message};
 use crate::time::Time;
 
 /// The longest time for which a node with the last copy of a registry looks for a member that is still starting.
-const HEIR_SEARCH: Duration = Duration::from_secs(3);
+const MAX_LEAVE_DELAY: Duration = Duration::from_secs(3);
 
 /// A leave that is in progress or finished.
 #[derive(Debug)]
 pub(super) struct Leaving {
     callers: Vec<RequestId>,
     pub(super) deadline: Time,
-    pub(super) over: bool,
+    pub(super) is_finished: bool,
 }
 
 impl Node {
     pub(super) fn leave(&mut self, id: RequestId, deadline: Time, effects: &mut Effects) {
-        if self.leaving.is_none() && self.hubs.values().any(Hub::lacks_heir) {
+        if self.leaving.is_none() && self.hubs.values().any(Hub::would_lose_registry) {
             // A restarted member may be running although it has not found this node yet.
-            self.seeks_heir_until = Some(self.now + HEIR_SEARCH);
+            self.leave_delayed_until = Some(self.now + MAX_LEAVE_DELAY);
             self.membership.dial_absent(self.now);
         }
         // Leave most of the time to the children.
-        self.seeks_heir_until = self.seeks_heir_until.min(Some(self.now + deadline.since(self.now) / 3));
-        let leaving = self.leaving.get_or_insert(Leaving { callers: Vec::new(), deadline, over: false });
+        self.leave_delayed_until = self.leave_delayed_until.min(Some(self.now + deadline.since(self.now) / 3));
+        let leaving = self.leaving.get_or_insert(Leaving { callers: Vec::new(), deadline, is_finished: false });
         leaving.callers.push(id);
         leaving.deadline = leaving.deadline.min(deadline);
-        self.hubs.values_mut().for_each(|hub| hub.end_wait_for_takers(Time(u64::MAX)));
+        self.hubs.values_mut().for_each(|hub| hub.end_successor_wait(Time(u64::MAX)));
         self.begin_leaves(effects);
     }
 
     /// Begins to leave each hub, unless this node has the last copy of its registry and may yet find a member for it.
     /// Once that member has said hello, the hub itself waits for it.
     fn begin_leaves(&mut self, effects: &mut Effects) {
-        let until = self.seeks_heir_until.take().filter(|until| *until > self.now);
+        let until = self.leave_delayed_until.take().filter(|until| *until > self.now);
         let dials = self.membership.is_dialling_absent();
         for hub in self.hubs.values_mut().filter(|hub| !hub.presence().is_leaving(hub.phase())) {
-            if until.is_some() && hub.lacks_heir() && (dials || hub.awaits_former_member()) {
-                self.seeks_heir_until = until;
+            if until.is_some() && hub.would_lose_registry() && (dials || hub.awaits_former_member()) {
+                self.leave_delayed_until = until;
             } else {
                 hub.step(self.now, HubInput::Leave, effects);
             }
@@ -54,22 +54,23 @@ impl Node {
     }
 
     pub(super) fn leave_hub(&mut self, caller: RequestId, hub: HubId, deadline: Time, effects: &mut Effects) {
-        let none = Leaving { callers: Vec::new(), deadline, over: false };
+        let none = Leaving { callers: Vec::new(), deadline, is_finished: false };
         let closing = self.closing.entry(hub.clone()).or_insert(none);
         closing.callers.push(caller);
         closing.deadline = closing.deadline.min(deadline);
-        self.hubs.get_mut(&hub).into_iter().for_each(|hub| hub.end_wait_for_takers(Time(u64::MAX)));
+        self.hubs.get_mut(&hub).into_iter().for_each(|hub| hub.end_successor_wait(Time(u64::MAX)));
         self.hub_input(&hub, HubInput::Leave, effects);
     }
 
     /// Handles the waiting requests to leave: begins those whose turn has come, and rejects those that have timed out.
-    pub(super) fn check_attempts(&mut self, effects: &mut Effects) {
-        while !self.attempts.is_empty() {
-            self.announce_wishes(effects);
-            let mut attempts = self.attempts.iter().enumerate();
+    pub(super) fn check_leave_attempts(&mut self, effects: &mut Effects) {
+        while !self.leave_attempts.is_empty() {
+            self.announce_leave_tickets(effects);
+            let mut attempts = self.leave_attempts.iter().enumerate();
             let decided = attempts.find_map(|(at, attempt)| Some((at, attempt.outcome(self, self.now)?)));
             let Some((at, outcome)) = decided else { return };
-            let Attempt { id, hub, until, deadline, guards_last_copies } = self.attempts.remove(at);
+            let LeaveAttempt { id, hub, waits_until: until, deadline, guards_last_copies } =
+                self.leave_attempts.remove(at);
             // A leave that has begun has its own deadline, or was forced, so it must not wait for takers again.
             let guards = guards_last_copies && outcome.is_ok() && self.leaving.is_none();
             let is_guarded =
@@ -83,14 +84,14 @@ impl Node {
                 }
             }
             for id in guarded {
-                self.hubs.get_mut(&id).into_iter().for_each(|hub| hub.await_takers(until));
+                self.hubs.get_mut(&id).into_iter().for_each(|hub| hub.await_successors(until));
             }
-            self.announce_wishes(effects);
+            self.announce_leave_tickets(effects);
         }
     }
 
-    fn announce_wishes(&mut self, effects: &mut Effects) {
-        for (hub, ticket) in attempts::wishes(self, &self.attempts) {
+    fn announce_leave_tickets(&mut self, effects: &mut Effects) {
+        for (hub, ticket) in attempts::ticket_changes(self, &self.leave_attempts) {
             self.hub_input(&hub, HubInput::WishToLeave(ticket), effects);
         }
     }
@@ -128,21 +129,21 @@ impl Node {
 
     /// Finishes a leave once all hubs have left or the deadline has passed: answers the callers and sends the goodbye.
     pub(super) fn check_left(&mut self, effects: &mut Effects) {
-        if self.seeks_heir_until.is_some() {
+        if self.leave_delayed_until.is_some() {
             self.begin_leaves(effects);
         }
         let Some(leaving) = &mut self.leaving else { return };
-        if leaving.over && leaving.callers.is_empty() {
+        if leaving.is_finished && leaving.callers.is_empty() {
             return;
         }
         let in_time = self.hubs.values().all(Hub::has_left);
-        if leaving.over || leaving.deadline <= self.now || in_time {
+        if leaving.is_finished || leaving.deadline <= self.now || in_time {
             let left = self.hubs.values().map(|hub| hub.local_len() as u64).sum();
             self.hubs.values_mut().for_each(|hub| hub.end_monitors(self.now, effects));
             for id in mem::take(&mut leaving.callers) {
                 effects.push(Effect::Reply { id, reply: Reply::Left(left) });
             }
-            if !mem::replace(&mut leaving.over, true) {
+            if !mem::replace(&mut leaving.is_finished, true) {
                 let mut has_closed = false;
                 for hub in self.hubs.values_mut().filter(|hub| !in_time || hub.leaves_locked()) {
                     hub.step(self.now, HubInput::Close, effects);
@@ -150,7 +151,7 @@ impl Node {
                 }
                 let begin = effects.len();
                 self.with_membership(effects, |membership, now, facts| membership.leave(now, facts));
-                let sends = effects.since(begin).filter_map(|effect| match effect {
+                let sends = effects.iter_mut_from(begin).filter_map(|effect| match effect {
                     Effect::Send { lane, .. } if has_closed => Some(lane),
                     _ => None,
                 });

@@ -11,12 +11,19 @@ use crate::small_map::SmallMap;
 use crate::wire::codec;
 
 /// For each link, the bytes received so far of a message that arrives in parts. They are dropped with the link.
-pub(super) type Unfinished = SmallMap<Member, Vec<u8>>;
+pub(super) type PartialMessages = SmallMap<Member, Vec<u8>>;
 
 impl Node {
     /// Appends a part that begins at `offset` in the encoded message. After the last part, handles the whole message.
-    pub(super) fn part(&mut self, from: Member, offset: u32, bytes: &[u8], is_last: bool, effects: &mut Effects) {
-        let mut whole = self.parts.remove(&from).filter(|_| offset > 0).unwrap_or_default();
+    pub(super) fn receive_part(
+        &mut self,
+        from: Member,
+        offset: u32,
+        bytes: &[u8],
+        is_last: bool,
+        effects: &mut Effects,
+    ) {
+        let mut whole = self.partial_messages.remove(&from).filter(|_| offset > 0).unwrap_or_default();
         // If an earlier part is missing or the link is gone, drop the message. It is then lost like any other message
         // that a link drops.
         if u32::try_from(whole.len()) != Ok(offset) || !self.membership.has_link(&from) {
@@ -28,7 +35,7 @@ impl Node {
         }
         whole.extend_from_slice(bytes);
         if !is_last {
-            self.parts.insert(from, whole);
+            self.partial_messages.insert(from, whole);
             return;
         }
         let reason = match codec::decode(&whole) {

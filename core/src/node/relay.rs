@@ -30,7 +30,7 @@ impl Node {
     /// Reroutes hub messages through a relay if this node has no link to their receiver. A relay decodes each message
     /// that it forwards, so its protocol version must support that message.
     pub(super) fn route(&mut self, effects: &mut Effects, begin: usize) {
-        for effect in effects.since(begin) {
+        for effect in effects.iter_mut_from(begin) {
             let Effect::Send { to, message: Packet(message), .. } = effect else { continue };
             if let Message::Hub { hub, body } = &*message {
                 let speaks = |relay: &NodeId| self.hubs.get(hub).map_or(version::OLDEST, |hub| hub.protocol_of(relay));
@@ -38,7 +38,7 @@ impl Node {
                 // its search would end, and the hub would found a second cluster.
                 let waits = matches!(body, HubMessage::Hello(hello) if hello.answer)
                     && self.membership.expects_link(to)
-                    && !self.hubs.get(hub).is_some_and(|hub| hub.peers().is_sought(to, self.now));
+                    && !self.hubs.get(hub).is_some_and(|hub| hub.peers().is_hello_urgent(to, self.now));
                 if !waits
                     && let Route::Via(relay) = self.membership.route_among(to, |relay| speaks(relay) >= body.since())
                 {

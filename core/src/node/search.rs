@@ -25,7 +25,7 @@ impl Node {
             }
             _ => {}
         }
-        self.review_doubts(input);
+        self.review_search_reasons(input);
         let ends = match input {
             Input::Request { request: Request::OpenHub(..), .. } => now + SearchEvent::PERIOD,
             // A hub that was ready at once goes back to joining, without a search.
@@ -36,7 +36,7 @@ impl Node {
     }
 
     /// Extends the search if the coming step could end the search, although there are signs of a cluster.
-    fn review_doubts(&mut self, input: &Input) {
+    fn review_search_reasons(&mut self, input: &Input) {
         let Some(contacts) = &mut self.contacts else { return };
         let searching = || self.hubs.values().filter(|hub| hub.phase() == Phase::Joining && !hub.config().first_start);
         if searching().next().is_none() {
@@ -48,7 +48,7 @@ impl Node {
         if serves_alone {
             for hub in searching() {
                 let members = hub.peers().accepted().filter(|peer| peer.has_declared_set());
-                members.for_each(|peer| contacts.has_registry(now, peer.member.clone(), &hub.config().id));
+                members.for_each(|peer| contacts.record_registry(now, peer.member.clone(), &hub.config().id));
             }
             contacts.observe(now, input, || self.membership.members());
         }
@@ -57,17 +57,21 @@ impl Node {
         }
         contacts.keep_hubs(|id| searching().any(|hub| hub.config().id == *id));
         let members = self.membership.members();
-        let mut doubt = contacts.doubt(now, &members).filter(|_| serves_alone);
+        let mut reason = contacts.search_reason(now, &members).filter(|_| serves_alone);
         // Once the node has found its cluster, a stale address to join holds up none of its other hubs.
         if self.hubs.values().all(|hub| hub.phase() == Phase::Joining) {
             // One address whose handshakes keep breaking must not hold up the joiners that make a quorum anyway.
             let has_peer = members.iter().any(|it| it.member != *self.membership.me() && it.state == MemberState::Up);
-            let lead = if serves_alone || !has_peer { self.leads.doubt(now) } else { self.leads.brief_doubt(now) };
-            doubt = doubt.max(lead);
+            let lead = if serves_alone || !has_peer {
+                self.leads.search_reason(now)
+            } else {
+                self.leads.transient_search_reason(now)
+            };
+            reason = reason.max(lead);
         }
-        if let Some(doubt) = doubt {
-            contacts.extended(now);
-            self.search_log.doubt(now, &doubt);
+        if let Some(reason) = reason {
+            contacts.record_extension(now);
+            self.search_log.log_extension(now, &reason);
             self.extend_search();
         }
     }
@@ -81,7 +85,7 @@ impl Node {
             SearchEvent::Unfinished => self.extend_search(),
             SearchEvent::NameTaken { holder, addr, by } => {
                 let is_accepted = self.membership.linked_members().next().is_some();
-                if !(is_accepted && NameConflict::prevails(self.member(), &holder, &by)) {
+                if !(is_accepted && NameConflict::keeps_name(self.member(), &holder, &by)) {
                     self.name_conflict.reject(self.now, addr);
                     self.extend_search();
                 }
@@ -103,7 +107,7 @@ impl Node {
         if let Some((why, addr)) = obstacle
             && self.hubs.values().map(Hub::readiness).any(|readiness| readiness == Err(why))
         {
-            self.search_log.obstacle(self.now, why, addr);
+            self.search_log.log_obstacle(self.now, why, addr);
         }
         if has_joined {
             self.obstacles = None;

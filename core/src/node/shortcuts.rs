@@ -23,7 +23,7 @@ impl Node {
     #[must_use]
     pub fn lend<T>(&mut self, shortcut: &mut Shortcut<T>) -> bool {
         self.membership.has_link(shortcut.peer())
-            && !self.membership.doubts_boot()
+            && !self.membership.is_checking_boot()
             && self.hubs.get_mut(shortcut.hub()).is_some_and(|hub| hub.lend(shortcut))
     }
 

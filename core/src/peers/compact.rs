@@ -11,18 +11,18 @@ use crate::peers::incarnations::Incarnation;
 use crate::peers::peer::Peer;
 use crate::peers::{Presence, Topology};
 use crate::protocol::{WireContext, WireLife};
-use crate::registry::{ALL, Registry, digest_of_seen};
+use crate::registry::{ALL_STARTS, Registry, digest_of_seen};
 
 /// How many forgotten names may keep their last incarnation open. The operator may have been wrong, and a node that
 /// still runs needs the exact record of its starts: only that record shows which of them were stopped.
-const OPEN_FORGOTTEN: usize = 256;
+const MAX_OPEN_FORGOTTEN: usize = 256;
 /// How many of them stay open when that limit is passed. A restart loses their order, so closing is rare and in bulk.
-const LATEST_FORGOTTEN: usize = 32;
+const FORGOTTEN_KEPT_OPEN: usize = 32;
 
 impl Presence {
     /// Merges another member's list of node incarnations. The list cannot retire a member that this node sees as up:
-    /// only the membership protocol decides that. Nor can it change the boot (incarnation number) that an accepted
-    /// member uses in its start ids, unless that member sent the list.
+    /// only the membership protocol decides that. Nor can it change the boot that an accepted member uses in its start
+    /// ids, unless that member sent the list.
     pub(crate) fn merge_incarnations(&mut self, topology: &Topology<'_>, from: &NodeId, received: &[WireLife]) {
         for WireLife { member: Member { node, boot }, mints, forgotten } in received {
             if *node == topology.me.node || (*boot).max(*mints) > Boot::MAX {
@@ -38,48 +38,50 @@ impl Presence {
                 let stays = |up: &Peer| up.member.boot > *boot || up.member.boot == *boot && !forgotten;
                 invariant!(topology.peers.get(node).is_none_or(stays), "[stays-up] a list removes {node}, which is up");
 
-                self.incarnations.meet(node, Incarnation { boot: *boot, mints: *mints, forgotten: *forgotten });
+                self.incarnations.record(node, Incarnation { boot: *boot, start_boot: *mints, forgotten: *forgotten });
             }
         }
     }
 
-    /// The node names that have past incarnations to compact (close), not counting the latest `past_lives` incarnations
-    /// of each, or the last one of a recently forgotten name. Each name comes with the last boot to close, and a digest
-    /// of the child starts seen from those incarnations.
-    pub(crate) fn past(&self, config: &HubConfig, registry: &Registry) -> Vec<(NodeId, Boot, u64)> {
+    /// The node names that have past incarnations to close, not counting the latest `past_lives` incarnations of each,
+    /// or the last one of a recently forgotten name. Each name comes with the last boot to close, and a digest of the
+    /// child starts seen from those incarnations.
+    pub(crate) fn closable_incarnations(&self, config: &HubConfig, registry: &Registry) -> Vec<(NodeId, Boot, u64)> {
         let is_past = |member: &Member| {
             self.incarnations.get(&member.node).is_some_and(|incarnation| incarnation.is_past(member.boot))
         };
         if sabotaged!(config, CompactEarly) {
-            return registry.past(|_| 0, is_past);
+            return registry.closable_incarnations(|_| 0, is_past);
         }
-        let open = registry.past(|_| 0, |member| self.incarnations.is_forgotten(&member.node)).len();
+        let open = registry.closable_incarnations(|_| 0, |member| self.incarnations.is_forgotten(&member.node)).len();
         let spared = |node: &NodeId| match self.incarnations.is_forgotten(node) {
-            true => usize::from(open <= OPEN_FORGOTTEN || self.incarnations.is_among_latest(node, LATEST_FORGOTTEN)),
+            true => usize::from(
+                open <= MAX_OPEN_FORGOTTEN || self.incarnations.is_recently_forgotten(node, FORGOTTEN_KEPT_OPEN),
+            ),
             false => config.past_lives as usize,
         };
-        registry.past(spared, is_past)
+        registry.closable_incarnations(spared, is_past)
     }
 
     /// Compares the child starts that a member has seen (`theirs`) with those that this node has seen. For each node
     /// name whose past incarnations' starts match, records an acknowledgement from the member. Nothing is recorded
     /// unless both nodes know the same incarnations.
-    pub(crate) fn acknowledged(
+    pub(crate) fn record_context_acks(
         &mut self,
         config: &HubConfig,
         registry: &Registry,
         from: &NodeId,
         theirs: &WireContext,
     ) {
-        for seen in theirs.seen.iter().filter(|seen| seen.upto != ALL) {
+        for seen in theirs.seen.iter().filter(|seen| seen.upto != ALL_STARTS) {
             if registry.context().closed(&seen.origin.node) >= Some(seen.origin.boot) {
                 self.incarnations.prioritize(&seen.origin.node);
             }
         }
-        if theirs.lives != self.incarnations.print() {
+        if theirs.lives != self.incarnations.digest() {
             return;
         }
-        let past = self.past(config, registry);
+        let past = self.closable_incarnations(config, registry);
         if past.is_empty() {
             return;
         }
@@ -87,7 +89,7 @@ impl Presence {
         let mut received: BTreeMap<&NodeId, (Option<Boot>, u64)> = BTreeMap::new();
         for seen in &theirs.seen {
             let of = received.entry(&seen.origin.node).or_default();
-            if seen.upto == ALL {
+            if seen.upto == ALL_STARTS {
                 of.0 = Some(seen.origin.boot);
             } else if upto.get(&seen.origin.node).is_some_and(|upto| seen.origin.boot <= *upto) {
                 of.1 = of.1.wrapping_add(digest_of_seen(seen.origin.boot, seen.upto, seen.beyond.iter().copied()));
@@ -101,8 +103,8 @@ impl Presence {
     }
 
     /// Closes the past incarnations for which all nodes have acknowledged the same child starts.
-    pub(crate) fn close_past(&mut self, config: &HubConfig, me: &Member, registry: &mut Registry) {
-        for (node, upto, seen) in self.past(config, registry) {
+    pub(crate) fn close_past_incarnations(&mut self, config: &HubConfig, me: &Member, registry: &mut Registry) {
+        for (node, upto, seen) in self.closable_incarnations(config, registry) {
             if sabotaged!(config, CompactEarly) || self.incarnations.is_acknowledged(&me.node, &node, seen) {
                 reached!(IncarnationsClosed);
                 invariant!(
@@ -110,7 +112,7 @@ impl Presence {
                     "[closing] the newest incarnation of {node} is closed"
                 );
                 registry.close(&node, upto);
-                self.incarnations.settled(&node);
+                self.incarnations.clear_acks(&node);
             }
         }
     }
@@ -124,7 +126,8 @@ impl Presence {
         let stride = 1 + (me.boot.0 & 0xf_ffff);
         let new = member(Boot(closed.0.max(me.boot.0).saturating_add(stride)));
         self.start_boot = new.boot;
-        self.incarnations.meet(&me.node, Incarnation { boot: me.boot, mints: self.start_boot, forgotten: false });
+        self.incarnations
+            .record(&me.node, Incarnation { boot: me.boot, start_boot: self.start_boot, forgotten: false });
         (former, new)
     }
 }

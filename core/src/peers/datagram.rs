@@ -10,12 +10,12 @@ use crate::peers::Topology;
 use crate::protocol::HubMessage;
 
 /// The first protocol version that has datagrams.
-const SINCE: u16 = 4;
+const MIN_PROTOCOL: u16 = 4;
 
 impl<'a> Topology<'a> {
     pub(crate) fn send_datagram(&self, step: &mut Step<'_>, to: &NodeId, payload: Bytes) {
         if let Some(peer) = self.peers.get(to)
-            && peer.protocol.min(self.max_protocol) >= SINCE
+            && peer.protocol.min(self.max_protocol) >= MIN_PROTOCOL
             && payload.len() <= limits::PAYLOAD
         {
             step.send(&peer.member, HubMessage::Datagram { payload });

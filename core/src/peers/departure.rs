@@ -13,21 +13,21 @@ use core::time::Duration;
 use crate::config::HubConfig;
 use crate::coordinator::Step;
 use crate::id::{HubId, Member, NodeId};
-use crate::peers::apart::LastCopies;
 use crate::peers::flapping::BackOff;
 use crate::peers::peer::Peer;
+use crate::peers::takeover::LastCopies;
 use crate::peers::{Peers, Presence, Topology};
 use crate::protocol::{HubMessage, Phase};
 use crate::quorum::Quorum;
-use crate::quorum::margin::list;
+use crate::quorum::margin::format_names;
 use crate::small_map::SmallMap;
 use crate::time::Time;
 
 /// How often a node that waits to leave announces that again, since messages may be lost and members may join.
-const REPEAT: Duration = Duration::from_millis(500);
+const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The protocol version that has [`HubMessage::Departure`].
-const SINCE: u16 = 4;
+const MIN_PROTOCOL: u16 = 4;
 
 /// A hub that would lose its quorum if this node left.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -53,7 +53,7 @@ impl fmt::Display for NeededForQuorum {
         write!(f, "hub `{hub}` needs {needed} nodes for its quorum, and would keep {staying} without this one")?;
         let others = [("leaving", &self.leaving), ("not counting yet", &self.waiting), ("absent", &self.absent)];
         let mut others = others.into_iter().filter(|(_, nodes)| !nodes.is_empty());
-        others.try_for_each(|(state, nodes)| write!(f, " ({state}: {})", list(nodes)))
+        others.try_for_each(|(state, nodes)| write!(f, " ({state}: {})", format_names(nodes)))
     }
 }
 
@@ -72,31 +72,30 @@ pub enum Stayed {
 pub(crate) struct Departure {
     /// The highest ticket (position in the order of leaving nodes) that this node has seen.
     clock: u64,
-    wish: Option<Wish>,
+    intent: Option<LeaveIntent>,
 }
 
 /// This node's wish to leave.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Wish {
+struct LeaveIntent {
     ticket: u64,
     ask_at: Time,
     /// Whether the wish has been repeated, which means that the members have had time to answer.
     is_repeated: bool,
     /// Enough members were connected for a quorum when the wish began.
-    was_held: bool,
-    /// The members that have answered, each with its ticket (its position in the order of leaving) if it also wishes to
-    /// leave.
+    had_quorum: bool,
+    /// The members that have answered, each with its ticket if it also wishes to leave.
     answers: SmallMap<Member, Option<u64>>,
 }
 
 impl Presence {
     /// When to announce again that this node wishes to leave.
-    pub(crate) fn wish_deadline(&self) -> Option<Time> {
-        self.departure.wish.as_ref().map(|wish| wish.ask_at)
+    pub(crate) fn leave_intent_deadline(&self) -> Option<Time> {
+        self.departure.intent.as_ref().map(|intent| intent.ask_at)
     }
 
     pub(crate) fn wishes_to_leave(&self) -> bool {
-        self.departure.wish.is_some()
+        self.departure.intent.is_some()
     }
 
     pub(crate) fn last_ticket(&self) -> u64 {
@@ -112,31 +111,32 @@ impl Presence {
         quorum: &Quorum,
         ticket: Option<u64>,
     ) {
-        let (ask_at, was_held, answers) = (step.now + REPEAT, has_enough_members(quorum), SmallMap::new());
+        let (ask_at, had_quorum, answers) = (step.now + ANNOUNCE_INTERVAL, has_enough_members(quorum), SmallMap::new());
         let departure = &mut self.departure;
         departure.clock = departure.clock.max(ticket.unwrap_or(0));
-        departure.wish = ticket.map(|ticket| Wish { ticket, ask_at, is_repeated: false, was_held, answers });
+        departure.intent = ticket.map(|ticket| LeaveIntent { ticket, ask_at, is_repeated: false, had_quorum, answers });
         self.announce_departure(step, topology);
     }
 
-    pub(crate) fn repeat_wish(&mut self, step: &mut Step<'_>, topology: &Topology<'_>) {
-        let Some(wish) = &mut self.departure.wish else { return };
-        (wish.ask_at, wish.is_repeated) = (step.now + REPEAT, true);
-        wish.answers.retain(|member, _| topology.peers.of(member).is_some());
+    pub(crate) fn repeat_leave_intent(&mut self, step: &mut Step<'_>, topology: &Topology<'_>) {
+        let Some(intent) = &mut self.departure.intent else { return };
+        (intent.ask_at, intent.is_repeated) = (step.now + ANNOUNCE_INTERVAL, true);
+        intent.answers.retain(|member, _| topology.peers.of(member).is_some());
         self.announce_departure(step, topology);
     }
 
     fn announce_departure(&self, step: &mut Step<'_>, topology: &Topology<'_>) {
         for peer in topology.peers.accepted() {
-            self.send_departure(step, topology, &peer.member, self.departure.wish.is_some());
+            self.send_departure(step, topology, &peer.member, self.departure.intent.is_some());
         }
     }
 
     fn send_departure(&self, step: &mut Step<'_>, topology: &Topology<'_>, to: &Member, answer: bool) {
-        let Departure { clock, wish } = &self.departure;
-        let ticket = if self.is_leaving(topology.phase) { Some(0) } else { wish.as_ref().map(|wish| wish.ticket) };
-        if topology.protocol_with(&to.node) >= SINCE {
-            step.send_first(to, HubMessage::Departure { ticket, clock: *clock, answer });
+        let Departure { clock, intent } = &self.departure;
+        let ticket =
+            if self.is_leaving(topology.phase) { Some(0) } else { intent.as_ref().map(|intent| intent.ticket) };
+        if topology.protocol_with(&to.node) >= MIN_PROTOCOL {
+            step.send_priority(to, HubMessage::Departure { ticket, clock: *clock, answer });
         }
     }
 
@@ -156,11 +156,11 @@ impl Presence {
         departure.clock = departure.clock.max(clock);
         // Count the answer of a member without a ticket only if it has seen this node's ticket. Until then it could
         // still take an earlier ticket, and leave first.
-        if let Some(wish) = &mut departure.wish {
-            if ticket.is_some() || clock >= wish.ticket {
-                wish.answers.insert(from.clone(), ticket);
+        if let Some(intent) = &mut departure.intent {
+            if ticket.is_some() || clock >= intent.ticket {
+                intent.answers.insert(from.clone(), ticket);
             } else {
-                wish.answers.remove(from);
+                intent.answers.remove(from);
             }
         }
         if answer {
@@ -179,11 +179,16 @@ impl Presence {
         topology: &Topology<'_>,
         quorum: &Quorum,
     ) -> Option<NeededForQuorum> {
-        self.objection(config, topology, quorum, self.departure.wish.as_ref().is_some_and(|wish| wish.is_repeated))
+        self.leave_blocker(
+            config,
+            topology,
+            quorum,
+            self.departure.intent.as_ref().is_some_and(|intent| intent.is_repeated),
+        )
     }
 
     /// Like `needed_for_quorum`. With `needs_answers`, a member that has not answered does not count.
-    pub(crate) fn objection(
+    pub(crate) fn leave_blocker(
         &self,
         config: &HubConfig,
         topology: &Topology<'_>,
@@ -196,18 +201,18 @@ impl Presence {
         let margin = quorum.margin(topology)?;
         // A joining node can raise the quorum's size a moment before it counts towards the quorum. A node that waits to
         // leave must not mistake that for a lost quorum, which would let it leave.
-        let was_held = self.departure.wish.as_ref().is_some_and(|wish| wish.was_held);
-        let may_hold = was_held && quorum.holds_with(quorum.connected() as usize + margin.waiting.len());
+        let had_quorum = self.departure.intent.as_ref().is_some_and(|intent| intent.had_quorum);
+        let may_hold = had_quorum && quorum.holds_with(quorum.connected() as usize + margin.waiting.len());
         if !has_enough_members(quorum) && !may_hold {
             return None;
         }
         let stays = |node: &NodeId| {
-            let Some((wish, peer)) = self.departure.wish.as_ref().zip(topology.peers.get(node)) else {
+            let Some((intent, peer)) = self.departure.intent.as_ref().zip(topology.peers.get(node)) else {
                 return true;
             };
-            match wish.answers.get(&peer.member) {
-                Some(ticket) => ticket.is_none_or(|ticket| (ticket, node) > (wish.ticket, &topology.me.node)),
-                None => !needs_answers || peer.protocol.min(topology.max_protocol) < SINCE,
+            match intent.answers.get(&peer.member) {
+                Some(ticket) => ticket.is_none_or(|ticket| (ticket, node) > (intent.ticket, &topology.me.node)),
+                None => !needs_answers || peer.protocol.min(topology.max_protocol) < MIN_PROTOCOL,
             }
         };
         let others = margin.counting.into_iter().filter(|node| *node != topology.me.node);
@@ -220,7 +225,7 @@ impl Presence {
     }
 
     fn has_ticket(&self, peer: &Peer) -> bool {
-        self.departure.wish.as_ref().is_some_and(|wish| matches!(wish.answers.get(&peer.member), Some(Some(_))))
+        self.departure.intent.as_ref().is_some_and(|intent| matches!(intent.answers.get(&peer.member), Some(Some(_))))
     }
 
     /// Whether all other members wish to leave. A joiner counts as staying: it may be the replacement for which the
@@ -231,7 +236,7 @@ impl Presence {
     }
 
     /// Whether all other members also wish to leave, and at least one of them is still waiting for its turn.
-    pub(crate) fn stops_with_all(&self, peers: &Peers) -> bool {
+    pub(crate) fn is_cluster_stopping(&self, peers: &Peers) -> bool {
         self.all_wish_to_leave(peers) && peers.values().any(|peer| self.has_ticket(peer))
     }
 }

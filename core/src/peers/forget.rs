@@ -9,7 +9,7 @@ use crate::hook::HookEvent;
 use crate::id::{Boot, Member, NodeId};
 use crate::peers::incarnations::Incarnation;
 use crate::peers::peer::Peer;
-use crate::peers::{Presence, SEARCH, Topology};
+use crate::peers::{Presence, SEARCH_TIMEOUT, Topology};
 use crate::protocol::{Phase, WireLife};
 use crate::quorum::Quorum;
 use crate::registry::{MAX_ORIGINS, Registry};
@@ -48,8 +48,8 @@ impl fmt::Display for Crowded {
 
 impl Presence {
     /// Whether an operator has forgotten a name on this node since the last call.
-    pub(crate) fn take_news(&mut self) -> bool {
-        self.incarnations.take_news()
+    pub(crate) fn take_newly_forgotten(&mut self) -> bool {
+        self.incarnations.take_newly_forgotten()
     }
 
     /// Records an operator's declaration that the last incarnation of `node` will never return.
@@ -64,10 +64,9 @@ impl Presence {
         Ok(())
     }
 
-    /// Handles a member's rejection of this node's incarnation. This node raises its boot (incarnation number) if the
-    /// member knows a later incarnation. It also does so if only a minority of members has marked it as forgotten,
-    /// since their views could otherwise never agree. If a majority has done so, this node withdraws from the hub until
-    /// it is restarted.
+    /// Handles a member's rejection of this node's incarnation. This node raises its boot if the member knows a later
+    /// incarnation. It also does so if only a minority of members has marked it as forgotten, since their views could
+    /// otherwise never agree. If a majority has done so, this node withdraws from the hub until it is restarted.
     /// Returns whether it must withdraw now.
     pub(crate) fn handle_rejection(
         &mut self,
@@ -83,7 +82,7 @@ impl Presence {
             return false;
         }
         if known.member.boot > topology.me.boot {
-            self.outlived = self.outlived.max(Some(known.member.boot));
+            self.boot_to_exceed = self.boot_to_exceed.max(Some(known.member.boot));
         } else if known.forgotten && !self.has_withdrawn {
             if self.forgotten_by.is_empty() {
                 self.forgotten_at = step.now;
@@ -91,7 +90,7 @@ impl Presence {
             }
             self.forgotten_by.insert(from.clone());
             // Wait only a limited time for a majority: some members may not run the hub, or may not have answered yet.
-            let waited = step.now.since(self.forgotten_at) >= SEARCH;
+            let waited = step.now.since(self.forgotten_at) >= SEARCH_TIMEOUT;
             // Members that are forgotten here do not count, or two sides that forget each other would both withdraw.
             let by = self.forgotten_by.iter().filter(|node| !self.incarnations.is_forgotten(node)).count();
             let listens = |(node, peer): &(&NodeId, &Peer)| peer.is_accepted() && !self.forgotten_by.contains(*node);
@@ -101,7 +100,7 @@ impl Presence {
                 self.has_withdrawn = true;
                 return true;
             } else if waited {
-                self.outlived = self.outlived.max(Some(topology.me.boot));
+                self.boot_to_exceed = self.boot_to_exceed.max(Some(topology.me.boot));
             }
         }
         false
@@ -118,11 +117,11 @@ impl Presence {
 
     /// Records a member that is down and that only the membership protocol knows of, so that an operator can forget it.
     /// It may have died before its first hello, or never have run this hub.
-    pub(crate) fn introduce_absent(&mut self, phase: Phase, quorum: &Quorum, member: &Member) {
+    pub(crate) fn record_absent_member(&mut self, phase: Phase, quorum: &Quorum, member: &Member) {
         let is_known = self.incarnations.get(&member.node).is_some_and(|known| known.boot >= member.boot);
         if !is_known && !quorum.is_locked() && phase != Phase::Leaving {
-            let incarnation = Incarnation { boot: member.boot, mints: member.boot, forgotten: false };
-            self.incarnations.meet(&member.node, incarnation);
+            let incarnation = Incarnation { boot: member.boot, start_boot: member.boot, forgotten: false };
+            self.incarnations.record(&member.node, incarnation);
         }
     }
 }
@@ -141,5 +140,5 @@ pub(crate) fn is_forgotten<'a>(hubs: impl Iterator<Item = &'a Presence>, member:
 
 /// A digest that changes whenever [`is_forgotten`] may change for these hubs.
 pub(crate) fn digest<'a>(hubs: impl Iterator<Item = &'a Presence>) -> u64 {
-    hubs.fold(0, |digest, hub| digest.wrapping_add(hub.incarnations.print()))
+    hubs.fold(0, |digest, hub| digest.wrapping_add(hub.incarnations.digest()))
 }

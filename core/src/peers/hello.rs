@@ -13,7 +13,7 @@ impl Peer {
     /// Records the protocol version in a hello. Returns the delivery as which to treat the hello.
     pub(crate) fn hello_arrived(&mut self, hello: &Hello, delivery: Delivery) -> Delivery {
         self.protocol = hello.terms.protocol.map_or(OLDEST, |version| version.max(OLDEST));
-        self.greeted = None;
+        self.hello_sent_at = None;
         // Batches that are gossiped or relayed can overtake a direct hello. Such a hello may be stale, so treat it like
         // a relayed hello.
         let is_overtaken = self.channel.inbound().position().is_some_and(|position| position > hello.told);
@@ -26,7 +26,7 @@ impl Presence {
     /// child. The change to `Ready` follows in the stream. Peers thus know that this node has started nothing without
     /// their knowledge, so they may keep starting children before all members have confirmed the view (rule H4 in
     /// `docs/internals/placement.md`).
-    pub(crate) fn greeting_phase(&self, phase: Phase) -> Phase {
+    pub(crate) fn announced_phase(&self, phase: Phase) -> Phase {
         match phase {
             Phase::Ready if self.acts_since.is_none() => Phase::Joining,
             phase => phase,
@@ -35,14 +35,14 @@ impl Presence {
 
     /// Accepts a peer whose hello shows compatible settings.
     pub(crate) fn accept(&mut self, supervisor: &Supervisor, peer: &mut Peer, hello: &Hello, delivery: Delivery) {
-        self.end_solitude(supervisor);
-        peer.lone = hello.terms.lone;
+        self.note_peer_met(supervisor);
+        peer.last_lone_sequence = hello.terms.lone;
         // A relayed hello may be stale, so never move the peer's phase backwards. If the peer became ready after it
         // learned of this node, it has announced that in its stream of changes.
         peer.advance_phase(hello.phase, true);
-        peer.minted = hello.minted;
-        let incarnation = Incarnation { boot: peer.member.boot, mints: hello.minted, forgotten: false };
-        self.incarnations.meet(&peer.member.node, incarnation);
+        peer.pid_boot = hello.minted;
+        let incarnation = Incarnation { boot: peer.member.boot, start_boot: hello.minted, forgotten: false };
+        self.incarnations.record(&peer.member.node, incarnation);
         self.incarnations.note_protocol(&peer.member.node, peer.protocol);
         match delivery {
             // A direct hello's attributes apply regardless of their version: a forged relayed hello may have used the

@@ -19,8 +19,8 @@ use crate::protocol::WireLife;
 pub(crate) struct Incarnation {
     /// The incarnation's number, which grows with each restart of the node.
     pub(crate) boot: Boot,
-    /// The boot (incarnation number) that this incarnation puts into the ids of the child starts that it issues.
-    pub(crate) mints: Boot,
+    /// The boot that this incarnation puts into the ids of the child starts that it issues.
+    pub(crate) start_boot: Boot,
     /// An operator has declared that this incarnation will never return.
     pub(crate) forgotten: bool,
 }
@@ -29,7 +29,7 @@ impl Incarnation {
     /// Whether the incarnation that put `boot` into the ids of its child starts has been superseded, or forgotten by an
     /// operator.
     pub(crate) fn is_past(&self, boot: Boot) -> bool {
-        if self.forgotten { boot <= self.mints.max(self.boot) } else { boot < self.mints }
+        if self.forgotten { boot <= self.start_boot.max(self.boot) } else { boot < self.start_boot }
     }
 }
 
@@ -38,7 +38,7 @@ impl Incarnation {
 struct Acks {
     /// The two digests that were acknowledged: of the table of all incarnations, and of the child starts issued by this
     /// name's past incarnations.
-    of: (u64, u64),
+    digests: (u64, u64),
     by: BTreeSet<NodeId>,
 }
 
@@ -46,14 +46,14 @@ struct Acks {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Incarnations {
     /// The node names that no operator has forgotten. Each of these nodes must acknowledge before a past incarnation is
-    /// compacted (closed).
+    /// closed.
     names: BTreeMap<NodeId, Incarnation>,
     forgotten: BTreeMap<NodeId, Incarnation>,
     /// The forgotten node names that other members are most likely to be out of date on, oldest first.
-    recent: OrderedSet<NodeId>,
+    recently_forgotten: OrderedSet<NodeId>,
     /// This node has forgotten a name, and has yet to announce that.
-    has_news: bool,
-    print: u64,
+    has_newly_forgotten: bool,
+    digest: u64,
     acks: BTreeMap<NodeId, Acks>,
     /// The protocol versions of those incarnations in `names` whose hellos this node has accepted.
     protocols: BTreeMap<NodeId, u16>,
@@ -65,13 +65,13 @@ pub(crate) struct Incarnations {
 const MAX_NAMES: usize = if cfg!(test) { 8_192 } else { 1 << 20 };
 
 /// How many recently forgotten names are included in every list of incarnations that is sent.
-const RECENT: usize = 256;
+const MAX_RECENTLY_FORGOTTEN: usize = 256;
 /// How many forgotten node names a list of incarnations includes, besides the recent ones. Each round of anti-entropy
 /// lists the next group of names.
 pub(crate) const FORGOTTEN_WINDOW: usize = 1_024;
 /// How many node names that are not forgotten fit into a list of incarnations, after room is reserved for the forgotten
 /// names.
-const OTHERS: usize = limits::BATCH - RECENT - FORGOTTEN_WINDOW;
+const UNFORGOTTEN_WINDOW: usize = limits::BATCH - MAX_RECENTLY_FORGOTTEN - FORGOTTEN_WINDOW;
 
 /// The window of `size` entries to list in this round, or all entries if there are at most `size`.
 fn window(
@@ -83,35 +83,37 @@ fn window(
     names.iter().cycle().skip(usize::try_from(first).unwrap_or(0)).take(size.min(names.len()))
 }
 
-fn print(node: &NodeId, incarnation: &Incarnation) -> u64 {
+fn entry_digest(node: &NodeId, incarnation: &Incarnation) -> u64 {
     let mut text: Vec<u8> = Vec::with_capacity(node.as_str().len() + 17);
     text.extend_from_slice(&incarnation.boot.0.to_le_bytes());
-    text.extend_from_slice(&incarnation.mints.0.to_le_bytes());
+    text.extend_from_slice(&incarnation.start_boot.0.to_le_bytes());
     text.push(u8::from(incarnation.forgotten));
     text.extend_from_slice(node.as_str().as_bytes());
     stable_hash(&text)
 }
 
 fn to_wire((node, incarnation): (&NodeId, &Incarnation)) -> WireLife {
-    let Incarnation { boot, mints, forgotten } = *incarnation;
+    let Incarnation { boot, start_boot: mints, forgotten } = *incarnation;
     WireLife { member: Member { node: node.clone(), boot }, mints, forgotten }
 }
 
 impl Incarnations {
     /// Records an incarnation, which replaces an earlier one of its name.
-    pub(crate) fn meet(&mut self, node: &NodeId, met: Incarnation) {
+    pub(crate) fn record(&mut self, node: &NodeId, met: Incarnation) {
         let known = self.get(node).copied();
         let incarnation = match known {
             Some(known) if known.boot > met.boot => known,
-            Some(known) if known.boot == met.boot => {
-                Incarnation { mints: known.mints.max(met.mints), forgotten: known.forgotten || met.forgotten, ..met }
-            }
+            Some(known) if known.boot == met.boot => Incarnation {
+                start_boot: known.start_boot.max(met.start_boot),
+                forgotten: known.forgotten || met.forgotten,
+                ..met
+            },
             None if self.is_full() => return,
             _ => met,
         };
         if known != Some(incarnation) {
-            let before = known.map_or(0, |known| print(node, &known));
-            self.print = self.print.wrapping_sub(before).wrapping_add(print(node, &incarnation));
+            let before = known.map_or(0, |known| entry_digest(node, &known));
+            self.digest = self.digest.wrapping_sub(before).wrapping_add(entry_digest(node, &incarnation));
             let (to, from) = match incarnation.forgotten {
                 true => (&mut self.forgotten, &mut self.names),
                 false => (&mut self.names, &mut self.forgotten),
@@ -132,16 +134,19 @@ impl Incarnations {
     /// Includes a forgotten node name in the next lists of incarnations that are sent, because a member may lack its
     /// latest state.
     pub(super) fn prioritize(&mut self, node: &NodeId) {
-        if self.forgotten.contains_key(node) && self.recent.insert(node.clone()) && self.recent.len() > RECENT {
-            self.recent.shift_remove_index(0);
+        if self.forgotten.contains_key(node)
+            && self.recently_forgotten.insert(node.clone())
+            && self.recently_forgotten.len() > MAX_RECENTLY_FORGOTTEN
+        {
+            self.recently_forgotten.shift_remove_index(0);
         }
     }
 
     /// Marks a name's last incarnation as forgotten. `None` if the name is unknown.
     pub(crate) fn forget(&mut self, node: &NodeId) -> Option<Incarnation> {
         let incarnation = Incarnation { forgotten: true, ..*self.get(node)? };
-        self.meet(node, incarnation);
-        self.has_news = true;
+        self.record(node, incarnation);
+        self.has_newly_forgotten = true;
         Some(incarnation)
     }
 
@@ -156,13 +161,13 @@ impl Incarnations {
         self.protocols.get(node).copied()
     }
 
-    pub(crate) fn has_news(&self) -> bool {
-        self.has_news
+    pub(crate) fn has_newly_forgotten(&self) -> bool {
+        self.has_newly_forgotten
     }
 
     /// Whether [`Incarnations::forget`] has been called since this method last ran. Clears the flag.
-    pub(crate) fn take_news(&mut self) -> bool {
-        core::mem::take(&mut self.has_news)
+    pub(crate) fn take_newly_forgotten(&mut self) -> bool {
+        core::mem::take(&mut self.has_newly_forgotten)
     }
 
     pub(crate) fn get(&self, node: &NodeId) -> Option<&Incarnation> {
@@ -174,8 +179,8 @@ impl Incarnations {
     }
 
     /// Whether `node` is among the last `count` forgotten names on which this node has had news.
-    pub(super) fn is_among_latest(&self, node: &NodeId, count: usize) -> bool {
-        self.recent.iter().rev().take(count).any(|name| name == node)
+    pub(super) fn is_recently_forgotten(&self, node: &NodeId, count: usize) -> bool {
+        self.recently_forgotten.iter().rev().take(count).any(|name| name == node)
     }
 
     /// How many names are known, forgotten ones included.
@@ -209,15 +214,15 @@ impl Incarnations {
     }
 
     /// The newest incarnation of `member`'s name, if `member` is superseded or forgotten.
-    pub(crate) fn past(&self, member: &Member) -> Option<WireLife> {
+    pub(crate) fn newest_if_past(&self, member: &Member) -> Option<WireLife> {
         let incarnation = self.get(&member.node).filter(|_| self.is_past(member))?;
         Some(to_wire((&member.node, incarnation)))
     }
 
     /// A digest of all incarnations. It is 0 once the table is full: full tables cannot converge, so exchanging them
     /// would be in vain.
-    pub(crate) fn print(&self) -> u64 {
-        if self.is_full() { 0 } else { self.print }
+    pub(crate) fn digest(&self) -> u64 {
+        if self.is_full() { 0 } else { self.digest }
     }
 
     /// All incarnations in wire format, the forgotten ones last.
@@ -232,32 +237,33 @@ impl Incarnations {
 
     /// The incarnations to send in this round of anti-entropy, sorted by name. They fit into one message.
     pub(crate) fn list(&self, round: u32) -> Vec<WireLife> {
-        let recent = self.recent.iter().filter_map(|node| self.forgotten.get_key_value(node));
-        let listed =
-            window(&self.names, round, OTHERS).chain(window(&self.forgotten, round, FORGOTTEN_WINDOW)).chain(recent);
+        let recent = self.recently_forgotten.iter().filter_map(|node| self.forgotten.get_key_value(node));
+        let listed = window(&self.names, round, UNFORGOTTEN_WINDOW)
+            .chain(window(&self.forgotten, round, FORGOTTEN_WINDOW))
+            .chain(recent);
         listed.collect::<BTreeMap<_, _>>().into_iter().map(to_wire).collect()
     }
 
     /// Records that the member `by` knows the same incarnations as this node, and has the same digest, `seen`, of the
     /// child starts issued by past incarnations of `node`.
     pub(crate) fn acknowledge(&mut self, node: &NodeId, seen: u64, by: &NodeId) {
-        let of = (self.print, seen);
+        let of = (self.digest, seen);
         let acks = self.acks.entry(node.clone()).or_default();
-        if acks.of != of {
-            *acks = Acks { of, by: BTreeSet::new() };
+        if acks.digests != of {
+            *acks = Acks { digests: of, by: BTreeSet::new() };
         }
         acks.by.insert(by.clone());
     }
 
     /// Whether all other names, except forgotten ones, have acknowledged the digest `seen` for `node`.
     pub(super) fn is_acknowledged(&self, me: &NodeId, node: &NodeId, seen: u64) -> bool {
-        let acks = self.acks.get(node).filter(|acks| acks.of == (self.print, seen));
+        let acks = self.acks.get(node).filter(|acks| acks.digests == (self.digest, seen));
         let mut others = self.names.keys().filter(|name| *name != me);
         !self.is_full() && others.all(|name| acks.is_some_and(|acks| acks.by.contains(name)))
     }
 
-    /// Discards the acknowledgements for `node`, once its past incarnations have been compacted (closed).
-    pub(super) fn settled(&mut self, node: &NodeId) {
+    /// Discards the acknowledgements for `node`, once its past incarnations have been closed.
+    pub(super) fn clear_acks(&mut self, node: &NodeId) {
         self.acks.remove(node);
         self.prioritize(node);
     }
@@ -272,7 +278,7 @@ mod tests {
     }
 
     fn incarnation(boot: u64, mints: u64) -> Incarnation {
-        Incarnation { boot: Boot(boot), mints: Boot(mints), forgotten: false }
+        Incarnation { boot: Boot(boot), start_boot: Boot(mints), forgotten: false }
     }
 
     #[test]
@@ -281,7 +287,7 @@ mod tests {
             [("a", incarnation(1, 1)), ("a", incarnation(3, 2)), ("a", incarnation(3, 3)), ("b", incarnation(5, 5))];
         let of = |order: &[usize]| {
             let mut incarnations = Incarnations::default();
-            order.iter().for_each(|at| incarnations.meet(&node(to_wire[*at].0), to_wire[*at].1));
+            order.iter().for_each(|at| incarnations.record(&node(to_wire[*at].0), to_wire[*at].1));
             incarnations
         };
         let straight = of(&[0, 1, 2, 3]);
@@ -292,13 +298,13 @@ mod tests {
     #[test]
     fn forgetting_spares_later_incarnations() {
         let mut incarnations = Incarnations::default();
-        incarnations.meet(&node("a"), incarnation(3, 2));
+        incarnations.record(&node("a"), incarnation(3, 2));
         assert!(incarnations.forget(&node("b")).is_none());
         assert!(incarnations.forget(&node("a")).is_some_and(|incarnation| incarnation.is_past(Boot(3))));
         let member = |boot| Member { node: node("a"), boot: Boot(boot) };
         assert!(incarnations.is_past(&member(3)));
         assert!(!incarnations.is_past(&member(4)));
-        incarnations.meet(&node("a"), incarnation(4, 4));
+        incarnations.record(&node("a"), incarnation(4, 4));
         assert!(!incarnations.is_past(&member(4)));
         assert!(
             incarnations
@@ -311,7 +317,7 @@ mod tests {
     fn acknowledgements_require_matching_digests() {
         let mut incarnations = Incarnations::default();
         for name in ["a", "b", "c"] {
-            incarnations.meet(&node(name), incarnation(1, 1));
+            incarnations.record(&node(name), incarnation(1, 1));
         }
         let all_have = |incarnations: &mut Incarnations, seen: u64, by: &str| {
             incarnations.acknowledge(&node("c"), seen, &node(by));
@@ -320,7 +326,7 @@ mod tests {
         assert!(!all_have(&mut incarnations, 7, "b"));
         assert!(!all_have(&mut incarnations, 8, "c"), "b has acknowledged something else");
         assert!(all_have(&mut incarnations, 8, "b"));
-        incarnations.meet(&node("c"), incarnation(2, 2));
+        incarnations.record(&node("c"), incarnation(2, 2));
         assert!(!all_have(&mut incarnations, 8, "c"), "b did not know c's new incarnation");
         assert!(incarnations.forget(&node("b")).is_some());
         assert!(all_have(&mut incarnations, 8, "c"), "b need not acknowledge any more");
@@ -331,15 +337,15 @@ mod tests {
         let mut incarnations = Incarnations::default();
         for at in 0..8_000 {
             let name = node(&alloc::format!("n{at}"));
-            incarnations.meet(&name, Incarnation { forgotten: at % 8 > 2, ..incarnation(1, 1) });
+            incarnations.record(&name, Incarnation { forgotten: at % 8 > 2, ..incarnation(1, 1) });
         }
         let lists: Vec<Vec<WireLife>> = (7..12).map(|round| incarnations.list(round)).collect();
         assert!(lists.iter().all(|list| list.len() <= limits::BATCH));
-        assert_eq!(lists.iter().flatten().map(|life| &life.member).collect::<BTreeSet<_>>().len(), 8_000);
+        assert_eq!(lists.iter().flatten().map(|listed| &listed.member).collect::<BTreeSet<_>>().len(), 8_000);
 
         // A peer lists a forgotten name as not forgotten, so every list must include the correction.
-        incarnations.meet(&node("n7"), incarnation(1, 1));
-        assert!((0..5).all(|round| incarnations.list(round).iter().any(|life| life.member.node == node("n7"))));
+        incarnations.record(&node("n7"), incarnation(1, 1));
+        assert!((0..5).all(|round| incarnations.list(round).iter().any(|listed| listed.member.node == node("n7"))));
     }
 
     /// A full table must never count as acknowledged by all: a node that did not fit into it may have seen more child
@@ -347,13 +353,13 @@ mod tests {
     #[test]
     fn full_table_prevents_unanimous_acknowledgement() {
         let mut incarnations = Incarnations::default();
-        incarnations.meet(&node("me"), incarnation(1, 1));
+        incarnations.record(&node("me"), incarnation(1, 1));
         for at in 1..MAX_NAMES {
             let name = node(&alloc::format!("n{at}"));
-            incarnations.meet(&name, incarnation(1, 1));
+            incarnations.record(&name, incarnation(1, 1));
             incarnations.forget(&name);
         }
-        incarnations.meet(&node("new"), incarnation(1, 1));
+        incarnations.record(&node("new"), incarnation(1, 1));
         assert!(!incarnations.is_acknowledged(&node("me"), &node("n1"), 7), "the new name is missing");
     }
 }

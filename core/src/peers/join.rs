@@ -1,11 +1,10 @@
-//! Joining a hub. A node becomes ready once it has received the hub's list of children (the declared set), or knows
-//! that no member can send that list.
+//! Joining a hub. A node becomes ready once it has received the declared set, or knows that no member can send it.
 
 use core::time::Duration;
 
 use super::peer::Peer;
 use super::readiness::{NotReady, WasReady};
-use super::{Peers, Presence, SEARCH, Topology};
+use super::{Peers, Presence, SEARCH_TIMEOUT, Topology};
 use crate::config::{HubConfig, Migration};
 use crate::coordinator::Step;
 use crate::id::NodeId;
@@ -17,15 +16,15 @@ use crate::time::Time;
 
 /// How often a node that has restored children from disk checks whether the members with incompatible settings, which
 /// may still run those children, are gone.
-const APART: Duration = Duration::from_secs(1);
+const MISMATCH_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The shortest time that a hub stays in the joining phase after a restore. Some wait is needed because a driver
 /// recognises restored children by seeing them during that phase.
-const NEXT_STEP: Duration = Duration::from_millis(1);
+const MIN_JOIN_AFTER_RESTORE: Duration = Duration::from_millis(1);
 
 impl Presence {
-    /// Makes this node ready once it has received the hub's list of children (the declared set), or knows that no
-    /// member can send that list. Returns whether it has announced that.
+    /// Makes this node ready once it has received the declared set, or knows that no member can send it. Returns
+    /// whether it has announced that.
     pub(crate) fn try_join(
         &mut self,
         now: Time,
@@ -34,7 +33,7 @@ impl Presence {
         quorum: &Quorum,
         outbox: &mut Outbox,
     ) -> bool {
-        if self.back_off.lasts(now, topology.peers, quorum) || quorum.standing() != Standing::Counted {
+        if self.back_off.must_wait(now, topology.peers, quorum) || quorum.standing() != Standing::Counted {
             return false;
         }
         let accepted = || topology.peers.accepted();
@@ -51,16 +50,16 @@ impl Presence {
         // those members probably run the restored children.
         let apart = topology.peers.values().filter(|peer| peer.has_other_settings()).count();
         let is_outnumbered = apart > accepted().count();
-        if self.grace.is_some() && is_outnumbered {
-            self.grace = self.grace.max(Some(now + APART));
+        if self.grace_until.is_some() && is_outnumbered {
+            self.grace_until = self.grace_until.max(Some(now + MISMATCH_RECHECK_INTERVAL));
         }
         // The grace period after a restore ends early if a member that has already joined appears. Otherwise it
         // continues, because more nodes may be back soon with their children.
-        self.grace = self.grace.filter(|until| *until > now && !knowing);
+        self.grace_until = self.grace_until.filter(|until| *until > now && !knowing);
         let alone = waited && accepted().count() == 0;
         let may_begin = (informed || alone) && !quorum.awaits_startup();
-        if may_begin && (self.grace.is_none() || !is_outnumbered && self.are_all_back(topology)) {
-            (self.searches_until, self.grace, self.founds) = (None, None, !knowing);
+        if may_begin && (self.grace_until.is_none() || !is_outnumbered && self.are_all_back(topology)) {
+            (self.searches_until, self.grace_until, self.is_founding) = (None, None, !knowing);
             self.ready_op = outbox.probe(Phase::Ready);
             return true;
         }
@@ -83,23 +82,23 @@ impl Presence {
     }
 
     /// Whether a joiner may have become ready at the same time as this node, so that both would start the same
-    /// children. A joiner sends its own phase change before it acknowledges this node's, so its acknowledgement removes
-    /// the doubt.
+    /// children. A joiner sends its own phase change before it acknowledges this node's, so its acknowledgement rules
+    /// that out.
     pub(crate) fn may_have_cofounder(&self, peers: &Peers) -> bool {
         let unaware = |peer: &Peer| peer.phase() == Some(Phase::Joining) && peer.acked_op() < self.ready_op;
-        self.founds && peers.values().any(unaware)
+        self.is_founding && peers.values().any(unaware)
     }
 
     /// Stops waiting for joining nodes that may have become ready at the same time as this node. Called when all
     /// members have confirmed a view, or when the joining nodes have not answered in time.
     pub(crate) fn end_founding(&mut self) {
-        self.founds = false;
+        self.is_founding = false;
     }
 
     /// Extends the search: other nodes exist, though they have not admitted this one yet.
     pub(crate) fn extend_search(&mut self, now: Time, phase: Phase) {
         if phase == Phase::Joining {
-            self.searches_until = Some(now + SEARCH);
+            self.searches_until = Some(now + SEARCH_TIMEOUT);
         }
     }
 
@@ -130,7 +129,7 @@ impl Presence {
     pub(crate) fn obstacle(&self, config: &HubConfig, peers: &Peers, quorum: &Quorum) -> Option<NotReady> {
         let obstacle = self.obstacle.filter(|_| !config.first_start)?;
         let nodes = peers.accepted().count() + 1;
-        let is_quorum = nodes > 1 && quorum.needed().is_some_and(|needed| nodes >= needed as usize);
+        let is_quorum = nodes > 1 && quorum.votes_needed().is_some_and(|needed| nodes >= needed as usize);
         (!is_quorum && !peers.values().any(Peer::has_declared_set)).then_some(obstacle)
     }
 
@@ -139,7 +138,7 @@ impl Presence {
         if let Some(until) = self.back_off.deadline().filter(|_| phase == Phase::Joining) {
             return Some(until);
         }
-        let grace = self.grace.filter(|_| phase == Phase::Joining);
+        let grace = self.grace_until.filter(|_| phase == Phase::Joining);
         self.searches_until.into_iter().chain(grace).min().filter(|_| quorum.standing() == Standing::Counted)
     }
 
@@ -152,12 +151,12 @@ impl Presence {
         topology: &Topology<'_>,
         registry: &Registry,
     ) -> bool {
-        self.grace = Some(step.now + config.recovery_grace);
+        self.grace_until = Some(step.now + config.recovery_grace);
         if topology.phase == Phase::Ready && topology.peers.is_empty() && registry.is_empty() {
             reached!(RestoreRejoins);
             // A node without join addresses is ready at once, but other nodes may still dial it. Go back to joining, to
             // wait for them.
-            self.searches_until = Some(step.now + NEXT_STEP);
+            self.searches_until = Some(step.now + MIN_JOIN_AFTER_RESTORE);
             (self.acts_since, self.ready_op) = (None, u64::MAX);
             self.was_ready = WasReady::default();
             return true;

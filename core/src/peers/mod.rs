@@ -1,7 +1,5 @@
 //! The other members of a hub: their compatibility, their phases, and their joining and leaving.
 
-mod alone;
-pub(crate) mod apart;
 mod compact;
 mod datagram;
 pub(crate) mod departure;
@@ -11,9 +9,11 @@ mod hello;
 pub(crate) mod incarnations;
 mod join;
 mod leave;
+mod lone_starts;
 pub(crate) mod peer;
 pub(crate) mod readiness;
 mod table;
+pub(crate) mod takeover;
 mod topology;
 
 use alloc::collections::BTreeSet;
@@ -30,7 +30,7 @@ pub(crate) use topology::Topology;
 
 /// How long a joining node looks for a member that has the hub's list of children. A node that an operator has marked
 /// as forgotten looks equally long for a member that still accepts it.
-const SEARCH: Duration = crate::driver::SearchEvent::PERIOD;
+const SEARCH_TIMEOUT: Duration = crate::driver::SearchEvent::PERIOD;
 
 /// This node's presence in a hub, from joining to leaving.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -38,9 +38,9 @@ pub(crate) struct Presence {
     pid_boot: Boot,
     start_boot: Boot,
     incarnations: Incarnations,
-    /// A later boot (incarnation number) of this node's name, which another member or a saved state has reported. The
-    /// node must raise its own boot above that number.
-    outlived: Option<Boot>,
+    /// A later boot of this node's name, which another member or a saved state has reported. The node must raise its
+    /// own boot above that number.
+    boot_to_exceed: Option<Boot>,
     /// The members that report this incarnation as forgotten by an operator. `forgotten_at` is the time of the first
     /// report.
     forgotten_by: BTreeSet<NodeId>,
@@ -52,7 +52,7 @@ pub(crate) struct Presence {
     departure: departure::Departure,
     /// Whether this leaving node runs nothing any more, and has broadcast `Leaving` for the second time (see
     /// `send_goodbye`).
-    parted: bool,
+    has_sent_goodbye: bool,
     /// A member that was not leaving was lost after this node began to leave. It may come back.
     lost_peer_while_leaving: bool,
     /// While joining: when the node stops looking for an established member.
@@ -61,15 +61,15 @@ pub(crate) struct Presence {
     obstacle: Option<readiness::NotReady>,
     /// When the node stops waiting for other nodes after a restore from disk. The wait ends early if a member that has
     /// already joined appears, or if all nodes that the saved states mention are back.
-    grace: Option<Time>,
+    grace_until: Option<Time>,
     /// The number of the change that announces this node as ready; `u64::MAX` until then.
     ready_op: u64,
     /// The node became ready when all its peers were joining, so they may have become ready at the same time.
-    founds: bool,
+    is_founding: bool,
     /// The time from which the node may have started children.
     acts_since: Option<Time>,
     was_ready: readiness::WasReady,
-    company: alone::Company,
+    peer_contact: lone_starts::PeerContact,
     crashes: flapping::Crashes,
     back_off: flapping::BackOff,
 }
@@ -78,40 +78,40 @@ impl Presence {
     /// Creates the initial state. With `alone` the node does not search for others; with `is_ready` it skips joining.
     pub(crate) fn new(me: &Member, alone: bool, is_ready: bool, now: Time) -> Self {
         let mut incarnations = Incarnations::default();
-        incarnations.meet(&me.node, Incarnation { boot: me.boot, mints: me.boot, forgotten: false });
+        incarnations.record(&me.node, Incarnation { boot: me.boot, start_boot: me.boot, forgotten: false });
         Self {
             pid_boot: me.boot,
             start_boot: me.boot,
             incarnations,
-            outlived: None,
+            boot_to_exceed: None,
             forgotten_by: BTreeSet::new(),
             forgotten_at: now,
             has_withdrawn: false,
             leave_deferred: false,
             departure: departure::Departure::default(),
-            parted: false,
+            has_sent_goodbye: false,
             lost_peer_while_leaving: false,
-            searches_until: (!alone).then(|| now + SEARCH),
+            searches_until: (!alone).then(|| now + SEARCH_TIMEOUT),
             obstacle: None,
-            grace: None,
+            grace_until: None,
             ready_op: if is_ready { 0 } else { u64::MAX },
-            founds: false,
+            is_founding: false,
             acts_since: None,
             was_ready: readiness::WasReady::default(),
-            company: alone::Company::NotSince(now),
+            peer_contact: lone_starts::PeerContact::AloneSince(now),
             crashes: flapping::Crashes::default(),
             back_off: flapping::BackOff::default(),
         }
     }
 
-    /// The boot (incarnation number) that this process started with. Its pids and fencing tokens keep that number, even
-    /// if the node later raises its boot.
+    /// The boot that this process started with. Its pids and fencing tokens keep that number, even if the node later
+    /// raises its boot.
     pub(crate) fn pid_boot(&self) -> Boot {
         self.pid_boot
     }
 
-    /// The boot (incarnation number) in the ids of the child starts that this node issues. It differs from `pid_boot`
-    /// if other nodes had already compacted that boot as a past incarnation.
+    /// The boot in the ids of the child starts that this node issues. It differs from `pid_boot` if other nodes had
+    /// already compacted that boot as a past incarnation.
     pub(crate) fn start_boot(&self) -> Boot {
         self.start_boot
     }
@@ -121,8 +121,8 @@ impl Presence {
         &self.incarnations
     }
 
-    pub(crate) fn take_outlived(&mut self) -> Option<Boot> {
-        self.outlived.take()
+    pub(crate) fn take_boot_to_exceed(&mut self) -> Option<Boot> {
+        self.boot_to_exceed.take()
     }
 
     /// Whether `peer` knows that this node takes part, either from this node's first hello or because it has
@@ -136,8 +136,9 @@ impl Presence {
     }
 
     /// Records the identity that this node has after raising its boot.
-    pub(crate) fn raised(&mut self, me: &Member) {
-        self.incarnations.meet(&me.node, Incarnation { boot: me.boot, mints: self.start_boot, forgotten: false });
+    pub(crate) fn boot_raised(&mut self, me: &Member) {
+        self.incarnations
+            .record(&me.node, Incarnation { boot: me.boot, start_boot: self.start_boot, forgotten: false });
         self.forgotten_by.clear();
     }
 
@@ -150,12 +151,12 @@ impl Presence {
     }
 
     /// Makes this node raise its boot above those that a saved part has for its name.
-    pub(crate) fn outlive_saved(&mut self, me: &Member, part: &SavedPart) {
-        // If a saved boot (incarnation number) of this node is not below the current boot, the clock was set back.
-        // Check the saved list of incarnations too: the boot may have been raised above the one in `part.by`.
-        let went_by = part.context.names.iter().map(|life| &life.member).chain([&part.by]);
-        let earlier = went_by.filter(|by| by.node == me.node && by.boot <= Boot::MAX).map(|by| by.boot).max();
+    pub(crate) fn exceed_saved_boots(&mut self, me: &Member, part: &SavedPart) {
+        // If a saved boot of this node is not below the current boot, the clock was set back. Check the saved list of
+        // incarnations too: the boot may have been raised above the one in `part.by`.
+        let saved_members = part.context.names.iter().map(|listed| &listed.member).chain([&part.by]);
+        let earlier = saved_members.filter(|by| by.node == me.node && by.boot <= Boot::MAX).map(|by| by.boot).max();
         reached!(DiskFromLaterBoot, if earlier >= Some(me.boot));
-        self.outlived = self.outlived.max(earlier.filter(|boot| *boot >= me.boot));
+        self.boot_to_exceed = self.boot_to_exceed.max(earlier.filter(|boot| *boot >= me.boot));
     }
 }

@@ -8,16 +8,16 @@ use crate::hook::HookEvent;
 use crate::id::{Boot, Member};
 use crate::protocol::{Attributes, Mark, Phase};
 use crate::settings::Difference;
-use crate::settings::terms::Terms;
+use crate::settings::peer_settings::PeerSettings;
 use crate::sync::Channel;
 use crate::sync::stream::{Inbound, Outbound};
 use crate::time::{Time, earlier};
 use crate::view::View;
 
-/// The first wait before a hello without an answer is repeated; doubles up to [`HELLO_MAX`].
-pub(super) const HELLO_MIN: Duration = Duration::from_millis(500);
+/// The first wait before a hello without an answer is repeated; doubles up to [`MAX_HELLO_INTERVAL`].
+pub(super) const MIN_HELLO_INTERVAL: Duration = Duration::from_millis(500);
 /// The longest wait between hellos. A node that does not run the hub gets one at this interval.
-const HELLO_MAX: Duration = Duration::from_secs(15);
+const MAX_HELLO_INTERVAL: Duration = Duration::from_secs(15);
 
 /// How far a peer is in the hub.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -30,7 +30,7 @@ enum Status {
     Accepted { phase: Phase, has_acted: bool },
 }
 
-/// Another member, in one incarnation. Its `terms` belong to the settings, and its `channel` to the synchronizer.
+/// Another member, in one incarnation. `Settings` maintains its `settings`, and the synchronizer its `channel`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Peer {
     pub(crate) member: Member,
@@ -44,20 +44,20 @@ pub(crate) struct Peer {
     pub(super) was_in_sync: bool,
     /// The peer's weight, labels and other attributes.
     pub(super) attributes: Attributes,
-    /// The boot (incarnation number) that appears in the pids of the peer's instances.
-    pub(super) minted: Boot,
+    /// The boot that appears in the pids of the peer's instances.
+    pub(super) pid_boot: Boot,
     /// The sequence of the last instance that the peer started before it had met another node, or 0.
-    pub(super) lone: u64,
+    pub(super) last_lone_sequence: u64,
     /// The peer's settings, according to its last hello.
-    pub(crate) terms: Option<Terms>,
+    pub(crate) settings: Option<PeerSettings>,
     /// Whether a `JoinerRefused` event has already reported that the peer would exceed the number of node names that
     /// the quorum allows.
-    refused: bool,
+    is_refusal_reported: bool,
 
     /// The number of the last round of lease requests for which the peer has released its lease.
-    released: Option<u64>,
+    released_round: Option<u64>,
     /// When a child last came up on the peer.
-    busy_at: Time,
+    last_start_at: Time,
     pub(crate) channel: Channel,
 
     /// The highest protocol version that the peer speaks, according to its hello.
@@ -65,13 +65,13 @@ pub(crate) struct Peer {
     hello_at: Time,
     hello_wait: Duration,
     /// When this node sent its last hello, unless a hello has arrived since, or the content has changed.
-    pub(super) greeted: Option<Time>,
+    pub(super) hello_sent_at: Option<Time>,
 }
 
 impl Peer {
     pub(crate) fn new(member: Member, now: Time) -> Self {
         Self {
-            minted: member.boot,
+            pid_boot: member.boot,
             channel: Channel::new(member.clone()),
             member,
             since: now,
@@ -79,15 +79,15 @@ impl Peer {
             is_compared: false,
             was_in_sync: false,
             attributes: Attributes::default(),
-            lone: 0,
-            terms: None,
-            refused: false,
-            released: None,
-            busy_at: Time(0),
+            last_lone_sequence: 0,
+            settings: None,
+            is_refusal_reported: false,
+            released_round: None,
+            last_start_at: Time(0),
             protocol: crate::wire::version::OLDEST,
-            hello_at: now + HELLO_MIN,
-            hello_wait: HELLO_MIN,
-            greeted: None,
+            hello_at: now + MIN_HELLO_INTERVAL,
+            hello_wait: MIN_HELLO_INTERVAL,
+            hello_sent_at: None,
         }
     }
 
@@ -132,8 +132,7 @@ impl Peer {
         news
     }
 
-    /// Whether the peer has the hub's list of children (the declared set): it is ready, or was ready before it began to
-    /// leave.
+    /// Whether the peer has the declared set: it is ready, or was ready before it began to leave.
     pub(crate) fn has_declared_set(&self) -> bool {
         self.phase() == Some(Phase::Ready) || (self.phase() == Some(Phase::Leaving) && self.attributes.seniority > 0)
     }
@@ -163,7 +162,7 @@ impl Peer {
 
     /// Whether the peer is leaving, and has released the lease that it asked for in `round`.
     pub(crate) fn has_released(&self, round: u64) -> bool {
-        self.phase() == Some(Phase::Leaving) && self.released.is_some_and(|released| round <= released)
+        self.phase() == Some(Phase::Leaving) && self.released_round.is_some_and(|released| round <= released)
     }
 
     /// The number of the last change of this node that the peer has acknowledged. Acknowledgements are cumulative.
@@ -178,32 +177,32 @@ impl Peer {
             self.status = Status::Unknown;
         }
         self.since = now;
-        self.greet_at(now + HELLO_MIN);
+        self.schedule_hello(now + MIN_HELLO_INTERVAL);
         self.channel.reset()
     }
 
     /// When to repeat the hello.
     pub(crate) fn hello_deadline(&self) -> Option<Time> {
-        (!self.is_accepted() || self.terms.as_ref().is_some_and(Terms::is_behind))
-            .then(|| self.greeted.map_or(self.hello_at, |at| self.hello_at.max(at + self.channel.timeout())))
+        (!self.is_accepted() || self.settings.as_ref().is_some_and(PeerSettings::is_behind))
+            .then(|| self.hello_sent_at.map_or(self.hello_at, |at| self.hello_at.max(at + self.channel.timeout())))
     }
 
     /// Makes the next hello due `at` that time and resets its back-off, because the hello's content has changed.
-    pub(super) fn greet_at(&mut self, at: Time) {
-        (self.hello_at, self.hello_wait, self.greeted) = (at, HELLO_MIN, None);
+    pub(super) fn schedule_hello(&mut self, at: Time) {
+        (self.hello_at, self.hello_wait, self.hello_sent_at) = (at, MIN_HELLO_INTERVAL, None);
     }
 
     /// Resets the back-off of an unanswered hello that a relay could not deliver. The next hello goes through another
     /// relay.
     pub(crate) fn hello_lost(&mut self, now: Time) {
         if self.hello_deadline().is_some() {
-            (self.hello_at, self.hello_wait) = (self.hello_at.min(now + HELLO_MIN), HELLO_MIN);
+            (self.hello_at, self.hello_wait) = (self.hello_at.min(now + MIN_HELLO_INTERVAL), MIN_HELLO_INTERVAL);
         }
     }
 
     pub(crate) fn hello_sent(&mut self, now: Time) {
-        (self.hello_at, self.greeted) = (now + self.hello_wait, Some(now));
-        self.hello_wait = (self.hello_wait * 2).min(HELLO_MAX);
+        (self.hello_at, self.hello_sent_at) = (now + self.hello_wait, Some(now));
+        self.hello_wait = (self.hello_wait * 2).min(MAX_HELLO_INTERVAL);
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
@@ -214,25 +213,25 @@ impl Peer {
         &self.attributes
     }
 
-    pub(crate) fn minted(&self) -> Boot {
-        self.minted
+    pub(crate) fn pid_boot(&self) -> Boot {
+        self.pid_boot
     }
 
     pub(crate) fn protocol(&self) -> u16 {
         self.protocol
     }
 
-    pub(crate) fn busy_at(&self) -> Time {
-        self.busy_at
+    pub(crate) fn last_start_at(&self) -> Time {
+        self.last_start_at
     }
 
     pub(crate) fn started_child(&mut self, now: Time) {
-        self.busy_at = now;
+        self.last_start_at = now;
     }
 
     /// Records that the peer has released the lease that it asked for in `round`.
-    pub(crate) fn release(&mut self, round: u64) {
-        self.released = self.released.max(Some(round));
+    pub(crate) fn note_lease_released(&mut self, round: u64) {
+        self.released_round = self.released_round.max(Some(round));
     }
 
     pub(crate) fn end_comparison(&mut self) {
@@ -245,7 +244,7 @@ impl Peer {
 
     /// Reports, once, that the quorum has no place for the peer, since `taken` names have them all.
     pub(crate) fn report_refused(&mut self, step: &mut Step<'_>, taken: usize) {
-        if !core::mem::replace(&mut self.refused, true) {
+        if !core::mem::replace(&mut self.is_refusal_reported, true) {
             step.hook(HookEvent::JoinerRefused {
                 node: self.member.clone(),
                 names: u32::try_from(taken).unwrap_or(u32::MAX),
@@ -254,7 +253,7 @@ impl Peer {
     }
 
     #[cfg(test)]
-    pub(crate) fn speaking(self, protocol: u16) -> Self {
+    pub(crate) fn with_protocol(self, protocol: u16) -> Self {
         Self { protocol, ..self }
     }
 }

@@ -125,14 +125,14 @@ impl core::hash::Hash for WasReady {
 
 /// Whether the nodes that are up are too few for the quorum, so that this node waits for more to be started.
 fn lacks_members(peers: &Peers, quorum: &Quorum) -> bool {
-    let Some(needed) = quorum.needed().filter(|_| !quorum.awaits_startup()) else { return true };
+    let Some(needed) = quorum.votes_needed().filter(|_| !quorum.awaits_startup()) else { return true };
     let count = |counts: fn(&Peer) -> bool| peers.values().filter(|peer| counts(peer)).count();
     let (serving, all) = (count(Peer::takes_part), count(Peer::is_accepted) + 1);
     match quorum.standing() {
         Standing::Counted => all < needed as usize,
         // A restarted node must first recover the quorum state that it lost, either from a quorum of members or
         // from all nodes that the cluster may have.
-        Standing::Waiting | Standing::Waited => serving < needed as usize && !quorum.is_whole(all),
+        Standing::Waiting | Standing::Waited => serving < needed as usize && !quorum.is_whole_cluster(all),
     }
 }
 

@@ -5,13 +5,13 @@ use core::time::Duration;
 
 use crate::config::HubConfig;
 use crate::id::{Member, NodeId};
-use crate::peers::peer::{HELLO_MIN, Peer};
+use crate::peers::peer::{MIN_HELLO_INTERVAL, Peer};
 use crate::small_map::SmallMap;
 use crate::sync::Channel;
 use crate::time::Time;
 
 /// How many round trips a new peer may need for its link and its hello.
-const ROUND_TRIPS: u32 = 8;
+const HELLO_ROUND_TRIPS: u32 = 8;
 
 /// The peers by name, one incarnation of each. Readers see a map.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -58,28 +58,32 @@ impl Peers {
     }
 
     /// How many peers share the hub, or may yet answer this node's first hello.
-    pub(crate) fn expected(&self, now: Time) -> usize {
-        let wait =
-            HELLO_MIN + if self.values().all(Peer::is_accepted) { Duration::ZERO } else { self.lag(now) * ROUND_TRIPS };
+    pub(crate) fn expected_count(&self, now: Time) -> usize {
+        let wait = MIN_HELLO_INTERVAL
+            + if self.values().all(Peer::is_accepted) {
+                Duration::ZERO
+            } else {
+                self.median_lag(now) * HELLO_ROUND_TRIPS
+            };
         self.values().filter(|peer| peer.is_accepted() || now < peer.since + wait).count()
     }
 
     /// Whether no accepted peer has the registry, and the first hello to `member` has timed out.
-    pub(crate) fn is_sought(&self, member: &Member, now: Time) -> bool {
-        self.of(member).is_some_and(|peer| now >= peer.since + HELLO_MIN)
+    pub(crate) fn is_hello_urgent(&self, member: &Member, now: Time) -> bool {
+        self.of(member).is_some_and(|peer| now >= peer.since + MIN_HELLO_INTERVAL)
             && !self.accepted().any(Peer::has_declared_set)
     }
 
     /// The median time that the peers take to answer. Load raises the median, and a single failure does not.
-    pub(crate) fn lag(&self, now: Time) -> Duration {
+    pub(crate) fn median_lag(&self, now: Time) -> Duration {
         let mut lags: Vec<Duration> = self.accepted().map(|peer| peer.channel.lag(now)).collect();
         lags.sort_unstable();
         lags.get(lags.len().saturating_sub(1) / 2).copied().unwrap_or_default()
     }
 
     /// Whether these peers and this node make a large hub.
-    pub(crate) fn are_many(&self, config: &HubConfig, now: Time) -> bool {
-        config.large_size(self.expected(now) + 1).is_some()
+    pub(crate) fn is_large_hub(&self, config: &HubConfig, now: Time) -> bool {
+        config.size_if_large(self.expected_count(now) + 1).is_some()
     }
 
     /// The names of the peers that `is_wanted` accepts.
@@ -88,8 +92,8 @@ impl Peers {
     }
 
     /// Makes a hello to each peer due at once.
-    pub(crate) fn greet_all(&mut self, now: Time) {
-        self.values_mut().for_each(|peer| peer.greet_at(now));
+    pub(crate) fn schedule_hellos(&mut self, now: Time) {
+        self.values_mut().for_each(|peer| peer.schedule_hello(now));
     }
 
     pub(crate) fn channel_mut(&mut self, node: &NodeId) -> Option<&mut Channel> {

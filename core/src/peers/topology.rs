@@ -23,13 +23,13 @@ pub(crate) struct Topology<'a> {
 
 impl<'a> Topology<'a> {
     /// The other members of the view, which excludes peers that were not admitted.
-    pub(crate) fn partners(&self) -> impl Iterator<Item = &'a Peer> {
+    pub(crate) fn view_peers(&self) -> impl Iterator<Item = &'a Peer> {
         self.peers.values().filter(|peer| peer.takes_part() && self.view.has(&peer.member))
     }
 
     /// Whether every other member of the view has acknowledged operation `op`.
-    pub(crate) fn is_confirmed(&self, op: u64) -> bool {
-        self.partners().all(|peer| peer.acked_op() >= op)
+    pub(crate) fn is_acked_by_all(&self, op: u64) -> bool {
+        self.view_peers().all(|peer| peer.acked_op() >= op)
     }
 
     /// Whether this member is up, and its link has room.
@@ -40,7 +40,7 @@ impl<'a> Topology<'a> {
     /// Sends a message to every peer whose hello was accepted, through the link's priority queue.
     pub(crate) fn send_to_all(&self, step: &mut Step<'_>, body: &HubMessage) {
         for peer in self.peers.accepted() {
-            step.send_first(&peer.member, body.clone());
+            step.send_priority(&peer.member, body.clone());
         }
     }
 

@@ -14,7 +14,7 @@ use crate::registry::Key;
 use crate::site::Site;
 
 impl<'a> Site<'a> {
-    pub(crate) fn balancing(&self) -> Option<LoadBalancer> {
+    pub(crate) fn balancer_options(&self) -> Option<LoadBalancer> {
         match &self.config.distribution {
             Distribution::CentralizedLoadBalancer(options) => Some(options.clone()),
             _ => None,
@@ -22,7 +22,7 @@ impl<'a> Site<'a> {
     }
 
     /// Whether this node is the leader, and all members have confirmed the current view.
-    fn leads(&self) -> bool {
+    fn is_leader(&self) -> bool {
         self.view.is_complete() && self.view.leader() == Some(&self.me.node)
     }
 
@@ -31,25 +31,25 @@ impl<'a> Site<'a> {
         let lacks = |subject| {
             self.view.owners(&subject).len() < self.view.copies() && self.view.can_own(&self.me.node, &subject)
         };
-        self.balancing().is_some()
-            && self.registry.record(key).and_then(|record| record.subject(key)).is_some_and(lacks)
+        self.balancer_options().is_some()
+            && self.registry.record(key).and_then(|record| record.placement_subject(key)).is_some_and(lacks)
     }
 }
 
 impl Placement {
     /// Asks the driver for this node's load, once per interval.
     pub(crate) fn ask_for_load(&mut self, step: &mut Step<'_>, site: &Site<'_>) {
-        let Some(at) = self.load_at.filter(|at| *at <= step.now) else { return };
-        if let Some(options) = site.balancing() {
+        let Some(at) = self.sample_load_at.filter(|at| *at <= step.now) else { return };
+        if let Some(options) = site.balancer_options() {
             // After a long stall, skip the missed samples instead of catching up.
-            self.load_at = Some((at + options.push_interval).max(step.now));
+            self.sample_load_at = Some((at + options.push_interval).max(step.now));
             step.fx.push(Effect::SampleLoad { hub: step.hub.clone() });
         }
     }
 
     /// Sends this node's load to all members, so that the next leader has it too.
-    pub(crate) fn load(&mut self, step: &mut Step<'_>, site: &Site<'_>, sample: LoadSample) {
-        if site.balancing().is_none() {
+    pub(crate) fn broadcast_load(&mut self, step: &mut Step<'_>, site: &Site<'_>, sample: LoadSample) {
+        if site.balancer_options().is_none() {
             return;
         }
         for peer in site.peers.values().filter(|peer| peer.takes_part()) {
@@ -60,9 +60,9 @@ impl Placement {
 
     /// Records a node's load sample. The leader also emits the updated scoreboard.
     pub(crate) fn record_load(&mut self, step: &mut Step<'_>, site: &Site<'_>, node: &NodeId, sample: &LoadSample) {
-        let Some(options) = site.balancing() else { return };
+        let Some(options) = site.balancer_options() else { return };
         self.balancer.sample(node, sample, &options);
-        if site.leads() {
+        if site.is_leader() {
             let nodes: Vec<NodeId> = site.view.members().keys().cloned().collect();
             let scoreboard = self.balancer.scoreboard(&nodes, &options);
             // Scores are kept in millionths, but the hook reports thousandths.
@@ -74,9 +74,9 @@ impl Placement {
     /// Extends the child's list of owners to the wanted number of copies: first with nodes that already run it, then
     /// with nodes chosen by their load. `None` if no node could be added.
     pub(super) fn balance(&mut self, site: &Site<'_>, key: &Key) -> Option<Vec<NodeId>> {
-        let options = site.balancing().filter(|_| site.leads())?;
+        let options = site.balancer_options().filter(|_| site.is_leader())?;
         let record = site.registry.record(key)?;
-        let subject = record.subject(key)?;
+        let subject = record.placement_subject(key)?;
         let mut nodes: Vec<NodeId> = site.view.owners(&subject).into_iter().cloned().collect();
         let owners = nodes.len();
         for claim in site.claims(record).iter().filter(|claim| !claim.outdated) {
@@ -87,9 +87,8 @@ impl Placement {
                 nodes.push(claim.node.clone());
             }
         }
-        let mut candidates = site.view.takers(&subject);
-        // A leader without a quorum (locked) chooses no new node. It only assigns existing copies to the nodes where
-        // they run.
+        let mut candidates = site.view.eligible_owners(&subject);
+        // A leader without a quorum chooses no new node. It only assigns existing copies to the nodes where they run.
         while nodes.len() < site.view.copies() && !site.quorum.is_locked() {
             candidates.retain(|candidate| !nodes.contains(candidate));
             let mut fit = candidates.clone();

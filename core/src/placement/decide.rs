@@ -1,8 +1,8 @@
-//! Computes the orders (grants) that a child's home, the member that decides its placement, sends to members. They are
-//! a pure function of the members' reported instances (claims) and of the nodes that should run the child (targets).
+//! Computes the grants that a child's home, the member that decides its placement, sends to members. They are a pure
+//! function of the members' claims and of the nodes that should run the child (targets).
 //!
-//! Members may carry out the orders (grants) of one decision in any sequence, or not at all. Each executed order
-//! changes the instance that its member reports, and the deciding member then decides again.
+//! Members may carry out the grants of one decision in any sequence, or not at all. Each executed grant changes the
+//! instance that its member reports, and the deciding member then decides again.
 
 use core::cmp::Reverse;
 
@@ -15,7 +15,7 @@ use crate::protocol::{Act, Stamp};
 use crate::spec::Role;
 
 /// A short list, typically with one element for each copy of a child.
-pub(super) type Several<T> = SmallVec<[T; 3]>;
+pub(super) type ShortList<T> = SmallVec<[T; 3]>;
 
 /// A member's claim of a child: it has an instance, is about to, or keeps the state of one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,9 +29,9 @@ pub(super) struct Claim<'a> {
     /// Whether the instance belongs to a start of the child that was removed or has lost to another start. Its member
     /// ends it without being ordered to; until then it counts as a copy.
     pub(super) outdated: bool,
-    /// The member's boot (incarnation number), if it started the instance before it had met another node. Such a copy
-    /// loses to any copy that was not started alone, and to a copy that an older process started alone.
-    pub(super) alone: Option<Boot>,
+    /// The member's boot, if it started the instance before it had met another node. Such a copy loses to any copy that
+    /// was not started alone, and to a copy that an older process started alone.
+    pub(super) started_alone: Option<Boot>,
 }
 
 /// An order to one member from a child's home, the member that decides where the child runs.
@@ -49,9 +49,9 @@ pub struct Grant {
 
 /// How copies move, and which of them serve.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct How {
+pub(super) struct Policy {
     /// The new copy is up before the old one ends.
-    pub(super) hot: bool,
+    pub(super) is_hot_swap: bool,
     /// The state moves with the child, which has one copy.
     pub(super) hands_over: bool,
     /// The state of a surplus copy is merged into the copy that stays.
@@ -64,28 +64,28 @@ pub(super) struct How {
     pub(super) leased: bool,
 }
 
-/// The next orders (grants) needed to bring a child's copies to the `targets`, at most one for each member. Empty once
-/// the child is placed as wanted.
-pub(super) fn decide(claims: &[Claim<'_>], targets: &[&NodeId], how: How) -> Several<Grant> {
-    let mut child = Child { claims, targets, how, grants: Several::new() };
-    if how.hands_over {
+/// The next grants needed to bring a child's copies to the `targets`, at most one for each member. Empty once the child
+/// is placed as wanted.
+pub(super) fn decide(claims: &[Claim<'_>], targets: &[&NodeId], policy: Policy) -> ShortList<Grant> {
+    let mut child = Planner { claims, targets, policy, grants: ShortList::new() };
+    if policy.hands_over {
         child.place_with_state();
     } else {
         child.place();
     }
-    if how.one_active {
+    if policy.one_active {
         child.assign_roles();
     } else {
         child.activate();
     }
     // Postpone starts while a copy is being promoted. A promotion and a start each issue a fencing token, and if both
     // were ordered together they would issue the same token.
-    if how.leased && targets.len() == 1 && child.grants.iter().any(|grant| grant.act == Act::Promote) {
+    if policy.leased && targets.len() == 1 && child.grants.iter().any(|grant| grant.act == Act::Promote) {
         child.grants.retain(|grant| !matches!(grant.act, Act::Run | Act::Replace | Act::StandBy { .. }));
     }
     let new = |act: Act| child.grants.iter().filter(|grant| grant.act == act && grant.claim.is_none()).count();
     invariant!(
-        how.autonomous || new(Act::Run) <= targets.len().saturating_sub(claims.len()),
+        policy.autonomous || new(Act::Run) <= targets.len().saturating_sub(claims.len()),
         "[copies] a home grants a copy too many"
     );
     let is_repeated = |(at, grant): (usize, &Grant)| child.grants[..at].iter().any(|other| other.to == grant.to);
@@ -93,34 +93,38 @@ pub(super) fn decide(claims: &[Claim<'_>], targets: &[&NodeId], how: How) -> Sev
     let promoted = || child.grants.iter().filter(|grant| grant.act == Act::Promote).count();
     let has_none_active = || claims.iter().all(|claim| claim.stamp.role == Role::Passive);
     invariant!(
-        !how.one_active || promoted() <= usize::from(has_none_active()),
+        !policy.one_active || promoted() <= usize::from(has_none_active()),
         "[one-active] a second copy is promoted"
     );
     child.grants
 }
 
 /// The inputs for one child's decision, and the grants collected so far.
-struct Child<'a> {
+struct Planner<'a> {
     claims: &'a [Claim<'a>],
     targets: &'a [&'a NodeId],
-    how: How,
-    grants: Several<Grant>,
+    policy: Policy,
+    grants: ShortList<Grant>,
 }
 
-impl<'a> Child<'a> {
+impl<'a> Planner<'a> {
     /// Places a child without handover: ends misplaced copies, and starts new ones at targets as the copy count allows.
     fn place(&mut self) {
         let wanted = self.targets.len();
-        let serving = self.all(Running);
+        let serving = self.claims_in(Running);
         let placed = serving.iter().filter(|claim| self.is_placed(claim)).count();
         // Under hot swap an old copy keeps serving until its replacement serves. Count the old copies that still wait
         // for a replacement.
-        let replaced = if self.how.hot { serving.len().min(wanted) - placed.min(wanted) } else { 0 };
-        let why = if self.how.hot && wanted > 0 && placed == wanted { StopReason::Moved } else { self.why() };
+        let replaced = if self.policy.is_hot_swap { serving.len().min(wanted) - placed.min(wanted) } else { 0 };
+        let why = if self.policy.is_hot_swap && wanted > 0 && placed == wanted {
+            StopReason::Moved
+        } else {
+            self.stop_reason()
+        };
         self.end(serving.into_iter().skip(placed + replaced), why);
-        self.end(self.misplaced(Starting), self.why());
+        self.end(self.misplaced(Starting), self.stop_reason());
 
-        let taken = match (self.how.autonomous, self.how.leased) {
+        let taken = match (self.policy.autonomous, self.policy.leased) {
             (false, _) => self.claims.len() - replaced,
             // With leases, a starting copy occupies a slot even if it is misplaced, since it may not have its token
             // yet. The `max` keeps a new copy from overlapping with more than one predecessor.
@@ -131,7 +135,7 @@ impl<'a> Child<'a> {
             (true, false) => 0,
         };
         let act = if replaced > 0 { Act::Replace } else { Act::Run };
-        for node in self.free().take(wanted.saturating_sub(taken)) {
+        for node in self.free_targets().take(wanted.saturating_sub(taken)) {
             self.grant(node, act.clone());
         }
     }
@@ -139,45 +143,45 @@ impl<'a> Child<'a> {
     /// Places a child with handover. Takes one step at a time, so that every state has exactly one destination.
     fn place_with_state(&mut self) {
         // Wait for ending copies, since they may leave a state.
-        if self.claims.iter().any(|claim| claim.outdated || claim.is(Stopping)) {
+        if self.claims.iter().any(|claim| claim.outdated || claim.is_current_in(Stopping)) {
             return;
         }
-        let mut serving = self.all(Running);
+        let mut serving = self.claims_in(Running);
         // Prefer the cluster's copy to a copy that a node started before it found the cluster, even if the cluster's
         // copy must then move to that node.
-        serving.sort_by_key(|claim| claim.alone);
-        if self.how.hot && !self.how.merges {
+        serving.sort_by_key(|claim| claim.started_alone);
+        if self.policy.is_hot_swap && !self.policy.merges {
             // At the end of a hot move both copies are reported as `Running`, but only the later copy has the state.
             // Keep that copy, even if the child has since been assigned back to the old node.
             serving.sort_by_key(|claim| Reverse(claim.rank()));
         }
-        let mut kept = self.all(Kept);
+        let mut kept = self.claims_in(Kept);
         kept.sort_by_key(|claim| Reverse(claim.rank()));
 
-        self.end(self.misplaced(Starting), self.why());
+        self.end(self.misplaced(Starting), self.stop_reason());
         match (&serving[..], &kept[..]) {
             ([_, surplus @ ..], _) if !surplus.is_empty() => self.end_surplus(surplus),
             _ if !self.grants.is_empty() => {}
             ([], []) => self.start_without_state(),
-            ([], [latest, older @ ..]) => self.pass_on(latest, older),
+            ([], [latest, older @ ..]) => self.hand_over_kept(latest, older),
             ([one, ..], []) => self.move_serving(one),
-            ([one, ..], kept) => self.absorb(one, kept),
+            ([one, ..], kept) => self.resolve_kept_states(one, kept),
         }
     }
 
     /// Ends the surplus copies that a partition has left, and any standbys.
     fn end_surplus(&mut self, surplus: &[&Claim<'_>]) {
-        let act = if self.how.merges { Act::Keep { yields: true } } else { Act::End(StopReason::Superseded) };
+        let act = if self.policy.merges { Act::Keep { yields: true } } else { Act::End(StopReason::Superseded) };
         surplus.iter().for_each(|claim| self.grant(claim.node, act.clone()));
         // End the standbys too: a copy that has committed to handing its state to a standby ignores orders until that
         // standby serves or is gone.
-        self.end(self.all(Standby), StopReason::NotNeeded);
+        self.end(self.claims_in(Standby), StopReason::NotNeeded);
     }
 
     /// Handles a child with no serving copy and no kept state. A standby may already have received a state.
     fn start_without_state(&mut self) {
-        match (&self.all(Standby)[..], self.all(Starting).is_empty()) {
-            ([], _) => self.free().for_each(|node| self.grant(node, Act::Run)),
+        match (&self.claims_in(Standby)[..], self.claims_in(Starting).is_empty()) {
+            ([], _) => self.free_targets().for_each(|node| self.grant(node, Act::Run)),
             ([heir], true) => self.grant(heir.node, Act::Serve),
             ([_, others @ ..], true) | (others, false) => self.end(others.iter().copied(), StopReason::NotNeeded),
         }
@@ -185,8 +189,8 @@ impl<'a> Child<'a> {
 
     /// Handles a child that has no serving copy, but states kept from ended copies. The next copy gets the latest
     /// state; older states are merged later or dropped.
-    fn pass_on(&mut self, latest: &Claim<'_>, older: &[&'a Claim<'a>]) {
-        if !self.how.merges && !older.is_empty() {
+    fn hand_over_kept(&mut self, latest: &Claim<'_>, older: &[&'a Claim<'a>]) {
+        if !self.policy.merges && !older.is_empty() {
             return self.end_surplus(older);
         }
         self.hand_over(latest);
@@ -196,12 +200,12 @@ impl<'a> Child<'a> {
     fn move_serving(&mut self, one: &Claim<'_>) {
         if self.targets.is_empty() {
             self.grant(one.node, Act::End(StopReason::Leaving));
-        } else if !self.is_placed(one) && self.how.hot {
+        } else if !self.is_placed(one) && self.policy.is_hot_swap {
             return self.hand_over(one);
         } else if !self.is_placed(one) {
             self.grant(one.node, Act::Keep { yields: false });
         }
-        self.end(self.all(Standby), StopReason::NotNeeded);
+        self.end(self.claims_in(Standby), StopReason::NotNeeded);
     }
 
     /// Grants the next step in moving the state of `from` to the target.
@@ -209,7 +213,7 @@ impl<'a> Child<'a> {
         self.end(self.misplaced(Standby), StopReason::NotNeeded);
         let Some(&target) = self.targets.first().filter(|_| self.grants.is_empty()) else { return };
         match self.claim(target).map(|claim| claim.stamp) {
-            None => self.grant(target, Act::StandBy { inherits: from.is(Kept) }),
+            None => self.grant(target, Act::StandBy { inherits: from.is_current_in(Kept) }),
             Some(Stamp { state: Standby, sequence, .. }) => {
                 self.grant(from.node, Act::HandOver(target.clone(), sequence))
             }
@@ -220,11 +224,11 @@ impl<'a> Child<'a> {
 
     /// Handles a child that has one serving copy while other nodes still keep the state of ended copies. A misplaced
     /// copy ends if one of those states is later than its own. Otherwise it moves once the kept states are gone.
-    fn absorb(&mut self, one: &Claim<'_>, kept: &[&'a Claim<'a>]) {
-        self.end(self.all(Standby), StopReason::NotNeeded);
+    fn resolve_kept_states(&mut self, one: &Claim<'_>, kept: &[&'a Claim<'a>]) {
+        self.end(self.claims_in(Standby), StopReason::NotNeeded);
         if !self.is_placed(one) && kept.iter().any(|claim| claim.rank() > one.rank()) {
             self.end_surplus(&[one]);
-        } else if self.how.merges {
+        } else if self.policy.merges {
             kept.iter().for_each(|claim| self.grant(claim.node, Act::Merge(one.node.clone(), one.stamp.sequence)));
         } else {
             self.end(kept.iter().copied(), StopReason::Superseded);
@@ -235,15 +239,15 @@ impl<'a> Child<'a> {
     /// promoted.
     fn assign_roles(&mut self) {
         let is_active = |claim: &Claim<'_>| claim.stamp.role == Role::Active;
-        for claim in self.all(Running).into_iter().filter(|claim| is_active(claim)).skip(1) {
+        for claim in self.claims_in(Running).into_iter().filter(|claim| is_active(claim)).skip(1) {
             self.grant(claim.node, Act::Demote);
         }
         let mut candidates = self.targets.iter().map(|node| self.claim(node));
         let first = candidates.find(|claim| claim.is_none_or(|claim| !claim.backs_off)).flatten();
         // During a move, promote a serving copy without waiting for the replacement, which may never come up.
-        let serving = self.all(Running);
+        let serving = self.claims_in(Running);
         let first = if serving.iter().any(|claim| !self.is_placed(claim)) { serving.first().copied() } else { first };
-        if let Some(first) = first.filter(|claim| claim.is(Running) && !self.claims.iter().any(is_active)) {
+        if let Some(first) = first.filter(|claim| claim.is_current_in(Running) && !self.claims.iter().any(is_active)) {
             self.grant(first.node, Act::Promote);
         }
     }
@@ -257,28 +261,29 @@ impl<'a> Child<'a> {
         }
         // Under hot swap a copy may be promoted while its replacement starts. The exception is a child's only copy when
         // leases are in use: it must not get a later fencing token than its replacement.
-        let overlaps = self.how.hot && !(self.how.leased && self.targets.len() == 1);
-        let counts =
-            |claim: &&Claim<'_>| !is_passive(claim) && !(overlaps && (claim.is(Starting) || claim.is(Standby)));
+        let overlaps = self.policy.is_hot_swap && !(self.policy.leased && self.targets.len() == 1);
+        let counts = |claim: &&Claim<'_>| {
+            !is_passive(claim) && !(overlaps && (claim.is_current_in(Starting) || claim.is_current_in(Standby)))
+        };
         let free = self.targets.len().saturating_sub(self.claims.iter().filter(counts).count());
-        let stays = |claim: &&Claim<'_>| is_passive(claim) && (self.how.hot || self.is_placed(claim));
-        let passive: Several<_> = self.all(Running).into_iter().filter(stays).take(free).collect();
+        let stays = |claim: &&Claim<'_>| is_passive(claim) && (self.policy.is_hot_swap || self.is_placed(claim));
+        let passive: ShortList<_> = self.claims_in(Running).into_iter().filter(stays).take(free).collect();
         passive.into_iter().for_each(|claim| self.grant(claim.node, Act::Promote));
     }
 
     /// The stop reason for a misplaced copy.
-    fn why(&self) -> StopReason {
-        match (self.targets.is_empty(), self.free().next().is_none()) {
+    fn stop_reason(&self) -> StopReason {
+        match (self.targets.is_empty(), self.free_targets().next().is_none()) {
             (true, _) => StopReason::Leaving,
             (false, true) => StopReason::Superseded,
             (false, false) => StopReason::Moved,
         }
     }
 
-    /// The instances (claims) in `state`: first those on target nodes, in the order of the targets, then the others by
-    /// descending `rank`.
-    fn all(&self, state: RowState) -> Several<&'a Claim<'a>> {
-        let mut claims: Several<_> = self.claims.iter().filter(|claim| claim.is(state)).collect();
+    /// The claims in `state`: first those on target nodes, in the order of the targets, then the others by descending
+    /// `rank`.
+    fn claims_in(&self, state: RowState) -> ShortList<&'a Claim<'a>> {
+        let mut claims: ShortList<_> = self.claims.iter().filter(|claim| claim.is_current_in(state)).collect();
         let place = |claim: &Claim<'_>| self.targets.iter().position(|node| *node == claim.node).unwrap_or(usize::MAX);
         claims.sort_by_key(|claim| (place(claim), Reverse(claim.rank())));
         claims
@@ -286,7 +291,7 @@ impl<'a> Child<'a> {
 
     fn misplaced(&self, state: RowState) -> impl Iterator<Item = &'a Claim<'a>> + use<'a> {
         let targets = self.targets;
-        self.claims.iter().filter(move |claim| claim.is(state) && !targets.contains(&claim.node))
+        self.claims.iter().filter(move |claim| claim.is_current_in(state) && !targets.contains(&claim.node))
     }
 
     fn is_placed(&self, claim: &Claim<'_>) -> bool {
@@ -294,7 +299,7 @@ impl<'a> Child<'a> {
     }
 
     /// The target nodes that have no instance or kept state of the child.
-    fn free(&self) -> impl Iterator<Item = &'a NodeId> + use<'a> {
+    fn free_targets(&self) -> impl Iterator<Item = &'a NodeId> + use<'a> {
         let claims = self.claims;
         self.targets.iter().copied().filter(move |node| claims.iter().all(|claim| claim.node != *node))
     }
@@ -316,14 +321,14 @@ impl<'a> Child<'a> {
 }
 
 impl<'a> Claim<'a> {
-    /// Whether the instance is in `state`, and belongs to the child's current (winning) start.
-    pub(super) fn is(&self, state: RowState) -> bool {
+    /// Whether the instance is in `state`, and belongs to the child's winning start.
+    pub(super) fn is_current_in(&self, state: RowState) -> bool {
         !self.outdated && self.stamp.state == state
     }
 
     /// The tie-breaker between equally well placed claims: the higher rank stays.
     pub(super) fn rank(&self) -> (bool, Reverse<Option<Boot>>, (u32, u64), &'a NodeId) {
-        (self.stamp.role == Role::Active, Reverse(self.alone), self.token, self.node)
+        (self.stamp.role == Role::Active, Reverse(self.started_alone), self.token, self.node)
     }
 }
 

@@ -1,5 +1,5 @@
-//! Lets a busy instance defer its move, up to a limit. The order to move (the grant) stays valid meanwhile, as it does
-//! when a move waits because too many others are in progress (rule M4 in `docs/internals/placement.md`).
+//! Lets a busy instance defer its move, up to a limit. The grant stays valid meanwhile, as it does when a move waits
+//! because too many others are in progress (rule M4 in `docs/internals/placement.md`).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
@@ -21,7 +21,7 @@ use crate::time::Time;
 /// The instances that have asked to defer their moves, by sequence.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Deferrals {
-    asked: BTreeMap<u64, Deferral>,
+    by_instance: BTreeMap<u64, Deferral>,
     due: BTreeSet<(Time, u64)>,
 }
 
@@ -45,21 +45,21 @@ impl Deferrals {
 
     /// Whether this instance would defer a move.
     pub(crate) fn is_busy(&self, sequence: u64) -> bool {
-        self.asked.get(&sequence).is_some_and(|deferral| !deferral.limit.is_zero())
+        self.by_instance.get(&sequence).is_some_and(|deferral| !deferral.limit.is_zero())
     }
 
     /// Whether a move waits for this instance.
-    pub(crate) fn holds(&self, sequence: u64) -> bool {
-        let until = self.asked.get(&sequence).and_then(|deferral| deferral.until());
+    pub(crate) fn delays_move(&self, sequence: u64) -> bool {
+        let until = self.by_instance.get(&sequence).and_then(|deferral| deferral.until());
         until.is_some_and(|until| self.due.contains(&(until, sequence)))
     }
 
     /// Replaces an instance's deferral, and cancels its timer.
     fn set(&mut self, sequence: u64, deferral: Deferral) {
         let before = if deferral == Deferral::default() {
-            self.asked.remove(&sequence)
+            self.by_instance.remove(&sequence)
         } else {
-            self.asked.insert(sequence, deferral)
+            self.by_instance.insert(sequence, deferral)
         };
         if let Some(until) = before.and_then(Deferral::until) {
             self.due.remove(&(until, sequence));
@@ -71,13 +71,15 @@ impl<'a> Site<'a> {
     /// Whether the child's next copy waits for this node's to end, as in a plain cold swap. Otherwise another copy
     /// serves already.
     pub(crate) fn moves_cold(&self, key: &Key) -> bool {
-        !self.way(key).hot && self.config.migration != Migration::Autonomous && !self.is_doubled(key)
+        !self.move_settings(key).is_hot
+            && self.config.migration != Migration::Autonomous
+            && !self.has_surplus_copies(key)
     }
 
     /// Whether more copies serve than are wanted, or more than one is active where only one may be.
-    fn is_doubled(&self, key: &Key) -> bool {
+    fn has_surplus_copies(&self, key: &Key) -> bool {
         let claims = self.registry.record(key).map(|record| self.claims(record)).unwrap_or_default();
-        let serving = || claims.iter().filter(|claim| claim.is(RowState::Running));
+        let serving = || claims.iter().filter(|claim| claim.is_current_in(RowState::Running));
         let active = serving().filter(|claim| claim.stamp.role == Role::Active).count();
         serving().count() > self.view.copies() || active > 1 && self.config.redundancy.model() == Model::ActivePassive
     }
@@ -92,10 +94,10 @@ impl Placement {
         limit: Duration,
     ) {
         let Some(local) = supervisor.get(sequence) else { return };
-        let since = self.deferrals.asked.get(&sequence).and_then(|deferral| deferral.since);
+        let since = self.deferrals.by_instance.get(&sequence).and_then(|deferral| deferral.since);
         self.deferrals.set(sequence, Deferral { limit, since });
         if since.is_some() {
-            step.look_at(&local.key);
+            step.queue_reconcile(&local.key);
         }
     }
 
@@ -108,7 +110,7 @@ impl Placement {
         sequence: u64,
         act: Option<&Act>,
     ) -> bool {
-        let Some(&Deferral { limit, since }) = self.deferrals.asked.get(&sequence) else { return false };
+        let Some(&Deferral { limit, since }) = self.deferrals.by_instance.get(&sequence) else { return false };
         let moves = match act {
             Some(Act::Keep { yields: false } | Act::HandOver(..)) => true,
             Some(Act::End(StopReason::Moved)) => site.moves_cold(key),
@@ -135,11 +137,11 @@ impl Placement {
     }
 
     pub(crate) fn expire_deferrals(&mut self, step: &mut Step<'_>, site: &Site<'_>) {
-        for _ in 0..site.config.slice() {
+        for _ in 0..site.config.slice_len() {
             let due = &mut self.deferrals.due;
             let Some((until, sequence)) = due.first().copied().filter(|(until, _)| *until <= step.now) else { return };
             due.remove(&(until, sequence));
-            site.supervisor.get(sequence).inspect(|local| step.look_at(&local.key));
+            site.supervisor.get(sequence).inspect(|local| step.queue_reconcile(&local.key));
         }
     }
 

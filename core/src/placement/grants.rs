@@ -1,5 +1,5 @@
-//! The pending placement orders (grants) of the current view: those that this node has sent as a child's home (its
-//! deciding member), and those that it has received and has yet to carry out.
+//! The pending grants of the current view: those that this node has sent as a child's home, and those that it has
+//! received and has yet to carry out.
 //!
 //! Sender and receiver drop a grant by the same rule: when the state of the instance that it refers to changes, when it
 //! is withdrawn, or when the view changes.
@@ -10,26 +10,26 @@ use alloc::vec::Vec;
 use smallvec::SmallVec;
 
 use super::Placement;
-use super::decide::{Grant, Several};
+use super::decide::{Grant, ShortList};
 use crate::config::limits;
 use crate::id::NodeId;
 use crate::protocol::{Act, Stamp};
 use crate::registry::{Dot, Key};
 use crate::small_map::SmallMap;
 
-/// A placement order (grant) that this node has sent. The receiver may still carry it out, or may have done so without
-/// this node knowing yet.
+/// A grant that this node has sent. The receiver may still carry it out, or may have done so without this node knowing
+/// yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Pending {
+struct PendingGrant {
     start: Dot,
     grant: Grant,
     /// The operation number of the grant's withdrawal, if it was withdrawn.
-    withdrawn: Option<u64>,
+    withdrawal_op: Option<u64>,
 }
 
 /// A grant as stored by the member that received it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Received {
+pub(super) struct ReceivedGrant {
     pub(super) start: Dot,
     pub(super) claim: Option<Stamp>,
     pub(super) act: Act,
@@ -37,19 +37,19 @@ pub(super) struct Received {
 
 /// A member that this node has sent a grant to, or received one from.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-struct Party {
+struct GrantPeer {
     /// The number of the last grant received from this member.
-    last: u64,
+    last_received: u64,
     /// The withdrawals that this member has not acknowledged, oldest first.
     withdrawals: VecDeque<(u64, Key)>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Grants {
-    pending: BTreeMap<Key, SmallVec<[Pending; 1]>>,
-    received: BTreeMap<Key, Received>,
-    parties: SmallMap<NodeId, Party>,
-    /// Local children that must move in this view, but for which the deciding member (home) has not sent the order yet.
+    pending: BTreeMap<Key, SmallVec<[PendingGrant; 1]>>,
+    received: BTreeMap<Key, ReceivedGrant>,
+    peers: SmallMap<NodeId, GrantPeer>,
+    /// Local children that must move in this view, but for which the home has not sent the grant yet.
     expected: BTreeSet<Key>,
 }
 
@@ -58,9 +58,9 @@ impl Grants {
         self.pending.is_empty() && self.received.is_empty() && self.expected.is_empty()
     }
 
-    /// Whether this node has sent a placement order (grant) to `node`, or received one from it, in the current view.
-    pub(crate) fn involve(&self, node: &NodeId) -> bool {
-        self.parties.contains_key(node)
+    /// Whether this node has sent a grant to `node`, or received one from it, in the current view.
+    pub(crate) fn has_exchanged_with(&self, node: &NodeId) -> bool {
+        self.peers.contains_key(node)
     }
 
     /// The ids of the child starts that sent and received grants refer to.
@@ -77,28 +77,34 @@ impl Grants {
         if pending.iter().any(|pending| pending.grant.to == grant.to) {
             return false;
         }
-        pending.push(Pending { start, grant: grant.clone(), withdrawn: None });
-        self.parties.entry(grant.to.clone()).or_default();
+        pending.push(PendingGrant { start, grant: grant.clone(), withdrawal_op: None });
+        self.peers.entry(grant.to.clone()).or_default();
         true
     }
 
     /// The pending grants that `decision` does not contain: member, start, and whether the grant is already withdrawn.
-    pub(super) fn against(&self, key: &Key, start: Option<Dot>, decision: &[Grant]) -> Several<(NodeId, Dot, bool)> {
-        let stands =
-            |one: &Pending| one.withdrawn.is_none() && Some(one.start) == start && decision.contains(&one.grant);
+    pub(super) fn contradicted_by(
+        &self,
+        key: &Key,
+        start: Option<Dot>,
+        decision: &[Grant],
+    ) -> ShortList<(NodeId, Dot, bool)> {
+        let stands = |one: &PendingGrant| {
+            one.withdrawal_op.is_none() && Some(one.start) == start && decision.contains(&one.grant)
+        };
         let others = self.pending.get(key).into_iter().flatten().filter(|one| !stands(one));
-        others.map(|one| (one.grant.to.clone(), one.start, one.withdrawn.is_some())).collect()
+        others.map(|one| (one.grant.to.clone(), one.start, one.withdrawal_op.is_some())).collect()
     }
 
     /// Marks a grant as withdrawn. It stays pending until its member acknowledges operation `number`.
     pub(super) fn withdraw(&mut self, key: &Key, from: &NodeId, number: u64) {
         for pending in self.pending.get_mut(key).into_iter().flatten().filter(|pending| pending.grant.to == *from) {
-            pending.withdrawn = Some(number);
+            pending.withdrawal_op = Some(number);
         }
-        self.parties.entry(from.clone()).or_default().withdrawals.push_back((number, key.clone()));
+        self.peers.entry(from.clone()).or_default().withdrawals.push_back((number, key.clone()));
     }
 
-    fn drop_pending(&mut self, key: &Key, is_over: impl Fn(&Pending) -> bool) -> bool {
+    fn drop_pending(&mut self, key: &Key, is_over: impl Fn(&PendingGrant) -> bool) -> bool {
         let Some(pending) = self.pending.get_mut(key) else { return false };
         let Some(at) = pending.iter().position(is_over) else { return false };
         pending.remove(at);
@@ -111,12 +117,12 @@ impl Grants {
     // ---- as a member
 
     /// Stores a received grant, or removes it if `grant` is `None`. Returns false for a duplicate.
-    pub(super) fn receive(&mut self, key: &Key, home: &NodeId, number: u64, grant: Option<Received>) -> bool {
-        let party = self.parties.entry(home.clone()).or_default();
-        if number <= party.last {
+    pub(super) fn receive(&mut self, key: &Key, home: &NodeId, number: u64, grant: Option<ReceivedGrant>) -> bool {
+        let party = self.peers.entry(home.clone()).or_default();
+        if number <= party.last_received {
             return false;
         }
-        party.last = number;
+        party.last_received = number;
         // Limit the number of stored grants, to bound memory. Correct members never exceed the limit: at most, they
         // order this node to end all its instances and start as many new ones.
         match grant.filter(|_| self.received.len() < 2 * limits::ROWS) {
@@ -126,7 +132,7 @@ impl Grants {
         true
     }
 
-    pub(super) fn received(&self, key: &Key) -> Option<&Received> {
+    pub(super) fn received(&self, key: &Key) -> Option<&ReceivedGrant> {
         self.received.get(key)
     }
 
@@ -147,13 +153,13 @@ impl Grants {
 impl Placement {
     /// Handles a member's report of a new instance state (`claim`): drops the pending grant to that member if it was
     /// issued for a different state.
-    pub(crate) fn claimed(&mut self, key: &Key, by: &NodeId, claim: Stamp) {
+    pub(crate) fn claim_reported(&mut self, key: &Key, by: &NodeId, claim: Stamp) {
         self.grants.drop_pending(key, |pending| pending.grant.to == *by && pending.grant.claim != Some(claim));
     }
 
     /// Handles a member's report that its instance `sequence` is gone: drops the pending grant that refers to that
     /// instance.
-    pub(crate) fn unclaimed(&mut self, key: &Key, by: &NodeId, sequence: u64) {
+    pub(crate) fn claim_removed(&mut self, key: &Key, by: &NodeId, sequence: u64) {
         let its = |grant: &Grant| grant.to == *by && grant.claim.is_some_and(|claim| claim.sequence == sequence);
         self.grants.drop_pending(key, |pending| its(&pending.grant));
     }
@@ -161,10 +167,10 @@ impl Placement {
     /// Drops the grants whose withdrawals are acknowledged, and returns their children.
     pub(crate) fn acknowledged(&mut self, by: &NodeId, upto: u64) -> Vec<Key> {
         let mut keys = Vec::new();
-        while let Some(party) = self.grants.parties.get_mut(by)
+        while let Some(party) = self.grants.peers.get_mut(by)
             && let Some((number, key)) = party.withdrawals.pop_front_if(|(number, _)| *number <= upto)
         {
-            if self.grants.drop_pending(&key, |pending| pending.withdrawn == Some(number)) {
+            if self.grants.drop_pending(&key, |pending| pending.withdrawal_op == Some(number)) {
                 keys.push(key);
             }
         }

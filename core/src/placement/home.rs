@@ -1,10 +1,10 @@
 //! This node as a child's home, the member that decides where the child runs. It decides from the instances that all
-//! members report (claims), and sends orders (grants). See rules H1 to H4 in `docs/internals/placement.md`.
+//! members report (claims), and sends grants. See rules H1 to H4 in `docs/internals/placement.md`.
 
 use super::Placement;
-use super::decide::{Claim, Grant, How, Several, decide};
+use super::decide::{Claim, Grant, Policy, ShortList, decide};
 use super::sabotage::decide_wrongly;
-use super::targets::{Wanted, targets};
+use super::targets::{TargetInputs, targets};
 use crate::config::{Migration, Model, Partition};
 use crate::hashing::Subject;
 use crate::id::NodeId;
@@ -13,14 +13,14 @@ use crate::registry::{Dot, Key, Record, Row};
 use crate::site::Site;
 use crate::sync::outbox::Outbox;
 
-/// The placement decision for one child, made by its home (the member responsible for placing it).
+/// The placement decision for one child, made by its home.
 #[derive(Debug, Default)]
 pub(crate) struct Decision {
-    /// The id of the child's current (winning) start, or `None` if the registry has no start for the child.
+    /// The id of the child's winning start, or `None` if the registry has no start for the child.
     start: Option<Dot>,
-    grants: Several<Grant>,
-    /// Whether the nodes chosen for the child differ from its owners or are too few, or the child has no mapping yet.
-    /// An explicit assignment (pin) may fix that, and so may a later view, even with the same hash ring.
+    grants: ShortList<Grant>,
+    /// Whether the nodes chosen for the child differ from its owners or are too few, or the child has no mapping yet. A
+    /// pin may fix that, and so may a later view, even with the same hash ring.
     is_provisional: bool,
     /// A member that runs an instance of the child for a start that this node has not received.
     unseen_start_on: Option<NodeId>,
@@ -41,7 +41,7 @@ impl Decision {
 
     /// The member from which to fetch a start that this node lacks.
     pub(crate) fn unseen_start_on(&self, site: &Site<'_>) -> Option<&NodeId> {
-        self.unseen_start_on.as_ref().filter(|_| site.view.is_complete() && !site.acts_alone())
+        self.unseen_start_on.as_ref().filter(|_| site.view.is_complete() && !site.is_autonomous())
     }
 
     pub(crate) fn postpone(&mut self) {
@@ -65,7 +65,7 @@ impl<'a> Site<'a> {
         self.view.is_complete() && self.view.is_home(key.hash) && !self.quorum.is_locked()
     }
 
-    pub(super) fn claims(&self, record: &Record) -> Several<Claim<'a>> {
+    pub(super) fn claims(&self, record: &Record) -> ShortList<Claim<'a>> {
         let winner = record.winner().map(|start| start.dot);
         let claim = |row: &Row| Claim {
             node: self.registry.node_of(row),
@@ -73,7 +73,7 @@ impl<'a> Site<'a> {
             token: (row.lineage, row.token),
             backs_off: row.is_waiting(),
             outdated: Some(row.dot()) != winner,
-            alone: self.presence.started_alone(
+            started_alone: self.presence.started_alone(
                 self.config,
                 self.peers,
                 self.supervisor,
@@ -84,10 +84,10 @@ impl<'a> Site<'a> {
         record.rows().iter().filter(|row| self.registry.is_visible(row.host)).map(claim).collect()
     }
 
-    fn how(&self, record: &Record) -> How {
-        let way = self.way_of(|| Some(record));
-        How {
-            hot: way.hot,
+    fn policy(&self, record: &Record) -> Policy {
+        let way = self.move_settings_of(|| Some(record));
+        Policy {
+            is_hot_swap: way.is_hot,
             hands_over: way.hands_over,
             merges: self.config.partition == Partition::Divergence,
             one_active: self.config.redundancy.model() == Model::ActivePassive,
@@ -106,10 +106,10 @@ fn send_grant(
     claim: Option<Stamp>,
     act: Option<Act>,
 ) {
-    outbox.count_op();
-    let (id, view, number, token) = (key.id.clone(), site.view.name(), outbox.op(), site.quorum.token());
+    outbox.advance_op();
+    let (id, view, number, token) = (key.id.clone(), site.view.id(), outbox.op(), site.quorum.token());
     let grant = |dot| WireGrant { id, dot, to, view, number, token, claim, act };
-    outbox.grant(site.registry, &key.id, start, grant);
+    outbox.add_grant(site.registry, &key.id, start, grant);
 }
 
 impl Placement {
@@ -122,7 +122,7 @@ impl Placement {
         key: &Key,
         mut decision: Decision,
     ) -> Option<Act> {
-        if site.acts_alone() {
+        if site.is_autonomous() {
             // Members start and end their copies without grants, so only role changes are granted.
             decision.grants.retain(|grant| matches!(grant.act, Act::Promote | Act::Demote));
         }
@@ -136,7 +136,7 @@ impl Placement {
         let start = decision.start?;
         invariant!(site.view.is_complete() && site.view.is_home(key.hash), "[home] a node grants for another home");
         invariant!(
-            self.grants.against(key, Some(start), &decision.grants).is_empty(),
+            self.grants.contradicted_by(key, Some(start), &decision.grants).is_empty(),
             "[withdrawn-first] a home grants while a contrary grant is pending"
         );
         for grant in decision.grants {
@@ -150,7 +150,7 @@ impl Placement {
     /// Withdraws the pending grants that `decision` does not contain. Returns true if there are none: only then may the
     /// decision's grants be issued.
     fn withdraw_others(&mut self, site: &Site<'_>, outbox: &mut Outbox, key: &Key, decision: &Decision) -> bool {
-        let others = self.grants.against(key, decision.start, &decision.grants);
+        let others = self.grants.contradicted_by(key, decision.start, &decision.grants);
         for (member, start, _) in others.iter().filter(|(.., withdrawn)| !withdrawn) {
             send_grant(site, outbox, key, *start, member.clone(), None, None);
             reached!(GrantWithdrawn);
@@ -159,63 +159,79 @@ impl Placement {
         others.is_empty()
     }
 
-    /// Whether this node decides the child's placement (is its home), and has decided to make its own copy active now.
+    /// Whether this node is the child's home, and has decided to make its own copy active now.
     pub(crate) fn promotes_itself(&self, site: &Site<'_>, key: &Key) -> bool {
         if site.config.redundancy.model() != Model::ActivePassive || !site.may_decide(key) {
             return false;
         }
         let decision = self.decision(site, key);
         decision.act_of(&site.me.node) == Some(Act::Promote)
-            && self.grants.against(key, decision.start, &decision.grants).is_empty()
+            && self.grants.contradicted_by(key, decision.start, &decision.grants).is_empty()
     }
 
-    /// Computes the placement decision for a child from this node's registry and view, as the child's deciding member
-    /// (home) would.
+    /// Computes the placement decision for a child from this node's registry and view, as the child's home would.
     pub(crate) fn decision(&self, site: &Site<'_>, key: &Key) -> Decision {
-        self.decision_on(site, key, site.registry.record(key))
+        self.decision_for_record(site, key, site.registry.record(key))
     }
 
     /// Like [`Placement::decision`], for a caller that has the child's record already.
-    pub(crate) fn decision_on(&self, site: &Site<'_>, key: &Key, record: Option<&Record>) -> Decision {
+    pub(crate) fn decision_for_record(&self, site: &Site<'_>, key: &Key, record: Option<&Record>) -> Decision {
         let Some(record) = record else { return Decision::default() };
         let is_unknown = |row: &&Row| !record.has(row.dot()) && !site.registry.context().covers(row.dot());
         let unseen_start_on =
-            record.theirs(site.registry).find(is_unknown).map(|row| site.registry.node_of(row).clone());
-        let Some(subject) = record.subject(key) else { return Decision { unseen_start_on, ..Decision::default() } };
+            record.peer_rows(site.registry).find(is_unknown).map(|row| site.registry.node_of(row).clone());
+        let Some(subject) = record.placement_subject(key) else {
+            return Decision { unseen_start_on, ..Decision::default() };
+        };
 
         let mut claims = site.claims(record);
-        let wanted = self.wanted(site, &subject, &claims);
-        if site.acts_alone() {
+        let wanted = self.target_inputs(site, &subject, &claims);
+        if site.is_autonomous() {
             // An owner that acts without grants never ends its copy, so no other copy may outrank it during a pause.
-            claims.iter_mut().filter(|claim| wanted.owners.contains(&claim.node)).for_each(|claim| claim.alone = None);
+            claims
+                .iter_mut()
+                .filter(|claim| wanted.owners.contains(&claim.node))
+                .for_each(|claim| claim.started_alone = None);
         }
         let targets = targets(&wanted, &claims);
-        let how = site.how(record);
+        let policy = site.policy(record);
         let grants =
-            decide_wrongly(site.config, &claims, &wanted, how).unwrap_or_else(|| decide(&claims, &targets, how));
+            decide_wrongly(site.config, &claims, &wanted, policy).unwrap_or_else(|| decide(&claims, &targets, policy));
         let is_displaced = targets != wanted.owners || !wanted.cordoned.is_empty();
         let is_provisional = is_displaced || targets.len() < wanted.copies || site.lacks_mapping(&subject);
         Decision { start: record.winner().map(|start| start.dot), grants, is_provisional, unseen_start_on }
     }
 
-    pub(super) fn wanted<'a>(&self, site: &Site<'a>, subject: &Subject<'_>, claims: &[Claim<'_>]) -> Wanted<'a> {
+    pub(super) fn target_inputs<'a>(
+        &self,
+        site: &Site<'a>,
+        subject: &Subject<'_>,
+        claims: &[Claim<'_>],
+    ) -> TargetInputs<'a> {
         let owners = site.view.owners(subject);
         let is_new =
             |node: &NodeId| !claims.iter().any(|claim| claim.node == node && self.keeps_place(site, subject, claim));
-        let passed_over = self.passed_over(site, subject, &owners, claims);
+        let passed_over = self.skipped_owners(site, subject, &owners, claims);
         let is_barred =
-            |node: &&NodeId| (site.view.is_barred(node, subject) || passed_over.contains(node)) && is_new(node);
+            |node: &&NodeId| (site.view.is_cordoned_for(node, subject) || passed_over.contains(node)) && is_new(node);
         let cordoned = owners.iter().copied().filter(is_barred).collect();
-        Wanted { members: site.view.members(), owners, cordoned, copies: site.view.copies(), paused: self.is_paused() }
+        TargetInputs {
+            members: site.view.members(),
+            owners,
+            cordoned,
+            copies: site.view.copies(),
+            paused: self.is_paused(),
+        }
     }
 
     /// Whether as many copies of a child serve as it has targets.
     pub(crate) fn has_enough_copies(&self, site: &Site<'_>, key: &Key) -> bool {
-        let Some((record, subject)) = site.registry.record(key).and_then(|it| Some((it, it.subject(key)?))) else {
+        let Some((record, subject)) = site.registry.record(key).and_then(|it| Some((it, it.placement_subject(key)?)))
+        else {
             return false;
         };
         let claims = site.claims(record);
-        claims.iter().filter(|claim| claim.is(RowState::Running)).count()
-            >= targets(&self.wanted(site, &subject, &claims), &claims).len()
+        claims.iter().filter(|claim| claim.is_current_in(RowState::Running)).count()
+            >= targets(&self.target_inputs(site, &subject, &claims), &claims).len()
     }
 }

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `targets`, `decide` | pure functions: where the copies belong, and which grants bring them there |
 //! | `home` | gathers the claims, sends and withdraws grants |
-//! | `obey` | receives grants, and says which one `coordinator/reconcile.rs` carries out |
+//! | `received_grants` | receives grants, and says which one `coordinator/reconcile.rs` carries out |
 //! | `defer` | lets a busy instance defer its move |
 //! | `notice` | lets the user's handlers run before a move |
 //! | `grants` | the pending grants of the installed view |
@@ -22,8 +22,8 @@ mod grants;
 mod home;
 mod moves;
 mod notice;
-mod obey;
 mod pins;
+mod received_grants;
 mod sabotage;
 mod steer;
 mod targets;
@@ -48,9 +48,9 @@ pub(crate) struct Placement {
     moves: moves::Moves,
     unfit: unfit::Unfit,
     deferrals: defer::Deferrals,
-    notices: notice::Notices,
+    notices: notice::MoveNotices,
     balancer: Balancer,
-    load_at: Option<Time>,
+    sample_load_at: Option<Time>,
     pause: Option<Pause>,
 }
 
@@ -59,21 +59,21 @@ impl Placement {
     /// restarted.
     pub(crate) fn new(config: &HubConfig, pause: Option<Pause>, now: Time) -> Self {
         let mut placement = Self { pause: pause.filter(|pause| pause.version < 1 << 48), ..Self::default() };
-        placement.switch(config, now);
+        placement.update_load_sampling(config, now);
         placement
     }
 
     /// Starts or stops load sampling, depending on whether the distribution needs it.
-    pub(crate) fn switch(&mut self, config: &HubConfig, now: Time) {
+    pub(crate) fn update_load_sampling(&mut self, config: &HubConfig, now: Time) {
         let balances = matches!(config.distribution, Distribution::CentralizedLoadBalancer(_));
-        if balances != self.load_at.is_some() {
-            (self.load_at, self.balancer) = (balances.then_some(now), Balancer::default());
+        if balances != self.sample_load_at.is_some() {
+            (self.sample_load_at, self.balancer) = (balances.then_some(now), Balancer::default());
         }
     }
 
     /// When this node's load is sampled next, under the load balancer.
-    pub(crate) fn load_at(&self) -> Option<Time> {
-        self.load_at
+    pub(crate) fn sample_load_at(&self) -> Option<Time> {
+        self.sample_load_at
     }
 
     /// The last pause or resume of rebalancing.
@@ -82,7 +82,7 @@ impl Placement {
     }
 
     /// Drops the load samples of a member that is gone.
-    pub(crate) fn forget(&mut self, node: &NodeId) {
+    pub(crate) fn forget_load(&mut self, node: &NodeId) {
         self.balancer.forget(node);
     }
 
@@ -103,12 +103,12 @@ impl Placement {
         &self.deferrals
     }
 
-    pub(crate) fn notices(&self) -> &notice::Notices {
+    pub(crate) fn notices(&self) -> &notice::MoveNotices {
         &self.notices
     }
 
     /// Whether an instance's move waits for the instance itself, or for the user's handlers.
-    pub(crate) fn holds_move(&self, sequence: u64) -> bool {
-        self.deferrals.holds(sequence) || self.notices.holds(sequence)
+    pub(crate) fn delays_move(&self, sequence: u64) -> bool {
+        self.deferrals.delays_move(sequence) || self.notices.delays_move(sequence)
     }
 }

@@ -13,15 +13,15 @@ use crate::time::Time;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Stage {
     /// Waiting for all members to acknowledge the operation with this number, which shows that they are reachable. So
-    /// no child is ended while its target node or its deciding member (home) is lost.
+    /// no child is ended while its target node or its home is lost.
     Probing(u64),
-    /// This node has written this assignment (pin), which places the child on the chosen node.
+    /// This node has written this pin, which places the child on the chosen node.
     Pinned(Assignment),
 }
 
 /// A child on its way to the node that an operator chose.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Moving {
+pub(crate) struct PendingMove {
     pub(super) caller: RequestId,
     pub(super) key: Key,
     pub(super) dot: Dot,
@@ -34,16 +34,16 @@ pub(crate) struct Moving {
 /// of them, round-robin.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct PendingMoves {
-    moving: BTreeMap<Dot, Moving>,
+    moving: BTreeMap<Dot, PendingMove>,
     deadlines: BTreeSet<(Time, Dot)>,
     /// The round-robin cursor, and how many moves are left to check since the last input.
-    last: Option<Dot>,
-    left: usize,
+    cursor: Option<Dot>,
+    unchecked: usize,
 }
 
 impl PendingMoves {
     /// Adds a move. Returns the earlier move of the same start, which it supersedes.
-    pub(crate) fn insert(&mut self, moving: Moving) -> Option<Moving> {
+    pub(crate) fn insert(&mut self, moving: PendingMove) -> Option<PendingMove> {
         let (dot, deadline) = (moving.dot, moving.deadline);
         self.deadlines.insert((deadline, dot));
         let former = self.moving.insert(dot, moving)?;
@@ -53,7 +53,7 @@ impl PendingMoves {
         Some(former)
     }
 
-    pub(crate) fn remove(&mut self, dot: Dot) -> Option<Moving> {
+    pub(crate) fn remove(&mut self, dot: Dot) -> Option<PendingMove> {
         let moving = self.moving.remove(&dot)?;
         self.deadlines.remove(&(moving.deadline, dot));
         Some(moving)
@@ -61,25 +61,25 @@ impl PendingMoves {
 
     /// Schedules all moves for a check, since an input may have unblocked any of them.
     pub(super) fn recheck_all(&mut self) {
-        self.left = self.moving.len();
+        self.unchecked = self.moving.len();
     }
 
     /// Whether any move is still scheduled for a check.
     pub(crate) fn has_unchecked_moves(&self) -> bool {
-        self.left > 0
+        self.unchecked > 0
     }
 
     /// The next moves to check, at most `most`.
     pub(crate) fn next(&mut self, most: usize) -> Vec<Dot> {
-        if self.left == 0 {
+        if self.unchecked == 0 {
             return Vec::new();
         }
-        let after = (self.last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let before = self.last.into_iter().flat_map(|last| self.moving.range(..=last));
+        let after = (self.cursor.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let before = self.cursor.into_iter().flat_map(|last| self.moving.range(..=last));
         let next: Vec<Dot> =
-            self.moving.range(after).chain(before).map(|(dot, _)| *dot).take(most.min(self.left)).collect();
-        self.left = self.left.min(self.moving.len()) - next.len();
-        self.last = next.last().copied().or(self.last);
+            self.moving.range(after).chain(before).map(|(dot, _)| *dot).take(most.min(self.unchecked)).collect();
+        self.unchecked = self.unchecked.min(self.moving.len()) - next.len();
+        self.cursor = next.last().copied().or(self.cursor);
         next
     }
 
@@ -97,7 +97,7 @@ impl PendingMoves {
         self.deadlines.first().map(|(at, _)| *at)
     }
 
-    pub(crate) fn get_mut(&mut self, dot: Dot) -> Option<&mut Moving> {
+    pub(crate) fn get_mut(&mut self, dot: Dot) -> Option<&mut PendingMove> {
         self.moving.get_mut(&dot)
     }
 }
@@ -105,17 +105,17 @@ impl PendingMoves {
 /// The operator requests in progress on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Moves {
-    pub(crate) on_the_way: PendingMoves,
+    pub(crate) pending: PendingMoves,
     /// The callers that wait for this node's drain, with their deadlines.
-    pub(crate) draining: Vec<(RequestId, Time)>,
+    pub(crate) drain_callers: Vec<(RequestId, Time)>,
 }
 
 impl Moves {
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.on_the_way.deadline().into_iter().chain(self.draining.iter().map(|(_, deadline)| *deadline)).min()
+        self.pending.deadline().into_iter().chain(self.drain_callers.iter().map(|(_, deadline)| *deadline)).min()
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.on_the_way.moving.len() + self.draining.len()
+        self.pending.moving.len() + self.drain_callers.len()
     }
 }

@@ -21,10 +21,10 @@ type Instances = Vec<(ChildId, u64)>;
 
 /// The notices of moves, at most one for each local instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Notices {
+pub(crate) struct MoveNotices {
     /// How long a move waits. Zero if no handler runs before moves.
-    limit: Duration,
-    given: BTreeMap<u64, Notice>,
+    timeout: Duration,
+    by_instance: BTreeMap<u64, Notice>,
     due: BTreeSet<(Time, u64)>,
     /// The notices of this step, by target and cause.
     unsent: SmallMap<(NodeId, Option<TopologyChange>), Instances>,
@@ -32,32 +32,32 @@ pub(crate) struct Notices {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Notice {
-    Until(Time),
+    WaitUntil(Time),
     /// The move may go ahead, and may be retried without another notice.
-    Over,
+    Done,
 }
 
-impl Notices {
+impl MoveNotices {
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.due.first().map(|(until, _)| *until)
     }
 
     /// Whether the handlers for this instance's move are still running.
-    pub(super) fn holds(&self, sequence: u64) -> bool {
-        matches!(self.given.get(&sequence), Some(Notice::Until(_)))
+    pub(super) fn delays_move(&self, sequence: u64) -> bool {
+        matches!(self.by_instance.get(&sequence), Some(Notice::WaitUntil(_)))
     }
 
     pub(super) fn forget(&mut self, sequence: u64) {
-        if let Some(Notice::Until(until)) = self.given.remove(&sequence) {
+        if let Some(Notice::WaitUntil(until)) = self.by_instance.remove(&sequence) {
             self.due.remove(&(until, sequence));
         }
-        invariant!(self.due.len() <= self.given.len(), "a timer has outlived its notice");
+        invariant!(self.due.len() <= self.by_instance.len(), "a timer has outlived its notice");
     }
 }
 
 impl Placement {
-    pub(crate) fn limit_notices(&mut self, limit: Duration) {
-        self.notices.limit = limit;
+    pub(crate) fn set_notice_timeout(&mut self, limit: Duration) {
+        self.notices.timeout = limit;
     }
 
     /// Whether `act` is a move of the running instance that must wait for the handlers. Gives notice the first time.
@@ -70,21 +70,21 @@ impl Placement {
         act: Option<&Act>,
     ) -> bool {
         let moves = matches!(act, Some(Act::Keep { yields: false } | Act::HandOver(..) | Act::End(StopReason::Moved)));
-        match self.notices.given.get(&sequence).copied() {
+        match self.notices.by_instance.get(&sequence).copied() {
             // An autonomous owner starts its copy without waiting, which turns the move into the end of a surplus copy.
-            Some(Notice::Until(_)) => moves || act == Some(&Act::End(StopReason::Superseded)),
-            Some(Notice::Over) => {
+            Some(Notice::WaitUntil(_)) => moves || act == Some(&Act::End(StopReason::Superseded)),
+            Some(Notice::Done) => {
                 if !moves && site.view.is_complete() && self.decision(site, key).is_at_rest() {
                     // The move was cancelled, so the next move gets a new notice.
                     self.notices.forget(sequence);
                 }
                 false
             }
-            None if !moves || self.notices.limit.is_zero() => false,
+            None if !moves || self.notices.timeout.is_zero() => false,
             None => {
                 let Some(node) = site.successor(key) else { return false };
-                let Notices { limit, given, due, unsent } = &mut self.notices;
-                given.insert(sequence, Notice::Until(now + *limit));
+                let MoveNotices { timeout: limit, by_instance: given, due, unsent } = &mut self.notices;
+                given.insert(sequence, Notice::WaitUntil(now + *limit));
                 due.insert((now + *limit, sequence));
                 unsent.entry((node, site.view.topology_change())).or_default().push((key.id.clone(), sequence));
                 true
@@ -101,15 +101,15 @@ impl Placement {
 
     /// Lets an instance move, if it waits for the handlers.
     pub(crate) fn end_notice(&mut self, step: &mut Step<'_>, supervisor: &Supervisor, sequence: u64) {
-        if self.notices.holds(sequence) {
+        if self.notices.delays_move(sequence) {
             self.notices.forget(sequence);
-            self.notices.given.insert(sequence, Notice::Over);
-            supervisor.get(sequence).inspect(|local| step.look_at(&local.key));
+            self.notices.by_instance.insert(sequence, Notice::Done);
+            supervisor.get(sequence).inspect(|local| step.queue_reconcile(&local.key));
         }
     }
 
     pub(crate) fn expire_notices(&mut self, step: &mut Step<'_>, site: &Site<'_>) {
-        for _ in 0..site.config.slice() {
+        for _ in 0..site.config.slice_len() {
             let Some(&(_, sequence)) = self.notices.due.first().filter(|(until, _)| *until <= step.now) else { return };
             self.end_notice(step, site.supervisor, sequence);
         }

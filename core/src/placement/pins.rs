@@ -1,5 +1,5 @@
 //! Pins: explicit assignments of a child to nodes. They come from the caller, an operator or the load balancer, or from
-//! the child's deciding member (home) when it avoids a node that is cordoned or cannot run the child.
+//! the child's home when it avoids a node that is cordoned or cannot run the child.
 //!
 //! A pin is a preference, which any member may write. If the child's deciding member has not received the pin yet, it
 //! may cause an extra move, but never a duplicate copy.
@@ -21,14 +21,13 @@ impl<'a> Site<'a> {
         self.config.distribution == Distribution::Guided && subject.assigned.is_none_or(|pin| pin.is_preference)
     }
 
-    /// Chooses the nodes for a child that has no mapping under the guided distribution: first its assigned (pinned)
-    /// nodes, then nodes that run it, then others by its hash. Assigned nodes that are absent get any places that are
-    /// left.
-    pub(super) fn in_place(&self, key: &Key) -> Option<Vec<NodeId>> {
+    /// Chooses the nodes for a child that has no mapping under the guided distribution: first its pinned nodes, then
+    /// nodes that run it, then others by its hash. Assigned nodes that are absent get any places that are left.
+    pub(super) fn default_mapping(&self, key: &Key) -> Option<Vec<NodeId>> {
         let record = self.registry.record(key)?;
-        let subject = record.subject(key).filter(|subject| self.lacks_mapping(subject))?;
+        let subject = record.placement_subject(key).filter(|subject| self.lacks_mapping(subject))?;
         let pinned = subject.assigned.map_or(&[][..], |pin| &pin.nodes);
-        let (claims, mut takers) = (self.claims(record), self.view.takers(&subject));
+        let (claims, mut takers) = (self.claims(record), self.view.eligible_owners(&subject));
         let running = claims.iter().filter(|claim| !claim.outdated).map(|claim| claim.node);
         let first = key.hash.checked_rem(takers.len() as u64).unwrap_or(0);
         takers.rotate_left(usize::try_from(first).unwrap_or(0));
@@ -49,27 +48,26 @@ impl<'a> Site<'a> {
 }
 
 impl Placement {
-    /// As the child's deciding member (home), chooses nodes for the copies that have none. The
-    /// caller pins the child to them.
+    /// As the child's home, chooses nodes for the copies that have none. The caller pins the child to them.
     pub(crate) fn nodes_to_pin(&mut self, site: &Site<'_>, key: &Key) -> Option<Vec<NodeId>> {
         match site.config.distribution {
-            Distribution::ConsistentHashing | Distribution::Custom(_) => self.past_cordons(site, key),
+            Distribution::ConsistentHashing | Distribution::Custom(_) => self.owners_with_substitutes(site, key),
             Distribution::CentralizedLoadBalancer(_) => {
-                self.balance(site, key).or_else(|| self.past_cordons(site, key))
+                self.balance(site, key).or_else(|| self.owners_with_substitutes(site, key))
             }
-            Distribution::Guided => site.in_place(key),
+            Distribution::Guided => site.default_mapping(key),
         }
     }
 
     /// The children to pin before a switch to `next`, each with its nodes.
-    pub(crate) fn fallbacks(&self, site: &Site<'_>, next: &HubConfig) -> Vec<(Key, Vec<NodeId>)> {
-        if !site.config.becomes_guided(next) || site.quorum.is_locked() || !site.registry.has_exceptions() {
+    pub(crate) fn pins_before_switch(&self, site: &Site<'_>, next: &HubConfig) -> Vec<(Key, Vec<NodeId>)> {
+        if !site.config.becomes_guided(next) || site.quorum.is_locked() || !site.registry.has_constrained_starts() {
             return Vec::new();
         }
         let fallback = |(key, record): (&Key, &Record)| {
-            let subject = record.subject(key)?;
+            let subject = record.placement_subject(key)?;
             let (pinned, claims) = (&subject.assigned?.nodes, site.claims(record));
-            let targets = targets(&self.wanted(site, &subject, &claims), &claims);
+            let targets = targets(&self.target_inputs(site, &subject, &claims), &claims);
             let fills_in = targets.contains(&&site.me.node) && !pinned.contains(&site.me.node);
             fills_in.then(|| (key.clone(), targets.into_iter().cloned().collect()))
         };
@@ -77,16 +75,18 @@ impl Placement {
     }
 
     /// The child's owners, with substitutes for those that are cordoned or cannot run it.
-    fn past_cordons(&self, site: &Site<'_>, key: &Key) -> Option<Vec<NodeId>> {
+    fn owners_with_substitutes(&self, site: &Site<'_>, key: &Key) -> Option<Vec<NodeId>> {
         let record = site.registry.record(key)?;
-        let (subject, claims) = (record.subject(key)?, site.claims(record));
-        let wanted = Some(self.wanted(site, &subject, &claims)).filter(|wanted| !wanted.cordoned.is_empty())?;
+        let (subject, claims) = (record.placement_subject(key)?, site.claims(record));
+        let wanted = Some(self.target_inputs(site, &subject, &claims)).filter(|wanted| !wanted.cordoned.is_empty())?;
         let mut others = self.substitutes(site, key, &subject, &wanted.owners, &claims);
         others.truncate(wanted.cordoned.len());
-        // Write no assignment (pin) if the owner is skipped only because it cannot read the spec: the child should move
-        // to that owner as soon as the owner can read the spec.
-        let serves = |node: &&NodeId| claims.iter().any(|claim| claim.node == *node && claim.is(RowState::Running));
-        let lasts = |node: &&NodeId| site.view.is_barred(node, &subject) || self.failing_on(site, node, key).is_some();
+        // Write no pin if the owner is skipped only because it cannot read the spec: the child should move to that
+        // owner as soon as the owner can read the spec.
+        let serves =
+            |node: &&NodeId| claims.iter().any(|claim| claim.node == *node && claim.is_current_in(RowState::Running));
+        let lasts =
+            |node: &&NodeId| site.view.is_cordoned_for(node, &subject) || self.failing_on(site, node, key).is_some();
         if others.iter().all(serves) && !wanted.cordoned.iter().any(lasts) {
             return None;
         }

@@ -7,32 +7,32 @@ use crate::coordinator::Step;
 use crate::coordinator::work::Work;
 use crate::id::{ChildId, NodeId, RequestId};
 use crate::placement::Placement;
-use crate::placement::moves::{Moving, Stage};
+use crate::placement::moves::{PendingMove, Stage};
 use crate::protocol::{Assignment, Pause, RowState};
 use crate::registry::{Dot, Key, Registry, Row};
 use crate::site::Site;
 use crate::steering::{SteerError, Steered};
 use crate::sync::outbox::Outbox;
 use crate::time::Time;
-use crate::view::Seat;
+use crate::view::ViewMember;
 
-impl Moving {
+impl PendingMove {
     /// The nodes to pin the child to; `None` before the probe is answered, and after the pin is written.
-    pub(crate) fn nodes(&self, now: Time, site: &Site<'_>) -> Result<Option<Vec<NodeId>>, SteerError> {
+    pub(crate) fn nodes_to_pin(&self, now: Time, site: &Site<'_>) -> Result<Option<Vec<NodeId>>, SteerError> {
         let Stage::Probing(probe) = self.stage else { return Ok(None) };
         let superseded = || SteerError::Superseded(self.key.id.clone());
         let record = site.registry.record(&self.key);
         let record = record.filter(|record| record.winner().is_some_and(|start| start.dot == self.dot));
-        let subject = record.and_then(|record| record.subject(&self.key)).ok_or_else(superseded)?;
+        let subject = record.and_then(|record| record.placement_subject(&self.key)).ok_or_else(superseded)?;
         if !site.view.can_own(&self.to, &subject) {
             return Err(SteerError::NotAMember(self.to.clone()));
         }
         // A stale node may lack a later pin, which would outrank the new one.
-        if !site.is_confirmed(probe) || site.is_stale(&self.key) {
+        if !site.is_acked_by_all(probe) || site.is_stale(&self.key) {
             return if now < self.deadline { Ok(None) } else { Err(SteerError::Unanswered(self.key.id.clone())) };
         }
-        // Keep absent nodes in the child's assignment (pin) as far as there is room: under the guided distribution no
-        // other node replaces them.
+        // Keep absent nodes in the child's pin as far as there is room: under the guided distribution no other node
+        // replaces them.
         let pinned = subject.assigned.map_or(&[][..], |assigned| &assigned.nodes);
         let mut nodes = Vec::from([self.to.clone()]);
         for node in site.view.owners(&subject).into_iter().chain(pinned) {
@@ -44,7 +44,7 @@ impl Moving {
     }
 
     /// The answer to a move whose pin is written, once there is one.
-    pub(crate) fn end(&self, now: Time, registry: &Registry) -> Option<Result<Steered, SteerError>> {
+    pub(crate) fn outcome(&self, now: Time, registry: &Registry) -> Option<Result<Steered, SteerError>> {
         let Stage::Pinned(wrote) = &self.stage else { return None };
         let id = self.key.id.clone();
         if registry.assignment(&self.key, self.dot) != Some(wrote) {
@@ -67,9 +67,9 @@ impl<'a> Site<'a> {
             return Err(SteerError::Draining);
         }
         let by_weight = self.config.distribution == Distribution::ConsistentHashing;
-        let takes = |(node, seat): (&NodeId, &Seat)| {
+        let takes = |(node, seat): (&NodeId, &ViewMember)| {
             let share = !by_weight || seat.attributes.weight > 0;
-            *node != self.me.node && seat.owns() && !seat.attributes.cordoned && share
+            *node != self.me.node && seat.can_own() && !seat.attributes.cordoned && share
         };
         if !self.view.members().iter().any(takes) {
             return Err(SteerError::NoTargetNodes);
@@ -79,9 +79,8 @@ impl<'a> Site<'a> {
 }
 
 impl Placement {
-    /// Assigns (pins) a child to a node once all members have acknowledged a probe, which shows that they are
-    /// reachable. The child's deciding member (home) then moves it, and the caller is answered when the child serves on
-    /// that node.
+    /// Pins a child to a node once all members have acknowledged a probe, which shows that they are reachable. The
+    /// child's home then moves it, and the caller is answered when the child serves on that node.
     #[expect(clippy::too_many_arguments, reason = "the fields of one request")]
     pub(crate) fn migrate(
         &mut self,
@@ -97,16 +96,16 @@ impl Placement {
         let key = Key::new(child);
         let not_found = || SteerError::NotFound(child.clone());
         let record = site.registry.record(&key).ok_or_else(not_found)?;
-        let (start, subject) = record.winner().zip(record.subject(&key)).ok_or_else(not_found)?;
+        let (start, subject) = record.winner().zip(record.placement_subject(&key)).ok_or_else(not_found)?;
         if !site.view.can_own(&to, &subject) {
             return Err(SteerError::NotAMember(to));
         }
         if let Some(reason) = self.unreadable_on(site, &to, &key) {
             return Err(SteerError::Unreadable { id: child.clone(), node: to, reason: reason.clone() });
         }
-        // A cordoned node starts a copy only if the child is explicitly assigned (pinned) to it, even if it is already
-        // the owner.
-        let needs_pin = site.view.is_barred(&to, &subject) && site.claims(record).iter().all(|claim| *claim.node != to);
+        // A cordoned node starts a copy only if the child is pinned to it, even if it is already the owner.
+        let needs_pin =
+            site.view.is_cordoned_for(&to, &subject) && site.claims(record).iter().all(|claim| *claim.node != to);
         if site.view.owner(&subject) == Some(&to) && !needs_pin {
             return Err(SteerError::SameNode { id: child.clone(), node: to });
         }
@@ -114,8 +113,8 @@ impl Placement {
             return Err(SteerError::Overloaded(open_requests));
         }
         let (dot, stage) = (start.dot, Stage::Probing(outbox.probe(site.phase)));
-        if let Some(former) = self.moves.on_the_way.insert(Moving { caller, key, dot, to, stage, deadline }) {
-            step.answer(former.caller, Err(SteerError::Superseded(child.clone())));
+        if let Some(former) = self.moves.pending.insert(PendingMove { caller, key, dot, to, stage, deadline }) {
+            step.answer_operator(former.caller, Err(SteerError::Superseded(child.clone())));
         }
         Ok(())
     }
@@ -128,11 +127,11 @@ impl Placement {
         site: &Site<'_>,
         dot: Dot,
     ) -> Option<(Key, Vec<NodeId>)> {
-        let moving = self.moves.on_the_way.get_mut(dot)?;
-        match moving.nodes(step.now, site) {
+        let moving = self.moves.pending.get_mut(dot)?;
+        match moving.nodes_to_pin(step.now, site) {
             Ok(nodes) => nodes.map(|nodes| (moving.key.clone(), nodes)),
             Err(error) => {
-                step.answer(self.moves.on_the_way.remove(dot)?.caller, Err(error));
+                step.answer_operator(self.moves.pending.remove(dot)?.caller, Err(error));
                 None
             }
         }
@@ -140,21 +139,21 @@ impl Placement {
 
     /// Answers an operator's move if it has ended.
     pub(crate) fn answer_move(&mut self, step: &mut Step<'_>, registry: &Registry, dot: Dot) {
-        let moves = &mut self.moves.on_the_way;
-        if let Some(end) = moves.get_mut(dot).and_then(|moving| moving.end(step.now, registry))
+        let moves = &mut self.moves.pending;
+        if let Some(end) = moves.get_mut(dot).and_then(|moving| moving.outcome(step.now, registry))
             && let Some(moving) = moves.remove(dot)
         {
-            step.answer(moving.caller, end);
+            step.answer_operator(moving.caller, end);
         }
     }
 
     /// Fails the waiting callers as the hub closes. A move whose new assignment was already broadcast continues without
     /// this node.
     pub(crate) fn abandon_moves(&mut self, step: &mut Step<'_>) {
-        let moving = core::mem::take(&mut self.moves.on_the_way).into_callers();
-        let draining = core::mem::take(&mut self.moves.draining).into_iter().map(|(caller, _)| caller);
+        let moving = core::mem::take(&mut self.moves.pending).into_callers();
+        let draining = core::mem::take(&mut self.moves.drain_callers).into_iter().map(|(caller, _)| caller);
         for caller in moving.chain(draining) {
-            step.answer(caller, Err(SteerError::Leaving));
+            step.answer_operator(caller, Err(SteerError::Leaving));
         }
     }
 
@@ -164,7 +163,7 @@ impl Placement {
             return false;
         }
         let was = self.is_paused();
-        outbox.pause(pause.clone());
+        outbox.set_pause(pause.clone());
         self.pause = Some(pause);
         if was != self.is_paused() {
             work.reconcile_all();
@@ -175,26 +174,26 @@ impl Placement {
     /// The next few moves to check. Any input may unblock any move, so each schedules all moves for another check. A
     /// tick only continues a round of checks.
     pub(crate) fn moves_to_check(&mut self, is_only_a_tick: bool, most: usize) -> Vec<Dot> {
-        if !is_only_a_tick || !self.moves.on_the_way.has_unchecked_moves() {
-            self.moves.on_the_way.recheck_all();
+        if !is_only_a_tick || !self.moves.pending.has_unchecked_moves() {
+            self.moves.pending.recheck_all();
         }
-        self.moves.on_the_way.next(most)
+        self.moves.pending.next(most)
     }
 
-    pub(crate) fn pinned(&mut self, dot: Dot, pin: Assignment) {
-        if let Some(moving) = self.moves.on_the_way.get_mut(dot) {
+    pub(crate) fn record_move_pinned(&mut self, dot: Dot, pin: Assignment) {
+        if let Some(moving) = self.moves.pending.get_mut(dot) {
             moving.stage = Stage::Pinned(pin);
         }
     }
 
     pub(crate) fn await_drain(&mut self, caller: RequestId, deadline: Time) {
-        self.moves.draining.push((caller, deadline));
+        self.moves.drain_callers.push((caller, deadline));
     }
 
     /// Takes the callers that wait for the drain: all if it `is_over`, and otherwise those whose deadlines have passed.
     pub(crate) fn end_drains(&mut self, now: Time, is_over: bool) -> Vec<RequestId> {
         self.moves
-            .draining
+            .drain_callers
             .extract_if(.., |(_, deadline)| is_over || *deadline <= now)
             .map(|(caller, _)| caller)
             .collect()

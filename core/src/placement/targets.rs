@@ -10,17 +10,16 @@
 
 use core::cmp::Reverse;
 
-use super::decide::{Claim, Several};
+use super::decide::{Claim, ShortList};
 use crate::id::NodeId;
 use crate::protocol::{Phase, RowState};
-use crate::view::{Members, Owners, Seat};
+use crate::view::{Members, Owners, ViewMember};
 
-/// The inputs that determine which nodes should run a child (its targets), apart from its existing instances (claims).
+/// The inputs that determine which nodes should run a child (its targets), apart from its claims.
 #[derive(Clone, Debug)]
-pub(super) struct Wanted<'a> {
+pub(super) struct TargetInputs<'a> {
     pub(super) members: &'a Members,
-    /// The child's owners according to its explicit assignment (pin) and the distribution strategy, in order of
-    /// preference.
+    /// The child's owners according to its pin and the distribution strategy, in order of preference.
     pub(super) owners: Owners<'a>,
     /// The owners that may not start a copy, because they are cordoned or cannot run the child.
     pub(super) cordoned: Owners<'a>,
@@ -29,7 +28,7 @@ pub(super) struct Wanted<'a> {
 }
 
 /// The nodes that should have a copy, at most `wanted.copies`. If only one copy is active, the first node is preferred.
-pub(super) fn targets<'a>(wanted: &Wanted<'a>, claims: &[Claim<'a>]) -> Owners<'a> {
+pub(super) fn targets<'a>(wanted: &TargetInputs<'a>, claims: &[Claim<'a>]) -> Owners<'a> {
     let mut targets: Owners<'a> =
         wanted.owners.iter().copied().filter(|node| !wanted.cordoned.contains(node)).collect();
     let (unowned, barred) = (targets.is_empty(), !wanted.cordoned.is_empty());
@@ -38,12 +37,12 @@ pub(super) fn targets<'a>(wanted: &Wanted<'a>, claims: &[Claim<'a>]) -> Owners<'
     }
 
     // A starting copy may be a standby, so it ranks behind all serving copies.
-    let runs = |claim: &&Claim<'a>| claim.is(RowState::Running) || claim.is(RowState::Starting);
-    let mut running: Several<&Claim<'a>> = claims.iter().filter(runs).collect();
+    let runs = |claim: &&Claim<'a>| claim.is_current_in(RowState::Running) || claim.is_current_in(RowState::Starting);
+    let mut running: ShortList<&Claim<'a>> = claims.iter().filter(runs).collect();
     running.sort_by_key(|claim| Reverse(claim.rank()));
-    let keeps = |seat: &Seat| {
+    let keeps = |seat: &ViewMember| {
         let is_emptied = seat.attributes.draining || seat.attributes.weight == 0;
-        wanted.paused && seat.owns() || seat.phase == Phase::Ready && (barred || unowned && is_emptied)
+        wanted.paused && seat.can_own() || seat.phase == Phase::Ready && (barred || unowned && is_emptied)
     };
     for claim in &running {
         if !targets.contains(&claim.node) && wanted.members.get(claim.node).is_some_and(keeps) {
@@ -53,16 +52,17 @@ pub(super) fn targets<'a>(wanted: &Wanted<'a>, claims: &[Claim<'a>]) -> Owners<'
     if targets.is_empty() {
         // No target is left, as when the target is lost in the middle of a move. Restart the child on the node that
         // keeps its state.
-        let kept =
-            claims.iter().filter(|claim| claim.is(RowState::Kept) && wanted.members.get(claim.node).is_some_and(keeps));
+        let kept = claims
+            .iter()
+            .filter(|claim| claim.is_current_in(RowState::Kept) && wanted.members.get(claim.node).is_some_and(keeps));
         targets.extend(kept.max_by_key(|claim| claim.rank()).map(|claim| claim.node));
     }
     if wanted.paused && targets.len() > wanted.copies {
         let claim = |node: &NodeId| running.iter().find(|claim| claim.node == node);
         // Sort draining nodes last. A draining node may keep a copy in place of a cordoned owner, but never in place of
         // an owner that could start a copy.
-        let drains = |node: &NodeId| !wanted.members.get(node).is_some_and(Seat::owns);
-        let standing = |claim: &&Claim<'a>| (claim.is(RowState::Running), Reverse(claim.alone));
+        let drains = |node: &NodeId| !wanted.members.get(node).is_some_and(ViewMember::can_own);
+        let standing = |claim: &&Claim<'a>| (claim.is_current_in(RowState::Running), Reverse(claim.started_alone));
         targets.sort_by_key(|node| (drains(node), Reverse(claim(node).map(standing))));
     }
     targets.truncate(wanted.copies);

@@ -20,7 +20,7 @@ use smol_str::SmolStr;
 use super::Placement;
 use super::decide::Claim;
 use crate::config::{Distribution, limits};
-use crate::coordinator::{Step, bounded};
+use crate::coordinator::{Step, truncate_error};
 use crate::hashing::Subject;
 use crate::id::{ChildId, Member, NodeId};
 use crate::protocol::{Assignment, Phase, RowState};
@@ -28,19 +28,19 @@ use crate::registry::{Dot, Key, Registry, Row};
 use crate::site::Site;
 use crate::spec::Labels;
 use crate::steering::SteerError;
-use crate::sync::Own;
+use crate::sync::LocalState;
 use crate::sync::outbox::Outbox;
 use crate::view::Owners;
 
 /// The first protocol version that reports failing children.
-const FAILING_SINCE: u16 = 5;
+const FAILING_PROTOCOL: u16 = 5;
 
 /// Why a member cannot run a child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Cause {
     /// Its release lacks the child's kind, or has other types for the arguments.
     Unreadable,
-    /// The child failed there under the pin of this [`round`].
+    /// The child failed there under the pin of this [`pin_round`].
     Failing { round: u64 },
 }
 
@@ -52,17 +52,17 @@ pub(crate) struct Report {
     reason: SmolStr,
     /// This node's first report of a start that has not served since. A home may have pinned the child here before the
     /// report arrived.
-    may_cross: bool,
+    may_race_pin: bool,
 }
 
 /// Numbers the pins of a start from 1. A start without a pin is in round 0.
-fn round(pin: Option<&Assignment>) -> u64 {
+fn pin_round(pin: Option<&Assignment>) -> u64 {
     pin.map_or(0, |pin| pin.version.saturating_add(1))
 }
 
 impl Report {
     pub(crate) fn new(dot: Dot, cause: Cause, reason: SmolStr) -> Self {
-        Self { dot, cause, reason: bounded(reason), may_cross: false }
+        Self { dot, cause, reason: truncate_error(reason), may_race_pin: false }
     }
 
     pub(crate) fn reason(&self) -> &SmolStr {
@@ -70,7 +70,7 @@ impl Report {
     }
 
     /// The round in which the child failed; `None` if the spec is unreadable.
-    pub(crate) fn failed_in(&self) -> Option<u64> {
+    pub(crate) fn failed_round(&self) -> Option<u64> {
         match self.cause {
             Cause::Unreadable => None,
             Cause::Failing { round } => Some(round),
@@ -78,21 +78,22 @@ impl Report {
     }
 
     /// Whether this node sends its report. It does not if it lacks the required labels anyway.
-    fn matters(&self, registry: &Registry, labels: &Labels, key: &Key) -> bool {
+    fn should_send(&self, registry: &Registry, labels: &Labels, key: &Key) -> bool {
         registry.start(key, self.dot).is_some_and(|start| labels.cover(&start.spec.requires))
     }
 
     fn send(&self, registry: &Registry, labels: &Labels, outbox: &mut Outbox, key: &Key) {
-        if self.matters(registry, labels, key) {
-            outbox.unfit(registry, &key.id, self.dot, self.reason.clone(), self.failed_in());
+        if self.should_send(registry, labels, key) {
+            outbox.add_unfit(registry, &key.id, self.dot, self.reason.clone(), self.failed_round());
         }
     }
 
     /// Whether the report speaks against its `node` under this pin. Any other pin than the one under which the child
     /// failed gives the nodes that it names a new try. That includes an earlier pin: otherwise a home would answer a
     /// report from a distant round with one pin after another.
-    fn holds(&self, node: &NodeId, pin: Option<&Assignment>) -> bool {
-        self.failed_in().is_none_or(|failed| failed == round(pin) || pin.is_none_or(|pin| !pin.nodes.contains(node)))
+    fn applies_to(&self, node: &NodeId, pin: Option<&Assignment>) -> bool {
+        self.failed_round()
+            .is_none_or(|failed| failed == pin_round(pin) || pin.is_none_or(|pin| !pin.nodes.contains(node)))
     }
 }
 
@@ -119,8 +120,8 @@ impl<'a> Site<'a> {
 
     /// Whether failures move children. A guided child stays on its nodes, and an older home would never replace an
     /// owner that has given the child up.
-    fn heeds_failures(&self) -> bool {
-        self.config.distribution != Distribution::Guided && self.protocol() >= FAILING_SINCE
+    fn moves_failing_children(&self) -> bool {
+        self.config.distribution != Distribution::Guided && self.protocol() >= FAILING_PROTOCOL
     }
 }
 
@@ -136,7 +137,7 @@ impl Placement {
     ) -> Result<(), SteerError> {
         let key = Key::new(id);
         let dot = site.winner_of(&key).ok_or_else(|| SteerError::NotFound(id.clone()))?;
-        self.unfit_here(step, site, outbox, &key, Report::new(dot, Cause::Unreadable, reason));
+        self.record_own_unfit(step, site, outbox, &key, Report::new(dot, Cause::Unreadable, reason));
         Ok(())
     }
 
@@ -166,8 +167,8 @@ impl Placement {
     ) {
         let Some(start) = site.registry.winner(key) else { return };
         if site.phase != Phase::Leaving && self.unreadable_on(site, &site.me.node, key).is_none() {
-            let cause = Cause::Failing { round: round(start.pin()) };
-            self.unfit_here(step, site, outbox, key, Report::new(start.dot, cause, reason));
+            let cause = Cause::Failing { round: pin_round(start.pin()) };
+            self.record_own_unfit(step, site, outbox, key, Report::new(start.dot, cause, reason));
         }
     }
 
@@ -181,10 +182,10 @@ impl Placement {
         reason: SmolStr,
     ) {
         let serves = |row: &Row| row.state == RowState::Running && Some(row.dot()) == site.winner_of(key);
-        let may_cross = self.unfit_on(site, &site.me.node, key).is_none() && !site.registry.theirs(key).any(serves);
+        let may_cross = self.unfit_on(site, &site.me.node, key).is_none() && !site.registry.peer_rows(key).any(serves);
         self.report_failing(step, site, outbox, key, reason);
         if let Some(report) = self.unfit.mine.get_mut(key) {
-            report.may_cross = may_cross;
+            report.may_race_pin = may_cross;
         }
     }
 
@@ -192,23 +193,32 @@ impl Placement {
     /// have been repaired since its report.
     pub(crate) fn child_serves(&mut self, key: &Key, dot: Dot) {
         if let Some(report) = self.unfit.mine.get_mut(key).filter(|report| report.dot == dot) {
-            report.may_cross = false;
+            report.may_race_pin = false;
         }
     }
 
     /// Repeats a first report that a new pin has overridden, if the two may have crossed.
     pub(crate) fn renew_report(&mut self, step: &mut Step<'_>, site: &Site<'_>, outbox: &mut Outbox, key: &Key) {
-        let Some(report) = self.failing_on(site, &site.me.node, key).filter(|report| report.may_cross) else { return };
+        let Some(report) = self.failing_on(site, &site.me.node, key).filter(|report| report.may_race_pin) else {
+            return;
+        };
         let pin = site.registry.winner(key).and_then(|start| start.pin());
-        if !report.holds(&site.me.node, pin) {
+        if !report.applies_to(&site.me.node, pin) {
             self.report_failing(step, site, outbox, key, report.reason.clone());
         }
     }
 
-    fn unfit_here(&mut self, step: &mut Step<'_>, site: &Site<'_>, outbox: &mut Outbox, key: &Key, report: Report) {
+    fn record_own_unfit(
+        &mut self,
+        step: &mut Step<'_>,
+        site: &Site<'_>,
+        outbox: &mut Outbox,
+        key: &Key,
+        report: Report,
+    ) {
         self.unfit.mine.insert(key.clone(), report);
         self.announce_unfit(site, outbox, key);
-        step.look_at(key);
+        step.queue_reconcile(key);
     }
 
     /// Broadcasts this node's report of a child, if it has one.
@@ -219,25 +229,26 @@ impl Placement {
     }
 
     /// Adds a slice of this node's reports to a listing. Returns where the next slice begins, if more may be left.
-    pub(crate) fn list_unfit(&self, own: &Own<'_>, from: Bound<Key>, part: &mut Outbox) -> Option<Bound<Key>> {
-        let slice = self.unfit.mine.range((from, Bound::Unbounded)).take(own.config.slice());
+    pub(crate) fn list_unfit(&self, own: &LocalState<'_>, from: Bound<Key>, part: &mut Outbox) -> Option<Bound<Key>> {
+        let slice = self.unfit.mine.range((from, Bound::Unbounded)).take(own.config.slice_len());
         let sent = slice.inspect(|(key, report)| report.send(own.registry, own.labels, part, key));
         sent.enumerate()
             .last()
-            .filter(|(at, _)| at + 1 == own.config.slice())
+            .filter(|(at, _)| at + 1 == own.config.slice_len())
             .map(|(_, (key, _))| Bound::Excluded(key.clone()))
     }
 
     /// Whether this node has reports that it did not send while it had the labels `before`, and that matter now.
     pub(crate) fn has_unsent_reports(&self, site: &Site<'_>, before: &Labels) -> bool {
         let is_unsent = |(key, report): (&Key, &Report)| {
-            report.matters(site.registry, &site.attributes.labels, key) && !report.matters(site.registry, before, key)
+            report.should_send(site.registry, &site.attributes.labels, key)
+                && !report.should_send(site.registry, before, key)
         };
         *before != site.attributes.labels && self.unfit.mine.iter().any(is_unsent)
     }
 
     /// Records another member's report that it cannot run a start, also if that start has yet to arrive.
-    pub(crate) fn unfit_there(
+    pub(crate) fn record_peer_unfit(
         &mut self,
         step: &mut Step<'_>,
         site: &Site<'_>,
@@ -251,7 +262,7 @@ impl Placement {
         if site.winner_of(&key).is_none() {
             self.unfit.early.insert(key.clone());
         }
-        step.look_at(&key);
+        step.queue_reconcile(&key);
         let members = self.unfit.theirs.entry(key).or_default();
         members.retain(|(member, _)| member.node != *from && site.peers.contains_key(&member.node));
         members.push((peer.member.clone(), report));
@@ -265,7 +276,7 @@ impl Placement {
             let members = self.unfit.theirs.get(key)?;
             &members.iter().find(|(member, _)| member.node == *node && site.view.has(member))?.1
         };
-        let counts = report.cause == Cause::Unreadable || site.heeds_failures();
+        let counts = report.cause == Cause::Unreadable || site.moves_failing_children();
         (counts && site.winner_of(key) == Some(report.dot)).then_some(report)
     }
 
@@ -281,7 +292,7 @@ impl Placement {
 
     /// The owners to skip because they cannot run the child. Empty unless the child already runs on another node, or
     /// can be assigned to one.
-    pub(super) fn passed_over<'a>(
+    pub(super) fn skipped_owners<'a>(
         &self,
         site: &Site<'_>,
         subject: &Subject<'_>,
@@ -291,15 +302,17 @@ impl Placement {
         let Some(spec) = subject.spec.filter(|_| !self.unfit.is_empty()) else { return Owners::new() };
         let key = Key::new(&spec.id);
         let is_unfit =
-            |node: &&NodeId| self.unfit_on(site, node, &key).is_some_and(|it| it.holds(node, subject.assigned));
+            |node: &&NodeId| self.unfit_on(site, node, &key).is_some_and(|it| it.applies_to(node, subject.assigned));
         let mut unfit: Owners<'a> = owners.iter().copied().filter(is_unfit).collect();
         if !unfit.is_empty() && self.substitutes(site, &key, subject, owners, claims).is_empty() {
             let reads = |node: &NodeId| self.unreadable_on(site, node, &key).is_none();
             let stays = |claim: &Claim<'_>| {
                 let is_ready = site.view.members().get(claim.node).is_some_and(|seat| seat.phase == Phase::Ready);
-                let is_coming = claim.is(RowState::Starting) && !claim.backs_off;
+                let is_coming = claim.is_current_in(RowState::Starting) && !claim.backs_off;
                 let is_other = !owners.contains(&claim.node) && reads(claim.node);
-                (claim.is(RowState::Running) || claim.is(RowState::Kept) || is_coming) && is_ready && is_other
+                (claim.is_current_in(RowState::Running) || claim.is_current_in(RowState::Kept) || is_coming)
+                    && is_ready
+                    && is_other
             };
             // A failure may be over, so it does not keep a copy on a node that drains.
             unfit.retain(|node| !reads(node) && claims.iter().any(stays));
@@ -310,10 +323,11 @@ impl Placement {
     /// Whether a member's claim keeps its place although the member is barred. A member on which the child fails must
     /// not hold it with a restart, a start that never ends, or a state that only waits there.
     pub(super) fn keeps_place(&self, site: &Site<'_>, subject: &Subject<'_>, claim: &Claim<'_>) -> bool {
-        let is_idle = !self.unfit.is_empty() && (claim.is(RowState::Starting) || claim.is(RowState::Kept));
+        let is_idle =
+            !self.unfit.is_empty() && (claim.is_current_in(RowState::Starting) || claim.is_current_in(RowState::Kept));
         let report =
             subject.spec.filter(|_| is_idle).and_then(|spec| self.failing_on(site, claim.node, &Key::new(&spec.id)));
-        !claim.outdated && report.is_none_or(|report| !report.holds(claim.node, subject.assigned))
+        !claim.outdated && report.is_none_or(|report| !report.applies_to(claim.node, subject.assigned))
     }
 
     /// The nodes to which the child may be assigned in place of a skipped owner: first those that have it already, then
@@ -339,11 +353,11 @@ impl Placement {
                 let retried = failing.iter().copied().filter(|node| with(Some(node)).contains(node));
                 with(None).into_iter().chain(retried).collect()
             }
-            Distribution::ConsistentHashing => site.view.takers(subject),
+            Distribution::ConsistentHashing => site.view.eligible_owners(subject),
             Distribution::CentralizedLoadBalancer(_)
                 if members.keys().any(|node| self.unfit_on(site, node, key).is_some()) =>
             {
-                site.view.takers(subject)
+                site.view.eligible_owners(subject)
             }
             Distribution::Guided | Distribution::CentralizedLoadBalancer(_) => Owners::new(),
         };
@@ -352,35 +366,36 @@ impl Placement {
             let has_share = members.get(node).is_some_and(|seat| seat.attributes.weight > 0);
             (is_custom || !failing.is_empty() && has_share) && site.view.can_own(node, subject)
         };
-        for claim in claims.iter().filter(|claim| claim.is(RowState::Running) && may_stay(claim.node)) {
+        for claim in claims.iter().filter(|claim| claim.is_current_in(RowState::Running) && may_stay(claim.node)) {
             if !nodes.contains(&claim.node) {
                 nodes.push(claim.node);
             }
         }
         nodes.retain(|node| !owners.contains(node) && self.unreadable_on(site, node, key).is_none());
         nodes.sort_by_key(|node| {
-            let failed = self.failing_on(site, node, key).and_then(Report::failed_in);
-            let has_it = |claim: &Claim<'_>| claim.node == *node && (failed.is_none() || claim.is(RowState::Running));
+            let failed = self.failing_on(site, node, key).and_then(Report::failed_round);
+            let has_it =
+                |claim: &Claim<'_>| claim.node == *node && (failed.is_none() || claim.is_current_in(RowState::Running));
             (!claims.iter().any(has_it), failed)
         });
         nodes
     }
 
     /// Whether this node is an owner that is skipped because it cannot run the child.
-    pub(super) fn is_passed_over(&self, site: &Site<'_>, key: &Key) -> bool {
+    pub(super) fn is_skipped_owner(&self, site: &Site<'_>, key: &Key) -> bool {
         let record = self.unfit_on(site, &site.me.node, key).and_then(|_| site.registry.record(key));
-        let Some((record, subject)) = record.and_then(|record| Some((record, record.subject(key)?))) else {
+        let Some((record, subject)) = record.and_then(|record| Some((record, record.placement_subject(key)?))) else {
             return false;
         };
-        self.passed_over(site, &subject, &site.view.owners(&subject), &site.claims(record)).contains(&&site.me.node)
+        self.skipped_owners(site, &subject, &site.view.owners(&subject), &site.claims(record)).contains(&&site.me.node)
     }
 
-    pub(crate) fn declared(&mut self, key: &Key) {
+    pub(crate) fn child_declared(&mut self, key: &Key) {
         self.unfit.early.remove(key);
     }
 
     /// Drops the reports of a child that is not declared, except those of members for starts that may still arrive.
-    pub(crate) fn undeclared(&mut self, site: &Site<'_>, key: &Key) {
+    pub(crate) fn child_undeclared(&mut self, site: &Site<'_>, key: &Key) {
         self.unfit.mine.remove(key);
         let Some(reports) = self.unfit.theirs.get_mut(key) else { return };
         reports.retain(|(member, it)| site.peers.of(member).is_some() && !site.registry.context().covers(it.dot));
@@ -393,6 +408,6 @@ impl Placement {
 
     /// Drops the reports whose starts will never arrive.
     pub(crate) fn prune_early_reports(&mut self, site: &Site<'_>) {
-        core::mem::take(&mut self.unfit.early).iter().for_each(|key| self.undeclared(site, key));
+        core::mem::take(&mut self.unfit.early).iter().for_each(|key| self.child_undeclared(site, key));
     }
 }

@@ -11,8 +11,8 @@ use crate::wire::bounded;
 /// Asks a node about the calls that the sender has sent to it, and that are still unanswered.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CallInquiry {
-    /// The boot (incarnation number) with which the sender's process began. A running node can raise its boot, so the
-    /// calls may have been sent under this boot or any later one.
+    /// The boot with which the sender's process began. A running node can raise its boot, so the calls may have been
+    /// sent under this boot or any later one.
     pub first_boot: Boot,
     /// The numbers of the calls.
     #[serde(with = "bounded::list")]

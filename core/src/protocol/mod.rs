@@ -438,8 +438,8 @@ pub struct Hello {
     pub terms: WireTerms,
     /// The sender's phase.
     pub phase: Phase,
-    /// The boot (incarnation number) in the sender's pids and in the ids of its starts. Its current boot can be higher:
-    /// a running node raises its boot, for example on learning that an earlier process of its name had a higher one.
+    /// The boot in the sender's pids and in the ids of its starts. Its current boot can be higher: a running node
+    /// raises its boot, for example on learning that an earlier process of its name had a higher one.
     pub minted: Boot,
     /// The sender's position in the receiver's stream: the epoch, and the next batch number that it expects.
     pub position: Option<(u32, u64)>,

@@ -39,8 +39,8 @@ pub struct WireContext {
 pub struct WireLife {
     /// The newest known incarnation of the name.
     pub member: Member,
-    /// The boot (incarnation number) in the ids of the starts that this incarnation issues. It can be lower than
-    /// `member.boot`, which a node may raise while it runs.
+    /// The boot in the ids of the starts that this incarnation issues. It can be lower than `member.boot`, which a node
+    /// may raise while it runs.
     pub mints: Boot,
     /// An operator has declared that this incarnation will never return.
     pub forgotten: bool,

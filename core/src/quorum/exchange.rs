@@ -15,7 +15,7 @@ use crate::time::Time;
 
 /// The epoch of a member's lease message, compared with this node's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Epoch {
+pub(crate) enum QuorumEpochOrder {
     /// The message counts.
     Shared,
     Earlier,
@@ -24,7 +24,7 @@ pub(crate) enum Epoch {
 
 /// How far a merge has changed the quorum's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Merged {
+pub(crate) enum MergeOutcome {
     Nothing,
     /// The size, the ballot or the lineage has grown.
     Growth,
@@ -38,21 +38,21 @@ impl Quorum {
     /// A lease message carries no node names, and a cluster size is safe to adopt only together with its names. So
     /// between nodes of protocol version 4, the message counts only if both are in the same epoch. Otherwise the node
     /// in the later epoch sends its whole quorum state, including the names.
-    pub(crate) fn meet_epoch(
+    pub(crate) fn check_quorum_epoch(
         &self,
         step: &mut Step<'_>,
         topology: &Topology<'_>,
         from: &Member,
         theirs: Known,
-    ) -> Epoch {
+    ) -> QuorumEpochOrder {
         let epoch = self.known().epoch;
         if theirs.epoch == epoch || topology.protocol_with(&from.node) < 4 {
-            Epoch::Shared
+            QuorumEpochOrder::Shared
         } else if theirs.epoch < epoch {
             self.send_memory(step, from);
-            Epoch::Earlier
+            QuorumEpochOrder::Earlier
         } else {
-            Epoch::Later
+            QuorumEpochOrder::Later
         }
     }
 
@@ -64,17 +64,17 @@ impl Quorum {
         topology: &Topology<'_>,
         known: Known,
         names: Option<&[NodeId]>,
-    ) -> Merged {
+    ) -> MergeOutcome {
         let before = self.known();
-        // An operator's reset also raises the lineage (the most significant part of fencing tokens). So a new epoch
-        // without a higher lineage comes from a step that shrank the cluster.
-        let is_step = known.epoch > before.epoch && known.lineage <= before.lineage && self.guards_names();
+        // An operator's reset also raises the lineage. So a new epoch without a higher lineage comes from a step that
+        // shrank the cluster.
+        let is_step = known.epoch > before.epoch && known.lineage <= before.lineage && self.admits_by_quorum();
         if let Some(names) = names.filter(|_| is_step) {
-            self.follow_step(step.now, topology, known, names);
+            self.follow_shrink_step(step.now, topology, known, names);
         }
-        self.memory.join(known);
-        let most = self.names_to_learn();
-        self.memory.join_names(known.epoch, names.unwrap_or_default(), most);
+        self.memory.merge(known);
+        let most = self.max_merged_names();
+        self.memory.merge_names(known.epoch, names.unwrap_or_default(), most);
         let after = self.known();
         invariant!(
             after.epoch >= before.epoch && after.lineage >= before.lineage && after.ballot >= before.ballot,
@@ -82,29 +82,29 @@ impl Quorum {
         );
         if after.epoch == before.epoch {
             invariant!(after.size >= before.size, "[shrink] the cluster shrinks within epoch {}", after.epoch);
-            return if after == before { Merged::Nothing } else { Merged::Growth };
+            return if after == before { MergeOutcome::Nothing } else { MergeOutcome::Growth };
         }
         self.lease.discard_votes();
-        let unlisted = names.is_none() || !self.guards_names();
+        let unlisted = names.is_none() || !self.admits_by_quorum();
         if self.admit_members(topology, unlisted) {
             topology.send_to_all(step, &HubMessage::Memory(self.wire_memory(step.now)));
         }
         self.evaluate_custom_rule(topology);
-        Merged::NewEpoch
+        MergeOutcome::NewEpoch
     }
 
     /// Whether `node` may be a member, if `beside` other new names are admitted together with it.
     pub(crate) fn has_room_for(&self, topology: &Topology<'_>, node: &NodeId, beside: usize) -> bool {
-        self.has_place_for(node, beside) && !self.awaits_listing(topology, node)
+        self.has_place_for(node, beside) && !self.awaits_name_list(topology, node)
     }
 
     /// Whether `node` is missing from the quorum's names, and is admitted only once it sends a list of names from the
     /// current epoch that includes it. After the first epoch names may have been removed, and a running peer may not
     /// know that its own name was.
-    fn awaits_listing(&self, topology: &Topology<'_>, node: &NodeId) -> bool {
+    fn awaits_name_list(&self, topology: &Topology<'_>, node: &NodeId) -> bool {
         let memory = &self.memory;
         memory.known().epoch > 0
-            && self.guards_names()
+            && self.admits_by_quorum()
             && !memory.names().contains(node)
             && topology.protocol_with(node) >= 4
     }
@@ -114,29 +114,28 @@ impl Quorum {
     /// added.
     fn admit_members(&mut self, topology: &Topology<'_>, unlisted: bool) -> bool {
         let had_name = self.names().contains(&topology.me.node);
-        for (node, _) in topology.view.members().iter().filter(|(_, seat)| seat.counts()) {
+        for (node, _) in topology.view.members().iter().filter(|(_, seat)| seat.counts_for_quorum()) {
             let is_admitted = match *node == topology.me.node {
-                true => self.standing == Standing::Counted && !self.is_one_too_many(node),
-                false => !self.awaits_listing(topology, node),
+                true => self.standing == Standing::Counted && !self.is_surplus(node),
+                false => !self.awaits_name_list(topology, node),
             };
             if is_admitted || unlisted {
                 self.admit(node);
             }
         }
-        !had_name && self.names().contains(&topology.me.node) && self.guards_names()
+        !had_name && self.names().contains(&topology.me.node) && self.admits_by_quorum()
     }
 
     /// This node's record of the cluster's size, node names and losses, in wire format.
     pub(crate) fn wire_memory(&self, now: Time) -> WireMemory {
         let memory = &self.memory;
         if self.partition == Partition::Divergence {
-            // Send `known` even though this strategy uses no quorum: fencing tokens keep their lineage (most
-            // significant part) from an earlier strategy, and a switch to another strategy must begin above the current
-            // epoch.
+            // Send `known` even though this strategy uses no quorum: fencing tokens keep their lineage from an earlier
+            // strategy, and a switch to another strategy must begin above the current epoch.
             return WireMemory { known: memory.known(), ..WireMemory::default() };
         }
         let micros = |span: core::time::Duration| u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
-        let losses = memory.losses(now, self.losses_count_for()).take(limits::BATCH);
+        let losses = memory.losses(now, self.loss_window()).take(limits::BATCH);
         WireMemory {
             known: memory.known(),
             names: memory.names().iter().take(limits::BATCH).cloned().collect(),
@@ -145,18 +144,18 @@ impl Quorum {
     }
 
     pub(crate) fn send_memory(&self, step: &mut Step<'_>, to: &Member) {
-        step.send_first(to, HubMessage::Memory(self.wire_memory(step.now)));
+        step.send_priority(to, HubMessage::Memory(self.wire_memory(step.now)));
     }
 
     /// Merges the parts of a member's record that depend on the view: a full list of names, and the lost members.
     pub(crate) fn merge_members(&mut self, now: Time, topology: &Topology<'_>, from: &NodeId, theirs: &WireMemory) {
-        let most = self.names_to_learn();
+        let most = self.max_merged_names();
         // Accept a full list of names only from a known member, since an outsider may wrongly consider itself a member.
         // Names of absent nodes are skipped.
         if self.admits_without_promise() && theirs.names.len() >= most && self.names().contains(from) {
             let here =
                 theirs.names.iter().filter(|name| **name == topology.me.node || topology.peers.contains_key(*name));
-            self.memory.settle_names(theirs.known.epoch, here, most);
+            self.memory.merge_and_trim_names(theirs.known.epoch, here, most);
         }
         if let Partition::DynamicQuorum { threshold_time, .. } = self.partition {
             // Losses from before an operator's reset no longer count.
@@ -165,10 +164,10 @@ impl Quorum {
             for loss in theirs.losses.iter().filter(|loss| counts && !here(loss)) {
                 let left = threshold_time.saturating_sub(core::time::Duration::from_micros(loss.ago));
                 if self.names().contains(&loss.node) {
-                    self.memory.lose(&loss.node, now + left);
+                    self.memory.record_loss(&loss.node, now + left);
                 }
             }
-            self.memory.age(now);
+            self.memory.expire_losses(now);
         }
     }
 
@@ -188,19 +187,19 @@ impl Quorum {
         lost: &[Member],
     ) -> bool {
         for member in lost.iter().filter(|member| !topology.view.members().contains_key(&member.node)) {
-            self.memory.lose(&member.node, step.now + self.losses_count_for());
-            self.memory.lose_incarnation(member);
+            self.memory.record_loss(&member.node, step.now + self.loss_window());
+            self.memory.record_lost_boot(member);
         }
         self.drop_forgotten_names(incarnations);
-        let counted = topology.view.members().values().filter(|seat| seat.counts()).count();
-        self.count(u32::try_from(counted).unwrap_or(u32::MAX));
+        let counted = topology.view.members().values().filter(|seat| seat.counts_for_quorum()).count();
+        self.set_connected(u32::try_from(counted).unwrap_or(u32::MAX));
         let names = self.names().len();
-        let admits = !self.is_one_too_many(&topology.me.node);
+        let admits = !self.is_surplus(&topology.me.node);
         if admits {
             self.admit_members(topology, false);
         }
         self.evaluate_custom_rule(topology);
-        if self.needed().is_some() && self.names().len() > names {
+        if self.votes_needed().is_some() && self.names().len() > names {
             topology.send_to_all(step, &HubMessage::Memory(self.wire_memory(step.now)));
         }
         admits
@@ -209,10 +208,10 @@ impl Quorum {
     /// Evaluates the user's custom partition rule on the members of the view and the lost members.
     fn evaluate_custom_rule(&mut self, topology: &Topology<'_>) {
         let Partition::Custom(rule) = &self.partition else { return };
-        let members = topology.view.members().iter().filter(|(_, seat)| seat.counts());
+        let members = topology.view.members().iter().filter(|(_, seat)| seat.counts_for_quorum());
         let members: Vec<Member> = members.map(|(node, seat)| Member { node: node.clone(), boot: seat.boot }).collect();
         let holds = rule.holds(&members, &self.memory.lost_members());
-        self.custom = if holds { Verdict::Held } else { Verdict::Lost };
+        self.custom_verdict = if holds { Verdict::Held } else { Verdict::Lost };
     }
 
     /// Checks that an operator may reset the cluster's size to `size`.
@@ -246,7 +245,7 @@ impl Quorum {
         let Some((epoch, joining)) = &self.last_reset else { return };
         let is_joining = topology.peers.get(&to.node).is_some_and(|peer| peer.phase() == Some(Phase::Joining));
         if is_joining && *epoch == self.known().epoch && joining.contains(to) {
-            step.send_first(to, HubMessage::Reset(self.wire_memory(step.now)));
+            step.send_priority(to, HubMessage::Reset(self.wire_memory(step.now)));
         }
     }
 }

@@ -8,7 +8,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::Quorum;
-use super::switch::first_size;
+use super::switch::initial_size;
 use crate::coordinator::Step;
 use crate::id::{Boot, Member, NodeId};
 use crate::peers::Topology;
@@ -31,7 +31,7 @@ impl Quorum {
     /// Records that these members have left.
     pub(crate) fn note_leavers(&mut self, members: &[Member]) {
         for Member { node, boot } in members {
-            if self.guards_names() && self.memory.has_place(node) && self.leavers.boots.get(node) < Some(boot) {
+            if self.admits_by_quorum() && self.memory.has_place(node) && self.leavers.boots.get(node) < Some(boot) {
                 self.leavers.boots.insert(node.clone(), *boot);
                 self.leavers.has_changed = true;
             }
@@ -41,7 +41,7 @@ impl Quorum {
     /// Merges a member's leavers, and the size to which it expects the cluster to shrink in `epoch`.
     pub(crate) fn merge_leavers(&mut self, members: &[Member], epoch: u32, size: Option<u32>) {
         self.note_leavers(members);
-        if epoch == self.known().epoch && self.grows() {
+        if epoch == self.known().epoch && self.tracks_max_size() {
             self.memory.shrinking.size = self.memory.shrinking.size.or(size);
         }
     }
@@ -58,13 +58,13 @@ impl Quorum {
     /// Forgets the leavers that are back or no longer count, and plans to remove the others as long as the cluster is
     /// larger than its configured size. Returns whether the list has changed, and so is to be saved.
     pub(crate) fn review_leavers(&mut self, topology: &Topology<'_>, incarnations: &Incarnations) -> bool {
-        let configured = first_size(&self.partition);
+        let configured = initial_size(&self.partition);
         for Member { node, boot } in self.leavers() {
             let size = self.memory.shrinking.size.unwrap_or(self.size());
             if !self.memory.has_place(&node) || incarnations.get(&node).is_some_and(|newest| newest.boot > boot) {
                 self.leavers.boots.remove(&node);
                 self.leavers.has_changed = true;
-            } else if self.grows()
+            } else if self.tracks_max_size()
                 && size > configured
                 && topology.protocol() >= 4
                 && self.is_removable(topology, &node)

@@ -58,10 +58,10 @@ fn len(nodes: &[NodeId]) -> u32 {
 }
 
 /// Formats the first few names as a comma-separated list, for use in a message.
-pub(crate) fn list(nodes: &[NodeId]) -> String {
-    const MOST: usize = 8;
-    let first = nodes.iter().take(MOST).map(NodeId::as_str).collect::<Vec<_>>().join(", ");
-    if nodes.len() > MOST { format!("{first} and {} more", nodes.len() - MOST) } else { first }
+pub(crate) fn format_names(nodes: &[NodeId]) -> String {
+    const MAX_SHOWN: usize = 8;
+    let first = nodes.iter().take(MAX_SHOWN).map(NodeId::as_str).collect::<Vec<_>>().join(", ");
+    if nodes.len() > MAX_SHOWN { format!("{first} and {} more", nodes.len() - MAX_SHOWN) } else { first }
 }
 
 /// Why a hub is locked (may run no children) on one node. `Display` prints the cause.
@@ -104,7 +104,7 @@ impl Lock {
     pub fn remedy(&self) -> String {
         let missing = |margin: &Margin| match margin.absent.as_slice() {
             [] => String::from("the other nodes"),
-            absent => list(absent),
+            absent => format_names(absent),
         };
         match self {
             Self::TooFewNodes(margin) => format!(
@@ -147,7 +147,7 @@ impl fmt::Display for Lock {
                 margin
             }
             Self::Restarting(margin) => {
-                let (needed, waiting) = (margin.needed, list(&margin.waiting));
+                let (needed, waiting) = (margin.needed, format_names(&margin.waiting));
                 write!(
                     f,
                     "it needs {needed} nodes for its quorum, and newly started ones do not count yet: {waiting}"
@@ -159,7 +159,7 @@ impl fmt::Display for Lock {
                 return write!(f, "it needs {needed} nodes to begin (`startup_nodes`) and reaches {up}");
             }
         };
-        if margin.absent.is_empty() { Ok(()) } else { write!(f, " (absent: {})", list(&margin.absent)) }
+        if margin.absent.is_empty() { Ok(()) } else { write!(f, " (absent: {})", format_names(&margin.absent)) }
     }
 }
 
@@ -175,8 +175,8 @@ impl Quorum {
     }
 
     /// How many nodes make a quorum, if the hub has `nodes` members in addition to those that it has lost.
-    fn needed_of(&self, nodes: u32) -> u32 {
-        self.needed().unwrap_or_else(|| {
+    fn quorum_size_for(&self, nodes: u32) -> u32 {
+        self.votes_needed().unwrap_or_else(|| {
             let all = nodes.saturating_add(self.memory.lost(Time::ZERO));
             let holds = |connected| verdict(&self.partition, Count { connected, lost: all - connected, size: 0 });
             (0..all).find(|connected| holds(*connected) == Verdict::Held).unwrap_or(all)
@@ -186,7 +186,7 @@ impl Quorum {
     /// Whether `nodes` members would hold the quorum after the other connected ones have left gracefully.
     pub(crate) fn holds_with(&self, nodes: usize) -> bool {
         let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
-        nodes >= self.needed_of(nodes)
+        nodes >= self.quorum_size_for(nodes)
     }
 
     /// The nodes on which the quorum depends. `None` under `divergence` or a custom partition strategy.
@@ -195,7 +195,8 @@ impl Quorum {
             return None;
         }
         let seated = |phase: Phase| -> Vec<NodeId> {
-            let seats = topology.view.members().iter().filter(|(_, seat)| seat.counts() && seat.phase == phase);
+            let seats =
+                topology.view.members().iter().filter(|(_, seat)| seat.counts_for_quorum() && seat.phase == phase);
             seats.map(|(node, _)| node.clone()).collect()
         };
         let (counting, leaving) = (seated(Phase::Ready), seated(Phase::Leaving));
@@ -206,12 +207,12 @@ impl Quorum {
         waiting.sort_unstable();
         let is_absent =
             |node: &&NodeId| [&counting, &leaving, &waiting].iter().all(|up| up.binary_search(node).is_err());
-        let absent = match self.needed() {
+        let absent = match self.votes_needed() {
             Some(_) => self.names().iter().filter(is_absent).cloned().collect(),
             None => self.recent_losses().filter(is_absent).cloned().collect(),
         };
-        let needed = self.needed_of(len(&counting));
-        let needed_after_leave = self.needed_of(len(&counting).saturating_sub(1));
+        let needed = self.quorum_size_for(len(&counting));
+        let needed_after_leave = self.quorum_size_for(len(&counting).saturating_sub(1));
         Some(Margin { needed, counting, leaving, waiting, absent, needed_after_leave })
     }
 
@@ -224,7 +225,7 @@ impl Quorum {
             return Some(lock);
         }
         let Some(mut margin) = self.margin(topology) else { return Some(Lock::CustomRule) };
-        let has_enough = self.needed().is_some_and(|needed| self.connected >= needed);
+        let has_enough = self.votes_needed().is_some_and(|needed| self.connected >= needed);
         Some(if has_enough && self.defers_first_round() {
             margin.counting.retain(|node| *node != topology.me.node);
             if let Err(at) = margin.waiting.binary_search(&topology.me.node) {

@@ -1,11 +1,11 @@
 //! The cluster history that a quorum depends on, and how nodes merge it: the cluster's size, its node names, its lost
-//! members, and the highest ballot (the part of a fencing token that grows with each confirmed view).
+//! members, and the highest ballot.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::shrink::Shrinking;
+use super::shrink::ShrinkPlan;
 use crate::id::{Boot, Member, NodeId};
 use crate::protocol::Known;
 use crate::small_map::SmallMap;
@@ -15,7 +15,7 @@ use crate::time::Time;
 /// in a new *epoch*, which begins with an operator's reset, a change of the partition strategy, or a step that makes
 /// the cluster smaller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Memory {
+pub(super) struct QuorumMemory {
     known: Known,
     /// Every name that was ever a member, in this epoch.
     names: BTreeSet<NodeId>,
@@ -28,10 +28,10 @@ pub(super) struct Memory {
     /// The boot that each lost member had when it was lost.
     lost_boots: BTreeMap<NodeId, Boot>,
     /// The names that are to be removed, and the size that the cluster is to have then.
-    pub(super) shrinking: Shrinking,
+    pub(super) shrinking: ShrinkPlan,
 }
 
-impl Memory {
+impl QuorumMemory {
     pub(super) fn new(size: u32) -> Self {
         Self { known: Known { size, ..Known::default() }, ..Self::default() }
     }
@@ -46,20 +46,20 @@ impl Memory {
 
     /// Merges another node's quorum state: its epoch, the cluster size, and the leading parts of fencing tokens
     /// (lineage and ballot). Returns whether anything changed.
-    pub(super) fn join(&mut self, theirs: Known) -> bool {
+    pub(super) fn merge(&mut self, theirs: Known) -> bool {
         let before = self.known;
         if theirs.epoch > before.epoch {
-            self.begin_epoch(theirs.epoch, theirs.size);
+            self.begin_quorum_epoch(theirs.epoch, theirs.size);
         } else if theirs.epoch == before.epoch {
             self.known.size = before.size.max(theirs.size);
         }
         self.known.lineage = before.lineage.max(theirs.lineage);
-        self.known.ballot = before.ballot.max(theirs.ballot.min(super::tokens::MOST));
+        self.known.ballot = before.ballot.max(theirs.ballot.min(super::tokens::MAX_BALLOT));
         self.known != before
     }
 
     /// Adds another node's names if they are from the current epoch, up to a total of `most`.
-    pub(super) fn join_names<'a>(&mut self, epoch: u32, names: impl IntoIterator<Item = &'a NodeId>, most: usize) {
+    pub(super) fn merge_names<'a>(&mut self, epoch: u32, names: impl IntoIterator<Item = &'a NodeId>, most: usize) {
         for name in names {
             if epoch == self.known.epoch && self.names.len() < most {
                 self.names.insert(name.clone());
@@ -70,7 +70,12 @@ impl Memory {
 
     /// Adds `names` if they are from the current epoch, then keeps only the `most` names that sort first. So members
     /// that concurrently admitted too many nodes all keep the same names.
-    pub(super) fn settle_names<'a>(&mut self, epoch: u32, names: impl Iterator<Item = &'a NodeId>, most: usize) {
+    pub(super) fn merge_and_trim_names<'a>(
+        &mut self,
+        epoch: u32,
+        names: impl Iterator<Item = &'a NodeId>,
+        most: usize,
+    ) {
         if epoch == self.known.epoch {
             self.names.extend(names.cloned());
             while self.names.len() > most {
@@ -89,12 +94,12 @@ impl Memory {
 
     /// Whether `to` has a place among the `most` node names that are allowed. Promises it a place if one is still free
     /// after the `behind` other newcomers that have priority.
-    pub(super) fn gives_place(&mut self, to: &Member, round: u64, most: usize, behind: usize) -> bool {
+    pub(super) fn try_promise_place(&mut self, to: &Member, round: u64, most: usize, behind: usize) -> bool {
         if self.names.contains(&to.node) {
             return true;
         }
         let promised = self.names.len() < most && self.promised.contains_key(&to.node);
-        let gives = promised || self.taken() + behind < most;
+        let gives = promised || self.places_taken() + behind < most;
         if gives {
             self.promise(to, round);
         }
@@ -130,7 +135,7 @@ impl Memory {
     }
 
     /// How many of the allowed node names are in use by members or promised to newcomers.
-    pub(super) fn taken(&self) -> usize {
+    pub(super) fn places_taken(&self) -> usize {
         self.names.len() + self.promised.len()
     }
 
@@ -139,10 +144,9 @@ impl Memory {
         self.known.size = self.known.size.max(size);
     }
 
-    /// Raises the highest known ballot (the part of a fencing token that grows with each confirmed view) to at least
-    /// `ballot`.
-    pub(super) fn record(&mut self, ballot: u64) {
-        self.known.ballot = self.known.ballot.max(ballot.min(super::tokens::MOST));
+    /// Raises the highest known ballot to at least `ballot`.
+    pub(super) fn record_ballot(&mut self, ballot: u64) {
+        self.known.ballot = self.known.ballot.max(ballot.min(super::tokens::MAX_BALLOT));
     }
 
     /// Increments the lineage, the most significant part of a fencing token, so that new tokens outrank all earlier
@@ -151,8 +155,7 @@ impl Memory {
         self.known.lineage = self.known.lineage.saturating_add(1);
     }
 
-    /// Raises the lineage (the most significant part of a fencing token) to at least `lineage`, which was already in
-    /// use.
+    /// Raises the lineage to at least `lineage`, which was already in use.
     pub(super) fn continue_lineage(&mut self, lineage: u32) {
         self.known.lineage = self.known.lineage.max(lineage);
     }
@@ -160,22 +163,22 @@ impl Memory {
     /// Applies an operator's reset: sets the cluster size, forgets all names and losses, and begins a new lineage, so
     /// that new fencing tokens outrank all earlier ones.
     pub(super) fn reset(&mut self, size: u32) {
-        self.begin_epoch(self.known.epoch.saturating_add(1), size);
+        self.begin_quorum_epoch(self.known.epoch.saturating_add(1), size);
         self.begin_lineage();
     }
 
     /// Begins a new epoch with the given cluster size, and forgets all names and losses.
-    pub(super) fn begin_epoch(&mut self, epoch: u32, size: u32) {
+    pub(super) fn begin_quorum_epoch(&mut self, epoch: u32, size: u32) {
         (self.known.epoch, self.known.size) = (epoch, size);
         self.names.clear();
         self.promised.clear();
         self.lost.clear();
         self.lost_boots.clear();
-        self.shrinking = Shrinking::default();
+        self.shrinking = ShrinkPlan::default();
     }
 
     /// Begins a new epoch with these names. Unlike a reset, it keeps the losses of the names that stay.
-    pub(super) fn step_to(&mut self, epoch: u32, size: u32, names: BTreeSet<NodeId>) {
+    pub(super) fn shrink_to(&mut self, epoch: u32, size: u32, names: BTreeSet<NodeId>) {
         (self.known.epoch, self.known.size) = (epoch, size);
         self.promised.clear();
         self.lost.retain(|name, _| names.contains(name));
@@ -191,13 +194,13 @@ impl Memory {
     }
 
     /// Records the loss of a member, which counts against a dynamic quorum until `until`.
-    pub(super) fn lose(&mut self, name: &NodeId, until: Time) {
+    pub(super) fn record_loss(&mut self, name: &NodeId, until: Time) {
         let last = self.lost.entry(name.clone()).or_insert(until);
         *last = until.max(*last);
     }
 
     /// Records which incarnation of a member was lost.
-    pub(super) fn lose_incarnation(&mut self, member: &Member) {
+    pub(super) fn record_lost_boot(&mut self, member: &Member) {
         self.lost_boots.insert(member.node.clone(), member.boot);
     }
 
@@ -212,12 +215,12 @@ impl Memory {
     }
 
     /// Forgets losses that do not count any more.
-    pub(super) fn age(&mut self, now: Time) {
+    pub(super) fn expire_losses(&mut self, now: Time) {
         self.lost.retain(|_, until| *until > now);
     }
 
     /// When the next loss is to be forgotten.
-    pub(super) fn ages_at(&self) -> Option<Time> {
+    pub(super) fn loss_expires_at(&self) -> Option<Time> {
         self.lost.values().min().copied()
     }
 
@@ -237,29 +240,29 @@ mod tests {
 
     #[test]
     fn largest_size_wins_until_a_reset() {
-        let (mut one, mut other) = (Memory::new(3), Memory::new(1));
+        let (mut one, mut other) = (QuorumMemory::new(3), QuorumMemory::new(1));
         other.grow(5);
-        assert!(one.join(other.known()) && !one.join(other.known()));
+        assert!(one.merge(other.known()) && !one.merge(other.known()));
         assert_eq!(one.known().size, 5);
         one.admit(&node("a"));
         one.reset(2);
         assert_eq!((one.known().size, one.known().epoch, one.known().lineage), (2, 1, 1));
-        assert!(!one.join(other.known()), "an earlier epoch is ignored");
-        assert!(other.join(one.known()));
+        assert!(!one.merge(other.known()), "an earlier epoch is ignored");
+        assert!(other.merge(one.known()));
         assert_eq!(other.known().size, 2);
         assert!(one.names().is_empty());
     }
 
     #[test]
-    fn joining_commutes() {
+    fn merging_commutes() {
         let all: alloc::vec::Vec<Known> = (0..27)
             .map(|at| Known { epoch: at % 3, size: at / 3 % 3, lineage: at / 9, ballot: u64::from(26 - at) })
             .collect();
         for one in &all {
             for other in &all {
                 let joined = |first: &Known, second: &Known| {
-                    let mut memory = Memory { known: *first, ..Memory::default() };
-                    memory.join(*second);
+                    let mut memory = QuorumMemory { known: *first, ..QuorumMemory::default() };
+                    memory.merge(*second);
                     memory.known()
                 };
                 assert_eq!(joined(one, other), joined(other, one));
@@ -269,38 +272,39 @@ mod tests {
     }
 
     #[test]
-    fn losses_age_by_themselves() {
-        let mut memory = Memory::new(0);
-        memory.lose(&node("a"), Time::from_millis(31_000));
-        memory.lose(&node("b"), Time::from_millis(32_000));
-        memory.lose(&node("a"), Time::from_millis(30_500));
+    fn losses_expire() {
+        let mut memory = QuorumMemory::new(0);
+        memory.record_loss(&node("a"), Time::from_millis(31_000));
+        memory.record_loss(&node("b"), Time::from_millis(32_000));
+        memory.record_loss(&node("a"), Time::from_millis(30_500));
         assert_eq!(memory.lost(Time::from_millis(30_999)), 2);
         assert_eq!(memory.lost(Time::from_millis(31_000)), 1);
-        assert_eq!(memory.ages_at(), Some(Time::from_millis(31_000)));
+        assert_eq!(memory.loss_expires_at(), Some(Time::from_millis(31_000)));
         let losses = memory.losses(Time::from_millis(30_000), Duration::from_secs(30));
         assert!(losses.eq([(&node("a"), Duration::from_secs(29)), (&node("b"), Duration::from_secs(28))]));
         memory.admit(&node("b"));
         assert_eq!(memory.lost(Time::from_millis(2_000)), 1);
-        memory.age(Time::from_millis(31_000));
-        assert_eq!(memory.ages_at(), None);
+        memory.expire_losses(Time::from_millis(31_000));
+        assert_eq!(memory.loss_expires_at(), None);
     }
 
     #[test]
     fn place_is_promised_to_one_newcomer() {
-        let mut memory = Memory::new(0);
+        let mut memory = QuorumMemory::new(0);
         memory.admit(&node("a"));
         memory.admit(&node("b"));
-        let life = |name: &str| Member { node: node(name), boot: Boot(1) };
-        let gives = |memory: &mut Memory, name: &str, behind| memory.gives_place(&life(name), 7, 3, behind);
+        let member = |name: &str| Member { node: node(name), boot: Boot(1) };
+        let gives =
+            |memory: &mut QuorumMemory, name: &str, behind| memory.try_promise_place(&member(name), 7, 3, behind);
         assert!(gives(&mut memory, "a", 9), "a member has one");
         assert!(!gives(&mut memory, "d", 1), "c goes first");
         assert!(gives(&mut memory, "c", 0) && gives(&mut memory, "c", 5) && memory.has_place(&node("c")));
         assert!(!gives(&mut memory, "d", 0) && !memory.has_place(&node("d")));
-        memory.return_place(&life("c"), 6);
+        memory.return_place(&member("c"), 6);
         assert!(!gives(&mut memory, "d", 0), "it has asked again since");
-        memory.return_place(&life("c"), 7);
+        memory.return_place(&member("c"), 7);
         assert!(gives(&mut memory, "d", 0) && !gives(&mut memory, "c", 0));
-        memory.return_place(&life("d"), 7);
+        memory.return_place(&member("d"), 7);
         assert!(gives(&mut memory, "c", 0));
         // A quorum of other members has admitted d, which overrides this node's promise to c.
         memory.admit(&node("d"));
@@ -313,21 +317,21 @@ mod tests {
     /// newcomer could be denied the last place.
     #[test]
     fn admitted_newcomer_takes_only_one_place() {
-        let mut memory = Memory::new(0);
+        let mut memory = QuorumMemory::new(0);
         let promised = Member { node: node("c"), boot: Boot(1) };
-        assert!(memory.gives_place(&promised, 1, 3, 0));
-        memory.join_names(0, &[node("c")], 3);
-        assert_eq!(memory.taken(), 1);
+        assert!(memory.try_promise_place(&promised, 1, 3, 0));
+        memory.merge_names(0, &[node("c")], 3);
+        assert_eq!(memory.places_taken(), 1);
     }
 
     #[test]
     fn stale_and_excess_names_are_not_merged() {
-        let mut memory = Memory::new(0);
+        let mut memory = QuorumMemory::new(0);
         let names = [node("a"), node("b"), node("c")];
-        memory.join_names(0, &names, 2);
+        memory.merge_names(0, &names, 2);
         assert_eq!(memory.names().len(), 2);
         memory.reset(0);
-        memory.join_names(0, &names, 9);
+        memory.merge_names(0, &names, 9);
         assert!(memory.names().is_empty());
     }
 }

@@ -7,11 +7,11 @@
 mod exchange;
 mod lease;
 mod leavers;
+mod lock;
 pub(crate) mod margin;
 mod memory;
 mod promises;
 mod rounds;
-mod serve;
 mod shrink;
 mod startup;
 mod switch;
@@ -24,50 +24,49 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-pub(crate) use exchange::{Epoch, Merged};
-pub(crate) use lease::Answer;
-use lease::{Confirm, Lease, Purpose, Spans};
-use memory::Memory;
+pub(crate) use exchange::{MergeOutcome, QuorumEpochOrder};
+pub(crate) use lease::LeaseAnswer;
+use lease::{Lease, LeaseTimes, RoundPurpose, ViewConfirmation};
+pub(crate) use lock::LockChange;
+use memory::QuorumMemory;
 pub(crate) use promises::Promises;
-pub(crate) use rounds::Gained;
-pub(crate) use serve::LockChange;
+pub(crate) use rounds::RoundOutcome;
 pub use verdict::{Count, Verdict, grants, majority, most_names, verdict};
 
 use crate::config::{HubConfig, Partition};
 use crate::id::{Member, NodeId};
 use crate::protocol::{Known, Mark, Standing};
-use crate::sabotage::Injected;
+use crate::sabotage::InjectedDefect;
 use crate::time::{Time, earlier};
 
 /// The state of a hub's quorum at one node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Quorum {
     partition: Partition,
-    memory: Memory,
+    memory: QuorumMemory,
     lease: Lease,
     /// How many members of the view count towards the quorum, including this node if it counts.
     connected: u32,
     /// The memory's epoch, and the quorum's size, when `connected` was counted.
-    counted_at: (u32, Option<u32>),
+    counted_under: (u32, Option<u32>),
     /// Whether the user's custom partition rule allows serving with the members of the current view.
-    custom: Verdict,
+    custom_verdict: Verdict,
     /// The hub is locked: no child may run on this node.
     locked: bool,
     /// How many nodes a new hub needs, until they have been up.
     startup_nodes: Option<u32>,
     token: u64,
     /// This incarnation has held a quorum at some time.
-    seen: bool,
+    has_held_quorum: bool,
     /// Whether this node has had enough members for a quorum at any time since it started.
-    met: bool,
+    had_enough_members: bool,
     /// Whether this node counts towards a quorum. After a restart it first waits until any leases that it granted
     /// before, and no longer remembers, have expired.
     standing: Standing,
     /// When the wait after a restart ends.
     waits_until: Time,
-    /// This node's mark (its announcement that it has installed the current view and reported all its instances), once
-    /// it is sent.
-    marked: Option<Mark>,
+    /// This node's mark, once it is sent.
+    own_mark: Option<Mark>,
     /// When this node may announce that it has installed the current view. Set while it waits out a lease that it
     /// granted to a node outside the view.
     mark_at: Option<Time>,
@@ -89,16 +88,16 @@ pub(crate) struct Quorum {
     /// know its name. Otherwise two newcomers and one member could outvote members that know of neither.
     witnesses_needed: Option<u32>,
     /// Tracks which of this node's promises to other members, such as granted leases, are saved on its disk.
-    writes: promises::Writes,
-    defect: Injected,
+    writes: promises::PromiseWrites,
+    defect: InjectedDefect,
 }
 
 impl Quorum {
     pub(crate) fn new(config: &HubConfig, now: Time) -> Self {
         let partition = config.partition.clone();
-        let spans = Spans::new(config.lease, config.stop_timeout, config.pause_bound, config.clock_drift_ppm);
-        let spans = spans.cut_short(config);
-        let size = switch::first_size(&partition);
+        let times = LeaseTimes::new(config.lease, config.stop_timeout, config.pause_bound, config.clock_drift_ppm);
+        let times = times.inject_short_fence(config);
+        let size = switch::initial_size(&partition);
         let confirmed = match &partition {
             Partition::StaticQuorum { startup_confirm, .. } => *startup_confirm,
             Partition::MajorityQuorum { .. } => true,
@@ -108,18 +107,18 @@ impl Quorum {
         Self {
             partition,
             token: 0,
-            memory: Memory::new(size),
-            lease: Lease::new(spans),
+            memory: QuorumMemory::new(size),
+            lease: Lease::new(times),
             connected: 0,
-            counted_at: (0, None),
-            custom: Verdict::Held,
+            counted_under: (0, None),
+            custom_verdict: Verdict::Held,
             locked: confirmed,
             startup_nodes: None,
-            seen: false,
-            met: false,
+            has_held_quorum: false,
+            had_enough_members: false,
             standing: if waits { Standing::Waiting } else { Standing::Counted },
-            waits_until: now + spans.fence,
-            marked: None,
+            waits_until: now + times.fence,
+            own_mark: None,
             mark_at: None,
             abstains_until: None,
             leavers: leavers::Leavers::default(),
@@ -128,8 +127,8 @@ impl Quorum {
             reset_by_operator: false,
             last_reset: None,
             witnesses_needed: None,
-            writes: promises::Writes::default(),
-            defect: Injected::of(config),
+            writes: promises::PromiseWrites::default(),
+            defect: InjectedDefect::of(config),
         }
     }
 
@@ -156,7 +155,7 @@ impl Quorum {
 
     /// How many of the allowed node names are in use by members or promised to newcomers.
     pub(crate) fn places_taken(&self) -> usize {
-        self.memory.taken()
+        self.memory.places_taken()
     }
 
     /// The members that were lost and have not come back, sorted by name.
@@ -175,7 +174,7 @@ impl Quorum {
 
     /// How long a member may have to wait for a lost node's lease to expire.
     pub(crate) fn fence(&self) -> Duration {
-        self.needed().map_or(Duration::ZERO, |_| self.lease.spans().fence)
+        self.votes_needed().map_or(Duration::ZERO, |_| self.lease.times().fence)
     }
 
     /// The cluster's size: at least the number of known names, even if an operator has set less.
@@ -185,7 +184,7 @@ impl Quorum {
 
     /// How many members must grant a lease before this node holds it. `None` if the hub's partition rule uses no
     /// leases.
-    pub(crate) fn needed(&self) -> Option<u32> {
+    pub(crate) fn votes_needed(&self) -> Option<u32> {
         if sabotaged!(self.defect, HalfAQuorum) {
             return grants(&self.partition, self.size()).map(|grants| grants.div_ceil(2));
         }
@@ -195,11 +194,11 @@ impl Quorum {
     /// Whether this node needs a lease to serve. A static quorum without `startup_confirm` needs one only after the
     /// quorum was first held; the other rules with leases need one from the start.
     pub(crate) fn is_leased(&self) -> bool {
-        self.needed().is_some() && (!self.admits_without_promise() || self.seen)
+        self.votes_needed().is_some() && (!self.admits_without_promise() || self.has_held_quorum)
     }
 
     /// How long a lost member counts against the quorum.
-    fn losses_count_for(&self) -> Duration {
+    fn loss_window(&self) -> Duration {
         match &self.partition {
             Partition::DynamicQuorum { threshold_time, .. } => *threshold_time,
             _ => Duration::ZERO,
@@ -209,11 +208,11 @@ impl Quorum {
     /// Whether the members of the current view hold the quorum under the hub's partition rule.
     pub(crate) fn verdict(&self, now: Time) -> Verdict {
         let lost = match &self.partition {
-            Partition::Custom(_) => return self.custom,
+            Partition::Custom(_) => return self.custom_verdict,
             Partition::DynamicQuorum { .. } => self.memory.lost(now),
             _ => 0,
         };
-        if sabotaged!(self.defect, HalfAQuorum) && self.needed().is_some_and(|needed| self.connected >= needed) {
+        if sabotaged!(self.defect, HalfAQuorum) && self.votes_needed().is_some_and(|needed| self.connected >= needed) {
             return Verdict::Held;
         }
         verdict(&self.partition, Count { connected: self.connected, lost, size: self.size() })
@@ -224,17 +223,17 @@ impl Quorum {
         if self.awaits_startup() {
             return false;
         }
-        let enough = self.needed().is_some_and(|needed| self.connected >= needed);
+        let enough = self.votes_needed().is_some_and(|needed| self.connected >= needed);
         // A node that had enough members and lost them is no longer starting up, even without a first lease.
-        let begins = !self.seen && (enough || !self.met);
+        let begins = !self.has_held_quorum && (enough || !self.had_enough_members);
         // A newcomer's name may arrive, and raise the size of the quorum, before the newcomer enters the view. Until it
         // enters, the lease alone decides whether this node may serve.
-        let (epoch, needed) = self.counted_at;
+        let (epoch, needed) = self.counted_under;
         let awaits_newcomer =
             !self.locked && epoch == self.memory.known().epoch && needed.is_some_and(|needed| self.connected >= needed);
         (self.admits_without_promise() && begins)
             || self.lease.is_released()
-            || ((self.verdict(now) == Verdict::Held || (self.grows() && awaits_newcomer))
+            || ((self.verdict(now) == Verdict::Held || (self.tracks_max_size() && awaits_newcomer))
                 && (!self.is_leased() || (self.standing == Standing::Counted && self.lease.is_held(now))))
     }
 
@@ -247,26 +246,26 @@ impl Quorum {
             None => true,
             Some(most) if self.memory.names().len() + beside < most => true,
             // Only a side that holds the quorum may grow the cluster.
-            Some(_) => self.grows() && !self.locked,
+            Some(_) => self.tracks_max_size() && !self.locked,
         }
     }
 
     /// Whether `to` has a place among the allowed names, or is promised one now. `behind` other newcomers have
     /// priority. Without promises, members could admit different newcomers and together exceed the limit.
-    fn gives_place(&mut self, to: &Member, round: u64, behind: usize) -> bool {
-        match self.most_names().filter(|_| !self.grows()) {
-            Some(most) => self.memory.gives_place(to, round, most, behind),
+    fn try_promise_place(&mut self, to: &Member, round: u64, behind: usize) -> bool {
+        match self.most_names().filter(|_| !self.tracks_max_size()) {
+            Some(most) => self.memory.try_promise_place(to, round, most, behind),
             None => true,
         }
     }
 
     /// Whether the number of names is limited, and all places are taken or promised.
     fn is_full(&self) -> bool {
-        !self.grows() && self.most_names().is_some_and(|most| self.memory.taken() >= most)
+        !self.tracks_max_size() && self.most_names().is_some_and(|most| self.memory.places_taken() >= most)
     }
 
     /// Whether `nodes` is at least the number of names that the rule allows. True if the rule has no limit.
-    pub(crate) fn is_whole(&self, nodes: usize) -> bool {
+    pub(crate) fn is_whole_cluster(&self, nodes: usize) -> bool {
         self.most_names().is_none_or(|most| nodes >= most)
     }
 
@@ -275,7 +274,7 @@ impl Quorum {
     }
 
     /// The maximum number of node names that this node accepts when it merges another node's record of the cluster.
-    fn names_to_learn(&self) -> usize {
+    fn max_merged_names(&self) -> usize {
         match &self.partition {
             Partition::MajorityQuorum { track_max_size: true, .. } => crate::config::limits::MEMBERS,
             _ => self.most_names().unwrap_or(crate::config::limits::MEMBERS),
@@ -283,21 +282,21 @@ impl Quorum {
     }
 
     /// Records how many members of the view count towards the quorum.
-    fn count(&mut self, connected: u32) {
+    fn set_connected(&mut self, connected: u32) {
         self.connected = connected;
-        self.counted_at = (self.memory.known().epoch, self.needed());
-        self.met |= self.needed().is_some_and(|needed| connected >= needed);
+        self.counted_under = (self.memory.known().epoch, self.votes_needed());
+        self.had_enough_members |= self.votes_needed().is_some_and(|needed| connected >= needed);
     }
 
     /// Records a member that has entered the view, and grows the cluster size if the rule tracks it.
     fn admit(&mut self, name: &NodeId) {
         self.memory.admit(name);
-        if self.grows() {
+        if self.tracks_max_size() {
             self.memory.grow(u32::try_from(self.memory.names().len()).unwrap_or(u32::MAX));
         }
     }
 
-    fn grows(&self) -> bool {
+    fn tracks_max_size(&self) -> bool {
         matches!(self.partition, Partition::MajorityQuorum { track_max_size: true, .. })
     }
 
@@ -309,25 +308,25 @@ impl Quorum {
 
     /// Whether a node name counts only after a quorum has accepted it. That is so if the rule uses leases, and a
     /// restarted node must recover the cluster's history before it counts.
-    fn guards_names(&self) -> bool {
-        self.needed().is_some() && !self.admits_without_promise()
+    fn admits_by_quorum(&self) -> bool {
+        self.votes_needed().is_some() && !self.admits_without_promise()
     }
 
     /// Whether the limit on node names is already reached without `me`. This node must then not advertise itself as a
     /// member.
-    fn is_one_too_many(&self, me: &NodeId) -> bool {
+    fn is_surplus(&self, me: &NodeId) -> bool {
         let is_full = self.most_names().is_some_and(|most| self.memory.names().len() >= most);
-        is_full && !self.grows() && !self.memory.names().contains(me)
+        is_full && !self.tracks_max_size() && !self.memory.names().contains(me)
     }
 
     /// Whether, and how, a restarted node that has waited out its old leases may count towards the quorum again. Either
     /// a quorum must have answered it, or all possible nodes must be present and have finished waiting too. A newcomer
     /// cannot stand in for an absent node, which may be part of a quorum elsewhere. `before_me` are the peers whose
     /// names sort before this node's.
-    fn recovers(&self, me: &NodeId, before_me: &[&NodeId]) -> Option<Recovery> {
+    fn possible_recovery(&self, me: &NodeId, before_me: &[&NodeId]) -> Option<Recovery> {
         let count = |standing| self.lease.answers().values().filter(|answer| answer.standing == standing).count();
         let (counted, waited) = (count(Standing::Counted), count(Standing::Waited));
-        if counted >= self.needed()? as usize {
+        if counted >= self.votes_needed()? as usize {
             return Some(Recovery::FromQuorum);
         }
         if self.reset_by_operator {
@@ -339,26 +338,26 @@ impl Quorum {
                 Partition::StaticQuorum { .. } => names.contains(me) || names.len() + new < self.most_names()?,
                 _ => true,
             };
-            return has_place.then_some(Recovery::AllThere);
+            return has_place.then_some(Recovery::AllPresent);
         }
         let is_missing = |name: &NodeId| name != me && !self.lease.answers().contains_key(name);
         let most = self.most_names()?;
         let all = counted + waited + 1 >= most && !self.memory.names().iter().any(is_missing);
         // If there are too many nodes, those whose names sort first count. A `Waiting` answer also rules this node out,
         // since it may mean that its place was promised to another node.
-        let has_place = self.grows() || (before_me.len() < most && count(Standing::Waiting) == 0);
-        (all && has_place).then_some(Recovery::AllThere)
+        let has_place = self.tracks_max_size() || (before_me.len() < most && count(Standing::Waiting) == 0);
+        (all && has_place).then_some(Recovery::AllPresent)
     }
 
     /// Whether this node sends rounds of lease requests: to get a lease if it `takes_part` in the hub, or to recover
     /// the cluster's history after a restart.
-    fn asks(&self, takes_part: bool) -> bool {
+    fn runs_rounds(&self, takes_part: bool) -> bool {
         let may_ask = match self.standing {
             Standing::Counted => takes_part,
             Standing::Waited => true,
             Standing::Waiting => false,
         };
-        may_ask && self.needed().is_some() && !self.lease.is_released()
+        may_ask && self.votes_needed().is_some() && !self.lease.is_released()
     }
 
     /// Whether this node has restarted with its disk, and asks for no lease before it has a view to confirm. It could
@@ -371,9 +370,10 @@ impl Quorum {
     /// of a fence.
     pub(crate) fn deadline(&self, takes_part: bool) -> Option<Time> {
         let waits = (self.standing == Standing::Waiting).then_some(self.waits_until);
-        let ages = self.memory.ages_at().filter(|_| !self.losses_count_for().is_zero());
-        let lease =
-            self.needed().and_then(|_| self.lease.deadline(self.asks(takes_part) && !self.defers_first_round()));
+        let ages = self.memory.loss_expires_at().filter(|_| !self.loss_window().is_zero());
+        let lease = self
+            .votes_needed()
+            .and_then(|_| self.lease.deadline(self.runs_rounds(takes_part) && !self.defers_first_round()));
         earlier(earlier(waits, ages), earlier(lease, earlier(self.mark_at, self.abstains_until)))
     }
 }
@@ -385,5 +385,5 @@ enum Recovery {
     FromQuorum,
     /// All nodes that the cluster can have are present, and the leases that they granted before restarting have
     /// expired. The latest fencing tokens may be unknown.
-    AllThere,
+    AllPresent,
 }

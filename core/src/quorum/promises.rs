@@ -3,8 +3,8 @@
 //!
 //! A node's vote for a lease counts only once its disk holds two promises: that the node will wait for that lease to
 //! expire, and that it knows the current epoch of the quorum state. A view is confirmed only once a quorum's disks hold
-//! its ballot (the part of fencing tokens that grows with each view). A node whose disk fails keeps answering, so it
-//! delays no view, and its votes still count for the members already saved on the disk.
+//! its ballot. A node whose disk fails keeps answering, so it delays no view, and its votes still count for the members
+//! already saved on the disk.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -22,7 +22,7 @@ use crate::wire::bounded;
 
 /// The maximum number of unconfirmed writes that are tracked. An untracked write counts only once the driver confirms a
 /// later one.
-const PENDING: usize = 8;
+const MAX_PENDING_WRITES: usize = 8;
 
 /// The state that a restarted node needs in order to count towards a quorum at once. This struct defines the layout of
 /// a section of the state file.
@@ -68,52 +68,52 @@ impl crate::saved::SavedState {
 
 /// Tracks which promises the disk holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Writes {
-    is_present: bool,
+pub(super) struct PromiseWrites {
+    has_disk: bool,
     /// The content of the last write.
     latest: Option<Promises>,
     /// The writes that are not confirmed yet, with their numbers.
     pending: VecDeque<(u64, Promises)>,
     /// The promises that the disk holds for certain, whichever of the pending writes have reached it.
-    held: Option<Promises>,
+    saved: Option<Promises>,
     /// For each member whose lease request depends on a pending write or on the end of an abstention, the round to
     /// answer again then.
-    owed: SmallMap<Member, u64>,
+    owed_answers: SmallMap<Member, u64>,
     /// The incarnation whose promises this node has taken over.
     restored_from: Option<Boot>,
-    /// The ballot (a part of fencing tokens) in the restored promises.
+    /// The ballot in the restored promises.
     restored_ballot: Option<u64>,
 }
 
 impl Quorum {
     pub(super) fn owe_answer(&mut self, to: &Member, round: u64) {
         if !self.writes.pending.is_empty() || self.abstains() {
-            self.writes.owed.insert(to.clone(), round);
+            self.writes.owed_answers.insert(to.clone(), round);
         }
     }
 
     /// Drops the answer that is owed to a member for a round up to `upto`. It would grant a released lease again.
     pub(super) fn cancel_answer(&mut self, to: &Member, upto: u64) {
-        self.writes.owed.retain(|member, round| member != to || *round > upto);
+        self.writes.owed_answers.retain(|member, round| member != to || *round > upto);
     }
 
-    pub(super) fn take_owed(&mut self) -> SmallMap<Member, u64> {
-        core::mem::take(&mut self.writes.owed)
+    pub(super) fn take_owed_answers(&mut self) -> SmallMap<Member, u64> {
+        core::mem::take(&mut self.writes.owed_answers)
     }
 
     /// Makes this node keep its promises on a disk, and takes over `last`, the promises that its previous incarnation
     /// saved.
-    pub(crate) fn mount(&mut self, last: Option<&Promises>, now: Time) {
-        self.writes.is_present = true;
-        let Some(last) = last.filter(|last| self.guards_names() && last.rule == self.partition.to_smolstr()) else {
+    pub(crate) fn attach_disk(&mut self, last: Option<&Promises>, now: Time) {
+        self.writes.has_disk = true;
+        let Some(last) = last.filter(|last| self.admits_by_quorum() && last.rule == self.partition.to_smolstr()) else {
             return;
         };
-        self.memory.begin_epoch(last.known.epoch, last.known.size);
-        self.memory.join(last.known);
-        self.memory.join_names(last.known.epoch, &last.names, self.names_to_learn());
+        self.memory.begin_quorum_epoch(last.known.epoch, last.known.size);
+        self.memory.merge(last.known);
+        self.memory.merge_names(last.known.epoch, &last.names, self.max_merged_names());
         last.newcomers.iter().for_each(|member| self.memory.promise(member, 0));
         // The disk does not record when each lease was granted, so treat them all as granted now.
-        let given = now + last.fence.saturating_sub(self.lease.spans().fence);
+        let given = now + last.fence.saturating_sub(self.lease.times().fence);
         // A view lacks one of any two incarnations of a name, so more would add no fence. In a crash loop they would
         // add up without end.
         for member in &last.grantees {
@@ -127,8 +127,7 @@ impl Quorum {
         self.writes.restored_ballot = Some(last.known.ballot);
     }
 
-    /// Returns the highest ballot (a part of fencing tokens) that an earlier incarnation voted for, if it was restored
-    /// from the disk.
+    /// Returns the highest ballot that an earlier incarnation voted for, if it was restored from the disk.
     pub(crate) fn restored_ballot(&self) -> Option<u64> {
         self.writes.restored_ballot.filter(|_| self.writes.restored_from.is_some())
     }
@@ -140,19 +139,20 @@ impl Quorum {
 
     /// Whether this node's promises count only once they are saved on its disk.
     fn needs_disk(&self) -> bool {
-        self.writes.is_present && self.guards_names()
+        self.writes.has_disk && self.admits_by_quorum()
     }
 
     /// Whether this node's grant to `member`, which may be the node itself, counts towards a lease.
     pub(super) fn votes_for(&self, member: &Member) -> bool {
-        let holds = |held: &Promises| held.known.epoch == self.memory.known().epoch && held.grantees.contains(member);
-        self.witnesses_needed.is_none() && (!self.needs_disk() || self.writes.held.as_ref().is_some_and(holds))
+        let holds =
+            |saved: &Promises| saved.known.epoch == self.memory.known().epoch && saved.grantees.contains(member);
+        self.witnesses_needed.is_none() && (!self.needs_disk() || self.writes.saved.as_ref().is_some_and(holds))
     }
 
     /// Whether the disk holds the current member names, and all newcomers that were promised a place among them. Always
     /// true if promises need not be saved.
     pub(super) fn has_saved_places(&self) -> bool {
-        !self.needs_disk() || self.writes.held.as_ref().is_some_and(|held| self.has_places_of(held))
+        !self.needs_disk() || self.writes.saved.as_ref().is_some_and(|saved| self.has_places_of(saved))
     }
 
     fn has_places_of(&self, promises: &Promises) -> bool {
@@ -164,13 +164,13 @@ impl Quorum {
     /// The quorum state to report to other members. If promises must be saved, its parts of fencing tokens (ballot and
     /// lineage) are the values on the disk, not those in memory. A node that abstains reports no ballot above its
     /// mark's, and so none that confirms the view.
-    pub(super) fn recorded(&self) -> Known {
+    pub(super) fn reported_state(&self) -> Known {
         let mut known = self.memory.known();
         if self.needs_disk() {
-            let held = self.writes.held.as_ref().map(|held| held.known).unwrap_or_default();
-            (known.ballot, known.lineage) = (held.ballot, held.lineage);
+            let saved = self.writes.saved.as_ref().map(|saved| saved.known).unwrap_or_default();
+            (known.ballot, known.lineage) = (saved.ballot, saved.lineage);
         }
-        if let Some(mark) = self.marked.filter(|_| self.abstains()) {
+        if let Some(mark) = self.own_mark.filter(|_| self.abstains()) {
             known.ballot = known.ballot.min(mark.ballot);
         }
         known
@@ -180,23 +180,23 @@ impl Quorum {
         self.lease.grantees().chain((!self.lease.is_released()).then_some(me))
     }
 
-    fn is_described_by(&self, promises: &Promises, me: &Member) -> bool {
-        (promises.by, promises.known, promises.fence) == (me.boot, self.memory.known(), self.lease.spans().fence)
+    fn matches_promises(&self, promises: &Promises, me: &Member) -> bool {
+        (promises.by, promises.known, promises.fence) == (me.boot, self.memory.known(), self.lease.times().fence)
             && self.has_places_of(promises)
             && promises.grantees.iter().eq(self.grantees(me))
-            && promises.forgotten.iter().eq(self.memory.shrinking.ordered())
+            && promises.forgotten.iter().eq(self.memory.shrinking.operator_removals())
     }
 
-    fn describe(&self, me: &Member) -> Promises {
+    fn current_promises(&self, me: &Member) -> Promises {
         Promises {
             by: me.boot,
             rule: self.partition.to_smolstr(),
-            fence: self.lease.spans().fence,
+            fence: self.lease.times().fence,
             known: self.memory.known(),
             names: self.memory.names().iter().cloned().collect(),
             newcomers: self.memory.newcomers().collect(),
             grantees: self.grantees(me).cloned().collect(),
-            forgotten: self.memory.shrinking.ordered().cloned().collect(),
+            forgotten: self.memory.shrinking.operator_removals().cloned().collect(),
         }
     }
 
@@ -206,14 +206,14 @@ impl Quorum {
     pub(crate) fn update_promises(&mut self, me: &Member) -> bool {
         let has_any = self.needs_disk() && self.standing == Standing::Counted && self.witnesses_needed.is_none();
         match &self.writes.latest {
-            Some(latest) if has_any && self.is_described_by(latest, me) => return false,
+            Some(latest) if has_any && self.matches_promises(latest, me) => return false,
             None if !has_any => return false,
             _ => {}
         }
-        self.writes.latest = has_any.then(|| self.describe(me));
+        self.writes.latest = has_any.then(|| self.current_promises(me));
         if !has_any {
             // This write erases the promises, and may reach the disk at any moment.
-            self.writes.held = None;
+            self.writes.saved = None;
             self.writes.pending.clear();
         }
         true
@@ -221,13 +221,13 @@ impl Quorum {
 
     /// Records that the write with this number has the latest promises.
     pub(crate) fn write_requested(&mut self, number: u64) {
-        let Writes { latest: Some(latest), pending, held, .. } = &mut self.writes else { return };
+        let PromiseWrites { latest: Some(latest), pending, saved, .. } = &mut self.writes else { return };
         invariant!(pending.back().is_none_or(|(last, _)| *last <= number), "write {number} is out of order");
         // Stop relying on expired grants now: this write lacks them, and may reach the disk at any moment.
-        for earlier in pending.iter_mut().map(|(_, promises)| promises).chain(held) {
+        for earlier in pending.iter_mut().map(|(_, promises)| promises).chain(saved) {
             earlier.grantees.retain(|member| latest.grantees.contains(member));
         }
-        if pending.len() == PENDING {
+        if pending.len() == MAX_PENDING_WRITES {
             pending.pop_back();
         }
         pending.push_back((number, latest.clone()));
@@ -236,25 +236,25 @@ impl Quorum {
     /// Records that the disk holds the writes up to `upto`. Returns the members whose lease requests waited for the
     /// disk, each with its round; `None` if no write of promises was pending.
     pub(crate) fn write_confirmed(&mut self, upto: u64) -> Option<SmallMap<Member, u64>> {
-        let Writes { pending, held, owed, .. } = &mut self.writes;
+        let PromiseWrites { pending, saved, owed_answers, .. } = &mut self.writes;
         if pending.is_empty() {
             return None;
         }
         while let Some((_, promises)) = pending.pop_front_if(|(number, _)| *number <= upto) {
-            *held = Some(promises);
+            *saved = Some(promises);
         }
-        Some(core::mem::take(owed))
+        Some(core::mem::take(owed_answers))
     }
 
     /// Handles evidence that this joining node's name once had another incarnation, `boot`. If that is newer than the
     /// restored promises, they are outdated: they come from a backup, or a later run saved none. The node then waits
     /// before it counts towards a quorum, like a node without a disk.
-    pub(crate) fn had_incarnation(&mut self, boot: Boot) {
+    pub(crate) fn note_own_past_boot(&mut self, boot: Boot) {
         // Allow for a difference of one: peers report an incarnation that has left with its boot plus one.
         let is_outdated = self.writes.restored_from.take_if(|writer| boot.0 > writer.0.saturating_add(1)).is_some();
         // Wait only if the partition strategy still uses promises. The node may since have switched to a strategy
         // without them, and then no lease round would ever end the wait.
-        if is_outdated && self.guards_names() {
+        if is_outdated && self.admits_by_quorum() {
             self.standing = Standing::Waiting;
         }
     }

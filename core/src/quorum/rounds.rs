@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::{Answer, Confirm, Purpose, Quorum, Recovery, Verdict, tokens};
+use super::{LeaseAnswer, Quorum, Recovery, RoundPurpose, Verdict, ViewConfirmation, tokens};
 use crate::coordinator::Step;
 use crate::id::{Member, NodeId};
 use crate::peers::Topology;
@@ -12,17 +12,17 @@ use crate::time::Time;
 
 /// The progress that a round has made, beyond extending the lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Gained {
+pub(crate) enum RoundOutcome {
     /// This incarnation holds its first lease.
     FirstLease,
     /// This node has recovered the cluster's history, and counts towards a quorum from now on.
-    Standing,
+    Recovered,
 }
 
 /// An answer to a lease request that is decided, but not sent: the promises in it must first go to the disk.
 #[must_use]
-pub(crate) struct Ruling {
-    answer: Answer,
+pub(crate) struct PreparedAnswer {
+    answer: LeaseAnswer,
     /// Whether this node counted towards a quorum when it decided.
     counts: bool,
     /// The asker has no place among the allowed node names, and none is left.
@@ -38,13 +38,13 @@ impl Quorum {
             "[restart-wait] a round begins while leases from before the restart may be valid"
         );
         let purpose = if self.standing == Standing::Counted {
-            self.wanted_confirm(topology).map_or(Purpose::Renew, Purpose::Confirm)
+            self.required_confirmation(topology).map_or(RoundPurpose::Renew, RoundPurpose::Confirm)
         } else {
             self.give_places_back(step, topology);
-            Purpose::Recover
+            RoundPurpose::Recover
         };
-        self.lease.ask(step.now, purpose);
-        self.memory.record(self.lease.confirm().map_or(0, |confirm| confirm.ballot));
+        self.lease.begin_round(step.now, purpose);
+        self.memory.record_ballot(self.lease.confirmation().map_or(0, |confirm| confirm.ballot));
         self.repeat_retirements(step, topology);
         for peer in topology.peers.values() {
             self.ask_member(step, topology, &peer.member.node);
@@ -56,8 +56,8 @@ impl Quorum {
         let Some(peer) = topology.peers.get(node).filter(|peer| peer.is_accepted()) else { return };
         let lease = &self.lease;
         if lease.awaits(node) && (self.standing != Standing::Counted || topology.view.has(&peer.member)) {
-            let (round, ballot) = (lease.round(), lease.confirm().map_or(0, |confirm| confirm.ballot));
-            step.send_first(&peer.member, HubMessage::LeaseAsk { round, ballot, known: self.known() });
+            let (round, ballot) = (lease.round(), lease.confirmation().map_or(0, |confirm| confirm.ballot));
+            step.send_priority(&peer.member, HubMessage::LeaseAsk { round, ballot, known: self.known() });
         }
     }
 
@@ -72,12 +72,12 @@ impl Quorum {
         let gave =
             |peer: &&Peer| answers.get(&peer.member.node).is_some_and(|answer| answer.standing == Standing::Counted);
         for peer in topology.peers.values().filter(gave) {
-            step.send_first(&peer.member, HubMessage::LeaseRelease { round });
+            step.send_priority(&peer.member, HubMessage::LeaseRelease { round });
         }
     }
 
     /// Evaluates the answers that the current round has received so far.
-    pub(crate) fn tally(&mut self, now: Time, topology: &Topology<'_>) -> Option<Gained> {
+    pub(crate) fn tally(&mut self, now: Time, topology: &Topology<'_>) -> Option<RoundOutcome> {
         match self.standing {
             Standing::Waiting => None,
             Standing::Waited => self.recover(topology),
@@ -85,50 +85,52 @@ impl Quorum {
         }
     }
 
-    fn renew_lease(&mut self, now: Time, topology: &Topology<'_>) -> Option<Gained> {
+    fn renew_lease(&mut self, now: Time, topology: &Topology<'_>) -> Option<RoundOutcome> {
         let members = topology.view.members();
-        let counts =
-            |voter: &Member| members.get(&voter.node).is_some_and(|seat| seat.boot == voter.boot && seat.counts());
+        let counts = |voter: &Member| {
+            members.get(&voter.node).is_some_and(|seat| seat.boot == voter.boot && seat.counts_for_quorum())
+        };
         let witnesses = self.lease.voters().filter(|voter| counts(voter)).count();
         self.witnesses_needed.take_if(|needed| witnesses >= *needed as usize);
-        let (needed, own) = (self.needed().unwrap_or(u32::MAX), self.votes_for(topology.me));
+        let (needed, own) = (self.votes_needed().unwrap_or(u32::MAX), self.votes_for(topology.me));
         self.lease.renew(needed, own, counts);
-        (self.lease.is_held(now) && !core::mem::replace(&mut self.seen, true)).then_some(Gained::FirstLease)
+        (self.lease.is_held(now) && !core::mem::replace(&mut self.has_held_quorum, true))
+            .then_some(RoundOutcome::FirstLease)
     }
 
-    fn recover(&mut self, topology: &Topology<'_>) -> Option<Gained> {
+    fn recover(&mut self, topology: &Topology<'_>) -> Option<RoundOutcome> {
         let accepted = topology.peers.accepted().map(|peer| &peer.member.node);
         let before_me: Vec<&NodeId> = accepted.take_while(|node| **node < topology.me.node).collect();
-        let recovery = self.recovers(&topology.me.node, &before_me)?;
-        reached!(LineageBegun, if recovery == Recovery::AllThere);
+        let recovery = self.possible_recovery(&topology.me.node, &before_me)?;
+        reached!(LineageBegun, if recovery == Recovery::AllPresent);
         reached!(RecoveredFromQuorum, if recovery == Recovery::FromQuorum);
         let is_new = !self.names().contains(&topology.me.node);
         match recovery {
-            Recovery::AllThere => self.memory.begin_lineage(),
-            Recovery::FromQuorum if is_new && self.grows() => {
-                self.witnesses_needed = self.needed();
+            Recovery::AllPresent => self.memory.begin_lineage(),
+            Recovery::FromQuorum if is_new && self.tracks_max_size() => {
+                self.witnesses_needed = self.votes_needed();
             }
             Recovery::FromQuorum => {}
         }
         self.standing = Standing::Counted;
         self.lease.clear();
-        Some(Gained::Standing)
+        Some(RoundOutcome::Recovered)
     }
 
     /// The view epoch and token parts that a lease round must confirm for the current view. `None` if the view is
-    /// already complete, or if some member has not yet marked it (announced that it has installed it).
-    fn wanted_confirm(&self, topology: &Topology<'_>) -> Option<Confirm> {
+    /// already complete, or if some member has not yet marked it.
+    fn required_confirmation(&self, topology: &Topology<'_>) -> Option<ViewConfirmation> {
         if topology.view.is_complete() {
             return None;
         }
-        let mut ballot = self.marked?.ballot;
+        let mut ballot = self.own_mark?.ballot;
         for node in topology.view.members().keys().filter(|node| **node != topology.me.node) {
             ballot = ballot.max(topology.peers.get(node)?.mark_of(topology.view)?.ballot);
         }
         let lineage = self.known().lineage;
         // Never choose a ballot below the one in the highest fencing token seen.
-        let ballot = (ballot.min(tokens::MOST) + 1).max(tokens::ballot(self.token()));
-        Some(Confirm { epoch: topology.view.epoch(), ballot, lineage })
+        let ballot = (ballot.min(tokens::MAX_BALLOT) + 1).max(tokens::ballot(self.token()));
+        Some(ViewConfirmation { epoch: topology.view.epoch(), ballot, lineage })
     }
 
     /// Whether a view is complete only once a round has confirmed it (rule V3 in `docs/internals/placement.md`). A leaving node
@@ -138,26 +140,27 @@ impl Quorum {
     }
 
     /// The confirmation to seek for the view; `None` if its members hold no quorum, or have not all marked it.
-    pub(crate) fn to_confirm(&self, now: Time, topology: &Topology<'_>) -> Option<Confirm> {
+    pub(crate) fn confirmation_to_seek(&self, now: Time, topology: &Topology<'_>) -> Option<ViewConfirmation> {
         // A recovering node confirms no view: if it tried, each answer would begin another round.
-        self.wanted_confirm(topology).filter(|_| self.verdict(now) == Verdict::Held && self.renews(topology.phase))
+        self.required_confirmation(topology)
+            .filter(|_| self.verdict(now) == Verdict::Held && self.renews_lease(topology.phase))
     }
 
     /// Whether the current round seeks this confirmation.
-    pub(crate) fn is_confirming(&self, confirm: Confirm) -> bool {
-        self.lease.confirm() == Some(confirm)
+    pub(crate) fn is_confirming(&self, confirm: ViewConfirmation) -> bool {
+        self.lease.confirmation() == Some(confirm)
     }
 
     /// Whether the current round has found all members still in the view, and its ballot recorded by a quorum. If so,
     /// this node's fencing tokens have that ballot from now on.
-    pub(crate) fn confirm(&mut self, topology: &Topology<'_>, confirm: Confirm) -> bool {
+    pub(crate) fn confirm(&mut self, topology: &Topology<'_>, confirm: ViewConfirmation) -> bool {
         // The round may have locked or unlocked the hub and changed the view with it.
-        if self.locked || self.wanted_confirm(topology) != Some(confirm) || !self.is_confirming(confirm) {
+        if self.locked || self.required_confirmation(topology) != Some(confirm) || !self.is_confirming(confirm) {
             return false;
         }
         let has_recorded =
-            |known: Known| known.ballot >= confirm.ballot.min(tokens::MOST) && known.lineage >= confirm.lineage;
-        let confirmed = self.view_knows(topology, has_recorded);
+            |known: Known| known.ballot >= confirm.ballot.min(tokens::MAX_BALLOT) && known.lineage >= confirm.lineage;
+        let confirmed = self.view_has_recorded(topology, has_recorded);
         if confirmed {
             invariant!(
                 confirm.lineage >= self.lineage,
@@ -171,63 +174,70 @@ impl Quorum {
                 self.lease.grantees().all(is_covered) || sabotaged!(self.defect, ForgetGrants),
                 "[fence] a view is confirmed while an outsider's lease may last"
             );
-            let mut marks = topology.partners().map(|peer| peer.mark_of(topology.view)).chain([self.marked]);
+            let mut marks = topology.view_peers().map(|peer| peer.mark_of(topology.view)).chain([self.own_mark]);
             invariant!(
-                marks.all(|mark| mark.is_some_and(|mark| mark.ballot.min(tokens::MOST) < confirm.ballot)),
+                marks.all(|mark| mark.is_some_and(|mark| mark.ballot.min(tokens::MAX_BALLOT) < confirm.ballot)),
                 "[ballot] a view is confirmed without a ballot above all its marks"
             );
-            self.lease.confirmed();
+            self.lease.note_confirmed();
             (self.ballot, self.lineage) = (confirm.ballot, confirm.lineage);
         }
         confirmed
     }
 
     /// Whether the view is complete, and all members have answered from within it in this epoch.
-    pub(crate) fn is_view_in_epoch(&self, topology: &Topology<'_>) -> bool {
+    pub(crate) fn view_shares_quorum_epoch(&self, topology: &Topology<'_>) -> bool {
         let epoch = self.known().epoch;
         let all_know = self.lease.answers().values().all(|answer| answer.known.epoch == epoch);
-        !self.locked && topology.view.is_complete() && all_know && self.view_knows(topology, |_| true)
+        !self.locked && topology.view.is_complete() && all_know && self.view_has_recorded(topology, |_| true)
     }
 
     /// Whether all members have answered from within the installed view, and a quorum of them has recorded a state that
     /// satisfies `has_recorded`.
-    pub(super) fn view_knows(&self, topology: &Topology<'_>, has_recorded: impl Fn(Known) -> bool) -> bool {
-        let mut votes = usize::from(self.votes_for(topology.me) && has_recorded(self.recorded()));
+    pub(super) fn view_has_recorded(&self, topology: &Topology<'_>, has_recorded: impl Fn(Known) -> bool) -> bool {
+        let mut votes = usize::from(self.votes_for(topology.me) && has_recorded(self.reported_state()));
         for (node, seat) in topology.view.members().iter().filter(|(node, _)| **node != topology.me.node) {
             let marked = topology.peers.get(node).is_some_and(|peer| peer.mark_of(topology.view).is_some());
             let answer = self.lease.answers().get(node);
-            let Some(answer) = answer.filter(|answer| marked && answer.granted && answer.mark == topology.view.epoch())
+            let Some(answer) =
+                answer.filter(|answer| marked && answer.granted && answer.marked_epoch == topology.view.epoch())
             else {
                 return false;
             };
-            votes += usize::from(seat.counts() && answer.is_vote() && has_recorded(answer.known));
+            votes += usize::from(seat.counts_for_quorum() && answer.is_vote() && has_recorded(answer.known));
         }
-        self.needed().is_some_and(|needed| votes >= needed as usize)
+        self.votes_needed().is_some_and(|needed| votes >= needed as usize)
     }
 
     /// Whether this node counts towards a quorum, and asks for leases.
-    pub(crate) fn renews(&self, phase: Phase) -> bool {
-        self.standing == Standing::Counted && self.asks(phase != Phase::Joining)
+    pub(crate) fn renews_lease(&self, phase: Phase) -> bool {
+        self.standing == Standing::Counted && self.runs_rounds(phase != Phase::Joining)
     }
 
     pub(crate) fn is_round_due(&self, now: Time, phase: Phase) -> bool {
-        self.asks(phase != Phase::Joining) && !self.defers_first_round() && self.lease.is_due(now)
+        self.runs_rounds(phase != Phase::Joining) && !self.defers_first_round() && self.lease.is_due(now)
     }
 
     /// Records the ballot that a member of this node's epoch asks it to confirm.
     pub(crate) fn record_ballot(&mut self, ballot: u64) {
-        self.memory.record(ballot);
+        self.memory.record_ballot(ballot);
     }
 
     /// Refuses a member that is in a later epoch. The refusal has this node's epoch, so the member sends its state.
     pub(crate) fn refuse(&self, step: &mut Step<'_>, to: &Member, round: u64) {
         let (standing, known) = (Standing::Waiting, self.known());
-        step.send_first(to, HubMessage::LeaseGrant { round, granted: false, mark: 0, standing, known });
+        step.send_priority(to, HubMessage::LeaseGrant { round, granted: false, mark: 0, standing, known });
     }
 
     /// Decides on a member's lease request, and records the grant or the place that it promises. `None` if the request
     /// needs no answer.
-    pub(crate) fn rule(&mut self, now: Time, topology: &Topology<'_>, to: &Member, round: u64) -> Option<Ruling> {
+    pub(crate) fn prepare_answer(
+        &mut self,
+        now: Time,
+        topology: &Topology<'_>,
+        to: &Member,
+        round: u64,
+    ) -> Option<PreparedAnswer> {
         // The member may have released its lease before its request arrived. Do not grant it again: the next view
         // would have to wait out a lease that the member no longer uses.
         if topology.peers.of(to).is_some_and(|peer| peer.has_released(round)) {
@@ -237,22 +247,36 @@ impl Quorum {
         let granted = counts && topology.view.has(to);
         reached!(LeaseRefused, if counts && !granted);
         if granted {
-            self.lease.give(to, round, now);
+            self.lease.grant(to, round, now);
         }
         let standing = match self.standing {
             Standing::Counted if !counts || !topology.has_taken_part() => Standing::Waited,
             Standing::Counted => self.standing_for(topology, to, round),
             standing => standing,
         };
-        let (mark, known) = (self.marked.map_or(0, |mark| mark.number), self.recorded());
+        let (mark, known) = (self.own_mark.map_or(0, |mark| mark.number), self.reported_state());
         let is_surplus = counts && standing == Standing::Waiting && self.is_full();
-        Some(Ruling { answer: Answer { round, granted, mark, standing, known }, counts, is_surplus })
+        Some(PreparedAnswer {
+            answer: LeaseAnswer { round, granted, marked_epoch: mark, standing, known },
+            counts,
+            is_surplus,
+        })
     }
 
     /// Sends the answer to a lease request. If it depends on state that is not saved to disk yet, or this node
     /// abstains, it is weakened, and owed again afterwards.
-    pub(crate) fn answer(&mut self, step: &mut Step<'_>, topology: &Topology<'_>, to: &Member, ruling: Ruling) {
-        let Ruling { answer: Answer { round, mut granted, mut mark, mut standing, known }, counts, .. } = ruling;
+    pub(crate) fn send_answer(
+        &mut self,
+        step: &mut Step<'_>,
+        topology: &Topology<'_>,
+        to: &Member,
+        prepared: PreparedAnswer,
+    ) {
+        let PreparedAnswer {
+            answer: LeaseAnswer { round, mut granted, marked_epoch: mut mark, mut standing, known },
+            counts,
+            ..
+        } = prepared;
         let votes = if granted { self.votes_for(to) } else { self.has_saved_places() };
         if counts && (!votes || known != self.known()) {
             reached!(AnswerAwaitsDisk);
@@ -267,16 +291,16 @@ impl Quorum {
             standing = Standing::Waited;
         } else if counts && !votes {
             // Do not answer `Waited`: a recovering asker would then stop waiting for a quorum's history, and begin a
-            // new lineage (series) of fencing tokens.
+            // new lineage of fencing tokens.
             standing = Standing::Waiting;
         }
         invariant!(
-            !Answer { round, granted, mark, standing, known }.is_vote()
+            !LeaseAnswer { round, granted, marked_epoch: mark, standing, known }.is_vote()
                 || (self.votes_for(to) && self.lease.grantees().any(|member| member == to)),
             "[vote] a vote for {} that this node would not wait out",
             to.node
         );
-        step.send_first(to, HubMessage::LeaseGrant { round, granted, mark, standing, known });
+        step.send_priority(to, HubMessage::LeaseGrant { round, granted, mark, standing, known });
     }
 
     /// The `Standing` that this node reports to a node that asks for a lease: `Counted` only if the asker has or gets a
@@ -286,7 +310,7 @@ impl Quorum {
         let wants = |peer: &&Peer| peer.phase() == Some(Phase::Joining) && peer.member.node < from.node;
         let memory = &self.memory;
         let behind = topology.peers.values().filter(wants).filter(|peer| !memory.has_place(&peer.member.node)).count();
-        if self.gives_place(from, round, behind) {
+        if self.try_promise_place(from, round, behind) {
             return Standing::Counted;
         }
         reached!(PlaceRefused);
@@ -294,19 +318,19 @@ impl Quorum {
     }
 
     /// Records the answer of a member in this node's epoch. Returns false if the answer is too old to count.
-    pub(crate) fn answered(&mut self, step: &mut Step<'_>, from: &Member, answer: Answer) -> bool {
+    pub(crate) fn record_answer(&mut self, step: &mut Step<'_>, from: &Member, answer: LeaseAnswer) -> bool {
         if !answer.granted && self.standing == Standing::Counted && self.known().epoch > 0 {
             // The member may have refused because it does not know this node's name. It accepts names only from a
             // `Memory` message, so send one.
             self.send_memory(step, from);
         }
-        self.lease.answered(from, answer)
+        self.lease.record_answer(from, answer)
     }
 
     /// Forgets the lease and the place that a member was given up to `round`. Returns whether this node's mark waits
     /// for a lease to expire, which may be this one.
-    pub(crate) fn released(&mut self, from: &Member, round: u64) -> bool {
-        self.lease.released(from, round);
+    pub(crate) fn record_release(&mut self, from: &Member, round: u64) -> bool {
+        self.lease.forget_grant(from, round);
         self.memory.return_place(from, round);
         self.cancel_answer(from, round);
         self.mark_at.is_some()

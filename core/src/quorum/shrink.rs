@@ -2,7 +2,7 @@
 //! grown. `docs/internals/ALGORITHM.md` argues why that is safe, and `simtests/tests/protocol/roster.rs` is its model.
 //!
 //! The cluster shrinks in steps, which the first member of a complete view takes. Each step begins a new epoch of the
-//! quorum's `Memory`, and either drops names and keeps the size, or lowers the size by one. So the quorums before and
+//! `QuorumMemory`, and either drops names and keeps the size, or lowers the size by one. So the quorums before and
 //! after a step share a member. The next step waits until a quorum has recorded the previous one.
 
 use alloc::collections::BTreeSet;
@@ -19,19 +19,19 @@ use crate::time::Time;
 /// The work that is left to make the cluster smaller. The first member of a view does this work, but every member keeps
 /// the list, since any of them may become first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Shrinking {
+pub(super) struct ShrinkPlan {
     /// The node names to drop. The flag is true if the operator made the request at this node, which then repeats it to
     /// the other members.
     names: SmallMap<NodeId, bool>,
     /// The cluster size to shrink to. The size never falls below the number of names that remain.
     pub(super) size: Option<u32>,
-    /// The view's epoch and the `Memory`'s epoch at this node's last shrinking step.
-    stepped: Option<(u64, u32)>,
+    /// The view's epoch and the quorum's epoch at this node's last shrinking step.
+    last_step: Option<(u64, u32)>,
 }
 
-impl Shrinking {
+impl ShrinkPlan {
     /// The node names that an operator has asked this node to forget, and that still count towards the quorum.
-    pub(super) fn ordered(&self) -> impl Iterator<Item = &NodeId> {
+    pub(super) fn operator_removals(&self) -> impl Iterator<Item = &NodeId> {
         self.names.iter().filter(|(_, ordered)| **ordered).map(|(node, _)| node)
     }
 }
@@ -39,7 +39,7 @@ impl Shrinking {
 impl Quorum {
     /// Notes that `node` is to be dropped, and the size lowered by one but not below `least`.
     pub(super) fn plan_removal(&mut self, node: &NodeId, ordered: bool, least: u32) {
-        let (size, counts) = (self.size(), self.grows() && self.names().contains(node));
+        let (size, counts) = (self.size(), self.tracks_max_size() && self.names().contains(node));
         let shrinking = &mut self.memory.shrinking;
         if counts && !shrinking.names.contains_key(node) {
             shrinking.size = Some(shrinking.size.unwrap_or(size).saturating_sub(1).max(least));
@@ -68,14 +68,14 @@ impl Quorum {
     /// Drops the node names that an operator has asked to forget, if the partition rule uses no leases. No quorum
     /// depends on the names then, so each node can drop them by itself.
     pub(super) fn drop_forgotten_names(&mut self, incarnations: &Incarnations) {
-        if self.needed().is_none() {
+        if self.votes_needed().is_none() {
             self.memory.drop_names(|name| incarnations.get(name).is_some_and(|last| last.forgotten));
         }
     }
 
     /// Handles a member's request to remove a node's name from the quorum. A request from another epoch is ignored,
     /// since that node may have rejoined in between.
-    pub(crate) fn retire_asked(&mut self, topology: &Topology<'_>, epoch: u32, node: &NodeId) {
+    pub(crate) fn receive_retire(&mut self, topology: &Topology<'_>, epoch: u32, node: &NodeId) {
         if epoch == self.known().epoch && self.is_removable(topology, node) {
             self.plan_removal(node, false, 1);
         }
@@ -83,7 +83,7 @@ impl Quorum {
 
     pub(super) fn is_removable(&self, topology: &Topology<'_>, node: &NodeId) -> bool {
         let is_here = *node == topology.me.node || topology.peers.contains_key(node);
-        !is_here && self.needed().is_some() && self.memory.has_place(node)
+        !is_here && self.votes_needed().is_some() && self.memory.has_place(node)
     }
 
     /// Drops the pending removals that are done or whose node is back. Sends the members a new request for each
@@ -91,12 +91,12 @@ impl Quorum {
     pub(super) fn repeat_retirements(&mut self, step: &mut Step<'_>, topology: &Topology<'_>) {
         self.prune_removals(topology);
         let memory = &self.memory;
-        for node in memory.shrinking.ordered() {
+        for node in memory.shrinking.operator_removals() {
             let request = HubMessage::Retire { epoch: memory.known().epoch, node: node.clone() };
             let members =
                 topology.peers.values().filter(|peer| topology.view.has(&peer.member) && peer.protocol() >= 4);
             for peer in members.filter(|_| topology.max_protocol >= 4) {
-                step.send_first(&peer.member, request.clone());
+                step.send_priority(&peer.member, request.clone());
             }
         }
     }
@@ -123,12 +123,12 @@ impl Quorum {
         let known = self.known();
         let leads = topology.view.first_ready() == Some(&topology.me.node) && topology.protocol() >= 4;
         let is_settled = topology.view.is_complete() && !self.locked;
-        if !(leads && is_settled && self.view_knows(topology, |theirs| theirs.epoch == known.epoch)) {
+        if !(leads && is_settled && self.view_has_recorded(topology, |theirs| theirs.epoch == known.epoch)) {
             return false;
         }
         self.prune_removals(topology);
         let (memory, size) = (&self.memory, self.size());
-        let Shrinking { names: dropped, size: goal, stepped } = &memory.shrinking;
+        let ShrinkPlan { names: dropped, size: goal, last_step } = &memory.shrinking;
         let Some(epoch) = known.epoch.checked_add(1).filter(|_| !dropped.is_empty() || goal.is_some()) else {
             return false;
         };
@@ -136,25 +136,25 @@ impl Quorum {
             memory.names().iter().filter(|name| !dropped.contains_key(*name)).cloned().collect();
         // The first shrinking step in a view never lowers the size, so that it overrides any step that an earlier view
         // left unfinished.
-        let lowers = dropped.is_empty() && *stepped == Some((topology.view.epoch(), known.epoch));
+        let lowers = dropped.is_empty() && *last_step == Some((topology.view.epoch(), known.epoch));
         reached!(SizeLowered, if lowers);
         invariant!(!lowers || names.len() < size as usize, "[shrink] a step lowers the size below the number of names");
         invariant!(
-            !lowers || names == *memory.names() && stepped.is_some_and(|(view, _)| view == topology.view.epoch()),
+            !lowers || names == *memory.names() && last_step.is_some_and(|(view, _)| view == topology.view.epoch()),
             "[shrink] a step lowers the size although it drops a name, or is the first in its view"
         );
-        self.take_step(step.now, topology, epoch, size - u32::from(lowers), names);
-        self.memory.shrinking.stepped = Some((topology.view.epoch(), epoch));
+        self.apply_shrink_step(step.now, topology, epoch, size - u32::from(lowers), names);
+        self.memory.shrinking.last_step = Some((topology.view.epoch(), epoch));
         topology.send_to_all(step, &HubMessage::Memory(self.wire_memory(step.now)));
         true
     }
 
     /// Adopts the epoch, size and node names that result from one or more steps by which other members shrank the
     /// cluster.
-    pub(super) fn follow_step(&mut self, now: Time, topology: &Topology<'_>, theirs: Known, names: &[NodeId]) {
-        let names: BTreeSet<NodeId> = names.iter().take(self.names_to_learn()).cloned().collect();
+    pub(super) fn follow_shrink_step(&mut self, now: Time, topology: &Topology<'_>, theirs: Known, names: &[NodeId]) {
+        let names: BTreeSet<NodeId> = names.iter().take(self.max_merged_names()).cloned().collect();
         let mut size = theirs.size;
-        if theirs.epoch - 1 == self.known().epoch && self.grows() {
+        if theirs.epoch - 1 == self.known().epoch && self.tracks_max_size() {
             // Keep the size large enough for both sets of names: the member that took the step may not have known of a
             // newcomer whose vote counts in the earlier epoch.
             let all = names.len() + self.names().difference(&names).count();
@@ -166,23 +166,30 @@ impl Quorum {
             self.witnesses_needed = None;
             self.lease.clear();
         }
-        self.take_step(now, topology, theirs.epoch, size, names);
+        self.apply_shrink_step(now, topology, theirs.epoch, size, names);
     }
 
-    fn take_step(&mut self, now: Time, topology: &Topology<'_>, epoch: u32, size: u32, names: BTreeSet<NodeId>) {
+    fn apply_shrink_step(
+        &mut self,
+        now: Time,
+        topology: &Topology<'_>,
+        epoch: u32,
+        size: u32,
+        names: BTreeSet<NodeId>,
+    ) {
         invariant!(epoch > self.known().epoch, "[shrink] a step does not begin a new epoch");
         invariant!(
             self.standing != Standing::Counted || names.contains(&topology.me.node),
             "[shrink] a node counts although its name is dropped"
         );
-        self.memory.step_to(epoch, size, names);
+        self.memory.shrink_to(epoch, size, names);
         self.lease.discard_votes();
         // Record a grant to each member, so that this node waits out its lease if it is lost: that lease may rest on a
         // quorum of the earlier names, with which later quorums need not overlap. A leaving member that has released
         // its lease is skipped.
         for peer in topology.peers.values().filter(|peer| topology.view.has(&peer.member)) {
             if peer.phase() == Some(Phase::Ready) || self.lease.grantees().any(|member| *member == peer.member) {
-                self.lease.give(&peer.member, 0, now);
+                self.lease.grant(&peer.member, 0, now);
             }
         }
     }

@@ -20,7 +20,7 @@ use crate::time::Time;
 impl Quorum {
     /// The reason why the hub cannot switch to `partition`, if any: the present members would lack a quorum, or would
     /// exceed the rule's limit on node names.
-    pub(crate) fn misfit(&self, topology: &Topology<'_>, partition: &Partition) -> Option<Hindrance> {
+    pub(crate) fn switch_hindrance(&self, topology: &Topology<'_>, partition: &Partition) -> Option<Hindrance> {
         if *partition == self.partition {
             return None;
         }
@@ -36,7 +36,7 @@ impl Quorum {
             Partition::MajorityQuorum { initial_cluster_size, track_max_size: true } => {
                 names.max(*initial_cluster_size)
             }
-            partition => first_size(partition),
+            partition => initial_size(partition),
         };
         if let Some(most) = most_names(partition, size).filter(|most| names > *most) {
             return Some(Hindrance::TooManyNames { names, most });
@@ -51,15 +51,21 @@ impl Quorum {
     /// The names to carry over to the next rule. With leases these include absent nodes, which may be part of a quorum
     /// under the current rule.
     fn names_that_stay(&self, topology: &Topology<'_>) -> BTreeSet<NodeId> {
-        if self.needed().is_some() {
+        if self.votes_needed().is_some() {
             return self.memory.places().cloned().collect();
         }
-        topology.view.members().iter().filter(|(_, seat)| seat.counts()).map(|(node, _)| node.clone()).collect()
+        topology
+            .view
+            .members()
+            .iter()
+            .filter(|(_, seat)| seat.counts_for_quorum())
+            .map(|(node, _)| node.clone())
+            .collect()
     }
 
-    /// Switches to the partition rule in `config`. The node that makes the change begins a new epoch of
-    /// the quorum's `Memory`, which discards the old rule's cluster size. The other nodes adopt the epoch and names
-    /// from `theirs`.
+    /// Switches to the partition rule in `config`. The node that makes the change begins a new epoch of the
+    /// `QuorumMemory`, which discards the old rule's cluster size. The other nodes adopt the epoch and names from
+    /// `theirs`.
     pub(crate) fn switch_rule(
         &mut self,
         now: Time,
@@ -73,8 +79,8 @@ impl Quorum {
         };
         let takes_part = topology.phase != Phase::Joining && topology.has_taken_part();
         let only_times = self.partition == config.partition;
-        // Promises from the disk hold under any times, as in `mount`. A node that dropped its promises would need a
-        // quorum of the others, which a small or degraded cluster lacks.
+        // Promises from the disk hold under any times, as in `attach_disk`. A node that dropped its promises would need
+        // a quorum of the others, which a small or degraded cluster lacks.
         let counts_by_disk = self.restored_ballot().is_some() && self.standing == Standing::Counted;
         self.switch(config, now, takes_part);
         if only_times {
@@ -83,30 +89,30 @@ impl Quorum {
             }
             return;
         }
-        self.memory.begin_epoch(epoch, first_size(&self.partition));
-        let most = self.names_to_learn();
-        self.memory.join_names(epoch, &names, most);
-        if self.grows() {
+        self.memory.begin_quorum_epoch(epoch, initial_size(&self.partition));
+        let most = self.max_merged_names();
+        self.memory.merge_names(epoch, &names, most);
+        if self.tracks_max_size() {
             self.memory.grow(self.size());
         }
     }
 
     fn switch(&mut self, config: &HubConfig, now: Time, takes_part: bool) {
         let (fresh, was_leased) = (Self::new(config, now), self.is_leased());
-        (self.partition, self.custom) = (fresh.partition, fresh.custom);
+        (self.partition, self.custom_verdict) = (fresh.partition, fresh.custom_verdict);
         self.witnesses_needed = None;
-        self.lease.switch(fresh.lease.spans(), now);
+        self.lease.switch(fresh.lease.times(), now);
         if !takes_part {
             // The node runs nothing, and an earlier incarnation may have granted leases. Treat it as newly started
             // under this rule.
             (self.standing, self.waits_until) = (fresh.standing, fresh.waits_until);
             self.locked = fresh.locked || self.awaits_startup();
-            (self.seen, self.met) = (false, false);
+            (self.has_held_quorum, self.had_enough_members) = (false, false);
         }
-        if self.needed().is_none() {
+        if self.votes_needed().is_none() {
             self.lease.end_all();
         } else if takes_part {
-            (self.seen, self.met) = (true, true);
+            (self.has_held_quorum, self.had_enough_members) = (true, true);
             if !was_leased && !self.locked {
                 self.lease.take_without_round(now);
             }
@@ -115,15 +121,15 @@ impl Quorum {
 
     /// Records a grant to a member of the view that has switched to this node's rule. The member may have taken its
     /// first lease without asking, and this node must wait that lease out like any other.
-    pub(crate) fn has_switched(&mut self, member: &Member, now: Time) {
-        if self.needed().is_some() {
-            self.lease.give(member, 0, now);
+    pub(crate) fn note_member_switched(&mut self, member: &Member, now: Time) {
+        if self.votes_needed().is_some() {
+            self.lease.grant(member, 0, now);
         }
     }
 }
 
 /// The cluster size that a node assumes before it has met any member.
-pub(super) fn first_size(partition: &Partition) -> u32 {
+pub(super) fn initial_size(partition: &Partition) -> u32 {
     match partition {
         Partition::MajorityQuorum { initial_cluster_size, .. } => *initial_cluster_size,
         _ => 0,

@@ -9,26 +9,26 @@ use super::Quorum;
 
 /// The number of low bits of a fencing token that hold its counter. It limits the number of starts by one node in one
 /// view.
-const BITS: u32 = 32;
+const COUNTER_BITS: u32 = 32;
 
-/// The highest possible ballot (the upper part of a fencing token).
-pub(crate) const MOST: u64 = (1 << (63 - BITS)) - 1;
+/// The highest possible ballot.
+pub(crate) const MAX_BALLOT: u64 = (1 << (63 - COUNTER_BITS)) - 1;
 
 /// The lowest fencing token whose upper part is `ballot`.
 pub(crate) const fn first(ballot: u64) -> u64 {
-    (if ballot < MOST { ballot } else { MOST }) << BITS
+    (if ballot < MAX_BALLOT { ballot } else { MAX_BALLOT }) << COUNTER_BITS
 }
 
 /// Extracts a fencing token's ballot: the bits above its counter.
 pub(crate) const fn ballot(token: u64) -> u64 {
-    token >> BITS
+    token >> COUNTER_BITS
 }
 
-/// The next fencing token with this node's ballot (upper part) `own`, where `seen` is the highest token known to be in
-/// use. `None` if `seen` has a later ballot, or if the counter within `own` is used up.
+/// The next fencing token with this node's ballot `own`, where `seen` is the highest token known to be in use. `None`
+/// if `seen` has a later ballot, or if the counter within `own` is used up.
 fn next(own: u64, seen: u64) -> Option<u64> {
     let token = (seen + 1).max(first(own));
-    (ballot(token) == own.min(MOST)).then_some(token)
+    (ballot(token) == own.min(MAX_BALLOT)).then_some(token)
 }
 
 impl Quorum {
@@ -42,7 +42,7 @@ impl Quorum {
         self.ballot
     }
 
-    /// The lineage (the most significant part) of the tokens that this node issues.
+    /// The lineage of the tokens that this node issues.
     pub(crate) fn lineage(&self) -> u32 {
         self.lineage
     }
@@ -61,8 +61,8 @@ impl Quorum {
         if !self.is_leased() {
             return Some(self.token + 1);
         }
-        // Issue no token if an operator's reset has begun a new lineage (series of tokens): other members may already
-        // be issuing tokens from it.
+        // Issue no token if an operator's reset has begun a new lineage: other members may already be issuing tokens
+        // from it.
         next(self.ballot, self.token).filter(|_| self.lineage >= self.known().lineage)
     }
 

@@ -80,7 +80,7 @@ mod tests {
         Partition::DynamicQuorum { quorum_size, threshold_time: Duration::from_secs(30) }
     }
 
-    fn most() -> Partition {
+    fn majority_rule() -> Partition {
         Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true }
     }
 
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn verdicts_match_the_reference_rules() {
-        let mut rules = alloc::vec![Partition::Divergence, most()];
+        let mut rules = alloc::vec![Partition::Divergence, majority_rule()];
         rules.extend((1..=9).map(fixed));
         rules.extend((1..=100).map(dynamic));
         let mut checked = 0;
@@ -125,7 +125,7 @@ mod tests {
                 let side = |connected| {
                     let count = Count { connected, lost: size - connected, size };
                     let safe = fixed(majority(size));
-                    connected > 0 && [most(), safe].iter().any(|rule| verdict(rule, count) == Verdict::Held)
+                    connected > 0 && [majority_rule(), safe].iter().any(|rule| verdict(rule, count) == Verdict::Held)
                 };
                 assert!(!(side(left) && side(size - left)), "{left} of {size}");
             }
@@ -142,10 +142,10 @@ mod tests {
         assert_eq!(verdict(&dynamic(80), ten(3)), Verdict::Lost);
         assert_eq!(verdict(&dynamic(100), ten(0)), Verdict::Held);
         // Six of ten are a majority, five are not.
-        assert_eq!(verdict(&most(), ten(4)), Verdict::Held);
-        assert_eq!(verdict(&most(), ten(5)), Verdict::Lost);
+        assert_eq!(verdict(&majority_rule(), ten(4)), Verdict::Held);
+        assert_eq!(verdict(&majority_rule(), ten(5)), Verdict::Lost);
         assert_eq!((grants(&fixed(3), 0), most_names(&fixed(3), 0)), (Some(3), Some(5)));
-        assert_eq!((grants(&most(), 5), most_names(&most(), 5)), (Some(3), Some(5)));
+        assert_eq!((grants(&majority_rule(), 5), most_names(&majority_rule(), 5)), (Some(3), Some(5)));
         assert_eq!((grants(&dynamic(50), 5), most_names(&dynamic(50), 5)), (None, None));
     }
 
@@ -154,7 +154,7 @@ mod tests {
         for quorum in 1..=512 {
             let names = most_names(&fixed(quorum), 0).unwrap();
             assert!(2 * grants(&fixed(quorum), 0).unwrap() > names);
-            assert!(2 * grants(&most(), names).unwrap() > names);
+            assert!(2 * grants(&majority_rule(), names).unwrap() > names);
         }
     }
 }

@@ -57,17 +57,15 @@ branches! {
     /// A node delays leaving because a joining node still needs the set of declared children from it.
     LeaveDeferred,
     // Grants
-    /// A child's home (the member that decides where it runs) withdraws a pending order, or grant.
+    /// A child's home withdraws a pending order, or grant.
     GrantWithdrawn,
-    /// A grant (a placement order) arrives from another view, or from a member that no longer decides where the child
-    /// runs.
+    /// A grant arrives from another view, or from a member that no longer decides where the child runs.
     GrantOfOtherView,
-    /// A grant (a placement order) is dropped because the receiver's instance of the child has changed since the grant
-    /// was issued.
+    /// A grant is dropped because the receiver's instance of the child has changed since the grant was issued.
     GrantForOtherClaim,
     /// An order to start a child has to wait because the limit on concurrent moves is reached.
     GrantAwaitsRoom,
-    /// A member runs a child whose start has not yet reached the child's home (the member that decides where it runs).
+    /// A member runs a child whose start has not yet reached the child's home.
     StartUnseenByHome,
     // Handover
     /// A standby has taken a state, and its source sends `Commit`.

@@ -8,8 +8,8 @@ use core::fmt::Debug;
 
 use super::{Key, Record, Registry};
 
-fn same<T: PartialEq + Debug>(what: &str, kept: T, found: T) -> Result<(), String> {
-    if kept == found { Ok(()) } else { Err(format!("{what}: {kept:?} are kept, {found:?} are there")) }
+fn check_equal<T: PartialEq + Debug>(label: &str, kept: T, found: T) -> Result<(), String> {
+    if kept == found { Ok(()) } else { Err(format!("{label}: stored {kept:?}, but recomputed {found:?}")) }
 }
 
 impl Registry {
@@ -19,32 +19,36 @@ impl Registry {
     /// Describes the first inconsistency.
     pub fn audit(&self) -> Result<(), String> {
         let records = || self.records.iter().map(|(_, record)| record);
-        same("declared children", self.declared, records().filter(|record| record.is_declared()).count())?;
+        check_equal("declared children", self.declared, records().filter(|record| record.is_declared()).count())?;
         let starts = || records().flat_map(Record::starts);
-        same("exceptions", self.exceptions, starts().filter(|start| start.is_exception()).count())?;
-        same("empty records", 0, records().filter(|record| record.is_empty()).count())?;
+        check_equal(
+            "constrained starts",
+            self.constrained_starts,
+            starts().filter(|start| start.is_constrained()).count(),
+        )?;
+        check_equal("empty records", 0, records().filter(|record| record.is_empty()).count())?;
         let (mut carried, mut rows) =
-            (alloc::vec![0_u32; self.origins.carried().len()], alloc::vec![0_usize; self.hosts.len()]);
+            (alloc::vec![0_u32; self.origins.ref_counts().len()], alloc::vec![0_usize; self.hosts.len()]);
         let dots = starts().map(|start| start.dot).chain(records().flat_map(Record::rows).map(super::Row::dot));
         dots.for_each(|dot| carried[usize::from(dot.origin())] += 1);
         records().flat_map(Record::rows).for_each(|row| rows[row.host as usize] += 1);
-        same("rows of hosts", (0..).zip(&self.hosts).map(|(at, _)| self.rows_of(at)).collect(), rows)?;
-        same("what carries origins", self.origins.carried(), carried)?;
-        if !self.origins.is_whole() {
+        check_equal("rows of hosts", (0..).zip(&self.hosts).map(|(at, _)| self.rows_of(at)).collect(), rows)?;
+        check_equal("reference counts of origins", self.origins.ref_counts(), carried)?;
+        if !self.origins.is_consistent() {
             return Err("indices of origins are lost, or given twice".into());
         }
         for (key, record) in self.records.iter() {
             self.audit_record(key, record)?;
         }
         let mut fresh = self.clone();
-        (fresh.root, fresh.buckets) = (0, alloc::vec![0; self.buckets.len()]);
+        (fresh.root_digest, fresh.buckets) = (0, alloc::vec![0; self.buckets.len()]);
         fresh.metadata = Default::default();
         for (key, record) in self.records.iter() {
-            record.starts().iter().for_each(|start| fresh.toggle(key, start.dot, true));
-            record.starts().iter().for_each(|start| fresh.toggle_metadata(key, start.dot, true));
+            record.starts().iter().for_each(|start| fresh.update_digests(key, start.dot, true));
+            record.starts().iter().for_each(|start| fresh.update_metadata_digests(key, start.dot, true));
         }
-        same("the digests of metadata", &self.metadata, &fresh.metadata)?;
-        same("the digest", self.root, fresh.root)
+        check_equal("the digests of metadata", &self.metadata, &fresh.metadata)?;
+        check_equal("the digest", self.root_digest, fresh.root_digest)
     }
 
     fn audit_record(&self, key: &Key, record: &Record) -> Result<(), String> {
@@ -75,7 +79,7 @@ mod tests {
         let mut registry = Registry::new(me.clone(), Boot(1));
         let id = ChildId::new("x").unwrap();
         let spec = Arc::new(ChildSpec::new(id.clone(), Kind::new("k").unwrap(), Vec::new()));
-        let (key, dots) = (Key::new(&id), [me, other].map(|by| Dot::new(registry.origin(&by).unwrap(), 1)));
+        let (key, dots) = (Key::new(&id), [me, other].map(|by| Dot::new(registry.intern_origin(&by).unwrap(), 1)));
         for dot in dots {
             registry.declare(&key, dot, spec.clone());
         }
@@ -85,30 +89,30 @@ mod tests {
 
     #[test]
     fn audit_detects_every_inconsistency() {
-        type Wrong = fn(&mut Registry, &Key, Dot);
-        let wrongs: [(&str, Wrong); 8] = [
+        type Corruption = fn(&mut Registry, &Key, Dot);
+        let corruptions: [(&str, Corruption); 8] = [
             ("declared children", |registry, _, _| registry.declared += 1),
-            ("exceptions", |registry, _, _| registry.exceptions += 1),
+            ("constrained starts", |registry, _, _| registry.constrained_starts += 1),
             ("empty records", |registry, _, _| {
                 registry.records.insert(Key::new(&ChildId::new("y").unwrap()), Record::default());
             }),
-            ("rows of hosts", |registry, _, _| registry.pretend_rows(ME, 2)),
-            ("what carries origins", |registry, _, dot| registry.origins.carry(dot)),
+            ("rows of hosts", |registry, _, _| registry.override_row_count(ME, 2)),
+            ("reference counts of origins", |registry, _, dot| registry.origins.add_ref(dot)),
             ("not in their order", |registry, key, _| {
                 let starts = &mut registry.records.get_mut(key).unwrap().starts;
                 let first = starts.take(|_| true).unwrap();
                 starts.push(first);
             }),
             ("does not count as seen", |registry, _, _| registry.seen = Context::default()),
-            ("the digest", |registry, _, _| registry.root ^= 1),
+            ("the digest", |registry, _, _| registry.root_digest ^= 1),
         ];
         let (sound, key, dot) = registry();
         assert_eq!(sound.audit(), Ok(()));
-        for (what, wrong) in wrongs {
+        for (label, corrupt) in corruptions {
             let mut registry = sound.clone();
-            wrong(&mut registry, &key, dot);
+            corrupt(&mut registry, &key, dot);
             let found = registry.audit().unwrap_err();
-            assert!(found.contains(what), "{what}: {found}");
+            assert!(found.contains(label), "{label}: {found}");
         }
     }
 }

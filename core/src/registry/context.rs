@@ -11,10 +11,9 @@ use super::key::Dot;
 use crate::id::{Boot, NodeId};
 
 /// The counter value that covers all starts of an incarnation.
-pub(crate) const ALL: u64 = u64::MAX;
+pub(crate) const ALL_STARTS: u64 = u64::MAX;
 
-/// The set of start ids (dots) that a node has seen, grouped by origin: the index of the incarnation that accepted the
-/// start.
+/// The set of dots that a node has seen, grouped by origin: the index of the incarnation that accepted the start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Context {
     seen: Vec<Seen>,
@@ -49,7 +48,7 @@ impl Seen {
         }
     }
 
-    fn raise(&mut self, upto: u64) {
+    fn insert_upto(&mut self, upto: u64) {
         if upto > self.upto {
             self.upto = upto;
             self.beyond.remove_upto(upto);
@@ -82,8 +81,8 @@ impl Context {
     }
 
     /// Records as seen all starts of the incarnation `origin` whose counters are at most `upto`.
-    pub(crate) fn raise(&mut self, origin: u16, upto: u64) {
-        self.slot(origin).raise(upto);
+    pub(crate) fn insert_upto(&mut self, origin: u16, upto: u64) {
+        self.slot(origin).insert_upto(upto);
     }
 
     /// The boot up to which the incarnations of `node` are closed, which means that all their starts count as seen.
@@ -91,13 +90,13 @@ impl Context {
         self.closed.get(node).copied()
     }
 
-    /// Every node that has closed incarnations (those whose starts all count as seen), with its last closed boot.
+    /// Every node that has closed incarnations, with its last closed boot.
     pub(crate) fn all_closed(&self) -> impl Iterator<Item = (&NodeId, Boot)> {
         self.closed.iter().map(|(node, boot)| (node, *boot))
     }
 
     /// Closes a node's incarnations up to boot `upto`, so that all their starts count as seen. The caller must also
-    /// raise the counter of each of these incarnations to [`ALL`].
+    /// raise the counter of each of these incarnations to [`ALL_STARTS`].
     pub(crate) fn close(&mut self, node: &NodeId, upto: Boot) {
         let closed = self.closed.entry(node.clone()).or_insert(upto);
         *closed = upto.max(*closed);
@@ -113,7 +112,7 @@ impl Context {
         for (origin, seen) in (0u16..).zip(&other.seen) {
             if !seen.is_empty() {
                 let slot = self.slot(origin);
-                slot.raise(seen.upto);
+                slot.insert_upto(seen.upto);
                 for counter in seen.beyond.iter() {
                     slot.insert(counter);
                 }
@@ -123,7 +122,7 @@ impl Context {
 
     /// A digest of the context. It depends on the indices that this node has given to incarnations, so it cannot be
     /// compared between nodes.
-    pub(crate) fn print(&self) -> u64 {
+    pub(crate) fn digest(&self) -> u64 {
         let closed = self.closed.values().fold(0, |print, boot| mix(print ^ boot.0));
         let seen = |print, (origin, upto, beyond): (u16, u64, &Counters)| {
             mix(print ^ mix(u64::from(origin) ^ mix(upto ^ mix(beyond.len() as u64))))
@@ -136,13 +135,13 @@ impl Context {
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u16, u64, &Counters)> {
         (0u16..)
             .zip(&self.seen)
-            .filter(|(_, seen)| !seen.is_empty() && seen.upto != ALL)
+            .filter(|(_, seen)| !seen.is_empty() && seen.upto != ALL_STARTS)
             .map(|(origin, seen)| (origin, seen.upto, &seen.beyond))
     }
 
     /// For the incarnation with index `origin`: the counter up to which all its starts were seen, and the higher
     /// counters that were also seen.
-    pub(crate) fn of(&self, origin: u16) -> Option<(u64, &Counters)> {
+    pub(crate) fn seen_from(&self, origin: u16) -> Option<(u64, &Counters)> {
         self.seen.get(usize::from(origin)).map(|seen| (seen.upto, &seen.beyond))
     }
 
@@ -171,7 +170,7 @@ mod tests {
         assert!(!context.covers(Dot::new(1, 4)));
         assert!(!context.covers(Dot::new(0, 1)));
         assert!(context.knows(1) && !context.knows(0) && !context.knows(2));
-        context.raise(1, 4);
+        context.insert_upto(1, 4);
         assert_eq!(context.iter().next().map(|(_, upto, _)| upto), Some(5));
     }
 

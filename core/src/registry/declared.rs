@@ -6,7 +6,7 @@ use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use super::assigned::Attached;
+use super::attachments::Attachments;
 use super::{BUCKETS, Context, Dot, Key, RangeStart, Record, Registry, Start};
 use crate::hashing::stable_hash;
 use crate::id::{ChildId, Member};
@@ -19,7 +19,7 @@ pub(crate) const MAX_STARTS: usize = 1_024;
 
 /// The result of applying a start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Declared {
+pub(crate) enum DeclareOutcome {
     /// The start is new, and the child's only one.
     Added,
     /// The start is new, and the child has others.
@@ -48,34 +48,35 @@ impl Registry {
     }
 
     /// Records as seen all starts of the incarnation `origin` whose counters are at most `last`.
-    pub(crate) fn see_upto(&mut self, origin: u16, last: u64) {
-        self.seen.raise(origin, last);
+    pub(crate) fn record_seen_upto(&mut self, origin: u16, last: u64) {
+        self.seen.insert_upto(origin, last);
     }
 
     /// Applies a start, and returns whether it was new.
-    pub(crate) fn declare(&mut self, key: &Key, dot: Dot, spec: Arc<ChildSpec>) -> Declared {
+    pub(crate) fn declare(&mut self, key: &Key, dot: Dot, spec: Arc<ChildSpec>) -> DeclareOutcome {
         if self.seen.covers(dot) && !self.is_forgotten(key, dot) {
-            return Declared::Known;
+            return DeclareOutcome::Known;
         }
         self.seen.insert(dot);
-        let (pin, metadata) = self.early.take(key, dot).map_or((None, None), |early| (early.pin, early.metadata));
-        let start = Start { dot, spec, attached: pin.is_some().then(|| Box::new(Attached { pin, metadata: None })) };
-        self.exceptions += usize::from(start.is_exception());
-        self.origins.carry(dot);
+        let (pin, metadata) =
+            self.early_attachments.take(key, dot).map_or((None, None), |early| (early.pin, early.metadata));
+        let start = Start { dot, spec, attached: pin.is_some().then(|| Box::new(Attachments { pin, metadata: None })) };
+        self.constrained_starts += usize::from(start.is_constrained());
+        self.origins.add_ref(dot);
         let starts = self.edit(key, |record| {
             record.starts.push(start);
             record.starts.len()
         });
         let last = if starts == 1 { None } else { self.rank_newest(key) };
         self.declared += usize::from(starts == 1);
-        self.toggle(key, dot, true);
+        self.update_digests(key, dot, true);
         if let Some(metadata) = metadata {
             self.merge_metadata(key, dot, &metadata);
         }
         if let Some(last) = last.filter(|_| starts > MAX_STARTS) {
             self.drop_start(key, last);
         }
-        if starts == 1 { Declared::Added } else { Declared::Concurrent }
+        if starts == 1 { DeclareOutcome::Added } else { DeclareOutcome::Concurrent }
     }
 
     /// Moves a child's last start to the place that its rank gives it. Returns the start that is then last.
@@ -95,23 +96,23 @@ impl Registry {
     /// Removes a start, even one that has not arrived yet. Returns the start if it was declared.
     pub(crate) fn remove(&mut self, key: &Key, dot: Dot) -> Option<Start> {
         self.seen.insert(dot);
-        self.early.take(key, dot);
+        self.early_attachments.take(key, dot);
         self.drop_start(key, dot)
     }
 
     fn drop_start(&mut self, key: &Key, dot: Dot) -> Option<Start> {
-        if self.peek(key, dot)?.metadata().is_some() {
-            self.toggle_metadata(key, dot, false);
+        if self.peek_start(key, dot)?.metadata().is_some() {
+            self.update_metadata_digests(key, dot, false);
         }
         // Update the digest first: it covers the assignment, which is removed with the start.
-        self.toggle(key, dot, false);
+        self.update_digests(key, dot, false);
         let (removed, left) = self.edit(key, |record| {
             let removed = record.starts.take(|start| start.dot == dot);
             (removed, record.starts.len())
         });
         if let Some(start) = &removed {
-            self.exceptions -= usize::from(start.is_exception());
-            self.origins.drop_one(dot);
+            self.constrained_starts -= usize::from(start.is_constrained());
+            self.origins.drop_ref(dot);
             if left == 0 {
                 self.declared -= 1;
             }
@@ -120,8 +121,8 @@ impl Registry {
     }
 
     /// The digest of the whole declared set: a sum over its buckets, updated incrementally.
-    pub(crate) fn root(&self) -> u64 {
-        self.root
+    pub(crate) fn root_digest(&self) -> u64 {
+        self.root_digest
     }
 
     pub(crate) fn buckets(&self) -> &[u64] {
@@ -177,7 +178,7 @@ impl Registry {
 
     /// The local starts with hashes from `from` to `to` that a peer has removed: the peer has seen them (`peer`), but
     /// no longer lists them (`listed`). Visits about `most` children, and also returns the hash at which it stopped.
-    pub(crate) fn removed_at(
+    pub(crate) fn removed_by_peer(
         &self,
         from: u64,
         to: u64,
@@ -203,20 +204,20 @@ impl Registry {
         (dot.counter(), self.origin_of(dot))
     }
 
-    pub(super) fn start_print(&self, key: &Key, dot: Dot) -> u64 {
+    pub(super) fn start_digest(&self, key: &Key, dot: Dot) -> u64 {
         let origin = self.origin_of(dot);
         let name = stable_hash(origin.node.as_str().as_bytes());
         mix(key.hash ^ mix(name ^ mix(origin.boot.0 ^ mix(dot.counter()))))
     }
 
-    pub(super) fn toggle(&mut self, key: &Key, dot: Dot, add: bool) {
-        let print = self.start_print(key, dot) ^ self.assigned_print(key, dot);
+    pub(super) fn update_digests(&mut self, key: &Key, dot: Dot, add: bool) {
+        let digest = self.start_digest(key, dot) ^ self.pin_digest(key, dot);
         let place = Self::bucket_of(key.hash);
         let bucket = &mut self.buckets[place];
         let before =
-            core::mem::replace(bucket, if add { bucket.wrapping_add(print) } else { bucket.wrapping_sub(print) });
+            core::mem::replace(bucket, if add { bucket.wrapping_add(digest) } else { bucket.wrapping_sub(digest) });
         let share = |bucket: u64| mix(bucket ^ mix(place as u64));
-        self.root = self.root.wrapping_sub(share(before)).wrapping_add(share(*bucket));
+        self.root_digest = self.root_digest.wrapping_sub(share(before)).wrapping_add(share(*bucket));
     }
 }
 

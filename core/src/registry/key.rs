@@ -26,11 +26,11 @@ pub(crate) struct Dot(u64);
 
 impl Dot {
     /// The exclusive upper bound of a dot's counter.
-    pub(crate) const END: u64 = 1 << 48;
+    pub(crate) const COUNTER_END: u64 = 1 << 48;
 
     /// Creates a dot. A counter that is too large is clamped to the maximum.
     pub(crate) fn new(origin: u16, counter: u64) -> Self {
-        Dot(u64::from(origin) << 48 | counter.min(Dot::END - 1))
+        Dot(u64::from(origin) << 48 | counter.min(Dot::COUNTER_END - 1))
     }
 
     pub(crate) fn origin(self) -> u16 {
@@ -38,7 +38,7 @@ impl Dot {
     }
 
     pub(crate) fn counter(self) -> u64 {
-        self.0 & (Dot::END - 1)
+        self.0 & (Dot::COUNTER_END - 1)
     }
 }
 

@@ -14,11 +14,11 @@ use core::{fmt, iter};
 use super::{Key, RangeStart};
 
 /// The mean number of entries in a bucket at which the map grows. It shrinks at a mean of one.
-const LOAD: usize = 3;
+const MAX_LOAD_FACTOR: usize = 3;
 /// The maximum number of entries in a bucket. Only ids that were deliberately chosen to collide reach it.
-const FULL: usize = 32;
+const MAX_BUCKET_LEN: usize = 32;
 /// The number of entries below which `prefetch` does nothing, since so small a map is in the processor's cache anyway.
-const CACHED: usize = 2_048;
+const MIN_PREFETCH_LEN: usize = 2_048;
 
 /// A map that iterates in the order of its keys. Maps with equal entries are equal, whatever their history.
 #[derive(Clone)]
@@ -53,7 +53,7 @@ impl<V> KeyMap<V> {
     /// Loads the buckets of these hashes into the processor's cache. The processor can run these memory loads in
     /// parallel, whereas separate lookups would wait for each in turn.
     pub(crate) fn prefetch(&self, hashes: impl Iterator<Item = u64>) {
-        if self.len < CACHED {
+        if self.len < MIN_PREFETCH_LEN {
             return;
         }
         let places: Vec<usize> = hashes.map(|hash| self.bucket_of(hash).0).collect();
@@ -67,14 +67,14 @@ impl<V> KeyMap<V> {
         let bucket = &mut self.buckets[at];
         match search(bucket, &key) {
             Ok(at) => bucket[at].1 = value,
-            Err(at) if bucket.len() < FULL && !self.overflow.contains_key(&key) => {
+            Err(at) if bucket.len() < MAX_BUCKET_LEN && !self.overflow.contains_key(&key) => {
                 bucket.reserve_exact(1);
                 bucket.insert(at, (key, value));
                 self.len += 1;
             }
             Err(_) => self.len += usize::from(self.overflow.insert(key, value).is_none()),
         }
-        if self.len > LOAD * self.buckets.len() {
+        if self.len > MAX_LOAD_FACTOR * self.buckets.len() {
             self.split();
         }
     }
@@ -207,7 +207,7 @@ mod tests {
                 assert_same(&mut map, &model, key);
             }
             prop_assert!(map.iter().eq(&model));
-            prop_assert!(map.buckets.iter().all(|bucket| bucket.len() <= FULL));
+            prop_assert!(map.buckets.iter().all(|bucket| bucket.len() <= MAX_BUCKET_LEN));
             for key in &keys {
                 map.remove(key);
                 model.remove(key);

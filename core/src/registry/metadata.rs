@@ -13,7 +13,7 @@ use core::cmp::Reverse;
 use smol_str::SmolStr;
 
 use super::declared::mix;
-use super::{Assigned, BUCKETS, Dot, Key, Registry, Start};
+use super::{AttachOutcome, BUCKETS, Dot, Key, Registry, Start};
 use crate::config::limits;
 use crate::hashing::stable_hash;
 use crate::id::NodeId;
@@ -22,7 +22,7 @@ use crate::protocol::{VersionedKey, VersionedMetadata};
 use crate::spec::{ChildSpec, MetaValue, Metadata};
 
 /// No correct node reaches this version.
-const END: u64 = 1 << 48;
+const VERSION_END: u64 = 1 << 48;
 
 impl VersionedKey {
     fn rank(&self) -> impl Ord {
@@ -51,7 +51,7 @@ fn budget(mut bytes: usize) -> impl FnMut(&VersionedKey) -> bool {
 }
 
 /// The bytes that a spec has room for in its metadata.
-fn room(spec: &ChildSpec) -> usize {
+fn available_bytes(spec: &ChildSpec) -> usize {
     limits::METADATA.min(limits::SPEC.saturating_sub(spec.size() - spec.metadata.size()))
 }
 
@@ -62,8 +62,8 @@ impl VersionedMetadata {
     }
 
     fn is_valid(&self) -> bool {
-        self.floor <= END
-            && self.entries.iter().all(|entry| entry.version < END)
+        self.floor <= VERSION_END
+            && self.entries.iter().all(|entry| entry.version < VERSION_END)
             && self.entries.is_sorted_by(|one, next| one.key < next.key)
     }
 
@@ -114,40 +114,44 @@ impl VersionedMetadata {
         Self { floor, entries }
     }
 
-    fn print(&self) -> u64 {
+    fn digest(&self) -> u64 {
         let words = self.entries.iter().flat_map(|entry| {
             let sort = entry.value.as_ref().map_or(0, |value| 1 + u64::from(matches!(value, MetaValue::Json(_))));
             [stable_hash(entry.key.as_bytes()), entry.version, entry.by, sort, stable_hash(entry.text().as_bytes())]
         });
-        words.fold(mix(self.floor), |print, word| mix(print ^ word))
+        words.fold(mix(self.floor), |digest, word| mix(digest ^ word))
     }
 }
 
 /// The changed metadata of a start.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Changed {
+pub(super) struct ChangedMetadata {
     versions: Arc<VersionedMetadata>,
     /// The start's spec with the current values.
     spec: Arc<ChildSpec>,
 }
 
 impl Start {
-    fn changed(&self) -> Option<&Changed> {
+    fn changed_metadata(&self) -> Option<&ChangedMetadata> {
         self.attached.as_ref()?.metadata.as_deref()
     }
 
     /// The metadata with its versions, if there has been a change.
     pub(crate) fn metadata(&self) -> Option<&Arc<VersionedMetadata>> {
-        self.changed().map(|changed| &changed.versions)
+        self.changed_metadata().map(|changed| &changed.versions)
     }
 
     /// The spec with the current metadata, for lookups and new instances.
     pub(crate) fn current_spec(&self) -> &Arc<ChildSpec> {
-        self.changed().map_or(&self.spec, |changed| &changed.spec)
+        self.changed_metadata().map_or(&self.spec, |changed| &changed.spec)
     }
 
     /// The metadata after the node `by` has made `change`.
-    pub(crate) fn after(&self, change: &MetadataChange, by: &NodeId) -> Result<VersionedMetadata, MetadataError> {
+    pub(crate) fn metadata_after(
+        &self,
+        change: &MetadataChange,
+        by: &NodeId,
+    ) -> Result<VersionedMetadata, MetadataError> {
         let write =
             |key: &SmolStr, version, by, value| (key.clone(), VersionedKey { key: key.clone(), version, by, value });
         let (floor, mut entries): (u64, BTreeMap<_, _>) = match self.metadata() {
@@ -161,7 +165,8 @@ impl Start {
         entries.extend(effective.map(|(key, value)| write(key, version, by, value.cloned())));
 
         let values = || entries.values().filter(|entry| entry.value.is_some());
-        let (len, keys, limit) = (values().map(VersionedKey::size).sum::<usize>(), values().count(), room(&self.spec));
+        let (len, keys, limit) =
+            (values().map(VersionedKey::size).sum::<usize>(), values().count(), available_bytes(&self.spec));
         if len > limit || keys > limits::METADATA_KEYS {
             return Err(MetadataError::TooLarge { id: self.spec.id.clone(), len, keys, limit });
         }
@@ -191,7 +196,7 @@ impl Registry {
     #[doc(hidden)]
     #[must_use]
     pub fn digest(&self, with_metadata: bool) -> u64 {
-        self.root() ^ if with_metadata { self.metadata.root } else { 0 }
+        self.root_digest() ^ if with_metadata { self.metadata.root } else { 0 }
     }
 
     /// The parts of [`Registry::digest`], by bucket.
@@ -204,13 +209,13 @@ impl Registry {
     }
 
     /// Adds the metadata of a start to the digests, or takes the metadata out.
-    pub(super) fn toggle_metadata(&mut self, key: &Key, dot: Dot, add: bool) {
-        let Some(metadata) = self.peek(key, dot).and_then(Start::metadata) else { return };
-        let print = mix(self.start_print(key, dot) ^ metadata.print());
+    pub(super) fn update_metadata_digests(&mut self, key: &Key, dot: Dot, add: bool) {
+        let Some(metadata) = self.peek_start(key, dot).and_then(Start::metadata) else { return };
+        let digest = mix(self.start_digest(key, dot) ^ metadata.digest());
         let digests = &mut self.metadata;
         digests.buckets.resize(BUCKETS, 0);
-        digests.buckets[Self::bucket_of(key.hash)] ^= print;
-        digests.root ^= print;
+        digests.buckets[Self::bucket_of(key.hash)] ^= digest;
+        digests.root ^= digest;
         digests.starts = if add { digests.starts + 1 } else { digests.starts - 1 };
         if digests.starts == 0 {
             digests.buckets.clear();
@@ -218,29 +223,31 @@ impl Registry {
     }
 
     /// Merges metadata into that of a start.
-    pub(crate) fn merge_metadata(&mut self, key: &Key, dot: Dot, metadata: &VersionedMetadata) -> Assigned {
+    pub(crate) fn merge_metadata(&mut self, key: &Key, dot: Dot, metadata: &VersionedMetadata) -> AttachOutcome {
         if !metadata.is_valid() {
-            return Assigned::Outranked;
+            return AttachOutcome::Outranked;
         }
-        let Some(start) = self.peek(key, dot) else {
-            return self.keep_early(key, dot, |early| {
+        let Some(start) = self.peek_start(key, dot) else {
+            return self.buffer_early(key, dot, |early| {
                 early.metadata =
                     Some(early.metadata.take().unwrap_or_default().merged(metadata, key, limits::METADATA));
             });
         };
         let known = start.metadata().map(Arc::as_ref);
         if known == Some(metadata) {
-            return Assigned::Outranked;
+            return AttachOutcome::Outranked;
         }
-        let merged = known.unwrap_or(&VersionedMetadata::default()).merged(metadata, key, room(&start.spec));
+        let merged = known.unwrap_or(&VersionedMetadata::default()).merged(metadata, key, available_bytes(&start.spec));
         if known == Some(&merged) {
-            return Assigned::Outranked;
+            return AttachOutcome::Outranked;
         }
         let spec = Arc::new(ChildSpec::clone(&start.spec).metadata(merged.values()));
-        invariant!(spec.metadata.size() <= room(&spec), "merged metadata exceeds its limit");
-        self.toggle_metadata(key, dot, false);
-        self.attach(key, dot, |attached| attached.metadata = Some(Box::new(Changed { versions: merged.into(), spec })));
-        self.toggle_metadata(key, dot, true);
-        Assigned::Taken
+        invariant!(spec.metadata.size() <= available_bytes(&spec), "merged metadata exceeds its limit");
+        self.update_metadata_digests(key, dot, false);
+        self.attach(key, dot, |attached| {
+            attached.metadata = Some(Box::new(ChangedMetadata { versions: merged.into(), spec }))
+        });
+        self.update_metadata_digests(key, dot, true);
+        AttachOutcome::Applied
     }
 }

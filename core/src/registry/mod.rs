@@ -6,18 +6,18 @@
 //! context records every dot ever seen, in one number for each incarnation. A placement has one writer: the member that
 //! runs the instance.
 
-mod assigned;
+mod attachments;
 #[cfg(feature = "buggify")]
 mod audit;
 mod context;
 mod counters;
 mod declared;
-mod few;
 mod key;
 mod key_map;
 mod metadata;
 mod origins;
 mod placements;
+mod small_list;
 #[cfg(test)]
 mod steps;
 #[cfg(test)]
@@ -31,19 +31,19 @@ use core::ops::Bound;
 use crate::hashing::{Subject, stable_hash};
 use crate::id::{Boot, ChildId, Member, Pid, Token};
 use crate::protocol::{Assignment, RowState};
-use crate::sabotage::Injected;
+use crate::sabotage::InjectedDefect;
 use crate::spec::{ChildSpec, Role};
-use crate::supervision::looks::Looks;
-use crate::view::Children;
+use crate::supervision::visits::VisitCounter;
+use crate::view::ChildSummary;
 
-pub(crate) use assigned::Assigned;
-pub(crate) use context::{ALL, Context};
-pub(crate) use declared::{Declared, MAX_STARTS};
-use few::Few;
+pub(crate) use attachments::AttachOutcome;
+pub(crate) use context::{ALL_STARTS, Context};
+pub(crate) use declared::{DeclareOutcome, MAX_STARTS};
 pub(crate) use key::{Dot, Key};
 use key_map::KeyMap;
 pub(crate) use origins::{MAX_ORIGINS, digest_of_seen};
 pub(crate) use placements::{Host, HostIx, ME, Row};
+use small_list::SmallList;
 
 /// How many buckets the digest of the declared set has.
 pub(crate) const BUCKETS: usize = 1_024;
@@ -74,7 +74,7 @@ pub(crate) struct Start {
     pub(crate) dot: Dot,
     /// The spec as it was declared. Strategies read this spec, so a change of metadata moves no child.
     pub(crate) spec: Arc<ChildSpec>,
-    attached: Option<Box<assigned::Attached>>,
+    attached: Option<Box<attachments::Attachments>>,
 }
 
 impl Start {
@@ -84,19 +84,19 @@ impl Start {
     }
 
     /// Whether the start is pinned to nodes or requires node labels, either of which affects where the child runs.
-    pub(crate) fn is_exception(&self) -> bool {
+    pub(crate) fn is_constrained(&self) -> bool {
         self.pin().is_some() || !self.spec.requires.is_empty()
     }
 }
 
-/// The declared starts of one child, and its rows (each member's record of its instance of the child).
+/// The declared starts of one child, and its rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Record {
     /// Concurrent starts, the winner first.
-    starts: Few<Start>,
+    starts: SmallList<Start>,
     /// Each member's record of its instance of the child. Includes hidden records, such as those of lost members, until
     /// a sweep removes them.
-    rows: Few<Row>,
+    rows: SmallList<Row>,
 }
 
 impl Record {
@@ -106,7 +106,7 @@ impl Record {
     }
 
     /// The inputs that determine which nodes should run the child. `None` if the child is not declared.
-    pub(crate) fn subject<'a>(&'a self, key: &Key) -> Option<Subject<'a>> {
+    pub(crate) fn placement_subject<'a>(&'a self, key: &Key) -> Option<Subject<'a>> {
         let start = self.winner()?;
         Some(Subject { hash: key.hash, spec: Some(&start.spec), assigned: start.pin() })
     }
@@ -120,7 +120,7 @@ impl Record {
     }
 
     /// The row that records this node's own instance of the child, if any.
-    pub(crate) fn mine(&self) -> Option<&Row> {
+    pub(crate) fn own_row(&self) -> Option<&Row> {
         self.rows.iter().find(|row| row.host == ME)
     }
 
@@ -139,34 +139,34 @@ pub struct Registry {
     records: KeyMap<Record>,
     origins: origins::Origins,
     seen: Context,
-    early: assigned::Early,
+    early_attachments: attachments::EarlyAttachments,
     buckets: Vec<u64>,
-    root: u64,
+    root_digest: u64,
     metadata: metadata::Digests,
     declared: usize,
     /// How many starts have a pin or require labels.
-    exceptions: usize,
+    constrained_starts: usize,
     hosts: Vec<Host>,
     /// Counts visited records, so that simulations can bound the work of a step.
-    pub(crate) looks: Looks,
-    pub(crate) defect: Injected,
+    pub(crate) visits: VisitCounter,
+    pub(crate) defect: InjectedDefect,
 }
 
 impl Registry {
-    pub(crate) fn new(me: Member, minted: Boot) -> Self {
+    pub(crate) fn new(me: Member, pid_boot: Boot) -> Self {
         Self {
             records: KeyMap::new(),
             origins: origins::Origins::default(),
             seen: Context::default(),
-            early: assigned::Early::default(),
+            early_attachments: attachments::EarlyAttachments::default(),
             buckets: alloc::vec![0; BUCKETS],
-            root: 0,
+            root_digest: 0,
             metadata: metadata::Digests::default(),
             declared: 0,
-            exceptions: 0,
-            hosts: alloc::vec![Host::new(me, minted)],
-            looks: Looks::default(),
-            defect: Injected::default(),
+            constrained_starts: 0,
+            hosts: alloc::vec![Host::new(me, pid_boot)],
+            visits: VisitCounter::default(),
+            defect: InjectedDefect::default(),
         }
     }
 
@@ -188,7 +188,7 @@ impl Registry {
     pub fn iter(&self) -> impl Iterator<Item = (&ChildId, Lookup)> {
         self.records
             .iter()
-            .inspect(|_| self.looks.add(1))
+            .inspect(|_| self.visits.add(1))
             .filter_map(|(key, record)| Some((&key.id, self.lookup_of(record)?)))
     }
 
@@ -207,29 +207,29 @@ impl Registry {
     /// A digest of the declared set. It is equal on two nodes that agree.
     #[must_use]
     pub fn declared_digest(&self) -> u64 {
-        self.root()
+        self.root_digest()
     }
 
     /// Whether any start has a pin or requires labels.
-    pub(crate) fn has_exceptions(&self) -> bool {
-        self.exceptions > 0
+    pub(crate) fn has_constrained_starts(&self) -> bool {
+        self.constrained_starts > 0
     }
 
     /// Summarizes the children that have records. Lists their hashes if there are at most `few`, and none has a pin or
     /// requires labels.
-    pub(crate) fn children(&self, few: usize) -> Children {
-        if self.has_exceptions() {
-            Children::Exceptions
+    pub(crate) fn children(&self, few: usize) -> ChildSummary {
+        if self.has_constrained_starts() {
+            ChildSummary::PinnedOrLabelled
         } else if self.records.len() <= few {
-            self.looks.add(self.records.len());
-            Children::Few(self.records.iter().map(|(key, _)| key.hash).collect())
+            self.visits.add(self.records.len());
+            ChildSummary::Few(self.records.iter().map(|(key, _)| key.hash).collect())
         } else {
-            Children::Many
+            ChildSummary::Many
         }
     }
 
     pub(crate) fn record(&self, key: &Key) -> Option<&Record> {
-        self.looks.add(1);
+        self.visits.add(1);
         self.records.get(key)
     }
 
@@ -241,7 +241,7 @@ impl Registry {
     /// The records from `from` up to and including those with the hash `to`, in order.
     pub(crate) fn range(&self, from: &RangeStart, to: u64) -> impl Iterator<Item = (&Key, &Record)> {
         let records = self.records.iter_from(from).take_while(move |(key, _)| key.hash <= to);
-        records.inspect(|_| self.looks.add(1))
+        records.inspect(|_| self.visits.add(1))
     }
 
     /// `None` if the child is neither declared nor running.
@@ -257,7 +257,7 @@ impl Registry {
 
     /// Runs `change` on the record of `key`. Creates the record if it is missing, and removes it if it ends up empty.
     fn edit<R>(&mut self, key: &Key, change: impl FnOnce(&mut Record) -> R) -> R {
-        self.looks.add(1);
+        self.visits.add(1);
         if let Some(record) = self.records.get_mut(key) {
             let result = change(record);
             if record.is_empty() {
@@ -274,13 +274,13 @@ impl Registry {
     }
 
     /// This node's row for a child.
-    pub(crate) fn mine(&self, key: &Key) -> Option<&Row> {
-        self.record(key)?.mine()
+    pub(crate) fn own_row(&self, key: &Key) -> Option<&Row> {
+        self.record(key)?.own_row()
     }
 
     /// The visible rows of other members for a child.
-    pub(crate) fn theirs(&self, key: &Key) -> impl Iterator<Item = &Row> + use<'_> {
-        self.record(key).into_iter().flat_map(|record| record.theirs(self))
+    pub(crate) fn peer_rows(&self, key: &Key) -> impl Iterator<Item = &Row> + use<'_> {
+        self.record(key).into_iter().flat_map(|record| record.peer_rows(self))
     }
 
     /// The start from which a child's instances are started.
@@ -313,7 +313,7 @@ impl RangeStart {
 
     fn bound(&self) -> Bound<Key> {
         match self {
-            RangeStart::Hash(hash) => Bound::Included(Key { hash: *hash, id: lowest() }),
+            RangeStart::Hash(hash) => Bound::Included(Key { hash: *hash, id: lowest_id() }),
             RangeStart::After(key) => Bound::Excluded(key.clone()),
         }
     }
@@ -328,7 +328,7 @@ impl RangeStart {
 }
 
 /// The smallest possible child id: a space is the lowest character allowed.
-fn lowest() -> ChildId {
+fn lowest_id() -> ChildId {
     #[expect(clippy::expect_used, reason = "a constant that passes the check")]
     ChildId::new(" ").expect("a valid id")
 }

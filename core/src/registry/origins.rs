@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use smallvec::SmallVec;
 
-use super::context::ALL;
+use super::context::ALL_STARTS;
 use super::{Context, Dot, Key, Registry};
 use crate::hashing::stable_hash;
 use crate::id::{Boot, Member, NodeId};
@@ -19,8 +19,8 @@ pub(crate) const MAX_ORIGINS: usize = 60_000;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Origin {
     member: Member,
-    /// How many declared starts and rows (records of instances) refer to this incarnation.
-    carried: u32,
+    /// How many declared starts and rows refer to this incarnation.
+    ref_count: u32,
 }
 
 /// The table of known incarnations, with a free list of indices.
@@ -33,7 +33,7 @@ pub(super) struct Origins {
 
 impl Origins {
     fn add(&mut self, member: &Member) -> Option<u16> {
-        let origin = Origin { member: member.clone(), carried: 0 };
+        let origin = Origin { member: member.clone(), ref_count: 0 };
         let at = match self.free.pop() {
             Some(at) => {
                 self.slots[usize::from(at)] = origin;
@@ -50,31 +50,30 @@ impl Origins {
     }
 
     /// The boots and indices of a node's incarnations from `from` to `to`, inclusive.
-    fn of(&self, node: &NodeId, from: Boot, to: Boot) -> impl Iterator<Item = (Boot, u16)> {
+    fn incarnations_of(&self, node: &NodeId, from: Boot, to: Boot) -> impl Iterator<Item = (Boot, u16)> {
         let member = |boot| Member { node: node.clone(), boot };
         self.index.range(member(from)..=member(to)).map(|(member, at)| (member.boot, *at))
     }
 
-    pub(super) fn carry(&mut self, dot: Dot) {
-        let carried = &mut self.slots[usize::from(dot.origin())].carried;
-        *carried = carried.saturating_add(1);
+    pub(super) fn add_ref(&mut self, dot: Dot) {
+        let ref_count = &mut self.slots[usize::from(dot.origin())].ref_count;
+        *ref_count = ref_count.saturating_add(1);
     }
 
-    pub(super) fn drop_one(&mut self, dot: Dot) {
-        let carried = &mut self.slots[usize::from(dot.origin())].carried;
-        invariant!(*carried > 0, "the origin of {dot:?} is released more often than it was referenced");
-        *carried = carried.saturating_sub(1);
+    pub(super) fn drop_ref(&mut self, dot: Dot) {
+        let ref_count = &mut self.slots[usize::from(dot.origin())].ref_count;
+        invariant!(*ref_count > 0, "the origin of {dot:?} is released more often than it was referenced");
+        *ref_count = ref_count.saturating_sub(1);
     }
 
-    /// The stored reference count of each origin.
     #[cfg(feature = "buggify")]
-    pub(super) fn carried(&self) -> Vec<u32> {
-        self.slots.iter().map(|origin| origin.carried).collect()
+    pub(super) fn ref_counts(&self) -> Vec<u32> {
+        self.slots.iter().map(|origin| origin.ref_count).collect()
     }
 
     /// Whether every index is either in use or free, exactly once.
     #[cfg(feature = "buggify")]
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_consistent(&self) -> bool {
         let mut used: Vec<u16> = self.index.values().chain(&self.free).copied().collect();
         used.sort_unstable();
         used.into_iter().map(usize::from).eq(0..self.slots.len())
@@ -92,14 +91,14 @@ pub(crate) fn digest_of_seen(boot: Boot, upto: u64, beyond: impl IntoIterator<It
 
 impl Registry {
     /// Returns an incarnation's index, and allocates one if needed. `None` if the table is full.
-    pub(crate) fn origin(&mut self, member: &Member) -> Option<u16> {
+    pub(crate) fn intern_origin(&mut self, member: &Member) -> Option<u16> {
         if let Some(&at) = self.origins.index.get(member) {
             return Some(at);
         }
         let at = self.origins.add(member)?;
         self.seen.clear(at);
         if self.seen.closed(&member.node).is_some_and(|closed| member.boot <= closed) {
-            self.seen.raise(at, ALL);
+            self.seen.insert_upto(at, ALL_STARTS);
         }
         Some(at)
     }
@@ -117,9 +116,9 @@ impl Registry {
         self.origins.index.iter().map(|(member, at)| (member, *at))
     }
 
-    /// Whether any declared start or row (record of an instance) refers to the incarnation with index `origin`.
-    pub(crate) fn carries(&self, origin: u16) -> bool {
-        self.origins.slots[usize::from(origin)].carried > 0
+    /// Whether any declared start or row refers to the incarnation with index `origin`.
+    pub(crate) fn is_referenced(&self, origin: u16) -> bool {
+        self.origins.slots[usize::from(origin)].ref_count > 0
     }
 
     /// How many incarnations of nodes are remembered.
@@ -128,56 +127,56 @@ impl Registry {
         self.origins.index.len()
     }
 
-    /// Merges a peer's context (the start ids that it has seen) into this node's. Call it only after a full comparison
-    /// with that peer: otherwise starts that this node has not received would count as removed.
+    /// Merges a peer's context into this node's. Call it only after a full comparison with that peer: otherwise starts
+    /// that this node has not received would count as removed.
     pub(crate) fn join_context(&mut self, peer: &Context) {
         self.seen.join(peer);
         for (node, upto) in peer.all_closed() {
             self.close(node, upto);
         }
-        self.early.prune(&self.seen);
+        self.early_attachments.prune(&self.seen);
     }
 
     /// Closes a node's incarnations up to boot `upto`: all their starts now count as seen. Declared starts remain.
     pub(crate) fn close(&mut self, node: &NodeId, upto: Boot) {
         self.seen.close(node, upto);
-        for (_, at) in self.origins.of(node, Boot(0), upto) {
-            self.seen.raise(at, ALL);
+        for (_, at) in self.origins.incarnations_of(node, Boot(0), upto) {
+            self.seen.insert_upto(at, ALL_STARTS);
         }
-        self.early.prune(&self.seen);
+        self.early_attachments.prune(&self.seen);
     }
 
     /// Like `close`, but changes `context`, which came from another node: all starts of `node` up to boot `upto` then
     /// count as seen in it.
     pub(crate) fn close_in(&self, context: &mut Context, node: &NodeId, upto: Boot) {
         context.close(node, upto);
-        for (_, at) in self.origins.of(node, Boot(0), upto) {
-            context.raise(at, ALL);
+        for (_, at) in self.origins.incarnations_of(node, Boot(0), upto) {
+            context.insert_upto(at, ALL_STARTS);
         }
     }
 
     /// Finds incarnations that need no longer be tracked individually: those that satisfy `is_past`, except the last
     /// `spared` of each node. For each node it returns the name, the highest boot found, and a digest of the start ids
     /// seen from the incarnations found.
-    pub(crate) fn past(
+    pub(crate) fn closable_incarnations(
         &self,
         spared: impl Fn(&NodeId) -> usize,
         is_past: impl Fn(&Member) -> bool,
     ) -> Vec<(NodeId, Boot, u64)> {
         let one_by_one = self.origins.index.iter().filter_map(|(member, at)| {
-            let (upto, beyond) = self.seen.of(*at).filter(|(upto, beyond)| *upto > 0 || !beyond.is_empty())?;
-            let counts = upto != ALL && is_past(member);
+            let (upto, beyond) = self.seen.seen_from(*at).filter(|(upto, beyond)| *upto > 0 || !beyond.is_empty())?;
+            let counts = upto != ALL_STARTS && is_past(member);
             counts.then(|| (member, digest_of_seen(member.boot, upto, beyond.iter())))
         });
-        let lives: Vec<(&Member, u64)> = one_by_one.collect();
+        let incarnations: Vec<(&Member, u64)> = one_by_one.collect();
         let mut past: Vec<(NodeId, Boot, u64)> = Vec::new();
-        for (at, (member, print)) in lives.iter().enumerate() {
-            if lives.get(at + spared(&member.node)).is_none_or(|(later, _)| later.node != member.node) {
+        for (at, (member, digest)) in incarnations.iter().enumerate() {
+            if incarnations.get(at + spared(&member.node)).is_none_or(|(later, _)| later.node != member.node) {
                 continue;
             }
             match past.last_mut().filter(|last| last.0 == member.node) {
-                Some(last) => (last.1, last.2) = (member.boot, last.2.wrapping_add(*print)),
-                None => past.push((member.node.clone(), member.boot, *print)),
+                Some(last) => (last.1, last.2) = (member.boot, last.2.wrapping_add(*digest)),
+                None => past.push((member.node.clone(), member.boot, *digest)),
             }
         }
         past
@@ -194,11 +193,11 @@ impl Registry {
         self.seen.closed(&member.node).is_some_and(|closed| member.boot <= closed)
     }
 
-    /// Frees the indices of closed incarnations (those whose starts all count as seen) that no start or instance record
-    /// refers to. `named` must return true for every index that is still used in a `Dot` outside the registry.
+    /// Frees the indices of closed incarnations that no start or instance record refers to. `named` must return true
+    /// for every index that is still used in a `Dot` outside the registry.
     pub(crate) fn reclaim(&mut self, named: impl Fn(u16) -> bool) {
         let closed = |member: &Member| self.seen.closed(&member.node).is_some_and(|closed| member.boot <= closed);
-        let idle = |at: u16| self.origins.slots[usize::from(at)].carried == 0;
+        let idle = |at: u16| self.origins.slots[usize::from(at)].ref_count == 0;
         let gone: Vec<(Member, u16)> = self
             .origins
             .index
@@ -207,7 +206,7 @@ impl Registry {
             .map(|(member, at)| (member.clone(), *at))
             .collect();
         for (member, at) in gone {
-            self.early.forget(at);
+            self.early_attachments.forget(at);
             self.seen.clear(at);
             self.origins.index.remove(&member);
             self.origins.free.push(at);
@@ -218,24 +217,24 @@ impl Registry {
     /// Returns the affected starts, and the new index of `former`.
     pub(crate) fn rename_origin(&mut self, former: &Member, new: &Member) -> Option<(Vec<(Key, Dot)>, u16)> {
         let at = self.origins.index.remove(former)?;
-        self.looks.add(self.records.len());
+        self.visits.add(self.records.len());
         let starts = self.records.iter().flat_map(|(key, record)| record.starts.iter().map(move |start| (key, start)));
         let live: Vec<(Key, Dot)> =
             starts.filter(|(_, start)| start.dot.origin() == at).map(|(key, start)| (key.clone(), start.dot)).collect();
         live.iter().for_each(|(key, dot)| {
-            self.toggle(key, *dot, false);
-            self.toggle_metadata(key, *dot, false);
+            self.update_digests(key, *dot, false);
+            self.update_metadata_digests(key, *dot, false);
         });
         self.origins.slots[usize::from(at)].member = new.clone();
         self.origins.index.insert(new.clone(), at);
         live.iter().for_each(|(key, dot)| {
-            self.toggle(key, *dot, true);
-            self.toggle_metadata(key, *dot, true);
+            self.update_digests(key, *dot, true);
+            self.update_metadata_digests(key, *dot, true);
             self.rank_again(key, *dot);
         });
-        let (upto, beyond) = self.seen.of(at).map(|(upto, beyond)| (upto, beyond.clone())).unwrap_or_default();
-        let known_as = self.origin(former)?;
-        self.seen.raise(known_as, upto);
+        let (upto, beyond) = self.seen.seen_from(at).map(|(upto, beyond)| (upto, beyond.clone())).unwrap_or_default();
+        let known_as = self.intern_origin(former)?;
+        self.seen.insert_upto(known_as, upto);
         beyond.iter().for_each(|counter| self.seen.insert(Dot::new(known_as, counter)));
         Some((live, known_as))
     }
@@ -250,8 +249,8 @@ impl Registry {
     }
 
     /// Translates the incarnations that a message lists, and that its start ids refer to, into indices.
-    pub(crate) fn origins_of(&mut self, members: &[Member]) -> SmallVec<[Option<u16>; 4]> {
-        members.iter().map(|member| self.origin(member)).collect()
+    pub(crate) fn intern_origins(&mut self, members: &[Member]) -> SmallVec<[Option<u16>; 4]> {
+        members.iter().map(|member| self.intern_origin(member)).collect()
     }
 }
 
@@ -273,7 +272,7 @@ mod tests {
 
     fn declare(registry: &mut Registry, by: &Member, counter: u64, id: &str) -> (Key, Dot) {
         let id = ChildId::new(id).unwrap();
-        let (key, dot) = (Key::new(&id), Dot::new(registry.origin(by).unwrap(), counter));
+        let (key, dot) = (Key::new(&id), Dot::new(registry.intern_origin(by).unwrap(), counter));
         registry.declare(&key, dot, Arc::new(ChildSpec::new(id, Kind::new("k").unwrap(), Vec::new())));
         (key, dot)
     }
@@ -283,11 +282,11 @@ mod tests {
     fn audit_detects_lost_or_duplicate_indices() {
         let mut registry = registry();
         declare(&mut registry, &member(1), 1, "a");
-        assert!(registry.origins.is_whole());
+        assert!(registry.origins.is_consistent());
         registry.origins.free.push(0);
-        assert!(!registry.origins.is_whole());
+        assert!(!registry.origins.is_consistent());
         (registry.origins.free, registry.origins.index) = Default::default();
-        assert!(!registry.origins.is_whole());
+        assert!(!registry.origins.is_consistent());
     }
 
     #[test]
@@ -297,20 +296,27 @@ mod tests {
         for boot in 2..200 {
             let (key, dot) = declare(&mut registry, &member(boot), 1, "b");
             registry.remove(&key, dot);
-            assert!(!registry.carries(dot.origin()));
+            assert!(!registry.is_referenced(dot.origin()));
         }
-        assert!(registry.carries(dot.origin()));
+        assert!(registry.is_referenced(dot.origin()));
         assert_eq!(registry.lives(), 199);
-        let past = registry.past(|_| 0, |member| member.boot < Boot(199));
+        let past = registry.closable_incarnations(|_| 0, |member| member.boot < Boot(199));
         assert_eq!(past.iter().map(|(node, boot, _)| (node.as_str(), boot.0)).collect::<Vec<_>>(), [("n", 198)]);
-        assert_eq!(registry.past(|_| 3, |member| member.boot < Boot(199)).first().map(|of| of.1), Some(Boot(195)));
-        assert!(registry.past(|_| 198, |member| member.boot < Boot(199)).is_empty());
-        let root = registry.root();
+        assert_eq!(
+            registry.closable_incarnations(|_| 3, |member| member.boot < Boot(199)).first().map(|of| of.1),
+            Some(Boot(195))
+        );
+        assert!(registry.closable_incarnations(|_| 198, |member| member.boot < Boot(199)).is_empty());
+        let root = registry.root_digest();
         registry.close(&member(0).node, Boot(198));
         registry.reclaim(|_| false);
         assert_eq!(registry.lives(), 2, "one incarnation is open, and a start refers to another");
-        assert_eq!((registry.len(), registry.root()), (1, root));
-        assert_eq!(registry.past(|_| 0, |_| true).len(), 1, "the open incarnation is still tracked individually");
+        assert_eq!((registry.len(), registry.root_digest()), (1, root));
+        assert_eq!(
+            registry.closable_incarnations(|_| 0, |_| true).len(),
+            1,
+            "the open incarnation is still tracked individually"
+        );
         // A late start from a closed incarnation is not treated as new.
         let (late, _) = declare(&mut registry, &member(150), 7, "c");
         assert!(registry.record(&late).is_none());
@@ -336,6 +342,6 @@ mod tests {
         let mut straight = self::registry();
         declare(&mut straight, &member(9), 3, "a");
         declare(&mut straight, &member(7), 3, "a");
-        assert_eq!(straight.root(), registry.root());
+        assert_eq!(straight.root_digest(), registry.root_digest());
     }
 }

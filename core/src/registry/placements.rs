@@ -9,21 +9,20 @@ use crate::id::{Boot, ChildId, Member, NodeId, Pid, Token};
 use crate::protocol::{RowState, Stamp};
 use crate::spec::Role;
 
-/// The index of a `Host`: one member's stream of rows (records of its instances). A member that reconnects with a new
-/// stream gets a new index.
+/// The index of a `Host`: one member's stream of rows. A member that reconnects with a new stream gets a new index.
 pub(crate) type HostIx = u32;
 
 /// The index of the `Host` under which this node records its own instances.
 pub(crate) const ME: HostIx = 0;
 
-/// The source of a set of rows (records of instances): one member, for the duration of one stream of its changes.
+/// The source of a set of rows: one member, for the duration of one stream of its changes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Host {
     /// The member that writes these rows.
     pub(crate) member: Member,
     /// The boot number that appears in this host's pids: the number that the member's process started with. It stays
     /// the same even if the member later raises its boot to outrank an earlier incarnation of the same node.
-    minted: Boot,
+    pid_boot: Boot,
     /// Whether readers see this host's rows.
     visible: bool,
     /// The number of this host's rows. The cleanup of a retired host is done when it reaches zero.
@@ -31,8 +30,8 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    pub(crate) fn new(member: Member, minted: Boot) -> Self {
-        Self { member, minted, visible: true, rows: 0 }
+    pub(crate) fn new(member: Member, pid_boot: Boot) -> Self {
+        Self { member, pid_boot, visible: true, rows: 0 }
     }
 }
 
@@ -83,10 +82,9 @@ impl Row {
 }
 
 impl Registry {
-    /// Allocates the index under which the rows (records of instances) from a member's new stream of changes are
-    /// stored.
-    pub(crate) fn add_host(&mut self, member: Member, minted: Boot) -> HostIx {
-        let host = Host::new(member, minted);
+    /// Allocates the index under which the rows from a member's new stream of changes are stored.
+    pub(crate) fn add_host(&mut self, member: Member, pid_boot: Boot) -> HostIx {
+        let host = Host::new(member, pid_boot);
         // Reuse the index of a retired (hidden) host that has no rows left.
         let free = (1..self.hosts.len()).find(|&at| !self.hosts[at].visible && self.hosts[at].rows == 0);
         let at = free.unwrap_or(self.hosts.len());
@@ -111,7 +109,7 @@ impl Registry {
     /// The incarnations whose instances [`Registry::lookup`] can return, with the boots that appear in their pids.
     pub fn shown(&self) -> impl Iterator<Item = Member> {
         let shown = self.hosts.iter().filter(|host| host.visible);
-        shown.map(|host| Member { node: host.member.node.clone(), boot: host.minted })
+        shown.map(|host| Member { node: host.member.node.clone(), boot: host.pid_boot })
     }
 
     /// How many instances each member has, including those that are starting or stopping. The cost does not depend on
@@ -128,29 +126,27 @@ impl Registry {
         &self.hosts[host as usize]
     }
 
-    /// How many rows (records of instances) `host` has, even if it is retired and they are hidden.
+    /// How many rows `host` has, even if it is retired and they are hidden.
     pub(crate) fn rows_of(&self, host: HostIx) -> usize {
         self.hosts[host as usize].rows
     }
 
-    /// Whether a row (record of an instance) for child `id` fits the quota of `host`, or replaces an existing row.
-    /// Members stay within [`limits::ROWS`], but the quota has some slack because a batch adds rows before it removes
-    /// any.
+    /// Whether a row for child `id` fits the quota of `host`, or replaces an existing row. Members stay within
+    /// [`limits::ROWS`], but the quota has some slack because a batch adds rows before it removes any.
     pub(crate) fn has_room_for_row(&self, host: HostIx, id: &ChildId) -> bool {
         self.rows_of(host) < limits::ROWS + limits::BATCH
             || self.record(&Key::new(id)).is_some_and(|record| record.rows().iter().any(|row| row.host == host))
     }
 
-    /// Overrides a host's row count.
     #[cfg(test)]
-    pub(crate) fn pretend_rows(&mut self, host: HostIx, rows: usize) {
+    pub(crate) fn override_row_count(&mut self, host: HostIx, rows: usize) {
         self.hosts[host as usize].rows = rows;
     }
 
     /// Inserts a row. Returns the row that it replaces, if the same host already had one for this child.
     pub(crate) fn put_row(&mut self, key: &Key, row: Row) -> Option<Row> {
         let host = row.host as usize;
-        self.origins.carry(row.dot);
+        self.origins.add_ref(row.dot);
         let before = self.edit(key, |record| match record.rows.iter_mut().find(|old| old.host == row.host) {
             Some(old) => Some(core::mem::replace(old, row)),
             None => {
@@ -159,7 +155,7 @@ impl Registry {
             }
         });
         match &before {
-            Some(before) => self.origins.drop_one(before.dot),
+            Some(before) => self.origins.drop_ref(before.dot),
             None => self.hosts[host].rows += 1,
         }
         before
@@ -171,27 +167,27 @@ impl Registry {
         let taken = self.edit(key, |record| record.rows.take(wanted));
         if let Some(row) = &taken {
             self.hosts[host as usize].rows -= 1;
-            self.origins.drop_one(row.dot);
+            self.origins.drop_ref(row.dot);
         }
         taken
     }
 
     /// Removes and returns a hidden row for this child that the member behind `host` wrote before it raised its boot
     /// number. Such a row needs removing because the member's pids are the same before and after the raise.
-    pub(crate) fn take_row_from_before_raise(&mut self, key: &Key, host: HostIx) -> Option<Row> {
+    pub(crate) fn take_earlier_boot_row(&mut self, key: &Key, host: HostIx) -> Option<Row> {
         let now = self.host(host);
-        if now.member.boot == now.minted {
+        if now.member.boot == now.pid_boot {
             return None;
         }
         let is_former = |it: &Host| {
-            !it.visible && it.minted == now.minted && it.member.node == now.member.node && it.member != now.member
+            !it.visible && it.pid_boot == now.pid_boot && it.member.node == now.member.node && it.member != now.member
         };
         let former = self.record(key)?.rows.iter().find(|row| is_former(self.host(row.host)))?.host;
         self.take_row(key, former, None)
     }
 
     /// Changes this node's own row for a child, and returns it.
-    pub(crate) fn edit_mine(&mut self, key: &Key, change: impl FnOnce(&mut Row)) -> Option<&Row> {
+    pub(crate) fn edit_own_row(&mut self, key: &Key, change: impl FnOnce(&mut Row)) -> Option<&Row> {
         let row = self.records.get_mut(key)?.rows.iter_mut().find(|row| row.host == ME)?;
         change(row);
         Some(row)
@@ -214,9 +210,9 @@ impl Registry {
             while let Some(row) = record.rows.take(|row| !self.hosts[row.host as usize].visible) {
                 self.hosts[row.host as usize].rows -= 1;
                 if sabotaged!(self.defect, Miscount) {
-                    self.origins.carry(row.dot);
+                    self.origins.add_ref(row.dot);
                 }
-                self.origins.drop_one(row.dot);
+                self.origins.drop_ref(row.dot);
                 taken.push((key.clone(), row));
             }
             if record.is_empty() {
@@ -233,12 +229,12 @@ impl Registry {
 
     pub(crate) fn pid(&self, row: &Row) -> Pid {
         let host = self.host(row.host);
-        Pid { node: host.member.node.clone(), boot: host.minted, sequence: row.sequence }
+        Pid { node: host.member.node.clone(), boot: host.pid_boot, sequence: row.sequence }
     }
 
     pub(crate) fn token(&self, row: &Row) -> Token {
         let host = self.host(row.host);
-        Token { lineage: row.lineage, counter: row.token, node: host.member.node.clone(), boot: host.minted }
+        Token { lineage: row.lineage, counter: row.token, node: host.member.node.clone(), boot: host.pid_boot }
     }
 
     pub(super) fn placement(&self, row: &Row) -> Placement {
@@ -283,7 +279,7 @@ impl Registry {
 
 impl Record {
     /// The visible rows for the instances that other members have of this child.
-    pub(crate) fn theirs<'a>(&'a self, registry: &'a Registry) -> impl Iterator<Item = &'a Row> {
+    pub(crate) fn peer_rows<'a>(&'a self, registry: &'a Registry) -> impl Iterator<Item = &'a Row> {
         self.rows.iter().filter(|row| row.host != ME && registry.is_visible(row.host))
     }
 }
@@ -294,19 +290,19 @@ mod tests {
 
     use super::*;
 
-    /// The number of rows (records of instances) from one member is capped, so that it cannot exhaust the other
-    /// members' memory. Its existing rows may still change.
+    /// The number of rows from one member is capped, so that it cannot exhaust the other members' memory. Its existing
+    /// rows may still change.
     #[test]
     fn rows_beyond_the_quota_are_rejected() {
         let member = |node: &str| Member { node: NodeId::new(node).unwrap(), boot: Boot(1) };
         let mut registry = Registry::new(member("n1"), Boot(1));
         let host = registry.add_host(member("n2"), Boot(1));
         let [known, new] = ["known", "new"].map(|id| ChildId::new(id).unwrap());
-        let dot = registry.origin(&member("n2")).map(|origin| Dot::new(origin, 1)).unwrap();
+        let dot = registry.intern_origin(&member("n2")).map(|origin| Dot::new(origin, 1)).unwrap();
         registry.put_row(&Key::new(&known), Row::new(host, dot, 1, 0, 1));
-        registry.pretend_rows(host, limits::ROWS + limits::BATCH - 1);
+        registry.override_row_count(host, limits::ROWS + limits::BATCH - 1);
         assert!(registry.has_room_for_row(host, &new));
-        registry.pretend_rows(host, limits::ROWS + limits::BATCH);
+        registry.override_row_count(host, limits::ROWS + limits::BATCH);
         assert!(!registry.has_room_for_row(host, &new));
         assert!(registry.has_room_for_row(host, &known));
         let other = registry.add_host(member("n3"), Boot(1));

@@ -22,16 +22,16 @@ fn spec(id: &str) -> ChildSpec {
 }
 
 fn dot(registry: &mut Registry, by: &Member, counter: u64) -> Dot {
-    Dot::new(registry.origin(by).unwrap(), counter)
+    Dot::new(registry.intern_origin(by).unwrap(), counter)
 }
 
 fn declare(registry: &mut Registry, by: &Member, counter: u64, id: &str) -> (Key, Dot) {
     let dot = dot(registry, by, counter);
-    assert_ne!(registry.declare(&key(id), dot, Arc::new(spec(id))), Declared::Known);
+    assert_ne!(registry.declare(&key(id), dot, Arc::new(spec(id))), DeclareOutcome::Known);
     (key(id), dot)
 }
 
-fn given(version: u64, node: &str) -> Assignment {
+fn assignment(version: u64, node: &str) -> Assignment {
     let name = |text: &str| NodeId::new(text).unwrap();
     Assignment { version, by: name("n"), nodes: alloc::vec![name(node)], is_preference: true }
 }
@@ -45,7 +45,7 @@ fn digests_are_stable_across_releases() {
     let (a, first) = declare(&mut registry, &member("n", 5), 1, "a");
     assert_eq!((registry.buckets()[923], registry.is_empty()), (0x09a5_863e_c953_84f0, false));
     let (b, second) = declare(&mut registry, &member("n", 5), 2, "b");
-    registry.assign(&b, second, given(1, "m"));
+    registry.assign(&b, second, assignment(1, "m"));
     assert_eq!(registry.declared_digest(), 0xf911_7029_b680_469c);
     assert_eq!(digest_of_seen(Boot(5), 3, [7]), 0xd6bd_15a9_9ea8_e81e);
     registry.remove(&a, first);
@@ -62,21 +62,21 @@ fn buckets_partition_the_hash_space() {
 }
 
 #[test]
-fn pins_and_labels_count_as_exceptions() {
+fn pins_and_labels_constrain_starts() {
     let (mut registry, by) = (registry(), member("n", 1));
     let (a, plain) = declare(&mut registry, &by, 1, "a");
-    assert!(!registry.has_exceptions());
+    assert!(!registry.has_constrained_starts());
     for version in [1, 2] {
-        assert_eq!(registry.assign(&a, plain, given(version, "m")), Assigned::Taken);
-        assert_eq!(registry.assign(&a, plain, given(version, "m")), Assigned::Outranked);
+        assert_eq!(registry.assign(&a, plain, assignment(version, "m")), AttachOutcome::Applied);
+        assert_eq!(registry.assign(&a, plain, assignment(version, "m")), AttachOutcome::Outranked);
     }
     let picky = dot(&mut registry, &by, 2);
     registry.declare(&key("b"), picky, Arc::new(spec("b").requires(["gpu"])));
     registry.remove(&a, plain);
-    assert!(registry.has_exceptions());
-    registry.assign(&key("b"), picky, given(1, "m"));
+    assert!(registry.has_constrained_starts());
+    registry.assign(&key("b"), picky, assignment(1, "m"));
     registry.remove(&key("b"), picky);
-    assert!(!registry.has_exceptions());
+    assert!(!registry.has_constrained_starts());
 }
 
 #[test]
@@ -84,20 +84,23 @@ fn early_assignments_wait_for_their_starts() {
     let (mut registry, by) = (registry(), member("n", 1));
     let first = dot(&mut registry, &by, 1);
     for (version, node) in [(2, "x"), (3, "y"), (1, "z")] {
-        assert_eq!(registry.assign(&key("a"), first, given(version, node)), Assigned::Early);
+        assert_eq!(registry.assign(&key("a"), first, assignment(version, node)), AttachOutcome::Buffered);
     }
-    registry.assign(&key("b"), first, given(9, "w"));
-    assert_eq!(registry.early.len(), 1);
+    registry.assign(&key("b"), first, assignment(9, "w"));
+    assert_eq!(registry.early_attachments.len(), 1);
     declare(&mut registry, &by, 1, "a");
-    assert_eq!((registry.assignment(&key("a"), first), registry.early.len()), (Some(&given(3, "y")), 0));
+    assert_eq!(
+        (registry.assignment(&key("a"), first), registry.early_attachments.len()),
+        (Some(&assignment(3, "y")), 0)
+    );
 
     let gone = dot(&mut registry, &by, 2);
-    registry.assign(&key("a"), gone, given(1, "m"));
+    registry.assign(&key("a"), gone, assignment(1, "m"));
     let mut peer = Context::default();
     peer.insert(gone);
     registry.join_context(&peer);
-    assert_eq!(registry.early.len(), 0, "the peer's context shows that the start was removed");
-    assert_eq!(registry.assign(&key("a"), gone, given(2, "m")), Assigned::Gone);
+    assert_eq!(registry.early_attachments.len(), 0, "the peer's context shows that the start was removed");
+    assert_eq!(registry.assign(&key("a"), gone, assignment(2, "m")), AttachOutcome::StartRemoved);
 }
 
 #[test]
@@ -105,9 +108,9 @@ fn early_assignments_are_bounded() {
     let (mut registry, by) = (registry(), member("n", 1));
     for counter in 1..=4_100 {
         let early = dot(&mut registry, &by, counter);
-        registry.assign(&key("a"), early, given(1, "m"));
+        registry.assign(&key("a"), early, assignment(1, "m"));
     }
-    assert_eq!(registry.early.len(), 4_096);
+    assert_eq!(registry.early_attachments.len(), 4_096);
 }
 
 #[test]
@@ -134,8 +137,8 @@ fn listings_respect_size_and_entry_limits() {
         assert_eq!(listed(&registry, &seen, 11 + unseen * most, 9), (1, 3.min(most + 1)));
     }
     let (first, of_first) = children[0].clone();
-    registry.assign(&first, of_first, given(1, "m"));
-    let assigned = unseen + given(1, "m").size() + 1 + 10;
+    registry.assign(&first, of_first, assignment(1, "m"));
+    let assigned = unseen + assignment(1, "m").size() + 1 + 10;
     assert_eq!(listed(&registry, &empty, assigned, 9), (0, 1));
     assert_eq!(listed(&registry, &empty, assigned + 1, 9), (0, 2));
 }
@@ -156,10 +159,10 @@ fn running_copies_stay_visible_after_removal() {
     registry.remove(&a, start);
     assert!(!registry.record(&a).unwrap().is_declared());
     assert_eq!((placements(&registry), registry.iter().count(), registry.len()), (Some(1), 1, 0));
-    assert_eq!(registry.record(&a).unwrap().theirs(&registry).count(), 1);
+    assert_eq!(registry.record(&a).unwrap().peer_rows(&registry).count(), 1);
     registry.retire(host);
     assert_eq!((placements(&registry), registry.iter().count()), (None, 0));
-    assert_eq!(registry.record(&a).unwrap().theirs(&registry).count(), 0);
+    assert_eq!(registry.record(&a).unwrap().peer_rows(&registry).count(), 0);
     assert!(registry.take_row(&a, host, Some(4)).is_none() && registry.take_row(&a, host, Some(3)).is_some());
     assert!(registry.record(&a).is_none() && registry.rows_of(host) == 0, "the record is removed");
 }
@@ -229,18 +232,18 @@ fn reused_origin_indices_start_clean() {
 }
 
 #[test]
-fn unseen_incarnations_are_not_past() {
+fn unseen_incarnations_are_not_closable() {
     let mut registry = registry();
-    registry.origin(&member("n", 1)).unwrap();
-    assert!(registry.past(|_| 0, |_| true).is_empty());
+    registry.intern_origin(&member("n", 1)).unwrap();
+    assert!(registry.closable_incarnations(|_| 0, |_| true).is_empty());
     declare(&mut registry, &member("n", 1), 5, "a");
-    assert_eq!(registry.past(|_| 0, |_| true).len(), 1, "a dot beyond a gap counts as seen");
+    assert_eq!(registry.closable_incarnations(|_| 0, |_| true).len(), 1, "a dot beyond a gap counts as seen");
 }
 
 #[test]
 fn remembered_incarnations_are_bounded() {
     let mut registry = registry();
-    assert_eq!((0..60_002).filter(|boot| registry.origin(&member("n", *boot)).is_some()).count(), 60_000);
+    assert_eq!((0..60_002).filter(|boot| registry.intern_origin(&member("n", *boot)).is_some()).count(), 60_000);
 }
 
 #[test]
@@ -263,7 +266,7 @@ fn raised_boot_does_not_change_pids() {
 #[test]
 fn dots_pack_origin_and_counter() {
     let last = Dot::new(3, u64::MAX);
-    assert_eq!((last.origin(), last.counter()), (3, Dot::END - 1));
+    assert_eq!((last.origin(), last.counter()), (3, Dot::COUNTER_END - 1));
     assert_eq!(alloc::format!("{:?}", Dot::new(2, 9)), "Dot(2, 9)");
 }
 
@@ -273,18 +276,18 @@ fn different_contexts_have_different_digests() {
     let mut note = |change: &dyn Fn(&mut Context)| {
         let mut context = Context::default();
         change(&mut context);
-        prints.insert(context.print());
+        prints.insert(context.digest());
         count += 1;
     };
     note(&|_| {});
     note(&|context| context.insert(Dot::new(0, 2)));
     for bit in 0..48 {
-        note(&|context| context.raise(1, 1 << bit));
+        note(&|context| context.insert_upto(1, 1 << bit));
         note(&|context| {
             context.close(&member("a", 0).node, Boot(7));
             context.close(&member("b", 0).node, Boot(1 << bit));
         });
     }
-    (2..20).for_each(|origin| note(&|context| context.raise(origin, 1)));
+    (2..20).for_each(|origin| note(&|context| context.insert_upto(origin, 1)));
     assert_eq!(prints.len(), count);
 }

@@ -40,22 +40,22 @@ fn op() -> impl Strategy<Value = Op> {
 }
 
 /// A start's id without a replica's local indices: its origin and counter.
-type Name = (Member, u64);
+type StartId = (Member, u64);
 
 #[derive(Clone)]
 enum Change {
-    Start(ChildId, Name),
-    Stop(ChildId, Vec<Name>),
-    Assign(ChildId, Name, Assignment),
+    Start(ChildId, StartId),
+    Stop(ChildId, Vec<StartId>),
+    Assign(ChildId, StartId, Assignment),
 }
 
 struct World {
     replicas: Vec<Registry>,
     counters: [u64; REPLICAS],
     changes: Vec<Change>,
-    started: BTreeMap<Name, ChildId>,
-    stopped: BTreeSet<Name>,
-    assigned: BTreeMap<Name, Assignment>,
+    started: BTreeMap<StartId, ChildId>,
+    stopped: BTreeSet<StartId>,
+    assigned: BTreeMap<StartId, Assignment>,
 }
 
 fn member(at: usize) -> Member {
@@ -83,11 +83,11 @@ impl World {
         }
     }
 
-    fn dot(&mut self, at: usize, name: &Name) -> Dot {
-        Dot::new(self.replicas[at].origin(&name.0).unwrap(), name.1)
+    fn dot(&mut self, at: usize, name: &StartId) -> Dot {
+        Dot::new(self.replicas[at].intern_origin(&name.0).unwrap(), name.1)
     }
 
-    fn names(&self, at: usize, id: &ChildId) -> Vec<Name> {
+    fn start_ids(&self, at: usize, id: &ChildId) -> Vec<StartId> {
         let replica = &self.replicas[at];
         let starts = replica.record(&Key::new(id)).map_or(&[][..], Record::starts);
         starts.iter().map(|start| (replica.origin_of(start.dot).clone(), start.dot.counter())).collect()
@@ -113,7 +113,7 @@ impl World {
     }
 
     fn assign(&mut self, at: usize, id: &ChildId, to: u8) {
-        let Some(name) = self.names(at, id).first().cloned() else { return };
+        let Some(name) = self.start_ids(at, id).first().cloned() else { return };
         let dot = self.dot(at, &name);
         let version = self.replicas[at].assignment(&Key::new(id), dot).map_or(0, |known| known.version + 1);
         let nodes = alloc::vec![NodeId::new(alloc::format!("n{to}")).unwrap()];
@@ -126,7 +126,7 @@ impl World {
     }
 
     /// The assignments that a replica knows, by start.
-    fn assignments(&mut self, at: usize) -> BTreeMap<Name, Assignment> {
+    fn assignments(&mut self, at: usize) -> BTreeMap<StartId, Assignment> {
         let declared = self.declared(at);
         let known = declared.into_iter().filter_map(|(id, name)| {
             let dot = self.dot(at, &name);
@@ -146,7 +146,7 @@ impl World {
                 self.changes.push(change);
             }
             Op::Stop(at, id) => {
-                let names = self.names(at, &child(id));
+                let names = self.start_ids(at, &child(id));
                 self.stopped.extend(names.iter().cloned());
                 let change = Change::Stop(child(id), names);
                 self.apply(at, &change);
@@ -181,10 +181,10 @@ impl World {
                 let part = self.replicas[b].listing(from, to, &asker, 1, 1);
                 let context = self.context(b, a);
                 let dots = part.seen.iter().chain(part.unseen.iter().map(|(dot, _)| dot));
-                let names: Vec<Name> =
+                let names: Vec<StartId> =
                     dots.map(|dot| (self.replicas[b].origin_of(*dot).clone(), dot.counter())).collect();
                 let listed: Vec<Dot> = names.iter().map(|name| self.dot(a, name)).collect();
-                for (key, dot) in self.replicas[a].removed_at(from, part.to, &context, &listed, usize::MAX).0 {
+                for (key, dot) in self.replicas[a].removed_by_peer(from, part.to, &context, &listed, usize::MAX).0 {
                     self.replicas[a].remove(&key, dot);
                 }
                 let unseen = &listed[part.seen.len()..];
@@ -213,20 +213,20 @@ impl World {
             .collect();
         let mut context = Context::default();
         for (member, upto, beyond) in seen {
-            let origin = self.replicas[at].origin(&member).unwrap();
-            context.raise(origin, upto);
+            let origin = self.replicas[at].intern_origin(&member).unwrap();
+            context.insert_upto(origin, upto);
             beyond.into_iter().for_each(|counter| context.insert(Dot::new(origin, counter)));
         }
         context
     }
 
-    fn alive(&self) -> BTreeSet<(ChildId, Name)> {
+    fn alive(&self) -> BTreeSet<(ChildId, StartId)> {
         let alive = self.started.iter().filter(|(name, _)| !self.stopped.contains(*name));
         alive.map(|(name, id)| (id.clone(), name.clone())).collect()
     }
 
-    fn declared(&self, at: usize) -> BTreeSet<(ChildId, Name)> {
-        (0..6).flat_map(|id| self.names(at, &child(id)).into_iter().map(move |name| (child(id), name))).collect()
+    fn declared(&self, at: usize) -> BTreeSet<(ChildId, StartId)> {
+        (0..6).flat_map(|id| self.start_ids(at, &child(id)).into_iter().map(move |name| (child(id), name))).collect()
     }
 }
 
@@ -246,7 +246,7 @@ proptest! {
                 // stop must have observed it.
                 for (name, id) in world.started.clone() {
                     let dot = world.dot(at, &name);
-                    let declared = world.names(at, &id).contains(&name);
+                    let declared = world.start_ids(at, &id).contains(&name);
                     let covered = world.replicas[at].context().covers(dot);
                     prop_assert!(covered || !declared);
                     prop_assert!(!covered || declared || world.stopped.contains(&name), "{id} of {name:?} was lost");
@@ -263,7 +263,7 @@ proptest! {
         let alive = world.alive();
         for at in 0..REPLICAS {
             prop_assert_eq!(&world.declared(at), &alive);
-            prop_assert_eq!(world.replicas[at].root(), world.replicas[0].root());
+            prop_assert_eq!(world.replicas[at].root_digest(), world.replicas[0].root_digest());
             // Each remaining start has its highest assignment, and removed starts have none.
             let mut assigned = world.assigned.clone();
             assigned.retain(|name, _| alive.iter().any(|(_, alive)| alive == name));
@@ -290,9 +290,9 @@ proptest! {
         let (mut forward, mut mixed) = (World::new(), World::new());
         changes.iter().for_each(|change| forward.apply(0, change));
         shuffled.iter().chain(&changes).for_each(|change| mixed.apply(0, change));
-        prop_assert_eq!(forward.replicas[0].root(), mixed.replicas[0].root());
+        prop_assert_eq!(forward.replicas[0].root_digest(), mixed.replicas[0].root_digest());
         for id in 0..6 {
-            prop_assert_eq!(forward.names(0, &child(id)), mixed.names(0, &child(id)));
+            prop_assert_eq!(forward.start_ids(0, &child(id)), mixed.start_ids(0, &child(id)));
         }
         prop_assert_eq!(forward.assignments(0), mixed.assignments(0));
     }
@@ -305,7 +305,7 @@ fn listings_bound_the_records_visited() {
     let member = |name| Member { node: NodeId::new(name).unwrap(), boot: Boot(1) };
     let mut registry = Registry::new(member("n1"), Boot(1));
     let host = registry.add_host(member("n2"), Boot(1));
-    let origin = registry.origin(&member("n2")).unwrap();
+    let origin = registry.intern_origin(&member("n2")).unwrap();
     let mut hashes: Vec<u64> = (0..100u64)
         .map(|n| {
             let key = Key::new(&child(u8::try_from(n).unwrap()));

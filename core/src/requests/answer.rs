@@ -8,22 +8,24 @@ use crate::driver::Reply;
 use crate::peers::peer::Peer;
 use crate::protocol::Phase;
 use crate::request::{OnFailure, StartError, StartOutcome, StopError};
-use crate::requests::{Cluster, Number, Open, Requests, StopRequest};
+use crate::requests::{Cluster, OpenRequest, RequestNumber, Requests, StopRequest};
 use crate::time::Time;
 
 impl Requests {
     /// Answers the requests that have completed. Stops early to return a rollback that has starts to remove.
-    pub(crate) fn answer_completed(&mut self, step: &mut Step<'_>, cluster: &Cluster<'_>) -> Option<Number> {
+    pub(crate) fn answer_completed(&mut self, step: &mut Step<'_>, cluster: &Cluster<'_>) -> Option<RequestNumber> {
         while let Some(number) = self.touched.pop_first() {
             match self.open.get(&number) {
-                Some(Open::Start(start))
-                    if start.is_resolved() && start.doubts > 0 && !cluster.topology.is_confirmed(start.op) =>
+                Some(OpenRequest::Start(start))
+                    if start.is_resolved()
+                        && start.uncertain_outcomes > 0
+                        && !cluster.topology.is_acked_by_all(start.op) =>
                 {
-                    self.awaits_ack(number);
+                    self.await_ack(number);
                 }
-                Some(Open::Start(start)) if start.is_resolved() => {
+                Some(OpenRequest::Start(start)) if start.is_resolved() => {
                     let rollback = start.on_failure == OnFailure::Rollback && start.has_failed();
-                    let recorded = start.reply.is_none() || self.is_recorded(cluster, start.op);
+                    let recorded = start.reply.is_none() || self.is_replicated(cluster, start.op);
                     match (rollback, recorded) {
                         (true, _) => {
                             if let Some(undo) = self.roll_back(step.now, cluster, number) {
@@ -31,12 +33,12 @@ impl Requests {
                             }
                         }
                         (false, true) => self.answer_start(step, cluster.config, number),
-                        (false, false) => self.awaits_ack(number),
+                        (false, false) => self.await_ack(number),
                     }
                 }
-                Some(Open::Stop(stop)) if stop.is_resolved() => {
+                Some(OpenRequest::Stop(stop)) if stop.is_resolved() => {
                     if !stop.is_confirmed(cluster) {
-                        self.awaits_ack(number);
+                        self.await_ack(number);
                     } else if !self.recheck_stop(cluster, number) {
                         self.answer_stop(step, number, true);
                     }
@@ -49,24 +51,24 @@ impl Requests {
 
     /// Whether operation `op` would survive the loss of this node. Another member, if there is one, must have
     /// acknowledged it. With leases, a quorum must have it.
-    pub(crate) fn is_recorded(&self, cluster: &Cluster<'_>, op: u64) -> bool {
+    pub(crate) fn is_replicated(&self, cluster: &Cluster<'_>, op: u64) -> bool {
         if sabotaged!(cluster.config, AnswerAlone) {
             return true;
         }
-        if let Some(needed) = cluster.quorum.needed().filter(|_| cluster.quorum.is_leased()) {
-            let others = cluster.topology.partners();
+        if let Some(needed) = cluster.quorum.votes_needed().filter(|_| cluster.quorum.is_leased()) {
+            let others = cluster.topology.view_peers();
             let have = others.filter(|peer| peer.acked_op() >= op).count();
             return have + 1 >= needed as usize;
         }
         // Prefer ready members: a change that only leaving members hold may vanish with them.
         let stays = |peer: &&Peer| peer.phase() == Some(Phase::Ready);
-        let some_stay = cluster.topology.partners().any(|peer| stays(&peer));
-        let mut others = cluster.topology.partners().filter(|peer| !some_stay || stays(peer)).peekable();
+        let some_stay = cluster.topology.view_peers().any(|peer| stays(&peer));
+        let mut others = cluster.topology.view_peers().filter(|peer| !some_stay || stays(peer)).peekable();
         others.peek().is_none() || others.any(|peer| peer.acked_op() >= op)
     }
 
-    fn answer_start(&mut self, step: &mut Step<'_>, config: &HubConfig, number: Number) {
-        let Some(Open::Start(start)) = self.remove(number) else { return };
+    fn answer_start(&mut self, step: &mut Step<'_>, config: &HubConfig, number: RequestNumber) {
+        let Some(OpenRequest::Start(start)) = self.remove(number) else { return };
         if let Some(id) = start.reply {
             let result = start.result(false);
             if sabotaged!(config, AnswerTwice) {
@@ -78,30 +80,30 @@ impl Requests {
 
     /// Undoes a whole start request that has partly failed. The caller is answered once none of its children runs.
     /// Returns the number of the stop that does so, if it has starts to remove.
-    fn roll_back(&mut self, now: Time, cluster: &Cluster<'_>, number: Number) -> Option<Number> {
-        let Some(Open::Start(mut start)) = self.remove(number) else { return None };
-        if !start.has_failed() && !self.is_recorded(cluster, start.op) {
-            start.unrecorded();
+    fn roll_back(&mut self, now: Time, cluster: &Cluster<'_>, number: RequestNumber) -> Option<RequestNumber> {
+        let Some(OpenRequest::Start(mut start)) = self.remove(number) else { return None };
+        if !start.has_failed() && !self.is_replicated(cluster, start.op) {
+            start.time_out_unreplicated();
         }
         // The rollback shares the request's deadline. Children that have not ended by then are still stopped.
         let deadline = start.deadline.max(now);
-        let undo = self.insert_first(Open::Stop(StopRequest::undoing(start, deadline)));
-        self.is_undoing(undo).then_some(undo)
+        let undo = self.insert_first(OpenRequest::Stop(StopRequest::rollback_of(start, deadline)));
+        self.is_rolling_back(undo).then_some(undo)
     }
 
     /// Fails all requests of a node that leaves before it has joined. It lacks the hub's list of children, so it cannot
     /// carry them out.
     pub(crate) fn reject_all(&mut self, step: &mut Step<'_>, cluster: &Cluster<'_>) {
-        while let Some(number) = self.next_busy() {
+        while let Some(number) = self.next_unprocessed() {
             self.expire_untouched(step, cluster, number);
         }
     }
 
     /// Fails a request that was never begun, because this node is joining, locked, leaving or congested.
-    fn expire_untouched(&mut self, step: &mut Step<'_>, cluster: &Cluster<'_>, number: Number) {
+    fn expire_untouched(&mut self, step: &mut Step<'_>, cluster: &Cluster<'_>, number: RequestNumber) {
         let (hub, open) = (cluster.config.id.clone(), self.len() + cluster.other_requests);
         let (id, reply) = match self.remove(number) {
-            Some(Open::Start(start)) => {
+            Some(OpenRequest::Start(start)) => {
                 let error = match cluster.topology.phase {
                     Phase::Joining => StartError::Joining(hub),
                     Phase::Ready if cluster.quorum.is_locked() => StartError::Locked(hub),
@@ -110,7 +112,7 @@ impl Requests {
                 };
                 (start.reply, Reply::Start(Err(error)))
             }
-            Some(Open::Stop(stop)) => {
+            Some(OpenRequest::Stop(stop)) => {
                 let error = match cluster.topology.phase {
                     Phase::Joining => StopError::Joining(hub),
                     Phase::Ready if cluster.quorum.is_locked() => StopError::Locked(hub),
@@ -126,27 +128,28 @@ impl Requests {
         }
     }
 
-    /// Queues the unprocessed children of an expired request, unless this node is leaving or locked (has no quorum):
-    /// after a lock, a late stop could remove a newer start. A rollback names the exact starts to remove, so it always
-    /// continues.
-    fn queue_rest(&mut self, cluster: &Cluster<'_>, number: Number) {
+    /// Queues the unprocessed children of an expired request, unless this node is leaving or locked: after a lock, a
+    /// late stop could remove a newer start. A rollback names the exact starts to remove, so it always continues.
+    fn queue_remainder(&mut self, cluster: &Cluster<'_>, number: RequestNumber) {
         let continues =
-            self.is_undoing(number) || (cluster.topology.phase != Phase::Leaving && !cluster.quorum.is_locked());
-        if continues && let Some(rest) = self.open.get(&number).and_then(Open::rest) {
+            self.is_rolling_back(number) || (cluster.topology.phase != Phase::Leaving && !cluster.quorum.is_locked());
+        if continues && let Some(rest) = self.open.get(&number).and_then(OpenRequest::remainder) {
             self.insert_first(rest);
         }
     }
 
     /// Extends the deadline of the rest of an expired request, whose caller already has its answer, until its children
     /// are processed. Returns false for any other request.
-    pub(crate) fn extend_rest(&mut self, now: Time, cluster: &Cluster<'_>, number: Number) -> bool {
+    pub(crate) fn extend_remainder(&mut self, now: Time, cluster: &Cluster<'_>, number: RequestNumber) -> bool {
         let Some(open) = self.open.get_mut(&number).filter(|open| open.has_work()) else { return false };
         let is_locked = cluster.quorum.is_locked();
         let deadline = match open {
-            Open::Start(start) if start.reply.is_none() && start.on_failure == OnFailure::Continue && !is_locked => {
+            OpenRequest::Start(start)
+                if start.reply.is_none() && start.on_failure == OnFailure::Continue && !is_locked =>
+            {
                 &mut start.deadline
             }
-            Open::Stop(stop) if stop.reply.is_none() && (!is_locked || stop.undoes) => &mut stop.deadline,
+            OpenRequest::Stop(stop) if stop.reply.is_none() && (!is_locked || stop.is_rollback) => &mut stop.deadline,
             _ => return false,
         };
         self.deadlines.remove(&(*deadline, number));
@@ -157,31 +160,36 @@ impl Requests {
 
     /// Answers a request with its current result, because its deadline has passed. Returns the rollback that
     /// this begins, if it has starts to remove.
-    pub(crate) fn expire(&mut self, step: &mut Step<'_>, cluster: &Cluster<'_>, number: Number) -> Option<Number> {
+    pub(crate) fn expire(
+        &mut self,
+        step: &mut Step<'_>,
+        cluster: &Cluster<'_>,
+        number: RequestNumber,
+    ) -> Option<RequestNumber> {
         match self.open.get(&number) {
             Some(open) if open.is_untouched() => self.expire_untouched(step, cluster, number),
-            Some(Open::Start(start)) if start.checked.is_none() && start.on_failure == OnFailure::Rollback => {
-                if start.is_resolved() && !start.has_failed() && self.is_recorded(cluster, start.op) {
+            Some(OpenRequest::Start(start)) if start.checked.is_none() && start.on_failure == OnFailure::Rollback => {
+                if start.is_resolved() && !start.has_failed() && self.is_replicated(cluster, start.op) {
                     // The request completed in the same step in which it expired.
                     self.answer_start(step, cluster.config, number);
                 } else {
                     return self.roll_back(step.now, cluster, number);
                 }
             }
-            Some(Open::Start(start)) => {
-                let recorded = self.is_recorded(cluster, start.op);
-                self.queue_rest(cluster, number);
-                if let Some(Open::Start(start)) = self.open.get_mut(&number)
+            Some(OpenRequest::Start(start)) => {
+                let recorded = self.is_replicated(cluster, start.op);
+                self.queue_remainder(cluster, number);
+                if let Some(OpenRequest::Start(start)) = self.open.get_mut(&number)
                     && !recorded
                 {
                     reached!(StartUnrecorded);
-                    start.unrecorded();
+                    start.time_out_unreplicated();
                 }
                 self.answer_start(step, cluster.config, number);
             }
-            Some(Open::Stop(stop)) => {
+            Some(OpenRequest::Stop(stop)) => {
                 let confirmed = stop.is_confirmed(cluster);
-                self.queue_rest(cluster, number);
+                self.queue_remainder(cluster, number);
                 // Check the stop again: a member may have reported a new instance after the last known one ended.
                 self.recheck_stop(cluster, number);
                 self.answer_stop(step, number, confirmed);

@@ -13,12 +13,12 @@ impl Requests {
     /// whether the start has failed, and must be removed.
     #[must_use]
     pub(crate) fn copy_is_up(&mut self, cluster: &Cluster<'_>, key: &Key, row: &Row) -> bool {
-        self.is_decided(cluster, row.dot());
+        self.take_superseded(cluster, row.dot());
         if cluster.is_mine(row.dot()) {
-            self.has_run(row.dot().counter(), || cluster.registry.pid(row));
+            self.record_run(row.dot().counter(), || cluster.registry.pid(row));
         }
         if !cluster.config.redundancy.is_several() {
-            self.started_as(cluster, row);
+            self.resolve_with_copy(cluster, row);
             return false;
         }
         self.awaits(cluster, row.dot()) && self.settle_start(cluster, key, row.dot())
@@ -40,7 +40,7 @@ impl Requests {
             // received an error. If that start later fails as well, this node must remove it, since no other node will.
             let rows = cluster.registry.record(key).map_or(&[][..], Record::rows);
             let is_up = rows.iter().any(|row| row.dot() == dot && row.state == RowState::Running);
-            return self.is_decided(cluster, dot) && !is_up;
+            return self.take_superseded(cluster, dot) && !is_up;
         }
         if cluster.config.redundancy.is_several() {
             self.record_failure(dot.counter(), node, why);
@@ -52,7 +52,7 @@ impl Requests {
 
     /// Records that a start has come up or never will. Returns whether it was a start of this node that had been
     /// answered with `Superseded`.
-    pub(super) fn is_decided(&mut self, cluster: &Cluster<'_>, dot: Dot) -> bool {
+    pub(super) fn take_superseded(&mut self, cluster: &Cluster<'_>, dot: Dot) -> bool {
         cluster.is_mine(dot) && self.superseded.remove(&dot.counter())
     }
 
@@ -96,7 +96,7 @@ impl Requests {
     }
 
     /// Resolves a start as successful with this one copy.
-    pub(crate) fn started_as(&mut self, cluster: &Cluster<'_>, row: &Row) {
+    pub(crate) fn resolve_with_copy(&mut self, cluster: &Cluster<'_>, row: &Row) {
         self.resolve(cluster, row.dot(), || Outcome::Started(smallvec![cluster.registry.pid(row)]));
     }
 
@@ -106,7 +106,7 @@ impl Requests {
             return false;
         };
         if !up.is_empty() {
-            self.forgive(dot.counter(), &up);
+            self.clear_failures(dot.counter(), &up);
             self.resolve(cluster, dot, || Outcome::Started(up));
             return false;
         }
@@ -120,7 +120,7 @@ impl Requests {
     /// either come up or failed.
     fn copies_up(&self, cluster: &Cluster<'_>, record: &Record, key: &Key, dot: Dot) -> Option<SmallVec<[Pid; 1]>> {
         record.winner().filter(|start| start.dot == dot)?;
-        let owners = cluster.topology.view.owners(&record.subject(key)?);
+        let owners = cluster.topology.view.owners(&record.placement_subject(key)?);
         let is_up =
             |row: &&Row| row.state == RowState::Running && row.dot() == dot && cluster.registry.is_visible(row.host);
         if cluster.is_paused {
@@ -134,7 +134,10 @@ impl Requests {
         let failed = self.failed_copies(dot.counter());
         let spared = |node: &NodeId| {
             let begun = record.rows().iter().any(|row| cluster.registry.node_of(row) == node);
-            !begun && record.subject(key).is_some_and(|subject| cluster.topology.view.is_idle(node, &subject, &owners))
+            !begun
+                && record
+                    .placement_subject(key)
+                    .is_some_and(|subject| cluster.topology.view.is_blocked_by_cordon(node, &subject, &owners))
         };
         let mut up = SmallVec::new();
         for owner in &owners {

@@ -19,7 +19,7 @@ use crate::supervision::Supervisor;
 use crate::time::Time;
 
 /// The delay before a finishing instance is announced to all members. Most exit sooner, and need no announcement.
-const PAUSE: Duration = Duration::from_millis(1);
+const ANNOUNCE_DELAY: Duration = Duration::from_millis(1);
 
 /// The finishing instances on all nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -41,7 +41,7 @@ impl Finishing {
         let is_new = self.pids.insert(pid);
         if is_new {
             self.unannounced.push_back(sequence);
-            self.due.get_or_insert(now + PAUSE);
+            self.due.get_or_insert(now + ANNOUNCE_DELAY);
         }
         is_new
     }
@@ -59,13 +59,13 @@ impl Finishing {
         let alive = |sequence| Some(WireGone { id: supervisor.get(sequence)?.key.id.clone(), sequence });
         let instances: Vec<WireGone> = some.filter_map(alive).collect();
         self.due = self.due.filter(|_| !self.unannounced.is_empty());
-        for peer in topology.partners().filter(|_| !instances.is_empty()) {
+        for peer in topology.view_peers().filter(|_| !instances.is_empty()) {
             send(step, topology, &peer.member, &instances);
         }
     }
 
     /// Records a member's announcement. Returns false if it is no news, or the registry has no such instance.
-    pub(crate) fn learn(&mut self, registry: &Registry, from: &Member, instance: &WireGone) -> bool {
+    pub(crate) fn record_announcement(&mut self, registry: &Registry, from: &Member, instance: &WireGone) -> bool {
         let rows = registry.record(&Key::new(&instance.id)).map_or(&[][..], Record::rows);
         let its = |row: &&Row| row.sequence == instance.sequence && registry.host(row.host).member == *from;
         rows.iter().find(its).is_some_and(|row| self.pids.insert(registry.pid(row)))

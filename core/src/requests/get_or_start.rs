@@ -24,22 +24,21 @@ use crate::time::Time;
 
 /// How long a caller waits for a child that it has started to appear in its node's registry. A short job may end before
 /// it appears there.
-const VISIBLE: Duration = Duration::from_secs(1);
-/// The back-off between two attempts begins at this value, and doubles up to `LONGEST_PAUSE`.
-const FIRST_PAUSE: Duration = Duration::from_millis(1);
-const LONGEST_PAUSE: Duration = Duration::from_millis(64);
+const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The back-off between two attempts begins at this value, and doubles up to `MAX_BACKOFF`.
+const MIN_BACKOFF: Duration = Duration::from_millis(1);
+const MAX_BACKOFF: Duration = Duration::from_millis(64);
 
 type Outcome = Result<GetOrStartOutcome, GetOrStartError>;
 
-/// An open get-or-start.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Getter {
+struct OpenGetOrStart {
     caller: RequestId,
     spec: Arc<ChildSpec>,
     deadline: Time,
     /// Whether the child was declared with this request's spec, by the one member that decides on the child's starts.
     started: bool,
-    pause: Duration,
+    backoff: Duration,
     /// When this request next checks the child; `None` while it waits for the decision on its start.
     due: Option<Time>,
 }
@@ -47,9 +46,9 @@ struct Getter {
 /// This node's open get-or-starts (`open`), and the starts that other members have forwarded to it (`forwarded`). Both
 /// are numbered from one counter, so the number in a decision identifies the entry that waits for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Getters {
-    next: u64,
-    open: BTreeMap<u64, Getter>,
+pub(crate) struct GetOrStarts {
+    next_number: u64,
+    open: BTreeMap<u64, OpenGetOrStart>,
     by_caller: BTreeMap<RequestId, u64>,
     /// The open get-or-starts that are backing off, ordered by the end of the back-off. `by_child` indexes them by
     /// child.
@@ -59,13 +58,13 @@ pub(crate) struct Getters {
     forwarded: BTreeMap<u64, CallKey>,
 }
 
-impl Getters {
+impl GetOrStarts {
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.due.first().map(|(at, _)| *at)
     }
 
     /// Whether any open get-or-start of this child is backing off.
-    pub(crate) fn wait_for(&self, id: &ChildId) -> bool {
+    pub(crate) fn has_waiter(&self, id: &ChildId) -> bool {
         self.by_child.contains_key(id)
     }
 
@@ -84,8 +83,8 @@ impl Getters {
     /// Schedules the next check of the child, no later than the request's deadline.
     fn back_off(&mut self, number: u64, now: Time) {
         let Some(getter) = self.open.get_mut(&number) else { return };
-        let due = getter.deadline.min(now + getter.pause);
-        (getter.due, getter.pause) = (Some(due), LONGEST_PAUSE.min(getter.pause * 2));
+        let due = getter.deadline.min(now + getter.backoff);
+        (getter.due, getter.backoff) = (Some(due), MAX_BACKOFF.min(getter.backoff * 2));
         self.due.insert((due, number));
         self.by_child.entry(getter.spec.id.clone()).or_default().insert(number);
     }
@@ -110,9 +109,9 @@ impl Getters {
     }
 
     pub(crate) fn insert_forwarded(&mut self, call: CallKey) -> u64 {
-        self.next += 1;
-        self.forwarded.insert(self.next, call);
-        self.next
+        self.next_number += 1;
+        self.forwarded.insert(self.next_number, call);
+        self.next_number
     }
 
     pub(crate) fn remove_forwarded(&mut self, number: u64) -> Option<CallKey> {
@@ -134,12 +133,14 @@ impl Getters {
             });
             return None;
         }
-        self.next += 1;
+        self.next_number += 1;
         let (spec, deadline) = (Arc::new(spec), step.now + timeout);
-        self.open
-            .insert(self.next, Getter { caller: id, spec, deadline, started: false, pause: FIRST_PAUSE, due: None });
-        self.by_caller.insert(id, self.next);
-        Some(self.next)
+        self.open.insert(
+            self.next_number,
+            OpenGetOrStart { caller: id, spec, deadline, started: false, backoff: MIN_BACKOFF, due: None },
+        );
+        self.by_caller.insert(id, self.next_number);
+        Some(self.next_number)
     }
 
     /// Returns the spec to start and the time left, if the child is not declared. Otherwise waits for the child to run.
@@ -157,7 +158,7 @@ impl Getters {
         }
         let (spec, timeout) = (getter.spec.clone(), getter.deadline.since(step.now));
         if let Err(error) = super::start::check_size(&spec) {
-            step.decide(number, Decision::Failed(error.to_string()));
+            step.push_start_decision(number, Decision::Failed(error.to_string()));
             return None;
         }
         #[cfg(feature = "buggify")]
@@ -168,8 +169,8 @@ impl Getters {
     /// Answers the get-or-starts whose children have changed in this step.
     pub(crate) fn answer_changed(&mut self, step: &mut Step<'_>, cluster: &Cluster<'_>) {
         // Limit the work per step. The get-or-starts beyond this budget are answered when their back-off ends.
-        let mut budget = cluster.config.slice();
-        for id in core::mem::take(&mut step.awaited) {
+        let mut budget = cluster.config.slice_len();
+        for id in core::mem::take(&mut step.awaited_changes) {
             let waiting: Vec<u64> = self.by_child.get(&id).into_iter().flatten().copied().take(budget).collect();
             budget -= waiting.len();
             for number in waiting {
@@ -188,7 +189,9 @@ impl Getters {
     ) {
         let Some(getter) = self.open.get_mut(&number) else { return };
         match decision {
-            Decision::Started => (getter.started, getter.deadline) = (true, getter.deadline.min(step.now + VISIBLE)),
+            Decision::Started => {
+                (getter.started, getter.deadline) = (true, getter.deadline.min(step.now + VISIBILITY_TIMEOUT))
+            }
             Decision::LookAgain => {}
             Decision::Failed(reason) => {
                 let error = GetOrStartError::Failed(getter.spec.id.clone(), reason.into());
@@ -239,7 +242,7 @@ impl Getters {
         if let Some(kind) = kind.filter(|kind| **kind != getter.spec.kind) {
             return Some(Err(GetOrStartError::OtherKind(id.clone(), kind.clone())));
         }
-        let runs = record.is_some_and(|record| cluster.runs_as(record, &getter.spec.kind));
+        let runs = record.is_some_and(|record| cluster.runs_with_kind(record, &getter.spec.kind));
         let is_over = now >= getter.deadline;
         match (getter.started, runs) {
             (true, _) if runs || is_over => Some(Ok(GetOrStartOutcome::Started)),
@@ -265,12 +268,12 @@ impl Cluster<'_> {
     }
 
     pub(crate) fn runs(&self, record: &Record) -> bool {
-        record.winner().is_some_and(|start| self.runs_as(record, &start.spec.kind))
+        record.winner().is_some_and(|start| self.runs_with_kind(record, &start.spec.kind))
     }
 
     /// Whether a declared start of this kind has a running copy, and no copy is ending the child. An instance of a
     /// stopped start does not count: it may stay in this node's registry after the stop, and may be of any kind.
-    fn runs_as(&self, record: &Record, kind: &Kind) -> bool {
+    fn runs_with_kind(&self, record: &Record, kind: &Kind) -> bool {
         if sabotaged!(self.config, FindEarly) {
             return record.is_declared();
         }

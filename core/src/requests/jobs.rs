@@ -11,42 +11,44 @@ use smallvec::smallvec;
 use crate::id::Pid;
 use crate::protocol::RowState;
 use crate::registry::{Dot, Key, Record};
-use crate::requests::{Cluster, Open, Outcome, Requests};
+use crate::requests::{Cluster, OpenRequest, Outcome, Requests};
 
 impl Requests {
     /// Handles the removal of a declared start. Returns true for a job that a request waits for, and that this node has
-    /// not seen run. The removal must then be broadcast again, and its operation passed to [`Requests::doubt`].
+    /// not seen run. The removal must then be broadcast again, and its operation passed to
+    /// [`Requests::add_uncertain_start`].
     #[must_use]
     pub(crate) fn start_removed(&mut self, cluster: &Cluster<'_>, key: &Key, dot: Dot, is_job: bool) -> bool {
-        self.is_decided(cluster, dot);
+        self.take_superseded(cluster, dot);
         if !is_job || !self.awaits(cluster, dot) {
             return false;
         }
         let rows = cluster.registry.record(key).map_or(&[][..], Record::rows);
         let running = rows.iter().find(|row| row.dot() == dot && row.state == RowState::Running);
         if let Some(row) = running {
-            self.started_as(cluster, row);
+            self.resolve_with_copy(cluster, row);
         }
         running.is_none()
     }
 
-    /// Lets [`Requests::has_run`] still change a start's outcome, until all members have acknowledged operation `op`.
-    pub(crate) fn doubt(&mut self, counter: u64, op: u64) {
+    /// Lets [`Requests::record_run`] still change a start's outcome, until all members have acknowledged operation
+    /// `op`.
+    pub(crate) fn add_uncertain_start(&mut self, counter: u64, op: u64) {
         let Some((number, at)) = self.by_dot.get(&counter).copied() else { return };
-        if let Some(Open::Start(start)) = self.open.get_mut(&number) {
-            (start.op, start.doubts) = (op, start.doubts + 1);
-            self.doubted.insert(counter, (number, at));
+        if let Some(OpenRequest::Start(start)) = self.open.get_mut(&number) {
+            (start.op, start.uncertain_outcomes) = (op, start.uncertain_outcomes + 1);
+            self.uncertain_starts.insert(counter, (number, at));
         }
     }
 
     /// Records that a start of this node has run. If the start looked stopped, its outcome is corrected to `Started`.
-    pub(super) fn has_run(&mut self, counter: u64, pid: impl FnOnce() -> Pid) {
-        let Some((number, at)) = self.doubted.remove(&counter) else { return };
-        if let Some(Open::Start(start)) = self.open.get_mut(&number)
+    pub(super) fn record_run(&mut self, counter: u64, pid: impl FnOnce() -> Pid) {
+        let Some((number, at)) = self.uncertain_starts.remove(&counter) else { return };
+        if let Some(OpenRequest::Start(start)) = self.open.get_mut(&number)
             && let Some((.., outcome)) = start.slots.get_mut(at)
         {
             *outcome = Outcome::Started(smallvec![pid()]);
-            start.doubts -= 1;
+            start.uncertain_outcomes -= 1;
             self.touched.insert(number);
         }
     }

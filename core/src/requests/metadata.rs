@@ -12,14 +12,14 @@ use crate::id::{ChildId, RequestId};
 use crate::metadata::{MetadataChange, MetadataError};
 use crate::protocol::{Phase, VersionedMetadata};
 use crate::registry::{Dot, Key, Registry};
-use crate::requests::Number;
+use crate::requests::RequestNumber;
 use crate::site::Site;
 use crate::sync::outbox::Outbox;
 use crate::time::Time;
 use crate::wire::version::METADATA_SINCE;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Open {
+struct OpenChange {
     caller: RequestId,
     key: Key,
     deadline: Time,
@@ -30,7 +30,7 @@ struct Open {
 enum Stage {
     Requested(MetadataChange),
     /// This node has changed the start `dot`, and last broadcast its metadata as operation `op`.
-    Made {
+    Applied {
         dot: Dot,
         op: u64,
     },
@@ -39,11 +39,11 @@ enum Stage {
 /// The open changes, at most [`limits::OPEN_REQUESTS`]. Each is either queued or sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct MetadataChanges {
-    open: BTreeMap<Number, Open>,
-    queued: BTreeSet<Number>,
+    open: BTreeMap<RequestNumber, OpenChange>,
+    queued: BTreeSet<RequestNumber>,
     /// The changes that wait for acknowledgements, by operation.
-    sent: BTreeMap<u64, Number>,
-    deadlines: BTreeSet<(Time, Number)>,
+    sent: BTreeMap<u64, RequestNumber>,
+    deadlines: BTreeSet<(Time, RequestNumber)>,
 }
 
 /// Why this node can change no metadata, however long a request waits.
@@ -66,7 +66,7 @@ fn check_protocols(site: &Site<'_>) -> Result<(), MetadataError> {
     if older.is_empty() { Ok(()) } else { Err(MetadataError::OlderRelease(older)) }
 }
 
-impl Open {
+impl OpenChange {
     /// The start to change, and its metadata with this change.
     fn decide(&self, site: &Site<'_>) -> Result<(Dot, VersionedMetadata), MetadataError> {
         let (start, not_found) = (site.registry.winner(&self.key), || MetadataError::NotFound(self.key.id.clone()));
@@ -74,9 +74,9 @@ impl Open {
             Stage::Requested(change) => {
                 refusal(site).map_or_else(|| check_protocols(site), Err)?;
                 let start = start.ok_or_else(not_found)?;
-                Ok((start.dot, start.after(change, &site.me.node)?))
+                Ok((start.dot, start.metadata_after(change, &site.me.node)?))
             }
-            Stage::Made { dot, .. } => {
+            Stage::Applied { dot, .. } => {
                 let metadata = site.registry.start(&self.key, *dot).and_then(|start| start.metadata());
                 Ok((*dot, VersionedMetadata::clone(metadata.ok_or_else(not_found)?)))
             }
@@ -107,7 +107,7 @@ impl MetadataChanges {
             return step.fx.push(Effect::Reply { id: caller, reply });
         }
         let (number, deadline) = (self.open.last_key_value().map_or(0, |(last, _)| last + 1), step.now + timeout);
-        self.open.insert(number, Open { caller, key: Key::new(id), deadline, stage: Stage::Requested(change) });
+        self.open.insert(number, OpenChange { caller, key: Key::new(id), deadline, stage: Stage::Requested(change) });
         self.queued.insert(number);
         self.deadlines.insert((deadline, number));
     }
@@ -134,9 +134,9 @@ impl MetadataChanges {
             return None;
         }
         let open = self.open.get_mut(&number)?;
-        outbox.count_op();
-        outbox.metadata(site.registry, &open.key.id, dot, metadata.clone().into());
-        open.stage = Stage::Made { dot, op: outbox.op() };
+        outbox.advance_op();
+        outbox.add_metadata(site.registry, &open.key.id, dot, metadata.clone().into());
+        open.stage = Stage::Applied { dot, op: outbox.op() };
         self.sent.insert(outbox.op(), number);
         Some((open.key.clone(), dot, metadata))
     }
@@ -147,7 +147,7 @@ impl MetadataChanges {
     }
 
     /// The oldest operation that waits for acknowledgements.
-    pub(crate) fn awaited(&self) -> Option<u64> {
+    pub(crate) fn awaited_op(&self) -> Option<u64> {
         self.sent.keys().next().copied()
     }
 
@@ -155,7 +155,7 @@ impl MetadataChanges {
     pub(crate) fn confirm(&mut self, step: &mut Step<'_>, registry: &Registry) {
         let Some((_, number)) = self.sent.pop_first() else { return };
         self.answer(step, number, |open| match open.stage {
-            Stage::Made { dot, .. } if registry.start(&open.key, dot).is_some() => Ok(()),
+            Stage::Applied { dot, .. } if registry.start(&open.key, dot).is_some() => Ok(()),
             _ => Err(MetadataError::NotFound(open.key.id)),
         });
     }
@@ -168,16 +168,21 @@ impl MetadataChanges {
                 Stage::Requested(_) => {
                     Err(refusal(site).unwrap_or_else(|| MetadataError::Busy(site.config.id.clone())))
                 }
-                Stage::Made { .. } => Err(MetadataError::Unconfirmed(open.key.id)),
+                Stage::Applied { .. } => Err(MetadataError::Unconfirmed(open.key.id)),
             });
         }
     }
 
-    fn answer(&mut self, step: &mut Step<'_>, number: Number, result: impl FnOnce(Open) -> Result<(), MetadataError>) {
+    fn answer(
+        &mut self,
+        step: &mut Step<'_>,
+        number: RequestNumber,
+        result: impl FnOnce(OpenChange) -> Result<(), MetadataError>,
+    ) {
         let Some(open) = self.open.remove(&number) else { return };
         self.queued.remove(&number);
         self.deadlines.remove(&(open.deadline, number));
-        if let Stage::Made { op, .. } = open.stage {
+        if let Stage::Applied { op, .. } = open.stage {
             self.sent.remove(&op);
         }
         step.fx.push(Effect::Reply { id: open.caller, reply: Reply::MetadataChanged(result(open)) });

@@ -25,19 +25,18 @@ use crate::registry::{Dot, Key, Registry};
 use crate::request::{ChildFailure, OnFailure};
 use crate::time::Time;
 use finishing::Finishing;
-pub(crate) use get_or_start::Getters;
+pub(crate) use get_or_start::GetOrStarts;
 pub(crate) use metadata::MetadataChanges;
-use open::{Open, Outcome, StartRequest, StopRequest, StopSlot};
+use open::{OpenRequest, Outcome, StartRequest, StopRequest, StopSlot};
 
-/// The number of an open request.
-pub(crate) type Number = u64;
+pub(crate) type RequestNumber = u64;
 
 /// The receiver of the reply to a start, a stop or a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Caller {
-    /// A request that was submitted by the driver (the code that runs the core).
+    /// A request that was submitted by the driver.
     Driver(RequestId),
-    /// The get-or-start, or forwarded start, with this number in [`Getters`].
+    /// The get-or-start, or forwarded start, with this number in [`GetOrStarts`].
     GetOrStart(u64),
 }
 
@@ -48,7 +47,7 @@ pub(crate) struct Cluster<'a> {
     pub(crate) registry: &'a Registry,
     pub(crate) quorum: &'a Quorum,
     pub(crate) finishing: &'a Finishing,
-    /// The boot (incarnation number) in the ids of this node's starts.
+    /// The boot in the ids of this node's starts.
     pub(crate) start_boot: Boot,
     /// Whether rebalancing is paused.
     pub(crate) is_paused: bool,
@@ -65,7 +64,7 @@ impl Cluster<'_> {
 }
 
 /// The work that the first unprocessed request needs next.
-pub(crate) enum Slice {
+pub(crate) enum SliceKind {
     /// Check that none of its children exists.
     Check,
     Start,
@@ -81,26 +80,26 @@ pub(crate) enum Change<'a> {
 /// All open start and stop requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Requests {
-    next: Number,
-    open: BTreeMap<Number, Open>,
-    deadlines: BTreeSet<(Time, Number)>,
+    next_number: RequestNumber,
+    open: BTreeMap<RequestNumber, OpenRequest>,
+    deadlines: BTreeSet<(Time, RequestNumber)>,
     /// The requests with unprocessed children, in arrival order.
-    busy: VecDeque<Number>,
+    unprocessed: VecDeque<RequestNumber>,
     /// For each start of this node that a request waits for, by the counter in the start's id: the request's number,
     /// and the child's index in its `slots`.
-    by_dot: BTreeMap<u64, (Number, usize)>,
+    by_dot: BTreeMap<u64, (RequestNumber, usize)>,
     /// Like `by_dot`, for the starts that look stopped, but may be jobs that have finished.
-    doubted: BTreeMap<u64, (Number, usize)>,
+    uncertain_starts: BTreeMap<u64, (RequestNumber, usize)>,
     /// The counters of this node's starts that were answered with `Superseded`, but are still declared and have not
     /// come up.
     superseded: BTreeSet<u64>,
     /// For each child, the stop requests that wait for its instances to leave the registry, each with the child's index
     /// in its `slots`.
-    by_key: BTreeMap<Key, SmallVec<[(Number, usize); 1]>>,
+    by_key: BTreeMap<Key, SmallVec<[(RequestNumber, usize); 1]>>,
     /// The requests that have changed, and may be ready for an answer.
-    touched: BTreeSet<Number>,
+    touched: BTreeSet<RequestNumber>,
     /// The requests that wait only for acknowledgements, by the operation to be acknowledged.
-    unacked: BTreeSet<(u64, Number)>,
+    unacked: BTreeSet<(u64, RequestNumber)>,
 }
 
 impl Requests {
@@ -108,52 +107,57 @@ impl Requests {
         self.open.len()
     }
 
-    fn insert(&mut self, open: Open) -> Number {
-        self.next += 1;
-        self.deadlines.insert((open.deadline(), self.next));
+    fn insert(&mut self, open: OpenRequest) -> RequestNumber {
+        self.next_number += 1;
+        self.deadlines.insert((open.deadline(), self.next_number));
         if open.has_work() {
-            self.busy.push_back(self.next);
+            self.unprocessed.push_back(self.next_number);
         }
-        self.open.insert(self.next, open);
-        self.touched.insert(self.next);
-        self.next
+        self.open.insert(self.next_number, open);
+        self.touched.insert(self.next_number);
+        self.next_number
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.deadlines.first().map(|(at, _)| *at)
     }
 
-    pub(crate) fn next_expired(&self, now: Time) -> Option<Number> {
+    pub(crate) fn next_expired(&self, now: Time) -> Option<RequestNumber> {
         self.deadlines.first().filter(|(at, _)| *at <= now).map(|(_, number)| *number)
     }
 
     /// Like [`Requests::insert`], but the request is processed before all others.
-    fn insert_first(&mut self, open: Open) -> Number {
+    fn insert_first(&mut self, open: OpenRequest) -> RequestNumber {
         let number = self.insert(open);
-        if self.busy.back() == Some(&number) {
-            self.busy.pop_back();
-            self.busy.push_front(number);
+        if self.unprocessed.back() == Some(&number) {
+            self.unprocessed.pop_back();
+            self.unprocessed.push_front(number);
         }
         number
     }
 
     /// Whether this request is a rollback that still has starts to remove.
-    pub(crate) fn is_undoing(&self, number: Number) -> bool {
-        self.open.get(&number).is_some_and(|open| matches!(open, Open::Stop(stop) if stop.undoes) && open.has_work())
+    pub(crate) fn is_rolling_back(&self, number: RequestNumber) -> bool {
+        self.open
+            .get(&number)
+            .is_some_and(|open| matches!(open, OpenRequest::Stop(stop) if stop.is_rollback) && open.has_work())
     }
 
-    fn next_busy(&self) -> Option<Number> {
-        self.busy.front().copied()
+    fn next_unprocessed(&self) -> Option<RequestNumber> {
+        self.unprocessed.front().copied()
     }
 
     /// The first request with unprocessed children, and the work that it needs.
-    pub(crate) fn next_slice(&self) -> Option<(Number, Slice)> {
-        let number = self.next_busy()?;
-        invariant!(self.open.get(&number).is_some_and(Open::has_work), "request {number} is queued, but has no work");
+    pub(crate) fn next_slice(&self) -> Option<(RequestNumber, SliceKind)> {
+        let number = self.next_unprocessed()?;
+        invariant!(
+            self.open.get(&number).is_some_and(OpenRequest::has_work),
+            "request {number} is queued, but has no work"
+        );
         match self.open.get(&number)? {
-            Open::Start(start) if start.checked.is_some() => Some((number, Slice::Check)),
-            Open::Start(_) => Some((number, Slice::Start)),
-            Open::Stop(_) => Some((number, Slice::Stop)),
+            OpenRequest::Start(start) if start.checked.is_some() => Some((number, SliceKind::Check)),
+            OpenRequest::Start(_) => Some((number, SliceKind::Start)),
+            OpenRequest::Stop(_) => Some((number, SliceKind::Stop)),
         }
     }
 
@@ -161,8 +165,8 @@ impl Requests {
     pub(crate) fn dots(&self) -> impl Iterator<Item = Dot> {
         self.open.values().flat_map(|open| {
             let (start, stop) = match open {
-                Open::Start(start) => (Some(start), None),
-                Open::Stop(stop) => (None, Some(stop)),
+                OpenRequest::Start(start) => (Some(start), None),
+                OpenRequest::Stop(stop) => (None, Some(stop)),
             };
             let started = start.into_iter().flat_map(|start| start.dots().map(|(_, dot)| dot));
             let to_undo = stop.into_iter().flat_map(|stop| stop.todo.iter().filter_map(|(_, dot)| *dot));
@@ -175,19 +179,19 @@ impl Requests {
     /// Returns the position at which to continue, if any children may remain.
     pub(crate) fn list_changes(
         &self,
-        (first, from): (Number, usize),
+        (first, from): (RequestNumber, usize),
         mut most: usize,
         mut each: impl FnMut(Change<'_>),
-    ) -> Option<(Number, usize)> {
+    ) -> Option<(RequestNumber, usize)> {
         for (number, open) in self.open.range(first..) {
             let at = if *number == first { from } else { 0 };
             let looked = match open {
-                Open::Start(start) => {
+                OpenRequest::Start(start) => {
                     let slots = start.slots.iter().skip(at).take(most);
                     slots.clone().filter_map(|(id, dot, _)| Some(Change::Start(id, (*dot)?))).for_each(&mut each);
                     slots.len()
                 }
-                Open::Stop(stop) => {
+                OpenRequest::Stop(stop) => {
                     let slots = stop.slots.iter().skip(at).take(most);
                     let found = slots.clone().filter(|slot| !slot.dots.is_empty());
                     found.for_each(|slot| each(Change::Stop(&slot.id, &slot.dots)));
@@ -203,16 +207,16 @@ impl Requests {
     }
 
     /// Records that all children of a request have been processed.
-    fn mark_processed(&mut self, number: Number) {
-        self.no_longer_busy(number);
+    fn finish_processing(&mut self, number: RequestNumber) {
+        self.dequeue(number);
         self.touched.insert(number);
     }
 
-    fn no_longer_busy(&mut self, number: Number) {
-        if self.busy.front() == Some(&number) {
-            self.busy.pop_front();
+    fn dequeue(&mut self, number: RequestNumber) {
+        if self.unprocessed.front() == Some(&number) {
+            self.unprocessed.pop_front();
         } else {
-            self.busy.retain(|busy| *busy != number);
+            self.unprocessed.retain(|busy| *busy != number);
         }
     }
 
@@ -220,7 +224,7 @@ impl Requests {
     fn resolve(&mut self, cluster: &Cluster<'_>, dot: Dot, outcome: impl FnOnce() -> Outcome) -> bool {
         let awaited = cluster.is_mine(dot).then(|| self.by_dot.remove(&dot.counter()));
         let Some((number, at)) = awaited.flatten() else { return false };
-        if let Some(Open::Start(start)) = self.open.get_mut(&number) {
+        if let Some(OpenRequest::Start(start)) = self.open.get_mut(&number) {
             start.resolve(at, outcome());
             if start.is_resolved() {
                 self.touched.insert(number);
@@ -242,14 +246,14 @@ impl Requests {
     /// The nodes that failed to start their copies of a local start, with the reasons.
     fn failed_copies(&self, counter: u64) -> &[(NodeId, ChildFailure)] {
         let failed = || match self.by_dot.get(&counter).and_then(|(number, at)| Some((self.open.get(number)?, at)))? {
-            (Open::Start(start), at) => start.failed.get(at),
-            (Open::Stop(_), _) => None,
+            (OpenRequest::Start(start), at) => start.failed.get(at),
+            (OpenRequest::Stop(_), _) => None,
         };
         failed().map_or(&[], Vec::as_slice)
     }
 
     /// Clears the recorded failures of copies that have since come up.
-    fn forgive(&mut self, counter: u64, up: &[Pid]) {
+    fn clear_failures(&mut self, counter: u64, up: &[Pid]) {
         let Some((at, start)) = self.start_of(counter) else { return };
         if let Some(failed) = start.failed.get_mut(&at) {
             failed.retain(|(node, _)| !up.iter().any(|pid| pid.node == *node));
@@ -262,13 +266,13 @@ impl Requests {
     fn start_of(&mut self, counter: u64) -> Option<(usize, &mut StartRequest)> {
         let (number, at) = *self.by_dot.get(&counter)?;
         match self.open.get_mut(&number)? {
-            Open::Start(start) => Some((at, start)),
-            Open::Stop(_) => None,
+            OpenRequest::Start(start) => Some((at, start)),
+            OpenRequest::Stop(_) => None,
         }
     }
 
     /// Applies `change` to every open request, and reindexes those that wait for acknowledgements.
-    fn edit_all(&mut self, change: impl FnMut(&mut Open)) {
+    fn edit_all(&mut self, change: impl FnMut(&mut OpenRequest)) {
         self.open.values_mut().for_each(change);
         let open = &self.open;
         let unacked = core::mem::take(&mut self.unacked).into_iter();
@@ -278,17 +282,17 @@ impl Requests {
     /// Makes the open starts wait for operation `op`, which broadcasts them again.
     pub(crate) fn starts_repeated(&mut self, op: u64) {
         self.edit_all(|open| {
-            if let Open::Start(start) = open {
+            if let OpenRequest::Start(start) = open {
                 start.op = op;
             }
         });
     }
 
     /// Whether any open request is a rollback, or a start that is rolled back on failure.
-    pub(crate) fn may_undo(&self) -> bool {
+    pub(crate) fn may_roll_back(&self) -> bool {
         self.open.values().any(|open| match open {
-            Open::Start(start) => start.on_failure == OnFailure::Rollback,
-            Open::Stop(stop) => stop.undoes,
+            OpenRequest::Start(start) => start.on_failure == OnFailure::Rollback,
+            OpenRequest::Stop(stop) => stop.is_rollback,
         })
     }
 
@@ -299,12 +303,12 @@ impl Requests {
 
     /// The stop requests that wait for a child's instances to leave the registry, each with the child's index in its
     /// `slots`.
-    fn stops_of(&self, key: &Key) -> SmallVec<[(Number, usize); 1]> {
+    fn stops_of(&self, key: &Key) -> SmallVec<[(RequestNumber, usize); 1]> {
         self.by_key.get(key).cloned().unwrap_or_default()
     }
 
     /// Records that a request now waits only for acknowledgements.
-    fn awaits_ack(&mut self, number: Number) {
+    fn await_ack(&mut self, number: RequestNumber) {
         if let Some(open) = self.open.get(&number) {
             self.unacked.insert((open.op(), number));
         }
@@ -312,8 +316,8 @@ impl Requests {
 
     /// Wakes the requests that wait for an operation after `from` and up to `upto`, which a member has just
     /// acknowledged.
-    pub(crate) fn acked(&mut self, from: u64, upto: u64) {
-        let these: Vec<(u64, Number)> =
+    pub(crate) fn wake_acked(&mut self, from: u64, upto: u64) {
+        let these: Vec<(u64, RequestNumber)> =
             self.unacked.range((from.saturating_add(1), 0)..(upto.saturating_add(1), 0)).copied().collect();
         for waiting in these {
             self.unacked.remove(&waiting);
@@ -322,29 +326,29 @@ impl Requests {
     }
 
     /// Wakes all requests that wait for acknowledgements, since the members may have changed.
-    pub(crate) fn recount(&mut self) {
+    pub(crate) fn wake_unacked(&mut self) {
         self.touched.extend(core::mem::take(&mut self.unacked).into_iter().map(|(_, number)| number));
     }
 
     /// Removes a request from all tables, so that it can be answered.
-    fn remove(&mut self, number: Number) -> Option<Open> {
+    fn remove(&mut self, number: RequestNumber) -> Option<OpenRequest> {
         let open = self.open.remove(&number)?;
         self.deadlines.remove(&(open.deadline(), number));
         self.unacked.remove(&(open.op(), number));
         self.touched.remove(&number);
         if open.has_work() {
-            self.no_longer_busy(number);
+            self.dequeue(number);
         }
         match &open {
-            Open::Start(start) => {
+            OpenRequest::Start(start) => {
                 for (_, dot) in start.unresolved() {
                     self.by_dot.remove(&dot.counter());
                 }
-                if start.doubts > 0 {
-                    self.doubted.retain(|_, (waiter, _)| *waiter != number);
+                if start.uncertain_outcomes > 0 {
+                    self.uncertain_starts.retain(|_, (waiter, _)| *waiter != number);
                 }
             }
-            Open::Stop(stop) => {
+            OpenRequest::Stop(stop) => {
                 for slot in &stop.slots {
                     let key = Key::new(&slot.id);
                     if let Some(waiting) = self.by_key.get_mut(&key) {
@@ -358,7 +362,7 @@ impl Requests {
         }
         invariant!(self.deadlines.len() == self.open.len(), "each open request has one deadline");
         invariant!(
-            !self.open.is_empty() || self.busy.is_empty() && self.by_dot.is_empty() && self.by_key.is_empty(),
+            !self.open.is_empty() || self.unprocessed.is_empty() && self.by_dot.is_empty() && self.by_key.is_empty(),
             "an index outlives the last request: {self:?}"
         );
         Some(open)

@@ -26,7 +26,7 @@ pub(super) enum Outcome {
 pub(super) struct StartRequest {
     pub(super) reply: Option<Caller>,
     /// Whether to reply with the outcome, rather than as soon as the batch is accepted.
-    pub(super) wait: bool,
+    pub(super) awaits_outcome: bool,
     pub(super) todo: VecDeque<ChildSpec>,
     /// The nodes that the caller has chosen for the children in `todo`.
     pub(super) mapping: ChildMapping,
@@ -39,7 +39,7 @@ pub(super) struct StartRequest {
     pub(super) failed: BTreeMap<usize, Vec<(NodeId, ChildFailure)>>,
     pub(super) pending: usize,
     /// How many children look stopped, but may be jobs that have finished.
-    pub(super) doubts: usize,
+    pub(super) uncertain_outcomes: usize,
     pub(super) op: u64,
     pub(super) deadline: Time,
     pub(super) on_failure: OnFailure,
@@ -55,14 +55,14 @@ impl StartRequest {
     ) -> Self {
         Self {
             reply,
-            wait: true,
+            awaits_outcome: true,
             slots: Vec::with_capacity(children.len()),
             todo: children.into(),
             mapping: ChildMapping::new(),
             checked: check.then_some(0),
             existing: Vec::new(),
             failed: BTreeMap::new(),
-            doubts: 0,
+            uncertain_outcomes: 0,
             pending: 0,
             op: 0,
             deadline,
@@ -71,7 +71,7 @@ impl StartRequest {
     }
 
     /// Adds a child that was declared, and returns the index of its slot.
-    pub(super) fn minted(&mut self, id: ChildId, dot: Dot, op: u64) -> usize {
+    pub(super) fn add_declared(&mut self, id: ChildId, dot: Dot, op: u64) -> usize {
         self.op = op;
         self.pending += 1;
         self.slots.push((id, Some(dot), Outcome::Pending));
@@ -79,7 +79,7 @@ impl StartRequest {
     }
 
     /// Adds a child that was rejected.
-    pub(super) fn refused(&mut self, id: ChildId, why: ChildFailure) {
+    pub(super) fn add_rejected(&mut self, id: ChildId, why: ChildFailure) {
         self.slots.push((id, None, Outcome::Failed(None, why)));
     }
 
@@ -112,7 +112,7 @@ impl StartRequest {
     }
 
     /// Turns successes into timeouts: too few members have acknowledged the starts for them to outlast this node.
-    pub(super) fn unrecorded(&mut self) {
+    pub(super) fn time_out_unreplicated(&mut self) {
         for (_, _, outcome) in &mut self.slots {
             if let Outcome::Started(pids) = outcome {
                 let node = pids.first().map(|pid| pid.node.clone());
@@ -160,7 +160,7 @@ pub(super) struct StopSlot {
 pub(super) struct StopRequest {
     pub(super) reply: Option<Caller>,
     /// Whether to reply with the outcome, rather than as soon as the starts are removed.
-    pub(super) wait: bool,
+    pub(super) awaits_outcome: bool,
     /// The children left to process. In a rollback, each comes with the id of the one start to remove.
     pub(super) todo: VecDeque<(ChildId, Option<Dot>)>,
     pub(super) slots: Vec<StopSlot>,
@@ -168,31 +168,31 @@ pub(super) struct StopRequest {
     pub(super) op: u64,
     pub(super) deadline: Time,
     /// Whether this stop is the rollback of a start request.
-    pub(super) undoes: bool,
+    pub(super) is_rollback: bool,
     /// For a rollback, the result to return to the start request's caller.
-    pub(super) rollback: Option<StartResult>,
+    pub(super) rollback_result: Option<StartResult>,
 }
 
 impl StopRequest {
     pub(super) fn new(reply: Option<Caller>, ids: Vec<ChildId>, deadline: Time) -> Self {
         Self {
             reply,
-            wait: true,
+            awaits_outcome: true,
             slots: Vec::with_capacity(ids.len()),
             todo: ids.into_iter().map(|id| (id, None)).collect(),
             pending: 0,
             op: 0,
             deadline,
-            undoes: false,
-            rollback: None,
+            is_rollback: false,
+            rollback_result: None,
         }
     }
 
     /// A stop that rolls back `start`, and takes over its caller.
-    pub(super) fn undoing(mut start: StartRequest, deadline: Time) -> Self {
+    pub(super) fn rollback_of(mut start: StartRequest, deadline: Time) -> Self {
         let todo = start.dots().map(|(id, dot)| (id.clone(), Some(dot))).collect();
         let undo = Self::new(start.reply.take(), Vec::new(), deadline);
-        Self { todo, undoes: true, rollback: Some(start.result(true)), ..undo }
+        Self { todo, is_rollback: true, rollback_result: Some(start.result(true)), ..undo }
     }
 
     pub(super) fn push(&mut self, slot: StopSlot) -> usize {
@@ -227,33 +227,32 @@ impl StopRequest {
     }
 }
 
-/// An open request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Open {
+pub(super) enum OpenRequest {
     Start(StartRequest),
     Stop(StopRequest),
 }
 
-impl Open {
+impl OpenRequest {
     pub(super) fn deadline(&self) -> Time {
         match self {
-            Open::Start(start) => start.deadline,
-            Open::Stop(stop) => stop.deadline,
+            OpenRequest::Start(start) => start.deadline,
+            OpenRequest::Stop(stop) => stop.deadline,
         }
     }
 
     /// The operation whose acknowledgement covers the whole request.
     pub(super) fn op(&self) -> u64 {
         match self {
-            Open::Start(start) => start.op,
-            Open::Stop(stop) => stop.op,
+            OpenRequest::Start(start) => start.op,
+            OpenRequest::Stop(stop) => stop.op,
         }
     }
 
     pub(super) fn has_work(&self) -> bool {
         match self {
-            Open::Start(start) => !start.todo.is_empty(),
-            Open::Stop(stop) => !stop.todo.is_empty(),
+            OpenRequest::Start(start) => !start.todo.is_empty(),
+            OpenRequest::Stop(stop) => !stop.todo.is_empty(),
         }
     }
 
@@ -261,26 +260,26 @@ impl Open {
     pub(super) fn is_untouched(&self) -> bool {
         self.has_work()
             && match self {
-                Open::Start(start) => start.slots.is_empty(),
-                Open::Stop(stop) => stop.slots.is_empty(),
+                OpenRequest::Start(start) => start.slots.is_empty(),
+                OpenRequest::Stop(stop) => stop.slots.is_empty(),
             }
     }
 
     /// The unprocessed children, as a request without a caller.
-    pub(super) fn rest(&self) -> Option<Open> {
+    pub(super) fn remainder(&self) -> Option<OpenRequest> {
         if !self.has_work() {
             return None;
         }
         Some(match self {
-            Open::Start(start) => {
+            OpenRequest::Start(start) => {
                 let todo = start.todo.clone().into();
                 let mut rest = StartRequest::new(None, todo, false, start.deadline, OnFailure::Continue);
-                (rest.wait, rest.mapping) = (false, start.mapping.clone());
-                Open::Start(rest)
+                (rest.awaits_outcome, rest.mapping) = (false, start.mapping.clone());
+                OpenRequest::Start(rest)
             }
-            Open::Stop(stop) => {
+            OpenRequest::Stop(stop) => {
                 let rest = StopRequest::new(None, Vec::new(), stop.deadline);
-                Open::Stop(StopRequest { todo: stop.todo.clone(), undoes: stop.undoes, ..rest })
+                OpenRequest::Stop(StopRequest { todo: stop.todo.clone(), is_rollback: stop.is_rollback, ..rest })
             }
         })
     }

@@ -11,7 +11,7 @@ use crate::id::{ChildId, NodeId};
 use crate::protocol::{Decision, Phase};
 use crate::registry::{Dot, Key, Record, Registry};
 use crate::request::{ChildFailure, ChildMapping, StartError, StartOptions, StartOutcome};
-use crate::requests::{Caller, Cluster, Number, Open, Requests, StartRequest};
+use crate::requests::{Caller, Cluster, OpenRequest, RequestNumber, Requests, StartRequest};
 use crate::spec::ChildSpec;
 
 impl Requests {
@@ -30,9 +30,9 @@ impl Requests {
         let deadline = step.now + options.timeout;
         let mut request =
             StartRequest::new(Some(caller), children, options.check_existing, deadline, options.on_failure);
-        request.wait = options.wait;
+        request.awaits_outcome = options.wait;
         request.mapping = options.child_mapping.unwrap_or_default();
-        self.insert(Open::Start(request));
+        self.insert(OpenRequest::Start(request));
     }
 
     fn may_accept(&self, cluster: &Cluster<'_>, children: &[ChildSpec]) -> Result<(), StartError> {
@@ -53,15 +53,16 @@ impl Requests {
     }
 
     /// Whether an open request can proceed. A joining node processes none, since its start could supersede a child that
-    /// it does not know yet. A locked hub (one without a quorum) processes only rollbacks.
+    /// it does not know yet. A locked hub processes only rollbacks.
     pub(crate) fn can_proceed(&self, cluster: &Cluster<'_>) -> bool {
-        let may = |number| !cluster.quorum.is_locked() || self.is_undoing(number);
-        cluster.topology.phase != Phase::Joining && self.next_busy().is_some_and(may)
+        let may = |number| !cluster.quorum.is_locked() || self.is_rolling_back(number);
+        cluster.topology.phase != Phase::Joining && self.next_unprocessed().is_some_and(may)
     }
 
     /// The child that a request has yet to declare for a get-or-start.
-    pub(crate) fn child_to_get(&self, number: Number) -> Option<&ChildId> {
-        let Open::Start(start @ StartRequest { reply: Some(Caller::GetOrStart(_)), .. }) = self.open.get(&number)?
+    pub(crate) fn get_or_start_child(&self, number: RequestNumber) -> Option<&ChildId> {
+        let OpenRequest::Start(start @ StartRequest { reply: Some(Caller::GetOrStart(_)), .. }) =
+            self.open.get(&number)?
         else {
             return None;
         };
@@ -69,9 +70,11 @@ impl Requests {
     }
 
     /// Drops the start of a get-or-start, whose caller then looks for the starter again.
-    pub(crate) fn give_back(&mut self, step: &mut Step<'_>, number: Number) {
-        if let Some(Open::Start(StartRequest { reply: Some(Caller::GetOrStart(getter)), .. })) = self.remove(number) {
-            step.decide(getter, Decision::LookAgain);
+    pub(crate) fn retry_get_or_start(&mut self, step: &mut Step<'_>, number: RequestNumber) {
+        if let Some(OpenRequest::Start(StartRequest { reply: Some(Caller::GetOrStart(getter)), .. })) =
+            self.remove(number)
+        {
+            step.push_start_decision(getter, Decision::LookAgain);
         }
     }
 
@@ -80,10 +83,10 @@ impl Requests {
         &mut self,
         step: &mut Step<'_>,
         cluster: &Cluster<'_>,
-        number: Number,
+        number: RequestNumber,
         most: usize,
     ) -> usize {
-        let Some(Open::Start(start)) = self.open.get_mut(&number) else { return 0 };
+        let Some(OpenRequest::Start(start)) = self.open.get_mut(&number) else { return 0 };
         let from = start.checked.unwrap_or(0);
         let upto = (from + most).min(start.todo.len());
         cluster.registry.prefetch(start.todo.range(from..upto).map(|spec| &spec.id));
@@ -107,8 +110,8 @@ impl Requests {
     }
 
     /// Takes up to `most` children of a start request, to be declared.
-    pub(crate) fn take_specs(&mut self, number: Number, most: usize, window: usize) -> Vec<ChildSpec> {
-        let Some(Open::Start(start)) = self.open.get_mut(&number) else { return Vec::new() };
+    pub(crate) fn take_specs(&mut self, number: RequestNumber, most: usize, window: usize) -> Vec<ChildSpec> {
+        let Some(OpenRequest::Start(start)) = self.open.get_mut(&number) else { return Vec::new() };
         invariant!(start.checked.is_none(), "a batch is declared before it is checked");
         // Also limit the size of this slice of starts: it must fit into the window, the cap on unacknowledged bytes
         // sent to one member.
@@ -123,36 +126,42 @@ impl Requests {
     }
 
     /// Whether a request may declare this child. If the child exists, the request records that as its failure.
-    pub(crate) fn may_declare(&mut self, registry: &Registry, number: Number, key: &Key) -> bool {
-        let Some(Open::Start(start)) = self.open.get_mut(&number) else { return false };
+    pub(crate) fn may_declare(&mut self, registry: &Registry, number: RequestNumber, key: &Key) -> bool {
+        let Some(OpenRequest::Start(start)) = self.open.get_mut(&number) else { return false };
         let exists = registry.record(key).is_some_and(Record::is_declared);
         if exists {
-            start.refused(key.id.clone(), ChildFailure::AlreadyStarted);
+            start.add_rejected(key.id.clone(), ChildFailure::AlreadyStarted);
         }
         !exists
     }
 
     /// Makes a request wait for the start `dot` of a child, which operation `op` broadcasts. Returns the nodes that the
     /// caller has mapped the child to.
-    pub(crate) fn await_start(&mut self, number: Number, id: &ChildId, dot: Dot, op: u64) -> Option<Vec<NodeId>> {
-        let Some(Open::Start(start)) = self.open.get_mut(&number) else { return None };
-        self.by_dot.insert(dot.counter(), (number, start.minted(id.clone(), dot, op)));
+    pub(crate) fn await_start(
+        &mut self,
+        number: RequestNumber,
+        id: &ChildId,
+        dot: Dot,
+        op: u64,
+    ) -> Option<Vec<NodeId>> {
+        let Some(OpenRequest::Start(start)) = self.open.get_mut(&number) else { return None };
+        self.by_dot.insert(dot.counter(), (number, start.add_declared(id.clone(), dot, op)));
         start.mapping.remove(id)
     }
 
     /// Whether the caller of a start request waits for its outcome.
-    pub(crate) fn has_caller_waiting(&self, number: Number) -> bool {
-        matches!(self.open.get(&number), Some(Open::Start(start)) if start.wait && start.reply.is_some())
+    pub(crate) fn has_caller_waiting(&self, number: RequestNumber) -> bool {
+        matches!(self.open.get(&number), Some(OpenRequest::Start(start)) if start.awaits_outcome && start.reply.is_some())
     }
 
     /// Ends a slice of a start request. After the last one, answers a caller that does not wait for the children.
-    pub(crate) fn declared_slice(&mut self, step: &mut Step<'_>, number: Number) {
-        let Some(Open::Start(start)) = self.open.get_mut(&number) else { return };
+    pub(crate) fn finish_start_slice(&mut self, step: &mut Step<'_>, number: RequestNumber) {
+        let Some(OpenRequest::Start(start)) = self.open.get_mut(&number) else { return };
         if start.todo.is_empty() {
-            if let Some(id) = start.reply.take_if(|_| !start.wait) {
+            if let Some(id) = start.reply.take_if(|_| !start.awaits_outcome) {
                 step.reply(id, Reply::Start(Ok(StartOutcome::Initiated)));
             }
-            self.mark_processed(number);
+            self.finish_processing(number);
         }
     }
 }
@@ -160,7 +169,7 @@ impl Requests {
 pub(super) fn check_size(spec: &ChildSpec) -> Result<(), StartError> {
     let sizes = [("metadata", spec.metadata.size(), limits::METADATA), ("spec", spec.size(), limits::SPEC)];
     match sizes.into_iter().find(|(_, len, limit)| len > limit) {
-        Some((what, len, limit)) => Err(StartError::TooLarge { id: spec.id.clone(), what, len, limit }),
+        Some((part, len, limit)) => Err(StartError::TooLarge { id: spec.id.clone(), what: part, len, limit }),
         None => Ok(()),
     }
 }

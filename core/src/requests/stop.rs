@@ -13,7 +13,7 @@ use crate::peers::Topology;
 use crate::protocol::Phase;
 use crate::registry::{Dot, Key, Registry, Row};
 use crate::request::{ChildFailure, StartOutcome, StopError, StopOptions, StopOutcome};
-use crate::requests::{Caller, Cluster, Number, Open, Requests, StopRequest, StopSlot};
+use crate::requests::{Caller, Cluster, OpenRequest, RequestNumber, Requests, StopRequest, StopSlot};
 
 type Dots = SmallVec<[Dot; 1]>;
 
@@ -21,8 +21,8 @@ impl StopRequest {
     /// Whether every node that could start the stopped children knows of the stop. Under leases that takes a complete
     /// view: until then a lost node may still hold its lease.
     pub(super) fn is_confirmed(&self, cluster: &Cluster<'_>) -> bool {
-        let may_miss = cluster.quorum.is_leased() && !cluster.topology.view.is_complete() && !self.undoes;
-        cluster.topology.is_confirmed(self.op) && !(may_miss && self.slots.iter().any(|slot| slot.failure.is_none()))
+        let may_miss = cluster.quorum.is_leased() && !cluster.topology.view.is_complete() && !self.is_rollback;
+        cluster.topology.is_acked_by_all(self.op) && !(may_miss && self.slots.iter().any(|slot| slot.failure.is_none()))
     }
 }
 
@@ -47,13 +47,13 @@ impl Requests {
             return;
         }
         let mut request = StopRequest::new(Some(Caller::Driver(id)), ids, step.now + options.timeout);
-        request.wait = options.wait;
-        self.insert(Open::Stop(request));
+        request.awaits_outcome = options.wait;
+        self.insert(OpenRequest::Stop(request));
     }
 
     /// Takes up to `most` children of a stop request. In a rollback, each comes with the one start to remove.
-    pub(crate) fn take_stops(&mut self, number: Number, most: usize) -> Vec<(ChildId, Option<Dot>)> {
-        let Some(Open::Stop(stop)) = self.open.get_mut(&number) else { return Vec::new() };
+    pub(crate) fn take_stops(&mut self, number: RequestNumber, most: usize) -> Vec<(ChildId, Option<Dot>)> {
+        let Some(OpenRequest::Stop(stop)) = self.open.get_mut(&number) else { return Vec::new() };
         stop.todo.drain(..most.min(stop.todo.len())).collect()
     }
 
@@ -62,7 +62,7 @@ impl Requests {
     pub(crate) fn starts_to_stop(
         &mut self,
         registry: &Registry,
-        number: Number,
+        number: RequestNumber,
         key: &Key,
         only: Option<Dot>,
     ) -> Option<(Dots, Dots)> {
@@ -82,8 +82,8 @@ impl Requests {
     }
 
     /// Makes a stop request wait until no copy of these starts is left.
-    pub(crate) fn await_stopped(&mut self, registry: &Registry, number: Number, key: &Key, dots: Dots) {
-        let Some(Open::Stop(stop)) = self.open.get_mut(&number) else { return };
+    pub(crate) fn await_stopped(&mut self, registry: &Registry, number: RequestNumber, key: &Key, dots: Dots) {
+        let Some(OpenRequest::Stop(stop)) = self.open.get_mut(&number) else { return };
         let pending = is_claimed(registry, key, &dots);
         let at = stop.push(StopSlot { id: key.id.clone(), dots, nodes: Vec::new(), failure: None, pending });
         self.by_key.entry(key.clone()).or_default().push((number, at));
@@ -91,14 +91,14 @@ impl Requests {
 
     /// Ends a slice of a stop request, whose removals the operations up to `op` broadcast. After the last one, answers
     /// a caller that does not wait for the children.
-    pub(crate) fn stopped_slice(&mut self, step: &mut Step<'_>, number: Number, op: u64) {
-        let Some(Open::Stop(stop)) = self.open.get_mut(&number) else { return };
+    pub(crate) fn finish_stop_slice(&mut self, step: &mut Step<'_>, number: RequestNumber, op: u64) {
+        let Some(OpenRequest::Stop(stop)) = self.open.get_mut(&number) else { return };
         stop.op = op;
         if stop.todo.is_empty() {
-            if let Some(id) = stop.reply.take_if(|_| !stop.wait) {
+            if let Some(id) = stop.reply.take_if(|_| !stop.awaits_outcome) {
                 step.reply(id, Reply::Stop(Ok(StopOutcome::Initiated)));
             }
-            self.mark_processed(number);
+            self.finish_processing(number);
         }
     }
 
@@ -111,20 +111,20 @@ impl Requests {
             if is_declared || !cluster.registry.context().covers(dot) {
                 return;
             }
-            let Some(Open::Stop(stop)) = self.open.get_mut(&number) else { continue };
+            let Some(OpenRequest::Stop(stop)) = self.open.get_mut(&number) else { continue };
             let is_unacked = cluster.topology.peers.get(from).is_some_and(|peer| peer.acked_op() < stop.op);
             let dots = &mut stop.slots[at].dots;
             // A new stream repeats `dots` as one list.
-            if is_unacked && !stop.undoes && dots.len() < limits::BATCH && !dots.contains(&dot) {
+            if is_unacked && !stop.is_rollback && dots.len() < limits::BATCH && !dots.contains(&dot) {
                 dots.push(dot);
             }
         }
     }
 
-    fn not_found(&mut self, number: Number, id: ChildId) {
+    fn not_found(&mut self, number: RequestNumber, id: ChildId) {
         let failure = Some((None, ChildFailure::NotFound));
         let slot = StopSlot { id, dots: SmallVec::new(), nodes: Vec::new(), failure, pending: false };
-        if let Some(Open::Stop(stop)) = self.open.get_mut(&number) {
+        if let Some(OpenRequest::Stop(stop)) = self.open.get_mut(&number) {
             stop.push(slot);
         }
     }
@@ -136,7 +136,7 @@ impl Requests {
         }
         for (number, at) in self.stops_of(key) {
             let node = cluster.registry.host(row.host).member.node.clone();
-            let Some(Open::Stop(stop)) = self.open.get_mut(&number) else { continue };
+            let Some(OpenRequest::Stop(stop)) = self.open.get_mut(&number) else { continue };
             let Some(slot) = stop.slots.get_mut(at).filter(|slot| slot.dots.contains(&row.dot())) else { continue };
             if confirmed {
                 slot.nodes.extend((!row.is_waiting() && !slot.nodes.contains(&node)).then_some(node));
@@ -158,11 +158,11 @@ impl Requests {
     /// dropped and may have missed them. A member that can own children might start any of the stopped children, so
     /// then all of them report it, not only those that it ran. Call this while the installed view still contains the
     /// member.
-    pub(crate) fn doubt_stops(&mut self, topology: &Topology<'_>, node: &NodeId) {
+    pub(crate) fn fail_unacked_stops(&mut self, topology: &Topology<'_>, node: &NodeId) {
         let Some(peer) = topology.peers.get(node) else { return };
         let (acked, may_own) = (peer.acked_op(), peer.phase() == Some(Phase::Ready) && topology.view.has(&peer.member));
         self.edit_all(|open| {
-            let Open::Stop(stop) = open else { return };
+            let OpenRequest::Stop(stop) = open else { return };
             let unacked = stop.op > acked;
             for slot in stop.slots.iter_mut().filter(|slot| unacked && (may_own || slot.nodes.contains(node))) {
                 slot.failure.get_or_insert_with(|| (Some(node.clone()), ChildFailure::NodeDown));
@@ -170,10 +170,10 @@ impl Requests {
         });
     }
 
-    /// Makes a stop request wait again for the children on which members have new claims (records of instances), and
-    /// returns whether there were any. New claims can appear until every member knows of the stop.
-    pub(super) fn recheck_stop(&mut self, cluster: &Cluster<'_>, number: Number) -> bool {
-        let Some(Open::Stop(stop)) = self.open.get_mut(&number) else { return false };
+    /// Makes a stop request wait again for the children on which members have new claims, and returns whether there
+    /// were any. New claims can appear until every member knows of the stop.
+    pub(super) fn recheck_stop(&mut self, cluster: &Cluster<'_>, number: RequestNumber) -> bool {
+        let Some(OpenRequest::Stop(stop)) = self.open.get_mut(&number) else { return false };
         let before = stop.pending;
         for slot in stop.slots.iter_mut().filter(|slot| !slot.pending && slot.failure.is_none()) {
             slot.pending = is_claimed(cluster.registry, &Key::new(&slot.id), &slot.dots);
@@ -183,18 +183,17 @@ impl Requests {
         stop.pending > before
     }
 
-    pub(super) fn answer_stop(&mut self, step: &mut Step<'_>, number: Number, confirmed: bool) {
-        let Some(Open::Stop(mut stop)) = self.remove(number) else { return };
+    pub(super) fn answer_stop(&mut self, step: &mut Step<'_>, number: RequestNumber, confirmed: bool) {
+        let Some(OpenRequest::Stop(mut stop)) = self.remove(number) else { return };
         let Some(id) = stop.reply else { return };
-        match stop.rollback.take() {
+        match stop.rollback_result.take() {
             Some(result) => step.reply(id, Reply::Start(Ok(StartOutcome::Done(result)))),
             None => step.reply(id, Reply::Stop(Ok(StopOutcome::Done(stop.result(confirmed))))),
         }
     }
 }
 
-/// Whether any member has a row (a record of an instance) for one of the starts in `dots`. A lost member's rows
-/// count until they are cleaned up.
+/// Whether any member has a row for one of the starts in `dots`. A lost member's rows count until they are cleaned up.
 fn is_claimed(registry: &Registry, key: &Key, dots: &[Dot]) -> bool {
     let rows = registry.record(key).map_or(&[][..], |record| record.rows());
     rows.iter().any(|row| dots.contains(&row.dot()))

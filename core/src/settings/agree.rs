@@ -1,11 +1,11 @@
-//! Decides when a node adopts another node's settings, and when it writes a new generation (numbered revision) of them.
+//! Decides when a node adopts another node's settings, and when it writes a new generation of them.
 
 use alloc::vec::Vec;
 
-use super::command::ORDERS_SINCE;
-use super::terms::Terms;
-use super::{Agreement, Difference, Settings, Switch};
-use crate::config::{HubConfig, Shared};
+use super::command::MIN_ORDERS_PROTOCOL;
+use super::peer_settings::PeerSettings;
+use super::{Agreement, Difference, Settings, SettingsSwitch};
+use crate::config::{HubConfig, SharedValues};
 use crate::id::NodeId;
 use crate::peers::peer::Peer;
 use crate::peers::{Peers, Topology};
@@ -16,29 +16,30 @@ use crate::steering::Hindrance;
 impl Settings {
     /// Updates whether a peer has yet to see this node's settings.
     pub(crate) fn check_behind(&self, peer: &mut Peer) {
-        if let Some(terms) = &mut peer.terms {
-            terms.is_behind = terms.effective != self.agreed.shared || !terms.is_fixed && terms.seen < self.version;
+        if let Some(terms) = &mut peer.settings {
+            terms.is_behind =
+                terms.effective != self.agreed.shared || !terms.is_fixed && terms.acked_version < self.version;
         }
     }
 
     /// Weighs a peer's settings against this node's. Returns the settings to switch to, and the differences if the two
     /// cannot agree. `obeys` is whether the peer's new orders override this node's configuration.
-    pub(crate) fn meet(
+    pub(crate) fn negotiate(
         &self,
         current: &HubConfig,
         topology: &Topology<'_>,
         hello: &Hello,
         mut theirs: Agreement,
-        terms: &Terms,
+        terms: &PeerSettings,
         obeys: bool,
-    ) -> (Option<Switch>, Option<Vec<Difference>>) {
+    ) -> (Option<SettingsSwitch>, Option<Vec<Difference>>) {
         // A peer that cannot change its settings (protocol version 2) sends no rank. Give it a rank that wins only if
         // the peer has finished joining, while this node is joining and knows no other member's settings.
         if terms.is_fixed {
-            let is_new = topology.phase == Phase::Joining && self.agreed.reach == 0;
-            theirs.reach = u32::from(is_new && hello.phase != Phase::Joining);
+            let is_new = topology.phase == Phase::Joining && self.agreed.peak_members == 0;
+            theirs.peak_members = u32::from(is_new && hello.phase != Phase::Joining);
         }
-        let may_yield = !topology.has_fixed_settings() && (theirs.reach > 0 || !terms.is_fixed);
+        let may_yield = !topology.has_fixed_settings() && (theirs.peak_members > 0 || !terms.is_fixed);
         let yields = may_yield && theirs.outranks(&self.agreed);
         let adopted = yields.then(|| theirs.shared.applied_to(&self.configured, current)).flatten();
         let agreed = &self.agreed.shared;
@@ -51,87 +52,90 @@ impl Settings {
         let is_same = theirs.generation == self.agreed.generation;
         if let Some(config) = adopted {
             let is_next = theirs.generation > self.agreed.generation;
-            if is_same || hello.terms.protocol.is_none_or(|version| version < ORDERS_SINCE) {
-                theirs.inherit(&self.agreed);
+            if is_same || hello.terms.protocol.is_none_or(|version| version < MIN_ORDERS_PROTOCOL) {
+                theirs.inherit_orders(&self.agreed);
             }
-            if let Some(name) = theirs.ordered.clone().filter(|_| obeys && is_next)
+            if let Some(name) = theirs.ordered_setting.clone().filter(|_| obeys && is_next)
                 && let Some(configured) = self.configured.value_of(&name)
             {
-                theirs.replace(&name, &configured);
+                theirs.add_order(&name, &configured);
             }
             // Skip the pinning if the peer is a ready member outside the view: it was partitioned from this node. This
             // node then stands in for owners that are still running, and must not pin their children to itself.
             let pins_fallbacks = is_next && (obeys || hello.phase == Phase::Joining);
-            return (Some(Switch { agreed: theirs, config, pins_fallbacks }), differences);
+            return (Some(SettingsSwitch { agreed: theirs, config, pins_fallbacks }), differences);
         }
         let mut merged = self.agreed.clone();
         if is_same && !topology.has_fixed_settings() {
-            merged.inherit(&theirs);
+            merged.inherit_orders(&theirs);
         }
-        ((merged != self.agreed).then(|| Switch::new(merged, current)), differences)
+        ((merged != self.agreed).then(|| SettingsSwitch::new(merged, current)), differences)
     }
 
-    pub(crate) fn note_terms(&mut self, peers: &mut Peers, quorum: &Quorum, node: &NodeId, terms: Terms) {
+    pub(crate) fn note_peer_settings(
+        &mut self,
+        peers: &mut Peers,
+        quorum: &Quorum,
+        node: &NodeId,
+        terms: PeerSettings,
+    ) {
         let (peers, lost) = (peers, quorum.lost_members());
         let is_known = |name: &NodeId| peers.contains_key(name) || lost.iter().any(|member| member.node == *name);
-        self.fixed.retain(|name| name != node && is_known(name));
-        self.fixed.extend(terms.is_fixed.then(|| node.clone()));
+        self.fixed_peers.retain(|name| name != node && is_known(name));
+        self.fixed_peers.extend(terms.is_fixed.then(|| node.clone()));
         if let Some(peer) = peers.get_mut(node) {
-            peer.terms = Some(terms);
+            peer.settings = Some(terms);
         }
     }
 
-    /// Until any member has been ready, proposes this node's wish (its configured settings) if more nodes wish for
-    /// those settings than for the present ones.
-    pub(crate) fn count_votes(&self, topology: &Topology<'_>) -> Option<Switch> {
-        let Settings { agreed, wished, .. } = self;
-        let wishes = || topology.peers.values().filter_map(|peer| Some(&peer.terms.as_ref()?.wished));
+    /// Until any member has been ready, proposes this node's wish if more nodes wish for those settings than for the
+    /// present ones.
+    pub(crate) fn count_votes(&self, topology: &Topology<'_>) -> Option<SettingsSwitch> {
+        let Settings { agreed, wished_shared: wished, .. } = self;
+        let wishes = || topology.peers.values().filter_map(|peer| Some(&peer.settings.as_ref()?.wished));
         let is_contested = *wished != agreed.shared || wishes().any(|wish| wish != wished);
-        if (agreed.generation, agreed.reach) != (0, 0) || !is_contested || topology.has_fixed_settings() {
+        if (agreed.generation, agreed.peak_members) != (0, 0) || !is_contested || topology.has_fixed_settings() {
             return None;
         }
         let votes = u32::try_from(wishes().filter(|wish| *wish == wished).count()).unwrap_or(u32::MAX);
         let votes = votes.saturating_add(super::votes_for_orders(&self.overridden));
         let mut proposal = Agreement { votes, ..Agreement::new(0, wished.clone()) };
-        proposal.inherit(agreed);
-        proposal.outranks(agreed).then(|| Switch::new(proposal, &self.wish))
+        proposal.inherit_orders(agreed);
+        proposal.outranks(agreed).then(|| SettingsSwitch::new(proposal, &self.wish))
     }
 
-    fn differences(&self, terms: &Terms) -> Vec<Difference> {
+    fn differences(&self, terms: &PeerSettings) -> Vec<Difference> {
         let shared = self.agreed.shared.differences(&terms.effective);
-        if shared.is_empty() { terms.effective.differences_from(&self.all.0) } else { shared }
+        if shared.is_empty() { terms.effective.differences_from(&self.fields_and_digest.0) } else { shared }
     }
 
-    /// Whether a peer follows this node's effective settings. No view is complete (agreed by all its members) until
-    /// every member does.
+    /// Whether a peer follows this node's effective settings. No view is complete until every member does.
     pub(crate) fn has_my_settings(&self, peer: &Peer) -> bool {
-        peer.terms.as_ref().is_some_and(|terms| terms.effective == self.agreed.shared)
+        peer.settings.as_ref().is_some_and(|terms| terms.effective == self.agreed.shared)
     }
 
     /// Whether a peer has this node's partition strategy and lease times. Only then do the two exchange leases and
     /// their records of the cluster's size and members.
-    pub(crate) fn has_my_rule(&self, peer: &Peer) -> bool {
-        peer.terms.as_ref().is_some_and(|terms| terms.effective.has_rule_of(&self.agreed.shared))
+    pub(crate) fn has_my_quorum_rule(&self, peer: &Peer) -> bool {
+        peer.settings.as_ref().is_some_and(|terms| terms.effective.has_same_quorum_rule(&self.agreed.shared))
     }
 
-    /// Returns the settings to switch to once all members have agreed on the view, and all wish for (are configured
-    /// with) those settings.
+    /// Returns the settings to switch to once all members have agreed on the view, and all wish for those settings.
     pub(crate) fn follow_wishes(
         &mut self,
         current: &HubConfig,
         topology: &Topology<'_>,
         quorum: &Quorum,
         is_ready: bool,
-    ) -> Option<Switch> {
+    ) -> Option<SettingsSwitch> {
         invariant!(topology.view.is_complete(), "settings follow the wishes of an incomplete view");
-        // A rejected node is not ready. Its `reach` (the member count that ranks its settings) stays 0, so that it
-        // never outranks the hub that rejected it.
+        // A rejected node is not ready. Its `peak_members` stays 0, so that it never outranks the hub that rejected it.
         let members = if is_ready { quorum.connected() } else { 0 };
-        self.agreed.reach = self.agreed.reach.max(members);
+        self.agreed.peak_members = self.agreed.peak_members.max(members);
         if topology.phase != Phase::Ready {
             return None;
         }
-        if self.wished == self.agreed.shared {
+        if self.wished_shared == self.agreed.shared {
             return self.renew_generation(current, topology, quorum);
         }
         if self.hindrance(current, topology, quorum).is_some() {
@@ -140,22 +144,22 @@ impl Settings {
         self.write_generation(self.next_generation(quorum, &self.wish), self.wish.clone())
     }
 
-    /// The reason, if any, why this node's wish (the settings that it is configured with) cannot take effect now.
+    /// The reason, if any, why this node's wish cannot take effect now.
     pub(super) fn hindrance(&self, current: &HubConfig, topology: &Topology<'_>, quorum: &Quorum) -> Option<Hindrance> {
-        let others = peers_with(topology.peers, |terms| terms.wished != self.wished);
+        let others = peers_with(topology.peers, |terms| terms.wished != self.wished_shared);
         if !others.is_empty() {
             return Some(Hindrance::OtherWishes(others));
         }
         // A node that is cut off must not impose its settings on the majority. Nor may members make a change while a
         // node that cannot change its settings is lost, since that node could not follow.
         let lost: Vec<NodeId> = quorum.lost_members().into_iter().map(|member| member.node).collect();
-        if lost.len() >= topology.view.members().len() || lost.iter().any(|node| self.fixed.contains(node)) {
+        if lost.len() >= topology.view.members().len() || lost.iter().any(|node| self.fixed_peers.contains(node)) {
             return Some(Hindrance::MembersLost(lost));
         }
         // In a rolling restart, the running nodes first agree on the new configuration while the last node is down. So
         // a switch to `Guided` waits for that node to return.
-        let owning = topology.view.members().values().filter(|seat| seat.owns()).count();
-        let away = self.agreed.reach.saturating_sub(u32::try_from(owning).unwrap_or(u32::MAX));
+        let owning = topology.view.members().values().filter(|seat| seat.can_own()).count();
+        let away = self.agreed.peak_members.saturating_sub(u32::try_from(owning).unwrap_or(u32::MAX));
         if away > 0 && current.becomes_guided(&self.wish) {
             return Some(Hindrance::NodesAway(away));
         }
@@ -175,10 +179,10 @@ impl Settings {
             Some(Hindrance::OlderRelease(fixed))
         } else if quorum.is_locked() {
             Some(Hindrance::Locked)
-        } else if Shared::of(config).has_rule_of(&self.agreed.shared) {
+        } else if SharedValues::of(config).has_same_quorum_rule(&self.agreed.shared) {
             None
         } else {
-            quorum.misfit(topology, &config.partition)
+            quorum.switch_hindrance(topology, &config.partition)
         }
     }
 
@@ -186,18 +190,22 @@ impl Settings {
     /// values that do not change.
     pub(super) fn next_generation(&self, quorum: &Quorum, config: &HubConfig) -> Agreement {
         let last = self.agreed.generation.max(self.restored_generation());
-        let mut next = Agreement::new(last.saturating_add(1), Shared::of(config));
-        next.reach = quorum.connected();
-        next.inherit(&self.agreed);
+        let mut next = Agreement::new(last.saturating_add(1), SharedValues::of(config));
+        next.peak_members = quorum.connected();
+        next.inherit_orders(&self.agreed);
         next
     }
 
-    pub(super) fn write_generation(&self, next: Agreement, config: HubConfig) -> Option<Switch> {
+    pub(super) fn write_generation(&self, next: Agreement, config: HubConfig) -> Option<SettingsSwitch> {
         let config = next.shared.applied_to(&self.configured, &config).unwrap_or(config);
-        (next.generation > self.agreed.generation).then_some(Switch { agreed: next, config, pins_fallbacks: true })
+        (next.generation > self.agreed.generation).then_some(SettingsSwitch {
+            agreed: next,
+            config,
+            pins_fallbacks: true,
+        })
     }
 }
 
-pub(super) fn peers_with(peers: &Peers, have: impl Fn(&Terms) -> bool) -> Vec<NodeId> {
-    peers.names(|peer| peer.is_accepted() && peer.terms.as_ref().is_some_and(&have))
+pub(super) fn peers_with(peers: &Peers, have: impl Fn(&PeerSettings) -> bool) -> Vec<NodeId> {
+    peers.names(|peer| peer.is_accepted() && peer.settings.as_ref().is_some_and(&have))
 }

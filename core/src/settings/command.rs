@@ -7,8 +7,8 @@ use core::time::Duration;
 use smol_str::SmolStr;
 
 use super::agree::peers_with;
-use super::{Settings, Switch};
-use crate::config::{ConfigError, HubConfig, Shared};
+use super::{Settings, SettingsSwitch};
+use crate::config::{ConfigError, HubConfig, SharedValues};
 use crate::id::NodeId;
 use crate::peers::{Peers, Topology};
 use crate::quorum::Quorum;
@@ -16,9 +16,9 @@ use crate::steering::{Hindrance, SteerError};
 
 /// The shortest lease that an operator may set. A lease that expires within one round trip locks the hub, and a locked
 /// hub rejects further changes of settings.
-const SHORTEST_LEASE: Duration = Duration::from_millis(500);
-/// The first protocol version in which nodes forward operators' orders (overrides of settings) to each other.
-pub(super) const ORDERS_SINCE: u16 = 4;
+const MIN_LEASE: Duration = Duration::from_millis(500);
+/// The first protocol version in which nodes forward operators' orders to each other.
+pub(super) const MIN_ORDERS_PROTOCOL: u16 = 4;
 
 impl Settings {
     /// Applies an operator's order to change one setting on all members, regardless of their configuration.
@@ -29,9 +29,9 @@ impl Settings {
         quorum: &Quorum,
         name: &str,
         value: &str,
-    ) -> Result<Option<Switch>, SteerError> {
+    ) -> Result<Option<SettingsSwitch>, SteerError> {
         let config = current.with_shared(name, value).map_err(SteerError::BadSetting)?;
-        if name == "lease" && config.lease < SHORTEST_LEASE {
+        if name == "lease" && config.lease < MIN_LEASE {
             let problem = "a lease that runs out within a round trip locks the hub for good: name 500ms or more";
             return Err(SteerError::BadSetting(ConfigError::new("lease", value, problem)));
         }
@@ -40,16 +40,16 @@ impl Settings {
         }
         // Skip an order that changes nothing: it would raise the generation, and so make this node's settings outrank
         // those of others.
-        let wanted = Shared::of(&config);
-        let differs = |shared: &Shared| shared.get(name) != wanted.get(name);
-        let Settings { agreed, wished, .. } = self;
+        let wanted = SharedValues::of(&config);
+        let differs = |shared: &SharedValues| shared.get(name) != wanted.get(name);
+        let Settings { agreed, wished_shared: wished, .. } = self;
         if differs(&agreed.shared)
             || differs(wished)
             || !peers_with(topology.peers, |terms| differs(&terms.wished)).is_empty()
         {
             let mut next = self.next_generation(quorum, &config);
-            next.ordered = Some(name.into());
-            self.configured_values(topology.peers, name).iter().for_each(|configured| next.replace(name, configured));
+            next.ordered_setting = Some(name.into());
+            self.configured_values(topology.peers, name).iter().for_each(|configured| next.add_order(name, configured));
             return Ok(self.write_generation(next, config));
         }
         Ok(None)
@@ -62,7 +62,7 @@ impl Settings {
         topology: &Topology<'_>,
         quorum: &Quorum,
         name: &str,
-    ) -> Result<Option<Switch>, SteerError> {
+    ) -> Result<Option<SettingsSwitch>, SteerError> {
         let field = HubConfig::SETTINGS.iter().find(|known| **known == name).unwrap_or(&"hub");
         let refuse = |problem| Err(SteerError::BadSetting(ConfigError::new(field, name, problem)));
         if self.agreed.shared.get(name).is_none() {
@@ -72,7 +72,7 @@ impl Settings {
         if !next.orders.remove(name) {
             return Ok(None);
         }
-        if next.wish_of(&self.configured).is_none() {
+        if next.with_orders_applied(&self.configured).is_none() {
             return refuse("its configured value conflicts with another ordered setting: withdraw that order first");
         }
         if let Some(hindrance) = self.withdrawal_hindrance(current, topology, quorum) {
@@ -84,7 +84,7 @@ impl Settings {
     /// The reason why orders cannot be withdrawn now, if any. A member whose protocol version does not forward orders
     /// cannot forward their withdrawal either.
     fn withdrawal_hindrance(&self, current: &HubConfig, topology: &Topology<'_>, quorum: &Quorum) -> Option<Hindrance> {
-        let older = topology.protocols().into_iter().filter(|(_, version)| *version < ORDERS_SINCE);
+        let older = topology.protocols().into_iter().filter(|(_, version)| *version < MIN_ORDERS_PROTOCOL);
         let older: Vec<NodeId> = older.map(|(node, _)| node).collect();
         if older.is_empty() {
             self.switch_hindrance(topology, quorum, current)
@@ -101,7 +101,7 @@ impl Settings {
         current: &HubConfig,
         topology: &Topology<'_>,
         quorum: &Quorum,
-    ) -> Option<Switch> {
+    ) -> Option<SettingsSwitch> {
         let Settings { agreed, overridden, .. } = self;
         let is_outdated = agreed.generation < self.restored_generation();
         let is_needless = |name: &&SmolStr| {
@@ -131,8 +131,8 @@ impl Settings {
     /// The values of a setting with which this node and its peers are configured.
     fn configured_values(&self, peers: &Peers, name: &str) -> Vec<SmolStr> {
         let peers = peers.accepted();
-        let theirs = peers.filter_map(|peer| peer.terms.as_ref()?.configured(name));
-        let Settings { overridden, wished, configured, .. } = self;
+        let theirs = peers.filter_map(|peer| peer.settings.as_ref()?.configured(name));
+        let Settings { overridden, wished_shared: wished, configured, .. } = self;
         let mine = super::configured_value(overridden, wished, name).cloned().or_else(|| configured.value_of(name));
         theirs.cloned().chain(mine).collect()
     }

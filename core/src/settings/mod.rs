@@ -8,7 +8,7 @@
 //!
 //! | file | its job |
 //! |---|---|
-//! | `terms` | how hellos carry the settings |
+//! | `peer_settings` | how hellos carry the settings |
 //! | `agree` | when a node adopts or writes a generation |
 //! | `orders` | how operators' orders override the configuration, and their form on the disk |
 //! | `command` | when an order begins and ends |
@@ -18,19 +18,19 @@
 mod agree;
 mod command;
 mod orders;
+pub(crate) mod peer_settings;
 mod report;
 mod switch;
-pub(crate) mod terms;
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use smol_str::SmolStr;
 
-use self::orders::Orders;
+use self::orders::OperatorOrders;
 pub(crate) use self::orders::SavedSettings;
-pub(crate) use self::switch::{Switch, Switched};
-use crate::config::{HubConfig, Shared};
+pub(crate) use self::switch::{SettingsSwitch, SwitchScope};
+use crate::config::{HubConfig, SharedValues};
 use crate::id::NodeId;
 
 /// A setting that differs: its name, this node's value, and the other side's value.
@@ -38,7 +38,7 @@ pub type Difference = (SmolStr, SmolStr, SmolStr);
 
 /// The highest generation number of the settings. The cap keeps a forged number from overflowing when it is
 /// incremented.
-const LAST_GENERATION: u64 = 1 << 48;
+const MAX_GENERATION: u64 = 1 << 48;
 
 /// A set of effective settings, with the rank that decides which of two such sets wins.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -47,27 +47,27 @@ pub(crate) struct Agreement {
     generation: u64,
     /// The largest number of members that have agreed on a view under these settings. It breaks ties within a
     /// generation: a joiner yields to any member, and a node that began alone yields to a cluster.
-    reach: u32,
+    peak_members: u32,
     /// How many nodes besides the proposer are configured with these settings, counted only until a member is ready. So
     /// when nodes start together, a misconfigured node yields to the others.
     votes: u32,
     /// The name of the setting that an operator has changed with this generation, if any. Its value overrides the
     /// members' configured values.
-    ordered: Option<SmolStr>,
-    shared: Shared,
-    orders: Orders,
+    ordered_setting: Option<SmolStr>,
+    shared: SharedValues,
+    orders: OperatorOrders,
 }
 
 impl Agreement {
     /// An agreement that no member has adopted yet.
-    fn new(generation: u64, shared: Shared) -> Self {
-        let generation = generation.min(LAST_GENERATION);
-        Self { generation, reach: 0, votes: 0, ordered: None, shared, orders: Orders::default() }
+    fn new(generation: u64, shared: SharedValues) -> Self {
+        let generation = generation.min(MAX_GENERATION);
+        Self { generation, peak_members: 0, votes: 0, ordered_setting: None, shared, orders: OperatorOrders::default() }
     }
 
     /// Whether this agreement wins over `other`. On a tie, settings with leases win, because they guarantee more.
     fn outranks(&self, other: &Self) -> bool {
-        let rank = |one: &Self| (one.generation, one.reach, one.votes, one.shared.is_leased());
+        let rank = |one: &Self| (one.generation, one.peak_members, one.votes, one.shared.is_leased());
         (rank(self), self.shared.fields()) > (rank(other), other.shared.fields())
     }
 }
@@ -79,7 +79,7 @@ pub(crate) struct Settings {
     /// The configuration that this node opened the hub with.
     configured: HubConfig,
     wish: HubConfig,
-    wished: Shared,
+    wished_shared: SharedValues,
     /// The configured values that an operator's order overrides, so that they differ from those in `wish`.
     overridden: Vec<(SmolStr, SmolStr)>,
     /// The settings that this node found on its disk.
@@ -89,9 +89,9 @@ pub(crate) struct Settings {
     /// number in their hellos.
     version: u64,
     /// The fields of the effective configuration, and their digest, for hellos.
-    all: (Vec<(SmolStr, SmolStr)>, u64),
+    fields_and_digest: (Vec<(SmolStr, SmolStr)>, u64),
     /// The peers, present or lost, that cannot change their settings.
-    fixed: BTreeSet<NodeId>,
+    fixed_peers: BTreeSet<NodeId>,
 }
 
 impl Settings {
@@ -102,13 +102,13 @@ impl Settings {
     /// configuration begins at generation 0, since no member has agreed to it.
     pub(crate) fn new(configured: HubConfig, restored: Option<SavedSettings>) -> Self {
         let saved = restored.as_ref().map(SavedSettings::to_agreement);
-        let wish = saved
-            .as_ref()
-            .and_then(|saved| saved.wish_of(&configured).or_else(|| saved.shared.applied_to(&configured, &configured)));
+        let wish = saved.as_ref().and_then(|saved| {
+            saved.with_orders_applied(&configured).or_else(|| saved.shared.applied_to(&configured, &configured))
+        });
         let wish = wish.unwrap_or_else(|| configured.clone());
-        let mut agreed = Agreement::new(0, Shared::of(&wish));
+        let mut agreed = Agreement::new(0, SharedValues::of(&wish));
         if let Some(saved) = &saved {
-            agreed.inherit(saved);
+            agreed.inherit_orders(saved);
             agreed.generation = if saved.shared == agreed.shared { saved.generation } else { 0 };
         }
         let overridden = overridden(&configured, &agreed.shared);
@@ -116,15 +116,15 @@ impl Settings {
             agreed.votes = votes_for_orders(&overridden);
         }
         Self {
-            wished: agreed.shared.clone(),
+            wished_shared: agreed.shared.clone(),
             overridden,
-            all: (wish.fields(), wish.digest()),
+            fields_and_digest: (wish.fields(), wish.digest()),
             configured,
             wish,
             restored,
             agreed,
             version: 0,
-            fixed: BTreeSet::new(),
+            fixed_peers: BTreeSet::new(),
         }
     }
 
@@ -139,17 +139,17 @@ impl Settings {
     }
 
     fn restored_generation(&self) -> u64 {
-        self.restored.as_ref().map_or(0, |restored| restored.generation.min(LAST_GENERATION))
+        self.restored.as_ref().map_or(0, |restored| restored.generation.min(MAX_GENERATION))
     }
 
     /// Recomputes `wish` by applying the operators' orders to the configuration. Returns whether the wish has changed.
-    fn follow_orders(&mut self, effective: &HubConfig) -> bool {
+    fn apply_orders(&mut self, effective: &HubConfig) -> bool {
         // If an ordered value conflicts with the other configured values, fall back to the whole effective
         // configuration.
-        self.wish = self.agreed.wish_of(&self.configured).unwrap_or_else(|| effective.clone());
-        let before = core::mem::replace(&mut self.wished, Shared::of(&self.wish));
-        self.overridden = overridden(&self.configured, &self.wished);
-        before != self.wished
+        self.wish = self.agreed.with_orders_applied(&self.configured).unwrap_or_else(|| effective.clone());
+        let before = core::mem::replace(&mut self.wished_shared, SharedValues::of(&self.wish));
+        self.overridden = overridden(&self.configured, &self.wished_shared);
+        before != self.wished_shared
     }
 }
 
@@ -159,12 +159,16 @@ fn votes_for_orders(overridden: &[(SmolStr, SmolStr)]) -> u32 {
     if overridden.is_empty() { 0 } else { u16::MAX.into() }
 }
 
-fn overridden(configured: &HubConfig, wished: &Shared) -> Vec<(SmolStr, SmolStr)> {
+fn overridden(configured: &HubConfig, wished: &SharedValues) -> Vec<(SmolStr, SmolStr)> {
     wished.changes_since(configured).into_iter().map(|(name, configured, _)| (name, configured)).collect()
 }
 
 /// A node's configured value of a setting: the one in `overridden` if an operator's order overrides it, else the one in
 /// `wished`.
-fn configured_value<'a>(overridden: &'a [(SmolStr, SmolStr)], wished: &'a Shared, name: &str) -> Option<&'a SmolStr> {
+fn configured_value<'a>(
+    overridden: &'a [(SmolStr, SmolStr)],
+    wished: &'a SharedValues,
+    name: &str,
+) -> Option<&'a SmolStr> {
     overridden.iter().find(|(other, _)| other == name).map(|(_, value)| value).or_else(|| wished.get(name))
 }

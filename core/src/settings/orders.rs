@@ -2,9 +2,9 @@
 //! given.
 //!
 //! An order names a setting and the configured values that it replaces; the ordered value is the setting's effective
-//! value. A node that is configured with a replaced value wishes (asks) for the effective value instead, also after a
-//! restart. A node with any other configured value wishes for that value as usual. An order ends when its setting
-//! changes, when an operator withdraws it, or when all members are configured with its value.
+//! value. A node that is configured with a replaced value wishes for the effective value instead, also after a restart.
+//! A node with any other configured value wishes for that value as usual. An order ends when its setting changes, when
+//! an operator withdraws it, or when all members are configured with its value.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -13,18 +13,18 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use super::Agreement;
-use crate::config::{HubConfig, Shared};
+use crate::config::{HubConfig, SharedValues};
 use crate::small_map::SmallMap;
 
 /// The maximum number of configured values that one operator's order replaces. It limits the memory that hostile input
 /// can use.
-const MOST_REPLACED: usize = 16;
+const MAX_REPLACED_VALUES: usize = 16;
 
-/// For each setting that an operator has overridden, the configured values that the override (the order) replaces.
+/// For each setting that an operator has overridden, the configured values that the override replaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Orders(SmallMap<SmolStr, BTreeSet<SmolStr>>);
+pub(crate) struct OperatorOrders(SmallMap<SmolStr, BTreeSet<SmolStr>>);
 
-impl Orders {
+impl OperatorOrders {
     pub(super) fn names(&self) -> impl Iterator<Item = &SmolStr> {
         self.0.keys()
     }
@@ -42,30 +42,30 @@ impl Orders {
 
 impl Agreement {
     /// Records an order for the setting `name`: its effective value overrides the configured value `configured`.
-    pub(super) fn replace(&mut self, name: &str, configured: &SmolStr) {
+    pub(super) fn add_order(&mut self, name: &str, configured: &SmolStr) {
         if self.shared.get(name).is_none_or(|effective| effective == configured) {
             return;
         }
         let replaced = self.orders.0.entry(name.into()).or_default();
         replaced.insert(configured.clone());
         // Over the limit, drop the last value in sort order. All members drop the same value, so they converge.
-        if replaced.len() > MOST_REPLACED {
+        if replaced.len() > MAX_REPLACED_VALUES {
             replaced.pop_last();
         }
     }
 
     /// Adds the orders of `other` for the settings that have the same value in both agreements.
-    pub(super) fn inherit(&mut self, other: &Self) {
+    pub(super) fn inherit_orders(&mut self, other: &Self) {
         for (name, configured) in other.orders.to_list() {
             if self.shared.get(&name) == other.shared.get(&name) {
-                self.replace(&name, &configured);
+                self.add_order(&name, &configured);
             }
         }
     }
 
     /// Applies the operators' orders to a node's configuration. `None` if an ordered value conflicts with the node's
     /// other settings.
-    pub(super) fn wish_of(&self, configured: &HubConfig) -> Option<HubConfig> {
+    pub(super) fn with_orders_applied(&self, configured: &HubConfig) -> Option<HubConfig> {
         let replaces = |(name, _): &&(SmolStr, SmolStr)| {
             let replaced = self.orders.0.get(name);
             replaced.is_some_and(|replaced| configured.value_of(name).is_some_and(|value| replaced.contains(&value)))
@@ -88,9 +88,9 @@ impl SavedSettings {
     }
 
     pub(super) fn to_agreement(&self) -> Agreement {
-        let shared = Shared::from_fields(self.shared.iter().cloned()).unwrap_or_default();
+        let shared = SharedValues::from_fields(self.shared.iter().cloned()).unwrap_or_default();
         let mut agreed = Agreement::new(self.generation, shared);
-        self.orders.iter().for_each(|(name, configured)| agreed.replace(name, configured));
+        self.orders.iter().for_each(|(name, configured)| agreed.add_order(name, configured));
         agreed
     }
 }

@@ -2,7 +2,7 @@
 
 use alloc::collections::BTreeMap;
 
-use crate::config::{HubConfig, Shared};
+use crate::config::{HubConfig, SharedValues};
 use crate::peers::Topology;
 use crate::quorum::Quorum;
 use crate::settings::Settings;
@@ -19,11 +19,11 @@ impl Settings {
     ) -> SharedSettings {
         let effective = &self.agreed.shared;
         let peers = || topology.peers.accepted();
-        let theirs = peers().filter_map(|peer| Some((&peer.member.node, &peer.terms.as_ref()?.wished)));
-        let waiting = |wished: &Shared| (wished != effective).then(|| wished.changes_since(current));
-        let wishes = theirs.chain([(&topology.me.node, &self.wished)]);
+        let theirs = peers().filter_map(|peer| Some((&peer.member.node, &peer.settings.as_ref()?.wished)));
+        let waiting = |wished: &SharedValues| (wished != effective).then(|| wished.changes_since(current));
+        let wishes = theirs.chain([(&topology.me.node, &self.wished_shared)]);
         let waiting: BTreeMap<_, _> = wishes.filter_map(|(node, wish)| Some((node.clone(), waiting(wish)?))).collect();
-        let theirs = peers().filter_map(|peer| Some((&peer.member.node, &peer.terms.as_ref()?.overridden)));
+        let theirs = peers().filter_map(|peer| Some((&peer.member.node, &peer.settings.as_ref()?.overridden)));
         let overridden = theirs.chain([(&topology.me.node, &self.overridden)]).filter(|(_, list)| !list.is_empty());
         SharedSettings {
             ordered: self.agreed.orders.names().cloned().collect(),

@@ -1,10 +1,10 @@
 //! A change of the effective settings.
 
-use crate::config::{HubConfig, Shared};
+use crate::config::{HubConfig, SharedValues};
 use crate::settings::{Agreement, Settings};
 
 /// Settings that this node has decided to make effective.
-pub(crate) struct Switch {
+pub(crate) struct SettingsSwitch {
     pub(crate) agreed: Agreement,
     /// This node's configuration under them.
     pub(crate) config: HubConfig,
@@ -12,7 +12,7 @@ pub(crate) struct Switch {
     pub(crate) pins_fallbacks: bool,
 }
 
-impl Switch {
+impl SettingsSwitch {
     pub(super) fn new(agreed: Agreement, config: &HubConfig) -> Self {
         Self { agreed, config: config.clone(), pins_fallbacks: false }
     }
@@ -20,34 +20,34 @@ impl Switch {
 
 /// How far a switch reaches.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Switched {
+pub(crate) enum SwitchScope {
     /// Only the generation, the wish or the orders, which hellos carry.
-    Terms,
+    HelloOnly,
     /// Also some effective values.
     Values,
     /// Also the partition strategy or the times of leases.
-    Rule,
+    QuorumRule,
 }
 
 impl Settings {
     /// Makes `agreed` effective, with `config` as this node's configuration. `None` if peers need not learn of it.
-    pub(crate) fn switch(&mut self, agreed: Agreement, config: &HubConfig) -> Option<Switched> {
+    pub(crate) fn switch(&mut self, agreed: Agreement, config: &HubConfig) -> Option<SwitchScope> {
         let before = core::mem::replace(&mut self.agreed, agreed);
         invariant!(self.agreed.generation >= before.generation, "[generation] the settings go back a generation");
-        let wish_changed = self.follow_orders(config);
+        let wish_changed = self.apply_orders(config);
         let Agreement { generation, shared, orders, .. } = &self.agreed;
         if !(*generation > before.generation || *shared != before.shared || wish_changed || *orders != before.orders) {
             return None;
         }
         self.version += 1;
         if *shared == before.shared {
-            return Some(Switched::Terms);
+            return Some(SwitchScope::HelloOnly);
         }
-        self.all = (config.fields(), config.digest());
-        Some(if shared.has_rule_of(&before.shared) { Switched::Values } else { Switched::Rule })
+        self.fields_and_digest = (config.fields(), config.digest());
+        Some(if shared.has_same_quorum_rule(&before.shared) { SwitchScope::Values } else { SwitchScope::QuorumRule })
     }
 
-    pub(crate) fn effective(&self) -> &Shared {
+    pub(crate) fn effective(&self) -> &SharedValues {
         &self.agreed.shared
     }
 

@@ -17,27 +17,27 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A pending request to alter one instance's spec.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Asked {
+struct PendingAlter {
     spec: Arc<ChildSpec>,
     until: Time,
 }
 
 /// The instances that wait for the user's handlers, by sequence number, so the longest-waiting comes first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Alters {
-    wanted: bool,
+pub(crate) struct SpecAlters {
+    is_enabled: bool,
     /// Extends the timeout, for handlers that run before those that alter.
-    extra: Duration,
-    asked: BTreeMap<u64, Asked>,
+    extra_timeout: Duration,
+    pending: BTreeMap<u64, PendingAlter>,
 }
 
 impl Supervisor {
     pub(crate) fn set_altering(&mut self, wanted: bool) {
-        self.alters.wanted = wanted;
+        self.alters.is_enabled = wanted;
     }
 
-    pub(crate) fn extend_alters(&mut self, extra: Duration) {
-        self.alters.extra = extra;
+    pub(crate) fn extend_alter_timeout(&mut self, extra: Duration) {
+        self.alters.extra_timeout = extra;
     }
 
     /// Emits the starts of this step. If the user has handlers that alter specs, each `Start` is replaced with an
@@ -45,9 +45,9 @@ impl Supervisor {
     pub(super) fn emit_starts(&mut self, step: &mut Step<'_>) {
         for effect in core::mem::take(&mut step.starting) {
             match effect {
-                Effect::Start { hub, spec, pid, .. } if self.alters.wanted => {
-                    let until = step.now + TIMEOUT + self.alters.extra;
-                    self.alters.asked.insert(pid.sequence, Asked { spec: spec.clone(), until });
+                Effect::Start { hub, spec, pid, .. } if self.alters.is_enabled => {
+                    let until = step.now + TIMEOUT + self.alters.extra_timeout;
+                    self.alters.pending.insert(pid.sequence, PendingAlter { spec: spec.clone(), until });
                     step.fx.push(Effect::Alter { hub, pid, spec });
                 }
                 effect => step.fx.push(effect),
@@ -65,32 +65,32 @@ impl Supervisor {
         answer: Option<Arc<ChildSpec>>,
         standby: bool,
     ) {
-        let Some((asked, key)) = self.alters.asked.remove(&sequence).zip(self.key_of(sequence)) else { return };
+        let Some((asked, key)) = self.alters.pending.remove(&sequence).zip(self.key_of(sequence)) else { return };
         let fits = |spec: &Arc<ChildSpec>| {
             spec.id == asked.spec.id && spec.metadata.size() <= limits::METADATA && spec.size() <= limits::SPEC
         };
         let spec = answer.filter(fits).unwrap_or(asked.spec);
-        self.began(&key, step.now);
-        let Some(row) = registry.mine(&key) else { return };
+        self.restart_began(&key, step.now);
+        let Some(row) = registry.own_row(&key) else { return };
         let (pid, token, role) = (registry.pid(row), registry.token(row), row.role);
         step.fx.push(Effect::Start { hub: step.hub.clone(), spec, pid, token, role, standby });
     }
 
     /// The longest-waiting instance, if its deadline has passed.
     pub(crate) fn expired_alter(&self, now: Time) -> Option<u64> {
-        self.alters.asked.first_key_value().filter(|(_, asked)| asked.until <= now).map(|(sequence, _)| *sequence)
+        self.alters.pending.first_key_value().filter(|(_, asked)| asked.until <= now).map(|(sequence, _)| *sequence)
     }
 
     pub(crate) fn is_altering(&self, sequence: u64) -> bool {
-        self.alters.asked.contains_key(&sequence)
+        self.alters.pending.contains_key(&sequence)
     }
 
     /// Cancels an instance's wait. Returns whether it was waiting.
     pub(crate) fn cancel_alter(&mut self, sequence: u64) -> bool {
-        self.alters.asked.remove(&sequence).is_some()
+        self.alters.pending.remove(&sequence).is_some()
     }
 
     pub(crate) fn alter_deadline(&self) -> Option<Time> {
-        self.alters.asked.first_key_value().map(|(_, asked)| asked.until)
+        self.alters.pending.first_key_value().map(|(_, asked)| asked.until)
     }
 }

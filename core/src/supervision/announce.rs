@@ -50,9 +50,9 @@ pub(crate) fn announce_started(
 
 pub(crate) fn announce_superseded(step: &mut Step<'_>, registry: &Registry, key: &Key) {
     let Some(record) = registry.record(key) else { return };
-    let Some(mine) = record.mine() else { return };
+    let Some(mine) = record.own_row() else { return };
     let pid = registry.pid(mine);
-    let winner = record.theirs(registry).next().map(|row| registry.token(row));
+    let winner = record.peer_rows(registry).next().map(|row| registry.token(row));
     step.hook(HookEvent::ChildSuperseded { id: key.id.clone(), pid, winner });
 }
 
@@ -79,7 +79,7 @@ pub(crate) fn note_moving(step: &mut Step<'_>, site: &Site<'_>, key: &Key) {
 
 /// Emits the hooks for the moves of this step, grouped by target node.
 pub(crate) fn announce_moves(step: &mut Step<'_>) {
-    if [&step.moving, &step.delivered, &step.forwarded, &step.moved].into_iter().all(Vec::is_empty) {
+    if [&step.moving, &step.handed_over, &step.forwarded, &step.moved].into_iter().all(Vec::is_empty) {
         return;
     }
     let (at, event) = step.moving_at;
@@ -87,7 +87,7 @@ pub(crate) fn announce_moves(step: &mut Step<'_>) {
         let event = HookEvent::PreChildrenRedistribution { event, node, children };
         step.fx.insert(at, Effect::Hook { hub: step.hub.clone(), event });
     }
-    for (node, children) in by_node(&mut step.delivered) {
+    for (node, children) in by_node(&mut step.handed_over) {
         step.hook(HookEvent::HandoverDelivered { node, children });
     }
     for (node, children) in by_node(&mut step.forwarded) {

@@ -3,19 +3,19 @@
 use smol_str::SmolStr;
 
 use crate::config::HubConfig;
-use crate::coordinator::{Step, bounded};
+use crate::coordinator::{Step, truncate_error};
 use crate::driver::{ExitReason, StopReason};
 use crate::hook::HookEvent;
 use crate::protocol::RowState;
 use crate::registry::{Dot, Key, Row};
 use crate::site::Site;
 use crate::spec::Restart;
-use crate::supervision::{Local, Supervisor};
+use crate::supervision::{LocalInstance, Supervisor};
 
 /// Describes an exit reason for operators.
 pub(crate) fn describe_exit(reason: &ExitReason) -> SmolStr {
     match reason {
-        ExitReason::Error(why) => bounded(why.clone()),
+        ExitReason::Error(why) => truncate_error(why.clone()),
         ExitReason::Normal | ExitReason::Shutdown => SmolStr::new_static("it ended by itself"),
         ExitReason::Killed => SmolStr::new_static("it was killed"),
     }
@@ -23,23 +23,24 @@ pub(crate) fn describe_exit(reason: &ExitReason) -> SmolStr {
 
 impl Supervisor {
     pub(crate) fn plan_restart(&mut self, step: &mut Step<'_>, config: &HubConfig, key: &Key, dot: Option<Dot>) {
-        dot.into_iter().for_each(|dot| self.failed(key, dot));
-        let plan = self.plan(key, step.now, config.max_restarts, config.restart_window, config.restart_backoff);
-        if plan.intense {
+        dot.into_iter().for_each(|dot| self.record_failed_start(key, dot));
+        let plan =
+            self.schedule_restart(key, step.now, config.max_restarts, config.restart_window, config.restart_backoff);
+        if plan.is_throttled {
             step.hook(HookEvent::RestartIntensityReached { id: key.id.clone() });
         }
     }
 }
 
 /// Whether the exit of an instance that is not a standby ends its child for good.
-pub(crate) fn ends_child(site: &Site<'_>, local: &Local, reason: &ExitReason) -> bool {
+pub(crate) fn ends_child(site: &Site<'_>, local: &LocalInstance, reason: &ExitReason) -> bool {
     let key = &local.key;
     // A child may finish or fail by itself just as this node stops it, because the child moves, the hub locks or
     // the node leaves. Such an exit can still end the child.
     let in_time = matches!(local.stop, Some(StopReason::Moved | StopReason::Locked | StopReason::Leaving));
-    let dot = site.registry.mine(key).map(Row::dot);
+    let dot = site.registry.own_row(key).map(Row::dot);
     let serves_elsewhere = || {
-        let others = site.registry.theirs(key);
+        let others = site.registry.peer_rows(key);
         others.filter(|row| Some(row.dot()) == dot).any(|row| row.state == RowState::Running)
     };
     let by_itself = match reason {
@@ -48,11 +49,11 @@ pub(crate) fn ends_child(site: &Site<'_>, local: &Local, reason: &ExitReason) ->
         ExitReason::Error(_) => local.stop != Some(StopReason::Locked) && !serves_elsewhere(),
         _ => false,
     };
-    (local.stop.is_none() || in_time && by_itself) && dot.is_some_and(|dot| is_over(site, key, dot, reason))
+    (local.stop.is_none() || in_time && by_itself) && dot.is_some_and(|dot| is_final_exit(site, key, dot, reason))
 }
 
 /// Whether this exit ends the child for good, according to its restart rule.
-pub(crate) fn is_over(site: &Site<'_>, key: &Key, dot: Dot, reason: &ExitReason) -> bool {
+pub(crate) fn is_final_exit(site: &Site<'_>, key: &Key, dot: Dot, reason: &ExitReason) -> bool {
     let Some(start) = site.registry.start(key, dot) else { return false };
     match start.spec.restart {
         Restart::Permanent => false,

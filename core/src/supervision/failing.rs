@@ -9,24 +9,24 @@ use crate::registry::Key;
 use crate::supervision::Supervisor;
 
 /// The maximum number of remembered failures. Each reason takes up to 1 KiB.
-const MOST: usize = 1_024;
+const MAX_FAILURES: usize = 1_024;
 
 /// The last failure of each child that has not come up since. Equality and hashing ignore the contents.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Failing(BTreeMap<Key, (NodeId, SmolStr)>);
+pub(crate) struct LastFailures(BTreeMap<Key, (NodeId, SmolStr)>);
 
-impl Failing {
+impl LastFailures {
     /// Records a child's failure on a node. A full table evicts another child, which is recorded again at its next
     /// failure.
     pub(crate) fn note(&mut self, key: &Key, node: &NodeId, reason: SmolStr) {
-        if self.0.len() >= MOST && !self.0.contains_key(key) {
+        if self.0.len() >= MAX_FAILURES && !self.0.contains_key(key) {
             self.0.pop_first();
         }
         self.0.insert(key.clone(), (node.clone(), reason));
     }
 
     /// Clears a child's failure if it happened on `node`, where a copy now serves.
-    pub(crate) fn is_up(&mut self, key: &Key, node: &NodeId) {
+    pub(crate) fn clear_on(&mut self, key: &Key, node: &NodeId) {
         if self.of(key).is_some_and(|(failed, _)| failed == node) {
             self.0.remove(key);
         }
@@ -38,15 +38,15 @@ impl Failing {
     }
 }
 
-impl PartialEq for Failing {
+impl PartialEq for LastFailures {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Failing {}
+impl Eq for LastFailures {}
 
-impl core::hash::Hash for Failing {
+impl core::hash::Hash for LastFailures {
     fn hash<H: core::hash::Hasher>(&self, _: &mut H) {}
 }
 
@@ -56,8 +56,8 @@ impl Supervisor {
     }
 
     pub(crate) fn clear_failure(&mut self, key: &Key, node: &NodeId) {
-        self.failing.is_up(key, node);
-        self.handovers.reasons.is_up(key, node);
+        self.failing.clear_on(key, node);
+        self.handovers.reasons.clear_on(key, node);
     }
 
     pub(crate) fn last_failure(&self, key: &Key) -> Option<&(NodeId, SmolStr)> {
@@ -65,7 +65,7 @@ impl Supervisor {
     }
 
     /// Forgets the failures of a child that is no longer declared.
-    pub(crate) fn undeclared(&mut self, key: &Key) {
+    pub(crate) fn child_undeclared(&mut self, key: &Key) {
         self.forget(key);
         self.failing.0.remove(key);
         self.handovers.reasons.0.remove(key);
@@ -81,16 +81,16 @@ mod tests {
 
     #[test]
     fn failure_reasons_are_bounded_keeping_the_latest() {
-        let (mut failing, node) = (Failing::default(), NodeId::new("n1").unwrap());
+        let (mut failing, node) = (LastFailures::default(), NodeId::new("n1").unwrap());
         let key = |child: usize| Key::new(&ChildId::new(alloc::format!("c{child}")).unwrap());
-        for child in 0..2 * MOST {
+        for child in 0..2 * MAX_FAILURES {
             failing.note(&key(child), &node, "broken".into());
             assert!(failing.of(&key(child)).is_some());
         }
-        assert_eq!(failing.0.len(), MOST);
-        failing.is_up(&key(2 * MOST - 1), &NodeId::new("n2").unwrap());
-        assert!(failing.of(&key(2 * MOST - 1)).is_some(), "a copy on another node does not clear it");
-        failing.is_up(&key(2 * MOST - 1), &node);
-        assert!(failing.of(&key(2 * MOST - 1)).is_none());
+        assert_eq!(failing.0.len(), MAX_FAILURES);
+        failing.clear_on(&key(2 * MAX_FAILURES - 1), &NodeId::new("n2").unwrap());
+        assert!(failing.of(&key(2 * MAX_FAILURES - 1)).is_some(), "a copy on another node does not clear it");
+        failing.clear_on(&key(2 * MAX_FAILURES - 1), &node);
+        assert!(failing.of(&key(2 * MAX_FAILURES - 1)).is_none());
     }
 }

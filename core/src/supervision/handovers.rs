@@ -4,41 +4,42 @@ use core::time::Duration;
 
 use smol_str::SmolStr;
 
-use crate::coordinator::{Step, bounded};
+use crate::coordinator::{Step, truncate_error};
 use crate::id::NodeId;
 use crate::registry::Key;
 use crate::supervision::Supervisor;
-use crate::supervision::failing::Failing;
+use crate::supervision::failing::LastFailures;
 use crate::time::Time;
 
-/// The interval between the first two log lines. Each further interval is twice as long, up to `LONGEST`.
-const FIRST: Duration = Duration::from_secs(10);
-const LONGEST: Duration = Duration::from_secs(600);
+/// The interval between the first two log lines. Each further interval is twice as long, up to `MAX_LOG_INTERVAL`.
+const MIN_LOG_INTERVAL: Duration = Duration::from_secs(10);
+const MAX_LOG_INTERVAL: Duration = Duration::from_secs(600);
 /// A failure after this long without one is logged at once. It exceeds the longest back-off of a move.
-const CALM: Duration = Duration::from_secs(60);
+const LOG_RESET_AFTER: Duration = Duration::from_secs(60);
 
 /// The last failed handover of each child, and the back-off of the log line that all children share. Equality and
 /// hashing ignore the contents.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FailedHandovers {
-    pub(super) reasons: Failing,
-    last: Option<Time>,
-    logged: Time,
-    wait: Duration,
+    pub(super) reasons: LastFailures,
+    failed_at: Option<Time>,
+    logged_at: Time,
+    log_interval: Duration,
     /// The failures since the last log line.
-    times: u64,
+    unlogged_failures: u64,
 }
 
 impl FailedHandovers {
     /// Counts a failure. If a log line is due, returns the failures that it stands for.
     fn count(&mut self, now: Time) -> Option<u64> {
-        let is_new = self.last.replace(now).is_none_or(|last| now.since(last) >= CALM);
-        self.times = if is_new { 1 } else { self.times + 1 };
-        if !is_new && now < self.logged + self.wait {
+        let is_new = self.failed_at.replace(now).is_none_or(|last| now.since(last) >= LOG_RESET_AFTER);
+        self.unlogged_failures = if is_new { 1 } else { self.unlogged_failures + 1 };
+        if !is_new && now < self.logged_at + self.log_interval {
             return None;
         }
-        (self.logged, self.wait) = (now, if is_new { FIRST } else { LONGEST.min(self.wait * 2) });
-        Some(core::mem::take(&mut self.times))
+        (self.logged_at, self.log_interval) =
+            (now, if is_new { MIN_LOG_INTERVAL } else { MAX_LOG_INTERVAL.min(self.log_interval * 2) });
+        Some(core::mem::take(&mut self.unlogged_failures))
     }
 }
 
@@ -58,7 +59,7 @@ impl Supervisor {
     /// Records and logs the handovers that have failed in this step.
     pub(crate) fn note_failed_handovers(&mut self, step: &mut Step<'_>) {
         for (key, to, reason) in step.failed_handovers.drain(..) {
-            let reason = bounded(reason);
+            let reason = truncate_error(reason);
             if let Some(times) = self.handovers.count(step.now) {
                 tracing::warn!(hub = %step.hub, id = %key.id, %to, reason = reason.as_str(), times, "a handover has failed, and is tried again");
             }

@@ -6,8 +6,8 @@ mod exit;
 mod failing;
 mod handovers;
 mod idle;
-pub(crate) mod looks;
 mod streaks;
+pub(crate) mod visits;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use core::time::Duration;
@@ -16,45 +16,45 @@ use smallvec::SmallVec;
 
 use crate::driver::StopReason;
 use crate::registry::{Dot, Key};
-use crate::supervision::looks::Looks;
+use crate::supervision::visits::VisitCounter;
 use crate::time::Time;
 pub(crate) use announce::{announce_moves, announce_started, announce_superseded, emit_role, note_moving};
-pub(crate) use exit::{describe_exit, ends_child, is_over};
+pub(crate) use exit::{describe_exit, ends_child, is_final_exit};
 pub(crate) use idle::idle_starts;
-pub(crate) use streaks::Streaks;
+pub(crate) use streaks::FailureStreaks;
 
 /// An instance that this node runs, is about to run, or keeps the state of.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Local {
+pub(crate) struct LocalInstance {
     pub(crate) key: Key,
     /// The stop reason, once the instance has been asked to stop.
     pub(crate) stop: Option<StopReason>,
     /// The instance has ended, and only its state is kept for a successor.
-    pub(crate) kept: bool,
+    pub(crate) is_kept_state: bool,
     /// The instance has not started yet, because it waits for a back-off to end.
     pub(crate) reserved: bool,
 }
 
-impl Local {
+impl LocalInstance {
     /// Whether this entry is only a kept state or a pending restart, for which the driver runs nothing.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.kept || self.reserved
+    pub(crate) fn is_placeholder(&self) -> bool {
+        self.is_kept_state || self.reserved
     }
 }
 
 /// When a child that failed is to be started again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Plan {
+pub(crate) struct RestartPlan {
     at: Time,
     /// The child has reached its restart limit, and waits until an earlier restart is too old to count towards it.
-    intense: bool,
+    is_throttled: bool,
 }
 
 /// A child's restart history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Restarts {
     /// The starts whose instances failed.
-    of: SmallVec<[Dot; 1]>,
+    failed_starts: SmallVec<[Dot; 1]>,
     /// The planned times of recent restarts.
     times: VecDeque<Time>,
 }
@@ -63,26 +63,26 @@ struct Restarts {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Supervisor {
     sequence: u64,
-    instances: BTreeMap<u64, Local>,
+    instances: BTreeMap<u64, LocalInstance>,
     /// The instances that are not up yet.
     starting: BTreeSet<u64>,
     /// How many entries of `instances` are only kept states or pending restarts, for which the driver runs nothing.
-    idle: usize,
+    placeholders: usize,
     restarts: BTreeMap<Key, Restarts>,
-    held: BTreeMap<Key, Time>,
+    backoff_until: BTreeMap<Key, Time>,
     due: BTreeSet<(Time, Key)>,
-    failing: failing::Failing,
+    failing: failing::LastFailures,
     handovers: handovers::FailedHandovers,
-    alters: alters::Alters,
+    alters: alters::SpecAlters,
     /// Counts visited instances, so that simulations can bound the work of a step.
-    looks: Looks,
+    visits: VisitCounter,
 }
 
 impl Supervisor {
     /// Adds a starting instance, and returns its new, unique sequence.
     pub(crate) fn add(&mut self, key: Key) -> u64 {
         self.sequence += 1;
-        self.instances.insert(self.sequence, Local { key, stop: None, kept: false, reserved: false });
+        self.instances.insert(self.sequence, LocalInstance { key, stop: None, is_kept_state: false, reserved: false });
         self.starting.insert(self.sequence);
         self.sequence
     }
@@ -90,15 +90,15 @@ impl Supervisor {
     /// Like [`Supervisor::add`], for an instance that starts later.
     pub(crate) fn reserve(&mut self, key: Key) -> u64 {
         self.sequence += 1;
-        self.instances.insert(self.sequence, Local { key, stop: None, kept: false, reserved: true });
-        self.idle += 1;
+        self.instances.insert(self.sequence, LocalInstance { key, stop: None, is_kept_state: false, reserved: true });
+        self.placeholders += 1;
         self.sequence
     }
 
     /// Marks a reserved instance as starting.
     pub(crate) fn launch(&mut self, sequence: u64) -> u64 {
         if self.instances.get_mut(&sequence).is_some_and(|local| core::mem::take(&mut local.reserved)) {
-            self.idle -= 1;
+            self.placeholders -= 1;
             self.starting.insert(sequence);
         }
         sequence
@@ -109,7 +109,7 @@ impl Supervisor {
         self.sequence
     }
 
-    pub(crate) fn get(&self, sequence: u64) -> Option<&Local> {
+    pub(crate) fn get(&self, sequence: u64) -> Option<&LocalInstance> {
         self.instances.get(&sequence)
     }
 
@@ -125,12 +125,12 @@ impl Supervisor {
     }
 
     /// Records that an instance has ended and that its state is kept.
-    pub(crate) fn keep(&mut self, sequence: u64) {
+    pub(crate) fn keep_state(&mut self, sequence: u64) {
         self.starting.remove(&sequence);
         if let Some(local) = self.instances.get_mut(&sequence)
-            && !core::mem::replace(&mut local.kept, true)
+            && !core::mem::replace(&mut local.is_kept_state, true)
         {
-            self.idle += 1;
+            self.placeholders += 1;
         }
     }
 
@@ -156,14 +156,14 @@ impl Supervisor {
     /// The instances after `sequence` that are not up yet, oldest first.
     pub(crate) fn starting_after(&self, sequence: u64) -> impl Iterator<Item = (u64, &Key)> {
         let from = (core::ops::Bound::Excluded(sequence), core::ops::Bound::Unbounded);
-        let starting = self.starting.range(from).inspect(|_| self.looks.add(1));
+        let starting = self.starting.range(from).inspect(|_| self.visits.add(1));
         starting.filter_map(|sequence| Some((*sequence, &self.instances.get(sequence)?.key)))
     }
 
-    pub(crate) fn remove(&mut self, sequence: u64) -> Option<Local> {
+    pub(crate) fn remove(&mut self, sequence: u64) -> Option<LocalInstance> {
         self.starting.remove(&sequence);
         let local = self.instances.remove(&sequence)?;
-        self.idle -= usize::from(local.is_idle());
+        self.placeholders -= usize::from(local.is_placeholder());
         Some(local)
     }
 
@@ -174,27 +174,27 @@ impl Supervisor {
 
     /// Whether this node runs no instance. Reservations and kept states do not count.
     pub(crate) fn runs_none(&self) -> bool {
-        self.instances.len() == self.idle
+        self.instances.len() == self.placeholders
     }
 
     /// The number of instances, without reservations and kept states.
     pub(crate) fn len(&self) -> usize {
-        self.instances.len() - self.idle
+        self.instances.len() - self.placeholders
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &Local)> {
-        self.instances.iter().inspect(|_| self.looks.add(1)).map(|(sequence, local)| (*sequence, local))
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &LocalInstance)> {
+        self.instances.iter().inspect(|_| self.visits.add(1)).map(|(sequence, local)| (*sequence, local))
     }
 
     /// The instances after `sequence`, oldest first.
-    pub(crate) fn after(&self, sequence: u64) -> impl Iterator<Item = (u64, &Local)> {
+    pub(crate) fn instances_after(&self, sequence: u64) -> impl Iterator<Item = (u64, &LocalInstance)> {
         let from = (core::ops::Bound::Excluded(sequence), core::ops::Bound::Unbounded);
-        self.instances.range(from).inspect(|_| self.looks.add(1)).map(|(sequence, local)| (*sequence, local))
+        self.instances.range(from).inspect(|_| self.visits.add(1)).map(|(sequence, local)| (*sequence, local))
     }
 
     /// Records that an instance of the start with the id `dot` has failed.
-    pub(crate) fn failed(&mut self, key: &Key, dot: Dot) {
-        let of = &mut self.restarts.entry(key.clone()).or_default().of;
+    pub(crate) fn record_failed_start(&mut self, key: &Key, dot: Dot) {
+        let of = &mut self.restarts.entry(key.clone()).or_default().failed_starts;
         if !of.contains(&dot) {
             of.push(dot);
         }
@@ -202,7 +202,14 @@ impl Supervisor {
 
     /// Plans the restart of a child that failed: at once the first time, then after a wait that doubles, and never
     /// more than `max` times in a window.
-    pub(crate) fn plan(&mut self, key: &Key, now: Time, max: u32, window: Duration, backoff: Duration) -> Plan {
+    pub(crate) fn schedule_restart(
+        &mut self,
+        key: &Key,
+        now: Time,
+        max: u32,
+        window: Duration,
+        backoff: Duration,
+    ) -> RestartPlan {
         let times = &mut self.restarts.entry(key.clone()).or_default().times;
         while times.front().is_some_and(|time| now.since(*time) >= window) {
             times.pop_front();
@@ -223,14 +230,14 @@ impl Supervisor {
             times.pop_front();
         }
         if at > now {
-            self.hold(key, at);
+            self.back_off(key, at);
         }
-        Plan { at, intense }
+        RestartPlan { at, is_throttled: intense }
     }
 
     /// Records in the history that a delayed restart began at `now`, so that it counts towards the restart limit from
     /// its actual time.
-    pub(crate) fn began(&mut self, key: &Key, now: Time) {
+    pub(crate) fn restart_began(&mut self, key: &Key, now: Time) {
         if let Some(planned) = self.restarts.get_mut(key).and_then(|restarts| restarts.times.back_mut()) {
             *planned = now.max(*planned);
         }
@@ -241,16 +248,16 @@ impl Supervisor {
         self.restarts.contains_key(key)
     }
 
-    pub(crate) fn is_held(&self, key: &Key) -> bool {
-        self.held.contains_key(key)
+    pub(crate) fn is_backing_off(&self, key: &Key) -> bool {
+        self.backoff_until.contains_key(key)
     }
 
     /// Delays a child's next start or move until at least `until`.
-    pub(crate) fn hold(&mut self, key: &Key, until: Time) {
-        if self.held.get(key).is_some_and(|before| *before >= until) {
+    pub(crate) fn back_off(&mut self, key: &Key, until: Time) {
+        if self.backoff_until.get(key).is_some_and(|before| *before >= until) {
             return;
         }
-        if let Some(before) = self.held.insert(key.clone(), until) {
+        if let Some(before) = self.backoff_until.insert(key.clone(), until) {
             self.due.remove(&(before, key.clone()));
         }
         self.due.insert((until, key.clone()));
@@ -259,21 +266,20 @@ impl Supervisor {
     /// Forgets a child's restart history and back-off.
     pub(crate) fn forget(&mut self, key: &Key) {
         self.restarts.remove(key);
-        self.release(key);
+        self.cancel_backoff(key);
     }
 
     /// Handles the removal of starts. Drops the child's restart history unless another of its starts has failed.
-    pub(crate) fn removed(&mut self, key: &Key, dots: &[Dot]) {
+    pub(crate) fn starts_removed(&mut self, key: &Key, dots: &[Dot]) {
         let Some(restarts) = self.restarts.get_mut(key) else { return };
-        restarts.of.retain(|dot| !dots.contains(dot));
-        if restarts.of.is_empty() {
+        restarts.failed_starts.retain(|dot| !dots.contains(dot));
+        if restarts.failed_starts.is_empty() {
             self.forget(key);
         }
     }
 
-    /// Cancels a child's back-off.
-    pub(crate) fn release(&mut self, key: &Key) {
-        if let Some(until) = self.held.remove(key) {
+    pub(crate) fn cancel_backoff(&mut self, key: &Key) {
+        if let Some(until) = self.backoff_until.remove(key) {
             self.due.remove(&(until, key.clone()));
         }
     }
@@ -285,9 +291,9 @@ impl Supervisor {
             return None;
         }
         let (_, key) = self.due.pop_first()?;
-        self.held.remove(&key);
+        self.backoff_until.remove(&key);
         // Count the restart from now, so that a node that was suspended does not catch up with a burst of restarts.
-        self.began(&key, now);
+        self.restart_began(&key, now);
         Some(key)
     }
 
@@ -297,15 +303,14 @@ impl Supervisor {
 
     /// Drops the restart histories in which every restart is older than `window`.
     pub(crate) fn prune(&mut self, now: Time, window: Duration) {
-        let held = &self.held;
+        let held = &self.backoff_until;
         self.restarts.retain(|key, restarts| {
             held.contains_key(key) || restarts.times.back().is_some_and(|time| now.since(*time) < window)
         });
     }
 
-    /// How many children are in a back-off.
-    pub(crate) fn waiting(&self) -> usize {
-        self.held.len()
+    pub(crate) fn backoff_count(&self) -> usize {
+        self.backoff_until.len()
     }
 
     pub(crate) fn key_of(&self, sequence: u64) -> Option<Key> {
@@ -313,8 +318,8 @@ impl Supervisor {
     }
 
     #[cfg(feature = "buggify")]
-    pub(crate) fn looked(&self) -> usize {
-        self.looks.count()
+    pub(crate) fn visit_count(&self) -> usize {
+        self.visits.count()
     }
 }
 
@@ -330,13 +335,13 @@ mod tests {
     fn restarts_are_immediate_then_doubling_then_throttled() {
         let mut supervisor = Supervisor::default();
         let key = Key::new(&ChildId::new("c").unwrap());
-        let mut plan = |now| supervisor.plan(&key, Time::from_millis(now), 4, WINDOW, BACKOFF);
-        assert_eq!(plan(0), Plan { at: Time::from_millis(0), intense: false });
-        assert_eq!(plan(1), Plan { at: Time::from_millis(11), intense: false });
-        assert_eq!(plan(12), Plan { at: Time::from_millis(32), intense: false });
-        assert_eq!(plan(33), Plan { at: Time::from_millis(73), intense: false });
+        let mut plan = |now| supervisor.schedule_restart(&key, Time::from_millis(now), 4, WINDOW, BACKOFF);
+        assert_eq!(plan(0), RestartPlan { at: Time::from_millis(0), is_throttled: false });
+        assert_eq!(plan(1), RestartPlan { at: Time::from_millis(11), is_throttled: false });
+        assert_eq!(plan(12), RestartPlan { at: Time::from_millis(32), is_throttled: false });
+        assert_eq!(plan(33), RestartPlan { at: Time::from_millis(73), is_throttled: false });
         // The fifth restart waits until the first has left the window.
-        assert_eq!(plan(80), Plan { at: Time::from_millis(4_000), intense: true });
-        assert_eq!(plan(4_001), Plan { at: Time::from_millis(4_011), intense: true });
+        assert_eq!(plan(80), RestartPlan { at: Time::from_millis(4_000), is_throttled: true });
+        assert_eq!(plan(4_001), RestartPlan { at: Time::from_millis(4_011), is_throttled: true });
     }
 }

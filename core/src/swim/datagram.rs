@@ -12,9 +12,9 @@ use super::identity::Id;
 use crate::id::{Boot, NodeId};
 
 /// The largest datagram that a node sends or accepts, in bytes.
-pub(super) const LARGEST: usize = 60_000;
+pub(super) const MAX_DATAGRAM_LEN: usize = 60_000;
 
-const ADDR: usize = 256;
+const MAX_ADDR_LEN: usize = 256;
 /// The tags of a probe and its answer.
 const PING: u8 = 0;
 const ACK: u8 = 1;
@@ -63,18 +63,18 @@ pub(super) struct Datagram<'a> {
     bytes: &'a [u8],
     pub(super) sender: RawId<'a>,
     /// The member that the sender has just probed successfully on the receiver's behalf.
-    pub(super) vouched: Option<RawId<'a>>,
+    pub(super) probed_member: Option<RawId<'a>>,
     tag: u8,
     number: u8,
     /// The offset of the update count in `bytes`.
-    body: usize,
+    updates_offset: usize,
     count: u16,
 }
 
 impl<'a> Datagram<'a> {
     /// Validates all of `bytes` and reads the header.
     pub(super) fn parse(bytes: &'a [u8]) -> Result<Self, Malformed> {
-        if bytes.len() > LARGEST {
+        if bytes.len() > MAX_DATAGRAM_LEN {
             return Err(Malformed);
         }
         let mut reader = Reader(bytes);
@@ -89,23 +89,23 @@ impl<'a> Datagram<'a> {
         }
         let RawMessage(tag, third, number) = header.message;
         let vouched = third.filter(|_| tag == FORWARDED_ACK);
-        Ok(Self { bytes, sender: header.sender, vouched, tag, number, body, count })
+        Ok(Self { bytes, sender: header.sender, probed_member: vouched, tag, number, updates_offset: body, count })
     }
 
     /// The probe number, if this datagram is a ping.
-    pub(super) fn probes(&self) -> Option<u8> {
+    pub(super) fn ping_number(&self) -> Option<u8> {
         (self.tag == PING).then_some(self.number)
     }
 
     /// The number of the acknowledged probe, if this datagram is an ack.
-    pub(super) fn acknowledges(&self) -> Option<u8> {
+    pub(super) fn ack_number(&self) -> Option<u8> {
         (self.tag == ACK).then_some(self.number)
     }
 
     /// The datagram's updates, each with its byte range.
     pub(super) fn updates(&self) -> impl Iterator<Item = (Range<usize>, RawUpdate<'a>)> + use<'a> {
         let bytes = self.bytes;
-        let mut reader = Reader(bytes.get(self.body + 2..).unwrap_or_default());
+        let mut reader = Reader(bytes.get(self.updates_offset + 2..).unwrap_or_default());
         (0..self.count).map_while(move |_| {
             let from = bytes.len() - reader.0.len();
             let update = reader.update().ok()?;
@@ -117,9 +117,9 @@ impl<'a> Datagram<'a> {
     pub(super) fn without(&self, dropped: &[Range<usize>]) -> Vec<u8> {
         let left = self.count.saturating_sub(u16::try_from(dropped.len()).unwrap_or(u16::MAX));
         let mut bytes = Vec::with_capacity(self.bytes.len());
-        bytes.extend_from_slice(&self.bytes[..self.body]);
+        bytes.extend_from_slice(&self.bytes[..self.updates_offset]);
         bytes.put_u16(left);
-        let mut from = self.body + 2;
+        let mut from = self.updates_offset + 2;
         for range in dropped {
             bytes.extend_from_slice(&self.bytes[from..range.start]);
             from = range.end;
@@ -129,8 +129,7 @@ impl<'a> Datagram<'a> {
     }
 }
 
-/// Encodes `message` from `sender` to `to` with at most one update, for datagrams that foca (the SWIM library) does not
-/// produce itself.
+/// Encodes `message` from `sender` to `to` with at most one update, for datagrams that foca does not produce itself.
 pub(super) fn make(sender: &Id, to: &Id, message: Message<Id>, update: Option<foca::Member<Id>>) -> Vec<u8> {
     let header = Header { src: sender.clone(), src_incarnation: 0, dst: to.clone(), message };
     let mut bytes = Vec::new();
@@ -150,7 +149,7 @@ impl foca::Codec<Id> for Codec {
     type Error = Malformed;
 
     fn encode_header(&mut self, header: &Header<Id>, mut buf: impl BufMut) -> Result<(), Malformed> {
-        let mentioned = mentioned(&header.message).map_or(0, |(id, _)| id_len(id) + 1);
+        let mentioned = third_party(&header.message).map_or(0, |(id, _)| id_len(id) + 1);
         if buf.remaining_mut() < id_len(&header.src) + 2 + id_len(&header.dst) + 1 + 1 + mentioned {
             return Err(Malformed);
         }
@@ -238,14 +237,14 @@ fn put_header(header: &Header<Id>, buf: &mut impl BufMut) {
     if let Some(number) = number {
         buf.put_u8(number);
     }
-    if let Some((id, number)) = mentioned(&header.message) {
+    if let Some((id, number)) = third_party(&header.message) {
         put_id(id, buf);
         buf.put_u8(number);
     }
 }
 
 /// The third member that a message of an indirect probe names, and the probe number. `None` for other messages.
-fn mentioned(message: &Message<Id>) -> Option<(&Id, u8)> {
+fn third_party(message: &Message<Id>) -> Option<(&Id, u8)> {
     match message {
         Message::PingReq { target: id, probe_number }
         | Message::IndirectPing { origin: id, probe_number }
@@ -321,7 +320,7 @@ impl<'a> Reader<'a> {
         }
         let generation = u32::from_be_bytes(self.array()?);
         let len = u16::from_be_bytes(self.array()?);
-        let addr = self.text(len.into(), ADDR)?;
+        let addr = self.text(len.into(), MAX_ADDR_LEN)?;
         Ok(RawId { node, boot, generation, addr })
     }
 

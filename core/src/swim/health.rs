@@ -10,39 +10,39 @@ use core::time::Duration;
 use crate::time::Time;
 
 /// The largest factor by which timeouts are stretched.
-pub(super) const MOST: u32 = 8;
+pub(super) const MAX_FACTOR: u32 = 8;
 
 /// The factor that stretches the timeouts falls by one after this long without a delay.
-const CALM: Duration = Duration::from_secs(1);
+const DECAY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Turns this node's recent delays into a factor by which it stretches its timeouts.
 #[derive(Debug)]
 pub(super) struct Health {
     /// Delays shorter than this are normal. A longer delay adds one to the timeout factor for each multiple of this
     /// duration.
-    usual: Duration,
+    normal_delay: Duration,
     /// The timeout factor at the time `since`, minus one.
-    delayed: u32,
+    extra_factor: u32,
     since: Time,
 }
 
 impl Health {
     pub(super) fn new(usual: Duration) -> Self {
-        Self { usual, delayed: 0, since: Time::ZERO }
+        Self { normal_delay: usual, extra_factor: 0, since: Time::ZERO }
     }
 
     /// The factor by which timeouts are stretched at `now`; 1 leaves them unchanged.
     pub(super) fn factor(&self, now: Time) -> u32 {
-        let calm = now.since(self.since).as_micros() / CALM.as_micros();
-        1 + self.delayed.saturating_sub(u32::try_from(calm).unwrap_or(u32::MAX))
+        let calm = now.since(self.since).as_micros() / DECAY_INTERVAL.as_micros();
+        1 + self.extra_factor.saturating_sub(u32::try_from(calm).unwrap_or(u32::MAX))
     }
 
     /// Records that a timer or an answer was late.
-    pub(super) fn delayed(&mut self, now: Time, by: Duration) {
-        let units = by.as_micros() / self.usual.as_micros().max(1);
-        let delayed = u32::try_from(units).unwrap_or(u32::MAX).min(MOST - 1);
+    pub(super) fn record_delay(&mut self, now: Time, by: Duration) {
+        let units = by.as_micros() / self.normal_delay.as_micros().max(1);
+        let delayed = u32::try_from(units).unwrap_or(u32::MAX).min(MAX_FACTOR - 1);
         if delayed > 0 && delayed + 1 >= self.factor(now) {
-            (self.delayed, self.since) = (delayed, now);
+            (self.extra_factor, self.since) = (delayed, now);
         }
     }
 }
@@ -56,7 +56,7 @@ mod tests {
     fn factor_after(delays: &[(u64, u64)], now: u64) -> u32 {
         let mut health = Health::new(USUAL);
         for (at, by) in delays {
-            health.delayed(Time::from_millis(*at), Duration::from_millis(*by));
+            health.record_delay(Time::from_millis(*at), Duration::from_millis(*by));
         }
         health.factor(Time::from_millis(now))
     }

@@ -4,24 +4,24 @@ use crate::id::{Addr, Boot, Member, NodeId};
 
 /// The generation of an incarnation that has left. It outranks all other generations, so no update can revive that
 /// incarnation.
-const LEFT: u32 = u32::MAX;
+const LEFT_GENERATION: u32 = u32::MAX;
 
-/// A generation (count of rejoins) that no honest node reaches.
-const NEVER: u32 = 1 << 31;
+/// A generation that no honest node reaches.
+const IMPOSSIBLE_GENERATION: u32 = 1 << 31;
 
-/// A generation (count of rejoins) this high must be forged. Instead of adopting it, the node raises its boot
-/// (incarnation number), so that it never runs out of generations.
-pub(super) const MANY: u32 = NEVER / 2;
+/// A generation this high must be forged. Instead of adopting it, the node raises its boot, so that it never runs out
+/// of generations.
+pub(super) const FORGED_GENERATION: u32 = IMPOSSIBLE_GENERATION / 2;
 
-/// Whether an update must be forged. With a generation of [`NEVER`] or more, the only honest update is a leaving
-/// member's goodbye, which reports it as down.
+/// Whether an update must be forged. With a generation of [`IMPOSSIBLE_GENERATION`] or more, the only honest update is
+/// a leaving member's goodbye, which reports it as down.
 pub(super) fn is_forged(generation: u32, is_down: bool) -> bool {
-    generation >= NEVER && !(is_farewell(generation) && is_down)
+    generation >= IMPOSSIBLE_GENERATION && !(is_farewell(generation) && is_down)
 }
 
 /// Whether this generation marks an incarnation that has left.
 pub(super) fn is_farewell(generation: u32) -> bool {
-    generation == LEFT
+    generation == LEFT_GENERATION
 }
 
 /// A member's identity in SWIM. Generations stay inside this module: the rest of the node sees only the [`Member`].
@@ -46,7 +46,7 @@ impl Id {
 
     /// The identity with which this incarnation announces that it has left.
     pub(super) fn departed(&self) -> Self {
-        Self { generation: LEFT, ..self.clone() }
+        Self { generation: LEFT_GENERATION, ..self.clone() }
     }
 
     pub(super) fn has_left(&self) -> bool {
@@ -54,8 +54,8 @@ impl Id {
     }
 
     /// The same incarnation in its next generation, unless it has used them all.
-    pub(super) fn next(&self) -> Option<Self> {
-        let generation = self.generation.checked_add(1).filter(|next| *next < NEVER)?;
+    pub(super) fn next_generation(&self) -> Option<Self> {
+        let generation = self.generation.checked_add(1).filter(|next| *next < IMPOSSIBLE_GENERATION)?;
         Some(Self { generation, ..self.clone() })
     }
 }
@@ -72,7 +72,7 @@ impl foca::Identity for Id {
     type Addr = NodeId;
 
     fn renew(&self) -> Option<Self> {
-        self.next()
+        self.next_generation()
     }
 
     fn addr(&self) -> NodeId {

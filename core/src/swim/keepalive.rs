@@ -14,9 +14,9 @@ use crate::protocol::Message;
 use crate::time::Time;
 
 /// A node with more links than this pings instead of expecting keep-alives.
-pub(super) const FEW_LINKS: usize = 12;
+pub(super) const MAX_KEEPALIVE_LINKS: usize = 12;
 
-const SILENT: &str = "silent for three keep-alive periods";
+const REASON_SILENT: &str = "silent for three keep-alive periods";
 
 impl Membership {
     /// Records that a hub has sent a message on the link to `to`.
@@ -24,22 +24,22 @@ impl Membership {
         if self.has_pinged
             && let Some(link) = self.names.link_mut(to)
         {
-            link.awaited.get_or_insert(now);
+            link.waiting_since.get_or_insert(now);
         }
     }
 
     /// Answers a ping.
-    pub(crate) fn pinged(&mut self, from: &Member, facts: &mut Vec<Fact>) {
-        if let Some(link) = self.names.link_mut(from).filter(|_| !self.left) {
-            (link.peer_pings, link.sent) = (true, self.now);
+    pub(crate) fn answer_ping(&mut self, from: &Member, facts: &mut Vec<Fact>) {
+        if let Some(link) = self.names.link_mut(from).filter(|_| !self.has_left) {
+            (link.peer_pings, link.sent_at) = (true, self.now);
             facts.push(Fact::Send { to: from.clone(), message: Message::Keepalive });
         }
     }
 
     /// Sends the keep-alives and pings that are due, and closes the links on which nothing arrives.
-    pub(super) fn beat(&mut self, facts: &mut Vec<Fact>) {
+    pub(super) fn keepalive_tick(&mut self, facts: &mut Vec<Fact>) {
         let silence = self.config.keepalive * 3 * self.timeout_factor();
-        let is_large = self.names.linked().nth(FEW_LINKS).is_some();
+        let is_large = self.names.linked().nth(MAX_KEEPALIVE_LINKS).is_some();
         self.has_pinged |= is_large;
         let Self { names, swim, config, now, suspects, .. } = self;
         let half = config.keepalive / 2;
@@ -48,25 +48,26 @@ impl Membership {
             let Some(link) = &mut name.link else { continue };
             let boot = link.boot;
             let member = || Member { node: node.clone(), boot };
-            let silent_since = if link.pinged.is_some() { link.awaited } else { Some(link.received) };
+            let silent_since = if link.pinged_at.is_some() { link.waiting_since } else { Some(link.received_at) };
             if silent_since.is_some_and(|since| now.since(since) >= silence) {
                 silent.push(member());
                 continue;
             }
             let is_due = |last| now.since(last) + half > config.keepalive;
-            let pings = match link.pinged {
-                Some(last) => is_due(last) && link.awaited.is_some_and(|since| now.since(since) >= half),
+            let pings = match link.pinged_at {
+                Some(last) => is_due(last) && link.waiting_since.is_some_and(|since| now.since(since) >= half),
                 None => is_large,
             };
-            if pings || ((link.owes || !link.peer_pings) && is_due(link.sent)) {
+            if pings || ((link.owes_keepalive || !link.peer_pings) && is_due(link.sent_at)) {
                 facts
                     .push(Fact::Send { to: member(), message: if pings { Message::Ping } else { Message::Keepalive } });
-                (link.sent, link.pinged, link.owes) = (*now, pings.then_some(*now).or(link.pinged), false);
+                (link.sent_at, link.pinged_at, link.owes_keepalive) =
+                    (*now, pings.then_some(*now).or(link.pinged_at), false);
             }
             // Start waiting for a frame from the peer. Always do so if the peer does not ping, because such a peer
             // would not notice that its own frames are lost.
             if pings || !link.peer_pings || name.up.is_none() || !suspects.is_empty() {
-                link.awaited.get_or_insert(*now);
+                link.waiting_since.get_or_insert(*now);
             }
             if name.up.is_none() && !name.id.has_left() {
                 // The peer is linked but considered down. Announce this node to it: the exchange that follows makes the
@@ -75,15 +76,15 @@ impl Membership {
             }
         }
         for member in silent {
-            self.hang_up(&member, SILENT, facts);
+            self.hang_up(&member, REASON_SILENT, facts);
             if let Some(name) = self.names.get_mut(&member.node) {
                 name.fell_silent = true;
             }
             self.suspect(&member.node);
         }
-        self.beating = self.names.linked().next().is_some();
-        if self.beating {
-            self.queue.push(self.now + half, Due::Beat);
+        self.is_keepalive_scheduled = self.names.linked().next().is_some();
+        if self.is_keepalive_scheduled {
+            self.timers.push(self.now + half, Due::KeepAlive);
         }
     }
 }

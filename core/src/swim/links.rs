@@ -14,28 +14,28 @@ use crate::protocol::Message;
 use crate::time::Time;
 
 /// The redial interval for an alias: a second address of a member that is linked already.
-const ALIAS: Duration = Duration::from_secs(30);
+const ALIAS_REDIAL: Duration = Duration::from_secs(30);
 
 /// How many dials of a seed address must reach this node itself before the address is redialled only at the slow
-/// `ALIAS` interval.
-const OFTEN: u32 = 8;
+/// `ALIAS_REDIAL` interval.
+const MAX_SELF_DIALS: u32 = 8;
 
-/// If a peer already knows this node's boot (incarnation number), how long this node waits for another link that
-/// explains it. Without such a link, the node assumes that an earlier incarnation used the same boot.
-const DOUBT: Duration = Duration::from_millis(100);
+/// If a peer already knows this node's boot, how long this node waits for another link that explains it. Without such a
+/// link, the node assumes that an earlier incarnation used the same boot.
+const BOOT_CHECK_DELAY: Duration = Duration::from_millis(100);
 
-pub(super) const RAISED: &str = "one end of this link goes on under a higher boot";
-pub(super) const OUTLIVED: &str = "a later life of this name is known";
+pub(super) const REASON_BOOT_RAISED: &str = "one end of this link has raised its boot";
+pub(super) const REASON_SUPERSEDED: &str = "a later incarnation of this name is known";
 
 impl Membership {
     /// Handles a link event from the driver, such as an opened or closed link or a failed dial.
     pub(crate) fn link(&mut self, now: Time, event: LinkEvent, facts: &mut Vec<Fact>) {
         self.advance_clock(now);
-        if self.left {
+        if self.has_left {
             return;
         }
         match event {
-            LinkEvent::Up { member, addr, dialled, known } => self.linked(member, addr, dialled, known, facts),
+            LinkEvent::Up { member, addr, dialled, known } => self.on_link_up(member, addr, dialled, known, facts),
             LinkEvent::Down { member } => {
                 if self.names.has_link(&member) {
                     self.unlink(&member.node, facts);
@@ -47,19 +47,19 @@ impl Membership {
             LinkEvent::Congested { member } => facts.push(Fact::Congested(member)),
             LinkEvent::Drained { member } => facts.push(Fact::Drained(member)),
         }
-        self.settle(facts);
+        self.drain_outbox(facts);
         self.report_change(facts);
     }
 
-    /// Handles a report that another node knows a later incarnation of this node's name: raises this node's boot
-    /// (incarnation number) above `known`.
-    pub(crate) fn outlived(&mut self, now: Time, known: Boot, facts: &mut Vec<Fact>) {
+    /// Handles a report that another node knows a later incarnation of this node's name: raises this node's boot above
+    /// `known`.
+    pub(crate) fn on_superseded(&mut self, now: Time, known: Boot, facts: &mut Vec<Fact>) {
         self.advance_clock(now);
-        if self.left || known < self.me.boot {
+        if self.has_left || known < self.me.boot {
             return;
         }
-        self.raise(known, facts);
-        self.settle(facts);
+        self.raise_boot(known, facts);
+        self.drain_outbox(facts);
         self.report_change(facts);
     }
 
@@ -68,27 +68,27 @@ impl Membership {
         self.advance_clock(now);
         for (_, name) in self.names.iter().filter(|(_, name)| name.link.is_none() || name.id.has_left()) {
             if name.id.addr != self.addr && !name.is_hidden() {
-                self.sought.insert(name.id.addr.clone());
-                self.dials.at(&name.id.addr, self.now, &mut self.queue);
+                self.pending_absent_dials.insert(name.id.addr.clone());
+                self.dials.schedule_at(&name.id.addr, self.now, &mut self.timers);
             }
         }
     }
 
     /// Whether a dial of [`Membership::dial_absent`] has neither failed nor led to a link yet.
     pub(crate) fn is_dialling_absent(&self) -> bool {
-        !self.sought.is_empty()
+        !self.pending_absent_dials.is_empty()
     }
 
     /// Records that a frame arrived on the link to `from`.
     pub(crate) fn frame_received(&mut self, now: Time, from: &Member, message: &Message) {
         self.advance_clock(now);
         if let Some(link) = self.names.link_mut(from) {
-            (link.received, link.awaited) = (self.now, None);
-            link.owes |= message.is_for_hubs();
+            (link.received_at, link.waiting_since) = (self.now, None);
+            link.owes_keepalive |= message.is_for_hubs();
         }
     }
 
-    fn linked(
+    fn on_link_up(
         &mut self,
         member: Member,
         addr: Addr,
@@ -100,53 +100,53 @@ impl Membership {
         if let Some(reason) = self.rejection_reason(&id, known) {
             facts.push(Fact::Hangup { member, reason: SmolStr::new_static(reason) });
             if let Some(dialled) = dialled {
-                self.dials.failed(&dialled, None, self.now, &mut self.queue);
+                self.dials.failed(&dialled, None, self.now, &mut self.timers);
             }
             return;
         }
         self.drop_link(&member.node, facts);
-        self.dials.linked(&addr, &mut self.queue);
+        self.dials.linked(&addr, &mut self.timers);
         if let Some(alias) = dialled.as_ref().filter(|dialled| **dialled != addr) {
-            self.dials.linked(alias, &mut self.queue);
-            self.dials.answered(alias, &member.node);
+            self.dials.linked(alias, &mut self.timers);
+            self.dials.record_alias(alias, &member.node);
         }
         if self.names.get(&member.node).is_some_and(|name| name.id.boot > member.boot) {
             // Close the link to this outdated incarnation. The handshake has shown the peer that a later incarnation is
             // known, so it will reconnect with a higher boot number.
-            let reason = SmolStr::new_static(OUTLIVED);
+            let reason = SmolStr::new_static(REASON_SUPERSEDED);
             facts.push(Fact::Hangup { member, reason });
-            self.dials.failed(&addr, None, self.now, &mut self.queue);
+            self.dials.failed(&addr, None, self.now, &mut self.timers);
             return;
         }
         match known {
             Some(known) if known > self.me.boot => {
-                facts.push(Fact::Hangup { member, reason: SmolStr::new_static(RAISED) });
-                self.dials.at(&addr, self.now, &mut self.queue);
-                return self.raise(known, facts);
+                facts.push(Fact::Hangup { member, reason: SmolStr::new_static(REASON_BOOT_RAISED) });
+                self.dials.schedule_at(&addr, self.now, &mut self.timers);
+                return self.raise_boot(known, facts);
             }
-            Some(known) if known == self.me.boot => self.doubt(),
-            _ => self.introduce(facts),
+            Some(known) if known == self.me.boot => self.begin_boot_check(),
+            _ => self.confirm_boot(facts),
         }
-        self.sought.retain(|sought| *sought != addr && Some(sought) != dialled.as_ref());
+        self.pending_absent_dials.retain(|sought| *sought != addr && Some(sought) != dialled.as_ref());
         if let Some(name) = self.names.get_mut(&member.node) {
             name.linked(member.boot, self.now);
-            if let Some(since) = name.expected.take() {
-                self.meeting.link_opened(self.now, since);
+            if let Some(since) = name.link_expected_since.take() {
+                self.link_pace.link_opened(self.now, since);
             }
             if name.id.addr != addr {
                 name.id.addr = addr;
-                self.changed = true;
+                self.has_changed = true;
             }
         }
         // Report the peer as alive. `id` has generation 0, so this revives no member that is down, but it makes a new
         // incarnation known at once.
         self.swim.apply(id, 0, State::Alive);
-        self.settle(facts);
+        self.drain_outbox(facts);
         facts.push(Fact::LinkUp(member.clone()));
         self.greet(&member.node);
-        if !self.beating {
-            self.beating = true;
-            self.queue.push(self.now + self.config.keepalive / 2, Due::Beat);
+        if !self.is_keepalive_scheduled {
+            self.is_keepalive_scheduled = true;
+            self.timers.push(self.now + self.config.keepalive / 2, Due::KeepAlive);
         }
     }
 
@@ -159,19 +159,19 @@ impl Membership {
             return Some("a boot is less than 2^62");
         }
         if known == Some(Boot::MAX) && self.me.boot < Boot::MAX {
-            return Some("a life of this node's name is known above which there can be none");
+            return Some("a peer knows this name at the highest incarnation");
         }
         if id.addr.is_empty() || id.addr.len() > 256 || id.addr.chars().any(char::is_control) {
             return Some("an address is 1 to 256 bytes without control characters");
         }
-        if !self.learn(id) {
+        if !self.learn_name(id) {
             return Some("the cluster is full");
         }
         None
     }
 
     /// Adds a name if it is new, and evicts another if the table is full. Returns whether the name is now known.
-    pub(super) fn learn(&mut self, id: &Id) -> bool {
+    pub(super) fn learn_name(&mut self, id: &Id) -> bool {
         if self.names.get(&id.node).is_some() {
             return true;
         }
@@ -181,57 +181,57 @@ impl Membership {
             self.names.forget(&other);
         }
         self.names.learn(id.clone(), self.now);
-        self.changed = true;
+        self.has_changed = true;
         true
     }
 
-    /// Starts a timer because a peer already knows this node's boot (incarnation number). The peer may have learned it
-    /// from a node whose link the driver has not reported yet. If no such link appears in time, an earlier incarnation
-    /// used the same boot.
-    fn doubt(&mut self) {
-        if !self.introduced && !self.doubtful {
-            self.doubtful = true;
-            self.queue.push(self.now + DOUBT, Due::Doubt);
+    /// Starts a timer because a peer already knows this node's boot. The peer may have learned it from a node whose
+    /// link the driver has not reported yet. If no such link appears in time, an earlier incarnation used the same
+    /// boot.
+    fn begin_boot_check(&mut self) {
+        if !self.is_boot_confirmed && !self.is_boot_check_scheduled {
+            self.is_boot_check_scheduled = true;
+            self.timers.push(self.now + BOOT_CHECK_DELAY, Due::BootCheck);
         }
     }
 
-    /// Whether this node may be about to raise its boot. Its peers would take that for a crash, so until the doubt ends
+    /// Whether this node may be about to raise its boot. Its peers would take that for a crash, so until the check ends
     /// its hubs must get no message, or they might join and start children.
-    pub(crate) fn doubts_boot(&self) -> bool {
-        self.doubtful && !self.introduced
+    pub(crate) fn is_checking_boot(&self) -> bool {
+        self.is_boot_check_scheduled && !self.is_boot_confirmed
     }
 
-    /// Records a link to a peer that did not know this node's boot. That ends any doubt, so the hubs repeat their
+    /// Records a link to a peer that did not know this node's boot. That confirms the boot, so the hubs repeat their
     /// hellos on the other links.
-    fn introduce(&mut self, facts: &mut Vec<Fact>) {
-        if self.doubts_boot() {
-            facts.extend(self.linked_members().map(Fact::DoubtEnded));
+    fn confirm_boot(&mut self, facts: &mut Vec<Fact>) {
+        if self.is_checking_boot() {
+            facts.extend(self.linked_members().map(Fact::BootConfirmed));
         }
-        self.introduced = true;
+        self.is_boot_confirmed = true;
     }
 
-    /// Handles the timer that `doubt` started: raises this node's boot (incarnation number), unless a new link has
-    /// explained why a peer already knew it.
-    pub(super) fn resolve_doubt(&mut self, facts: &mut Vec<Fact>) {
-        self.doubtful = false;
-        if !self.introduced {
-            self.raise(self.me.boot, facts);
+    /// Handles the timer that `begin_boot_check` started: raises this node's boot, unless a new link has explained why
+    /// a peer already knew it.
+    pub(super) fn finish_boot_check(&mut self, facts: &mut Vec<Fact>) {
+        self.is_boot_check_scheduled = false;
+        if !self.is_boot_confirmed {
+            self.raise_boot(self.me.boot, facts);
         }
     }
 
-    /// Raises this node's boot (incarnation number) above `known`, if possible, and reopens its links. Each incarnation
-    /// adds a different amount, so that two which rise above the same boot do not collide.
-    pub(super) fn raise(&mut self, known: Boot, facts: &mut Vec<Fact>) {
+    /// Raises this node's boot above `known`, if possible, and reopens its links. Each incarnation adds a different
+    /// amount, so that two which rise above the same boot do not collide.
+    pub(super) fn raise_boot(&mut self, known: Boot, facts: &mut Vec<Fact>) {
         let above = |by: u64| Some(Boot(known.0.checked_add(by)?)).filter(|boot| *boot <= Boot::MAX);
-        let Some(boot) = above(1 + self.stride).or_else(|| above(1)) else { return };
+        let Some(boot) = above(1 + self.boot_stride).or_else(|| above(1)) else { return };
         self.me.boot = boot;
-        self.changed = true;
-        facts.push(Fact::Raised(boot));
+        self.has_changed = true;
+        facts.push(Fact::BootRaised(boot));
         let linked: Vec<Member> = self.linked_members().collect();
         for member in linked {
-            self.hang_up(&member, RAISED, facts);
+            self.hang_up(&member, REASON_BOOT_RAISED, facts);
         }
-        self.swim.become_id(Id::new(&self.me, &self.addr));
+        self.swim.change_identity(Id::new(&self.me, &self.addr));
     }
 
     pub(crate) fn linked_members(&self) -> impl Iterator<Item = Member> {
@@ -249,7 +249,7 @@ impl Membership {
         }
         let name = self.names.get_mut(node)?;
         let link = name.link.take()?;
-        self.changed |= name.is_hidden();
+        self.has_changed |= name.is_hidden();
         facts.push(Fact::LinkDown(Member { node: node.clone(), boot: link.boot }));
         Some((name.id.addr.clone(), self.now.since(link.since)))
     }
@@ -258,16 +258,19 @@ impl Membership {
     fn unlink(&mut self, node: &NodeId, facts: &mut Vec<Fact>) {
         let Some((addr, lifetime)) = self.drop_link(node, facts) else { return };
         if self.names.get(node).is_some_and(|name| !name.id.has_left()) {
-            self.dials.unlinked(&addr, lifetime, self.now, &mut self.queue);
+            self.dials.unlinked(&addr, lifetime, self.now, &mut self.timers);
             for alias in self.dials.aliases_of(node) {
-                self.dials.later(&alias, self.now, &mut self.queue);
+                self.dials.schedule_retry(&alias, self.now, &mut self.timers);
             }
         } else {
-            self.dials.rest(&addr, self.now, &mut self.queue);
-            self.dials.aliases_of(node).iter().for_each(|alias| self.dials.rest(alias, self.now, &mut self.queue));
+            self.dials.stop_dialling(&addr, self.now, &mut self.timers);
+            self.dials
+                .aliases_of(node)
+                .iter()
+                .for_each(|alias| self.dials.stop_dialling(alias, self.now, &mut self.timers));
         }
         if self.names.linked().next().is_none() {
-            self.dials.hurry_seeds(self.now, &mut self.queue);
+            self.dials.hurry_seeds(self.now, &mut self.timers);
         }
     }
 
@@ -285,8 +288,8 @@ impl Membership {
     }
 
     pub(super) fn dial(&mut self, addr: &Addr, facts: &mut Vec<Fact>) {
-        let wanted = self.is_wanted(addr) || self.sought.contains(addr);
-        if self.dials.due(addr, wanted, self.now, &mut self.queue) {
+        let wanted = self.is_wanted(addr) || self.pending_absent_dials.contains(addr);
+        if self.dials.on_timer(addr, wanted, self.now, &mut self.timers) {
             facts.push(Fact::Dial { addr: addr.clone() });
         }
     }
@@ -298,7 +301,7 @@ impl Membership {
         }
         let mut linked = false;
         for (node, name) in self.names.iter().filter(|(_, name)| name.id.addr == *addr) {
-            let dials_first = name.expected.is_some() && *node < self.me.node;
+            let dials_first = name.link_expected_since.is_some() && *node < self.me.node;
             if name.link.is_none() && !name.id.has_left() && !name.is_hidden() && !dials_first {
                 return true;
             }
@@ -313,7 +316,7 @@ impl Membership {
     }
 
     fn dial_failed(&mut self, addr: &Addr, reason: DialFailure, node: Option<NodeId>, facts: &mut Vec<Fact>) {
-        self.sought.remove(addr);
+        self.pending_absent_dials.remove(addr);
         let mut here = Vec::new();
         for (node, name) in self.names.iter_mut().filter(|(_, name)| name.id.addr == *addr && name.link.is_none()) {
             if matches!(reason, DialFailure::Refused | DialFailure::Unreachable) {
@@ -325,11 +328,11 @@ impl Membership {
             // Keep dialling a seed that led to this node itself: it may be a DNS name for all nodes, so another node
             // may answer next time.
             DialFailure::Myself if self.dials.is_seed(addr) => {
-                let often = self.dials.failures(addr) >= OFTEN;
-                return self.dials.failed(addr, often.then_some(ALIAS), self.now, &mut self.queue);
+                let often = self.dials.failures(addr) >= MAX_SELF_DIALS;
+                return self.dials.failed(addr, often.then_some(ALIAS_REDIAL), self.now, &mut self.timers);
             }
-            DialFailure::Myself => return self.dials.is_myself(addr, &mut self.queue),
-            DialFailure::Refused => here.iter().for_each(|node| self.was_refused(node, facts)),
+            DialFailure::Myself => return self.dials.record_own_address(addr, &mut self.timers),
+            DialFailure::Refused => here.iter().for_each(|node| self.on_dial_refused(node, facts)),
             DialFailure::Unreachable => here.iter().for_each(|node| self.suspect(node)),
             DialFailure::Rejected | DialFailure::Duplicate => {}
         }
@@ -337,17 +340,17 @@ impl Membership {
         let another = node.as_ref().is_some_and(|node| !here.contains(node));
         let alias = reason == DialFailure::Duplicate && (here.is_empty() || another);
         if let Some(node) = node.filter(|_| alias) {
-            self.dials.answered(addr, &node);
+            self.dials.record_alias(addr, &node);
         }
         // No back-off while the node's final probes run: the link must reopen before the node is declared down, and
         // before leases expire.
         let is_urgent = reason == DialFailure::Unreachable
-            && here.iter().any(|node| self.names.get(node).is_some_and(|name| name.called));
+            && here.iter().any(|node| self.names.get(node).is_some_and(|name| name.is_in_final_probes));
         let wait = if alias {
-            Some(ALIAS)
+            Some(ALIAS_REDIAL)
         } else {
             is_urgent.then(|| (self.config.keepalive / 4).min(self.config.redial_max))
         };
-        self.dials.failed(addr, wait, self.now, &mut self.queue);
+        self.dials.failed(addr, wait, self.now, &mut self.timers);
     }
 }

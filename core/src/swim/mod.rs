@@ -5,12 +5,12 @@
 
 mod datagram;
 mod dials;
+mod foca_adapter;
 mod health;
 mod identity;
 mod keepalive;
-mod library;
+mod link_grace;
 mod links;
-mod meeting;
 mod names;
 mod queue;
 mod relay;
@@ -27,12 +27,12 @@ use smol_str::SmolStr;
 
 use self::datagram::Datagram;
 use self::dials::Dials;
+use self::foca_adapter::{Event, Swim};
 use self::health::Health;
 use self::identity::Id;
-use self::library::{Event, Swim};
-use self::meeting::Meeting;
-use self::names::Names;
-use self::queue::Queue;
+use self::link_grace::LinkPace;
+use self::names::NodeTable;
+use self::queue::TimerQueue;
 use crate::config::{MembershipConfig, NodeConfig};
 use crate::hashing::stable_hash;
 use crate::id::{Addr, Boot, Member, NodeId};
@@ -41,30 +41,29 @@ use crate::protocol::Message;
 use crate::time::Time;
 
 /// The minimum interval between two broadcasts of this node's identity on all its links.
-const ANNOUNCE: Duration = Duration::from_millis(50);
+const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// An output of membership: a change that it has detected, or an action for the node to perform.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Fact {
-    /// A member is up. For each incarnation, `Up` alternates with `Down` or `Left`.
-    Up(Member),
+    /// A member is up. For each incarnation, `MemberUp` alternates with `MemberDown` or `MemberLeft`.
+    MemberUp(Member),
     /// A member that was up is considered dead, or a later incarnation of its name is about to be up.
-    Down(Member),
+    MemberDown(Member),
     /// A member that was up has announced that it leaves.
-    Left(Member),
+    MemberLeft(Member),
     /// Send `message` on the open link to `to`, using the queue for probes.
     Send { to: Member, message: Message },
     /// Try once to open a link.
     Dial { addr: Addr },
     /// Close the link to `member`.
     Hangup { member: Member, reason: SmolStr },
-    /// This node has raised its boot (incarnation number) to this value, because a later incarnation of its name was
-    /// already known.
-    Raised(Boot),
+    /// This node has raised its boot to this value, because a later incarnation of its name was already known.
+    BootRaised(Boot),
     /// A link to a member is open. The member need not be up yet.
     LinkUp(Member),
-    /// This node no longer doubts its boot. Its hubs have missed the messages on the open link to this member.
-    DoubtEnded(Member),
+    /// This node has confirmed its boot. Its hubs have missed the messages on the open link to this member.
+    BootConfirmed(Member),
     /// The expected link to a member has not opened. The hellos that have waited for the link may now take a relay.
     GraceEnded(Member),
     /// The link to a member has closed. The last messages sent on it may be lost.
@@ -74,7 +73,7 @@ pub(crate) enum Fact {
     /// The link to a member is no longer congested.
     Drained(Member),
     /// The result of [`Membership::members`] has changed.
-    Changed,
+    MembersChanged,
 }
 
 /// How a message reaches a member.
@@ -90,7 +89,7 @@ pub(crate) enum Route {
 
 /// A timer that is this many keep-alive periods late means that the process stalled. Shorter delays only stretch the
 /// timeouts: at the most, a link may then stay silent for four times this many periods.
-const PAUSE: u32 = 6;
+const STALL_PERIODS: u32 = 6;
 
 /// The action to take when a timer expires.
 #[derive(Debug)]
@@ -102,25 +101,25 @@ enum Due {
     /// Extend or end the wait for the link to a member that has just come up.
     Grace(NodeId),
     /// Send keep-alives and pings, and close silent links.
-    Beat,
+    KeepAlive,
     /// This node announces its identity on all links.
     Announce,
-    /// Decide whether an earlier incarnation used this node's boot (incarnation number).
-    Doubt,
+    /// Decide whether an earlier incarnation used this node's boot.
+    BootCheck,
     /// The suspicion timeout has passed `times` times without a refutation.
-    Unrefuted { id: Id, incarnation: u16, times: u32 },
+    SuspicionTimeout { id: Id, incarnation: u16, times: u32 },
     /// Run the next round of indirect probes of a suspect, or declare it down if no rounds are left.
-    LastCall(LastCall),
+    FinalProbes(FinalProbes),
 }
 
 /// The last check before a suspect is declared down: other members are asked to probe it, for `rounds` more rounds.
 #[derive(Debug)]
-struct LastCall {
+struct FinalProbes {
     id: Id,
     incarnation: u16,
     since: Time,
     rounds: u32,
-    every: Duration,
+    interval: Duration,
 }
 
 /// Whether a datagram announces that its sender leaves.
@@ -128,8 +127,8 @@ pub(crate) fn is_goodbye(bytes: &[u8]) -> bool {
     Datagram::parse(bytes).is_ok_and(|datagram| identity::is_farewell(datagram.sender.generation))
 }
 
-/// The upper bound of `Membership::stride`, the amount that a node adds when it raises its boot (incarnation number).
-const STRIDES: u64 = 1 << 20;
+/// The upper bound of `Membership::boot_stride`, the amount that a node adds when it raises its boot.
+const MAX_BOOT_STRIDE: u64 = 1 << 20;
 
 /// One node's state of the cluster membership.
 #[derive(Debug)]
@@ -137,45 +136,44 @@ pub(crate) struct Membership {
     config: MembershipConfig,
     addr: Addr,
     me: Member,
-    /// The amount that this incarnation adds when it has to raise its boot (incarnation number).
-    stride: u64,
+    /// The amount that this incarnation adds when it has to raise its boot.
+    boot_stride: u64,
     now: Time,
     health: Health,
     swim: Swim,
-    names: Names,
+    names: NodeTable,
     dials: Dials,
-    meeting: Meeting,
+    link_pace: LinkPace,
     /// The addresses at which [`Membership::dial_absent`] has no outcome yet.
-    sought: BTreeSet<Addr>,
-    queue: Queue<Due>,
+    pending_absent_dials: BTreeSet<Addr>,
+    timers: TimerQueue<Due>,
     /// The nodes that are currently suspect, sorted by name.
     suspects: Vec<NodeId>,
     /// Whether the first tick has happened. Timers that are overdue before it do not count as delays.
-    started: bool,
-    /// Whether a [`Due::Beat`] is scheduled.
-    beating: bool,
+    has_ticked: bool,
+    /// Whether a [`Due::KeepAlive`] is scheduled.
+    is_keepalive_scheduled: bool,
     /// Whether this node has ever had enough links to switch from keep-alives to pings.
     has_pinged: bool,
-    /// Whether this incarnation has linked to a node that did not know its boot (incarnation number). From then on,
-    /// other nodes may learn the boot by gossip.
-    introduced: bool,
-    /// Whether a [`Due::Doubt`] is scheduled, because an earlier incarnation may have used this node's boot
-    /// (incarnation number).
-    doubtful: bool,
+    /// Whether this incarnation has linked to a node that did not know its boot. From then on, other nodes may learn
+    /// the boot by gossip.
+    is_boot_confirmed: bool,
+    /// Whether a [`Due::BootCheck`] is scheduled, because an earlier incarnation may have used this node's boot.
+    is_boot_check_scheduled: bool,
     /// Whether a [`Due::Announce`] is scheduled.
-    announcing: bool,
-    announced: Time,
-    left: bool,
-    changed: bool,
+    is_announce_scheduled: bool,
+    announced_at: Time,
+    has_left: bool,
+    has_changed: bool,
     /// The number of rejected datagrams.
-    refused: u64,
+    refused_datagrams: u64,
 }
 
 impl Membership {
     /// Creates a membership that knows only this node, and schedules dials of the seeds.
     pub(crate) fn new(config: &NodeConfig, boot: Boot, seed: u64) -> Self {
         let me = Member { node: config.name.clone(), boot };
-        let mut queue = Queue::new();
+        let mut queue = TimerQueue::new();
         let mut dials = Dials::new(&config.membership, seed ^ 1);
         for addr in config.join.iter().filter(|addr| **addr != config.advertise) {
             dials.add_seed(addr, &mut queue);
@@ -185,25 +183,25 @@ impl Membership {
             addr: config.advertise.clone(),
             health: Health::new(config.membership.probe_rtt),
             swim: Swim::new(Id::new(&me, &config.advertise), &config.membership, seed),
-            names: Names::new(),
+            names: NodeTable::new(),
             dials,
-            meeting: Meeting::default(),
-            sought: BTreeSet::new(),
-            queue,
+            link_pace: LinkPace::default(),
+            pending_absent_dials: BTreeSet::new(),
+            timers: queue,
             me,
-            stride: stable_hash(&(seed ^ boot.0.rotate_left(32)).to_le_bytes()) % STRIDES,
+            boot_stride: stable_hash(&(seed ^ boot.0.rotate_left(32)).to_le_bytes()) % MAX_BOOT_STRIDE,
             now: Time::ZERO,
             suspects: Vec::new(),
-            started: false,
-            beating: false,
+            has_ticked: false,
+            is_keepalive_scheduled: false,
             has_pinged: false,
-            introduced: false,
-            doubtful: false,
-            announcing: false,
-            announced: Time::ZERO,
-            left: false,
-            changed: false,
-            refused: 0,
+            is_boot_confirmed: false,
+            is_boot_check_scheduled: false,
+            is_announce_scheduled: false,
+            announced_at: Time::ZERO,
+            has_left: false,
+            has_changed: false,
+            refused_datagrams: 0,
         }
     }
 
@@ -214,7 +212,7 @@ impl Membership {
 
     /// How many datagrams were rejected because they were malformed or named a wrong sender.
     pub(crate) fn refused_datagrams(&self) -> u64 {
-        self.refused
+        self.refused_datagrams
     }
 
     /// The factor by which this node stretches its failure detection timeouts because it is slow itself.
@@ -226,7 +224,7 @@ impl Membership {
     pub(crate) fn is_up(&self, member: &Member) -> bool {
         match self.names.get(&member.node) {
             Some(name) => name.up == Some(member.boot),
-            None => *member == self.me && !self.left,
+            None => *member == self.me && !self.has_left,
         }
     }
 
@@ -234,8 +232,7 @@ impl Membership {
         self.names.has_link(member)
     }
 
-    /// The lowest boot (incarnation number) that a new incarnation of `node` may use, if the node is known. The
-    /// handshake reports it.
+    /// The lowest boot that a new incarnation of `node` may use, if the node is known. The handshake reports it.
     pub(crate) fn known_boot(&self, node: &NodeId) -> Option<Boot> {
         if *node == self.me.node {
             return Some(self.me.boot);
@@ -247,7 +244,7 @@ impl Membership {
 
     /// All known members, including this node, sorted by name.
     pub(crate) fn members(&self) -> Vec<MemberInfo> {
-        let state = if self.left { MemberState::Left } else { MemberState::Up };
+        let state = if self.has_left { MemberState::Left } else { MemberState::Up };
         let me = MemberInfo { member: self.me.clone(), addr: self.addr.clone(), state };
         let mut members: Vec<_> = self
             .names
@@ -276,14 +273,14 @@ impl Membership {
 
     /// Stops listing and dialling the absent members for which `is_forgotten` returns true, and resumes both for the
     /// other absent members. Returns whether that changes [`Membership::members`].
-    pub(crate) fn hide(&mut self, is_forgotten: impl Fn(&Member) -> bool) -> bool {
+    pub(crate) fn hide_forgotten(&mut self, is_forgotten: impl Fn(&Member) -> bool) -> bool {
         let mut changed = false;
         for (_, name) in self.names.iter_mut().filter(|(_, name)| name.up.is_none()) {
             let was_hidden = name.is_hidden();
             name.forgotten = is_forgotten(&name.id.member()).then_some(name.id.boot);
             changed |= was_hidden != name.is_hidden();
-            if was_hidden && !name.is_hidden() && !self.left {
-                self.dials.later(&name.id.addr, self.now, &mut self.queue);
+            if was_hidden && !name.is_hidden() && !self.has_left {
+                self.dials.schedule_retry(&name.id.addr, self.now, &mut self.timers);
             }
         }
         changed
@@ -291,65 +288,64 @@ impl Membership {
 
     /// When to call [`Membership::tick`] next.
     pub(crate) fn next_timeout(&self) -> Option<Time> {
-        self.queue.next()
+        self.timers.next_deadline()
     }
 
     /// Handles a datagram that arrived on the link to `from`.
-    pub(crate) fn swim(&mut self, now: Time, from: &Member, bytes: &[u8], facts: &mut Vec<Fact>) {
+    pub(crate) fn receive_datagram(&mut self, now: Time, from: &Member, bytes: &[u8], facts: &mut Vec<Fact>) {
         self.advance_clock(now);
-        if self.left || !self.names.has_link(from) {
+        if self.has_left || !self.names.has_link(from) {
             return;
         }
         if self.names.get(&from.node).is_some_and(|name| name.id.boot > from.boot) {
             // Close the link: a later incarnation of the sender's name is known, and the sender would rejoin over and
-            // over trying to outrank it. A new handshake makes the sender raise its boot (incarnation number) instead.
-            return self.hang_up(from, links::OUTLIVED, facts);
+            // over trying to outrank it. A new handshake makes the sender raise its boot instead.
+            return self.hang_up(from, links::REASON_SUPERSEDED, facts);
         }
         // Datagrams are never forwarded, so the sender must be the link's peer.
         let datagram = Datagram::parse(bytes).ok().filter(|datagram| datagram.sender.node == from.node.as_str());
         let Some(datagram) = datagram.filter(|datagram| datagram.sender.boot >= from.boot) else {
-            self.refused += 1;
+            self.refused_datagrams += 1;
             return;
         };
         let has_left = self.names.get(&from.node).is_some_and(|name| name.id.boot == from.boot && name.id.has_left());
         if has_left && datagram.sender.generation != u32::MAX {
             // The sender is recorded as having left but still runs, so its goodbye was forged. Close the link, so that
-            // the next handshake makes it raise its boot (incarnation number).
-            return self.hang_up(from, links::OUTLIVED, facts);
+            // the next handshake makes it raise its boot.
+            return self.hang_up(from, links::REASON_SUPERSEDED, facts);
         }
         if datagram.sender.boot > from.boot {
-            // The sender raised its boot (incarnation number) while this link was being opened, so the link is to an
-            // outdated incarnation.
-            return self.hang_up(from, links::RAISED, facts);
+            // The sender raised its boot while this link was being opened, so the link is to an outdated incarnation.
+            return self.hang_up(from, links::REASON_BOOT_RAISED, facts);
         }
-        if let Some(id) = &datagram.vouched {
-            self.names.vouch(id.node, id.boot, &from.node, self.now);
+        if let Some(id) = &datagram.probed_member {
+            self.names.record_indirect_ack(id.node, id.boot, &from.node, self.now);
         }
-        let answers = datagram.acknowledges();
-        if let Some(asked) = answers.and_then(|number| self.names.get_mut(&from.node)?.answered(number)) {
-            self.health.delayed(self.now, self.now.since(asked));
+        let answers = datagram.ack_number();
+        if let Some(asked) = answers.and_then(|number| self.names.get_mut(&from.node)?.record_ack(number)) {
+            self.health.record_delay(self.now, self.now.since(asked));
         }
-        let sifted = self.sift(&datagram);
+        let sifted = self.inspect_updates(&datagram);
         if sifted.dropped.is_empty() {
             self.swim.receive(bytes);
         } else {
             self.swim.receive(&datagram.without(&sifted.dropped));
         }
-        if let Some(next) = sifted.outgrown {
-            self.swim.become_id(next);
+        if let Some(next) = sifted.new_identity {
+            self.swim.change_identity(next);
             self.announce_soon();
-        } else if sifted.outlived {
-            self.raise(self.me.boot, facts);
+        } else if sifted.must_raise_boot {
+            self.raise_boot(self.me.boot, facts);
         }
-        self.settle(facts);
+        self.drain_outbox(facts);
         for id in sifted.contested {
-            self.contest(&id, facts);
+            self.contest_death(&id, facts);
         }
-        for node in sifted.risen {
-            self.deny(from, &node, facts);
+        for node in sifted.revived {
+            self.gossip_down_to(from, &node, facts);
         }
-        if sifted.suspicion || !self.suspects.is_empty() {
-            self.watch_suspects();
+        if sifted.has_suspicion || !self.suspects.is_empty() {
+            self.refresh_suspects();
         }
         self.report_change(facts);
     }
@@ -357,19 +353,19 @@ impl Membership {
     /// Handles all timers that are due at `now`.
     pub(crate) fn tick(&mut self, now: Time, facts: &mut Vec<Fact>) {
         self.advance_clock(now);
-        self.started = true;
-        while let Some(due) = self.queue.pop(self.now) {
+        self.has_ticked = true;
+        while let Some(due) = self.timers.pop(self.now) {
             match due {
                 Due::Swim(timer) => self.protocol_timer(timer),
                 Due::Dial(addr) => self.dial(&addr, facts),
                 Due::Grace(node) => self.review_grace(node, facts),
-                Due::Beat => self.beat(facts),
-                Due::Doubt => self.resolve_doubt(facts),
+                Due::KeepAlive => self.keepalive_tick(facts),
+                Due::BootCheck => self.finish_boot_check(facts),
                 Due::Announce => self.announce_all(),
-                Due::Unrefuted { id, incarnation, times } => self.unrefuted(id, incarnation, times),
-                Due::LastCall(call) => self.last_call(call, facts),
+                Due::SuspicionTimeout { id, incarnation, times } => self.on_suspicion_timeout(id, incarnation, times),
+                Due::FinalProbes(call) => self.final_probe_round(call, facts),
             }
-            self.settle(facts);
+            self.drain_outbox(facts);
         }
         self.report_change(facts);
     }
@@ -377,7 +373,7 @@ impl Membership {
     /// Announces on every link that this node leaves, and ignores all later input. The links stay open.
     pub(crate) fn leave(&mut self, now: Time, facts: &mut Vec<Fact>) {
         self.advance_clock(now);
-        if self.left {
+        if self.has_left {
             return;
         }
         let gone = self.swim.id().departed();
@@ -386,9 +382,9 @@ impl Membership {
             let bytes = datagram::make(&gone, &name.id, foca::Message::Gossip, Some(farewell));
             facts.push(Fact::Send { to: name.id.member(), message: Message::Swim(bytes.into()) });
         }
-        self.left = true;
-        self.queue.clear();
-        facts.push(Fact::Changed);
+        self.has_left = true;
+        self.timers.clear();
+        facts.push(Fact::MembersChanged);
     }
 
     /// Advances the clock. After a stall or a clock jump all deadlines shift, so that peers do not look silent. Call
@@ -396,24 +392,24 @@ impl Membership {
     /// them shifted the deadlines, no timeout might ever expire.
     fn advance_clock(&mut self, now: Time) {
         self.now = self.now.max(now);
-        let late = self.queue.next().map_or(Duration::ZERO, |due| self.now.since(due));
-        if !self.started {
+        let late = self.timers.next_deadline().map_or(Duration::ZERO, |due| self.now.since(due));
+        if !self.has_ticked {
             return;
         }
-        self.health.delayed(self.now, late);
-        if late > self.config.keepalive * PAUSE {
-            let Self { queue, dials, .. } = self;
+        self.health.record_delay(self.now, late);
+        if late > self.config.keepalive * STALL_PERIODS {
+            let Self { timers: queue, dials, .. } = self;
             queue.shift(late, |due, ticket| {
                 if let Due::Dial(addr) = due {
-                    dials.moved(addr, ticket);
+                    dials.update_timer(addr, ticket);
                 }
             });
             self.names.shift(late);
         }
     }
 
-    /// Drains the outbox of foca (the SWIM library) into the timer queue and `facts`.
-    fn settle(&mut self, facts: &mut Vec<Fact>) {
+    /// Drains the outbox of foca into the timer queue and `facts`.
+    fn drain_outbox(&mut self, facts: &mut Vec<Fact>) {
         if self.swim.outbox.is_empty() {
             return;
         }
@@ -422,7 +418,7 @@ impl Membership {
         for (after, timer) in outbox.timers.drain(..) {
             let due = match timer {
                 Timer::ChangeSuspectToDown { member_id, incarnation, .. } => {
-                    (after, Due::Unrefuted { id: member_id, incarnation, times: 1 })
+                    (after, Due::SuspicionTimeout { id: member_id, incarnation, times: 1 })
                 }
                 Timer::SendIndirectProbe { ref probed_id, .. } => {
                     probed = Some(probed_id.clone());
@@ -431,7 +427,7 @@ impl Membership {
                 Timer::ProbeRandomMember(_) => (after * self.timeout_factor(), Due::Swim(timer)),
                 _ => (after, Due::Swim(timer)),
             };
-            self.queue.push(self.now + due.0, due.1);
+            self.timers.push(self.now + due.0, due.1);
         }
         for at in 0..outbox.events.len() {
             let next = outbox.events.get(at + 1);
@@ -439,9 +435,9 @@ impl Membership {
         }
         outbox.events.clear();
         for (to, bytes) in outbox.sends.drain(..) {
-            if self.names.sent(&to.node, to.boot, self.now) {
+            if self.names.record_send(&to.node, to.boot, self.now) {
                 if probed.as_ref() == Some(&to) {
-                    self.names.probed(&to.node, &bytes, self.now);
+                    self.names.record_probe(&to.node, &bytes, self.now);
                 }
                 facts.push(Fact::Send { to: to.member(), message: Message::Swim(bytes) });
             }
@@ -453,14 +449,14 @@ impl Membership {
     fn event(&mut self, event: &Event, next: Option<&Event>, facts: &mut Vec<Fact>) {
         match event {
             Event::Renamed(old, new) => {
-                let Some(name) = self.names.rename(new) else { return };
-                self.changed = true;
+                let Some(name) = self.names.replace_identity(new) else { return };
+                self.has_changed = true;
                 if name.up.is_none_or(|boot| boot == new.boot) {
                     return;
                 }
-                name.fell(self.now);
-                facts.push(Fact::Down(old.member()));
-                // If the new incarnation is down already, report no `Up` for it, and so no second `Down`.
+                name.set_down(self.now);
+                facts.push(Fact::MemberDown(old.member()));
+                // If the new incarnation is down already, report no `MemberUp` for it, and so no second `MemberDown`.
                 if !matches!(next, Some(Event::Down(id)) if id == new) {
                     self.came_up(new, facts);
                 }
@@ -472,16 +468,16 @@ impl Membership {
     }
 
     fn came_up(&mut self, id: &Id, facts: &mut Vec<Fact>) {
-        let Some(name) = self.names.rename(id) else { return };
-        self.changed = true;
+        let Some(name) = self.names.replace_identity(id) else { return };
+        self.has_changed = true;
         if id.has_left() {
-            // Report no `Up` for a member that has left: foca reports the sender of a goodbye as up just before it
-            // applies the goodbye.
+            // Report no `MemberUp` for a member that has left: foca reports the sender of a goodbye as up just before
+            // it applies the goodbye.
             return;
         }
         if name.up != Some(id.boot) {
-            name.rose(id.boot, self.now);
-            facts.push(Fact::Up(id.member()));
+            name.set_up(id.boot, self.now);
+            facts.push(Fact::MemberUp(id.member()));
         }
         if name.link.is_none() {
             self.expect_link(&id.node);
@@ -489,45 +485,45 @@ impl Membership {
     }
 
     fn went_down(&mut self, id: &Id, facts: &mut Vec<Fact>) {
-        let Some(name) = self.names.rename(id) else { return };
-        self.changed = true;
+        let Some(name) = self.names.replace_identity(id) else { return };
+        self.has_changed = true;
         if let Some(boot) = name.up {
-            name.fell(self.now);
+            name.set_down(self.now);
             let member = Member { node: id.node.clone(), boot };
-            facts.push(if id.has_left() { Fact::Left(member) } else { Fact::Down(member) });
+            facts.push(if id.has_left() { Fact::MemberLeft(member) } else { Fact::MemberDown(member) });
         }
         if name.link.is_none() && !id.has_left() {
-            self.dials.later(&id.addr, self.now, &mut self.queue);
+            self.dials.schedule_retry(&id.addr, self.now, &mut self.timers);
         }
     }
 
     fn announce_soon(&mut self) {
         // One pending announcement is enough, as it carries the latest identity. An announcement for each change would
         // leave a long backlog after a burst.
-        if !core::mem::replace(&mut self.announcing, true) {
-            self.queue.push(self.now.max(self.announced + ANNOUNCE), Due::Announce);
+        if !core::mem::replace(&mut self.is_announce_scheduled, true) {
+            self.timers.push(self.now.max(self.announced_at + ANNOUNCE_INTERVAL), Due::Announce);
         }
     }
 
     fn announce_all(&mut self) {
-        (self.announcing, self.announced) = (false, self.now);
+        (self.is_announce_scheduled, self.announced_at) = (false, self.now);
         for (_, name) in self.names.linked() {
             self.swim.announce(name.id.clone());
         }
     }
 
-    fn watch_suspects(&mut self) {
+    fn refresh_suspects(&mut self) {
         let mut suspects: Vec<NodeId> = self.swim.suspects().cloned().collect();
         suspects.sort_unstable();
         if suspects != self.suspects {
             self.suspects = suspects;
-            self.changed = true;
+            self.has_changed = true;
         }
     }
 
     fn report_change(&mut self, facts: &mut Vec<Fact>) {
-        if core::mem::take(&mut self.changed) {
-            facts.push(Fact::Changed);
+        if core::mem::take(&mut self.has_changed) {
+            facts.push(Fact::MembersChanged);
         }
     }
 }

@@ -18,26 +18,26 @@ pub(super) struct Link {
     pub(super) boot: Boot,
     pub(super) since: Time,
     /// When the last frame arrived on this link.
-    pub(super) received: Time,
+    pub(super) received_at: Time,
     /// When membership last sent a message on this link.
-    pub(super) sent: Time,
+    pub(super) sent_at: Time,
     /// When this node last pinged the peer, which then no longer has to send keep-alives.
-    pub(super) pinged: Option<Time>,
+    pub(super) pinged_at: Option<Time>,
     /// Whether the peer has pinged, and so needs no keep-alives.
     pub(super) peer_pings: bool,
     /// Whether this node owes the peer a keep-alive, because a hub message has arrived since this node last sent a
     /// keep-alive or a ping.
-    pub(super) owes: bool,
+    pub(super) owes_keepalive: bool,
     /// When this node began to wait for a frame from the peer, if it is waiting. Used only if this node pings the peer.
-    pub(super) awaited: Option<Time>,
+    pub(super) waiting_since: Option<Time>,
 }
 
 /// The most unanswered probes that are tracked for one member.
-const PROBES: usize = 4;
+const MAX_OPEN_PROBES: usize = 4;
 
 /// This node's record of another node.
 #[derive(Debug)]
-pub(super) struct Name {
+pub(super) struct NodeRecord {
     pub(super) id: Id,
     /// The incarnation that is up.
     pub(super) up: Option<Boot>,
@@ -45,28 +45,28 @@ pub(super) struct Name {
     since: Time,
     pub(super) link: Option<Link>,
     /// When the node came up without a link, while its grace period lasts.
-    pub(super) expected: Option<Time>,
+    pub(super) link_expected_since: Option<Time>,
     /// Whether the local node ever had a link to the recorded node.
-    met: bool,
+    was_linked: bool,
     /// Whether this node closed the last link because nothing arrived on it.
     pub(super) fell_silent: bool,
     /// The latest unanswered probes of the node: their numbers and send times.
     probes: Vec<(u8, Time)>,
     /// When the recorded node's machine last refused a connection from the local node.
-    pub(super) refused: Option<Time>,
+    pub(super) refused_at: Option<Time>,
     /// The members that have reported a refused dial of the node since its last link opened, and when.
-    pub(super) reports: SmallMap<NodeId, Time>,
+    pub(super) refusal_reports: SmallMap<NodeId, Time>,
     /// Whether the loss of the last link has already caused a suspicion. Also true if there never was a link.
     pub(super) suspected: bool,
     /// The member that last probed the recorded node successfully on the local node's behalf, and when.
-    pub(super) vouched: Option<(NodeId, Time)>,
-    /// Whether a `LastCall`, the final series of indirect probes, is running for the node.
-    pub(super) called: bool,
+    pub(super) last_indirect_ack: Option<(NodeId, Time)>,
+    /// Whether the final indirect probes are running for the node.
+    pub(super) is_in_final_probes: bool,
     /// When the local node last disputed a report that the recorded node is down or up. Used to limit the rate of such
     /// messages.
-    pub(super) contested: Option<Time>,
+    pub(super) contested_at: Option<Time>,
     /// The relays that failed to reach the node, and when.
-    pub(super) dead_ends: SmallMap<NodeId, Time>,
+    pub(super) failed_relays: SmallMap<NodeId, Time>,
     /// A relay that has reached the node after another relay failed to. It is used until it fails too.
     pub(super) proven_relay: Option<NodeId>,
     /// The incarnation of the recorded node that the local hubs have forgotten. While absent, it is neither listed nor
@@ -75,7 +75,7 @@ pub(super) struct Name {
     pub(super) hash: u64,
 }
 
-impl Name {
+impl NodeRecord {
     fn new(id: Id, now: Time) -> Self {
         Self {
             hash: stable_hash(id.node.as_str().as_bytes()),
@@ -83,17 +83,17 @@ impl Name {
             up: None,
             since: now,
             link: None,
-            expected: None,
-            met: false,
+            link_expected_since: None,
+            was_linked: false,
             fell_silent: false,
             probes: Vec::new(),
-            refused: None,
-            reports: SmallMap::new(),
+            refused_at: None,
+            refusal_reports: SmallMap::new(),
             suspected: true,
-            vouched: None,
-            called: false,
-            contested: None,
-            dead_ends: SmallMap::new(),
+            last_indirect_ack: None,
+            is_in_final_probes: false,
+            contested_at: None,
+            failed_relays: SmallMap::new(),
             proven_relay: None,
             forgotten: None,
         }
@@ -105,49 +105,49 @@ impl Name {
         self.forgotten == Some(self.id.boot) && self.up.is_none() && self.link.is_none()
     }
 
-    pub(super) fn rose(&mut self, boot: Boot, now: Time) {
+    pub(super) fn set_up(&mut self, boot: Boot, now: Time) {
         self.up = Some(boot);
         self.since = now;
     }
 
-    pub(super) fn fell(&mut self, now: Time) {
+    pub(super) fn set_down(&mut self, now: Time) {
         self.up = None;
         self.since = now;
-        self.refused = None;
-        self.reports.clear();
+        self.refused_at = None;
+        self.refusal_reports.clear();
     }
 
     pub(super) fn linked(&mut self, boot: Boot, now: Time) {
         self.link = Some(Link {
             boot,
             since: now,
-            received: now,
-            sent: now,
-            pinged: None,
+            received_at: now,
+            sent_at: now,
+            pinged_at: None,
             peer_pings: false,
-            owes: false,
-            awaited: None,
+            owes_keepalive: false,
+            waiting_since: None,
         });
-        self.met = true;
+        self.was_linked = true;
         self.fell_silent = false;
         self.probes.clear();
-        self.refused = None;
+        self.refused_at = None;
         self.suspected = false;
-        self.reports.clear();
-        self.dead_ends.clear();
+        self.refusal_reports.clear();
+        self.failed_relays.clear();
         self.proven_relay = None;
     }
 
     /// Records that `relay` has just reached the node, so that it is preferred. Does nothing while no relay has failed,
     /// so that the route stays the same.
     pub(super) fn reached_by(&mut self, relay: &NodeId) {
-        if !self.dead_ends.is_empty() {
+        if !self.failed_relays.is_empty() {
             self.proven_relay.get_or_insert_with(|| relay.clone());
         }
     }
 
     /// Records the answer to probe `number` and returns when the probe was sent. Earlier probes are discarded.
-    pub(super) fn answered(&mut self, number: u8) -> Option<Time> {
+    pub(super) fn record_ack(&mut self, number: u8) -> Option<Time> {
         let at = self.probes.iter().position(|(probe, _)| *probe == number)?;
         self.probes.drain(..=at).next_back().map(|(_, sent)| sent)
     }
@@ -155,36 +155,36 @@ impl Name {
 
 /// The records of all other nodes, by name.
 #[derive(Debug)]
-pub(super) struct Names {
-    names: SmallMap<NodeId, Name>,
+pub(super) struct NodeTable {
+    names: SmallMap<NodeId, NodeRecord>,
 }
 
-impl Names {
+impl NodeTable {
     pub(super) fn new() -> Self {
         Self { names: SmallMap::new() }
     }
 
-    pub(super) fn get(&self, node: &NodeId) -> Option<&Name> {
+    pub(super) fn get(&self, node: &NodeId) -> Option<&NodeRecord> {
         self.names.get(node)
     }
 
-    pub(super) fn get_str(&self, node: &str) -> Option<&Name> {
+    pub(super) fn get_str(&self, node: &str) -> Option<&NodeRecord> {
         self.names.get(node)
     }
 
-    pub(super) fn get_mut(&mut self, node: &NodeId) -> Option<&mut Name> {
+    pub(super) fn get_mut(&mut self, node: &NodeId) -> Option<&mut NodeRecord> {
         self.names.get_mut(node)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&NodeId, &Name)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&NodeId, &NodeRecord)> {
         self.names.iter()
     }
 
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&NodeId, &mut Name)> {
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&NodeId, &mut NodeRecord)> {
         self.names.iter_mut()
     }
 
-    pub(super) fn linked(&self) -> impl Iterator<Item = (&NodeId, &Name)> {
+    pub(super) fn linked(&self) -> impl Iterator<Item = (&NodeId, &NodeRecord)> {
         self.names.iter().filter(|(_, name)| name.link.is_some())
     }
 
@@ -197,18 +197,18 @@ impl Names {
     }
 
     /// Records that `by` has just probed this incarnation of `node` with success.
-    pub(super) fn vouch(&mut self, node: &str, boot: Boot, by: &NodeId, now: Time) {
+    pub(super) fn record_indirect_ack(&mut self, node: &str, boot: Boot, by: &NodeId, now: Time) {
         if let Some(name) = self.names.get_mut(node).filter(|name| name.id.boot == boot) {
-            name.vouched = Some((by.clone(), now));
+            name.last_indirect_ack = Some((by.clone(), now));
             name.reached_by(by);
         }
     }
 
     /// Records a send on the link to this incarnation of `node`. Returns false if there is no such link.
-    pub(super) fn sent(&mut self, node: &NodeId, boot: Boot, now: Time) -> bool {
+    pub(super) fn record_send(&mut self, node: &NodeId, boot: Boot, now: Time) -> bool {
         match self.names.get_mut(node).and_then(|name| name.link.as_mut()) {
             Some(link) if link.boot == boot => {
-                link.sent = now;
+                link.sent_at = now;
                 true
             }
             _ => false,
@@ -216,15 +216,15 @@ impl Names {
     }
 
     /// Records the send time of `bytes` if they are a probe of `node`.
-    pub(super) fn probed(&mut self, node: &NodeId, bytes: &[u8], now: Time) {
-        let number = Datagram::parse(bytes).ok().and_then(|datagram| datagram.probes());
+    pub(super) fn record_probe(&mut self, node: &NodeId, bytes: &[u8], now: Time) {
+        let number = Datagram::parse(bytes).ok().and_then(|datagram| datagram.ping_number());
         let (Some(number), Some(name)) = (number, self.names.get_mut(node)) else { return };
-        if name.probes.len() == PROBES {
+        if name.probes.len() == MAX_OPEN_PROBES {
             name.probes.remove(0);
         }
         name.probes.push((number, now));
         if let Some(link) = &mut name.link {
-            link.awaited.get_or_insert(now);
+            link.waiting_since.get_or_insert(now);
         }
     }
 
@@ -238,7 +238,7 @@ impl Names {
     /// be about to come up.
     pub(super) fn eviction_candidate(&self, now: Time) -> Option<NodeId> {
         let idle = self.names.iter().filter(|(_, name)| name.up.is_none() && name.link.is_none() && name.since < now);
-        idle.min_by_key(|(_, name)| (!name.is_hidden(), name.met, name.since)).map(|(node, _)| node.clone())
+        idle.min_by_key(|(_, name)| (!name.is_hidden(), name.was_linked, name.since)).map(|(node, _)| node.clone())
     }
 
     pub(super) fn forget(&mut self, node: &NodeId) {
@@ -247,11 +247,11 @@ impl Names {
 
     /// Adds a node, initially down. Its name must not be in the table yet.
     pub(super) fn learn(&mut self, id: Id, now: Time) {
-        self.names.insert(id.node.clone(), Name::new(id, now));
+        self.names.insert(id.node.clone(), NodeRecord::new(id, now));
     }
 
     /// Replaces the identity of a known node, and returns its record.
-    pub(super) fn rename(&mut self, id: &Id) -> Option<&mut Name> {
+    pub(super) fn replace_identity(&mut self, id: &Id) -> Option<&mut NodeRecord> {
         let name = self.names.get_mut(&id.node)?;
         name.id = id.clone();
         Some(name)
@@ -262,8 +262,8 @@ impl Names {
         for name in self.names.values_mut() {
             if let Some(link) = &mut name.link {
                 link.since += span;
-                link.received += span;
-                link.awaited = link.awaited.map(|since| since + span);
+                link.received_at += span;
+                link.waiting_since = link.waiting_since.map(|since| since + span);
             }
             name.probes.iter_mut().for_each(|(_, sent)| *sent += span);
         }

@@ -6,28 +6,28 @@ use core::time::Duration;
 use crate::time::Time;
 
 /// Identifies an entry, so that it can be cancelled.
-pub(super) type Ticket = (Time, u64);
+pub(super) type TimerId = (Time, u64);
 
 /// Entries ordered by deadline. Entries with the same deadline keep their insertion order.
 #[derive(Debug)]
-pub(super) struct Queue<T> {
-    due: BTreeMap<Ticket, T>,
-    last: u64,
+pub(super) struct TimerQueue<T> {
+    due: BTreeMap<TimerId, T>,
+    last_sequence: u64,
 }
 
-impl<T> Queue<T> {
+impl<T> TimerQueue<T> {
     pub(super) fn new() -> Self {
-        Self { due: BTreeMap::new(), last: 0 }
+        Self { due: BTreeMap::new(), last_sequence: 0 }
     }
 
-    pub(super) fn push(&mut self, at: Time, what: T) -> Ticket {
-        self.last += 1;
-        let ticket = (at, self.last);
-        self.due.insert(ticket, what);
+    pub(super) fn push(&mut self, at: Time, entry: T) -> TimerId {
+        self.last_sequence += 1;
+        let ticket = (at, self.last_sequence);
+        self.due.insert(ticket, entry);
         ticket
     }
 
-    pub(super) fn cancel(&mut self, ticket: Ticket) {
+    pub(super) fn cancel(&mut self, ticket: TimerId) {
         self.due.remove(&ticket);
     }
 
@@ -36,7 +36,7 @@ impl<T> Queue<T> {
         Some(self.due.first_entry().filter(|first| first.key().0 <= now)?.remove())
     }
 
-    pub(super) fn next(&self) -> Option<Time> {
+    pub(super) fn next_deadline(&self) -> Option<Time> {
         self.due.first_key_value().map(|(ticket, _)| ticket.0)
     }
 
@@ -45,14 +45,14 @@ impl<T> Queue<T> {
     }
 }
 
-impl<T> Queue<T> {
+impl<T> TimerQueue<T> {
     /// Postpones all entries by `span`, and calls `moved` with each entry and its new ticket.
-    pub(super) fn shift(&mut self, span: Duration, mut moved: impl FnMut(&T, Ticket)) {
+    pub(super) fn shift(&mut self, span: Duration, mut moved: impl FnMut(&T, TimerId)) {
         let due = core::mem::take(&mut self.due);
-        for ((at, number), what) in due {
+        for ((at, number), entry) in due {
             let ticket = (at + span, number);
-            moved(&what, ticket);
-            self.due.insert(ticket, what);
+            moved(&entry, ticket);
+            self.due.insert(ticket, entry);
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::id::{Member, NodeId};
 use crate::time::Time;
 
 /// How long a relay is avoided after a failure.
-const DEAD_END: Duration = Duration::from_secs(1);
+const RELAY_BACKOFF: Duration = Duration::from_secs(1);
 
 impl Membership {
     /// How a message reaches `to`. The relay chosen for a member changes only when links open or close, or when a relay
@@ -25,10 +25,10 @@ impl Membership {
         let Some(target) = self.names.get(&to.node).filter(|name| name.up == Some(to.boot)) else {
             return Route::Nowhere;
         };
-        let open = |failed: &Time| self.now.since(*failed) >= DEAD_END;
+        let open = |failed: &Time| self.now.since(*failed) >= RELAY_BACKOFF;
         let relays = self.names.linked().filter(|(node, name)| {
             name.link.as_ref().map(|link| link.boot) == name.up
-                && target.dead_ends.get(*node).is_none_or(open)
+                && target.failed_relays.get(*node).is_none_or(open)
                 && may_relay(node)
         });
         // Each pair of nodes ranks the relays differently, which spreads the load. The ranking is stable, which keeps a
@@ -41,7 +41,7 @@ impl Membership {
         // all relays.
         let relay = relays.min_by_key(|(node, name)| {
             pair[16..].copy_from_slice(&name.hash.to_le_bytes());
-            (target.proven_relay.as_ref() != Some(*node), target.dead_ends.get(*node).copied(), stable_hash(&pair))
+            (target.proven_relay.as_ref() != Some(*node), target.failed_relays.get(*node).copied(), stable_hash(&pair))
         });
         relay.map_or(Route::Nowhere, |(_, name)| Route::Via(name.id.member()))
     }
@@ -60,7 +60,7 @@ impl Membership {
             return;
         }
         if let Some(target) = self.names.get_mut(&to.node) {
-            target.dead_ends.insert(via.node.clone(), self.now);
+            target.failed_relays.insert(via.node.clone(), self.now);
             target.proven_relay.take_if(|proven| *proven == via.node);
         }
     }

@@ -7,64 +7,62 @@ use core::time::Duration;
 use foca::{State, Timer};
 
 use super::datagram::{self, Datagram, RawUpdate};
-use super::identity::{Id, MANY, is_farewell, is_forged};
-use super::names::{Link, Name};
-use super::{Due, Fact, LastCall, Membership};
+use super::identity::{FORGED_GENERATION, Id, is_farewell, is_forged};
+use super::names::{Link, NodeRecord};
+use super::{Due, Fact, FinalProbes, Membership};
 use crate::config::MembershipConfig;
 use crate::id::{Boot, Member, NodeId};
 use crate::protocol::Message;
 use crate::time::Time;
 
-/// How many members are asked to probe a suspect in each round of a [`LastCall`].
-const HELPERS: usize = 8;
+/// How many members are asked to probe a suspect in each round of [`FinalProbes`].
+const INDIRECT_PROBERS: usize = 8;
 
 /// The result of inspecting a datagram before foca applies it.
 #[derive(Debug, Default)]
-pub(super) struct Sifted {
+pub(super) struct Inspection {
     /// The byte ranges of the updates to discard.
     pub(super) dropped: Vec<Range<usize>>,
     /// Members that are reported down, but are alive on their links to this node.
     pub(super) contested: Vec<Id>,
     /// Members that are reported up, but that this node considers down.
-    pub(super) risen: Vec<NodeId>,
-    /// The identity that this node must switch to, because other nodes know its incarnation under a higher generation
-    /// (count of rejoins).
-    pub(super) outgrown: Option<Id>,
-    /// Other nodes know this incarnation under an impossibly high generation (count of rejoins), so this node must
-    /// raise its boot (incarnation number).
-    pub(super) outlived: bool,
+    pub(super) revived: Vec<NodeId>,
+    /// The identity that this node must switch to, because other nodes know its incarnation under a higher generation.
+    pub(super) new_identity: Option<Id>,
+    /// Other nodes know this incarnation under an impossibly high generation, so this node must raise its boot.
+    pub(super) must_raise_boot: bool,
     /// Whether an update reports a member as suspect or down.
-    pub(super) suspicion: bool,
+    pub(super) has_suspicion: bool,
 }
 
 /// Whether a link to this incarnation is open and has received a frame within `lately`. An open link alone is not
 /// enough: a stuck process may still complete a handshake.
-fn is_alive(name: &Name, boot: Boot, lately: Duration, now: Time) -> bool {
-    let link = name.link.as_ref().filter(|link| link.boot == boot && link.received > link.since);
-    link.is_some_and(|link| now.since(link.received) < lately)
+fn is_alive(name: &NodeRecord, boot: Boot, lately: Duration, now: Time) -> bool {
+    let link = name.link.as_ref().filter(|link| link.boot == boot && link.received_at > link.since);
+    link.is_some_and(|link| now.since(link.received_at) < lately)
 }
 
 impl Membership {
     /// Inspects a datagram's updates to find those that must be discarded or disputed, and records new names.
-    pub(super) fn sift(&mut self, datagram: &Datagram<'_>) -> Sifted {
-        let mut sifted = Sifted::default();
+    pub(super) fn inspect_updates(&mut self, datagram: &Datagram<'_>) -> Inspection {
+        let mut sifted = Inspection::default();
         for (range, update) in datagram.updates() {
             if is_forged(update.id.generation, update.state == State::Down) {
                 sifted.dropped.push(range);
                 continue;
             }
-            sifted.suspicion |= update.state != State::Alive;
+            sifted.has_suspicion |= update.state != State::Alive;
             if update.id.node == self.me.node.as_str() {
                 let own = self.swim.id();
                 if update.id.boot == own.boot && update.id.generation > own.generation {
-                    let next = update.id.id().ok().and_then(|id| Id { addr: own.addr.clone(), ..id }.next());
-                    sifted.outgrown = next.filter(|next| next.generation < MANY);
-                    sifted.outlived |= sifted.outgrown.is_none() && !is_farewell(update.id.generation);
+                    let next = update.id.id().ok().and_then(|id| Id { addr: own.addr.clone(), ..id }.next_generation());
+                    sifted.new_identity = next.filter(|next| next.generation < FORGED_GENERATION);
+                    sifted.must_raise_boot |= sifted.new_identity.is_none() && !is_farewell(update.id.generation);
                 }
                 continue;
             }
             let contested = self.names.get_str(update.id.node).is_some_and(|name| {
-                update.id.node != datagram.sender.node && is_premature(name, &update, &self.config, self.now)
+                update.id.node != datagram.sender.node && is_false_death(name, &update, &self.config, self.now)
             });
             if contested {
                 sifted.contested.extend(update.id.id());
@@ -72,9 +70,9 @@ impl Membership {
             } else if self.names.get_str(update.id.node).is_none() && !self.learn_from(&update) {
                 sifted.dropped.push(range);
             } else if update.state != State::Down
-                && self.names.get_str(update.id.node).is_some_and(|name| is_over(name, &update))
+                && self.names.get_str(update.id.node).is_some_and(|name| is_dead_incarnation(name, &update))
             {
-                sifted.risen.extend(update.id.id().map(|id| id.node));
+                sifted.revived.extend(update.id.id().map(|id| id.node));
             }
         }
         sifted
@@ -83,28 +81,28 @@ impl Membership {
     /// Records a name that an update mentions for the first time. Returns whether the table had room for it.
     fn learn_from(&mut self, update: &RawUpdate<'_>) -> bool {
         let Ok(id) = update.id.id() else { return false };
-        let room = self.learn(&id);
+        let room = self.learn_name(&id);
         if room && !id.has_left() {
             // Schedule the dial with the longest delay, since the node may be down. If it comes up, `came_up` dials it
             // sooner.
-            self.dials.at(&id.addr, self.now + self.config.redial_max, &mut self.queue);
+            self.dials.schedule_at(&id.addr, self.now + self.config.redial_max, &mut self.timers);
         }
         room
     }
 
     /// Notifies a member that other nodes have declared it down, although its link to this node is alive, so that it
     /// rejoins them.
-    pub(super) fn contest(&mut self, id: &Id, facts: &mut Vec<Fact>) {
+    pub(super) fn contest_death(&mut self, id: &Id, facts: &mut Vec<Fact>) {
         let Some(name) = self.names.get_mut(&id.node) else { return };
-        if name.contested.is_some_and(|last| self.now.since(last) < self.config.keepalive) {
+        if name.contested_at.is_some_and(|last| self.now.since(last) < self.config.keepalive) {
             return;
         }
-        name.contested = Some(self.now);
+        name.contested_at = Some(self.now);
         if let Some(link) = &mut name.link {
-            link.awaited.get_or_insert(self.now);
+            link.waiting_since.get_or_insert(self.now);
         }
         let bytes = datagram::make(self.swim.id(), id, foca::Message::TurnUndead, None);
-        if self.names.sent(&id.node, id.boot, self.now) {
+        if self.names.record_send(&id.node, id.boot, self.now) {
             facts.push(Fact::Send { to: id.member(), message: Message::Swim(bytes.into()) });
         }
     }
@@ -113,23 +111,23 @@ impl Membership {
     pub(crate) fn relayed_from_down(&mut self, now: Time, via: &Member, origin: &Member, facts: &mut Vec<Fact>) {
         self.advance_clock(now);
         let Some(name) = self.names.get(&origin.node) else { return };
-        if !self.left && name.id.boot == origin.boot && !name.id.has_left() {
-            self.deny(via, &origin.node, facts);
+        if !self.has_left && name.id.boot == origin.boot && !name.id.has_left() {
+            self.gossip_down_to(via, &origin.node, facts);
         }
     }
 
     /// Gossips to `via` that this node considers `node` down. This node may have no link to `node`, but `via` disputes
     /// the report by notifying `node`, which then rejoins.
-    pub(super) fn deny(&mut self, via: &Member, node: &NodeId, facts: &mut Vec<Fact>) {
+    pub(super) fn gossip_down_to(&mut self, via: &Member, node: &NodeId, facts: &mut Vec<Fact>) {
         let Some(relay) = self.names.get(&via.node).map(|name| name.id.clone()) else { return };
         let Some(name) = self.names.get_mut(node) else { return };
-        if name.up.is_some() || name.contested.is_some_and(|last| self.now.since(last) < self.config.keepalive) {
+        if name.up.is_some() || name.contested_at.is_some_and(|last| self.now.since(last) < self.config.keepalive) {
             return;
         }
-        name.contested = Some(self.now);
+        name.contested_at = Some(self.now);
         let update = foca::Member::new(name.id.clone(), 0, State::Down);
         let bytes = datagram::make(self.swim.id(), &relay, foca::Message::Gossip, Some(update));
-        if self.names.sent(&relay.node, relay.boot, self.now) {
+        if self.names.record_send(&relay.node, relay.boot, self.now) {
             facts.push(Fact::Send { to: relay.member(), message: Message::Swim(bytes.into()) });
         }
     }
@@ -138,27 +136,28 @@ impl Membership {
         let probed = matches!(timer, Timer::ProbeRandomMember(_));
         self.swim.timer(timer);
         if probed {
-            self.watch_suspects();
+            self.refresh_suspects();
         }
     }
 
     /// Handles a suspicion that has timed out `times` times. If this node is slow it waits longer, since it may not
     /// have read the refutation yet. After the wait it asks for indirect probes, whereas foca would declare the suspect
     /// down at once.
-    pub(super) fn unrefuted(&mut self, id: Id, incarnation: u16, times: u32) {
+    pub(super) fn on_suspicion_timeout(&mut self, id: Id, incarnation: u16, times: u32) {
         if times >= self.timeout_factor() {
-            return self.call(id, incarnation, 4, self.config.probe_period / 4);
+            return self.begin_final_probes(id, incarnation, 4, self.config.probe_period / 4);
         }
         if self.is_suspect(&id, incarnation) {
-            self.queue.push(self.now + self.config.suspicion, Due::Unrefuted { id, incarnation, times: times + 1 });
+            self.timers
+                .push(self.now + self.config.suspicion, Due::SuspicionTimeout { id, incarnation, times: times + 1 });
         }
     }
 
     /// Sends the suspicion again to a suspect whose link is alive, since its refutation has not arrived.
-    fn remind(&mut self, id: &Id, incarnation: u16, facts: &mut Vec<Fact>) {
+    fn resend_suspicion(&mut self, id: &Id, incarnation: u16, facts: &mut Vec<Fact>) {
         let update = foca::Member::new(id.clone(), incarnation, State::Suspect);
         let bytes = datagram::make(self.swim.id(), id, foca::Message::Gossip, Some(update));
-        if self.names.sent(&id.node, id.boot, self.now) {
+        if self.names.record_send(&id.node, id.boot, self.now) {
             facts.push(Fact::Send { to: id.member(), message: Message::Swim(bytes.into()) });
         }
     }
@@ -179,53 +178,56 @@ impl Membership {
         let (id, incarnation) = (member.id().clone(), member.incarnation());
         self.swim.apply(id.clone(), incarnation, State::Suspect);
         self.swim.gossip();
-        self.call(id, incarnation, rounds, self.config.suspicion / 8);
-        self.watch_suspects();
+        self.begin_final_probes(id, incarnation, rounds, self.config.suspicion / 8);
+        self.refresh_suspects();
     }
 
     /// Starts the final indirect probes of a suspect, unless they are running already.
-    fn call(&mut self, id: Id, incarnation: u16, rounds: u32, every: Duration) {
-        let Some(name) = self.names.get_mut(&id.node).filter(|name| !name.called) else { return };
-        name.called = true;
-        self.queue.push(self.now, Due::LastCall(LastCall { id, incarnation, since: self.now, rounds, every }));
+    fn begin_final_probes(&mut self, id: Id, incarnation: u16, rounds: u32, every: Duration) {
+        let Some(name) = self.names.get_mut(&id.node).filter(|name| !name.is_in_final_probes) else { return };
+        name.is_in_final_probes = true;
+        self.timers.push(
+            self.now,
+            Due::FinalProbes(FinalProbes { id, incarnation, since: self.now, rounds, interval: every }),
+        );
     }
 
     /// Runs one round of the final indirect probes of a suspect, or declares it down if no rounds are left.
-    pub(super) fn last_call(&mut self, call: LastCall, facts: &mut Vec<Fact>) {
+    pub(super) fn final_probe_round(&mut self, call: FinalProbes, facts: &mut Vec<Fact>) {
         let suspect = self.is_suspect(&call.id, call.incarnation);
         let factor = self.timeout_factor();
         let Some(name) = self.names.get_mut(&call.id.node) else { return };
-        name.called = false;
+        name.is_in_final_probes = false;
         if !suspect {
             return;
         }
         if is_alive(name, call.id.boot, self.config.keepalive * 2 * factor, self.now) {
-            return self.remind(&call.id, call.incarnation, facts);
+            return self.resend_suspicion(&call.id, call.incarnation, facts);
         }
-        if let Some((by, _)) = name.vouched.clone().filter(|(_, at)| *at >= call.since) {
+        if let Some((by, _)) = name.last_indirect_ack.clone().filter(|(_, at)| *at >= call.since) {
             // Another member reached the suspect, so the suspect's refutation was lost. Send that member an
             // announcement, because its answer contains the refutation.
             return self.greet(&by);
         }
         if call.rounds == 0 {
             self.swim.apply(call.id, call.incarnation, State::Down);
-            return self.watch_suspects();
+            return self.refresh_suspects();
         }
-        name.called = true;
-        self.ask_about(&call, facts);
-        let next = LastCall { rounds: call.rounds - 1, ..call };
-        self.queue.push(self.now + next.every * factor, Due::LastCall(next));
+        name.is_in_final_probes = true;
+        self.request_indirect_probes(&call, facts);
+        let next = FinalProbes { rounds: call.rounds - 1, ..call };
+        self.timers.push(self.now + next.interval * factor, Due::FinalProbes(next));
     }
 
-    /// Asks up to [`HELPERS`] linked members to probe a suspect. Each round asks the next group of members.
-    fn ask_about(&mut self, call: &LastCall, facts: &mut Vec<Fact>) {
+    /// Asks up to [`INDIRECT_PROBERS`] linked members to probe a suspect. Each round asks the next group of members.
+    fn request_indirect_probes(&mut self, call: &FinalProbes, facts: &mut Vec<Fact>) {
         let me = self.swim.id().clone();
         let linked: Vec<Id> = self.names.linked().map(|(_, name)| name.id.clone()).collect();
-        let first = (call.rounds as usize * HELPERS) % linked.len().max(1);
-        for helper in linked[first..].iter().chain(&linked[..first]).take(HELPERS) {
+        let first = (call.rounds as usize * INDIRECT_PROBERS) % linked.len().max(1);
+        for helper in linked[first..].iter().chain(&linked[..first]).take(INDIRECT_PROBERS) {
             let message = foca::Message::PingReq { target: call.id.clone(), probe_number: 0 };
             let bytes = datagram::make(&me, helper, message, None);
-            if self.names.sent(&helper.node, helper.boot, self.now) {
+            if self.names.record_send(&helper.node, helper.boot, self.now) {
                 facts.push(Fact::Send { to: helper.member(), message: Message::Swim(bytes.into()) });
             }
         }
@@ -233,13 +235,13 @@ impl Membership {
 
     /// Handles a dial that a member's machine refused, which means that its process is probably gone. If the link had
     /// fallen silent instead of closing, the refusal may come from a firewall: then this node only suspects the member.
-    pub(super) fn was_refused(&mut self, node: &NodeId, facts: &mut Vec<Fact>) {
+    pub(super) fn on_dial_refused(&mut self, node: &NodeId, facts: &mut Vec<Fact>) {
         let Some(name) = self.names.get_mut(node) else { return };
         let Some(boot) = name.up else { return };
         if name.fell_silent {
             return self.suspect(node);
         }
-        name.refused = Some(self.now);
+        name.refused_at = Some(self.now);
         let member = Member { node: node.clone(), boot };
         self.suspect(node);
         for (other, name) in self.names.linked().filter(|(_, name)| name.up.is_some()) {
@@ -247,21 +249,21 @@ impl Membership {
             let to = Member { node: other.clone(), boot: link.boot };
             facts.push(Fact::Send { to, message: Message::Refused { member: member.clone() } });
         }
-        self.settle(facts);
+        self.drain_outbox(facts);
         self.count_refusals(node);
     }
 
     /// Handles a report by `from` that the machine of `member` refuses connections from `from`.
-    pub(crate) fn refused(&mut self, now: Time, from: &Member, member: &Member, facts: &mut Vec<Fact>) {
+    pub(crate) fn on_refusal_report(&mut self, now: Time, from: &Member, member: &Member, facts: &mut Vec<Fact>) {
         self.advance_clock(now);
-        if self.left || !self.is_up(from) || !self.is_up(member) || *member == self.me {
+        if self.has_left || !self.is_up(from) || !self.is_up(member) || *member == self.me {
             return;
         }
         if let Some(name) = self.names.get_mut(&member.node).filter(|name| name.link.is_none()) {
-            name.reports.insert(from.node.clone(), self.now);
+            name.refusal_reports.insert(from.node.clone(), self.now);
             self.count_refusals(&member.node);
         }
-        self.settle(facts);
+        self.drain_outbox(facts);
         self.report_change(facts);
     }
 
@@ -269,16 +271,16 @@ impl Membership {
     /// members that are gone too.
     fn count_refusals(&mut self, node: &NodeId) {
         let Some(name) = self.names.get(node).filter(|name| name.up.is_some() && name.link.is_none()) else { return };
-        let recent = |at: &Time| self.now.since(*at) < self.refusal_holds();
-        let gone = |name: &Name| name.link.is_none() && name.refused.as_ref().is_some_and(recent);
+        let recent = |at: &Time| self.now.since(*at) < self.refusal_ttl();
+        let gone = |name: &NodeRecord| name.link.is_none() && name.refused_at.as_ref().is_some_and(recent);
         let mut witnesses = 0;
         let unanimous =
             self.names.iter().filter(|(other, name)| *other != node && name.up.is_some()).all(|(other, witness)| {
                 witnesses += 1;
-                name.reports.get(other).is_some_and(recent) || gone(witness)
+                name.refusal_reports.get(other).is_some_and(recent) || gone(witness)
             });
         // Without other members, or if they are all gone too, the evidence must be a refusal of this node's own dial.
-        let witnessed = gone(name) || (witnesses > 0 && name.reports.values().any(recent));
+        let witnessed = gone(name) || (witnesses > 0 && name.refusal_reports.values().any(recent));
         if !unanimous || !witnessed {
             return;
         }
@@ -286,30 +288,31 @@ impl Membership {
             let (id, incarnation) = (member.id().clone(), member.incarnation());
             self.swim.apply(id, incarnation, State::Down);
         }
-        self.watch_suspects();
+        self.refresh_suspects();
     }
 
     /// How long a refused dial counts as evidence that a member is down. Each further refusal restarts this time.
-    fn refusal_holds(&self) -> Duration {
+    fn refusal_ttl(&self) -> Duration {
         self.config.keepalive * 2
     }
 }
 
 /// Whether an update declares a member down whose link to this node is alive.
-fn is_premature(name: &Name, update: &RawUpdate<'_>, config: &MembershipConfig, now: Time) -> bool {
+fn is_false_death(name: &NodeRecord, update: &RawUpdate<'_>, config: &MembershipConfig, now: Time) -> bool {
     let current = update.id.boot == name.id.boot && update.id.generation >= name.id.generation;
     let left = update.id.generation == u32::MAX;
     let lately = config.keepalive * 2;
     // A link on which this node pings may be idle for a long time. It counts as alive unless an expected frame is
     // overdue.
-    let is_resting = |link: &Link| link.pinged.is_some() && link.awaited.is_none_or(|since| now.since(since) < lately);
+    let is_resting =
+        |link: &Link| link.pinged_at.is_some() && link.waiting_since.is_none_or(|since| now.since(since) < lately);
     let lately = if name.link.as_ref().is_some_and(is_resting) { Duration::MAX } else { lately };
     update.state == State::Down && current && !left && is_alive(name, update.id.boot, lately, now)
 }
 
 /// Whether an update is about an incarnation that this node considers down, or about an earlier incarnation of a node
 /// that is down.
-fn is_over(name: &Name, update: &RawUpdate<'_>) -> bool {
+fn is_dead_incarnation(name: &NodeRecord, update: &RawUpdate<'_>) -> bool {
     let same = name.id.boot == update.id.boot && name.id.generation >= update.id.generation && !name.id.has_left();
     name.up.is_none() && (same || name.id.boot > update.id.boot)
 }

@@ -11,21 +11,22 @@ use crate::ordered::OrderedSet;
 use crate::peers::Peers;
 use crate::peers::peer::Peer;
 use crate::protocol::{Batch, Phase, Prompt, WireAck};
-use crate::sync::Own;
-use crate::sync::stream::RETRANSMIT;
+use crate::sync::LocalState;
+use crate::sync::stream::RETRANSMIT_TIMEOUT;
 use crate::time::Time;
 use crate::wire::version::DEFERRED_ACKS_SINCE;
 
 /// How long an acknowledgement waits for a broadcast to carry it, before it is sent in a message of its own.
-const DELAY: Duration = Duration::from_millis(50);
-const _: () = assert!(DELAY.as_millis() * 10 <= RETRANSMIT.as_millis(), "the sender would resend needlessly");
+const ACK_DELAY: Duration = Duration::from_millis(50);
+const _: () =
+    assert!(ACK_DELAY.as_millis() * 10 <= RETRANSMIT_TIMEOUT.as_millis(), "the sender would resend needlessly");
 
 /// The most acknowledgements in one batch. Every member receives them all, and needs only its own.
-const CARRIED: usize = 8;
+const MAX_PIGGYBACKED_ACKS: usize = 8;
 
 /// The members whose batches this node has applied, and not acknowledged yet. Each is in one list at most.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Owed {
+pub(super) struct OwedAcks {
     /// The members to acknowledge at the end of the next tick.
     prompt: OrderedSet<NodeId>,
     /// The members to acknowledge with the next broadcast, or else at `due`.
@@ -33,7 +34,7 @@ pub(super) struct Owed {
     due: Option<Time>,
 }
 
-impl Owed {
+impl OwedAcks {
     pub(super) fn has_prompt(&self) -> bool {
         !self.prompt.is_empty()
     }
@@ -58,22 +59,22 @@ impl Owed {
     pub(super) fn add_deferred(&mut self, now: Time, node: &NodeId) {
         if !self.prompt.contains(node) && !self.deferred.contains(node) {
             self.deferred.insert(node.clone());
-            self.due.get_or_insert(now + DELAY);
+            self.due.get_or_insert(now + ACK_DELAY);
         }
     }
 
     /// Ends the wait of all deferred acknowledgements.
-    pub(super) fn hurry(&mut self) {
+    pub(super) fn expedite(&mut self) {
         self.prompt.append(&mut *self.deferred);
         self.due = None;
     }
 
     /// Takes the deferred acknowledgements that a broadcast can carry.
-    fn carry(&mut self, peers: &mut Peers) -> Vec<WireAck> {
+    fn take_piggybacked(&mut self, peers: &mut Peers) -> Vec<WireAck> {
         let mut carried = Vec::new();
         self.deferred.retain(|node| {
-            let channel = peers.channel_mut(node).filter(|_| carried.len() < CARRIED);
-            let Some((epoch, number)) = channel.and_then(|channel| channel.take_ack_to_carry()) else { return true };
+            let channel = peers.channel_mut(node).filter(|_| carried.len() < MAX_PIGGYBACKED_ACKS);
+            let Some((epoch, number)) = channel.and_then(|channel| channel.take_piggyback_ack()) else { return true };
             carried.push(WireAck { to: node.clone(), epoch, number });
             false
         });
@@ -85,7 +86,7 @@ impl Owed {
     pub(super) fn attach(
         &mut self,
         now: Time,
-        own: &Own<'_>,
+        own: &LocalState<'_>,
         peers: &mut Peers,
         all: &mut [(Batch, usize)],
         awaited: bool,
@@ -94,13 +95,13 @@ impl Owed {
         // Under gossip the sender soon sends a batch directly to each member that has not acknowledged it.
         if !own.config.synchronization.passes_on() && peers.accepted().all(is_new) {
             if let [(batch, bytes)] = all {
-                batch.prompt = prompt(now, own, peers, (batch, *bytes), awaited);
+                batch.prompt = prompt_members(now, own, peers, (batch, *bytes), awaited);
             }
             if let Some((last, _)) = all.last_mut() {
-                last.acks = self.carry(peers);
+                last.acks = self.take_piggybacked(peers);
             }
         }
-        self.hurry();
+        self.expedite();
     }
 
     /// Sends the prompt acknowledgements.
@@ -113,7 +114,13 @@ impl Owed {
 
 /// The members that must acknowledge a broadcast of one batch at once. `awaited` says whether a caller needs one of its
 /// starts recorded on another member.
-fn prompt(now: Time, own: &Own<'_>, peers: &Peers, (batch, bytes): (&Batch, usize), awaited: bool) -> Prompt {
+fn prompt_members(
+    now: Time,
+    own: &LocalState<'_>,
+    peers: &Peers,
+    (batch, bytes): (&Batch, usize),
+    awaited: bool,
+) -> Prompt {
     let is_steady = own.phase == Phase::Ready && own.view.is_complete();
     let has_room = || peers.values().all(|peer| peer.channel.can_wait_for_ack(bytes));
     if !is_steady || !is_routine(batch) || !has_room() || (awaited && own.quorum.is_leased()) {
@@ -137,37 +144,37 @@ fn is_routine(batch: &Batch) -> bool {
 /// How long a peer takes to acknowledge a batch at once.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct RoundTrip {
-    took: Option<Duration>,
+    smoothed: Option<Duration>,
     /// The last measurement, however far it is above the earlier ones.
     pub(super) last: Duration,
     /// The lowest measurement, which is the share of the network.
-    least: Option<Duration>,
+    min: Option<Duration>,
     /// The stream position of the batch that is being timed, and when it was sent.
-    timed: Option<((u32, u64), Time)>,
+    timed_batch: Option<((u32, u64), Time)>,
 }
 
 impl RoundTrip {
     pub(super) fn sent(&mut self, now: Time, position: (u32, u64)) {
-        self.timed.get_or_insert((position, now));
+        self.timed_batch.get_or_insert((position, now));
     }
 
     /// One late answer only about doubles the estimate: a peer that looks slow is seldom asked again.
     pub(super) fn acknowledged(&mut self, now: Time, position: (u32, u64)) {
-        if let Some((_, sent)) = self.timed.take_if(|(timed, _)| *timed <= position) {
-            let most = self.took.map_or(Duration::MAX, |took| took * 2 + Duration::from_millis(1));
+        if let Some((_, sent)) = self.timed_batch.take_if(|(timed, _)| *timed <= position) {
+            let most = self.smoothed.map_or(Duration::MAX, |took| took * 2 + Duration::from_millis(1));
             self.last = now.since(sent);
-            self.least = Some(self.least.map_or(self.last, |least| least.min(self.last)));
-            self.took = Some(self.last.min(most));
+            self.min = Some(self.min.map_or(self.last, |least| least.min(self.last)));
+            self.smoothed = Some(self.last.min(most));
         }
     }
 
     /// The time in which an idle peer acknowledges any batch.
-    pub(super) fn usual(&self) -> Duration {
-        self.least.unwrap_or_default() + DELAY
+    pub(super) fn idle_ack_time(&self) -> Duration {
+        self.min.unwrap_or_default() + ACK_DELAY
     }
 
     /// The estimate grows while the peer is silent.
     pub(super) fn estimate(&self, now: Time) -> Duration {
-        self.timed.map(|(_, sent)| now.since(sent)).max(self.took).unwrap_or_default()
+        self.timed_batch.map(|(_, sent)| now.since(sent)).max(self.smoothed).unwrap_or_default()
     }
 }

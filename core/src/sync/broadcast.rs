@@ -12,18 +12,18 @@ use crate::placement::Placement;
 use crate::protocol::{Batch, Mark, Phase, Snapshot};
 use crate::quorum::Quorum;
 use crate::registry::{Key, Registry};
-use crate::requests::{Change, Number, Requests};
+use crate::requests::{Change, RequestNumber, Requests};
 use crate::spec::Labels;
 use crate::supervision::Supervisor;
+use crate::sync::gossip::spread;
 use crate::sync::outbox::Outbox;
-use crate::sync::spread::spread;
 use crate::sync::stream::Outbound;
 use crate::sync::{Channel, Synchronizer};
 use crate::time::Time;
 use crate::view::View;
 
 /// The state of this node that its streams describe. Read-only.
-pub(crate) struct Own<'a> {
+pub(crate) struct LocalState<'a> {
     pub(crate) config: &'a HubConfig,
     pub(crate) me: &'a Member,
     pub(crate) phase: Phase,
@@ -37,10 +37,10 @@ pub(crate) struct Own<'a> {
     pub(crate) labels: &'a Labels,
 }
 
-impl Own<'_> {
-    /// The mark that a new or doubted stream gets.
+impl LocalState<'_> {
+    /// The mark that a new stream gets, and that is repeated if the peer may have dropped it.
     fn mark(&self) -> Option<Mark> {
-        self.quorum.marked().or(self.view.is_held().then_some(Mark::HELD))
+        self.quorum.own_mark().or(self.view.is_mark_held().then_some(Mark::HELD))
     }
 }
 
@@ -48,13 +48,13 @@ impl Synchronizer {
     /// Broadcasts the pending changes, continues sending this node's list of instances to members that lack it, and
     /// then sends acknowledgements. This order ensures that an acknowledgement never overtakes the changes that the
     /// acknowledged batch caused here.
-    pub(crate) fn flush(&mut self, step: &mut Step<'_>, own: &Own<'_>, peers: &mut Peers, outbox: &mut Outbox) {
+    pub(crate) fn flush(&mut self, step: &mut Step<'_>, own: &LocalState<'_>, peers: &mut Peers, outbox: &mut Outbox) {
         if (!outbox.is_empty() || self.has_rows_to_list(peers)) && step.now >= self.broadcast_at(peers, outbox) {
             self.pace.record(step.now);
             self.broadcast(step, own, peers, outbox);
         }
         if self.acks_at().is_some_and(|at| at <= step.now) {
-            self.hurry_acks();
+            self.expedite_acks();
         }
         if !outbox.is_empty() {
             return;
@@ -64,20 +64,26 @@ impl Synchronizer {
     }
 
     /// Sends the pending changes at once, and the next part of each listing.
-    pub(crate) fn broadcast(&mut self, step: &mut Step<'_>, own: &Own<'_>, peers: &mut Peers, outbox: &mut Outbox) {
+    pub(crate) fn broadcast(
+        &mut self,
+        step: &mut Step<'_>,
+        own: &LocalState<'_>,
+        peers: &mut Peers,
+        outbox: &mut Outbox,
+    ) {
         if !outbox.is_empty() {
             let gossip = own.config.synchronization.passes_on();
             let (awaited, mut batches) = (outbox.is_awaited(), outbox.take());
             self.acks.attach(step.now, own, peers, &mut batches, awaited);
             let last = batches.len().saturating_sub(1);
             for (at, (mut batch, bytes)) in batches.into_iter().enumerate() {
-                self.log += u64::from(gossip);
-                batch.log = self.log;
+                self.log_position += u64::from(gossip);
+                batch.log = self.log_position;
                 let op = if at == last { outbox.op() } else { 0 };
                 spread(step, own, peers, &Arc::new(batch), bytes, op);
             }
         }
-        for node in self.listing.clone() {
+        for node in self.awaiting_listing.clone() {
             if let Some(peer) = peers.get_mut(&node) {
                 self.list_rows(step, own, peer, outbox.op());
             }
@@ -88,45 +94,45 @@ impl Synchronizer {
     pub(crate) fn repeat_mark(
         &self,
         step: &mut Step<'_>,
-        own: &Own<'_>,
+        own: &LocalState<'_>,
         peers: &mut Peers,
         outbox: &mut Outbox,
         to: &NodeId,
     ) {
         let Some(mark) = own.mark() else { return };
         // An unfinished listing ends with the mark.
-        if !(peers.are_many(own.config, step.now) && self.listing.contains(to)) {
-            self.repeat(step, own, peers, outbox, to, |outbox| outbox.installed(mark));
+        if !(peers.is_large_hub(own.config, step.now) && self.awaiting_listing.contains(to)) {
+            self.resend_to(step, own, peers, outbox, to, |outbox| outbox.set_mark(mark));
         }
     }
 
     /// Sends what `add` adds, which is news only to `to`. A large hub spares the other members the batch, unless a
     /// broadcast is due anyway. Under gossip a stream has no batch of its own behind its listing.
-    pub(crate) fn repeat(
+    pub(crate) fn resend_to(
         &self,
         step: &mut Step<'_>,
-        own: &Own<'_>,
+        own: &LocalState<'_>,
         peers: &mut Peers,
         outbox: &mut Outbox,
         to: &NodeId,
         add: impl FnOnce(&mut Outbox),
     ) {
-        let follows_log = own.config.synchronization.passes_on() && !self.listing.contains(to);
-        if follows_log || !outbox.is_empty() || !peers.are_many(own.config, step.now) {
+        let follows_log = own.config.synchronization.passes_on() && !self.awaiting_listing.contains(to);
+        if follows_log || !outbox.is_empty() || !peers.is_large_hub(own.config, step.now) {
             return add(outbox);
         }
         let Some(channel) = peers.channel_mut(to) else { return };
         let mut only = Outbox::of(own.config);
         add(&mut only);
         for (batch, bytes) in only.take() {
-            channel.push(step, &Arc::new(Batch { log: self.log, ..batch }), bytes, outbox.op());
+            channel.push(step, &Arc::new(Batch { log: self.log_position, ..batch }), bytes, outbox.op());
         }
     }
 
     /// The earliest time of the next broadcast. A slow node makes few changes between two ticks, and would send many
     /// small batches. So changes gather while all peers lag.
     pub(crate) fn broadcast_at(&self, peers: &Peers, outbox: &Outbox) -> Time {
-        let until = peers.accepted().map(|peer| peer.channel.gathers_until()).min().flatten();
+        let until = peers.accepted().map(|peer| peer.channel.coalesce_until()).min().flatten();
         until.filter(|_| !outbox.is_full() && !self.has_rows_to_list(peers)).unwrap_or_default().max(self.pace.next())
     }
 
@@ -146,44 +152,50 @@ impl Synchronizer {
     pub(crate) fn begin_stream(
         &mut self,
         step: &mut Step<'_>,
-        own: &Own<'_>,
+        own: &LocalState<'_>,
         peer: &mut Peer,
         above: u32,
         opening: Outbox,
         op: u64,
     ) {
         // Cap `above`: a forged, very high epoch would leave no numbers for later epochs.
-        self.epoch = self.epoch.max(above.min(u32::MAX / 2)) + 1;
-        self.listing.insert(peer.member.node.clone());
-        let out = peer.channel.out.insert(Outbound::new(self.epoch, own.config.window(), step.now));
-        self.restate(own, out, opening, (0, 0));
-        self.open(step, own, &mut peer.channel, op);
+        self.stream_epoch = self.stream_epoch.max(above.min(u32::MAX / 2)) + 1;
+        self.awaiting_listing.insert(peer.member.node.clone());
+        let out = peer.channel.outbound.insert(Outbound::new(self.stream_epoch, own.config.send_window(), step.now));
+        self.refill_opening(own, out, opening, (0, 0));
+        self.send_opening(step, own, &mut peer.channel, op);
     }
 
-    /// Sends as much of a stream's opening (the changes of open requests) as the send window allows. The opening is
-    /// sent in parts because it may be larger than any window.
-    fn open(&self, step: &mut Step<'_>, own: &Own<'_>, channel: &mut Channel, op: u64) {
-        if let Some(out) = &mut channel.out
-            && let Some(from) = out.restating_from()
+    /// Sends as much of a stream's opening as the send window allows. The opening is sent in parts because it may be
+    /// larger than any window.
+    fn send_opening(&self, step: &mut Step<'_>, own: &LocalState<'_>, channel: &mut Channel, op: u64) {
+        if let Some(out) = &mut channel.outbound
+            && let Some(from) = out.refill_opening_from()
         {
-            self.restate(own, out, Outbox::of(own.config), from);
+            self.refill_opening(own, out, Outbox::of(own.config), from);
         }
-        while let Some((batch, bytes, last)) = channel.out.as_mut().and_then(Outbound::next_opening) {
+        while let Some((batch, bytes, last)) = channel.outbound.as_mut().and_then(Outbound::next_opening) {
             channel.push(step, &batch, bytes, if last { op } else { 0 });
         }
     }
 
     /// Queues `opening` for a stream, together with the next portion of the changes of open requests.
-    fn restate(&self, own: &Own<'_>, out: &mut Outbound, mut opening: Outbox, from: (Number, usize)) {
-        let next = own.requests.list_changes(from, own.config.slice(), |change| match change {
+    fn refill_opening(
+        &self,
+        own: &LocalState<'_>,
+        out: &mut Outbound,
+        mut opening: Outbox,
+        from: (RequestNumber, usize),
+    ) {
+        let next = own.requests.list_changes(from, own.config.slice_len(), |change| match change {
             Change::Start(id, dot) => {
                 let key = Key::new(id);
                 if let Some(start) = own.registry.start(&key, dot) {
                     self.repeat_stops(own.registry, &mut opening, &key);
-                    opening.restate(own.registry, start);
+                    opening.add_start_with_attachments(own.registry, start);
                 }
             }
-            Change::Stop(id, dots) => opening.stop(own.registry, id, dots),
+            Change::Stop(id, dots) => opening.add_stop(own.registry, id, dots),
         });
         let part = |(batch, bytes)| (Arc::new(Batch { snapshot: Snapshot::Part, ..batch }), bytes);
         out.open_with(opening.take().into_iter().map(part), next);
@@ -193,23 +205,23 @@ impl Synchronizer {
     pub(crate) fn repeat_stops(&self, registry: &Registry, outbox: &mut Outbox, key: &Key) {
         let removed = self.tombstones.recently_removed(registry, key);
         if !removed.is_empty() {
-            outbox.stop(registry, &key.id, &removed);
+            outbox.add_stop(registry, &key.id, &removed);
         }
     }
 
     /// Sends a peer the next part of the listing with which each new stream begins: the children that this node cannot
     /// run, then its instances, then its mark.
-    fn list_rows(&mut self, step: &mut Step<'_>, own: &Own<'_>, peer: &mut Peer, op: u64) {
-        self.open(step, own, &mut peer.channel, op);
-        let Some(out) = peer.channel.out.as_mut().filter(|out| !out.is_opening()) else { return };
+    fn list_rows(&mut self, step: &mut Step<'_>, own: &LocalState<'_>, peer: &mut Peer, op: u64) {
+        self.send_opening(step, own, &mut peer.channel, op);
+        let Some(out) = peer.channel.outbound.as_mut().filter(|out| !out.is_opening()) else { return };
         let Some(from) = out.listing_from() else { return };
         let mut part = Outbox::of(own.config);
         out.reports_from = out.reports_from.take().and_then(|from| own.placement.list_unfit(own, from, &mut part));
-        let most = if out.reports_from.is_some() { 0 } else { own.config.slice() };
+        let most = if out.reports_from.is_some() { 0 } else { own.config.slice_len() };
         let (mut last, mut count) = (from, 0);
-        for (sequence, local) in own.supervisor.after(from).take(most) {
-            if let Some(row) = own.registry.mine(&local.key) {
-                part.row(own.registry, &local.key.id, row);
+        for (sequence, local) in own.supervisor.instances_after(from).take(most) {
+            if let Some(row) = own.registry.own_row(&local.key) {
+                part.add_row(own.registry, &local.key.id, row);
             }
             (last, count) = (sequence, count + 1);
         }
@@ -217,15 +229,15 @@ impl Synchronizer {
         if complete {
             // Add the phase so that the batch is never empty: the end of the listing must be sent even if there is no
             // instance or installed view to report.
-            part.phase(own.phase);
+            part.set_phase(own.phase);
             if let Some(mark) = own.mark() {
-                part.installed(mark);
+                part.set_mark(mark);
             }
         }
         let mut batches = part.take();
         let end = batches.len().saturating_sub(1);
         for (at, (batch, _)) in batches.iter_mut().enumerate() {
-            (batch.snapshot, batch.log) = (Snapshot::Part, self.log);
+            (batch.snapshot, batch.log) = (Snapshot::Part, self.log_position);
             if complete && at == end {
                 (batch.snapshot, batch.token) = (Snapshot::Last, own.quorum.token());
             }
@@ -233,17 +245,17 @@ impl Synchronizer {
         for (batch, bytes) in batches {
             peer.channel.push(step, &Arc::new(batch), bytes, op);
         }
-        if let Some(out) = &mut peer.channel.out {
-            out.listed_to((!complete).then_some(last));
+        if let Some(out) = &mut peer.channel.outbound {
+            out.set_listing_cursor((!complete).then_some(last));
         }
         if complete {
-            self.listing.remove(&peer.member.node);
+            self.awaiting_listing.remove(&peer.member.node);
         }
     }
 
     /// Whether more of the listing of this node's instances can be sent to some member right now.
     pub(crate) fn has_rows_to_list(&self, peers: &Peers) -> bool {
         let out = |node: &NodeId| peers.get(node)?.channel.outbound();
-        self.listing.iter().any(|node| out(node).is_some_and(|out| out.listing_from().is_some()))
+        self.awaiting_listing.iter().any(|node| out(node).is_some_and(|out| out.listing_from().is_some()))
     }
 }

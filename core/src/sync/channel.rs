@@ -16,18 +16,18 @@ use crate::time::{Time, earlier};
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The bounds of the time for which a node waits for an answer on an open link.
-const SHORTEST_TIMEOUT: Duration = Duration::from_secs(2);
-const LONGEST_TIMEOUT: Duration = Duration::from_secs(8);
+const MIN_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The longest time for which changes gather in the outbox while all peers lag.
-const LONGEST_GATHERING: Duration = Duration::from_secs(1);
+const MAX_COALESCE_DELAY: Duration = Duration::from_secs(1);
 
 /// Both directions to one peer. The outbound stream exists only while the peer's hello is accepted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Channel {
     to: Member,
-    pub(super) out: Option<Outbound>,
-    pub(super) inb: Inbound,
+    pub(super) outbound: Option<Outbound>,
+    pub(super) inbound: Inbound,
     /// The stream position to acknowledge next.
     pub(super) ack: Option<(u32, u64)>,
     pub(super) round_trip: RoundTrip,
@@ -35,13 +35,13 @@ pub(crate) struct Channel {
     is_linked: bool,
     /// The link to the peer drops messages, so the stream to it is paused.
     congested: bool,
-    /// When traffic with the peer last made progress towards its confirmation (mark) of the next view. The
-    /// `barrier_timeout`, after which the peer is removed from the view, counts from this time.
+    /// When traffic with the peer last made progress towards its mark of the next view. The `barrier_timeout`, after
+    /// which the peer is removed from the view, counts from this time.
     advanced_at: Time,
     /// The peer has lagged for too long, so new work does not wait for it until it has caught up.
     slow: bool,
     /// Whether this node has dropped batches of changes from the peer because the quorum had no room for the peer yet.
-    missed: bool,
+    has_dropped_batches: bool,
 }
 
 impl Channel {
@@ -49,31 +49,31 @@ impl Channel {
         let (inb, round_trip, advanced_at) = (Inbound::default(), RoundTrip::default(), Time::ZERO);
         Self {
             to,
-            out: None,
-            inb,
+            outbound: None,
+            inbound: inb,
             ack: None,
             round_trip,
             is_linked: false,
             congested: false,
             advanced_at,
             slow: false,
-            missed: false,
+            has_dropped_batches: false,
         }
     }
 
     pub(crate) fn inbound(&self) -> &Inbound {
-        &self.inb
+        &self.inbound
     }
 
     pub(crate) fn outbound(&self) -> Option<&Outbound> {
-        self.out.as_ref()
+        self.outbound.as_ref()
     }
 
     /// Ends both streams, and returns the inbound one. The peer misses all changes from here on, so neither can be
     /// resumed.
     pub(crate) fn reset(&mut self) -> Inbound {
-        (self.out, self.ack, self.round_trip) = (None, None, RoundTrip::default());
-        core::mem::take(&mut self.inb)
+        (self.outbound, self.ack, self.round_trip) = (None, None, RoundTrip::default());
+        core::mem::take(&mut self.inbound)
     }
 
     pub(crate) fn is_linked(&self) -> bool {
@@ -95,18 +95,14 @@ impl Channel {
     /// The least time to wait for an answer before a message is repeated. Zero without a link, since a relay may lose
     /// any message. A link reports its losses, so there a late answer means load, to which a repeat would add.
     pub(crate) fn timeout(&self) -> Duration {
-        if self.is_linked {
-            (self.round_trip.last * 2).clamp(SHORTEST_TIMEOUT, LONGEST_TIMEOUT)
-        } else {
-            Duration::ZERO
-        }
+        if self.is_linked { (self.round_trip.last * 2).clamp(MIN_TIMEOUT, MAX_TIMEOUT) } else { Duration::ZERO }
     }
 
     /// Until when further changes may gather, since they would only queue behind earlier batches. The pause after a
     /// batch is as long as the oldest acknowledgement was overdue at that batch. `None` if the peer keeps up.
-    pub(super) fn gathers_until(&self) -> Option<Time> {
+    pub(super) fn coalesce_until(&self) -> Option<Time> {
         let (oldest, newest) = self.outbound().filter(|_| self.is_linked)?.unacked_span()?;
-        Some(newest + newest.since(oldest).checked_sub(self.round_trip.usual())?.min(LONGEST_GATHERING))
+        Some(newest + newest.since(oldest).checked_sub(self.round_trip.idle_ack_time())?.min(MAX_COALESCE_DELAY))
     }
 
     pub(crate) fn is_congested(&self) -> bool {
@@ -130,28 +126,28 @@ impl Channel {
         self.advanced_at = now;
     }
 
-    pub(crate) fn has_missed(&self) -> bool {
-        self.missed
+    pub(crate) fn has_dropped_batches(&self) -> bool {
+        self.has_dropped_batches
     }
 
-    pub(crate) fn miss(&mut self) {
-        self.missed = true;
+    pub(crate) fn note_dropped_batch(&mut self) {
+        self.has_dropped_batches = true;
     }
 
     /// The positions of the inbound and the outbound stream, for a hello. A hello acknowledges the peer's changes, and
     /// this node's reactions to them may still be in the outbox, so the outbound position includes the `unsent`
     /// batches.
-    pub(crate) fn greet(&mut self, unsent: u64) -> (Option<(u32, u64)>, (u32, u64)) {
-        self.missed = false;
-        (self.inb.position(), self.outbound().map(|out| out.position_after(unsent)).unwrap_or_default())
+    pub(crate) fn hello_positions(&mut self, unsent: u64) -> (Option<(u32, u64)>, (u32, u64)) {
+        self.has_dropped_batches = false;
+        (self.inbound.position(), self.outbound().map(|out| out.position_after(unsent)).unwrap_or_default())
     }
 
     /// Whether a hello lacks a position only because it has crossed the beginning of the outbound stream. A peer that
     /// has dropped this node has also ended its own stream, so its hello names another epoch than the inbound one.
-    pub(crate) fn is_crossed_by(&self, hello: &Hello) -> bool {
+    pub(crate) fn raced_with_hello(&self, hello: &Hello) -> bool {
         hello.position.is_none()
             && self.outbound().is_some_and(Outbound::is_unanswered)
-            && self.inb.position().is_none_or(|(epoch, _)| epoch == hello.told.0)
+            && self.inbound.position().is_none_or(|(epoch, _)| epoch == hello.told.0)
     }
 
     /// Resumes the outbound stream at the position in the peer's hello. Returns false if a new stream must begin.
@@ -159,7 +155,7 @@ impl Channel {
         if let Some((epoch, expected @ 1..)) = hello.position {
             self.round_trip.acknowledged(now, (epoch, expected - 1));
         }
-        self.out
+        self.outbound
             .as_mut()
             .zip(hello.position)
             .is_some_and(|(out, (epoch, expected))| out.resume(epoch, expected, hello.told, now))
@@ -167,22 +163,22 @@ impl Channel {
 
     /// Replaces the peer's last mark of a view, and returns the former one.
     pub(crate) fn replace_mark(&mut self, mark: Option<Mark>) -> Option<Mark> {
-        core::mem::replace(&mut self.inb.installed, mark)
+        core::mem::replace(&mut self.inbound.last_mark, mark)
     }
 
     /// Sends the next batch. Its acknowledgement will confirm all operations up to number `op`. In a group of
     /// batches only the last may carry `op`, since the later batches may be lost after the first is acknowledged.
     pub(crate) fn push(&mut self, step: &mut Step<'_>, batch: &Arc<Batch>, bytes: usize, op: u64) {
-        let Some(out) = &mut self.out else { return };
+        let Some(out) = &mut self.outbound else { return };
         let Some(number) = out.push(batch, bytes, op, step.now) else { return };
         if batch.prompt.includes(&self.to.node) {
-            self.round_trip.sent(step.now, (out.epoch(), number));
+            self.round_trip.sent(step.now, (out.stream_epoch(), number));
         }
         self.send(step, [(number, batch.clone())]);
     }
 
     pub(crate) fn send(&self, step: &mut Step<'_>, batches: impl IntoIterator<Item = (u64, Arc<Batch>)>) {
-        let Some(epoch) = self.outbound().filter(|_| !self.congested).map(Outbound::epoch) else { return };
+        let Some(epoch) = self.outbound().filter(|_| !self.congested).map(Outbound::stream_epoch) else { return };
         for (number, batch) in batches {
             step.send(&self.to, HubMessage::Batch { epoch, number, batch });
         }
@@ -190,14 +186,14 @@ impl Channel {
 
     /// Retransmits all batches that the peer has not acknowledged.
     pub(crate) fn resend(&mut self, step: &mut Step<'_>) {
-        let Some(batches) = self.out.as_mut().map(|out| out.resend(step.now)) else { return };
+        let Some(batches) = self.outbound.as_mut().map(|out| out.resend(step.now)) else { return };
         self.send(step, batches);
     }
 
     /// Retransmits the oldest unacknowledged batches. Returns false if the stream is stuck, so that a new one must
     /// begin.
     pub(crate) fn retry(&mut self, step: &mut Step<'_>) -> bool {
-        let Some(out) = &mut self.out else { return true };
+        let Some(out) = &mut self.outbound else { return true };
         if out.is_stuck() {
             return false;
         }
@@ -207,21 +203,27 @@ impl Channel {
     }
 
     /// Handles the first timeout on an open link by repeating a single batch. Returns false for any other timeout.
-    pub(crate) fn remind(&mut self, step: &mut Step<'_>) -> bool {
-        let out = self.out.as_mut().filter(|_| self.is_linked);
-        let Some(newest) = out.and_then(|out| out.remind(step.now)) else { return false };
+    pub(crate) fn probe_tail(&mut self, step: &mut Step<'_>) -> bool {
+        let out = self.outbound.as_mut().filter(|_| self.is_linked);
+        let Some(newest) = out.and_then(|out| out.probe_tail(step.now)) else { return false };
         self.send(step, [newest]);
         true
     }
 
-    /// Handles an acknowledgement, which the peer sent with its own stream at `told`. Returns whether it is new.
-    pub(crate) fn acknowledged(&mut self, step: &mut Step<'_>, (epoch, number): (u32, u64), told: (u32, u64)) -> bool {
-        let Some(out) = &mut self.out else { return false };
-        if !out.ack(epoch, number, told, step.now) {
+    /// Handles an acknowledgement, which the peer sent with its own stream at `peer_position`. Returns whether it is
+    /// new.
+    pub(crate) fn acknowledged(
+        &mut self,
+        step: &mut Step<'_>,
+        (epoch, number): (u32, u64),
+        peer_position: (u32, u64),
+    ) -> bool {
+        let Some(out) = &mut self.outbound else { return false };
+        if !out.ack(epoch, number, peer_position, step.now) {
             return false;
         }
         self.round_trip.acknowledged(step.now, (epoch, number));
-        let batches = out.go_on(number);
+        let batches = out.continue_resend(number);
         self.slow &= !out.has_caught_up();
         self.send(step, batches);
         true
@@ -230,18 +232,18 @@ impl Channel {
     /// Applies the acknowledgements that waited for the inbound stream to catch up. If the last acknowledged operation
     /// has changed, returns the former and the new one.
     pub(crate) fn settle_acks(&mut self) -> Option<(u64, u64)> {
-        let out = self.out.as_mut()?;
+        let out = self.outbound.as_mut()?;
         let before = out.acked_op();
-        out.settle_acks(&self.inb).then(|| (before, out.acked_op()))
+        out.settle_acks(&self.inbound).then(|| (before, out.acked_op()))
     }
 
     /// Classifies an arriving batch. Buffers an early one, and asks for a new stream if the beginning is lost.
     pub(crate) fn receive(&mut self, step: &mut Step<'_>, epoch: u32, number: u64, batch: &Arc<Batch>) -> Arrival {
-        let arrival = self.inb.arrival(epoch, number);
+        let arrival = self.inbound.arrival(epoch, number);
         match arrival {
-            Arrival::Gap => self.inb.hold(epoch, number, batch),
-            Arrival::Lost if self.inb.may_ask(step.now) => {
-                step.send(&self.to, HubMessage::Resync { epoch: self.inb.epoch() })
+            Arrival::Gap => self.inbound.buffer(epoch, number, batch),
+            Arrival::MissedBeginning if self.inbound.may_ask_restart(step.now) => {
+                step.send(&self.to, HubMessage::Resync { epoch: self.inbound.stream_epoch() })
             }
             _ => {}
         }
@@ -250,23 +252,23 @@ impl Channel {
 
     /// Begins a new inbound stream, whose rows go under `staged`. Returns the interrupted listings to discard.
     pub(crate) fn begin_listing(&mut self, registry: &Registry, epoch: u32, staged: HostIx) -> Vec<HostIx> {
-        self.inb.begin(epoch, staged, |host| registry.rows_of(host) == 0)
+        self.inbound.begin(epoch, staged, |host| registry.rows_of(host) == 0)
     }
 
     /// Returns the listings that are outdated once `batch` is applied.
     pub(crate) fn end_listing(&mut self, batch: &Batch) -> Vec<HostIx> {
-        self.inb.listed(batch)
+        self.inbound.finish_listing(batch)
     }
 
     /// Advances the inbound stream past the batch at `position`, which the caller applies next.
     pub(crate) fn advance(&mut self, now: Time, position: (u32, u64), batch: &Batch) {
-        invariant!(self.inb.position() == Some(position), "[in-order] a stream's batches are applied out of order");
-        self.inb.applied(batch);
+        invariant!(self.inbound.position() == Some(position), "[in-order] a stream's batches are applied out of order");
+        self.inbound.applied(batch);
         self.advanced_at = now;
     }
 
-    pub(crate) fn next_held(&mut self) -> Option<(u64, Arc<Batch>)> {
-        self.inb.next_held()
+    pub(crate) fn next_buffered(&mut self) -> Option<(u64, Arc<Batch>)> {
+        self.inbound.next_buffered()
     }
 
     /// Whether flow control can do without the acknowledgement of `bytes` more for a while.
@@ -275,22 +277,22 @@ impl Channel {
     }
 
     /// Takes the position to acknowledge, if the next broadcast is sent to the peer.
-    pub(super) fn take_ack_to_carry(&mut self) -> Option<(u32, u64)> {
+    pub(super) fn take_piggyback_ack(&mut self) -> Option<(u32, u64)> {
         let flows = !self.congested && self.outbound().is_some_and(|out| out.is_listed() && !out.is_stuck());
         self.ack.take_if(|_| flows)
     }
 
     pub(super) fn send_ack(&mut self, step: &mut Step<'_>) {
         if let Some((epoch, number)) = self.ack.take() {
-            let told = self.outbound().map(Outbound::position).unwrap_or_default();
-            step.send(&self.to, HubMessage::BatchAck { epoch, number, told });
+            let own_position = self.outbound().map(Outbound::position).unwrap_or_default();
+            step.send(&self.to, HubMessage::BatchAck { epoch, number, told: own_position });
         }
     }
 
     /// Continues `inbound` with the rows under `rows`, and no listing. Only for tests and deliberate defects.
     pub(crate) fn skip_listing(&mut self, inbound: Inbound, rows: HostIx) {
-        self.inb = inbound;
-        (self.inb.rows, self.inb.staged) = (Some(rows), None);
+        self.inbound = inbound;
+        (self.inbound.rows, self.inbound.staged) = (Some(rows), None);
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
@@ -305,12 +307,12 @@ impl Channel {
 
     /// When to retransmit the batches that the peer has not acknowledged.
     fn resend_deadline(&self) -> Option<Time> {
-        self.out.as_ref().filter(|_| !self.congested).and_then(|out| out.deadline_after(self.timeout()))
+        self.outbound.as_ref().filter(|_| !self.congested).and_then(|out| out.deadline_after(self.timeout()))
     }
 
     /// When new work stops waiting for the peer's backlog; `None` if no work waits for it.
     fn backlog_deadline(&self) -> Option<Time> {
-        let out = self.out.as_ref().filter(|_| !self.slow)?;
+        let out = self.outbound.as_ref().filter(|_| !self.slow)?;
         out.full_since().map(|since| since + BACKLOG_TIMEOUT)
     }
 }

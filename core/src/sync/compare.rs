@@ -10,10 +10,10 @@ use crate::id::{Member, NodeId};
 use crate::peers::{Peers, Presence};
 use crate::protocol::{HubMessage, Phase, WireAttached, WireContext, WireDot, WireEntry};
 use crate::registry::{BUCKETS, Context, Key, Registry};
-use crate::sync::context::{claim_starts_at, names_of, wire_context};
-use crate::sync::outbox::{Outbox, Table, resolve};
+use crate::sync::context::{cover_starts_at, names_of, wire_context};
+use crate::sync::outbox::{OriginTable, Outbox, resolve};
 use crate::sync::recipients::choose;
-use crate::sync::{Own, Synchronizer};
+use crate::sync::{LocalState, Synchronizer};
 use crate::time::Time;
 use crate::wire::version::METADATA_SINCE;
 
@@ -22,10 +22,10 @@ use crate::wire::version::METADATA_SINCE;
 pub(crate) const LISTING_BYTES: usize = 192 << 10;
 
 /// The most members that a node compares with in one sync interval, unless gossip sets the number.
-const COMPARISONS: usize = 12;
+const MAX_COMPARISONS: usize = 12;
 
 /// One request spans several ranges that differ, as long as it covers about this many children. That saves round trips.
-const SPAN: u64 = 256;
+const CHILDREN_PER_REQUEST: u64 = 256;
 
 /// A received listing: a peer's declared starts in one hash range.
 pub(crate) struct Listing {
@@ -38,17 +38,17 @@ pub(crate) struct Listing {
 }
 
 /// The result of applying a listing.
-pub(crate) struct Taken {
+pub(crate) struct AppliedListing {
     /// The last hash that was processed.
     pub(crate) to: u64,
     /// How many of the listed starts this node had not seen before.
-    pub(crate) before: usize,
+    pub(crate) unseen_before: usize,
     /// How many listed starts are still unseen, because the listing had their ids but not their specs.
-    pub(crate) lacking: usize,
+    pub(crate) still_unseen: usize,
 }
 
 /// Whether the digests that this node and `peer` compare include changed metadata.
-pub(crate) fn compares_metadata(own: &Own<'_>, peers: &Peers, peer: &NodeId) -> bool {
+pub(crate) fn compares_metadata(own: &LocalState<'_>, peers: &Peers, peer: &NodeId) -> bool {
     peers.get(peer).is_some_and(|peer| peer.protocol().min(own.max_protocol) >= METADATA_SINCE)
 }
 
@@ -58,13 +58,14 @@ pub(crate) fn answer_pull(
     registry: &Registry,
     from: &Member,
     round: u32,
-    (root, lives): (u64, u64),
+    (root, incarnations_digest): (u64, u64),
     with_metadata: bool,
 ) {
     let names = presence.incarnations().list(round);
-    let listed = names.iter().map(|life| &life.member.node);
-    let mut context = wire_context(presence, registry, round, |life| registry.carries(life), listed);
-    if lives != presence.incarnations().print() {
+    let listed = names.iter().map(|incarnation| &incarnation.member.node);
+    let mut context =
+        wire_context(presence, registry, round, |incarnation| registry.is_referenced(incarnation), listed);
+    if incarnations_digest != presence.incarnations().digest() {
         context.names = names;
     }
     let body = if root == registry.digest(with_metadata) {
@@ -76,7 +77,7 @@ pub(crate) fn answer_pull(
 }
 
 /// The hash ranges in which the declared children differ from those with the digests `theirs`.
-pub(crate) fn differing(registry: &Registry, theirs: &[u64], with_metadata: bool) -> Vec<(u64, u64)> {
+pub(crate) fn differing_ranges(registry: &Registry, theirs: &[u64], with_metadata: bool) -> Vec<(u64, u64)> {
     let ours = registry.digests(with_metadata);
     let differing = (0..BUCKETS).filter(|&at| ours[at] != theirs[at]).map(Registry::bucket_range);
     let mut ranges: Vec<(u64, u64)> = Vec::new();
@@ -98,7 +99,7 @@ pub(crate) fn list_range(
     range: (u64, u64),
     asker: &Context,
 ) -> HubMessage {
-    let mut part = registry.listing(range.0, range.1, asker, LISTING_BYTES, config.slice().div_ceil(2));
+    let mut part = registry.listing(range.0, range.1, asker, LISTING_BYTES, config.slice_len().div_ceil(2));
     // Partitions can leave one child with many starts. Those that do not fit are sent as ids without specs, and the
     // asker requests them again.
     let mut bytes = 0;
@@ -114,14 +115,15 @@ pub(crate) fn list_range(
         bytes += metadata.size();
         bytes <= LISTING_BYTES + limits::SPEC
     });
-    let mut table = Table::default();
+    let mut table = OriginTable::default();
     let dots = part.seen.iter().map(|dot| table.dot(registry, *dot)).collect();
     let entries = part.unseen.into_iter().map(|start| table.entry(registry, start)).collect();
     let assigns = table.attached(registry, part.assigned, part.metadata);
-    // If the context (the set of seen starts) must be truncated, prefer the incarnations that the asker listed:
-    // they issued the starts that it has declared.
-    let named = names_of(registry, |life| asker.knows(life)).chain(asker.all_closed().map(|(node, _)| node));
-    let context = wire_context(presence, registry, round, |life| asker.knows(life), named);
+    // If the context must be truncated, prefer the incarnations that the asker listed: they issued the starts that it
+    // has declared.
+    let named =
+        names_of(registry, |incarnation| asker.knows(incarnation)).chain(asker.all_closed().map(|(node, _)| node));
+    let context = wire_context(presence, registry, round, |incarnation| asker.knows(incarnation), named);
     let origins = table.into_members();
     HubMessage::Listing { round, from: range.0, to: part.to, context, origins, dots, entries, assigns }
 }
@@ -129,13 +131,13 @@ pub(crate) fn list_range(
 /// Broadcasts again the removal of starts that a member still lists. The member might otherwise never learn of the
 /// removal, since the sets of seen starts that members exchange are truncated to fit a frame.
 pub(crate) fn repeat_removals(registry: &mut Registry, outbox: &mut Outbox, listing: &Listing) {
-    let origins = registry.origins_of(&listing.origins);
+    let origins = registry.intern_origins(&listing.origins);
     for entry in &listing.entries {
         let Some(dot) = resolve(&origins, entry.dot) else { continue };
         let declared = registry.record(&Key::new(&entry.spec.id)).is_some_and(|record| record.has(dot));
         if !declared && registry.context().covers(dot) {
-            outbox.count_op();
-            outbox.stop(registry, &entry.spec.id, &[dot]);
+            outbox.advance_op();
+            outbox.add_stop(registry, &entry.spec.id, &[dot]);
         }
     }
 }
@@ -143,53 +145,62 @@ pub(crate) fn repeat_removals(registry: &mut Registry, outbox: &mut Outbox, list
 impl Synchronizer {
     /// Queues a comparison with every member in a small hub, or with a few members in a large one. The next round is
     /// due one sync interval and `late` from now.
-    pub(crate) fn plan_comparisons(&mut self, now: Time, own: &Own<'_>, peers: &Peers, late: Duration) {
+    pub(crate) fn plan_comparisons(&mut self, now: Time, own: &LocalState<'_>, peers: &Peers, late: Duration) {
         // Enforce a minimum interval: a custom strategy may return zero even though it passed validation.
         let sync_interval = own.config.synchronization.sync_interval().max(Duration::from_millis(1));
         self.sync_at = now + sync_interval + late;
         let accepted = peers.iter().filter(|(_, peer)| peer.is_accepted()).map(|(node, _)| (node.clone(), ()));
         let mut accepted: Vec<(NodeId, ())> = accepted.collect();
         let recipients = own.config.synchronization.recipients();
-        if recipients.is_none() && accepted.len() > COMPARISONS {
+        if recipients.is_none() && accepted.len() > MAX_COMPARISONS {
             // Take the members in rotation, so that none is left out: the records of past incarnations can be compacted
             // only after a comparison with every member.
-            let turn = u128::from(now.0) / sync_interval.as_micros() * COMPARISONS as u128;
+            let turn = u128::from(now.0) / sync_interval.as_micros() * MAX_COMPARISONS as u128;
             let first = accepted.partition_point(|(node, ())| *node < own.me.node) as u128 + turn;
             let first = usize::try_from(first % accepted.len() as u128).unwrap_or(0);
             accepted.rotate_left(first);
-            accepted.truncate(COMPARISONS);
+            accepted.truncate(MAX_COMPARISONS);
         }
         for (node, ()) in choose(accepted, &own.me.node, now.0, recipients.unwrap_or(usize::MAX)) {
-            self.pulls.want(&node);
+            self.pulls.enqueue(&node);
         }
     }
 
     /// Begins the queued comparisons that are due.
-    pub(crate) fn begin_pull(&mut self, step: &mut Step<'_>, own: &Own<'_>, peers: &Peers, presence: &Presence) {
+    pub(crate) fn begin_pull(&mut self, step: &mut Step<'_>, own: &LocalState<'_>, peers: &Peers, presence: &Presence) {
         while let Some(peer) = self.pulls.begin(step.now, own.phase != Phase::Joining) {
-            self.ask(step, own, peers, presence, &peer);
+            self.send_next_request(step, own, peers, presence, &peer);
         }
     }
 
     /// Repeats the requests whose answers are overdue.
-    pub(crate) fn repeat_pulls(&mut self, step: &mut Step<'_>, own: &Own<'_>, peers: &Peers, presence: &Presence) {
-        self.pulls.repeat(step.now).iter().for_each(|peer| self.ask(step, own, peers, presence, peer));
+    pub(crate) fn repeat_pulls(
+        &mut self,
+        step: &mut Step<'_>,
+        own: &LocalState<'_>,
+        peers: &Peers,
+        presence: &Presence,
+    ) {
+        self.pulls
+            .retry_overdue(step.now)
+            .iter()
+            .for_each(|peer| self.send_next_request(step, own, peers, presence, peer));
     }
 
     /// Sends the next request of the comparison with a peer: first for its digests, then for each range that differs.
-    pub(crate) fn ask(
+    pub(crate) fn send_next_request(
         &mut self,
         step: &mut Step<'_>,
-        own: &Own<'_>,
+        own: &LocalState<'_>,
         peers: &Peers,
         presence: &Presence,
         peer: &NodeId,
     ) {
         let to = peers.get(peer).filter(|peer| peer.is_accepted());
-        let (Some(to), Some(round)) = (to, self.pulls.of(peer)) else {
+        let (Some(to), Some(round)) = (to, self.pulls.comparison_with(peer)) else {
             return self.pulls.forget(peer);
         };
-        let width = (u64::MAX / own.registry.len().max(1) as u64).saturating_mul(SPAN);
+        let width = (u64::MAX / own.registry.len().max(1) as u64).saturating_mul(CHILDREN_PER_REQUEST);
         let span = round.ranges.front().map(|&(from, to)| {
             let near = round.ranges.iter().take_while(|range| range.1.saturating_sub(from) <= width);
             (from, near.last().map_or(to, |range| range.1))
@@ -198,42 +209,49 @@ impl Synchronizer {
             _ if round.is_parked => return,
             (round, None) => {
                 let root = own.registry.digest(compares_metadata(own, peers, peer));
-                HubMessage::Pull { round, root, lives: presence.incarnations().print() }
+                HubMessage::Pull { round, root, lives: presence.incarnations().digest() }
             }
             (round, Some((from, to))) => {
-                let carries = |life| own.registry.carries(life);
-                let mut context = wire_context(presence, own.registry, round, carries, names_of(own.registry, carries));
-                claim_starts_at(own.registry, &mut context, from);
+                let is_referenced = |incarnation| own.registry.is_referenced(incarnation);
+                let mut context =
+                    wire_context(presence, own.registry, round, is_referenced, names_of(own.registry, is_referenced));
+                cover_starts_at(own.registry, &mut context, from);
                 let context = if sabotaged!(own.config, ForgetRemoval) { WireContext::default() } else { context };
                 HubMessage::PullRange { round, from, to, context }
             }
         };
-        self.pulls.allow(peer, to.channel.timeout());
+        self.pulls.set_timeout(peer, to.channel.timeout());
         step.send(&to.member, body);
     }
 
     /// Whether a listing of this range answers the last request.
     pub(crate) fn awaits_listing(&self, peer: &NodeId, round: u32, (first, last): (u64, u64)) -> bool {
-        let asked = self.pulls.of(peer).filter(|asked| asked.number == round && !asked.is_parked);
+        let asked = self.pulls.comparison_with(peer).filter(|asked| asked.number == round && !asked.is_parked);
         let ends = asked.and_then(|asked| asked.ranges.front().zip(asked.ranges.back()));
         ends.is_some_and(|(front, back)| front.0 == first && first <= last && last <= back.1)
     }
 
     /// Drops the ranges that a listing has answered. Returns false if it brought no progress: the timer then repeats
     /// the request.
-    pub(crate) fn listing_taken(&mut self, peer: &NodeId, round: u32, listing: &Listing, taken: Taken) -> bool {
-        let Some(asked) = self.pulls.round(peer, round) else { return false };
+    pub(crate) fn listing_applied(
+        &mut self,
+        peer: &NodeId,
+        round: u32,
+        listing: &Listing,
+        taken: AppliedListing,
+    ) -> bool {
+        let Some(asked) = self.pulls.comparison_numbered(peer, round) else { return false };
         let first = listing.range.0;
         while asked.ranges.pop_front_if(|range| range.1 <= taken.to).is_some() {}
         if let Some(range) = asked.ranges.front_mut() {
             range.0 = range.0.max(taken.to + 1);
         }
-        if taken.lacking > 0 {
+        if taken.still_unseen > 0 {
             // The starts that came without specs are the last ones, so request the end of the range again.
             let from = listing.entries.iter().map(|entry| Key::new(&entry.spec.id).hash).max();
             asked.ranges.push_front((from.unwrap_or(first).clamp(first, taken.to), taken.to));
         }
-        taken.lacking == 0 || taken.lacking != taken.before
+        taken.still_unseen == 0 || taken.still_unseen != taken.unseen_before
     }
 
     /// Ends a comparison that has no range left, and only then gives out the peer's context. Otherwise restarts its
@@ -244,7 +262,7 @@ impl Synchronizer {
             self.pulls.complete(&round);
             return round.context;
         }
-        self.pulls.go_on(round, now);
+        self.pulls.put_back(round, now);
         None
     }
 }

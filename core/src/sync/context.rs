@@ -1,4 +1,4 @@
-//! This node's causal context (the set of starts that it has seen), as messages and saved parts carry it.
+//! This node's causal context, the set of starts that it has seen, as messages and saved parts carry it.
 
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -8,27 +8,26 @@ use crate::hashing::stable_hash;
 use crate::id::{Boot, Member, NodeId};
 use crate::peers::Presence;
 use crate::protocol::{WireContext, WireSeen};
-use crate::registry::{ALL, Context, Dot, RangeStart, Registry};
+use crate::registry::{ALL_STARTS, Context, Dot, RangeStart, Registry};
 use crate::sync::Synchronizer;
 
-/// The maximum size in bytes of a causal context (the set of starts that a node has seen) in a message. It leaves room
-/// for a listing of children, or for all nodes' incarnations.
-const CONTEXT_BYTES: usize = 320 << 10;
+/// The maximum size in bytes of a causal context in a message. It leaves room for a listing of children, or for all
+/// nodes' incarnations.
+const MAX_CONTEXT_BYTES: usize = 320 << 10;
 
 /// The maximum number of start ids that one `WireSeen` entry lists in `beyond`: those seen after a gap in the
 /// numbering.
-const MOST_BEYOND: usize = limits::BATCH / 8;
+const MAX_DOTS_AFTER_GAP: usize = limits::BATCH / 8;
 
 /// An estimate of an entry's encoded size, in bytes.
 fn size(seen: &WireSeen) -> usize {
     seen.origin.node.as_str().len() + 24 + 9 * seen.beyond.len()
 }
 
-/// This node's context (the set of starts that it has seen), truncated to fit a message. Truncation is safe but
-/// repairs less, so the incarnations that `wanted` accepts come first, and the others are shuffled in each round.
-/// Entries are grouped by node name, which is needed to close past incarnations (to count all their starts as
-/// seen). If operators have forgotten many nodes, the closed incarnations of a forgotten node are included only if
-/// it is in `named` or still has open incarnations.
+/// This node's context, truncated to fit a message. Truncation is safe but repairs less, so the incarnations that
+/// `wanted` accepts come first, and the others are shuffled in each round. Entries are grouped by node name, which is
+/// needed to close past incarnations (to count all their starts as seen). If operators have forgotten many nodes, the
+/// closed incarnations of a forgotten node are included only if it is in `named` or still has open incarnations.
 pub(super) fn wire_context<'a>(
     presence: &'a Presence,
     registry: &'a Registry,
@@ -37,45 +36,48 @@ pub(super) fn wire_context<'a>(
     named: impl Iterator<Item = &'a NodeId>,
 ) -> WireContext {
     let known = presence.incarnations();
-    let open = registry.context().iter().map(|(life, ..)| &registry.origin_at(life).node);
+    let open = registry.context().iter().map(|(incarnation, ..)| &registry.origin_at(incarnation).node);
     let only = known.is_abridged().then(|| known.names().chain(open).chain(named).collect());
-    let tagged = |(life, seen): (Option<u16>, WireSeen)| (life.is_some_and(&wanted), seen);
-    let mut seen: Vec<(bool, WireSeen)> = entries(registry, MOST_BEYOND, only).map(tagged).collect();
-    if seen.len() > limits::BATCH || seen.iter().map(|(_, seen)| size(seen)).sum::<usize>() > CONTEXT_BYTES {
+    let tagged = |(incarnation, seen): (Option<u16>, WireSeen)| (incarnation.is_some_and(&wanted), seen);
+    let mut seen: Vec<(bool, WireSeen)> = entries(registry, MAX_DOTS_AFTER_GAP, only).map(tagged).collect();
+    if seen.len() > limits::BATCH || seen.iter().map(|(_, seen)| size(seen)).sum::<usize>() > MAX_CONTEXT_BYTES {
         let rank = |node: &NodeId| stable_hash(node.as_str().as_bytes()) ^ stable_hash(&round.to_le_bytes());
         seen.sort_by_cached_key(|(wanted, seen)| (!wanted, rank(&seen.origin.node), seen.origin.clone()));
-        let most = CONTEXT_BYTES / 2 / 9 / seen.len();
+        let most = MAX_CONTEXT_BYTES / 2 / 9 / seen.len();
         let mut bytes = 0;
         seen.retain_mut(|(_, seen)| {
             seen.beyond.truncate(most);
             bytes += size(seen);
-            bytes <= CONTEXT_BYTES
+            bytes <= MAX_CONTEXT_BYTES
         });
         seen.truncate(limits::BATCH);
     }
     let seen = seen.into_iter().map(|(_, seen)| seen).collect();
-    WireContext { seen, lives: presence.incarnations().print(), names: Vec::new() }
+    WireContext { seen, lives: presence.incarnations().digest(), names: Vec::new() }
 }
 
 /// The node names of the incarnations whose indices `wanted` accepts.
 pub(super) fn names_of(registry: &Registry, wanted: impl Fn(u16) -> bool) -> impl Iterator<Item = &NodeId> {
-    registry.all_origins().filter(move |(_, life)| wanted(*life)).map(|(member, _)| &member.node)
+    registry.all_origins().filter(move |(_, incarnation)| wanted(*incarnation)).map(|(member, _)| &member.node)
 }
 
-/// This node's whole context (the set of starts that it has seen), in parts that each fit a message. The first
-/// parts also list all nodes' incarnations.
+/// This node's whole context, in parts that each fit a message. The first parts also list all nodes' incarnations.
 pub(crate) fn whole_context(presence: &Presence, registry: &Registry) -> VecDeque<WireContext> {
-    let (lives, names) = (presence.incarnations().print(), presence.incarnations().to_wire());
-    let parts = names.chunks(limits::BATCH).map(|names| WireContext { seen: Vec::new(), lives, names: names.to_vec() });
+    let (incarnations_digest, names) = (presence.incarnations().digest(), presence.incarnations().to_wire());
+    let parts = names.chunks(limits::BATCH).map(|names| WireContext {
+        seen: Vec::new(),
+        lives: incarnations_digest,
+        names: names.to_vec(),
+    });
     let mut parts: VecDeque<WireContext> = parts.collect();
     let mut part = parts.pop_back().unwrap_or_default();
     let mut bytes = 0;
     for (_, WireSeen { origin, upto, beyond }) in entries(registry, usize::MAX, None) {
-        let mut later = beyond.chunks(MOST_BEYOND);
+        let mut later = beyond.chunks(MAX_DOTS_AFTER_GAP);
         let mut next = Some(later.next().unwrap_or_default());
         while let Some(beyond) = next {
             let seen = WireSeen { origin: origin.clone(), upto, beyond: beyond.to_vec() };
-            if part.seen.len() == limits::BATCH || bytes + size(&seen) > CONTEXT_BYTES {
+            if part.seen.len() == limits::BATCH || bytes + size(&seen) > MAX_CONTEXT_BYTES {
                 let full = WireContext { seen: core::mem::take(&mut part.seen), ..part };
                 part = WireContext { lives: full.lives, ..WireContext::default() };
                 parts.push_back(full);
@@ -105,19 +107,18 @@ pub(crate) fn entries<'a>(
     };
     let closed = closed.into_iter().map(|(node, boot)| {
         let origin = Member { node: node.clone(), boot };
-        (None, WireSeen { origin, upto: ALL, beyond: Vec::new() })
+        (None, WireSeen { origin, upto: ALL_STARTS, beyond: Vec::new() })
     });
-    let seen = context.iter().map(move |(life, upto, beyond)| {
-        let (origin, beyond) = (registry.origin_at(life).clone(), beyond.iter().take(most).collect());
-        (Some(life), WireSeen { origin, upto, beyond })
+    let seen = context.iter().map(move |(incarnation, upto, beyond)| {
+        let (origin, beyond) = (registry.origin_at(incarnation).clone(), beyond.iter().take(most).collect());
+        (Some(incarnation), WireSeen { origin, upto, beyond })
     });
     closed.chain(seen)
 }
 
-/// Adds the declared starts at this hash to `context` (a set of seen starts), which may have been truncated. If a
-/// child has more starts than fit a message, the answerer sends the remaining ones only once the context covers
-/// those already sent.
-pub(super) fn claim_starts_at(registry: &Registry, context: &mut WireContext, hash: u64) {
+/// Adds the declared starts at this hash to `context`, which may have been truncated. If a child has more starts than
+/// fit a message, the answerer sends the remaining ones only once the context covers those already sent.
+pub(super) fn cover_starts_at(registry: &Registry, context: &mut WireContext, hash: u64) {
     for (_, record) in registry.range(&RangeStart::Hash(hash), hash) {
         for dot in record.starts().iter().map(|start| start.dot) {
             let (origin, counter) = (registry.origin_of(dot), dot.counter());
@@ -148,22 +149,22 @@ impl Synchronizer {
         context: &mut Context,
         seen: &WireSeen,
     ) {
-        if seen.upto == ALL && seen.origin.boot <= Boot::MAX {
+        if seen.upto == ALL_STARTS && seen.origin.boot <= Boot::MAX {
             registry.close_in(context, &seen.origin.node, seen.origin.boot);
         }
-        if seen.upto >= Dot::END {
+        if seen.upto >= Dot::COUNTER_END {
             return;
         }
-        let Some(origin) = registry.origin(&seen.origin) else { return };
-        context.raise(origin, seen.upto);
-        for &counter in seen.beyond.iter().filter(|counter| **counter < Dot::END) {
+        let Some(origin) = registry.intern_origin(&seen.origin) else { return };
+        context.insert_upto(origin, seen.upto);
+        for &counter in seen.beyond.iter().filter(|counter| **counter < Dot::COUNTER_END) {
             context.insert(Dot::new(origin, counter));
         }
         if seen.origin.node == me.node && seen.origin.boot == presence.start_boot() {
             // This node may have forgotten its own starts, if it restarted without a disk and under the same
             // incarnation number. Never reuse their counters.
             let last = seen.beyond.last().copied().unwrap_or(0).max(seen.upto);
-            self.counter = self.counter.max(last.min(Dot::END - 1));
+            self.start_counter = self.start_counter.max(last.min(Dot::COUNTER_END - 1));
         }
     }
 }

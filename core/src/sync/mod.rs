@@ -1,16 +1,15 @@
-//! Synchronization of the registry: numbered streams of changes, anti-entropy (periodic comparison and repair) of the
-//! declared children, and gossip.
+//! Synchronization of the registry: numbered streams of changes, anti-entropy of the declared children, and gossip.
 
 mod acks;
 mod broadcast;
 mod channel;
 pub(crate) mod compare;
 mod context;
+mod gossip;
 pub(crate) mod outbox;
 pub(crate) mod pulls;
 mod recipients;
 mod restore;
-mod spread;
 pub(crate) mod stream;
 mod tombstones;
 
@@ -23,11 +22,11 @@ use crate::id::NodeId;
 use crate::protocol::WireSeen;
 use crate::registry::{Dot, Key, Registry};
 use crate::time::Time;
-pub(crate) use broadcast::Own;
+pub(crate) use broadcast::LocalState;
 pub(crate) use channel::Channel;
 pub(crate) use context::whole_context;
+pub(crate) use gossip::receive_rumor;
 pub(crate) use restore::save_part;
-pub(crate) use spread::receive_rumor;
 
 /// This node's progress in sending its changes to other members, and in repairing the changes that it has missed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -35,16 +34,16 @@ pub(crate) struct Synchronizer {
     pulls: pulls::Pulls,
     tombstones: tombstones::Tombstones,
     /// The counter of the last start that this node created.
-    counter: u64,
+    start_counter: u64,
     /// The highest epoch of any outgoing stream.
-    epoch: u32,
+    stream_epoch: u32,
     /// The position of this node's last batch in its log of changes. Under gossip, a batch has the same log position in
     /// the streams to all members.
-    log: u64,
+    log_position: u64,
     pace: outbox::Pace,
-    acks: acks::Owed,
+    acks: acks::OwedAcks,
     /// The members that have not yet been sent the whole listing of this node's instances.
-    listing: BTreeSet<NodeId>,
+    awaiting_listing: BTreeSet<NodeId>,
     sync_at: Time,
     /// While restoring saved children: the hash at which the next saved part begins. `restored_context` holds the seen
     /// starts that the parts so far have recorded.
@@ -63,16 +62,16 @@ impl Synchronizer {
     }
 
     /// Allocates the counter for a new start.
-    pub(crate) fn mint(&mut self) -> u64 {
-        self.counter += 1;
-        self.counter
+    pub(crate) fn next_start_counter(&mut self) -> u64 {
+        self.start_counter += 1;
+        self.start_counter
     }
 
     /// Skips the start counters up to `last`, so that no new start uses them. Returns the highest counter that is now
     /// used or skipped.
-    pub(crate) fn skip_to(&mut self, last: u64) -> u64 {
-        self.counter = self.counter.max(last);
-        self.counter
+    pub(crate) fn skip_counters_to(&mut self, last: u64) -> u64 {
+        self.start_counter = self.start_counter.max(last);
+        self.start_counter
     }
 
     pub(crate) fn sync_at(&self) -> Time {
@@ -90,14 +89,14 @@ impl Synchronizer {
     }
 
     /// Makes the next flush send the deferred acknowledgements too.
-    pub(crate) fn hurry_acks(&mut self) {
-        self.acks.hurry();
+    pub(crate) fn expedite_acks(&mut self) {
+        self.acks.expedite();
     }
 
     /// Drops the comparisons with a member that is gone, and stops sending it the listing of this node's instances.
     pub(crate) fn forget(&mut self, node: &NodeId) {
         self.pulls.forget(node);
-        self.listing.remove(node);
+        self.awaiting_listing.remove(node);
     }
 
     pub(crate) fn pulls(&self) -> &pulls::Pulls {
@@ -110,12 +109,12 @@ impl Synchronizer {
 
     /// Queues a comparison of the declared children with a peer.
     pub(crate) fn compare_with(&mut self, peer: &NodeId) {
-        self.pulls.want(peer);
+        self.pulls.enqueue(peer);
     }
 
     /// Restarts the comparison with a peer, if one is under way.
     pub(crate) fn restart_comparison(&mut self, peer: &NodeId) {
-        self.pulls.again(peer);
+        self.pulls.restart(peer);
     }
 
     pub(crate) fn add_tombstone(&mut self, key: &Key, dot: Dot, now: Time) {

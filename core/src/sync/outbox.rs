@@ -18,19 +18,19 @@ use crate::registry::{Dot, MAX_STARTS, Registry, Row, Start};
 use crate::spec::ChildSpec;
 use crate::time::Time;
 
-/// A batch is closed at `window / BATCHES` bytes. A few such batches in flight keep a link busy, and each stays far
-/// below the frame limit, even though its last entry may add [`limits::SPEC`].
-const BATCHES: usize = 32;
+/// A batch is closed at `window / BATCHES_PER_WINDOW` bytes. A few such batches in flight keep a link busy, and each
+/// stays far below the frame limit, even though its last entry may add [`limits::SPEC`].
+const BATCHES_PER_WINDOW: usize = 32;
 
-/// The table of the members that issued the starts in a message. The message's start ids (dots) refer to it by index,
-/// and it grows as they are added.
+/// The table of the members that issued the starts in a message. The message's dots refer to it by index, and it grows
+/// as they are added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Table {
+pub(crate) struct OriginTable {
     /// The members, by their indices in the registry.
     members: OrderedMap<u16, Member>,
 }
 
-impl Table {
+impl OriginTable {
     pub(crate) fn dot(&mut self, registry: &Registry, dot: Dot) -> WireDot {
         let known = self.members.get_index_of(&dot.origin());
         let at = known.unwrap_or_else(|| self.members.insert_full(dot.origin(), registry.origin_of(dot).clone()).0);
@@ -70,7 +70,7 @@ impl Table {
 /// or counter is invalid.
 pub(crate) fn resolve(origins: &[Option<u16>], dot: WireDot) -> Option<Dot> {
     // Reject impossible counters: they begin at 1, and no correct node reaches `Dot::END`.
-    let plausible = dot.counter > 0 && dot.counter < Dot::END;
+    let plausible = dot.counter > 0 && dot.counter < Dot::COUNTER_END;
     let origin = *origins.get(usize::from(dot.origin))?;
     plausible.then_some(Dot::new(origin?, dot.counter))
 }
@@ -82,12 +82,12 @@ pub(crate) fn resolve(origins: &[Option<u16>], dot: WireDot) -> Option<Dot> {
 /// later start or instance.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Outbox {
-    done: Vec<(Batch, usize)>,
+    closed: Vec<(Batch, usize)>,
     open: Batch,
-    table: Table,
+    table: OriginTable,
     bytes: usize,
-    /// The total size of the batches in `done`, in bytes.
-    waiting: usize,
+    /// The total size of the batches in `closed`, in bytes.
+    closed_bytes: usize,
     /// The send window of a stream, in bytes.
     window: usize,
     op: u64,
@@ -99,62 +99,67 @@ impl Outbox {
     /// An empty outbox for a hub with this configuration.
     pub(crate) fn of(config: &HubConfig) -> Self {
         Self {
-            done: Vec::new(),
+            closed: Vec::new(),
             open: Batch::default(),
-            table: Table::default(),
+            table: OriginTable::default(),
             bytes: 0,
-            waiting: 0,
-            window: config.window(),
+            closed_bytes: 0,
+            window: config.send_window(),
             op: 0,
             stop_op: 0,
             is_awaited: false,
         }
     }
 
-    pub(crate) fn start(&mut self, registry: &Registry, dot: Dot, spec: Arc<ChildSpec>) {
-        self.room(spec.size() + 24, self.open.starts.len());
+    pub(crate) fn add_start(&mut self, registry: &Registry, dot: Dot, spec: Arc<ChildSpec>) {
+        self.reserve(spec.size() + 24, self.open.starts.len());
         let dot = self.table.dot(registry, dot);
         self.open.starts.push(WireEntry { dot, spec });
     }
 
     /// Adds an assignment, which pins a start to nodes.
-    pub(crate) fn assign(&mut self, registry: &Registry, id: &ChildId, dot: Dot, assignment: Assignment) {
-        self.room(id.as_str().len() + assignment.size() + 12, self.open.assigns.len());
+    pub(crate) fn add_pin(&mut self, registry: &Registry, id: &ChildId, dot: Dot, assignment: Assignment) {
+        self.reserve(id.as_str().len() + assignment.size() + 12, self.open.assigns.len());
         let dot = self.table.dot(registry, dot);
         self.open.assigns.push(WireAssign { id: id.clone(), dot, assignment });
     }
 
     /// Adds the changed metadata of a start.
-    pub(crate) fn metadata(&mut self, registry: &Registry, id: &ChildId, dot: Dot, metadata: Arc<VersionedMetadata>) {
-        self.room(id.as_str().len() + metadata.size(), self.open.metadata.len());
+    pub(crate) fn add_metadata(
+        &mut self,
+        registry: &Registry,
+        id: &ChildId,
+        dot: Dot,
+        metadata: Arc<VersionedMetadata>,
+    ) {
+        self.reserve(id.as_str().len() + metadata.size(), self.open.metadata.len());
         let dot = self.table.dot(registry, dot);
         self.open.metadata.push(WireMetadata { id: id.clone(), dot, metadata });
     }
 
-    /// Adds a grant (an order about where a child runs). The closure builds it from the start's id, as encoded for this
-    /// batch.
-    pub(crate) fn grant(
+    /// Adds a grant. The closure builds it from the start's id, as encoded for this batch.
+    pub(crate) fn add_grant(
         &mut self,
         registry: &Registry,
         id: &ChildId,
         dot: Dot,
         grant: impl FnOnce(WireDot) -> WireGrant,
     ) {
-        self.room(id.as_str().len() + 56, self.open.grants.len());
+        self.reserve(id.as_str().len() + 56, self.open.grants.len());
         let grant = grant(self.table.dot(registry, dot));
         self.bytes += grant.names_len();
         self.open.grants.push(grant);
     }
 
-    pub(crate) fn stop(&mut self, registry: &Registry, id: &ChildId, dots: &[Dot]) {
-        self.room(id.as_str().len() + 12 * dots.len() + 8, self.open.stops.len());
+    pub(crate) fn add_stop(&mut self, registry: &Registry, id: &ChildId, dots: &[Dot]) {
+        self.reserve(id.as_str().len() + 12 * dots.len() + 8, self.open.stops.len());
         let dots = dots.iter().map(|dot| self.table.dot(registry, *dot)).collect();
         self.open.stops.push(WireStop { id: id.clone(), dots });
         self.stop_op = self.op;
     }
 
-    pub(crate) fn row(&mut self, registry: &Registry, id: &ChildId, row: &Row) {
-        self.room(id.as_str().len() + 32, self.open.rows.len());
+    pub(crate) fn add_row(&mut self, registry: &Registry, id: &ChildId, row: &Row) {
+        self.reserve(id.as_str().len() + 32, self.open.rows.len());
         let dot = self.table.dot(registry, row.dot());
         self.open.rows.push(WireRow {
             id: id.clone(),
@@ -168,26 +173,33 @@ impl Outbox {
     }
 
     /// Flags the instance that was just added to the batch as a restart.
-    pub(crate) fn restarted(&mut self, sequence: u64) {
+    pub(crate) fn flag_restart(&mut self, sequence: u64) {
         self.bytes += 9;
         self.open.restarted.push(sequence);
     }
 
-    pub(crate) fn gone(&mut self, id: &ChildId, sequence: u64) {
-        self.room(id.as_str().len() + 12, self.open.gone.len());
+    pub(crate) fn add_row_removal(&mut self, id: &ChildId, sequence: u64) {
+        self.reserve(id.as_str().len() + 12, self.open.gone.len());
         self.open.gone.push(WireGone { id: id.clone(), sequence });
     }
 
-    pub(crate) fn failure(&mut self, registry: &Registry, id: &ChildId, dot: Dot, reason: SmolStr) {
-        self.room(id.as_str().len() + reason.len() + 24, self.open.failures.len());
+    pub(crate) fn add_failure(&mut self, registry: &Registry, id: &ChildId, dot: Dot, reason: SmolStr) {
+        self.reserve(id.as_str().len() + reason.len() + 24, self.open.failures.len());
         let dot = self.table.dot(registry, dot);
         self.open.failures.push(WireFailure { id: id.clone(), dot, reason });
     }
 
     /// Adds a start that this node cannot run: it has failed in `round`, or else its spec is unreadable.
-    pub(crate) fn unfit(&mut self, registry: &Registry, id: &ChildId, dot: Dot, reason: SmolStr, round: Option<u64>) {
+    pub(crate) fn add_unfit(
+        &mut self,
+        registry: &Registry,
+        id: &ChildId,
+        dot: Dot,
+        reason: SmolStr,
+        round: Option<u64>,
+    ) {
         let bytes = id.as_str().len() + reason.len() + if round.is_some() { 33 } else { 24 };
-        self.room(bytes, self.open.unreadable.len() + self.open.failing.len());
+        self.reserve(bytes, self.open.unreadable.len() + self.open.failing.len());
         let failure = WireFailure { id: id.clone(), dot: self.table.dot(registry, dot), reason };
         match round {
             Some(round) => self.open.failing.push((failure, round)),
@@ -195,51 +207,51 @@ impl Outbox {
         }
     }
 
-    pub(crate) fn phase(&mut self, phase: Phase) {
+    pub(crate) fn set_phase(&mut self, phase: Phase) {
         self.open.phase = Some(phase);
         self.bytes += 1;
     }
 
-    pub(crate) fn pause(&mut self, pause: Pause) {
+    pub(crate) fn set_pause(&mut self, pause: Pause) {
         self.bytes += pause.by.as_str().len() + 10;
         self.open.pause = Some(pause);
     }
 
-    pub(crate) fn attributes(&mut self, attributes: Attributes) {
+    pub(crate) fn set_attributes(&mut self, attributes: Attributes) {
         self.bytes += attributes.labels.size() + 16;
         self.open.attributes = Some(attributes);
     }
 
     /// Adds this node's announcement that it has installed a view. Receivers apply it after all instances added so far.
-    pub(crate) fn installed(&mut self, mark: Mark) {
+    pub(crate) fn set_mark(&mut self, mark: Mark) {
         self.open.installed = Some(mark);
         self.bytes += 8;
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.bytes == 0 && self.done.is_empty()
+        self.bytes == 0 && self.closed.is_empty()
     }
 
     /// The number of batches so far, including the open one.
     pub(crate) fn batches(&self) -> u64 {
-        self.done.len() as u64 + u64::from(self.bytes > 0)
+        self.closed.len() as u64 + u64::from(self.bytes > 0)
     }
 
     /// Whether the closed batches fill more than half of the send window.
     pub(crate) fn is_full(&self) -> bool {
-        self.waiting > self.window / 2
+        self.closed_bytes > self.window / 2
     }
 
     /// Takes all batches, with their approximate sizes in bytes.
     pub(crate) fn take(&mut self) -> Vec<(Batch, usize)> {
         self.close();
-        (self.waiting, self.is_awaited) = (0, false);
-        mem::take(&mut self.done)
+        (self.closed_bytes, self.is_awaited) = (0, false);
+        mem::take(&mut self.closed)
     }
 
-    fn room(&mut self, bytes: usize, entries: usize) {
+    fn reserve(&mut self, bytes: usize, entries: usize) {
         if entries >= limits::BATCH
-            || (self.bytes > 0 && self.bytes + bytes > self.window / BATCHES)
+            || (self.bytes > 0 && self.bytes + bytes > self.window / BATCHES_PER_WINDOW)
             || self.table.is_full()
         {
             self.close();
@@ -247,7 +259,7 @@ impl Outbox {
         self.bytes += bytes;
     }
 
-    /// Closes the open batch. The next batch begins with an empty `Table` of members.
+    /// Closes the open batch. The next batch begins with an empty `OriginTable` of members.
     pub(crate) fn close(&mut self) {
         if self.bytes == 0 {
             return;
@@ -256,8 +268,8 @@ impl Outbox {
         batch.origins = mem::take(&mut self.table).into_members();
         let origins: usize = batch.origins.iter().map(|member| member.node.as_str().len() + 10).sum();
         let bytes = mem::take(&mut self.bytes) + origins + 16;
-        self.waiting += bytes;
-        self.done.push((batch, bytes));
+        self.closed_bytes += bytes;
+        self.closed.push((batch, bytes));
     }
 
     /// The number of this node's latest operation: a change whose acknowledgement a request or a placement order can
@@ -281,42 +293,42 @@ impl Outbox {
     }
 
     /// Advances the operation number. The caller then adds the change.
-    pub(crate) fn count_op(&mut self) {
+    pub(crate) fn advance_op(&mut self) {
         self.op += 1;
     }
 
     /// Adds an operation that announces this node's phase, and returns its number. If the phase is unchanged, members
     /// only acknowledge it.
     pub(crate) fn probe(&mut self, phase: Phase) -> u64 {
-        self.count_op();
-        self.phase(phase);
+        self.advance_op();
+        self.set_phase(phase);
         self.op
     }
 
     /// Adds a start after its pin and its changed metadata, so that the start never arrives without them.
-    pub(crate) fn restate(&mut self, registry: &Registry, start: &Start) {
+    pub(crate) fn add_start_with_attachments(&mut self, registry: &Registry, start: &Start) {
         if let Some(assignment) = start.pin() {
-            self.assign(registry, &start.spec.id, start.dot, assignment.clone());
+            self.add_pin(registry, &start.spec.id, start.dot, assignment.clone());
         }
         if let Some(metadata) = start.metadata() {
-            self.metadata(registry, &start.spec.id, start.dot, metadata.clone());
+            self.add_metadata(registry, &start.spec.id, start.dot, metadata.clone());
         }
-        self.start(registry, start.dot, start.spec.clone());
+        self.add_start(registry, start.dot, start.spec.clone());
     }
 }
 
-/// Limits broadcasts to one per [`GAP`], since under load one batch per change costs more than the changes themselves.
-/// A short burst is allowed, so the few broadcasts of a single start are not delayed (a leaky bucket: ITU-T I.371,
-/// GCRA).
+/// Limits broadcasts to one per [`BROADCAST_INTERVAL`], since under load one batch per change costs more than the
+/// changes themselves. A short burst is allowed, so the few broadcasts of a single start are not delayed (a leaky
+/// bucket: ITU-T I.371, GCRA).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Pace(Time);
 
 /// The minimum average interval between broadcasts. A delayed broadcast often waits a whole millisecond for the
 /// runtime's timer, so the interval must be short enough that a single caller which awaits each of its starts is never
 /// delayed.
-const GAP: Duration = Duration::from_micros(125);
+const BROADCAST_INTERVAL: Duration = Duration::from_micros(125);
 /// The burst size, in broadcasts.
-const AT_ONCE: u32 = 8;
+const MAX_BURST: u32 = 8;
 
 impl Pace {
     /// The earliest time of the next broadcast.
@@ -325,9 +337,9 @@ impl Pace {
     }
 
     pub(crate) fn record(&mut self, now: Time) {
-        let ahead = GAP * (AT_ONCE - 1);
+        let ahead = BROADCAST_INTERVAL * (MAX_BURST - 1);
         let begin = self.0.max(Time((now.0).saturating_sub(u64::try_from(ahead.as_micros()).unwrap_or(0))));
-        self.0 = begin + GAP;
+        self.0 = begin + BROADCAST_INTERVAL;
     }
 }
 
@@ -343,11 +355,11 @@ mod tests {
         let mut registry = Registry::new(member(1), Boot(1));
         let config = HubConfig::new(HubId::new("hub").unwrap());
         let mut outbox = Outbox::of(&config);
-        let origins: Vec<u16> = (2..4_200).map(|boot| registry.origin(&member(boot)).unwrap()).collect();
+        let origins: Vec<u16> = (2..4_200).map(|boot| registry.intern_origin(&member(boot)).unwrap()).collect();
         let (first, others) = origins.split_at(90);
         for starts in [first].into_iter().chain(others.chunks(MAX_STARTS)) {
             let dots: Vec<Dot> = starts.iter().map(|origin| Dot::new(*origin, 1)).collect();
-            outbox.stop(&registry, &ChildId::new("c").unwrap(), &dots);
+            outbox.add_stop(&registry, &ChildId::new("c").unwrap(), &dots);
         }
         let batches = outbox.take();
         assert!(batches.iter().all(|(batch, _)| batch.origins.len() <= limits::BATCH));

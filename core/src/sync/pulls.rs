@@ -20,41 +20,41 @@ use crate::view::View;
 const REPEAT_AFTER: Duration = Duration::from_secs(2);
 
 /// If a peer does not answer for this long, the next comparison begins in parallel.
-const SILENCE: Duration = Duration::from_millis(200);
+const SILENCE_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// A difference of more buckets than this is fetched from one peer at a time, since the others probably have the same.
-const FEW_BUCKETS: usize = 32;
+const MAX_PARALLEL_BUCKETS: usize = 32;
 
 fn is_large(ranges: &[(u64, u64)]) -> bool {
-    ranges.iter().map(|(first, last)| Registry::bucket_of(last - first) + 1).sum::<usize>() > FEW_BUCKETS
+    ranges.iter().map(|(first, last)| Registry::bucket_of(last - first) + 1).sum::<usize>() > MAX_PARALLEL_BUCKETS
 }
 
 /// A comparison under way.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Round {
+pub(crate) struct Comparison {
     pub(crate) peer: NodeId,
     pub(crate) number: u32,
-    /// The context (the set of seen starts) that the peer sent with its digests. It is merged into this node's context
-    /// once all ranges are compared.
+    /// The context that the peer sent with its digests. It is merged into this node's context once all ranges are
+    /// compared.
     pub(crate) context: Option<Context>,
     /// The ranges that differ and were not compared yet, in order.
     pub(crate) ranges: VecDeque<(u64, u64)>,
     /// The buckets that got a start or a pin before the first answer. The digest that this node has sent omits those
     /// changes, so "same" does not hold for these buckets.
-    unsure: BTreeSet<usize>,
+    dirty_buckets: BTreeSet<usize>,
     /// When the last request was sent.
-    asked: Time,
+    asked_at: Time,
     /// How long after that the request is repeated.
     timeout: Duration,
     /// Whether the last request was a retransmission.
-    again: bool,
+    is_retry: bool,
     /// Whether it began after the last gap in the peer's changes, and so finds all that the gap has hidden.
     closes_gap: bool,
     /// Whether it waits for another comparison to fetch its ranges. It then begins again.
     pub(super) is_parked: bool,
 }
 
-impl Round {
+impl Comparison {
     /// Whether the peer has answered, and no bucket of this hash is left to compare.
     fn has_compared(&self, hash: u64) -> bool {
         let (first, last) = Registry::bucket_range(Registry::bucket_of(hash));
@@ -63,17 +63,17 @@ impl Round {
     }
 
     /// The time from which this comparison no longer blocks others.
-    fn is_silent_at(&self) -> Time {
+    fn blocks_until(&self) -> Time {
         match &self.context {
-            _ if self.again => self.asked,
+            _ if self.is_retry => self.asked_at,
             // A peer that has answered gets longer, to avoid fetching one listing from several peers.
-            Some(_) => self.asked + self.timeout / 2,
-            None => self.asked + SILENCE,
+            Some(_) => self.asked_at + self.timeout / 2,
+            None => self.asked_at + SILENCE_TIMEOUT,
         }
     }
 
-    fn is_overdue_at(&self) -> Time {
-        self.asked + self.timeout
+    fn overdue_at(&self) -> Time {
+        self.asked_at + self.timeout
     }
 }
 
@@ -113,60 +113,60 @@ impl Series {
 pub(crate) struct Pulls {
     queue: OrderedSet<NodeId>,
     /// The comparisons under way, by peer.
-    rounds: OrderedMap<NodeId, Round>,
+    comparisons: OrderedMap<NodeId, Comparison>,
     number: u32,
     /// The peers of which this node may have missed changes. Each has a comparison queued, deferred or under way.
     gaps: BTreeSet<NodeId>,
     /// The joining peers whose comparisons wait until they have fetched the children.
     deferred: BTreeSet<NodeId>,
     /// The peers that have had a gap since this node was last up to date in a complete view with them.
-    met: BTreeSet<NodeId>,
-    /// The hash of the view after whose marks the peers in `met` were last compared again.
-    rechecked: Option<u64>,
+    newly_met: BTreeSet<NodeId>,
+    /// The hash of the view after whose marks the peers in `newly_met` were last compared again.
+    rechecked_view: Option<u64>,
     series: SmallMap<NodeId, Series>,
 }
 
 impl Pulls {
-    pub(crate) fn want(&mut self, peer: &NodeId) {
+    pub(crate) fn enqueue(&mut self, peer: &NodeId) {
         self.queue.insert(peer.clone());
     }
 
     /// Queues comparisons with a peer until `needed` in a row have ended.
-    pub(crate) fn want_series(&mut self, peer: &NodeId, needed: usize) {
-        let number = self.of(peer).map_or(self.number, |round| round.number);
+    pub(crate) fn enqueue_series(&mut self, peer: &NodeId, needed: usize) {
+        let number = self.comparison_with(peer).map_or(self.number, |round| round.number);
         self.series.entry(peer.clone()).or_insert(Series { needed, ended: 0, number, is_open: true }).needed = needed;
-        self.want(peer);
+        self.enqueue(peer);
     }
 
     /// Queues a comparison with a peer of which this node may have missed changes.
     pub(crate) fn note_gap(&mut self, now: Time, peer: &NodeId) {
         // A comparison that has only just begun is replaced. An older one goes on, so that a slow link makes progress.
-        match self.rounds.get_mut(peer) {
-            Some(round) if round.context.is_some() || round.is_silent_at() <= now => round.closes_gap = false,
+        match self.comparisons.get_mut(peer) {
+            Some(round) if round.context.is_some() || round.blocks_until() <= now => round.closes_gap = false,
             _ => drop(self.take(peer)),
         }
         self.gaps.insert(peer.clone());
-        self.met.insert(peer.clone());
-        self.rechecked = None;
-        self.want(peer);
+        self.newly_met.insert(peer.clone());
+        self.rechecked_view = None;
+        self.enqueue(peer);
     }
 
     /// Compares again with the members that this node has just met, once all have marked the view. Before its mark,
     /// a member may have acknowledged a stop of a node that this node never hears from.
     pub(crate) fn recheck(&mut self, view: &View) {
-        if self.rechecked.replace(view.hash()) != Some(view.hash()) {
-            for peer in self.met.clone().into_iter().filter(|peer| view.members().contains_key(peer)) {
+        if self.rechecked_view.replace(view.hash()) != Some(view.hash()) {
+            for peer in self.newly_met.clone().into_iter().filter(|peer| view.members().contains_key(peer)) {
                 self.take(&peer);
-                self.want(&peer);
+                self.enqueue(&peer);
                 self.gaps.insert(peer);
             }
         }
     }
 
     /// Ends the meeting with the members of a complete view, if this node has compared with them all.
-    pub(crate) fn end_meeting(&mut self, view: &View) {
-        if !self.met.is_empty() && view.is_complete() && !self.has_gap(view) {
-            self.met.retain(|peer| !view.members().contains_key(peer));
+    pub(crate) fn clear_newly_met(&mut self, view: &View) {
+        if !self.newly_met.is_empty() && view.is_complete() && !self.has_gap(view) {
+            self.newly_met.retain(|peer| !view.members().contains_key(peer));
         }
     }
 
@@ -186,31 +186,36 @@ impl Pulls {
 
     /// Whether a member of the view may know of a start, stop or pin at this hash that this node has missed.
     pub(crate) fn is_stale(&self, view: &View, hash: u64) -> bool {
-        self.gaps_in(view).any(|peer| !self.of(peer).is_some_and(|round| round.closes_gap && round.has_compared(hash)))
+        self.gaps_in(view)
+            .any(|peer| !self.comparison_with(peer).is_some_and(|round| round.closes_gap && round.has_compared(hash)))
     }
 
     /// Records that a start or a pin has arrived for this hash. A peer with a gap may already have replaced either.
     pub(crate) fn note_arrival(&mut self, hash: u64) {
-        for round in self.rounds.values_mut().filter(|round| round.closes_gap && round.context.is_none()) {
-            round.unsure.insert(Registry::bucket_of(hash));
+        for round in self.comparisons.values_mut().filter(|round| round.closes_gap && round.context.is_none()) {
+            round.dirty_buckets.insert(Registry::bucket_of(hash));
         }
     }
 
     /// The ranges that remain to be compared if the peer answers that the digests were the same.
-    pub(crate) fn unsure_ranges(&self, peer: &NodeId) -> Vec<(u64, u64)> {
-        self.of(peer).into_iter().flat_map(|round| &round.unsure).map(|at| Registry::bucket_range(*at)).collect()
+    pub(crate) fn dirty_ranges(&self, peer: &NodeId) -> Vec<(u64, u64)> {
+        self.comparison_with(peer)
+            .into_iter()
+            .flat_map(|round| &round.dirty_buckets)
+            .map(|at| Registry::bucket_range(*at))
+            .collect()
     }
 
     /// The context of a comparison under way which shows that a start, unseen by this node, is removed: the peer has
     /// seen the start, and did not list it.
-    pub(crate) fn showing_removed(&self, hash: u64, dot: Dot) -> Option<&Context> {
-        let compared = self.rounds.values().filter(|round| round.has_compared(hash));
+    pub(crate) fn context_proving_removal(&self, hash: u64, dot: Dot) -> Option<&Context> {
+        let compared = self.comparisons.values().filter(|round| round.has_compared(hash));
         compared.filter_map(|round| round.context.as_ref()).find(|context| context.covers(dot))
     }
 
     /// Restarts the comparison under way with a peer, if any, because its messages may have been lost. The peer goes to
     /// the front of the queue.
-    pub(crate) fn again(&mut self, peer: &NodeId) {
+    pub(crate) fn restart(&mut self, peer: &NodeId) {
         if self.take(peer).is_some() {
             self.queue.shift_insert(0, peer.clone());
         }
@@ -221,7 +226,7 @@ impl Pulls {
         self.queue.shift_remove(peer);
         self.gaps.remove(peer);
         self.deferred.remove(peer);
-        self.met.remove(peer);
+        self.newly_met.remove(peer);
         self.series.remove(peer);
         self.take(peer);
     }
@@ -230,54 +235,57 @@ impl Pulls {
     /// `decides`, a comparison that closes a gap does not wait for that.
     pub(crate) fn begin(&mut self, now: Time, decides: bool) -> Option<NodeId> {
         if self.fetches_until().is_none_or(|until| until <= now) {
-            while let Some(peer) = self.rounds.values().find(|round| round.is_parked).map(|round| round.peer.clone()) {
-                self.again(&peer);
+            while let Some(peer) =
+                self.comparisons.values().find(|round| round.is_parked).map(|round| round.peer.clone())
+            {
+                self.restart(&peer);
             }
         }
         let next = self.next()?;
         let closes_gap = self.gaps.contains(&self.queue[next]);
-        if !(closes_gap && decides) && self.asking().any(|round| round.is_silent_at() > now) {
+        if !(closes_gap && decides) && self.unanswered().any(|round| round.blocks_until() > now) {
             return None;
         }
         let peer = self.queue.shift_remove_index(next)?;
         self.number = self.number.wrapping_add(1);
-        let round = Round {
+        let round = Comparison {
             peer: peer.clone(),
             number: self.series.get_mut(&peer).map_or(self.number, Series::begin),
             context: None,
             ranges: VecDeque::new(),
-            unsure: BTreeSet::new(),
-            asked: now,
+            dirty_buckets: BTreeSet::new(),
+            asked_at: now,
             timeout: REPEAT_AFTER,
-            again: false,
+            is_retry: false,
             closes_gap,
             is_parked: false,
         };
-        self.rounds.insert(peer.clone(), round);
+        self.comparisons.insert(peer.clone(), round);
         Some(peer)
     }
 
     /// The queue position of the first peer that has no comparison under way. Peers with a gap go first.
     fn next(&self) -> Option<usize> {
-        let is_idle = |peer: &NodeId| !self.rounds.contains_key(peer);
+        let is_idle = |peer: &NodeId| !self.comparisons.contains_key(peer);
         let urgent = self.queue.iter().position(|peer| self.gaps.contains(peer) && is_idle(peer));
         urgent.or_else(|| self.queue.iter().position(is_idle))
     }
 
     /// The comparisons that wait for an answer.
-    fn asking(&self) -> impl Iterator<Item = &Round> {
-        self.rounds.values().filter(|round| !round.is_parked)
+    fn unanswered(&self) -> impl Iterator<Item = &Comparison> {
+        self.comparisons.values().filter(|round| !round.is_parked)
     }
 
     /// Until when this node expects a prompt listing from a peer with a gap.
     fn fetches_until(&self) -> Option<Time> {
-        let fetches = |round: &&Round| round.context.is_some() && self.gaps.contains(&round.peer);
-        self.asking().filter(fetches).map(Round::is_silent_at).max()
+        let fetches = |round: &&Comparison| round.context.is_some() && self.gaps.contains(&round.peer);
+        self.unanswered().filter(fetches).map(Comparison::blocks_until).max()
     }
 
     /// Gives up a comparison with a joining peer if its first answer shows a large difference. Returns whether it does.
     pub(crate) fn defer(&mut self, peer: &NodeId, number: u32, ranges: &[(u64, u64)]) -> bool {
-        let defers = is_large(ranges) && self.round(peer, number).is_some_and(|round| round.context.is_none());
+        let defers =
+            is_large(ranges) && self.comparison_numbered(peer, number).is_some_and(|round| round.context.is_none());
         if defers {
             self.take(peer);
             self.queue.shift_remove(peer);
@@ -294,7 +302,7 @@ impl Pulls {
     /// Queues a deferred comparison again.
     pub(crate) fn resume(&mut self, peer: &NodeId) {
         self.deferred.remove(peer);
-        self.want(peer);
+        self.enqueue(peer);
     }
 
     /// Records a peer's first answer: its context, and the ranges that differ. Returns false if none is awaited.
@@ -307,76 +315,78 @@ impl Pulls {
         ranges: Vec<(u64, u64)>,
     ) -> bool {
         let is_parked = is_large(&ranges) && self.fetches_until().is_some_and(|until| until > now);
-        let Some(round) = self.round(peer, number).filter(|round| round.context.is_none()) else { return false };
+        let Some(round) = self.comparison_numbered(peer, number).filter(|round| round.context.is_none()) else {
+            return false;
+        };
         (round.context, round.ranges, round.is_parked) = (Some(context), ranges.into(), is_parked);
         true
     }
 
     /// The comparison with this peer under this number, if it is under way.
-    pub(crate) fn round(&mut self, peer: &NodeId, number: u32) -> Option<&mut Round> {
-        self.rounds.get_mut(peer).filter(|round| round.number == number)
+    pub(crate) fn comparison_numbered(&mut self, peer: &NodeId, number: u32) -> Option<&mut Comparison> {
+        self.comparisons.get_mut(peer).filter(|round| round.number == number)
     }
 
     /// The comparison with this peer that is under way.
-    pub(crate) fn of(&self, peer: &NodeId) -> Option<&Round> {
-        self.rounds.get(peer)
+    pub(crate) fn comparison_with(&self, peer: &NodeId) -> Option<&Comparison> {
+        self.comparisons.get(peer)
     }
 
     /// Ends the comparison with a peer.
-    pub(crate) fn take(&mut self, peer: &NodeId) -> Option<Round> {
-        self.rounds.shift_remove(peer)
+    pub(crate) fn take(&mut self, peer: &NodeId) -> Option<Comparison> {
+        self.comparisons.shift_remove(peer)
     }
 
     /// Records that a comparison which [`Pulls::take`] removed is complete.
-    pub(crate) fn complete(&mut self, round: &Round) {
+    pub(crate) fn complete(&mut self, round: &Comparison) {
         if round.closes_gap {
             self.gaps.remove(&round.peer);
         }
         match self.series.get_mut(&round.peer).map(Series::end) {
             Some(true) => _ = self.series.remove(&round.peer),
-            Some(false) => self.want(&round.peer),
+            Some(false) => self.enqueue(&round.peer),
             None => {}
         }
     }
 
     /// Puts back a comparison that [`Pulls::take`] removed, and restarts its timer for the next request.
-    pub(crate) fn go_on(&mut self, round: Round, now: Time) {
-        self.rounds.insert(round.peer.clone(), Round { asked: now, again: false, ..round });
+    pub(crate) fn put_back(&mut self, round: Comparison, now: Time) {
+        self.comparisons.insert(round.peer.clone(), Comparison { asked_at: now, is_retry: false, ..round });
     }
 
     /// Waits at least `timeout` for the answer to the last request to a peer, and twice that for a repeated request.
-    pub(crate) fn allow(&mut self, peer: &NodeId, timeout: Duration) {
-        if let Some(round) = self.rounds.get_mut(peer) {
-            round.timeout = REPEAT_AFTER.max(timeout * (1 + u32::from(round.again)));
+    pub(crate) fn set_timeout(&mut self, peer: &NodeId, timeout: Duration) {
+        if let Some(round) = self.comparisons.get_mut(peer) {
+            round.timeout = REPEAT_AFTER.max(timeout * (1 + u32::from(round.is_retry)));
         }
     }
 
     /// Returns the peers whose answers are overdue, and restarts their timers. The caller repeats the requests.
-    pub(crate) fn repeat(&mut self, now: Time) -> Vec<NodeId> {
-        let overdue = self.rounds.values_mut().filter(|round| !round.is_parked && round.is_overdue_at() <= now);
+    pub(crate) fn retry_overdue(&mut self, now: Time) -> Vec<NodeId> {
+        let overdue = self.comparisons.values_mut().filter(|round| !round.is_parked && round.overdue_at() <= now);
         let repeated = overdue.map(|round| {
-            if round.closes_gap && !round.again {
+            if round.closes_gap && !round.is_retry {
                 tracing::warn!(
                     member = %round.peer,
                     "a node does not answer a comparison of the children; while that node is a member, starts and \
                      takeovers here may wait for its answer, so check its load and its link"
                 );
             }
-            (round.asked, round.again) = (now, true);
+            (round.asked_at, round.is_retry) = (now, true);
             round.peer.clone()
         });
         repeated.collect()
     }
 
-    /// Whether any comparison under way holds a peer's context (the set of starts that the peer has seen).
+    /// Whether any comparison under way holds a peer's context.
     pub(crate) fn keeps_context(&self) -> bool {
-        self.rounds.values().any(|round| round.context.is_some())
+        self.comparisons.values().any(|round| round.context.is_some())
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let over = self.asking().map(Round::is_overdue_at).min();
-        let silent = self.asking().map(Round::is_silent_at).max().filter(|_| self.next().is_some());
-        let unpark = self.rounds.values().find(|round| round.is_parked).and_then(|_| self.fetches_until());
+        let over = self.unanswered().map(Comparison::overdue_at).min();
+        let silent = self.unanswered().map(Comparison::blocks_until).max().filter(|_| self.next().is_some());
+        let unpark = self.comparisons.values().find(|round| round.is_parked).and_then(|_| self.fetches_until());
         over.into_iter().chain(silent).chain(unpark).min()
     }
 }
@@ -388,7 +398,7 @@ mod tests {
     #[test]
     fn a_gap_goes_before_routine_comparisons() {
         let (mut pulls, [routine, urgent]) = (Pulls::default(), ["n1", "n2"].map(|name| NodeId::new(name).unwrap()));
-        pulls.want(&routine);
+        pulls.enqueue(&routine);
         pulls.note_gap(Time::ZERO, &urgent);
         assert_eq!(pulls.begin(Time::ZERO, false), Some(urgent));
     }
@@ -398,7 +408,7 @@ mod tests {
         let (mut pulls, peer) = (Pulls::default(), NodeId::new("n1").unwrap());
         pulls.note_gap(Time::ZERO, &peer);
         pulls.begin(Time::ZERO, true);
-        pulls.note_gap(Time::ZERO + SILENCE, &peer);
+        pulls.note_gap(Time::ZERO + SILENCE_TIMEOUT, &peer);
         for is_left in [true, false] {
             let round = pulls.take(&peer).unwrap();
             pulls.complete(&round);
@@ -414,12 +424,12 @@ mod tests {
         pulls.begin(Time::ZERO, true);
         assert!(!pulls.defer(&peer, 1, &[Registry::bucket_range(0)]), "the difference is small");
         assert!(!pulls.defer(&peer, 2, &[(0, u64::MAX)]), "the answer belongs to another comparison");
-        pulls.want(&peer);
+        pulls.enqueue(&peer);
         assert!(pulls.defer(&peer, 1, &[(0, u64::MAX)]));
         assert_eq!((pulls.begin(Time::ZERO, true), pulls.deadline()), (None, None));
         pulls.resume(&peer);
         assert_eq!(pulls.begin(Time::ZERO, true), Some(peer.clone()));
-        assert!(pulls.of(&peer).unwrap().closes_gap && pulls.deferred().next().is_none());
+        assert!(pulls.comparison_with(&peer).unwrap().closes_gap && pulls.deferred().next().is_none());
     }
 
     /// Ends the comparison with a peer, and returns its number.
@@ -433,14 +443,14 @@ mod tests {
     fn a_series_has_consecutive_numbers_beside_other_comparisons_and_ends() {
         let (mut pulls, [first, second, routine]) =
             (Pulls::default(), ["n1", "n2", "n3"].map(|name| NodeId::new(name).unwrap()));
-        pulls.want_series(&first, 3);
-        pulls.want_series(&second, 3);
+        pulls.enqueue_series(&first, 3);
+        pulls.enqueue_series(&second, 3);
         let (mut now, mut numbers) = (Time::ZERO, [Vec::new(), Vec::new()]);
         for _ in 0..10 {
             // All peers are slow, so the comparisons overlap. They end in the opposite order.
-            pulls.want(&routine);
+            pulls.enqueue(&routine);
             while pulls.begin(now, true).is_some() {
-                now += SILENCE;
+                now += SILENCE_TIMEOUT;
             }
             end(&mut pulls, &routine);
             numbers[1].extend(end(&mut pulls, &second));
@@ -452,11 +462,11 @@ mod tests {
     #[test]
     fn an_abandoned_comparison_restarts_a_series_under_a_new_number() {
         let (mut pulls, peer) = (Pulls::default(), NodeId::new("n1").unwrap());
-        pulls.want_series(&peer, 2);
+        pulls.enqueue_series(&peer, 2);
         let mut numbers = Vec::new();
         while pulls.begin(Time::ZERO, true).is_some() {
-            match pulls.of(&peer).unwrap().number {
-                2 => pulls.again(&peer),
+            match pulls.comparison_with(&peer).unwrap().number {
+                2 => pulls.restart(&peer),
                 _ => numbers.extend(end(&mut pulls, &peer)),
             }
         }

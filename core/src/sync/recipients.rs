@@ -46,15 +46,15 @@ pub(crate) fn choose<T>(candidates: Vec<(NodeId, T)>, sender: &NodeId, salt: u64
     let seed = stable_hash(sender.as_str().as_bytes()) ^ salt.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let mut ranked: Vec<(u64, NodeId, T)> = candidates
         .into_iter()
-        .map(|(node, what)| {
+        .map(|(node, value)| {
             let mut text = Vec::from(node.as_str().as_bytes());
             text.extend_from_slice(&seed.to_le_bytes());
-            (stable_hash(&text), node, what)
+            (stable_hash(&text), node, value)
         })
         .collect();
     ranked.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
     ranked.truncate(most);
-    ranked.into_iter().map(|(_, node, what)| (node, what)).collect()
+    ranked.into_iter().map(|(_, node, value)| (node, value)).collect()
 }
 
 #[cfg(test)]
@@ -79,28 +79,28 @@ mod tests {
     #[test]
     fn rumors_spread_in_logarithmic_steps() {
         for salt in 0..50 {
-            let everybody = names(100);
+            let members = names(100);
             let mut reached = Reached::empty(100);
             reached.add(0);
             let (mut senders, mut steps) = (vec![(0, reached)], 0);
-            let mut heard = [false; 100];
-            heard[0] = true;
+            let mut received = [false; 100];
+            received[0] = true;
             while !senders.is_empty() {
                 steps += 1;
                 let mut next = Vec::new();
                 for (sender, mut reached) in senders {
-                    let open = everybody.iter().filter(|(_, at)| !reached.has(*at)).cloned().collect();
-                    let chosen = choose(open, &everybody[sender].0, salt, 3);
+                    let open = members.iter().filter(|(_, at)| !reached.has(*at)).cloned().collect();
+                    let chosen = choose(open, &members[sender].0, salt, 3);
                     chosen.iter().for_each(|(_, at)| reached.add(*at));
                     for (_, at) in chosen {
-                        if !core::mem::replace(&mut heard[at], true) {
+                        if !core::mem::replace(&mut received[at], true) {
                             next.push((at, reached.clone()));
                         }
                     }
                 }
                 senders = next;
             }
-            let reached = heard.iter().filter(|heard| **heard).count();
+            let reached = received.iter().filter(|received| **received).count();
             assert!(reached >= 90 && steps <= 12, "salt {salt}: {reached} of 100 in {steps} steps");
         }
     }

@@ -9,33 +9,32 @@ use crate::protocol::WireContext;
 use crate::registry::{Context, Registry};
 use crate::saved::{RestoreError, SavedPart, Saving};
 use crate::sync::compare::{LISTING_BYTES, Listing};
-use crate::sync::outbox::Table;
-use crate::sync::{Own, Synchronizer, whole_context};
+use crate::sync::outbox::OriginTable;
+use crate::sync::{LocalState, Synchronizer, whole_context};
 use crate::time::Time;
 
 /// How long a joining hub waits for the next part of a restore before it assumes that the driver (the code that reads
 /// the saved parts) has given up.
-const NEXT_PART: Duration = Duration::from_secs(10);
+const NEXT_PART_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// See [`Hub::save_part`](crate::Hub::save_part).
-pub(crate) fn save_part(own: &Own<'_>, presence: &Presence, saving: &mut Saving) -> Option<SavedPart> {
-    let from = saving.next?;
-    // If the context (the set of seen starts) needs several parts, those parts are saved ahead of the declared
-    // starts.
+pub(crate) fn save_part(own: &LocalState<'_>, presence: &Presence, saving: &mut Saving) -> Option<SavedPart> {
+    let from = saving.next_hash?;
+    // If the context needs several parts, those parts are saved ahead of the declared starts.
     let (context, to) = match saving.contexts.len() {
         0 | 1 => (saving.contexts.front().cloned().unwrap_or_default(), u64::MAX),
         _ => (saving.contexts.pop_front().unwrap_or_default(), from),
     };
     let context =
-        if sabotaged!(own.config, ClaimLater) { claim_later(presence, own.registry, context) } else { context };
-    let listing = own.registry.listing(from, to, &Context::default(), LISTING_BYTES, own.config.part());
-    saving.next = listing.to.checked_add(1);
-    let mut table = Table::default();
+        if sabotaged!(own.config, ClaimLater) { inject_claim_later(presence, own.registry, context) } else { context };
+    let listing = own.registry.listing(from, to, &Context::default(), LISTING_BYTES, own.config.saved_part_len());
+    saving.next_hash = listing.to.checked_add(1);
+    let mut table = OriginTable::default();
     let entries = listing.unseen.into_iter().map(|start| table.entry(own.registry, start)).collect();
     let assigns = table.attached(own.registry, listing.assigned, listing.metadata);
     Some(SavedPart {
         hub: own.config.id.clone(),
-        by: saving.by.clone(),
+        by: saving.writer.clone(),
         token: own.quorum.token(),
         lineage: own.quorum.known().lineage,
         range: (from, listing.to),
@@ -48,7 +47,7 @@ pub(crate) fn save_part(own: &Own<'_>, presence: &Presence, saving: &mut Saving)
 
 /// Injects `ClaimLater`: a save to disk records the child starts that this node has seen by now (its causal
 /// context), instead of those that it had seen when the save began.
-fn claim_later(presence: &Presence, registry: &Registry, context: WireContext) -> WireContext {
+fn inject_claim_later(presence: &Presence, registry: &Registry, context: WireContext) -> WireContext {
     match whole_context(presence, registry).pop_back() {
         Some(now) => WireContext { seen: now.seen, ..context },
         None => context,
@@ -94,7 +93,7 @@ impl Synchronizer {
     }
 
     pub(crate) fn await_part(&mut self, now: Time) {
-        self.restoring_until = Some(now + NEXT_PART);
+        self.restoring_until = Some(now + NEXT_PART_TIMEOUT);
     }
 
     pub(crate) fn restore_deadline(&self) -> Option<Time> {

@@ -11,12 +11,11 @@ use crate::registry::{Dot, Key, Registry, Row};
 use crate::time::Time;
 
 /// How long a tombstone is kept. By then, any member that has missed the removal has been dropped from the hub.
-const KEPT_FOR: Duration = Duration::from_secs(60);
-/// The maximum number of tombstones.
-const MOST: usize = 4_096;
-/// The maximum number of tombstones (records of removed starts) that are broadcast with the next start of a job, that
-/// is, of a child that is not permanent.
-const JOBS: usize = 16;
+const TOMBSTONE_TTL: Duration = Duration::from_secs(60);
+const MAX_TOMBSTONES: usize = 4_096;
+/// The maximum number of tombstones that are broadcast with the next start of a job, that is, of a child that is not
+/// permanent.
+const MAX_TOMBSTONES_PER_START: usize = 16;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Tombstones {
@@ -26,7 +25,7 @@ pub(crate) struct Tombstones {
 
 impl Tombstones {
     pub(crate) fn add(&mut self, key: &Key, dot: Dot, now: Time) {
-        if self.order.len() >= MOST {
+        if self.order.len() >= MAX_TOMBSTONES {
             self.drop_oldest();
         }
         self.starts.entry(key.clone()).or_default().push((now, dot));
@@ -40,11 +39,11 @@ impl Tombstones {
 
     /// The removed starts of a child that some node may still run. They are broadcast with a new start: a node that
     /// missed their stop would treat the new start as concurrent, and remove it when the old instance finishes. They
-    /// are found in the rows (records of instances) and, for a job that left no row here, in the tombstones.
+    /// are found in the rows and, for a job that left no row here, in the tombstones.
     pub(crate) fn recently_removed(&self, registry: &Registry, key: &Key) -> SmallVec<[Dot; 1]> {
         let record = registry.record(key);
         let run = record.map_or(&[][..], |record| record.rows()).iter().map(Row::dot);
-        let jobs = self.of(key).rev().take(JOBS);
+        let jobs = self.of(key).rev().take(MAX_TOMBSTONES_PER_START);
         let mut removed = SmallVec::new();
         for dot in run.chain(jobs) {
             let is_declared = record.is_some_and(|record| record.has(dot));
@@ -55,7 +54,7 @@ impl Tombstones {
         removed
     }
 
-    /// Drops the tombstones that `is_kept` rejects, so that the indices of the incarnations that issued those starts
+    /// Drops the tombstones that `try_flush` rejects, so that the indices of the incarnations that issued those starts
     /// can be reused.
     pub(crate) fn retain(&mut self, is_kept: impl Fn(Dot) -> bool) {
         self.starts.retain(|_, removed| {
@@ -65,7 +64,7 @@ impl Tombstones {
     }
 
     pub(crate) fn expire(&mut self, now: Time) {
-        while self.order.front().is_some_and(|(at, _)| *at + KEPT_FOR <= now) {
+        while self.order.front().is_some_and(|(at, _)| *at + TOMBSTONE_TTL <= now) {
             self.drop_oldest();
         }
     }

@@ -1,5 +1,4 @@
-//! Drops members that do not mark a view (announce that they have installed it) in time (rule V4 in
-//! `docs/internals/placement.md`).
+//! Drops members that do not mark a view in time (rule V4 in `docs/internals/placement.md`).
 //!
 //! A mark that was sent in time may be stuck behind a backlog, and so may the messages that announce the view. So at
 //! the timeout this node sends a probe through its stream. A member's acknowledgement of the probe arrives after all
@@ -26,25 +25,24 @@ use crate::view::View;
 
 /// The longest time that a member which keeps making progress can delay agreement on a view, as a multiple of
 /// `barrier_timeout`.
-const MOST_TIMEOUTS: u32 = 120;
+const MAX_TIMEOUTS: u32 = 120;
 
 /// Each such time in the members' median round trip adds one `barrier_timeout`.
 const SLOW_ROUND_TRIP: Duration = Duration::from_millis(200);
 /// The most timeouts that slow members add. Membership stretches its timeouts as far.
-const MOST_ADDED: u32 = 7;
+const MAX_EXTRA_TIMEOUTS: u32 = 7;
 
-/// Any message of at least this many bytes counts as progress by its sender, whose mark (the announcement that it has
-/// installed the view) may be queued behind the message.
-const BULKY: usize = 16 << 10;
+/// Any message of at least this many bytes counts as progress by its sender, whose mark may be queued behind the
+/// message.
+const LARGE_MESSAGE_BYTES: usize = 16 << 10;
 
-/// The state of the wait for all members to mark the installed view, that is, to announce that they have installed it
-/// too.
+/// The state of the wait for all members to mark the installed view.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Barrier {
     /// When this node next checks the members that have not announced that they installed the view.
     pub(super) deadline: Time,
     /// How many timeouts were added for slow members.
-    added: u32,
+    extra_timeouts: u32,
     probe: Option<Probe>,
 }
 
@@ -52,8 +50,8 @@ pub(super) struct Barrier {
 struct Probe {
     /// The operation number of the probe, which the members acknowledge.
     op: u64,
-    /// The members that had not marked the view (announced that they installed it) at the timeout. Only they can be
-    /// late: a member that has marked this view and then moves on to the next view is not.
+    /// The members that had not marked the view at the timeout. Only they can be late: a member that has marked this
+    /// view and then moves on to the next view is not.
     awaited: BTreeSet<NodeId>,
     /// The time after which a member's progress no longer keeps it in the view.
     until: Time,
@@ -61,12 +59,12 @@ struct Probe {
 
 impl Barrier {
     pub(super) fn until(deadline: Time) -> Self {
-        Self { deadline, added: 0, probe: None }
+        Self { deadline, extra_timeouts: 0, probe: None }
     }
 }
 
 /// The members whose marks are overdue, but may be in transit.
-pub(crate) struct Spared {
+pub(crate) struct OverdueMarks {
     awaited: BTreeSet<NodeId>,
     deadline: Time,
     probe: Option<Probe>,
@@ -74,7 +72,7 @@ pub(crate) struct Spared {
 
 /// The time until which a member that has not announced the view stays in it without further progress; `None` if
 /// the member is already late.
-fn spared_until(config: &HubConfig, peer: &Peer, probe: Option<&Probe>) -> Option<Time> {
+fn grace_until(config: &HubConfig, peer: &Peer, probe: Option<&Probe>) -> Option<Time> {
     let until = peer.channel.advanced_at() + config.barrier_timeout;
     let Some(probe) = probe else { return Some(until) };
     (peer.acked_op() < probe.op).then_some(until.min(probe.until))
@@ -83,11 +81,12 @@ fn spared_until(config: &HubConfig, peer: &Peer, probe: Option<&Probe>) -> Optio
 impl View {
     /// Waits another timeout for the marks if the members are slow. Returns whether it does.
     pub(crate) fn stretch_barrier(&mut self, now: Time, config: &HubConfig, peers: &Peers) -> bool {
-        let Barrier { deadline, added, probe } = &mut self.barrier;
-        let is_slow = peers.are_many(config, now) && peers.lag(now) >= SLOW_ROUND_TRIP * (*added + 1);
-        let stretches = is_slow && probe.is_none() && *added < MOST_ADDED;
+        let Barrier { deadline, extra_timeouts, probe } = &mut self.barrier;
+        let is_slow =
+            peers.is_large_hub(config, now) && peers.median_lag(now) >= SLOW_ROUND_TRIP * (*extra_timeouts + 1);
+        let stretches = is_slow && probe.is_none() && *extra_timeouts < MAX_EXTRA_TIMEOUTS;
         if stretches {
-            (*deadline, *added) = (now + config.barrier_timeout, *added + 1);
+            (*deadline, *extra_timeouts) = (now + config.barrier_timeout, *extra_timeouts + 1);
         }
         stretches
     }
@@ -100,12 +99,12 @@ impl View {
         peers: &Peers,
         settings: &Settings,
         next_round: Time,
-    ) -> (Vec<NodeId>, Option<Spared>) {
+    ) -> (Vec<NodeId>, Option<OverdueMarks>) {
         let probe = core::mem::replace(&mut self.barrier, Barrier::until(next_round)).probe;
         let is_due = |node: &&NodeId| probe.as_ref().is_none_or(|probe| probe.awaited.contains(*node));
         let (mut late, mut awaited, mut next) = (Vec::new(), BTreeSet::new(), None);
-        for node in self.silent(peers, settings).filter(is_due).cloned() {
-            let until = peers.get(&node).and_then(|peer| spared_until(config, peer, probe.as_ref()));
+        for node in self.awaited_members(peers, settings).filter(is_due).cloned() {
+            let until = peers.get(&node).and_then(|peer| grace_until(config, peer, probe.as_ref()));
             if until.is_some_and(|until| until > now) {
                 next = earlier(next, until);
                 awaited.insert(node);
@@ -113,21 +112,21 @@ impl View {
                 late.push(node);
             }
         }
-        (late, next.map(|deadline| Spared { awaited, deadline, probe }))
+        (late, next.map(|deadline| OverdueMarks { awaited, deadline, probe }))
     }
 
     /// Waits longer for these members. The first time, broadcasts the probe.
-    pub(crate) fn spare(
+    pub(crate) fn await_overdue_marks(
         &mut self,
         now: Time,
         config: &HubConfig,
         phase: Phase,
         outbox: &mut Outbox,
-        Spared { awaited, deadline, probe }: Spared,
+        OverdueMarks { awaited, deadline, probe }: OverdueMarks,
     ) {
-        let send = || (outbox.probe(phase), now + config.barrier_timeout * MOST_TIMEOUTS);
+        let send = || (outbox.probe(phase), now + config.barrier_timeout * MAX_TIMEOUTS);
         let (op, until) = probe.map_or_else(send, |probe| (probe.op, probe.until));
-        self.barrier = Barrier { deadline, added: 0, probe: Some(Probe { op, awaited, until }) };
+        self.barrier = Barrier { deadline, extra_timeouts: 0, probe: Some(Probe { op, awaited, until }) };
     }
 
     /// Whether a message counts as progress by its sender. A large message or a handover message is not part of the
@@ -135,7 +134,7 @@ impl View {
     pub(crate) fn is_progress(&self, body: &HubMessage) -> bool {
         // Even a small handover message counts as progress: it may acknowledge chunks of state that are queued on the
         // link ahead of this node's updates.
-        !self.complete && (matches!(body, HubMessage::Handover { .. }) || body_weight(body) >= BULKY)
+        !self.complete && (matches!(body, HubMessage::Handover { .. }) || body_weight(body) >= LARGE_MESSAGE_BYTES)
     }
 
     /// Whether a member's next acknowledgement counts as progress. It does until the member has received the probe.

@@ -3,7 +3,7 @@
 
 mod barrier;
 mod install;
-mod merge;
+mod mark_hold;
 mod shards;
 
 use alloc::collections::BTreeSet;
@@ -14,61 +14,61 @@ use core::fmt::Write as _;
 use smallvec::SmallVec;
 
 use self::barrier::Barrier;
-pub(crate) use self::install::seats;
-use self::merge::Merger;
-pub(crate) use self::merge::Tenure;
+pub(crate) use self::install::eligible_members;
+pub(crate) use self::mark_hold::JoinStage;
+use self::mark_hold::MarkDebouncer;
 use self::shards::Shards;
 use crate::config::{Distribution, HubConfig, Redundancy};
 use crate::hashing::{Ring, Subject, moved_owners, stable_hash};
 use crate::id::{Boot, Member, NodeId};
 use crate::protocol::{Attributes, Mark, Pause, Phase};
 use crate::registry::Key;
-use crate::sabotage::Injected;
+use crate::sabotage::InjectedDefect;
 use crate::small_map::SmallMap;
 use crate::spec::Labels;
 use crate::strategy::Candidate;
 use crate::time::Time;
 
-/// The highest epochs (view numbers) that other members have marked, that is, announced as installed.
+/// The highest epochs that other members have marked.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Marked {
+pub(crate) struct MarkedEpochs {
     /// The highest epoch that another member has announced for the installed set of members.
-    pub(crate) this: u64,
+    pub(crate) same_members: u64,
     /// The highest epoch that another member has announced for any set of members.
-    pub(crate) any: u64,
+    pub(crate) any_members: u64,
 }
 
-/// The highest epoch (view number). The cap keeps a forged epoch from making the numbers wrap around.
-pub(crate) const LAST_EPOCH: u64 = u64::MAX / 2;
+/// The highest epoch. The cap keeps a forged epoch from making the numbers wrap around.
+pub(crate) const MAX_EPOCH: u64 = u64::MAX / 2;
 
 /// The members of a view, by name. A view has one incarnation of each name.
-pub(crate) type Members = SmallMap<NodeId, Seat>;
+pub(crate) type Members = SmallMap<NodeId, ViewMember>;
 
 /// One member's entry in a view.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Seat {
+pub(crate) struct ViewMember {
     pub(crate) boot: Boot,
     pub(crate) phase: Phase,
     pub(crate) attributes: Attributes,
 }
 
-impl Seat {
+impl ViewMember {
     /// Whether the member can own children.
-    pub(crate) fn owns(&self) -> bool {
+    pub(crate) fn can_own(&self) -> bool {
         self.phase == Phase::Ready && !self.attributes.draining
     }
 
     /// Whether the member counts towards a quorum: it is ready, or was before it began to leave.
-    pub(crate) fn counts(&self) -> bool {
+    pub(crate) fn counts_for_quorum(&self) -> bool {
         self.phase == Phase::Ready || (self.phase == Phase::Leaving && self.attributes.seniority > 0)
     }
 }
 
 /// A summary of the hub's children. It determines how to search for the children that a view change may move.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Children {
+pub(crate) enum ChildSummary {
     /// Some children are pinned to nodes or require labels, so the hash ring alone does not determine their owners.
-    Exceptions,
+    PinnedOrLabelled,
     /// The hashes of all children, which are so few that checking each is cheaper than comparing two rings.
     Few(Vec<u64>),
     Many,
@@ -77,7 +77,7 @@ pub(crate) enum Children {
 /// The nodes that a child belongs to, in order of preference.
 pub(crate) type Owners<'a> = SmallVec<[&'a NodeId; 4]>;
 
-/// The installed view (the hub's set of members), and the state that determines whether this node may act on it.
+/// The installed view, and the state that determines whether this node may act on it.
 ///
 /// A child's *home* is the member that decides where it runs. Homes decide once every member has published all its
 /// claims on children and then announced the same view: the view is then *complete* on this node. Until then a node
@@ -99,42 +99,42 @@ pub(crate) struct View {
     /// set of members, so that announcements of an earlier view of that set never count again.
     epoch: u64,
     /// How many views have taken over the epoch of a view whose mark was held.
-    merged: u64,
-    merger: Merger,
+    merged_views: u64,
+    debouncer: MarkDebouncer,
     /// The hash ring of the members that can own children. They have points on it only under consistent hashing.
     ring: Ring,
     /// The last ring that got a table of its points.
     tabulated: Ring,
     shards: Shards,
     /// This node's index among the ring's nodes, if it can own children.
-    mine: Option<usize>,
+    own_ring_index: Option<usize>,
     complete: bool,
     /// The hash rings of the last complete view and of each view installed since, including the current view.
-    since: Vec<Ring>,
-    /// Whether `since` begins with a complete view, and has the ring of every view installed after it.
-    continuous: bool,
+    ring_history: Vec<Ring>,
+    /// Whether `ring_history` begins with a complete view, and has the ring of every view installed after it.
+    has_full_history: bool,
     /// A member may have acted in views that this node never saw, so this node starts no child until the view is
     /// complete again.
-    doubted: bool,
+    is_continuity_broken: bool,
     /// Children that may be running although the registry does not show it. The set is cleared when the view is
     /// complete.
-    left_behind: BTreeSet<Key>,
+    possibly_running: BTreeSet<Key>,
     barrier: Barrier,
     /// Set while this node publishes its starting instances before it announces the view: those with a sequence above
     /// this value are still unpublished.
-    claiming: Option<u64>,
-    /// The owners that have joined since the last redistribution ended. `went` has those that have left.
-    came: Vec<Member>,
-    went: Vec<Member>,
-    defect: Injected,
+    claim_cursor: Option<u64>,
+    /// The owners that have joined since the last redistribution ended. `departed_owners` has those that have left.
+    joined_owners: Vec<Member>,
+    departed_owners: Vec<Member>,
+    defect: InjectedDefect,
     /// For the defect `MissLeader`: the last change of members has removed the leader.
     leaderless: bool,
     /// For the defect `RingInJoinOrder`: the owners, in the order in which they joined.
-    met: Vec<NodeId>,
+    join_order: Vec<NodeId>,
 }
 
-/// The maximum number of rings in `since`. If it overflows, this node starts no child until a view is complete.
-const MAX_SINCE: usize = 8;
+/// The maximum number of rings in `ring_history`. If it overflows, this node starts no child until a view is complete.
+const MAX_RING_HISTORY: usize = 8;
 
 impl View {
     pub(crate) fn new(me: NodeId, config: &HubConfig) -> Self {
@@ -148,24 +148,24 @@ impl View {
             hash: 0,
             pause: None,
             epoch: 0,
-            merged: 0,
-            merger: Merger::default(),
-            since: Vec::new(),
+            merged_views: 0,
+            debouncer: MarkDebouncer::default(),
+            ring_history: Vec::new(),
             ring,
             tabulated: Ring::default(),
             shards: Shards::default(),
-            mine: None,
+            own_ring_index: None,
             complete: false,
-            continuous: false,
-            doubted: false,
-            left_behind: BTreeSet::new(),
+            has_full_history: false,
+            is_continuity_broken: false,
+            possibly_running: BTreeSet::new(),
             barrier: Barrier::until(Time::ZERO),
-            claiming: None,
-            came: Vec::new(),
-            went: Vec::new(),
-            defect: Injected::of(config),
+            claim_cursor: None,
+            joined_owners: Vec::new(),
+            departed_owners: Vec::new(),
+            defect: InjectedDefect::of(config),
             leaderless: false,
-            met: Vec::new(),
+            join_order: Vec::new(),
         }
     }
 
@@ -174,7 +174,7 @@ impl View {
     pub(crate) fn switch(&mut self, config: &HubConfig) {
         (self.distribution, self.redundancy) = (config.distribution.clone(), config.redundancy.clone());
         self.candidates.clear();
-        self.forget();
+        self.clear_history();
     }
 
     pub(crate) fn members(&self) -> &Members {
@@ -185,33 +185,37 @@ impl View {
         self.hash
     }
 
-    /// The hash and epoch of the view. A grant (a placement order) uses them to identify its view.
-    pub(crate) fn name(&self) -> (u64, u64) {
+    /// The hash and epoch of the view. A grant uses them to identify its view.
+    pub(crate) fn id(&self) -> (u64, u64) {
         (self.hash, self.epoch)
     }
 
-    /// The epoch (view number) under which the view was installed. Epochs start at 1.
+    /// The epoch under which the view was installed. Epochs start at 1.
     pub(crate) fn epoch(&self) -> u64 {
         self.epoch
     }
 
     /// A local number that grows with each installed view, even if the epoch does not.
     pub(crate) fn serial(&self) -> u64 {
-        self.epoch + self.merged
+        self.epoch + self.merged_views
     }
 
-    /// Adopts the epoch (view number) that other members have announced for the same set of members, or takes one above
-    /// all announced epochs (rule V1 in `docs/internals/placement.md`). Call it before this node announces the view.
-    pub(crate) fn meet(&mut self, marked: Marked) {
-        let epoch = if marked.this >= self.epoch { marked.this } else { self.epoch.max(marked.any.saturating_add(1)) };
-        self.epoch = epoch.min(LAST_EPOCH);
+    /// Adopts the epoch that other members have announced for the same set of members, or takes one above all announced
+    /// epochs (rule V1 in `docs/internals/placement.md`). Call it before this node announces the view.
+    pub(crate) fn choose_epoch(&mut self, marked: MarkedEpochs) {
+        let epoch = if marked.same_members >= self.epoch {
+            marked.same_members
+        } else {
+            self.epoch.max(marked.any_members.saturating_add(1))
+        };
+        self.epoch = epoch.min(MAX_EPOCH);
     }
 
     /// Installs the same set of members under a higher epoch. The view is incomplete until all members have announced
     /// that epoch.
-    pub(crate) fn follow(&mut self, epoch: u64, deadline: Time) {
+    pub(crate) fn follow_epoch(&mut self, epoch: u64, deadline: Time) {
         invariant!(epoch > self.epoch, "[epochs] a view is installed again under an old epoch");
-        self.epoch = epoch.min(LAST_EPOCH);
+        self.epoch = epoch.min(MAX_EPOCH);
         self.complete = false;
         self.barrier = Barrier::until(deadline);
     }
@@ -229,44 +233,44 @@ impl View {
     }
 
     /// Makes the view incomplete, and keeps this node from starting any child until it is complete again.
-    pub(crate) fn doubt(&mut self, deadline: Time) {
+    pub(crate) fn break_continuity(&mut self, deadline: Time) {
         self.complete = false;
-        self.doubted = true;
+        self.is_continuity_broken = true;
         self.barrier = Barrier::until(deadline);
     }
 
-    pub(crate) fn is_doubted(&self) -> bool {
-        self.doubted
+    pub(crate) fn is_continuity_broken(&self) -> bool {
+        self.is_continuity_broken
     }
 
     /// Keeps this node from starting a child before the view is complete, even if this node has been responsible for
     /// placing it throughout. Called if a lost member had an instance of the child, or an order to start it was pending
     /// as the view changed.
-    pub(crate) fn leave_behind(&mut self, key: &Key) {
+    pub(crate) fn note_possibly_running(&mut self, key: &Key) {
         if !self.complete {
-            self.left_behind.insert(key.clone());
+            self.possibly_running.insert(key.clone());
         }
     }
 
-    pub(crate) fn is_left_behind(&self, key: &Key) -> bool {
-        !self.complete && self.left_behind.contains(key)
+    pub(crate) fn is_possibly_running(&self, key: &Key) -> bool {
+        !self.complete && self.possibly_running.contains(key)
     }
 
     /// Forgets the earlier views. This node then starts no child until a view is complete, and checks the placement of
     /// every child in that view.
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn clear_history(&mut self) {
         self.complete = false;
-        self.continuous = false;
-        self.since.clear();
+        self.has_full_history = false;
+        self.ring_history.clear();
     }
 
     pub(crate) fn has(&self, member: &Member) -> bool {
         self.members.get(&member.node).is_some_and(|seat| seat.boot == member.boot)
     }
 
-    /// Whether `node` may not start a copy of the child because it is cordoned (closed to new children). An explicit
-    /// assignment of the child to that node overrides the cordon.
-    pub(crate) fn is_barred(&self, node: &NodeId, subject: &Subject<'_>) -> bool {
+    /// Whether `node` may not start a copy of the child because it is cordoned. An explicit assignment of the child to
+    /// that node overrides the cordon.
+    pub(crate) fn is_cordoned_for(&self, node: &NodeId, subject: &Subject<'_>) -> bool {
         if sabotaged!(self.defect, IgnoreCordon) {
             return false;
         }
@@ -275,10 +279,9 @@ impl View {
             && !subject.assigned.is_some_and(|assigned| assigned.nodes.contains(node))
     }
 
-    /// Whether an owner's copy will not start: the owner is cordoned (takes no new children), and no other node can
-    /// replace it.
-    pub(crate) fn is_idle(&self, node: &NodeId, subject: &Subject<'_>, owners: &Owners<'_>) -> bool {
-        self.is_barred(node, subject) && self.takers(subject).iter().all(|taker| owners.contains(taker))
+    /// Whether an owner's copy will not start: the owner is cordoned, and no other node can replace it.
+    pub(crate) fn is_blocked_by_cordon(&self, node: &NodeId, subject: &Subject<'_>, owners: &Owners<'_>) -> bool {
+        self.is_cordoned_for(node, subject) && self.eligible_owners(subject).iter().all(|taker| owners.contains(taker))
     }
 
     pub(crate) fn is_leaving(&self, node: &NodeId) -> bool {
@@ -300,7 +303,7 @@ impl View {
         // Only consistent hashing needs points on the ring. They are costly to compute, so other distributions get
         // none.
         let by_ring = self.distribution == Distribution::ConsistentHashing || sabotaged!(self.defect, IgnoreMapping);
-        let owners = members.iter().filter(|(_, seat)| seat.owns());
+        let owners = members.iter().filter(|(_, seat)| seat.can_own());
         let ring =
             Ring::computed(owners.map(|(node, seat)| (node.clone(), if by_ring { seat.attributes.weight } else { 0 })));
         if ring != before {
@@ -310,29 +313,29 @@ impl View {
             self.leaderless = self.leader().is_some_and(|leader| !members.contains_key(leader));
         }
         if sabotaged!(self.defect, RingInJoinOrder) {
-            self.met.retain(|node| self.ring.weight(node).is_some());
-            self.met.extend(self.ring.nodes().iter().filter(|node| !before.nodes().contains(node)).cloned());
+            self.join_order.retain(|node| self.ring.weight(node).is_some());
+            self.join_order.extend(self.ring.nodes().iter().filter(|node| !before.nodes().contains(node)).cloned());
         }
         if matches!(self.distribution, Distribution::Custom(_)) {
-            self.candidates = members.iter().filter(|(_, seat)| seat.owns()).map(candidate).collect();
+            self.candidates = members.iter().filter(|(_, seat)| seat.can_own()).map(candidate).collect();
         }
         self.shards.spread(&self.ring, &members);
         self.hash = hash_of(&members, self.pause.as_ref());
-        if self.is_held() {
-            self.merged += 1;
+        if self.is_mark_held() {
+            self.merged_views += 1;
         } else {
-            self.epoch = (self.epoch + 1).min(LAST_EPOCH);
+            self.epoch = (self.epoch + 1).min(MAX_EPOCH);
         }
         self.members = members;
-        self.mine = self.ring.nodes().binary_search(&self.me).ok();
+        self.own_ring_index = self.ring.nodes().binary_search(&self.me).ok();
         self.complete = false;
         self.barrier = Barrier::until(deadline);
         if before != self.ring {
-            self.since.push(self.ring.clone());
+            self.ring_history.push(self.ring.clone());
         }
-        if self.since.len() > MAX_SINCE {
-            self.since.clear();
-            self.continuous = false;
+        if self.ring_history.len() > MAX_RING_HISTORY {
+            self.ring_history.clear();
+            self.has_full_history = false;
         }
     }
 
@@ -342,36 +345,36 @@ impl View {
     }
 
     /// The hash ranges whose owners may differ between `before` and the installed ring.
-    pub(crate) fn moved_since(&self, before: &Ring, children: &Children) -> Vec<(u64, u64)> {
+    pub(crate) fn moved_since(&self, before: &Ring, children: &ChildSummary) -> Vec<(u64, u64)> {
         let (was, is) = (self.copies_on(before), self.copies());
         match children {
             // A ring is empty (it has no owners, or the distribution does not use it), so any child's home may have
             // changed.
             _ if self.ring.owner(0).is_none() || before.owner(0).is_none() => alloc::vec![(0, u64::MAX)],
-            Children::Exceptions => alloc::vec![(0, u64::MAX)],
-            Children::Few(hashes) => {
+            ChildSummary::PinnedOrLabelled => alloc::vec![(0, u64::MAX)],
+            ChildSummary::Few(hashes) => {
                 let moved = |hash: &&u64| !before.owners(**hash, was).eq(self.ring.owners(**hash, is));
                 hashes.iter().filter(moved).map(|hash| (*hash, *hash)).collect()
             }
-            Children::Many => moved_owners(before, was, &self.ring, is),
+            ChildSummary::Many => moved_owners(before, was, &self.ring, is),
         }
     }
 
     /// Completes the view. Returns the hash ranges of children whose owners may have changed since the last complete
     /// view.
-    pub(crate) fn completed(&mut self, children: &Children) -> Vec<(u64, u64)> {
+    pub(crate) fn set_complete(&mut self, children: &ChildSummary) -> Vec<(u64, u64)> {
         self.complete = true;
-        self.merger.complete();
+        self.debouncer.complete();
         self.barrier = Barrier::until(self.barrier.deadline);
-        self.doubted = false;
-        self.left_behind.clear();
-        let ranges = match self.since.first() {
-            Some(last) if self.continuous => self.moved_since(last, children),
+        self.is_continuity_broken = false;
+        self.possibly_running.clear();
+        let ranges = match self.ring_history.first() {
+            Some(last) if self.has_full_history => self.moved_since(last, children),
             _ => alloc::vec![(0, u64::MAX)],
         };
-        self.since.clear();
-        self.since.push(self.ring.clone());
-        self.continuous = true;
+        self.ring_history.clear();
+        self.ring_history.push(self.ring.clone());
+        self.has_full_history = true;
         ranges
     }
 
@@ -387,15 +390,15 @@ impl View {
     /// The nodes that a child belongs to, in order of preference. Empty while no member can own it.
     pub(crate) fn owners(&self, subject: &Subject<'_>) -> Owners<'_> {
         if sabotaged!(self.defect, RingInJoinOrder) {
-            let at = usize::try_from(subject.hash >> 8).unwrap_or(0) % self.met.len().max(1);
-            return self.met.iter().cycle().skip(at).take(self.copies().min(self.met.len())).collect();
+            let at = usize::try_from(subject.hash >> 8).unwrap_or(0) % self.join_order.len().max(1);
+            return self.join_order.iter().cycle().skip(at).take(self.copies().min(self.join_order.len())).collect();
         }
         let copies = self.copies();
         if sabotaged!(self.defect, IgnoreMapping) {
-            return self.on_ring(subject, copies);
+            return self.ring_owners(subject, copies);
         }
         let Some(assigned) = subject.assigned else { return self.by_distribution(subject, copies) };
-        let mut owners = self.among(&assigned.nodes, subject.requires(), copies);
+        let mut owners = self.owners_among(&assigned.nodes, subject.required_labels(), copies);
         if owners.len() < copies {
             // The distribution fills in for pinned nodes that are missing.
             for node in self.by_distribution(subject, self.members.len()) {
@@ -410,12 +413,12 @@ impl View {
     /// The owners that the distribution chooses for a child, ignoring any nodes that the child is pinned to.
     fn by_distribution(&self, subject: &Subject<'_>, copies: usize) -> Owners<'_> {
         match &self.distribution {
-            Distribution::ConsistentHashing => self.on_ring(subject, copies),
+            Distribution::ConsistentHashing => self.ring_owners(subject, copies),
             Distribution::Custom(strategy) => {
                 let nodes = subject.spec.map(|spec| strategy.owners(spec, &self.candidates, copies));
-                self.among(&nodes.unwrap_or_default(), subject.requires(), copies)
+                self.owners_among(&nodes.unwrap_or_default(), subject.required_labels(), copies)
             }
-            // These distributions place a child only by pinning it (assigning it explicitly) to nodes.
+            // These distributions place a child only by pinning it to nodes.
             Distribution::Guided | Distribution::CentralizedLoadBalancer(_) => Owners::new(),
         }
     }
@@ -430,18 +433,18 @@ impl View {
             return Owners::new();
         }
         let nodes = strategy.owners(spec, &candidates, self.copies().min(candidates.len()));
-        self.among(&nodes, subject.requires(), candidates.len())
+        self.owners_among(&nodes, subject.required_labels(), candidates.len())
     }
 
     /// The first `copies` distinct entries of `nodes` that can own a child and have the required labels.
-    fn among(&self, nodes: &[NodeId], requires: Option<&Labels>, copies: usize) -> Owners<'_> {
+    fn owners_among(&self, nodes: &[NodeId], requires: Option<&Labels>, copies: usize) -> Owners<'_> {
         let mut owners = Owners::new();
         for node in nodes {
             if owners.len() == copies {
                 break;
             }
             let Some((node, seat)) = self.members.get_key_value(node) else { continue };
-            if seat.owns()
+            if seat.can_own()
                 && requires.is_none_or(|labels| seat.attributes.labels.cover(labels))
                 && !owners.contains(&node)
             {
@@ -451,8 +454,8 @@ impl View {
         owners
     }
 
-    fn on_ring(&self, subject: &Subject<'_>, copies: usize) -> Owners<'_> {
-        let Some(requires) = subject.requires() else { return self.ring.owners(subject.hash, copies).collect() };
+    fn ring_owners(&self, subject: &Subject<'_>, copies: usize) -> Owners<'_> {
+        let Some(requires) = subject.required_labels() else { return self.ring.owners(subject.hash, copies).collect() };
         let has = |node: &&NodeId| self.members.get(*node).is_some_and(|seat| seat.attributes.labels.cover(requires));
         let first = self.shards.diverted_to(subject);
         let others = self.ring.owners(subject.hash, usize::MAX).filter(has).filter(|node| Some(*node) != first);
@@ -465,11 +468,11 @@ impl View {
     }
 
     /// The members that can accept this child and are not cordoned, in the ring's order of preference.
-    pub(crate) fn takers(&self, subject: &Subject<'_>) -> Owners<'_> {
+    pub(crate) fn eligible_owners(&self, subject: &Subject<'_>) -> Owners<'_> {
         let takes = |node: &&NodeId| {
             let fits = |labels| self.members[*node].attributes.labels.cover(labels);
-            self.members.get(*node).is_some_and(|seat| seat.owns() && !seat.attributes.cordoned)
-                && subject.requires().is_none_or(fits)
+            self.members.get(*node).is_some_and(|seat| seat.can_own() && !seat.attributes.cordoned)
+                && subject.required_labels().is_none_or(fits)
         };
         match self.distribution {
             Distribution::ConsistentHashing => self.ring.owners(subject.hash, usize::MAX).filter(takes).collect(),
@@ -479,7 +482,7 @@ impl View {
 
     /// Whether `node` could own this child if the child were pinned to it.
     pub(crate) fn can_own(&self, node: &NodeId, subject: &Subject<'_>) -> bool {
-        !self.among(core::slice::from_ref(node), subject.requires(), 1).is_empty()
+        !self.owners_among(core::slice::from_ref(node), subject.required_labels(), 1).is_empty()
     }
 
     /// The first ready member by name, which takes the steps that shrink a quorum.
@@ -492,7 +495,7 @@ impl View {
         if sabotaged!(self.defect, MissLeader) && self.leaderless {
             return None;
         }
-        let owning = self.members.iter().filter(|(_, seat)| seat.owns());
+        let owning = self.members.iter().filter(|(_, seat)| seat.can_own());
         owning.min_by_key(|(node, seat)| (seat.attributes.seniority, *node)).map(|(node, _)| node)
     }
 
@@ -500,7 +503,7 @@ impl View {
     fn is_by_ring(&self, subject: &Subject<'_>) -> bool {
         self.distribution == Distribution::ConsistentHashing
             && subject.assigned.is_none()
-            && subject.requires().is_none()
+            && subject.required_labels().is_none()
     }
 
     /// Whether a child belongs to this node, among others or alone.
@@ -508,7 +511,7 @@ impl View {
         if sabotaged!(self.defect, RingInJoinOrder) {
             return self.owners(subject).contains(&&self.me);
         }
-        let Some(mine) = self.mine else { return false };
+        let Some(mine) = self.own_ring_index else { return false };
         if !self.is_by_ring(subject) {
             return self.owners(subject).contains(&&self.me);
         }
@@ -536,17 +539,17 @@ impl View {
         self.home(hash) == Some(&self.me)
     }
 
-    /// Whether this node is a child's home (the member that places it), or was its home by the ring of the last
-    /// complete view.
+    /// Whether this node is a child's home, or was its home by the ring of the last complete view.
     pub(crate) fn is_or_was_home(&self, hash: u64) -> bool {
         self.is_home(hash)
-            || !self.complete && self.since.first().is_some_and(|ring| ring.owner(hash) == Some(&self.me))
+            || !self.complete && self.ring_history.first().is_some_and(|ring| ring.owner(hash) == Some(&self.me))
     }
 
-    /// Whether this node was a child's home (the member that places it) in the last complete view and in every view
-    /// since.
+    /// Whether this node was a child's home in the last complete view and in every view since.
     pub(crate) fn was_home_all_along(&self, hash: u64) -> bool {
-        self.continuous && !self.doubted && self.since.iter().all(|ring| ring.owner(hash) == Some(&self.me))
+        self.has_full_history
+            && !self.is_continuity_broken
+            && self.ring_history.iter().all(|ring| ring.owner(hash) == Some(&self.me))
     }
 
     /// The ranges that `node` is the first owner of in the last ring with a table.
@@ -556,7 +559,7 @@ impl View {
 }
 
 /// A member as custom strategies see it.
-pub(crate) fn candidate((node, seat): (&NodeId, &Seat)) -> Candidate {
+pub(crate) fn candidate((node, seat): (&NodeId, &ViewMember)) -> Candidate {
     let Attributes { weight, labels, .. } = &seat.attributes;
     Candidate { node: node.clone(), weight: *weight, labels: labels.clone() }
 }
@@ -566,7 +569,7 @@ pub(crate) fn candidate((node, seat): (&NodeId, &Seat)) -> Candidate {
 fn hash_of(members: &Members, pause: Option<&Pause>) -> u64 {
     let mut text = String::new();
     for (node, seat) in members {
-        let Seat { boot, attributes, .. } = seat;
+        let ViewMember { boot, attributes, .. } = seat;
         // Writing to a String cannot fail.
         let _ = write!(text, "{}:{node}/{boot}/{}", node.as_str().len(), seat.phase as u8);
         // Include the version, so that announcements of an old view do not count when attributes change and then change

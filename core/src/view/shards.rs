@@ -14,7 +14,7 @@ use crate::small_map::SmallMap;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Shards {
     /// The nodes whose protocol has no [`Spread`].
-    older: BTreeSet<NodeId>,
+    older_nodes: BTreeSet<NodeId>,
     /// The spread of each kind, by its label. Empty while an older node is a member.
     spreads: SmallMap<SmolStr, Spread>,
 }
@@ -31,14 +31,14 @@ impl Shards {
     /// after its hello has named that protocol. So nodes with equal views find the same older members.
     pub(super) fn note_protocols(&mut self, me: &NodeId, max_protocol: u16, peers: &Peers) {
         let protocols = peers.values().map(|peer| (&peer.member.node, peer.protocol())).chain([(me, max_protocol)]);
-        self.older =
+        self.older_nodes =
             protocols.filter(|(_, protocol)| *protocol < Spread::SINCE).map(|(node, _)| node.clone()).collect();
     }
 
     /// Spreads each kind over the members with its label. Cordoned members count, so that a cordon moves no shard.
     pub(super) fn spread(&mut self, ring: &Ring, members: &Members) {
         self.spreads.clear();
-        if self.older.iter().any(|node| members.contains_key(node)) {
+        if self.older_nodes.iter().any(|node| members.contains_key(node)) {
             return;
         }
         let mut hosts: SmallMap<(&SmolStr, &str), BTreeSet<&NodeId>> = SmallMap::new();
@@ -56,7 +56,7 @@ impl Shards {
 
     /// The first owner of a shard that is diverted from the ring's owner. `None` for any other child.
     pub(super) fn diverted_to(&self, subject: &Subject<'_>) -> Option<&NodeId> {
-        let label = subject.requires().filter(|labels| labels.len() == 1)?.iter().next()?;
+        let label = subject.required_labels().filter(|labels| labels.len() == 1)?.iter().next()?;
         self.spreads.get(label)?.diverted_to(subject.hash)
     }
 }

@@ -21,14 +21,14 @@ fn copies(factor: Factor) -> HubConfig {
 }
 
 /// A ready member with default attributes, modified by `special`.
-fn seat(special: impl FnOnce(&mut Seat)) -> Seat {
-    let mut seat = Seat { boot: Boot(1), phase: Phase::Ready, attributes: Attributes::default() };
+fn member_with(special: impl FnOnce(&mut ViewMember)) -> ViewMember {
+    let mut seat = ViewMember { boot: Boot(1), phase: Phase::Ready, attributes: Attributes::default() };
     special(&mut seat);
     seat
 }
 
 fn plain(names: &[&str]) -> Members {
-    names.iter().map(|node| (name(node), seat(|_| {}))).collect()
+    names.iter().map(|node| (name(node), member_with(|_| {}))).collect()
 }
 
 /// The view of node `a`, with `members` installed.
@@ -61,7 +61,7 @@ fn continuity_requires_an_unchanged_home() {
     let mut view = view(&config(), plain(&["a"]));
     assert!(view.is_owner(&child(1)) && !view.was_home_all_along(1), "no view is complete yet");
     assert_eq!(view.deadline(), Some(Time::from_millis(5)));
-    assert_eq!(view.completed(&Children::Many), [(0, u64::MAX)]);
+    assert_eq!(view.set_complete(&ChildSummary::Many), [(0, u64::MAX)]);
     assert!(view.was_home_all_along(1) && view.deadline().is_none());
 
     view.install(plain(&["a", "b"]), Time::from_millis(6));
@@ -69,29 +69,29 @@ fn continuity_requires_an_unchanged_home() {
     assert!(view.was_home_all_along(mine.hash) && view.is_home(mine.hash));
     assert!(!view.was_home_all_along(theirs.hash) && !view.is_home(theirs.hash));
     assert!(view.is_or_was_home(theirs.hash));
-    let few = view.clone().completed(&Children::Few(alloc::vec![mine.hash, theirs.hash]));
+    let few = view.clone().set_complete(&ChildSummary::Few(alloc::vec![mine.hash, theirs.hash]));
     assert_eq!(few, [(theirs.hash, theirs.hash)]);
-    let moved = view.completed(&Children::Many);
+    let moved = view.set_complete(&ChildSummary::Many);
     assert!(moved != [(0, u64::MAX)] && moved == view.ring().arcs(&name("b")), "only b's arcs have moved");
 
     // A child that briefly belonged to b may have been started there.
     view.install(plain(&["a"]), Time::from_millis(7));
     assert!(!view.was_home_all_along(theirs.hash) && view.was_home_all_along(mine.hash));
-    view.doubt(Time::from_millis(8));
-    assert!(!view.was_home_all_along(mine.hash) && view.is_doubted());
-    view.completed(&Children::Many);
-    assert!(view.was_home_all_along(theirs.hash) && !view.is_doubted());
-    view.forget();
+    view.break_continuity(Time::from_millis(8));
+    assert!(!view.was_home_all_along(mine.hash) && view.is_continuity_broken());
+    view.set_complete(&ChildSummary::Many);
+    assert!(view.was_home_all_along(theirs.hash) && !view.is_continuity_broken());
+    view.clear_history();
     assert!(!view.was_home_all_along(mine.hash));
-    assert_eq!(view.completed(&Children::Many), [(0, u64::MAX)], "every child is looked at");
+    assert_eq!(view.set_complete(&ChildSummary::Many), [(0, u64::MAX)], "every child is looked at");
 }
 
-/// If another node was briefly a child's home (the member that places it), the child may be running there. So this node
-/// must not start it before the view is complete.
+/// If another node was briefly a child's home, the child may be running there. So this node must not start it before
+/// the view is complete.
 #[test]
 fn brief_change_of_home_ends_continuity() {
     let mut view = view(&config(), plain(&["a"]));
-    view.completed(&Children::Many);
+    view.set_complete(&ChildSummary::Many);
     view.install(plain(&["a", "b"]), Time::ZERO);
     let (mine, theirs) = (child_of(&view, "a"), child_of(&view, "b"));
     view.install(plain(&["a"]), Time::ZERO);
@@ -101,11 +101,11 @@ fn brief_change_of_home_ends_continuity() {
 #[test]
 fn each_of_several_copies_has_its_owner() {
     let mut view = view(&copies(Factor::Copies(2)), plain(&["a", "b", "c"]));
-    view.completed(&Children::Many);
+    view.set_complete(&ChildSummary::Many);
     for hash in (0..20).map(|at: u64| stable_hash(&at.to_le_bytes())) {
         let owners = view.owners(&child(hash));
         assert_eq!(view.home(hash), Some(owners[0]));
-        assert_eq!(view.takers(&child(hash))[..2], owners[..], "those that the ring prefers first");
+        assert_eq!(view.eligible_owners(&child(hash))[..2], owners[..], "those that the ring prefers first");
     }
 }
 
@@ -113,32 +113,32 @@ fn each_of_several_copies_has_its_owner() {
 fn unowned_child_still_has_a_home() {
     let guided = view(&HubConfig { distribution: Distribution::Guided, ..config() }, plain(&["a", "b"]));
     assert_eq!([0, 1].map(|hash| guided.is_home(hash)), [true, false]);
-    let leaving = ["a", "b"].map(|node| (name(node), seat(|seat| seat.phase = Phase::Leaving)));
+    let leaving = ["a", "b"].map(|node| (name(node), member_with(|seat| seat.phase = Phase::Leaving)));
     assert_eq!(view(&config(), leaving.into_iter().collect()).home(1), Some(&name("a")));
 }
 
 #[test]
 fn pins_make_views_reconcile_all_children() {
     let mut view = view(&config(), plain(&["a"]));
-    view.completed(&Children::Many);
+    view.set_complete(&ChildSummary::Many);
     view.install(plain(&["a", "b"]), Time::ZERO);
-    assert_eq!(view.completed(&Children::Exceptions), [(0, u64::MAX)]);
+    assert_eq!(view.set_complete(&ChildSummary::PinnedOrLabelled), [(0, u64::MAX)]);
 }
 
 #[test]
 fn guided_views_reconcile_all_children() {
     let mut view = view(&HubConfig { distribution: Distribution::Guided, ..config() }, plain(&["a"]));
-    view.completed(&Children::Many);
+    view.set_complete(&ChildSummary::Many);
     view.install(plain(&["a", "b"]), Time::ZERO);
-    assert_eq!(view.completed(&Children::Few(alloc::vec![1])), [(0, u64::MAX)]);
+    assert_eq!(view.set_complete(&ChildSummary::Few(alloc::vec![1])), [(0, u64::MAX)]);
 }
 
 #[test]
 fn many_incomplete_views_end_continuity() {
-    let idle = |weight| seat(|seat| seat.attributes.weight = weight);
+    let idle = |weight| member_with(|seat| seat.attributes.weight = weight);
     let mut view = view(&config(), plain(&["a"]));
-    view.completed(&Children::Many);
-    for changes in 1..=MAX_SINCE {
+    view.set_complete(&ChildSummary::Many);
+    for changes in 1..=MAX_RING_HISTORY {
         assert!(view.was_home_all_along(1), "after {} changes", changes - 1);
         let mut members = plain(&["a"]);
         members.extend((changes % 2 == 1).then(|| (name("b"), idle(0))));
@@ -146,28 +146,28 @@ fn many_incomplete_views_end_continuity() {
         view.install(members, Time::ZERO);
     }
     assert!(!view.was_home_all_along(1));
-    assert_eq!(view.epoch(), 1 + 2 * MAX_SINCE as u64);
+    assert_eq!(view.epoch(), 1 + 2 * MAX_RING_HISTORY as u64);
 }
 
 #[test]
-fn complete_view_clears_children_left_behind() {
+fn complete_view_clears_possibly_running() {
     let key = |id: &str| Key::new(&crate::id::ChildId::new(id).unwrap());
     let mut view = view(&config(), plain(&["a"]));
-    view.leave_behind(&key("x"));
-    assert!(view.is_left_behind(&key("x")) && !view.is_left_behind(&key("y")));
-    view.completed(&Children::Many);
-    view.leave_behind(&key("y"));
+    view.note_possibly_running(&key("x"));
+    assert!(view.is_possibly_running(&key("x")) && !view.is_possibly_running(&key("y")));
+    view.set_complete(&ChildSummary::Many);
+    view.note_possibly_running(&key("y"));
     view.reopen(Time::from_millis(90_000));
     view.reopen(Time::from_millis(99_000));
     assert_eq!(view.deadline(), Some(Time::from_millis(90_000)));
-    assert!(!view.is_left_behind(&key("x")) && !view.is_left_behind(&key("y")) && !view.is_complete());
+    assert!(!view.is_possibly_running(&key("x")) && !view.is_possibly_running(&key("y")) && !view.is_complete());
 }
 
 #[test]
 fn ring_fills_in_for_missing_pinned_nodes() {
     let mut members = plain(&["a", "b", "c"]);
-    members.insert(name("d"), seat(|seat| seat.attributes.draining = true));
-    members.insert(name("e"), seat(|seat| seat.phase = Phase::Leaving));
+    members.insert(name("d"), member_with(|seat| seat.attributes.draining = true));
+    members.insert(name("e"), member_with(|seat| seat.phase = Phase::Leaving));
     // Each case: the pinned nodes, the owners with one copy, and the owners with two copies.
     type Nodes = &'static [&'static str];
     let cases: [(Nodes, Nodes, Nodes); 4] = [
@@ -204,7 +204,7 @@ fn placement_respects_labels_and_cordons() {
     let spec = alloc::sync::Arc::new(spec.requires(["gpu"]));
     let picky = Subject { spec: Some(&spec), ..child(1) };
     let gpu = |cordoned| {
-        seat(|seat| {
+        member_with(|seat| {
             (seat.attributes.labels, seat.attributes.cordoned) = (["gpu"].into_iter().collect(), cordoned);
         })
     };
@@ -212,13 +212,13 @@ fn placement_respects_labels_and_cordons() {
     members.extend([
         (name("c"), gpu(false)),
         (name("d"), gpu(true)),
-        (name("e"), seat(|seat| seat.phase = Phase::Joining)),
+        (name("e"), member_with(|seat| seat.phase = Phase::Joining)),
     ]);
     let assigned = given("a", &["a", "d"], false);
     for distribution in [Distribution::ConsistentHashing, Distribution::Guided] {
         let view = view(&HubConfig { distribution, ..config() }, members.clone());
-        assert_eq!(names(&view.takers(&picky)), ["c"]);
-        let mut takers = names(&view.takers(&child(1)));
+        assert_eq!(names(&view.eligible_owners(&picky)), ["c"]);
+        let mut takers = names(&view.eligible_owners(&child(1)));
         takers.sort();
         assert_eq!(takers, ["a", "b", "c"]);
         assert_eq!(names(&view.owners(&Subject { assigned: Some(&assigned), ..picky })), ["d"]);
@@ -233,7 +233,7 @@ fn placement_respects_labels_and_cordons() {
 #[test]
 fn leader_is_the_most_senior_owner() {
     let old = |seniority, draining| {
-        seat(|seat| (seat.attributes.seniority, seat.attributes.draining) = (seniority, draining))
+        member_with(|seat| (seat.attributes.seniority, seat.attributes.draining) = (seniority, draining))
     };
     let members = [("a", old(3, false)), ("b", old(2, false)), ("c", old(2, false)), ("d", old(1, true))];
     let view = view(&config(), members.into_iter().map(|(node, seat)| (name(node), seat)).collect());
@@ -245,7 +245,7 @@ fn leader_is_the_most_senior_owner() {
 
 #[test]
 fn view_hash_covers_member_attributes() {
-    let specials: [fn(&mut Seat); 9] = [
+    let specials: [fn(&mut ViewMember); 9] = [
         |_| {},
         |seat| seat.boot = Boot(2),
         |seat| seat.phase = Phase::Leaving,
@@ -256,7 +256,8 @@ fn view_hash_covers_member_attributes() {
         |seat| seat.attributes.term = 1,
         |seat| seat.attributes.labels = ["x"].into_iter().collect(),
     ];
-    let hash = |special: fn(&mut Seat)| view(&config(), Members::from_iter([(name("a"), seat(special))])).hash();
+    let hash =
+        |special: fn(&mut ViewMember)| view(&config(), Members::from_iter([(name("a"), member_with(special))])).hash();
     let hashes: BTreeSet<u64> = specials.iter().map(|special| hash(*special)).collect();
     assert_eq!(hashes.len(), specials.len());
     assert_eq!(hash(specials[0]), view(&config(), plain(&["a"])).hash());
@@ -266,36 +267,36 @@ fn view_hash_covers_member_attributes() {
 fn leaving_member_counts_if_once_ready() {
     let counts = |phase, seniority| {
         let attributes = Attributes { seniority, ..Attributes::default() };
-        Seat { boot: Boot(1), phase, attributes }.counts()
+        ViewMember { boot: Boot(1), phase, attributes }.counts_for_quorum()
     };
     assert_eq!([0, 1, 2].map(|seniority| counts(Phase::Leaving, seniority)), [false, true, true]);
     assert!(counts(Phase::Ready, 0) && !counts(Phase::Joining, 1));
 }
 
-/// Members that reach the same set of members in different orders agree on an epoch (view number), and an announcement
-/// of an earlier view of that set no longer counts.
+/// Members that reach the same set of members in different orders agree on an epoch, and an announcement of an earlier
+/// view of that set no longer counts.
 #[test]
 fn members_converge_on_a_fresh_epoch() {
     let mut view = view(&config(), plain(&["a"]));
     view.install(plain(&["a", "b"]), Time::ZERO);
-    view.meet(Marked { this: 0, any: 7 });
+    view.choose_epoch(MarkedEpochs { same_members: 0, any_members: 7 });
     assert_eq!(view.epoch(), 8);
     let hash = view.hash();
     let mark = |number| Mark { view: hash, number, ballot: 0 };
     assert!(view.is_marked_by(mark(8)) && !view.is_marked_by(mark(7)));
     assert!(!view.is_marked_by(Mark { view: 1, ..mark(8) }));
-    view.completed(&Children::Many);
+    view.set_complete(&ChildSummary::Many);
     view.install(plain(&["a"]), Time::ZERO);
     view.install(plain(&["a", "b"]), Time::ZERO);
-    view.meet(Marked { this: 8, any: 9 });
+    view.choose_epoch(MarkedEpochs { same_members: 8, any_members: 9 });
     assert_eq!(view.epoch(), 10, "an earlier mark of this set is not reused");
-    view.completed(&Children::Many);
-    view.follow(12, Time::ZERO);
+    view.set_complete(&ChildSummary::Many);
+    view.follow_epoch(12, Time::ZERO);
     assert_eq!((view.epoch(), view.is_complete()), (12, false));
     view.install(plain(&["a"]), Time::ZERO);
-    view.meet(Marked { this: 15, any: u64::MAX });
+    view.choose_epoch(MarkedEpochs { same_members: 15, any_members: u64::MAX });
     assert_eq!(view.epoch(), 15);
     view.install(plain(&["a", "b"]), Time::ZERO);
-    view.meet(Marked { this: 0, any: u64::MAX });
-    assert_eq!(view.epoch(), LAST_EPOCH);
+    view.choose_epoch(MarkedEpochs { same_members: 0, any_members: u64::MAX });
+    assert_eq!(view.epoch(), MAX_EPOCH);
 }

@@ -104,8 +104,8 @@ pub(crate) mod payload {
     }
 }
 
-/// Decodes a byte string of any length, for this node's own flight records (its recorded inputs). The core checks the
-/// limits when it handles the input.
+/// Decodes a byte string of any length, for this node's own flight records. The core checks the limits when it handles
+/// the input.
 pub(crate) fn any<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
     from.deserialize_bytes(Raw::<{ usize::MAX }>).map(Bytes::from)
 }

@@ -29,7 +29,7 @@ pub enum EncodeError {
     #[error("the message cannot be encoded: {0}")]
     Unsupported(String),
     /// This protocol version has no such message, or this build does not support the version.
-    #[error("the message cannot be said in protocol version {0}")]
+    #[error("the message cannot be encoded in protocol version {0}")]
     Version(u16),
 }
 
@@ -131,18 +131,18 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
 /// The bincode configuration. Bincode counts a number's size in memory against its limit, and eight bytes in memory may
 /// be one on the wire. A limit of one frame would therefore reject valid frames full of small numbers. Memory is
 /// bounded by the frame size and by [`super::bounded`] instead.
-const fn format() -> impl Config {
+const fn bincode_config() -> impl Config {
     config::standard().with_limit::<{ limits::FRAME * 8 }>()
 }
 
 /// Appends `value`, at most `room` bytes. On an error, `out` may hold a part of it.
 pub(crate) fn encode_body<T: serde::Serialize>(value: &T, room: usize, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-    struct Bounded<'a> {
+    struct BoundedWriter<'a> {
         room: usize,
         out: &'a mut Vec<u8>,
     }
 
-    impl Writer for Bounded<'_> {
+    impl Writer for BoundedWriter<'_> {
         fn write(&mut self, bytes: &[u8]) -> Result<(), bincode::error::EncodeError> {
             self.room = self.room.checked_sub(bytes.len()).ok_or(bincode::error::EncodeError::UnexpectedEnd)?;
             self.out.extend_from_slice(bytes);
@@ -150,16 +150,18 @@ pub(crate) fn encode_body<T: serde::Serialize>(value: &T, room: usize, out: &mut
         }
     }
 
-    bincode::serde::encode_into_writer(value, Bounded { room, out }, format()).map_err(|error| match error {
-        bincode::error::EncodeError::UnexpectedEnd => EncodeError::TooLarge,
-        other => EncodeError::Unsupported(other.to_string()),
-    })
+    bincode::serde::encode_into_writer(value, BoundedWriter { room, out }, bincode_config()).map_err(
+        |error| match error {
+            bincode::error::EncodeError::UnexpectedEnd => EncodeError::TooLarge,
+            other => EncodeError::Unsupported(other.to_string()),
+        },
+    )
 }
 
 /// Decodes one value, which must take up all of `bytes`.
 pub(crate) fn decode_body<'de, T: serde::Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, DecodeError> {
     // Borrow text and bytes from the input, so that a false length field causes no allocation.
-    match bincode::serde::borrow_decode_from_slice(bytes, format()) {
+    match bincode::serde::borrow_decode_from_slice(bytes, bincode_config()) {
         Ok((value, consumed)) if consumed == bytes.len() => Ok(value),
         Ok((_, consumed)) => Err(DecodeError::Trailing(bytes.len() - consumed)),
         Err(bincode::error::DecodeError::UnexpectedEnd { .. }) => Err(DecodeError::Truncated),

@@ -1,8 +1,8 @@
 //! Flight records: a node's arguments and inputs as bytes, enough to replay it exactly.
 //!
-//! A node's behaviour depends only on its configuration, its boot (incarnation number), its seed, and each `(now,
-//! Input)`. A record of these is not a network message: it is read by the version that wrote it, on a machine of the
-//! same word size, and it is never accepted from another node.
+//! A node's behaviour depends only on its configuration, its boot, its seed, and each `(now, Input)`. A record of these
+//! is not a network message: it is read by the version that wrote it, on a machine of the same word size, and it is
+//! never accepted from another node.
 
 use alloc::vec::Vec;
 
@@ -52,14 +52,14 @@ pub struct RecordedStep {
 
 /// The bincode configuration. A length field alone cannot cause an allocation: text and bytes are copied from the
 /// input, and lists grow as elements arrive.
-const fn format() -> impl Config {
+const fn bincode_config() -> impl Config {
     config::standard().with_limit::<{ 1 << 30 }>()
 }
 
 pub(crate) fn encode(value: &impl Serialize, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-    struct Into<'a>(&'a mut Vec<u8>);
+    struct VecWriter<'a>(&'a mut Vec<u8>);
 
-    impl bincode::enc::write::Writer for Into<'_> {
+    impl bincode::enc::write::Writer for VecWriter<'_> {
         fn write(&mut self, bytes: &[u8]) -> Result<(), bincode::error::EncodeError> {
             self.0.extend_from_slice(bytes);
             Ok(())
@@ -67,14 +67,14 @@ pub(crate) fn encode(value: &impl Serialize, out: &mut Vec<u8>) -> Result<(), En
     }
 
     let start = out.len();
-    bincode::serde::encode_into_writer(value, Into(out), format()).map(|_| ()).map_err(|error| {
+    bincode::serde::encode_into_writer(value, VecWriter(out), bincode_config()).map(|_| ()).map_err(|error| {
         out.truncate(start);
         EncodeError::Unsupported(alloc::format!("{error}"))
     })
 }
 
 pub(crate) fn decode<'de, T: Deserialize<'de>>(bytes: &'de [u8]) -> Result<(T, usize), DecodeError> {
-    bincode::serde::borrow_decode_from_slice(bytes, format()).map_err(|error| match error {
+    bincode::serde::borrow_decode_from_slice(bytes, bincode_config()).map_err(|error| match error {
         bincode::error::DecodeError::UnexpectedEnd { .. } => DecodeError::Truncated,
         other => DecodeError::Malformed(alloc::format!("{other}")),
     })

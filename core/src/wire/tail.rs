@@ -14,11 +14,11 @@ use crate::config::limits;
 use crate::protocol::{HubMessage, Message};
 
 /// The smallest payload that is not copied. A decoded payload keeps the whole buffer of its frame alive.
-const LARGE: usize = 128 << 10;
+const MIN_ZERO_COPY_LEN: usize = 128 << 10;
 /// The most bytes before a payload: the names of a hub and a child, and some numbers.
-const HEAD: usize = 512;
+const MAX_HEAD_LEN: usize = 512;
 /// The size of a large payload's encoded length.
-const LENGTH: usize = 5;
+const LENGTH_PREFIX_LEN: usize = 5;
 
 /// The payload with which the encoded message ends.
 fn tail(message: &mut Message) -> Option<&mut Bytes> {
@@ -32,9 +32,9 @@ fn tail(message: &mut Message) -> Option<&mut Bytes> {
 }
 
 /// The bytes with which bincode announces a payload. `None` unless the payload is large and within its limit.
-fn length(len: usize) -> Option<[u8; LENGTH]> {
+fn length_prefix(len: usize) -> Option<[u8; LENGTH_PREFIX_LEN]> {
     let [a, b, c, d] = u32::try_from(len).ok()?.to_le_bytes();
-    (LARGE..=limits::PAYLOAD).contains(&len).then_some([252, a, b, c, d])
+    (MIN_ZERO_COPY_LEN..=limits::PAYLOAD).contains(&len).then_some([252, a, b, c, d])
 }
 
 /// Appends a frame to `out`. Returns a large payload, which belongs after `out`, instead of appending it.
@@ -43,7 +43,7 @@ pub(crate) fn encode_frame(
     mut message: Message,
     out: &mut Vec<u8>,
 ) -> Result<Option<Bytes>, EncodeError> {
-    let large = tail(&mut message).and_then(|payload| Some((length(payload.len())?, mem::take(payload))));
+    let large = tail(&mut message).and_then(|payload| Some((length_prefix(payload.len())?, mem::take(payload))));
     let start = out.len();
     codec::encode_frame(version, &message, out)?;
     let Some((length, payload)) = large else { return Ok(None) };
@@ -60,12 +60,14 @@ pub(crate) fn decode(frame: &Bytes) -> Result<Message, DecodeError> {
 }
 
 fn decode_large(frame: &Bytes) -> Option<Message> {
-    let mut heads = frame.get(..LARGE)?.windows(LENGTH).take(HEAD).enumerate();
-    let (at, _) = heads.find(|(at, bytes)| length(frame.len() - at - LENGTH).is_some_and(|length| length == *bytes))?;
+    let mut heads = frame.get(..MIN_ZERO_COPY_LEN)?.windows(LENGTH_PREFIX_LEN).take(MAX_HEAD_LEN).enumerate();
+    let (at, _) = heads.find(|(at, bytes)| {
+        length_prefix(frame.len() - at - LENGTH_PREFIX_LEN).is_some_and(|length| length == *bytes)
+    })?;
     // Try the head with a payload of one byte, which fails if those bytes only look like a length. The length of an
     // empty payload could complete a number that has begun in the head.
     let mut message = codec::decode(&[&frame[..at], &[1, 0]].concat()).ok()?;
-    *tail(&mut message).filter(|payload| payload.len() == 1)? = frame.slice(at + LENGTH..);
+    *tail(&mut message).filter(|payload| payload.len() == 1)? = frame.slice(at + LENGTH_PREFIX_LEN..);
     Some(message.restored())
 }
 
@@ -104,8 +106,8 @@ mod tests {
 
     #[test]
     fn large_payloads_have_the_usual_bytes_and_are_not_copied() {
-        for len in [0, LARGE - 1, LARGE, limits::PAYLOAD, limits::PAYLOAD + 1] {
-            let is_large = length(len).is_some();
+        for len in [0, MIN_ZERO_COPY_LEN - 1, MIN_ZERO_COPY_LEN, limits::PAYLOAD, limits::PAYLOAD + 1] {
+            let is_large = length_prefix(len).is_some();
             for message in messages(u64::MAX, len) {
                 assert_eq!(compare(*VERSIONS.end(), message.clone()), (is_large, is_large), "{len} bytes");
                 compare(*VERSIONS.start(), message);
@@ -115,22 +117,23 @@ mod tests {
 
     #[test]
     fn a_number_that_looks_like_a_length_does_not_mislead() {
-        let replies = (LARGE..LARGE + 12).map(|number| messages(number as u64, LARGE)[1].clone());
+        let replies = (MIN_ZERO_COPY_LEN..MIN_ZERO_COPY_LEN + 12)
+            .map(|number| messages(number as u64, MIN_ZERO_COPY_LEN)[1].clone());
         let fallbacks = replies.filter(|reply| compare(*VERSIONS.end(), reply.clone()) == (true, false));
         assert_eq!(fallbacks.count(), 1);
     }
 
     #[test]
     fn damaged_frames_get_the_usual_error() {
-        for message in messages(1, LARGE) {
+        for message in messages(1, MIN_ZERO_COPY_LEN) {
             let mut frame = Vec::new();
             codec::encode(&message, &mut frame).unwrap();
-            for at in 0..frame.len() - LARGE {
+            for at in 0..frame.len() - MIN_ZERO_COPY_LEN {
                 let mut damaged = frame.clone();
                 damaged[at] ^= 0x81;
                 assert!(codec::decode(&damaged) == decode(&damaged.into()), "byte {at}");
             }
-            let (head, rest) = frame.split_at(frame.len() - LARGE - LENGTH);
+            let (head, rest) = frame.split_at(frame.len() - MIN_ZERO_COPY_LEN - LENGTH_PREFIX_LEN);
             for extra in [&[0][..], &[1], &[2], &[251], &[251, 0], &[251, 1], &[252, 0, 0, 0], &[252, 1, 0]] {
                 let padded = [head, extra, rest].concat();
                 assert!(codec::decode(&padded) == decode(&padded.into()), "{extra:?}");

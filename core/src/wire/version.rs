@@ -96,7 +96,7 @@ impl HubMessage {
             | HubMessage::History { .. }
             | HubMessage::Datagram { .. } => 4,
             HubMessage::BackOff { .. } | HubMessage::Leavers { .. } => 5,
-            HubMessage::Watch { .. } | HubMessage::Ended { .. } => crate::monitors::SINCE,
+            HubMessage::Watch { .. } | HubMessage::Ended { .. } => crate::monitors::END_REASONS_PROTOCOL,
         }
     }
 
@@ -131,8 +131,8 @@ impl HubMessage {
             HubMessage::Batch { epoch, number, batch } => {
                 HubMessage::Batch { epoch: *epoch, number: *number, batch: older(batch)? }
             }
-            HubMessage::Rumor { origin, view, told, batch } => {
-                HubMessage::Rumor { batch: older(batch)?, origin: origin.clone(), view: *view, told: told.clone() }
+            HubMessage::Rumor { origin, view, told: bitmap, batch } => {
+                HubMessage::Rumor { batch: older(batch)?, origin: origin.clone(), view: *view, told: bitmap.clone() }
             }
             HubMessage::Listing { assigns, .. } if version < METADATA_SINCE && !assigns.metadata.is_empty() => {
                 let mut listing = self.clone();

@@ -37,8 +37,8 @@ fn moving(way: &str, lost: &HandoverStep) -> (World, ChildId) {
 }
 
 /// How many states the instances of `n2` and `n3` were given.
-fn given(world: &World) -> usize {
-    world.given.iter().filter(|((at, _), _)| at.as_str() != "n1").map(|(_, times)| times).sum()
+fn received_states(world: &World) -> usize {
+    world.received_states.iter().filter(|((at, _), _)| at.as_str() != "n1").map(|(_, times)| times).sum()
 }
 
 #[test]
@@ -48,16 +48,16 @@ fn state_is_not_merged_into_its_own_descendant() {
     world.failing.insert(node("n1"));
     world.partition(&["n1"], &["n2", "n3"]);
     migrate(&mut world, &child, "n3");
-    assert_eq!((world.count("n3"), given(&world)), (1, 2));
+    assert_eq!((world.count("n3"), received_states(&world)), (1, 2));
     world.heal();
     world.run_for(5_000);
     world.assert_converged(1);
-    assert_eq!((given(&world), world.hubs["n1"].lost_states()), (2, 0));
+    assert_eq!((received_states(&world), world.hubs["n1"].lost_states()), (2, 0));
 }
 
 /// Builds a cluster in which `n2` and `n3` consider `n1` dead, and the child's new copy serves. `n1` has noticed
 /// nothing.
-fn unnoticed() -> (World, ChildId) {
+fn with_unnoticed_takeover() -> (World, ChildId) {
     let (mut world, child) = moving("hot:handover", &HandoverStep::Commit);
     let old = world.member("n1").unwrap();
     for other in ["n2", "n3"] {
@@ -78,19 +78,19 @@ fn notice(world: &mut World) {
 
 #[test]
 fn state_outlives_a_successor_that_ended_unseen() {
-    let (mut world, child) = unnoticed();
+    let (mut world, child) = with_unnoticed_takeover();
     world.exit("n2", child.as_str(), ExitReason::Error("it fails".into()));
     world.run();
     notice(&mut world);
     let next = (node("n2"), world.live[&(child, node("n2"))]);
-    assert_eq!((next.1, world.given.get(&next)), (2, Some(&1)), "the next instance merges the state");
+    assert_eq!((next.1, world.received_states.get(&next)), (2, Some(&1)), "the next instance merges the state");
 }
 
 #[test]
 fn successor_that_moved_on_unseen_merges_nothing() {
-    let (mut world, child) = unnoticed();
+    let (mut world, child) = with_unnoticed_takeover();
     migrate(&mut world, &child, "n3");
     notice(&mut world);
-    let delivered = world.told("n1", |event| event.kind() == HookKind::HandoverDelivered);
-    assert_eq!((given(&world), delivered.len()), (2, 1));
+    let delivered = world.hooks_on("n1", |event| event.kind() == HookKind::HandoverDelivered);
+    assert_eq!((received_states(&world), delivered.len()), (2, 1));
 }

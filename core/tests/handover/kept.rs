@@ -11,9 +11,9 @@ use crate::handover::steps::{Moving, cold};
 use crate::world::{id, node};
 
 /// Waits for the next effects on the child. Returns the milliseconds waited and the effects.
-fn wanted_next(moving: &mut Moving) -> (u64, Vec<String>) {
+fn next_effects(moving: &mut Moving) -> (u64, Vec<String>) {
     for after in (0..100_000).step_by(500) {
-        let words = moving.wanted();
+        let words = moving.take_effects();
         if !words.is_empty() {
             return (after, words);
         }
@@ -45,26 +45,26 @@ fn kept_state_returns_when_its_target_leaves() {
         }
         moving.input(&to, HubInput::Leave);
         moving.run();
-        moving.wanted();
+        moving.take_effects();
         moving.child(&to, sequence, ENDED);
-        assert_eq!(wanted_next(&mut moving), (0, vec!["old: start standby".to_owned()]), "lost: {lost}");
+        assert_eq!(next_effects(&mut moving), (0, vec!["old: start standby".to_owned()]), "lost: {lost}");
     }
 }
 
 /// A child runs on `from` and also on a third node that is cut off. One of the two copies has since restarted twice, so
 /// it has the higher fencing token and is the one to survive.
-struct Apart {
+struct Partitioned {
     moving: Moving,
     third: String,
 }
 
-impl Apart {
+impl Partitioned {
     fn new(before: bool) -> Self {
         let names = ["n1", "n2", "n3"];
         let mut moving = Moving::at_rest(&names, cold());
         let third = names.into_iter().find(|name| *name != moving.from && *name != moving.to).unwrap().to_owned();
         let [old, taker, cut_off] = [&moving.from, &moving.to, &third].map(|name| moving.world.member(name).unwrap());
-        moving.part(&[&old, &taker], &[&cut_off]);
+        moving.partition(&[&old, &taker], &[&cut_off]);
         moving.run();
         moving.child(&third, 1, ChildEvent::Started);
         let fails = if before { moving.from.clone() } else { third.clone() };
@@ -73,7 +73,7 @@ impl Apart {
             moving.wait(1_000);
             moving.child(&fails, sequence + 1, ChildEvent::Started);
         }
-        moving.go();
+        moving.request_move();
         Self { moving, third }
     }
 
@@ -92,26 +92,26 @@ impl Apart {
 #[test]
 fn abandoned_transfer_frees_its_buffer_budget() {
     for len in [1_000, 3 << 20] {
-        let mut apart = Apart::new(true);
+        let mut apart = Partitioned::new(true);
         let (from, to) = (apart.moving.from.clone(), apart.moving.to.clone());
         apart.moving.child(&from, 3, state(vec![7; len]));
         apart.moving.child(&from, 3, ENDED);
         apart.heal(&[from.clone(), to.clone()]);
-        let Apart { mut moving, third } = apart;
+        let Partitioned { mut moving, third } = apart;
         moving.run();
         moving.child(&third, 1, state(vec![7; len]));
         moving.child(&third, 1, ENDED);
         // The first state is offered, but its node is lost before the transfer completes.
-        moving.deaf = true;
+        moving.drops_acks = true;
         let sequence = moving.world.hubs[&node(&to)].local().next().unwrap().1;
         moving.child(&to, sequence, ChildEvent::Started);
-        moving.wanted();
+        moving.take_effects();
         let [old, taker, other] = [&from, &to, &third].map(|name| moving.world.member(name).unwrap());
-        moving.part(&[&old], &[&taker, &other]);
-        moving.deaf = false;
+        moving.partition(&[&old], &[&taker, &other]);
+        moving.drops_acks = false;
         moving.run();
         moving.seen.retain(|(name, _)| *name != from);
-        assert_eq!(wanted_next(&mut moving), (0, vec![format!("new: give {len}")]));
+        assert_eq!(next_effects(&mut moving), (0, vec![format!("new: give {len}")]));
     }
 }
 
@@ -119,18 +119,18 @@ fn abandoned_transfer_frees_its_buffer_budget() {
 /// That second copy merges the kept state and then moves back to the owner.
 #[test]
 fn kept_state_merges_into_higher_token_copy() {
-    let mut apart = Apart::new(false);
+    let mut apart = Partitioned::new(false);
     let (from, to) = (apart.moving.from.clone(), apart.moving.to.clone());
     apart.moving.child(&from, 1, state(b"state".to_vec()));
     apart.moving.child(&from, 1, ENDED);
     apart.moving.wait(5_000);
     // The move's target is lost, and the node that was cut off is back.
     apart.heal(std::slice::from_ref(&from));
-    let Apart { mut moving, third } = apart;
+    let Partitioned { mut moving, third } = apart;
     let [old, taker] = [&from, &to].map(|name| moving.world.member(name).unwrap());
-    moving.part(&[&old], &[&taker]);
+    moving.partition(&[&old], &[&taker]);
     moving.run();
-    assert_eq!(moving.wanted().last().unwrap(), "new: give 5 merge");
+    assert_eq!(moving.take_effects().last().unwrap(), "new: give 5 merge");
     // A late rejection of the earlier handover offer must not count as the answer to the merge offer.
     let step = HandoverStep::Taken(Err("the instance was given another state".into()));
     let body = HubMessage::Handover { id: id("c"), source: 1, to: 3, attempt: 1, step };
@@ -141,7 +141,10 @@ fn kept_state_merges_into_higher_token_copy() {
     moving.child(&third, 3, ENDED);
     moving.child(&from, 2, ChildEvent::Started);
     moving.child(&from, 2, ChildEvent::StateTaken { result: Ok(()) });
-    assert_eq!(moving.wanted(), ["new: take", "new: stop Moved", "old: start standby", "old: give 11", "old: serve"]);
+    assert_eq!(
+        moving.take_effects(),
+        ["new: take", "new: stop Moved", "old: start standby", "old: give 11", "old: serve"]
+    );
 }
 
 /// `from` has merged the state of the copy on `to`, but its acknowledgement was lost in a second partition. So `to` has
@@ -150,17 +153,17 @@ fn merged_unacknowledged() -> (Moving, [Member; 2]) {
     let mut moving = Moving::at_rest(&["n1", "n2"], cold());
     let (from, to) = (moving.from.clone(), moving.to.clone());
     let both = [&from, &to].map(|name| moving.world.member(name).unwrap());
-    moving.part(&[&both[0]], &[&both[1]]);
+    moving.partition(&[&both[0]], &[&both[1]]);
     moving.run();
     moving.child(&to, 1, ChildEvent::Started);
     meet(&mut moving, &both);
     moving.run();
     moving.child(&to, 1, state(b"state".to_vec()));
     moving.child(&to, 1, ENDED);
-    assert_eq!(moving.wanted().last().unwrap(), "old: give 5 merge");
-    moving.part(&[&both[0]], &[&both[1]]);
+    assert_eq!(moving.take_effects().last().unwrap(), "old: give 5 merge");
+    moving.partition(&[&both[0]], &[&both[1]]);
     moving.old(ChildEvent::StateTaken { result: Ok(()) });
-    assert_eq!(moving.wanted(), ["new: start standby"]);
+    assert_eq!(moving.take_effects(), ["new: start standby"]);
     (moving, both)
 }
 
@@ -176,10 +179,10 @@ fn failed_take_back_causes_no_second_merge() {
     moving.new_copy(ChildEvent::Started);
     moving.new_copy(ChildEvent::StateTaken { result: Err("no".into()) });
     moving.new_copy(ENDED);
-    assert_eq!(moving.wanted(), ["new: give 5", "new: stop NotNeeded"]);
+    assert_eq!(moving.take_effects(), ["new: give 5", "new: stop NotNeeded"]);
     meet(&mut moving, &both);
     moving.run();
-    assert_eq!((moving.wanted(), moving.world.hubs[&both[1].node].migrations()), (vec![], 0));
+    assert_eq!((moving.take_effects(), moving.world.hubs[&both[1].node].migrations()), (vec![], 0));
 }
 
 #[test]
@@ -202,7 +205,7 @@ fn no_take_back_beside_a_serving_copy() {
     }
     moving.new_copy(ChildEvent::Started);
     moving.new_copy(ENDED);
-    assert!(matches!(&moving.wanted()[..], [only] if only.starts_with("new: stop")));
+    assert!(matches!(&moving.take_effects()[..], [only] if only.starts_with("new: stop")));
     assert_eq!(moving.world.hubs[&both[1].node].migrations(), 0);
 }
 
@@ -213,14 +216,14 @@ fn standby_restarts_when_kept_state_never_arrives() {
     let mut moving = Moving::new(cold());
     moving.state(1, b"state", Vec::new());
     moving.old(ENDED);
-    moving.deaf = true;
+    moving.drops_acks = true;
     moving.new_copy(ChildEvent::Started);
-    moving.wanted();
+    moving.take_effects();
     let [old, taker] = [&moving.from, &moving.to].map(|name| moving.world.member(name).unwrap());
-    moving.part(&[&old], &[&taker]);
+    moving.partition(&[&old], &[&taker]);
     moving.run();
     moving.seen.retain(|(name, _)| name == taker.node.as_str());
-    assert_eq!(moving.wanted(), ["new: stop NotNeeded"]);
+    assert_eq!(moving.take_effects(), ["new: stop NotNeeded"]);
     moving.new_copy(ENDED);
-    assert_eq!(moving.wanted(), ["new: start"]);
+    assert_eq!(moving.take_effects(), ["new: start"]);
 }

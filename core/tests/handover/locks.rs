@@ -1,5 +1,5 @@
-//! Tests of children's states while a hub is locked (has no quorum). A state survives if no other node has run its
-//! child meanwhile. Otherwise it is dropped, and the loss is reported.
+//! Tests of children's states while a hub is locked. A state survives if no other node has run its child meanwhile.
+//! Otherwise it is dropped, and the loss is reported.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,10 +17,10 @@ use crate::world::build::{children, config, steer};
 use crate::world::{World, id, node};
 
 const ALL: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
-const WAYS: [&str; 2] = ["hot:handover", "cold:handover"];
+const MIGRATIONS: [&str; 2] = ["hot:handover", "cold:handover"];
 const CHILDREN: usize = 20;
 
-fn five(settings: &[(&str, &str)]) -> World {
+fn five_nodes(settings: &[(&str, &str)]) -> World {
     let mut world = World::with(&ALL, config(&[&[("partition", "majority:5")], settings].concat()));
     world.states = Some(BTreeMap::new());
     world.run_for(15_000);
@@ -29,7 +29,7 @@ fn five(settings: &[(&str, &str)]) -> World {
 
 /// Five nodes, whose children each have their own id as their state.
 fn working(way: &str) -> World {
-    let mut world = five(&[("migration", way)]);
+    let mut world = five_nodes(&[("migration", way)]);
     world.start_ok("n1", CHILDREN);
     work(&mut world);
     world
@@ -42,7 +42,7 @@ fn work(world: &mut World) {
 }
 
 /// The running children that lack the state which `work` gave them.
-fn emptied(world: &World) -> Vec<ChildId> {
+fn children_without_state(world: &World) -> Vec<ChildId> {
     let states = world.states.as_ref().unwrap();
     world.live.keys().filter(|copy| states[*copy] != copy.0.as_str()).map(|(child, _)| child.clone()).collect()
 }
@@ -82,19 +82,19 @@ fn heal(world: &mut World, declared: usize) {
 
 #[test]
 fn repeated_outages_lose_no_state() {
-    for way in WAYS {
+    for way in MIGRATIONS {
         let mut world = working(way);
         for millis in [4_000, 40_000] {
             cut_all(&mut world, millis);
             heal(&mut world, CHILDREN);
         }
-        assert_eq!((emptied(&world), lost(&world)), (vec![], 0), "{way}");
+        assert_eq!((children_without_state(&world), lost(&world)), (vec![], 0), "{way}");
     }
 }
 
 #[test]
 fn first_majority_serves_and_waits_for_the_others() {
-    for way in WAYS {
+    for way in MIGRATIONS {
         let mut world = working(way);
         let early = on(&world, &ALL[..3]);
         cut_all(&mut world, 15_000);
@@ -104,31 +104,31 @@ fn first_majority_serves_and_waits_for_the_others() {
         connect(&mut world, &ALL[..4]);
         world.run_for(4_000);
         heal(&mut world, CHILDREN);
-        assert_eq!((emptied(&world), lost(&world)), (vec![], 0), "{way}");
+        assert_eq!((children_without_state(&world), lost(&world)), (vec![], 0), "{way}");
     }
 }
 
 #[test]
 fn late_members_children_are_taken_over() {
-    let mut world = working(WAYS[0]);
+    let mut world = working(MIGRATIONS[0]);
     let late = on(&world, &["n5"]);
     cut_all(&mut world, 15_000);
     connect(&mut world, &ALL[..4]);
     world.run_for(12_000);
-    assert_eq!((world.live.len(), emptied(&world)), (CHILDREN, late.clone()));
+    assert_eq!((world.live.len(), children_without_state(&world)), (CHILDREN, late.clone()));
     heal(&mut world, CHILDREN);
-    assert_eq!((lost(&world), emptied(&world)), (late.len(), late));
+    assert_eq!((lost(&world), children_without_state(&world)), (late.len(), late));
 }
 
 #[test]
 fn minority_gets_its_states_back_within_the_fence() {
-    for way in WAYS {
+    for way in MIGRATIONS {
         let mut world = working(way);
         world.partition(&ALL[..4], &["n5"]);
         world.run_for(6_000);
         assert_eq!(world.count("n5"), 0);
         heal(&mut world, CHILDREN);
-        assert_eq!((emptied(&world), lost(&world)), (vec![], 0), "{way}");
+        assert_eq!((children_without_state(&world), lost(&world)), (vec![], 0), "{way}");
     }
 }
 
@@ -136,23 +136,23 @@ fn minority_gets_its_states_back_within_the_fence() {
 /// their instances have ended without a snapshot when the hub locked a second time.
 #[test]
 fn state_is_dropped_after_an_unseen_takeover() {
-    let mut world = working(WAYS[0]);
+    let mut world = working(MIGRATIONS[0]);
     let taken = on(&world, &["n5"]);
     world.partition(&ALL[..4], &["n5"]);
     world.run_for(10_000);
-    assert_eq!(emptied(&world), taken, "a majority that never locked waits only for the fence");
-    world.refuses.extend(taken.iter().cloned());
+    assert_eq!(children_without_state(&world), taken, "a majority that never locked waits only for the fence");
+    world.failing_snapshots.extend(taken.iter().cloned());
     cut_all(&mut world, 4_000);
-    world.refuses.clear();
+    world.failing_snapshots.clear();
     heal(&mut world, CHILDREN);
-    assert_eq!((lost(&world), emptied(&world)), (2 * taken.len(), taken));
+    assert_eq!((lost(&world), children_without_state(&world)), (2 * taken.len(), taken));
 }
 
 /// Only `n1` gets all answers to its lease requests, so it alone acts on the majority's view. The other nodes must
 /// remember that view too, because `n1` then crashes.
 #[test]
 fn state_is_dropped_if_the_only_node_that_acted_is_gone() {
-    let mut world = working(WAYS[0]);
+    let mut world = working(MIGRATIONS[0]);
     let count = world.count("n5");
     world.loses = Some(|from, _, body| from.as_str() == "n1" && matches!(body, HubMessage::LeaseGrant { .. }));
     world.partition(&ALL[..4], &["n5"]);
@@ -167,7 +167,7 @@ fn state_is_dropped_if_the_only_node_that_acted_is_gone() {
 
 #[test]
 fn takeover_of_one_child_spares_the_others() {
-    let mut world = five(&[("migration", WAYS[0]), ("distribution", "guided")]);
+    let mut world = five_nodes(&[("migration", MIGRATIONS[0]), ("distribution", "guided")]);
     let mapping = children(2).into_iter().map(|child| (child.id, vec![node("n5")])).collect();
     world.start("n1", children(2), StartOptions { child_mapping: Some(mapping), ..StartOptions::default() }).unwrap();
     work(&mut world);
@@ -176,47 +176,47 @@ fn takeover_of_one_child_spares_the_others() {
     migrate(&mut world, &id("c1"), "n1");
     assert_eq!(on(&world, &ALL), [id("c1")]);
     heal(&mut world, 2);
-    assert_eq!((emptied(&world), lost(&world)), (vec![id("c1")], 1));
+    assert_eq!((children_without_state(&world), lost(&world)), (vec![id("c1")], 1));
 }
 
 /// The very slow start in this test stands in for a `takeover_delay`, which looks the same to the core.
 #[test]
 fn takeover_that_never_came_up_loses_no_state() {
-    let mut world = working(WAYS[0]);
-    world.takes = Duration::from_secs(1_000);
+    let mut world = working(MIGRATIONS[0]);
+    world.start_duration = Duration::from_secs(1_000);
     world.partition(&ALL[..4], &["n5"]);
     world.run_for(12_000);
     assert!(world.hubs.values().any(|hub| hub.starting_len() > 0));
-    world.takes = Duration::ZERO;
+    world.start_duration = Duration::ZERO;
     heal(&mut world, CHILDREN);
-    assert_eq!((emptied(&world), lost(&world)), (vec![], 0));
+    assert_eq!((children_without_state(&world), lost(&world)), (vec![], 0));
 }
 
 #[test]
 fn lock_during_the_question_keeps_the_states() {
-    let mut world = working(WAYS[0]);
+    let mut world = working(MIGRATIONS[0]);
     cut_all(&mut world, 4_000);
     world.loses = Some(|_, _, body| matches!(body, HubMessage::History { .. }));
     connect(&mut world, &ALL);
     world.run_for(12_000);
     cut_all(&mut world, 4_000);
     heal(&mut world, CHILDREN);
-    assert_eq!((emptied(&world), lost(&world)), (vec![], 0));
+    assert_eq!((children_without_state(&world), lost(&world)), (vec![], 0));
 }
 
 #[test]
 fn lock_during_the_restart_keeps_the_states() {
-    let mut world = working(WAYS[0]);
+    let mut world = working(MIGRATIONS[0]);
     cut_all(&mut world, 4_000);
-    world.takes = Duration::from_secs(4);
+    world.start_duration = Duration::from_secs(4);
     connect(&mut world, &ALL);
     world.run_for(1_500);
     assert!(world.hubs.values().map(|hub| hub.starting_len()).sum::<usize>() == CHILDREN);
-    world.takes = Duration::ZERO;
+    world.start_duration = Duration::ZERO;
     world.later.clear();
     cut_all(&mut world, 12_000);
     heal(&mut world, CHILDREN);
-    assert_eq!((emptied(&world), lost(&world)), (vec![], 0));
+    assert_eq!((children_without_state(&world), lost(&world)), (vec![], 0));
 }
 
 fn migrate(world: &mut World, child: &ChildId, to: &str) {
@@ -248,7 +248,7 @@ fn moves_under_way_keep_their_states() {
         |_, _, body| matches!(body, HubMessage::Handover { step: HandoverStep::Commit, .. }),
         UNSEEN,
     ];
-    for (way, (stage, loses)) in WAYS.into_iter().flat_map(|way| (0..).zip(stages).map(move |it| (way, it))) {
+    for (way, (stage, loses)) in MIGRATIONS.into_iter().flat_map(|way| (0..).zip(stages).map(move |it| (way, it))) {
         let (mut world, child) = moving(way, loses);
         let newest = Bytes::from(if stage == 3 { "later work".to_owned() } else { child.to_string() });
         world.states.as_mut().unwrap().insert((child.clone(), node("n5")), newest.clone());
@@ -267,16 +267,16 @@ fn moves_under_way_keep_their_states() {
 
 #[test]
 fn committed_state_is_dropped_if_its_successor_stays_away() {
-    let (mut world, child) = moving(WAYS[0], UNSEEN);
+    let (mut world, child) = moving(MIGRATIONS[0], UNSEEN);
     cut_all(&mut world, 10_000);
     connect(&mut world, &ALL[..4]);
     world.run_for(15_000);
-    assert!(emptied(&world).contains(&child) && world.hubs["n2"].lost_states() == 1);
+    assert!(children_without_state(&world).contains(&child) && world.hubs["n2"].lost_states() == 1);
 }
 
 #[test]
 fn snapshot_and_stop_share_the_stop_timeout() {
-    let mut world = working(WAYS[0]);
+    let mut world = working(MIGRATIONS[0]);
     let count = world.count("n5");
     let (hub, locked) = (world.hubs.get_mut("n5").unwrap(), world.now + Duration::from_secs(4));
     let mut tick = |after| {
@@ -302,7 +302,7 @@ fn snapshot_and_stop_share_the_stop_timeout() {
 #[test]
 fn unprovable_states_are_reported() {
     for (partition, max_protocol) in [("dynamic:60", 4), ("majority:5", 3)] {
-        let mut world = World::with(&[], config(&[("partition", partition), ("migration", WAYS[0])]));
+        let mut world = World::with(&[], config(&[("partition", partition), ("migration", MIGRATIONS[0])]));
         (world.max_protocol, world.states) = (max_protocol, Some(BTreeMap::new()));
         ALL.iter().for_each(|name| world.join(name, 1, *name == "n1"));
         world.run_for(15_000);
@@ -317,7 +317,7 @@ fn unprovable_states_are_reported() {
 
 #[test]
 fn closing_a_locked_hub_reports_its_states() {
-    let mut world = working(WAYS[0]);
+    let mut world = working(MIGRATIONS[0]);
     let count = world.count("n5");
     cut_all(&mut world, 4_000);
     world.input("n5", HubInput::Close);

@@ -25,17 +25,17 @@ fn stopping_copy_acknowledges_a_merged_state() {
     let token = Token { lineage: 0, counter: 1, node: other.node.clone(), boot: other.boot };
     let checksum = process_hub_core::hashing::stable_hash(b"lost");
     let offer = HandoverStep::Offer { len: 4, checksum, why: StateUse::Merge { token } };
-    let say = |moving: &mut Moving, step: HandoverStep| {
+    let send_step = |moving: &mut Moving, step: HandoverStep| {
         let body = HubMessage::Handover { id: id("c"), source: 90, to: 1, attempt: 7, step };
         moving.input(&from, HubInput::Message { from: other.clone(), body });
     };
-    say(&mut moving, offer.clone());
-    say(&mut moving, HandoverStep::Chunk { offset: 0, bytes: "lost".into() });
+    send_step(&mut moving, offer.clone());
+    send_step(&mut moving, HandoverStep::Chunk { offset: 0, bytes: "lost".into() });
     moving.old(ChildEvent::StateTaken { result: Ok(()) });
     moving.wait(2_000);
     moving.state(2, b"state with what was lost", Vec::new());
-    assert_eq!(moving.wanted().last().unwrap(), "old: stop Moved");
-    say(&mut moving, offer);
+    assert_eq!(moving.take_effects().last().unwrap(), "old: stop Moved");
+    send_step(&mut moving, offer);
     let taken =
         |body: &HubMessage| matches!(body, HubMessage::Handover { source: 90, step: HandoverStep::Taken(Ok(())), .. });
     assert!(moving.world.wires.iter().any(|(_, _, body)| taken(body)));
@@ -54,11 +54,11 @@ fn standby_presumed_dead_is_stopped() {
     let lost = moving.world.member(&to).unwrap();
     moving.input(&from, HubInput::MemberDown(lost.clone()));
     moving.wait(100);
-    assert_eq!(moving.wanted().last().unwrap(), "old: serve");
+    assert_eq!(moving.take_effects().last().unwrap(), "old: serve");
     moving.world.cut.clear();
     moving.input(&from, HubInput::MemberUp(lost));
     moving.wait(3_000);
-    assert_eq!(moving.wanted(), [format!("new: stop {:?}", StopReason::NotNeeded)]);
+    assert_eq!(moving.take_effects(), [format!("new: stop {:?}", StopReason::NotNeeded)]);
 }
 
 /// A copy that was frozen for a handover and presumed dead returns, after a new copy has started without its state.
@@ -74,27 +74,26 @@ fn presumed_dead_copy_has_its_state_merged() {
     moving.input(&to, HubInput::MemberDown(old.clone()));
     moving.run();
     // The standby is restarted: it never received the state, and may have read the child's external data too early.
-    assert_eq!(moving.wanted().last().unwrap(), "new: stop NotNeeded");
+    assert_eq!(moving.take_effects().last().unwrap(), "new: stop NotNeeded");
     moving.new_copy(ChildEvent::Exited { reason: ExitReason::Shutdown });
     moving.run();
-    assert_eq!(moving.wanted(), ["new: start"]);
+    assert_eq!(moving.take_effects(), ["new: start"]);
     moving.new_copy(ChildEvent::Started);
     moving.world.cut.clear();
     moving.input(&to, HubInput::MemberUp(old));
     moving.run();
-    assert_eq!(moving.wanted(), [format!("old: stop {:?}", StopReason::Superseded)]);
+    assert_eq!(moving.take_effects(), [format!("old: stop {:?}", StopReason::Superseded)]);
     moving.old(ChildEvent::Exited { reason: ExitReason::Shutdown });
     moving.wait(1_000);
-    assert_eq!(moving.wanted(), ["new: give 5 merge"]);
+    assert_eq!(moving.take_effects(), ["new: give 5 merge"]);
 }
 
-/// A cast (a message without a reply) that is addressed to the old, frozen instance must not be handled by its
-/// successor.
+/// A cast that is addressed to the old, frozen instance must not be handled by its successor.
 #[test]
 fn cast_to_pid_skips_the_successor() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
-    assert_eq!(moving.wanted().last().unwrap(), "old: take");
+    assert_eq!(moving.take_effects().last().unwrap(), "old: take");
     let (from, to) = (moving.from.clone(), moving.to.clone());
     let pid = moving.world.hubs[&node(&from)].registry().lookup(&id("c")).unwrap().placements[0].pid.clone();
     for (at, request) in [(&from, 900), (&to, 901)] {
@@ -109,13 +108,13 @@ fn cast_to_pid_skips_the_successor() {
     moving.state(1, b"state", Vec::new());
     moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
     moving.wait(1_000);
-    assert_eq!(moving.wanted(), ["new: give 5", "new: serve", "old: stop Moved"]);
+    assert_eq!(moving.take_effects(), ["new: give 5", "new: serve", "old: stop Moved"]);
 }
 
 /// Partitions the two nodes, calls `meanwhile`, and reconnects them.
-fn apart(moving: &mut Moving, meanwhile: impl FnOnce(&mut Moving)) {
+fn while_partitioned(moving: &mut Moving, meanwhile: impl FnOnce(&mut Moving)) {
     let [old, new] = [&moving.from, &moving.to].map(|name| moving.world.member(name).unwrap());
-    moving.part(&[&old], &[&new]);
+    moving.partition(&[&old], &[&new]);
     moving.run();
     meanwhile(moving);
     moving.world.cut.clear();
@@ -133,12 +132,12 @@ fn work_done_after_a_snapshot_is_merged() {
     let way = (node(&moving.to), node(&moving.from));
     moving.world.cut.insert(way);
     moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
-    apart(&mut moving, |_| {});
-    assert_eq!(moving.wanted().last().unwrap(), "old: take");
+    while_partitioned(&mut moving, |_| {});
+    assert_eq!(moving.take_effects().last().unwrap(), "old: take");
     moving.state(2, b"state and more", Vec::new());
     moving.old(ChildEvent::Exited { reason: ExitReason::Shutdown });
     moving.wait(1_000);
-    assert_eq!(moving.wanted(), ["old: stop Superseded", "new: give 14 merge"]);
+    assert_eq!(moving.take_effects(), ["old: stop Superseded", "new: give 14 merge"]);
 }
 
 /// A job that finishes while its node stops it for a move must not run again at the target.
@@ -147,12 +146,12 @@ fn job_finishing_during_move_is_not_restarted() {
     for restart in [Restart::Temporary, Restart::Transient, Restart::Permanent] {
         let child = ChildSpec { restart, ..spec("c") };
         let mut moving = Moving::of(&["n1", "n2"], Migration::cold_swap(), child);
-        moving.go();
-        assert_eq!(moving.wanted(), ["old: stop Moved"]);
+        moving.request_move();
+        assert_eq!(moving.take_effects(), ["old: stop Moved"]);
         moving.old(ChildEvent::Exited { reason: ExitReason::Normal });
         moving.wait(1_000);
         let goes_on = restart == Restart::Permanent;
-        assert_eq!(moving.wanted(), if goes_on { vec!["new: start"] } else { Vec::new() }, "{restart:?}");
+        assert_eq!(moving.take_effects(), if goes_on { vec!["new: start"] } else { Vec::new() }, "{restart:?}");
         assert!(moving.world.hubs.values().all(|hub| hub.registry().lookup(&id("c")).is_some() == goes_on));
     }
 }
@@ -162,12 +161,12 @@ fn job_finishing_during_move_is_not_restarted() {
 fn old_copy_failure_spares_the_successor() {
     let child = ChildSpec { restart: Restart::Temporary, ..spec("c") };
     let mut moving = Moving::of(&["n1", "n2"], Migration::hot_swap(), child);
-    moving.go();
+    moving.request_move();
     moving.new_copy(ChildEvent::Started);
-    assert_eq!(moving.wanted(), ["new: start", "old: stop Moved"]);
+    assert_eq!(moving.take_effects(), ["new: start", "old: stop Moved"]);
     moving.old(ChildEvent::Exited { reason: ExitReason::Error("failed".into()) });
     moving.wait(1_000);
-    assert_eq!(moving.wanted(), [""; 0]);
+    assert_eq!(moving.take_effects(), [""; 0]);
 }
 
 /// A temporary child that fails while it is stopped for a move must not run again on the target.
@@ -176,12 +175,12 @@ fn temporary_child_failing_during_move_ends() {
     for restart in [Restart::Temporary, Restart::Transient, Restart::Permanent] {
         let child = ChildSpec { restart, ..spec("c") };
         let mut moving = Moving::of(&["n1", "n2"], Migration::cold_swap(), child);
-        moving.go();
-        assert_eq!(moving.wanted(), ["old: stop Moved"]);
+        moving.request_move();
+        assert_eq!(moving.take_effects(), ["old: stop Moved"]);
         moving.old(ChildEvent::Exited { reason: ExitReason::Error("failed".into()) });
         moving.wait(1_000);
         let goes_on = restart != Restart::Temporary;
-        assert_eq!(moving.wanted(), if goes_on { vec!["new: start"] } else { Vec::new() }, "{restart:?}");
+        assert_eq!(moving.take_effects(), if goes_on { vec!["new: start"] } else { Vec::new() }, "{restart:?}");
     }
 }
 
@@ -189,8 +188,8 @@ fn temporary_child_failing_during_move_ends() {
 #[test]
 fn merge_waits_for_a_busy_receiver() {
     let mut moving = Moving::at_rest(&["n1", "n2"], hot());
-    apart(&mut moving, |moving| moving.new_copy(ChildEvent::Started));
-    let taken = moving.wanted();
+    while_partitioned(&mut moving, |moving| moving.new_copy(ChildEvent::Started));
+    let taken = moving.take_effects();
     let loser = taken.iter().find(|word| word.ends_with("take")).unwrap()[..3].to_owned();
     let at = if loser == "old" { moving.from.clone() } else { moving.to.clone() };
     moving.busy = true;
@@ -199,10 +198,10 @@ fn merge_waits_for_a_busy_receiver() {
     moving.child(&at, sequence, ChildEvent::Exited { reason: ExitReason::Shutdown });
     moving.wait(60_000);
     moving.busy = false;
-    moving.wanted();
+    moving.take_effects();
     moving.wait(1_000);
     let winner = if loser == "old" { "new" } else { "old" };
-    assert_eq!(moving.wanted(), [format!("{winner}: give 5 merge")]);
+    assert_eq!(moving.take_effects(), [format!("{winner}: give 5 merge")]);
 }
 
 /// If the target never takes the state in time, the child must not be frozen again every second.
@@ -232,12 +231,12 @@ fn failing_move_backs_off() {
 #[test]
 fn copy_resumes_when_target_is_lost() {
     let mut moving = Moving::among(&["n1", "n2", "n3"], cold());
-    assert_eq!(moving.wanted(), ["old: take"]);
+    assert_eq!(moving.take_effects(), ["old: take"]);
     let (from, lost) = (moving.from.clone(), moving.world.member(&moving.to).unwrap());
     moving.input(&from, HubInput::MemberDown(lost));
     let state = ChildEvent::State { attempt: 1, state: Ok("state".into()), queued: Vec::new() };
     moving.input(&from, HubInput::Child { sequence: 1, event: state });
-    assert_eq!(moving.wanted(), ["old: serve"]);
+    assert_eq!(moving.take_effects(), ["old: serve"]);
 }
 
 /// The standby must stop even if the `Abort` message is lost. Otherwise it could serve an outdated state when the
@@ -252,9 +251,9 @@ fn standby_ends_although_abort_is_lost() {
     moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
     moving.wait(12_000);
     moving.world.cut.clear();
-    moving.wanted();
+    moving.take_effects();
     moving.wait(5_000);
-    assert_eq!(moving.wanted().first().map(String::as_str), Some("new: stop NotNeeded"));
+    assert_eq!(moving.take_effects().first().map(String::as_str), Some("new: stop NotNeeded"));
 }
 
 /// A copy can still move after its node had no room for an offered state, and the sender of that state was lost.
@@ -283,10 +282,10 @@ fn undelivered_offer_does_not_block_a_move() {
     offers(&mut moving, &other, id("c"), 1, 2 << 20);
     moving.input(&at, HubInput::MemberUp(one));
     moving.wait(5_000);
-    moving.wanted();
-    moving.go();
+    moving.take_effects();
+    moving.request_move();
     moving.wait(5_000);
-    assert_eq!(moving.wanted().first().map(String::as_str), Some("old: take"));
+    assert_eq!(moving.take_effects().first().map(String::as_str), Some("old: take"));
 }
 
 /// A standby that is still starting when no node is left for its child to move to must not stay for ever.
@@ -296,7 +295,7 @@ fn standby_without_a_target_is_stopped() {
     let mut world = World::with(&["n1", "n2"], config);
     world.states = Some(Default::default());
     world.start_ok("n1", 20);
-    world.takes = Duration::from_secs(2);
+    world.start_duration = Duration::from_secs(2);
     world.request("n1", Request::Steer { hub: hub_id(), act: Steer::Drain { deadline: Duration::from_secs(60) } });
     world.run_for(500);
     world.request("n2", Request::Steer { hub: hub_id(), act: Steer::Weight(0) });
@@ -310,10 +309,10 @@ fn hanging_start_does_not_block_other_moves() {
     let config = HubConfig { migration: Migration::hot_swap(), concurrent_moves: 1, ..HubConfig::new(hub_id()) };
     let mut world = World::with(&["n1"], config);
     world.start_ok("n1", 60);
-    world.takes = Duration::from_secs(1_000_000);
+    world.start_duration = Duration::from_secs(1_000_000);
     world.join("n2", 1, false);
     world.run_for(500);
-    world.takes = Duration::ZERO;
+    world.start_duration = Duration::ZERO;
     world.run_for(30_000);
     assert!(world.count("n2") > 10, "{} have moved", world.count("n2"));
 }
@@ -345,7 +344,7 @@ fn successor_does_not_repeat_a_merge() {
         taken && (from.as_str(), to.as_str()) == ("n1", "n2")
     });
     world.heal();
-    let merged = |world: &World| world.given.keys().filter(|(at, _)| at.as_str() == "n1").count();
+    let merged = |world: &World| world.received_states.keys().filter(|(at, _)| at.as_str() == "n1").count();
     assert_eq!(merged(&world), 1);
     let act = Steer::Migrate { id: id(&child), to: node("n3"), timeout: Duration::from_secs(20) };
     world.request("n1", Request::Steer { hub: hub_id(), act });
@@ -354,7 +353,11 @@ fn successor_does_not_repeat_a_merge() {
     world.run_for(5_000);
     assert_eq!(world.live.keys().map(|(_, at)| at.as_str()).collect::<Vec<_>>(), ["n3"]);
     let last = world.live.values().next().unwrap();
-    assert_eq!(world.given[&(node("n3"), *last)], 1, "only the predecessor's state, which includes the merge");
+    assert_eq!(
+        world.received_states[&(node("n3"), *last)],
+        1,
+        "only the predecessor's state, which includes the merge"
+    );
 }
 
 /// The reply to a late hello also acknowledges a stop. That must not complete the stop while the instance still runs.
@@ -363,7 +366,7 @@ fn hello_does_not_complete_a_pending_stop() {
     let mut world = World::new(&["n1", "n2"]);
     let mut names = (0..).map(|count| format!("c{count}"));
     let child = names.find(|name| world.hubs["n1"].owner(&id(name)) == Some(&node("n2"))).unwrap();
-    world.takes = Duration::from_secs(10);
+    world.start_duration = Duration::from_secs(10);
     world.hangs.insert(id(&child));
     let options = StartOptions { wait: false, ..StartOptions::default() };
     world.request("n1", Request::Start { hub: hub_id(), children: vec![spec(&child)], options });
@@ -375,8 +378,8 @@ fn hello_does_not_complete_a_pending_stop() {
     let mut effects = Effects::new();
     other.step(world.now, HubInput::MemberUp(n2.clone()), &mut effects);
     for effect in effects {
-        if let Effect::Send { message: Packet(Message::Hub { body: HubMessage::Hello(said), .. }), .. } = effect {
-            hello = Some(Box::new(Hello { answer: true, ..*said }));
+        if let Effect::Send { message: Packet(Message::Hub { body: HubMessage::Hello(sent_hello), .. }), .. } = effect {
+            hello = Some(Box::new(Hello { answer: true, ..*sent_hello }));
         }
     }
     world.next += 1;

@@ -1,10 +1,10 @@
 //! Migration of children and handover of their state.
 
-mod broken_off;
 mod ids;
+mod interrupted;
 mod kept;
 mod locks;
 mod lost;
-mod room;
+mod move_limits;
 pub(crate) mod steps;
 mod views;

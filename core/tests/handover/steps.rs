@@ -20,7 +20,7 @@ pub(crate) struct Moving {
     /// Effects that concern the child, by node.
     pub(crate) seen: Vec<(String, Effect)>,
     /// Whether the receiver's progress reports (`HandoverStep::Ack`) are dropped.
-    pub(crate) deaf: bool,
+    pub(crate) drops_acks: bool,
     /// Whether receivers answer every offered state as if they had no room for it.
     pub(crate) busy: bool,
     pub(crate) from: String,
@@ -35,7 +35,7 @@ impl Moving {
 
     pub(crate) fn among(names: &[&str], migration: Migration) -> Self {
         let mut moving = Self::at_rest(names, migration);
-        moving.go();
+        moving.request_move();
         moving
     }
 
@@ -51,11 +51,11 @@ impl Moving {
         world.start("n1", vec![child], Default::default()).unwrap();
         let from = world.live.keys().next().unwrap().1.as_str().to_owned();
         let to = if from == "n1" { "n2" } else { "n1" }.to_owned();
-        Self { world, seen: Vec::new(), deaf: false, busy: false, from, to }
+        Self { world, seen: Vec::new(), drops_acks: false, busy: false, from, to }
     }
 
     /// Requests the child's move to `to`, as an operator would.
-    pub(crate) fn go(&mut self) {
+    pub(crate) fn request_move(&mut self) {
         let act = Steer::Migrate { id: id("c"), to: node(&self.to), timeout: Duration::from_secs(60) };
         self.world.next += 1;
         let request = process_hub_core::id::RequestId(self.world.next);
@@ -74,7 +74,7 @@ impl Moving {
         for effect in effects {
             match effect {
                 Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } => {
-                    if self.deaf && matches!(body, HubMessage::Handover { step: HandoverStep::Ack { .. }, .. }) {
+                    if self.drops_acks && matches!(body, HubMessage::Handover { step: HandoverStep::Ack { .. }, .. }) {
                         continue;
                     }
                     self.world.wires.push_back((me.clone(), to, body));
@@ -113,7 +113,7 @@ impl Moving {
     }
 
     /// Cuts the links between `some` and `others`, and reports each side as down to the other.
-    pub(crate) fn part(&mut self, some: &[&Member], others: &[&Member]) {
+    pub(crate) fn partition(&mut self, some: &[&Member], others: &[&Member]) {
         for (one, other) in some.iter().flat_map(|one| others.iter().map(move |other| (*one, *other))) {
             for (at, gone) in [(one, other), (other, one)] {
                 self.world.cut.insert((at.node.clone(), gone.node.clone()));
@@ -135,7 +135,7 @@ impl Moving {
     }
 
     /// Takes the effects on the child since the last call, as short strings such as `"old: serve"`.
-    pub(crate) fn wanted(&mut self) -> Vec<String> {
+    pub(crate) fn take_effects(&mut self) -> Vec<String> {
         let mut words = Vec::new();
         for (name, effect) in self.seen.drain(..) {
             let word = match effect {
@@ -209,31 +209,31 @@ fn config_rejects_handover_with_replication() {
 #[test]
 fn hot_swap_goes_step_by_step() {
     let mut moving = Moving::new(hot());
-    assert_eq!(moving.wanted(), ["new: start standby"]);
+    assert_eq!(moving.take_effects(), ["new: start standby"]);
     moving.new_copy(ChildEvent::Started);
-    assert_eq!(moving.wanted(), ["old: take"]);
+    assert_eq!(moving.take_effects(), ["old: take"]);
     moving.state(1, b"state", Vec::new());
-    assert_eq!(moving.wanted(), ["new: give 5"]);
+    assert_eq!(moving.take_effects(), ["new: give 5"]);
     moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
-    assert_eq!(moving.wanted(), ["new: serve", "old: stop Moved"]);
+    assert_eq!(moving.take_effects(), ["new: serve", "old: stop Moved"]);
     moving.old(ChildEvent::Exited { reason: ExitReason::Shutdown });
     moving.wait(1_000);
-    assert_eq!(moving.wanted(), [""; 0]);
+    assert_eq!(moving.take_effects(), [""; 0]);
     assert!(moving.world.hubs.values().all(|hub| hub.migrations() == 0));
 }
 
 #[test]
 fn cold_swap_stops_before_it_starts() {
     let mut moving = Moving::new(cold());
-    assert_eq!(moving.wanted(), ["old: take"]);
+    assert_eq!(moving.take_effects(), ["old: take"]);
     moving.state(1, b"state", Vec::new());
-    assert_eq!(moving.wanted(), ["old: stop Moved"]);
+    assert_eq!(moving.take_effects(), ["old: stop Moved"]);
     moving.old(ChildEvent::Exited { reason: ExitReason::Shutdown });
-    assert_eq!(moving.wanted(), ["new: start standby"]);
+    assert_eq!(moving.take_effects(), ["new: start standby"]);
     moving.new_copy(ChildEvent::Started);
-    assert_eq!(moving.wanted(), ["new: give 5"]);
+    assert_eq!(moving.take_effects(), ["new: give 5"]);
     moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
-    assert_eq!(moving.wanted(), ["new: serve"]);
+    assert_eq!(moving.take_effects(), ["new: serve"]);
     moving.wait(1_000);
     assert!(moving.world.hubs.values().all(|hub| hub.migrations() == 0));
 }
@@ -245,24 +245,24 @@ fn kept_state_outlasts_failed_standbys() {
     let mut moving = Moving::new(cold());
     moving.state(1, b"state", Vec::new());
     moving.old(ChildEvent::Exited { reason: ExitReason::Shutdown });
-    moving.wanted();
+    moving.take_effects();
     let (from, to) = (moving.from.clone(), moving.to.clone());
     let gone = moving.world.member(&to).unwrap();
     moving.input(&from, HubInput::MemberDown(gone));
     moving.run();
-    assert_eq!(moving.wanted(), ["old: start standby"]);
+    assert_eq!(moving.take_effects(), ["old: start standby"]);
     moving.child(&from, 2, ChildEvent::StartFailed { reason: "not now".into() });
-    assert_eq!(moving.wanted(), ["old: start standby"]);
+    assert_eq!(moving.take_effects(), ["old: start standby"]);
     moving.child(&from, 3, ChildEvent::Started);
-    assert_eq!(moving.wanted(), ["old: give 5"]);
+    assert_eq!(moving.take_effects(), ["old: give 5"]);
     moving.child(&from, 3, ChildEvent::StateTaken { result: Err("not now".into()) });
-    assert_eq!(moving.wanted(), ["old: stop NotNeeded"]);
+    assert_eq!(moving.take_effects(), ["old: stop NotNeeded"]);
     moving.child(&from, 3, ChildEvent::Exited { reason: ExitReason::Shutdown });
     moving.wait(1_100);
-    assert_eq!(moving.wanted(), ["old: start standby"]);
+    assert_eq!(moving.take_effects(), ["old: start standby"]);
     moving.child(&from, 4, ChildEvent::Started);
     moving.child(&from, 4, ChildEvent::StateTaken { result: Ok(()) });
-    assert_eq!(moving.wanted(), ["old: give 5", "old: serve"]);
+    assert_eq!(moving.take_effects(), ["old: give 5", "old: serve"]);
     moving.wait(1_000);
     assert_eq!(moving.world.hubs[&node(&from)].migrations(), 0);
 }
@@ -276,7 +276,7 @@ fn copy_and_kept_state_never_both_yield() {
         let (from, to) = (moving.from.clone(), moving.to.clone());
         let third = ["n1", "n2", "n3"].into_iter().find(|name| *name != from && *name != to).unwrap();
         let [old, taker, cut_off] = [&from, &to, third].map(|name| moving.world.member(name).unwrap());
-        moving.part(&[&old, &taker], &[&cut_off]);
+        moving.partition(&[&old, &taker], &[&cut_off]);
         moving.run();
         moving.child(third, 1, ChildEvent::Started);
         // The old copy restarts twice, so it has a higher token than the copy on the node that is cut off.
@@ -285,32 +285,32 @@ fn copy_and_kept_state_never_both_yield() {
             moving.wait(1_000);
             moving.child(&from, sequence + 1, ChildEvent::Started);
         }
-        moving.go();
+        moving.request_move();
         let state =
             |state: &'static [u8]| ChildEvent::State { attempt: 1, state: Ok(state.into()), queued: Vec::new() };
         moving.child(&from, 3, state(b"state"));
         moving.child(&from, 3, ChildEvent::Exited { reason: ExitReason::Shutdown });
-        moving.wanted();
+        moving.take_effects();
 
         // The move's target is lost, and the node that was cut off is back.
         moving.world.cut.clear();
         if has_begun {
-            moving.part(&[&old], &[&taker]);
+            moving.partition(&[&old], &[&taker]);
         }
         for (at, back) in [(&old, &cut_off), (&cut_off, &old)] {
             moving.input(at.node.as_str(), HubInput::MemberUp(back.clone()));
         }
-        moving.part(&[&old], &[&taker]);
+        moving.partition(&[&old], &[&taker]);
         moving.run();
         moving.child(third, 1, state(b"another"));
         moving.child(third, 1, ChildEvent::Exited { reason: ExitReason::Shutdown });
         let [begins, ends] = ["old: start standby", if has_begun { "new: stop Moved" } else { "new: stop Superseded" }];
         let steps = if has_begun { [begins, "new: take", ends] } else { ["new: take", ends, begins] };
-        assert_eq!(moving.wanted(), steps);
+        assert_eq!(moving.take_effects(), steps);
         moving.child(&from, 4, ChildEvent::Started);
-        assert_eq!(moving.wanted(), ["old: give 5"]);
+        assert_eq!(moving.take_effects(), ["old: give 5"]);
         moving.child(&from, 4, ChildEvent::StateTaken { result: Ok(()) });
-        assert_eq!(moving.wanted(), ["old: serve", "old: give 7 merge"]);
+        assert_eq!(moving.take_effects(), ["old: serve", "old: give 7 merge"]);
     }
 }
 
@@ -327,7 +327,7 @@ fn kept_state_expires_despite_retries() {
     for _ in 0..400 {
         moving.wait(100);
         let Some((_, sequence)) = moving.world.hubs[&node(&from)].local().next() else { continue };
-        for word in moving.wanted() {
+        for word in moving.take_effects() {
             match word.as_str() {
                 "old: start standby" => moving.child(&from, sequence, ChildEvent::Started),
                 "old: start" => return,
@@ -357,24 +357,24 @@ fn remote_call_reaches_a_resumed_copy() {
     moving.world.cut.insert((node(&from), node(&to)));
     moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
     moving.wait(10_000);
-    moving.wanted();
+    moving.take_effects();
     let gone = moving.world.member(&to).unwrap();
     for name in [&*from, caller] {
         moving.input(name, HubInput::MemberDown(gone.clone()));
     }
     moving.wait(100);
-    assert_eq!(moving.wanted(), ["old: serve", "old: deliver x"]);
+    assert_eq!(moving.take_effects(), ["old: serve", "old: deliver x"]);
 }
 
 #[test]
 fn refused_snapshot_resumes_and_retries() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
-    moving.wanted();
+    moving.take_effects();
     moving.old(ChildEvent::State { attempt: 1, state: Err("not now".into()), queued: Vec::new() });
-    assert_eq!(moving.wanted(), ["old: serve"]);
+    assert_eq!(moving.take_effects(), ["old: serve"]);
     moving.wait(1_100);
-    assert_eq!(moving.wanted(), ["old: take"]);
+    assert_eq!(moving.take_effects(), ["old: take"]);
 }
 
 /// If a snapshot arrives after its timeout, its queued messages are delivered again and its state is ignored.
@@ -382,18 +382,18 @@ fn refused_snapshot_resumes_and_retries() {
 fn a_late_answer_changes_nothing() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
-    moving.wanted();
+    moving.take_effects();
     moving.wait(5_100);
-    assert_eq!(moving.wanted(), ["old: serve"]);
+    assert_eq!(moving.take_effects(), ["old: serve"]);
     let queued = vec![Queued { call: None, payload: "late".into() }];
     moving.state(1, b"state", queued);
-    assert_eq!(moving.wanted(), ["old: deliver late"]);
+    assert_eq!(moving.take_effects(), ["old: deliver late"]);
     moving.wait(1_100);
-    assert_eq!(moving.wanted(), ["old: take"], "a second attempt begins");
+    assert_eq!(moving.take_effects(), ["old: take"], "a second attempt begins");
     moving.state(1, b"state", Vec::new());
-    assert_eq!(moving.wanted(), [""; 0], "the snapshot of the cancelled attempt is ignored");
+    assert_eq!(moving.take_effects(), [""; 0], "the snapshot of the cancelled attempt is ignored");
     moving.state(2, b"state", Vec::new());
-    assert_eq!(moving.wanted(), ["new: give 5"]);
+    assert_eq!(moving.take_effects(), ["new: give 5"]);
 }
 
 #[test]
@@ -401,14 +401,14 @@ fn messages_wait_and_follow() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
     let (from, to) = (moving.from.clone(), moving.to.clone());
-    moving.wanted();
+    moving.take_effects();
     let here = moving.call(&from, "here");
     let there = moving.call(&to, "there");
-    assert_eq!(moving.wanted(), [""; 0], "the old copy is handed nothing");
+    assert_eq!(moving.take_effects(), [""; 0], "the old copy is handed nothing");
     let queued = vec![Queued { call: None, payload: "cast".into() }];
     moving.state(1, b"state", queued);
     moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
-    let wanted = moving.wanted();
+    let wanted = moving.take_effects();
     assert_eq!(wanted[..3], ["new: give 5", "new: serve", "old: stop Moved"]);
     let mut delivered: Vec<&str> = wanted[3..].iter().map(String::as_str).collect();
     delivered.sort_unstable();
@@ -435,9 +435,9 @@ fn slow_move_is_aborted() {
     let from = moving.from.clone();
     moving.call(&from, "x");
     moving.state(1, b"state", Vec::new());
-    moving.wanted();
+    moving.take_effects();
     moving.wait(5_100);
-    assert_eq!(moving.wanted(), ["new: stop NotNeeded", "old: serve", "old: deliver x"]);
+    assert_eq!(moving.take_effects(), ["new: stop NotNeeded", "old: serve", "old: deliver x"]);
 }
 
 /// After `Commit` there is no timeout: the old copy stays frozen until its node learns the new copy's fate.
@@ -447,16 +447,16 @@ fn old_copy_stays_frozen_on_unknown_outcome() {
     moving.new_copy(ChildEvent::Started);
     moving.state(1, b"state", Vec::new());
     let (from, to) = (moving.from.clone(), moving.to.clone());
-    moving.wanted();
+    moving.take_effects();
     moving.world.cut.insert((node(&from), node(&to)));
     let taken = ChildEvent::StateTaken { result: Ok(()) };
     moving.new_copy(taken);
     moving.wait(3_000);
-    assert_eq!(moving.wanted(), [""; 0], "it stays frozen");
+    assert_eq!(moving.take_effects(), [""; 0], "it stays frozen");
     let gone = moving.world.member(&to).unwrap();
     moving.input(&from, HubInput::MemberDown(gone));
     moving.wait(100);
-    assert_eq!(moving.wanted(), ["old: serve"], "the new copy's node counts as crashed");
+    assert_eq!(moving.take_effects(), ["old: serve"], "the new copy's node counts as crashed");
 }
 
 /// While the successor's fate is unknown, a call to the old copy's pid waits for `retention` and then fails as not
@@ -478,13 +478,13 @@ fn queued_calls_expire_after_retention() {
         let call = moving.call_to(&from, Target::Pid(id("c"), pid), "x");
         moving.world.cut.insert((node(&from), node(&to)));
         moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
-        moving.wanted();
+        moving.take_effects();
         moving.wait(retention * 1_000 - 100);
         assert!(!moving.world.replies.contains_key(&call), "{retention} s are not over");
         moving.wait(200);
-        let told = moving.world.replies.remove(&call);
-        assert_eq!(told, Some(Reply::Call(Err(CallError::NotFound(id("c"))))), "it was not handled");
-        assert_eq!(moving.wanted(), [""; 0], "the copy itself stays frozen");
+        let reply = moving.world.replies.remove(&call);
+        assert_eq!(reply, Some(Reply::Call(Err(CallError::NotFound(id("c"))))), "it was not handled");
+        assert_eq!(moving.take_effects(), [""; 0], "the copy itself stays frozen");
     }
 }
 
@@ -492,28 +492,28 @@ fn queued_calls_expire_after_retention() {
 fn oversized_or_corrupt_state_is_rejected() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
-    moving.wanted();
+    moving.take_effects();
     let (from, to) = (moving.from.clone(), moving.to.clone());
     let source = moving.world.member(&from).unwrap();
     let at = moving.world.hubs[&node(&to)].local().next().unwrap().1;
-    let say = |moving: &mut Moving, from: &Member, step: HandoverStep| {
+    let send_step = |moving: &mut Moving, from: &Member, step: HandoverStep| {
         let body = HubMessage::Handover { id: id("c"), source: 1, to: at, attempt: 7, step };
         moving.input(&to, HubInput::Message { from: from.clone(), body });
         moving.run();
     };
     let offer = |len: u64| HandoverStep::Offer { len, checksum: 1, why: StateUse::Handover };
-    say(&mut moving, &source, offer(limits::STATE as u64 + 1));
-    say(&mut moving, &source, HandoverStep::Commit);
-    say(&mut moving, &source, HandoverStep::Chunk { offset: 0, bytes: "x".into() });
+    send_step(&mut moving, &source, offer(limits::STATE as u64 + 1));
+    send_step(&mut moving, &source, HandoverStep::Commit);
+    send_step(&mut moving, &source, HandoverStep::Chunk { offset: 0, bytes: "x".into() });
     let stranger = Member { node: node("n9"), boot: Boot(1) };
-    say(&mut moving, &stranger, offer(1));
-    assert_eq!(moving.wanted(), [""; 0]);
-    say(&mut moving, &source, offer(4));
-    say(&mut moving, &source, HandoverStep::Chunk { offset: 2, bytes: "te".into() });
-    say(&mut moving, &source, HandoverStep::Chunk { offset: 0, bytes: "state".into() });
-    assert_eq!(moving.wanted(), [""; 0], "parts that do not fit are dropped");
-    say(&mut moving, &source, HandoverStep::Chunk { offset: 0, bytes: "stat".into() });
-    assert_eq!(moving.wanted(), [format!("new: stop {:?}", StopReason::NotNeeded)], "its checksum is wrong");
+    send_step(&mut moving, &stranger, offer(1));
+    assert_eq!(moving.take_effects(), [""; 0]);
+    send_step(&mut moving, &source, offer(4));
+    send_step(&mut moving, &source, HandoverStep::Chunk { offset: 2, bytes: "te".into() });
+    send_step(&mut moving, &source, HandoverStep::Chunk { offset: 0, bytes: "state".into() });
+    assert_eq!(moving.take_effects(), [""; 0], "parts that do not fit are dropped");
+    send_step(&mut moving, &source, HandoverStep::Chunk { offset: 0, bytes: "stat".into() });
+    assert_eq!(moving.take_effects(), [format!("new: stop {:?}", StopReason::NotNeeded)], "its checksum is wrong");
 }
 
 /// A copy's snapshot is not taken while the copy is merging another copy's state into its own. Otherwise the successor
@@ -521,7 +521,7 @@ fn oversized_or_corrupt_state_is_rejected() {
 #[test]
 fn snapshot_waits_for_a_pending_merge() {
     let mut moving = Moving::new(hot());
-    moving.wanted();
+    moving.take_effects();
     let (from, to) = (moving.from.clone(), moving.to.clone());
     let other = moving.world.member(&to).unwrap();
     let token = Token { lineage: 0, counter: 1, node: other.node.clone(), boot: other.boot };
@@ -540,15 +540,15 @@ fn snapshot_waits_for_a_pending_merge() {
         moving.run();
     };
     offer(&mut moving, 90);
-    assert_eq!(moving.wanted(), ["old: give 4 merge"]);
+    assert_eq!(moving.take_effects(), ["old: give 4 merge"]);
     moving.new_copy(ChildEvent::Started);
-    assert_eq!(moving.wanted(), [""; 0], "a snapshot would lack the pending merge");
+    assert_eq!(moving.take_effects(), [""; 0], "a snapshot would lack the pending merge");
     moving.old(ChildEvent::StateTaken { result: Ok(()) });
-    assert_eq!(moving.wanted(), ["old: take"]);
+    assert_eq!(moving.take_effects(), ["old: take"]);
     offer(&mut moving, 91);
     moving.state(1, b"state", Vec::new());
     offer(&mut moving, 92);
-    assert_eq!(moving.wanted(), ["new: give 5"], "a frozen copy merges no state");
+    assert_eq!(moving.take_effects(), ["new: give 5"], "a frozen copy merges no state");
 }
 
 /// If several sources offer their states to one copy at once, the offers are queued. They cannot be ignored, because a
@@ -556,11 +556,11 @@ fn snapshot_waits_for_a_pending_merge() {
 #[test]
 fn concurrent_merge_offers_are_queued() {
     let mut moving = Moving::new(hot());
-    moving.wanted();
+    moving.take_effects();
     let (from, to) = (moving.from.clone(), moving.to.clone());
     let other = moving.world.member(&to).unwrap();
     let token = |counter| Token { lineage: 0, counter, node: other.node.clone(), boot: other.boot };
-    let say = |moving: &mut Moving, source: u64, step: HandoverStep| {
+    let send_step = |moving: &mut Moving, source: u64, step: HandoverStep| {
         let body = HubMessage::Handover { id: id("c"), source, to: 1, attempt: 7, step };
         moving.input(&from, HubInput::Message { from: other.clone(), body });
         moving.run();
@@ -568,17 +568,17 @@ fn concurrent_merge_offers_are_queued() {
     let checksum = process_hub_core::hashing::stable_hash(b"lost");
     let offer = |source| HandoverStep::Offer { len: 4, checksum, why: StateUse::Merge { token: token(source) } };
     let chunk = HandoverStep::Chunk { offset: 0, bytes: "lost".into() };
-    say(&mut moving, 90, offer(90));
+    send_step(&mut moving, 90, offer(90));
     for source in [91, 92, 91] {
-        say(&mut moving, source, offer(source));
-        say(&mut moving, source, chunk.clone());
+        send_step(&mut moving, source, offer(source));
+        send_step(&mut moving, source, chunk.clone());
     }
-    assert_eq!(moving.wanted(), [""; 0], "each waits until the first has come");
-    say(&mut moving, 90, chunk.clone());
-    assert_eq!(moving.wanted(), ["old: give 4 merge"]);
+    assert_eq!(moving.take_effects(), [""; 0], "each waits until the first has come");
+    send_step(&mut moving, 90, chunk.clone());
+    assert_eq!(moving.take_effects(), ["old: give 4 merge"]);
     for source in [91, 92] {
         moving.old(ChildEvent::StateTaken { result: Ok(()) });
-        say(&mut moving, source, chunk.clone());
-        assert_eq!(moving.wanted(), ["old: give 4 merge"], "{source} is next");
+        send_step(&mut moving, source, chunk.clone());
+        assert_eq!(moving.take_effects(), ["old: give 4 merge"], "{source} is next");
     }
 }

@@ -1,6 +1,6 @@
 //! Handovers and merges while the view changes.
 
-use crate::world::build::{handing_over, steer, way};
+use crate::world::build::{direction, handing_over, steer};
 use crate::world::{World, id, node, spec};
 use process_hub_core::ExitReason;
 use process_hub_core::config::{HubConfig, Partition};
@@ -11,14 +11,14 @@ use process_hub_core::steering::Steer;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A standby (a new copy that waits for its state) comes up before all members have confirmed the current view of the
-/// cluster. Once they have, its node must check the child again and let the standby serve.
+/// A standby comes up before all members have confirmed the current view of the cluster. Once they have, its node must
+/// check the child again and let the standby serve.
 #[test]
 fn early_standby_serves_once_view_completes() {
     let mut world = World::with(&["n1", "n2"], handing_over());
     world.states = Some(BTreeMap::new());
     world.start_ok("n1", 60);
-    world.takes = Duration::from_millis(500);
+    world.start_duration = Duration::from_millis(500);
     world.join("n3", 1, false);
     let (new, old): (Vec<_>, Vec<_>) = world.live.clone().into_iter().partition(|((_, at), _)| at.as_str() == "n3");
     assert!(!new.is_empty());
@@ -27,7 +27,7 @@ fn early_standby_serves_once_view_completes() {
         world.exit(at.as_str(), child.as_str(), ExitReason::Error("it fails".into()));
     }
     world.run();
-    world.waits.insert(way("n1", "n3"));
+    world.held_links.insert(direction("n1", "n3"));
     world.request("n2", steer(Steer::Labels(["new"].into_iter().collect())));
     world.run_for(1_000);
     assert!(!world.hubs["n3"].is_settled(), "it waits for n1");
@@ -58,7 +58,7 @@ fn state_merges_once_despite_raised_boot() {
     world.loses = None;
     world.run_for(5_000);
     world.assert_converged(20);
-    let at_n2 = world.given.iter().filter(|((at, _), _)| at.as_str() == "n2");
+    let at_n2 = world.received_states.iter().filter(|((at, _), _)| at.as_str() == "n2");
     let times: Vec<usize> = at_n2.map(|(_, times)| *times).collect();
     assert!(!times.is_empty() && times.iter().all(|times| *times == 1), "{times:?}");
 }
@@ -73,9 +73,9 @@ fn rejected_state_is_never_reported_delivered() {
     world.run_for(50);
     world.loses = None;
     world.run_for(5_000);
-    let told = |kind| world.hooks.iter().filter(|(_, event)| event.kind() == kind).count();
-    assert_eq!(told(HookKind::HandoverDelivered), 0);
-    assert!(told(HookKind::MigrationFailed) > 0);
+    let count_hooks = |kind| world.hooks.iter().filter(|(_, event)| event.kind() == kind).count();
+    assert_eq!(count_hooks(HookKind::HandoverDelivered), 0);
+    assert!(count_hooks(HookKind::MigrationFailed) > 0);
 }
 
 /// A move is reversed while the registry shows both copies as serving, and the node that places the child (its home) no

@@ -225,7 +225,7 @@ fn hello(world: &World) -> process_hub_core::internals::Hello {
 fn child_declared_in_incomplete_view_starts() {
     let mut world = World::new(&["n1", "n2"]);
     let ghost = Member { node: node("n3"), boot: Boot(1) };
-    // n3 enters the view but never marks (confirms) it, so the view stays incomplete.
+    // n3 enters the view but never marks it, so the view stays incomplete.
     for name in ["n1", "n2"] {
         world.input(name, HubInput::MemberUp(ghost.clone()));
         let body = HubMessage::Hello(Box::new(hello(&world)));
@@ -343,7 +343,7 @@ fn congested_member_delays_others_only_briefly() {
 fn a_finished_job_ends_all_its_concurrent_starts() {
     let mut world = World::new(&["n1", "n2"]);
     let ways = [("n1", "n2"), ("n2", "n1")].map(|(one, other)| (node(one), node(other)));
-    world.waits.extend(ways);
+    world.held_links.extend(ways);
     for name in ["n1", "n2"] {
         let job = ChildSpec { restart: Restart::Temporary, ..spec("job") };
         let options = StartOptions { wait: false, ..StartOptions::default() };
@@ -359,8 +359,7 @@ fn a_finished_job_ends_all_its_concurrent_starts() {
     assert!(world.hubs.values().all(|hub| hub.registry().lookup(&child).is_none()));
 }
 
-/// A context (the set of starts that a node has seen) is truncated to fit a frame. Stops in the omitted part must still
-/// reach the nodes that missed them.
+/// A context is truncated to fit a frame. Stops in the omitted part must still reach the nodes that missed them.
 #[test]
 fn stops_spread_however_large_the_context() {
     let mut world = World::new(&["n1"]);
@@ -395,14 +394,14 @@ fn slow_listing_keeps_member_in_view() {
     world.partition(&["n1"], &["n2"]);
     world.run_for(2_000);
     assert_eq!(world.live.len(), 24_000);
-    world.trickle = Duration::from_millis(600);
+    world.batch_interval = Duration::from_millis(600);
     world.heal();
     // Allow a minute for the lists of copies to arrive, and another for the orders that stop the duplicates.
     for _ in 0..120 {
         world.run_for(1_000);
         assert!(world.hubs.values().all(|hub| hub.view().len() == 2), "a slow member was left out");
     }
-    world.trickle = Duration::ZERO;
+    world.batch_interval = Duration::ZERO;
     world.replies.clear();
     assert_eq!(world.live.len(), 12_000);
 }

@@ -104,7 +104,8 @@ fn the_cluster_size_may_fall_under_a_rule_without_leases() {
     let mut draw = Draw::new(include_bytes!("../../../fuzz/seeds/core_sequence/size_falls"));
     draw.config();
     let (mut host, mut sizes) = (Host::in_hub(config("divergence"), &mut draw), Vec::new());
-    // The first act's link knows the node's boot. Without an earlier link, the node would doubt that boot.
+    // The first act's link knows the node's boot. Without an earlier link, the node would suspect that the boot is
+    // reused.
     let member = Member { node: name("n4"), boot: Boot(1 << 40) };
     host.step(Input::Link(LinkEvent::Up { member, addr: "n4".into(), dialled: None, known: None }));
     while draw.act(&mut host) {

@@ -54,8 +54,8 @@ fn direct_link_overrides_relayed_goodbye() {
         handle(Input::Link(LinkEvent::Up { member: member.clone(), addr, dialled: None, known: None }));
     }
     let hello = hello(&config, Phase::Ready);
-    let said = |body| Packet(Message::Hub { hub: hub.clone(), body });
-    handle(Input::Message { from: honest.clone(), message: said(HubMessage::Hello(Box::new(hello))) });
+    let direct = |body| Packet(Message::Hub { hub: hub.clone(), body });
+    handle(Input::Message { from: honest.clone(), message: direct(HubMessage::Hello(Box::new(hello))) });
     let goodbye = Packet(Message::Relayed { origin: honest.clone(), hub: hub.clone(), body: HubMessage::Bye });
     handle(Input::Message { from: hostile.clone(), message: goodbye.clone() });
     assert!(node.hub(&hub).unwrap().view().contains(&honest), "a direct link overrides a relayed goodbye");
@@ -86,8 +86,7 @@ fn rows_of_a_joining_member_are_ignored() {
     assert_eq!(hub.registry().lookup(&id), None);
 }
 
-/// A node stores only a limited number of registry rows (one for each copy of a child) per member, and each step does
-/// bounded work.
+/// A node stores only a limited number of registry rows per member, and each step does bounded work.
 #[test]
 #[ignore = "long"]
 fn rows_per_member_are_capped() {
@@ -135,7 +134,7 @@ fn a_members_own_attributes_override_relayed_ones() {
     let (now, honest) = (Time::from_millis(1), member("n2"));
     let hello = |attributes| HubMessage::Hello(Box::new(Hello { attributes, ..hello(&config, Phase::Ready) }));
     let of = |version, weight| hello(Attributes { version, weight, ..Attributes::default() });
-    let said = |body| HubInput::Message { from: honest.clone(), body };
+    let direct = |body| HubInput::Message { from: honest.clone(), body };
     let relayed = |body| HubInput::Relayed { origin: honest.clone(), body };
     let view_after = |messages: &[HubInput]| {
         let mut hub = Hub::new(config.clone(), member("n1"), true, now).unwrap();
@@ -144,13 +143,13 @@ fn a_members_own_attributes_override_relayed_ones() {
         }
         hub.view_hash()
     };
-    let honest_view = view_after(&[said(of(2, 3))]);
+    let honest_view = view_after(&[direct(of(2, 3))]);
     assert_ne!(view_after(&[relayed(of(u64::MAX, 9))]), honest_view, "nothing else is known of it");
-    assert_eq!(view_after(&[relayed(of(u64::MAX, 9)), said(of(2, 3))]), honest_view, "the direct hello wins");
-    assert_eq!(view_after(&[said(of(2, 3)), relayed(of(1, 2))]), honest_view, "an older relayed hello is ignored");
+    assert_eq!(view_after(&[relayed(of(u64::MAX, 9)), direct(of(2, 3))]), honest_view, "the direct hello wins");
+    assert_eq!(view_after(&[direct(of(2, 3)), relayed(of(1, 2))]), honest_view, "an older relayed hello is ignored");
 }
 
-/// A single lying member cannot convince a node that an operator has forgotten (permanently removed) it.
+/// A single lying member cannot convince a node that an operator has forgotten it.
 #[test]
 fn one_member_cannot_declare_node_forgotten() {
     hostile_peer::run(include_bytes!("../../../fuzz/seeds/hostile_peer/forgotten"));
@@ -163,12 +162,12 @@ fn only_hub_members_vote_on_forgetting() {
     let member = |node: &str| Member { node: NodeId::new(node).unwrap(), boot: Boot(1) };
     for (listening, phase) in [(&["n2"][..], Phase::Ready), (&[], Phase::Leaving)] {
         let mut hub = Hub::new(config.clone(), member("n1"), true, Time::from_millis(1)).unwrap();
-        let mut say = |at: u64, input| hub.step(Time::from_millis(at), input, &mut Effects::new());
+        let mut step_at = |at: u64, input| hub.step(Time::from_millis(at), input, &mut Effects::new());
         for node in ["n2", "n3", "n4", "n5"] {
-            say(1, HubInput::MemberUp(member(node)));
+            step_at(1, HubInput::MemberUp(member(node)));
         }
         for node in listening {
-            say(
+            step_at(
                 1,
                 HubInput::Message {
                     from: member(node),
@@ -179,7 +178,7 @@ fn only_hub_members_vote_on_forgetting() {
         let known = WireLife { member: member("n1"), mints: Boot(1), forgotten: true };
         let forgotten = Hello { known: Some(known), ..hello(&config, Phase::Ready) };
         for at in [1, 500, 1_500, 3_500] {
-            say(at, HubInput::Message { from: member("n3"), body: HubMessage::Hello(Box::new(forgotten.clone())) });
+            step_at(at, HubInput::Message { from: member("n3"), body: HubMessage::Hello(Box::new(forgotten.clone())) });
         }
         assert_eq!(hub.phase(), phase);
     }

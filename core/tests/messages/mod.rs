@@ -43,7 +43,7 @@ fn dot(counter: u64) -> WireDot {
 fn context() -> WireContext {
     let gaps = WireSeen { origin: member("n1"), upto: 300, beyond: vec![302, 70_000] };
     let seen = vec![gaps, WireSeen { origin: member("n2"), upto: u64::MAX, beyond: vec![] }];
-    WireContext { seen, lives: 9, names: vec![life()] }
+    WireContext { seen, lives: 9, names: vec![incarnation()] }
 }
 
 fn assign(version: u64) -> WireAssign {
@@ -88,7 +88,7 @@ fn batch() -> Batch {
     }
 }
 
-/// A batch with one grant (a placement order to a member) of each kind.
+/// A batch with one grant of each kind.
 fn grants(unreadable: Vec<WireFailure>) -> Batch {
     use StopReason::{Leaving, Locked, Moved, NotNeeded, RolledBack, Stopped, Superseded};
     let (to, claim) = (member("n2").node, Stamp { sequence: 5, state: RowState::Running, role: Role::Active });
@@ -153,11 +153,11 @@ fn hello() -> Hello {
         answer: true,
         attributes: attributes(),
         memory: memory(),
-        known: Some(life()),
+        known: Some(incarnation()),
     }
 }
 
-fn life() -> WireLife {
+fn incarnation() -> WireLife {
     WireLife { member: member("n3"), mints: Boot(6), forgotten: true }
 }
 
@@ -193,8 +193,8 @@ fn token() -> Token {
 }
 
 fn rumor() -> HubMessage {
-    let (origin, told) = (member("n2"), Bytes::from_static(&[0b101]));
-    HubMessage::Rumor { origin, view: 7, told, batch: Arc::new(batch()) }
+    let (origin, bitmap) = (member("n2"), Bytes::from_static(&[0b101]));
+    HubMessage::Rumor { origin, view: 7, told: bitmap, batch: Arc::new(batch()) }
 }
 
 fn bodies() -> Vec<HubMessage> {

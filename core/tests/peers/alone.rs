@@ -15,7 +15,7 @@ use crate::world::{World, hub_id, node};
 
 const COUNT: usize = 30;
 const RUNNING: &str = "has been running";
-const WAYS: [&str; 2] = ["hot:handover", "cold:handover"];
+const MIGRATIONS: [&str; 2] = ["hot:handover", "cold:handover"];
 
 /// The boot number of a process that starts at the given second.
 fn boot(second: u64) -> Boot {
@@ -53,7 +53,7 @@ fn start_again(world: &mut World) {
 }
 
 /// The children that serve without the state that they had in the cluster.
-fn reset(world: &World) -> Vec<&ChildId> {
+fn children_without_state(world: &World) -> Vec<&ChildId> {
     let states = world.states.as_ref().unwrap();
     world.live.keys().filter(|copy| states[*copy] != RUNNING).map(|(id, _)| id).collect()
 }
@@ -67,25 +67,29 @@ fn meet(world: &mut World) {
 
 #[test]
 fn running_children_win_over_lone_starts() {
-    for (way, protocol) in WAYS.into_iter().flat_map(|way| [2, 3, 4].map(|protocol| (way, protocol))) {
+    for (way, protocol) in MIGRATIONS.into_iter().flat_map(|way| [2, 3, 4].map(|protocol| (way, protocol))) {
         let mut world = world(&["n1", "n2"], config(&[("migration", way)]), protocol);
         populate(&mut world);
         begin_alone(&mut world);
         start_again(&mut world);
         meet(&mut world);
-        assert!(reset(&world).is_empty(), "{way}, protocol {protocol}: {:?}", reset(&world));
+        assert!(
+            children_without_state(&world).is_empty(),
+            "{way}, protocol {protocol}: {:?}",
+            children_without_state(&world)
+        );
     }
 }
 
 /// n1 founds the cluster, so like n3 it is alone when it starts the children. n1's starts are earlier, and must win.
 #[test]
 fn the_earlier_of_two_lone_starts_wins() {
-    let mut world = world(&["n1"], config(&[("migration", WAYS[0])]), 4);
+    let mut world = world(&["n1"], config(&[("migration", MIGRATIONS[0])]), 4);
     populate(&mut world);
     begin_alone(&mut world);
     start_again(&mut world);
     meet(&mut world);
-    assert!(reset(&world).is_empty(), "{:?}", reset(&world));
+    assert!(children_without_state(&world).is_empty(), "{:?}", children_without_state(&world));
 }
 
 #[test]
@@ -105,7 +109,7 @@ fn without_handover_children_that_stay_keep_their_instance() {
 /// the hub prefers the instances that were already running to the restored ones.
 #[test]
 fn running_instances_win_over_restored_ones() {
-    for (way, names) in WAYS.into_iter().flat_map(|way| [&["n1"][..], &["n1", "n2"]].map(|names| (way, names))) {
+    for (way, names) in MIGRATIONS.into_iter().flat_map(|way| [&["n1"][..], &["n1", "n2"]].map(|names| (way, names))) {
         let mut world = world(names, config(&[("migration", way)]), 4);
         populate(&mut world);
         let mut saving = world.hubs["n1"].begin_saving();
@@ -115,14 +119,14 @@ fn running_instances_win_over_restored_ones() {
         world.run_for(11_000);
         assert_eq!(world.count("n3"), 2 * COUNT);
         meet(&mut world);
-        assert!(reset(&world).is_empty(), "{way}, {names:?}: {:?}", reset(&world));
+        assert!(children_without_state(&world).is_empty(), "{way}, {names:?}: {:?}", children_without_state(&world));
     }
 }
 
 /// n1 started its instances while alone. They must still win over the fresh copies that a later partition creates.
 #[test]
 fn a_founders_instances_win_over_takeovers() {
-    let mut world = world(&["n1"], config(&[("migration", WAYS[0])]), 4);
+    let mut world = world(&["n1"], config(&[("migration", MIGRATIONS[0])]), 4);
     populate(&mut world);
     for name in ["n2", "n3"] {
         world.join(name, boot(2).0, false);
@@ -138,5 +142,5 @@ fn a_founders_instances_win_over_takeovers() {
     world.run_for(1_000);
     meet(&mut world);
     assert_eq!(on_n1(&world), before);
-    assert!(before.keys().all(|(id, _)| !reset(&world).contains(&id)));
+    assert!(before.keys().all(|(id, _)| !children_without_state(&world).contains(&id)));
 }

@@ -1,5 +1,5 @@
-//! Nodes that an operator has forgotten (permanently removed) are no longer members, and count towards no limit. The
-//! children that they started are not affected.
+//! Nodes that an operator has forgotten are no longer members, and count towards no limit. The children that they
+//! started are not affected.
 
 use std::time::Duration;
 
@@ -119,8 +119,8 @@ fn more_names_than_a_message_holds_come_and_go() {
         }
         world.run_for(2 * sync);
         for hub in world.hubs.values() {
-            let (lives, open) = (hub.registry().lives(), if round == 0 { PODS } else { round + 1 });
-            assert!((open..=round + 1 + 256).contains(&lives), "round {round}: {lives}");
+            let (incarnations, open) = (hub.registry().lives(), if round == 0 { PODS } else { round + 1 });
+            assert!((open..=round + 1 + 256).contains(&incarnations), "round {round}: {incarnations}");
             assert_eq!(hub.crowded(), None, "round {round}");
             assert_eq!(hub.many_forgotten(), Some((round + 1) * PODS).filter(|names| *names > 1_024));
         }

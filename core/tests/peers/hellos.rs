@@ -5,13 +5,13 @@ use process_hub_core::internals::{Hello, HubInput, HubMessage};
 use process_hub_core::steering::Steer;
 
 use crate::world::World;
-use crate::world::build::{config, steer, way};
+use crate::world::build::{config, direction, steer};
 
 #[test]
 fn late_hello_does_not_undo_rumors() {
     let mut world = World::with(&["n1", "n2", "n3"], config(&[("synchronization", "gossip")]));
     world.start_ok("n1", 30);
-    world.waits.insert(way("n2", "n1"));
+    world.held_links.insert(direction("n2", "n1"));
     world.request("n2", steer(Steer::Set { name: "migration".into(), value: "hot".into() }));
     let (from, _, body) =
         world.held_messages.iter().find(|(.., body)| matches!(body, HubMessage::Hello(_))).cloned().unwrap();
@@ -30,7 +30,7 @@ fn late_hello_does_not_undo_rumors() {
 #[test]
 fn change_after_hello_starts_a_new_batch() {
     let mut world = World::with(&["n1", "n2", "n3"], config(&[("synchronization", "gossip")]));
-    world.waits.insert(way("n1", "n2"));
+    world.held_links.insert(direction("n1", "n2"));
     world.request("n1", steer(Steer::Set { name: "migration".into(), value: "hot".into() }));
     let hello = |(from, _, body): &(_, _, HubMessage)| match body {
         HubMessage::Hello(hello) => Some((Clone::clone(from), hello.clone())),

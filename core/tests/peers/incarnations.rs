@@ -1,5 +1,4 @@
-//! Node incarnations (the runs of a node between restarts): a clock that was set back, and one member's claims about
-//! another member that is up.
+//! Node incarnations: a clock that was set back, and one member's claims about another member that is up.
 
 use process_hub_core::config::HubConfig;
 use process_hub_core::driver::{Effect, Effects, Packet, Request};
@@ -91,62 +90,70 @@ fn starts_below_a_closed_boot_are_renamed() {
     let (origins, dots, entries, assigns) = (vec![], vec![], vec![], vec![].into());
     receive(&mut hub, HubMessage::Listing { round, from, to, context, origins, dots, entries, assigns });
     assert_eq!(hub.registry().len(), 1, "the local start survives n2's context");
-    let told = sent_after(&mut hub, HubInput::Tick);
-    let changes = batches(&told).into_iter().find(|batch| !batch.stops.is_empty()).unwrap();
+    let sent = sent_after(&mut hub, HubInput::Tick);
+    let changes = batches(&sent).into_iter().find(|batch| !batch.stops.is_empty()).unwrap();
     let boot = |origin: u16| changes.origins[usize::from(origin)].boot;
     assert_eq!(changes.starts.iter().map(|start| boot(start.dot.origin)).collect::<Vec<_>>(), [Boot(15)]);
     assert_eq!(changes.stops[0].dots.iter().map(|dot| boot(dot.origin)).collect::<Vec<_>>(), [Boot(5)]);
 }
 
-/// n2 sends a hello, which makes the hub ask to compare registries. n2's answer includes `told`, a claim about another
-/// node's incarnation.
-fn claim(hub: &mut Hub, told: &WireLife) {
+/// n2 sends a hello, which makes the hub ask to compare registries. n2's answer includes `claimed`, a claim about
+/// another node's incarnation.
+fn claim(hub: &mut Hub, claimed: &WireLife) {
     let hello = hello(hub);
     let asked = receive(hub, hello);
     let round = asked.iter().find_map(|body| match body {
         HubMessage::Pull { round, .. } => Some(*round),
         _ => None,
     });
-    let context = WireContext { names: vec![told.clone()], ..WireContext::default() };
+    let context = WireContext { names: vec![claimed.clone()], ..WireContext::default() };
     receive(hub, HubMessage::Same { round: round.unwrap(), context });
 }
 
 #[test]
 fn third_party_cannot_remove_live_member() {
-    let life = |boot, mints, forgotten| WireLife { member: member("n3", boot), mints: Boot(mints), forgotten };
-    let claims = [life(2, 2, false), life(1, 1, true), life(2, 2, true), life(u64::MAX, 1, false), life(1, 9, false)];
-    for told in claims {
+    let incarnation = |boot, mints, forgotten| WireLife { member: member("n3", boot), mints: Boot(mints), forgotten };
+    let claims = [
+        incarnation(2, 2, false),
+        incarnation(1, 1, true),
+        incarnation(2, 2, true),
+        incarnation(u64::MAX, 1, false),
+        incarnation(1, 9, false),
+    ];
+    for claimed in claims {
         let mut hub = Hub::new(HubConfig::new(HubId::new("h").unwrap()), member("n1", 5), true, Time::ZERO).unwrap();
         let met = member("n3", 1);
         sent_after(&mut hub, HubInput::MemberUp(met.clone()));
         let hello = hello_of(&hub, Boot(1));
         let asked = receive_from(&mut hub, met.clone(), hello.clone());
-        let Some(&HubMessage::Pull { round, root, lives }) =
+        let Some(&HubMessage::Pull { round, root, lives: incarnations }) =
             asked.iter().find(|body| matches!(body, HubMessage::Pull { .. }))
         else {
             panic!("the hub compares with each new peer: {asked:?}");
         };
         receive_from(&mut hub, met.clone(), HubMessage::Same { round, context: WireContext::default() });
         sent_after(&mut hub, HubInput::MemberUp(member("n2", 3)));
-        claim(&mut hub, &told);
+        claim(&mut hub, &claimed);
         let view = hub.view_hash();
-        let answer = receive_from(&mut hub, met.clone(), HubMessage::Pull { round: 1, root, lives });
+        let answer = receive_from(&mut hub, met.clone(), HubMessage::Pull { round: 1, root, lives: incarnations });
         let answered = answer.iter().find_map(|body| match body {
-            HubMessage::Same { context, .. } => context.names.iter().find(|life| life.member.node == met.node),
+            HubMessage::Same { context, .. } => {
+                context.names.iter().find(|incarnation| incarnation.member.node == met.node)
+            }
             _ => None,
         });
-        assert_eq!(answered, Some(&life(1, 1, false)), "{told:?}: {answer:?}");
+        assert_eq!(answered, Some(&incarnation(1, 1, false)), "{claimed:?}: {answer:?}");
 
         // Only the membership layer can declare an incarnation down. After that, n2's claim about it is accepted.
         sent_after(&mut hub, HubInput::MemberDown(met.clone()));
-        assert_ne!(hub.view_hash(), view, "{told:?}: it was in the view");
-        claim(&mut hub, &told);
+        assert_ne!(hub.view_hash(), view, "{claimed:?}: it was in the view");
+        claim(&mut hub, &claimed);
         sent_after(&mut hub, HubInput::MemberUp(met.clone()));
         let answer = receive_from(&mut hub, met, hello);
         let is_turned_away = |body: &HubMessage| matches!(body, HubMessage::Hello(hello) if hello.known.is_some());
-        let is_over = told.forgotten || told.member.boot == Boot(2);
+        let is_over = claimed.forgotten || claimed.member.boot == Boot(2);
         let asks = answer.iter().any(|body| matches!(body, HubMessage::Pull { .. }));
-        assert_eq!(asks, !is_over, "{told:?}: {answer:?}");
+        assert_eq!(asks, !is_over, "{claimed:?}: {answer:?}");
         assert!(is_over || !answer.iter().any(is_turned_away));
     }
 }

@@ -64,10 +64,10 @@ fn stale_member_revives_nothing_during_a_restore() {
     let parts = save(&world, "n1");
     world.crash("n1");
     world.cut.clear();
-    world.steps = Some(0);
+    world.steps_left = Some(0);
     world.join("n1", 2, false);
     assert!(restore(&mut world, &parts[0]));
-    world.steps = None;
+    world.steps_left = None;
     for part in &parts[1..] {
         world.run_for(4_000);
         assert!(restore(&mut world, part));

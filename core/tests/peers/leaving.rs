@@ -39,16 +39,16 @@ fn leaving_joiner_rejects_pending_requests() {
 /// A closing hub broadcasts the rollback of its unfinished starts, however many changes it has broadcast just before.
 #[test]
 fn a_closing_hub_broadcasts_its_rollbacks() {
-    for told in [0, 6] {
+    for broadcasts in [0, 6] {
         let mut world = World::new(&["n1", "n2"]);
         let theirs = (0..).map(|at| format!("x{at}"));
         let theirs = theirs.into_iter().find(|name| world.hubs["n1"].owner(&id(name)) == Some(&node("n2"))).unwrap();
-        world.takes = Duration::from_secs(5);
+        world.start_duration = Duration::from_secs(5);
         world.run_for(100);
         let options = StartOptions { on_failure: OnFailure::Rollback, ..StartOptions::default() };
         world.request("n1", Request::Start { hub: hub_id(), children: vec![spec(&theirs)], options });
         world.run_for(100);
-        for at in 0..told {
+        for at in 0..broadcasts {
             let options = StartOptions { wait: false, ..StartOptions::default() };
             let request = Request::Start { hub: hub_id(), children: vec![spec(format!("y{at}"))], options };
             world.input("n1", HubInput::Request { id: RequestId(800 + at), request });
@@ -60,7 +60,7 @@ fn a_closing_hub_broadcasts_its_rollbacks() {
         world.hubs.remove("n1");
         world.down("n2", &me);
         world.run_for(10_000);
-        assert!(world.hubs["n2"].registry().lookup(&id(&theirs)).is_none(), "after {told} broadcasts");
+        assert!(world.hubs["n2"].registry().lookup(&id(&theirs)).is_none(), "after {broadcasts} broadcasts");
     }
 }
 
@@ -72,7 +72,7 @@ fn leaving_node_rolls_back_open_starts() {
     let theirs = (0..).map(|at| format!("x{at}")).filter(|name| world.hubs["n1"].owner(&id(name)) == Some(&node("n2")));
     let theirs: Vec<String> = theirs.take(2).collect();
     world.start("n1", vec![spec(&theirs[1])], StartOptions::default()).unwrap();
-    world.takes = Duration::from_secs(2);
+    world.start_duration = Duration::from_secs(2);
     let options = StartOptions { on_failure: OnFailure::Rollback, check_existing: false, ..StartOptions::default() };
     let children = theirs.iter().map(spec).collect();
     let asked = world.request("n1", Request::Start { hub: hub_id(), children, options });
@@ -95,10 +95,10 @@ fn open_call_retains_no_past_incarnation() {
     let slow = (0..).map(|at| format!("s{at}")).find(|name| trial.hubs["n1"].owner(&id(name)) == Some(&node("n1")));
     let slow = slow.unwrap();
     let mut world = World::with(&["n1"], HubConfig { past_lives: 0, ..HubConfig::new(hub_id()) });
-    world.takes = Duration::from_secs(1_000_000);
+    world.start_duration = Duration::from_secs(1_000_000);
     let options = StartOptions { wait: false, ..StartOptions::default() };
     world.request("n1", Request::Start { hub: hub_id(), children: vec![spec(&slow)], options });
-    world.takes = Duration::ZERO;
+    world.start_duration = Duration::ZERO;
     let (to, timeout) = (Target::Child(id(&slow)), Duration::from_secs(100_000));
     world.request("n1", Request::Call { hub: hub_id(), to, payload: "hi".into(), timeout });
     for boot in 1..=20 {
@@ -124,13 +124,13 @@ fn crash_during_leave_loses_no_child() {
             let mut world = World::with(&["n1", "n2", "n3"], config);
             world.states = Some(Default::default());
             world.start_ok("n2", 6);
-            world.steps = Some(steps);
+            world.steps_left = Some(steps);
             world.input("n1", HubInput::Leave);
-            while world.steps != Some(0) && world.hubs["n1"].local_len() + world.hubs["n1"].in_flight() > 0 {
+            while world.steps_left != Some(0) && world.hubs["n1"].local_len() + world.hubs["n1"].in_flight() > 0 {
                 world.run_for(50);
             }
-            let was_over = world.steps != Some(0);
-            world.steps = None;
+            let was_over = world.steps_left != Some(0);
+            world.steps_left = None;
             world.crash("n1");
             world.run_for(20_000);
             world.assert_converged(6);
@@ -157,7 +157,7 @@ fn locked_node_leaves_once_joiner_has_synced() {
     ["n2", "n3", "n4", "n5"].iter().for_each(|name| world.crash(name));
     world.run_for(20_000);
     assert_eq!(world.live.len(), 0, "it is locked");
-    world.waits.insert((node("n1"), node("n2")));
+    world.held_links.insert((node("n1"), node("n2")));
     world.join("n2", 2, false);
     world.input("n1", HubInput::Leave);
     world.run_for(1_000);

@@ -10,7 +10,7 @@ use process_hub_core::request::{OnFailure, StartOptions, StartOutcome};
 use process_hub_core::steering::{Steer, Steered};
 use process_hub_core::{Node, NotTaking};
 
-use crate::world::build::{children, config, own_migration, start};
+use crate::world::build::{children, config, custom_migration, start};
 use crate::world::{hub_id, id, node, spec};
 
 /// The id of a child that never finishes starting.
@@ -86,7 +86,7 @@ impl Net {
 
 /// Its peers take a raised boot for a crash, and would start a second copy of each child that the node runs by then.
 #[test]
-fn node_that_doubts_its_boot_starts_nothing_until_it_has_raised_it() {
+fn node_with_a_reused_boot_starts_nothing_until_it_has_raised_it() {
     let names = ["n1", "n2", "n3"];
     let mut net = Net::new(&names);
     names.iter().for_each(|name| net.open_with(name, config(&[])));
@@ -183,7 +183,7 @@ fn a_rollback_at_the_leave_deadline_reaches_a_slow_peer() {
 #[test]
 fn last_copies_are_reported_before_a_node_leaves() {
     let mut net = Net::new(&["n1", "n2", "n3"]);
-    let custom = HubConfig { migration: own_migration(), ..config(&[]) };
+    let custom = HubConfig { migration: custom_migration(), ..config(&[]) };
     net.open_with("n1", custom.clone());
     assert!(matches!(net.ask("n1", start(children(20))), Reply::Start(Ok(_))));
     let last = |net: &Net| {

@@ -6,7 +6,7 @@ use process_hub_core::NotReady;
 use process_hub_core::config::{HubConfig, Partition};
 use process_hub_core::internals::HubInput;
 
-use crate::world::build::own_migration;
+use crate::world::build::custom_migration;
 use crate::world::{World, hub_id, node};
 
 fn readiness(world: &World, name: &str) -> Result<(), NotReady> {
@@ -18,7 +18,7 @@ fn node_is_ready_after_syncing() {
     let mut world = World::new(&["n1"]);
     assert_eq!(readiness(&world, "n1"), Ok(()));
     world.start_ok("n1", 40);
-    world.behind.insert((node("n1"), node("n2")), Duration::from_millis(50));
+    world.anti_entropy_delays.insert((node("n1"), node("n2")), Duration::from_millis(50));
     world.join("n2", 1, false);
     assert_eq!(readiness(&world, "n2"), Err(NotReady::Comparing));
     world.run_for(5_000);
@@ -44,7 +44,7 @@ fn readiness_survives_membership_changes() {
     let mut world = World::new(&["n1", "n2"]);
     world.run_for(1_000);
     for (name, others) in [("n3", ["n1", "n2"]), ("n4", ["n1", "n2"])] {
-        world.behind.insert((node("n1"), node(name)), Duration::from_millis(50));
+        world.anti_entropy_delays.insert((node("n1"), node(name)), Duration::from_millis(50));
         world.join(name, 1, false);
         assert!(others.iter().all(|other| readiness(&world, other).is_ok()));
     }
@@ -91,7 +91,7 @@ fn readiness_distinguishes_locked_from_joining() {
 /// A node that cannot follow the hub's settings is not ready. So a roll-out stops there, and no children are lost.
 #[test]
 fn missing_custom_strategy_prevents_readiness() {
-    let mut world = World::with(&["n1", "n2"], HubConfig { migration: own_migration(), ..HubConfig::new(hub_id()) });
+    let mut world = World::with(&["n1", "n2"], HubConfig { migration: custom_migration(), ..HubConfig::new(hub_id()) });
     world.run_for(1_000);
     world.crash("n2");
     let before = world.config.clone();

@@ -1,6 +1,6 @@
 //! A node's behaviour before it knows the declared children: with and without saved state, and while leaving.
 
-use crate::world::build::own_migration;
+use crate::world::build::custom_migration;
 use crate::world::{World, hub_id, id, node, spec};
 use process_hub_core::config::{HubConfig, Migration, NodeConfig};
 use process_hub_core::driver::{Effect, Effects, Input, Reply, Request};
@@ -31,8 +31,8 @@ fn joining_node_queues_requests_until_synced() {
     world.input("n2", HubInput::MemberUp(n1));
     world.run();
     let answers = calls.map(|call| world.replies.remove(&call));
-    let nobody = CallError::NotFound(id("nobody"));
-    assert_eq!(answers, [Some(Reply::Call(Ok("hi".into()))), Some(Reply::Call(Err(nobody)))]);
+    let not_found = CallError::NotFound(id("nobody"));
+    assert_eq!(answers, [Some(Reply::Call(Ok("hi".into()))), Some(Reply::Call(Err(not_found)))]);
     let existing = StartError::AlreadyStarted(vec![id("c4")]);
     assert_eq!(world.replies.remove(&start), Some(Reply::Start(Err(existing))));
     match world.replies.remove(&stop) {
@@ -74,7 +74,7 @@ fn two_joiners_alone_start_nothing() {
 /// restored children while the other members are up.
 #[test]
 fn restored_children_wait_beside_mismatched_members() {
-    let mut world = World::with(&["n1", "n2"], HubConfig { migration: own_migration(), ..HubConfig::new(hub_id()) });
+    let mut world = World::with(&["n1", "n2"], HubConfig { migration: custom_migration(), ..HubConfig::new(hub_id()) });
     world.start_ok("n1", 30);
     let mut saving = world.hubs["n1"].begin_saving();
     let part = Box::new(world.hubs["n1"].save_part(&mut saving).unwrap());
@@ -150,12 +150,12 @@ fn restored_together() -> World {
     let part = Box::new(world.hubs["n1"].save_part(&mut saving).unwrap());
     names.iter().for_each(|name| world.crash(name));
     world.starts = 0;
-    world.steps = Some(0);
+    world.steps_left = Some(0);
     for name in names {
         world.join(name, 2, false);
         world.request(name, Request::Restore { hub: hub_id(), part: part.clone() });
     }
-    world.steps = None;
+    world.steps_left = None;
     world.run_for(1_000);
     assert_eq!(world.starts, 0);
     world
@@ -164,7 +164,7 @@ fn restored_together() -> World {
 #[test]
 fn simultaneous_restores_start_each_child_once() {
     let mut world = restored_together();
-    world.trickle = Duration::from_millis(20);
+    world.batch_interval = Duration::from_millis(20);
     world.run_for(20_000);
     world.assert_converged(30);
     assert_eq!(world.starts, 30);
@@ -200,12 +200,12 @@ fn grace_lasts_while_any_disk_names_a_missing_node() {
     world.join("n3", 1, false);
     let newer = save(&world, "n2");
     ["n1", "n2", "n3"].iter().for_each(|name| world.crash(name));
-    world.steps = Some(0);
+    world.steps_left = Some(0);
     for (name, disk) in [("n1", older), ("n2", newer)] {
         world.join(name, 2, false);
         world.request(name, disk);
     }
-    world.steps = None;
+    world.steps_left = None;
     world.run_for(9_000);
     assert_eq!(world.live.len(), 0);
     world.run_for(2_000);

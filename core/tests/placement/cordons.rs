@@ -126,7 +126,7 @@ fn draining_node_keeps_children_without_target() {
     let config = HubConfig { concurrent_moves: 1, ..HubConfig::new(hub_id()) };
     let mut world = World::with(&["n1", "n2"], config);
     world.start_ok("n1", 40);
-    world.takes = Duration::from_secs(1);
+    world.start_duration = Duration::from_secs(1);
     steer(&mut world, "n1", Steer::Drain { deadline: Duration::from_secs(60) });
     world.run_for(500);
     steer(&mut world, "n2", Steer::Cordon);
@@ -169,7 +169,7 @@ fn moved_copies_are_replaced_independently() {
     let config = HubConfig { concurrent_moves: 1, ..copies(Model::ActiveActive) };
     let mut world = World::with(&["n1", "n2", "n3"], config);
     world.start_ok("n1", 200);
-    world.takes = Duration::from_millis(50);
+    world.start_duration = Duration::from_millis(50);
     for name in ["n4", "n5", "n6", "n7"] {
         world.join(name, 1, false);
         world.run_for(500);

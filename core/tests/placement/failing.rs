@@ -50,7 +50,7 @@ fn others(first: &str) -> Vec<&'static str> {
 }
 
 #[test]
-fn child_moves_at_its_limit_and_every_node_says_why() {
+fn child_moves_at_its_limit_and_every_node_explains_why() {
     for migration in [Migration::cold_swap(), Migration::hot_swap().with_handover(), Migration::Autonomous] {
         let (mut world, first) = cluster(HubConfig { migration, ..HubConfig::new(hub_id()) }, PROTOCOL);
         fail(&mut world, 2);

@@ -11,10 +11,10 @@ use process_hub_core::request::{StartOptions, StopOptions};
 use process_hub_core::{ExitReason, Hub};
 
 use crate::handover::steps::{Moving, hot};
-use crate::world::build::{children, config, start, way};
+use crate::world::build::{children, config, direction, start};
 use crate::world::{World, hub_id, id, node, spec};
 
-/// A hub with guided distribution (callers choose the nodes), and the id of a child whose placement n1 decides.
+/// A hub with guided distribution, and the id of a child whose placement n1 decides.
 fn guided() -> (World, ChildId) {
     let (distribution, restart_backoff) = (Distribution::Guided, Duration::from_secs(1));
     let world =
@@ -38,7 +38,7 @@ fn hosts(world: &World) -> Vec<&str> {
 #[test]
 fn conflicting_mappings_never_run_together() {
     let (mut world, child) = guided();
-    world.waits.extend([way("n2", "n3"), way("n3", "n2")]);
+    world.held_links.extend([direction("n2", "n3"), direction("n3", "n2")]);
     start_on(&mut world, "n3", &child, "n3");
     start_on(&mut world, "n2", &child, "n2");
     assert_eq!(hosts(&world), ["n3"]);
@@ -49,7 +49,7 @@ fn conflicting_mappings_never_run_together() {
 #[test]
 fn home_waits_for_withdrawal_ack() {
     let (mut world, child) = guided();
-    world.waits.insert(way("n1", "n2"));
+    world.held_links.insert(direction("n1", "n2"));
     start_on(&mut world, "n1", &child, "n2");
     world.request("n1", Request::Stop { hub: hub_id(), ids: vec![child.clone()], options: StopOptions::default() });
     start_on(&mut world, "n1", &child, "n3");
@@ -61,7 +61,7 @@ fn home_waits_for_withdrawal_ack() {
 #[test]
 fn lost_grant_is_sent_again() {
     let (mut world, child) = guided();
-    world.cut.insert(way("n1", "n2"));
+    world.cut.insert(direction("n1", "n2"));
     start_on(&mut world, "n3", &child, "n2");
     assert_eq!(world.starts, 0);
     world.cut.clear();
@@ -70,13 +70,13 @@ fn lost_grant_is_sent_again() {
     assert_eq!((hosts(&world), world.starts), (vec!["n2"], 1));
 }
 
-/// If the stream of changes to a member restarts while a grant (a placement order) to it is pending, the view's epoch
-/// must rise, which cancels the grant. Otherwise the granting node could mistake an old registry row that the new
-/// stream repeats for the result of its grant.
+/// If the stream of changes to a member restarts while a grant to it is pending, the view's epoch must rise, which
+/// cancels the grant. Otherwise the granting node could mistake an old registry row that the new stream repeats for the
+/// result of its grant.
 #[test]
 fn new_stream_with_pending_grant_raises_epoch() {
     let (mut world, child) = guided();
-    world.waits.insert(way("n1", "n2"));
+    world.held_links.insert(direction("n1", "n2"));
     start_on(&mut world, "n1", &child, "n2");
     let highest_mark = |world: &World| {
         let marks = world.held_messages.iter().filter_map(|(.., body)| match body {
@@ -112,7 +112,7 @@ fn renamed_starts_are_granted_again() {
     let me = Member { node: node("n1"), boot: Boot(5) };
     world.hubs.insert(node("n1"), Hub::new(world.config.clone(), me, true, world.now).unwrap());
     world.request("n1", start(children(20)));
-    world.behind.insert(way("n2", "n1"), Duration::from_millis(200));
+    world.anti_entropy_delays.insert(direction("n2", "n1"), Duration::from_millis(200));
     world.input("n1", HubInput::Raised(Member { node: node("n1"), boot: Boot(11) }));
     world.heal();
     world.run_for(20_000);
@@ -123,7 +123,7 @@ fn renamed_starts_are_granted_again() {
 fn a_child_restarts_while_its_home_is_silent() {
     let (mut world, child) = guided();
     start_on(&mut world, "n2", &child, "n2");
-    world.waits.insert(way("n1", "n2"));
+    world.held_links.insert(direction("n1", "n2"));
     while !world.live.is_empty() {
         world.exit("n2", &child, ExitReason::Killed);
         world.run();
@@ -135,24 +135,23 @@ fn a_child_restarts_while_its_home_is_silent() {
 
 #[test]
 fn standby_with_stale_token_is_replaced() {
-    // Move the child away and then back, so that the standby (the new copy) is on the node that decides the child's
-    // placement.
+    // Move the child away and then back, so that the standby is on the node that decides the child's placement.
     let mut moving = Moving::new(hot());
     let ended = || ChildEvent::Exited { reason: ExitReason::Killed };
     for back in [false, true] {
         moving.new_copy(ChildEvent::Started);
         moving.state(1, b"state", Vec::new());
-        moving.world.cut.extend(back.then(|| way(&moving.from, &moving.to)));
+        moving.world.cut.extend(back.then(|| direction(&moving.from, &moving.to)));
         moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
         if !back {
             moving.old(ended());
             std::mem::swap(&mut moving.from, &mut moving.to);
-            moving.go();
+            moving.request_move();
         }
     }
     // `Commit` was lost, and now the standby fails. The next standby starts just as the source resumes.
     moving.world.cut.clear();
-    moving.wanted();
+    moving.take_effects();
     // Force a new view epoch. That cancels the order to hand over, so the node that sent the order need not withdraw it
     // and wait for an acknowledgement.
     let (source, from) = (moving.from.clone(), moving.world.member(&moving.to).unwrap());
@@ -161,5 +160,5 @@ fn standby_with_stale_token_is_replaced() {
     moving.new_copy(ended());
     moving.new_copy(ChildEvent::Started);
     moving.wait(1_100);
-    assert_eq!(moving.wanted(), ["new: start standby", "old: serve", "new: stop NotNeeded"]);
+    assert_eq!(moving.take_effects(), ["new: start standby", "old: serve", "new: stop NotNeeded"]);
 }

@@ -302,10 +302,10 @@ fn stalled_merge_is_retried() {
     );
     world.heal();
     world.run_for(3_000);
-    assert!(world.given.is_empty());
+    assert!(world.received_states.is_empty());
     world.loses = None;
     world.run_for(5_000);
-    assert_eq!((world.live.len(), world.given.values().sum::<usize>()), (1, 1));
+    assert_eq!((world.live.len(), world.received_states.values().sum::<usize>()), (1, 1));
 }
 
 /// Pausing rebalancing cancels pending moves, so the new copies that wait to take over (the standbys) must stop.
@@ -315,7 +315,7 @@ fn pause_stops_unneeded_standbys() {
     let mut world = World::with(&["n1", "n2"], HubConfig { migration, ..HubConfig::new(hub_id()) });
     world.states = Some(Default::default());
     world.start_ok("n1", 20);
-    world.refuses = world.live.keys().map(|(child, _)| child.clone()).collect();
+    world.failing_snapshots = world.live.keys().map(|(child, _)| child.clone()).collect();
     world.join("n3", 1, false);
     world.run_for(200);
     assert!(world.live.len() > 20);
@@ -359,8 +359,8 @@ fn completed_move_survives_operator_node_restart() {
     // The restarted n3 synchronizes with n2, which missed the move. n3's messages reach n1 and n4 only later.
     world.loses = Some(|from, to, body| {
         let asks = matches!(body, HubMessage::Pull { .. } | HubMessage::PullRange { .. });
-        let tells = from.as_str() == "n3" && matches!(body, HubMessage::Batch { .. });
-        ["n1", "n4"].contains(&to.as_str()) && ["n2", "n3"].contains(&from.as_str()) && (asks || tells)
+        let is_batch_of_n3 = from.as_str() == "n3" && matches!(body, HubMessage::Batch { .. });
+        ["n1", "n4"].contains(&to.as_str()) && ["n2", "n3"].contains(&from.as_str()) && (asks || is_batch_of_n3)
     });
     world.crash("n3");
     for other in ["n1", "n4"] {

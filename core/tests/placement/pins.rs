@@ -333,8 +333,8 @@ fn plan_predicts_actual_moves() {
     );
     let leave = world.hubs[&node("n2")].plan(&Change::Leave(node("n1"))).unwrap();
     assert_eq!(leave.total as usize, after.values().filter(|at| **at == node("n1")).count());
-    let nobody = Change::Leave(node("n9"));
-    assert_eq!(world.hubs[&node("n2")].plan(&nobody), Err(SteerError::NotAMember(node("n9"))));
+    let unknown_leaver = Change::Leave(node("n9"));
+    assert_eq!(world.hubs[&node("n2")].plan(&unknown_leaver), Err(SteerError::NotAMember(node("n9"))));
 }
 
 #[test]
@@ -369,9 +369,9 @@ fn weights_and_labels_move_children_while_they_run() {
     world.assert_converged(128);
     let many: Labels = (0..65).map(|at| at.to_string()).collect();
     assert_eq!(world.steer("n1", Steer::Labels(many)), Err(SteerError::BadLabels));
-    let said = world.hubs[&node("n2")].steering();
-    assert_eq!((said.paused, said.nodes[&node("n3")].labels.len()), (false, 1));
-    assert_eq!((said.nodes[&node("n2")].weight, said.nodes[&node("n1")].labels.len()), (0, 0));
+    let steering = world.hubs[&node("n2")].steering();
+    assert_eq!((steering.paused, steering.nodes[&node("n3")].labels.len()), (false, 1));
+    assert_eq!((steering.nodes[&node("n2")].weight, steering.nodes[&node("n1")].labels.len()), (0, 0));
 }
 
 /// The node that coordinates a move restarts midway. The move must be cancelled, not left pending, although a node of
@@ -388,8 +388,8 @@ fn coordinator_restart_cancels_its_move() {
     world.cut.insert((node(deaf), node(mover)));
     let act = Steer::Migrate { id: id("c7"), to: node(mover), timeout: Duration::from_secs(60) };
     world.request(mover, Request::Steer { hub: hub_id(), act });
-    let told = world.hubs[others[2]].explain(&id("c7")).unwrap();
-    assert!(matches!(&told.rule, Rule::Ring { .. }), "{told:?}");
+    let explanation = world.hubs[others[2]].explain(&id("c7")).unwrap();
+    assert!(matches!(&explanation.rule, Rule::Ring { .. }), "{explanation:?}");
     world.crash(mover);
     world.cut.clear();
     world.join(mover, 2, false);
@@ -474,7 +474,7 @@ fn a_mapping_arrives_no_later_than_its_start() {
     // Each argument size puts the batch boundaries in different places.
     for args in [0, 10, 20, 30] {
         let mut world = World::with(&["n1", "n2"], guided());
-        world.waits.insert((node("n1"), node("n2")));
+        world.held_links.insert((node("n1"), node("n2")));
         let names: Vec<String> = (0..4_000).map(|at| format!("c{at}")).collect();
         let children = names.iter().map(|name| ChildSpec { args: vec![7; args].into(), ..spec(name) }).collect();
         let mapping = names.iter().map(|name| (id(name), vec![node("n2")])).collect();

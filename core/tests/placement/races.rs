@@ -1,6 +1,6 @@
 //! Placement where messages of different members overtake each other, or are lost.
 
-use crate::world::build::{balanced, children, start, steer, way};
+use crate::world::build::{balanced, children, direction, start, steer};
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ fn concurrent_balanced_starts_leave_one_active() {
         let mut world = World::with(&["n1", "n2", "n3", "n4"], HubConfig { redundancy, ..balanced() });
         // Hold back the messages to `second`, so that it does not learn of the start that is requested on `first`.
         for from in ["n1", "n4", first] {
-            world.waits.insert(way(from, second));
+            world.held_links.insert(direction(from, second));
         }
         world.request(first, start(children(20)));
         let owners = |world: &World| -> Vec<Vec<NodeId>> {
@@ -48,7 +48,7 @@ fn concurrent_balanced_starts_leave_one_active() {
 #[test]
 fn a_partly_broadcast_pause_outlives_its_author() {
     let mut world = World::new(&["n1", "n2", "n3"]);
-    world.waits.insert(way("n1", "n3"));
+    world.held_links.insert(direction("n1", "n3"));
     world.request("n1", steer(Steer::Pause));
     world.crash("n1");
     world.release();
@@ -73,7 +73,7 @@ fn stopped_copy_ends_despite_concurrent_start() {
     world.heal();
     world.run_for(100);
     let first = world.live.clone();
-    world.waits.insert(way("n3", "n2"));
+    world.held_links.insert(direction("n3", "n2"));
     world.request("n3", start(children(20)));
     let here = |world: &World| {
         first.iter().filter(|(at, sequence)| at.1 == node("n1") && world.live.get(at) == Some(sequence)).count()
@@ -84,8 +84,8 @@ fn stopped_copy_ends_despite_concurrent_start() {
     assert_eq!(here(&world), 0);
 }
 
-/// n3 pins (assigns) a child to n2, and crashes before the pin reaches n1. n1 is next on the hash ring, but must not
-/// start a second copy beside n2's.
+/// n3 pins a child to n2, and crashes before the pin reaches n1. n1 is next on the hash ring, but must not start a
+/// second copy beside n2's.
 #[test]
 fn a_partly_broadcast_pin_outlives_its_author() {
     let restart_backoff = Duration::from_secs(1);
@@ -120,8 +120,8 @@ fn a_partly_broadcast_pin_outlives_its_author() {
     assert!(world.live.contains_key(&at));
 }
 
-/// Four nodes and a child that an operator has moved, which pins (assigns) it to its new node. Once a pin exists, the
-/// hub must allow for a lost node having pinned other children too.
+/// Four nodes and a child that an operator has moved, which pins it to its new node. Once a pin exists, the hub must
+/// allow for a lost node having pinned other children too.
 fn four_with_a_child_that_was_moved() -> World {
     let mut world = World::new(&["n1", "n2", "n3", "n4"]);
     world.start_ok("n1", 60);
@@ -135,7 +135,7 @@ fn four_with_a_child_that_was_moved() -> World {
 #[test]
 fn failover_survives_late_answers_and_view_changes() {
     let mut world = four_with_a_child_that_was_moved();
-    world.behind.insert(way("n4", "n1"), Duration::from_secs(3));
+    world.anti_entropy_delays.insert(direction("n4", "n1"), Duration::from_secs(3));
     world.crash("n3");
     for second in 0..6 {
         world.request("n2", steer(Steer::Weight(if second % 2 == 0 { 2 } else { 1 })));
@@ -234,7 +234,7 @@ fn next_active_copy_has_higher_token() {
         copies.into_iter().find(|copy| copy.role == Role::Active).map(|copy| (copy.pid.node, copy.token.counter))
     };
     world.run_for(1_000);
-    world.waits.insert(way("n1", "n2"));
+    world.held_links.insert(direction("n1", "n2"));
     world.request("n3", start(["n1", "n3", "n2"]));
     world.run_for(10);
     let (first, before) = leader(&world).unwrap();
@@ -295,8 +295,8 @@ fn restart_elsewhere_waits_for_first_copy() {
     let quick = StartOptions { wait: false, ..StartOptions::default() };
     let start =
         |label| Request::Start { hub: hub_id(), children: vec![spec("c").requires([label])], options: quick.clone() };
-    world.waits.insert(way("n3", "n2"));
-    world.takes = Duration::from_millis(300);
+    world.held_links.insert(direction("n3", "n2"));
+    world.start_duration = Duration::from_millis(300);
     world.request("n3", start("left"));
     world.run_for(100);
     world.loses =

@@ -77,7 +77,7 @@ proptest! {
     }
 
     #[test]
-    fn arcs_are_what_a_node_owns(members in members(), hashes in proptest::collection::vec(any::<u64>(), 50)) {
+    fn arcs_cover_the_hashes_that_a_node_owns(members in members(), hashes in proptest::collection::vec(any::<u64>(), 50)) {
         let ring = Ring::new(members);
         for node in ring.nodes() {
             let arcs = ring.arcs(node);
@@ -105,10 +105,10 @@ proptest! {
         for at in 0..members.len() {
             let mut changed = members.clone();
             changed[at].1 = weight;
-            let anew = Ring::new(changed);
+            let rebuilt = Ring::new(changed);
             let from_old = Ring::new(members.clone()).with(&members[at].0, weight);
-            prop_assert_eq!(&anew, &from_old);
-            prop_assert!(hashes.iter().all(|hash| anew.owner(*hash) == from_old.owner(*hash)));
+            prop_assert_eq!(&rebuilt, &from_old);
+            prop_assert!(hashes.iter().all(|hash| rebuilt.owner(*hash) == from_old.owner(*hash)));
         }
     }
 

@@ -24,12 +24,12 @@ fn started(model: Model, signal: Signal) -> World {
 }
 
 /// The role signals that each copy received, in order, by child and node.
-fn told(world: &World) -> BTreeMap<(String, String), Vec<Role>> {
-    let mut told: BTreeMap<_, Vec<Role>> = BTreeMap::new();
+fn role_signals(world: &World) -> BTreeMap<(String, String), Vec<Role>> {
+    let mut signals: BTreeMap<_, Vec<Role>> = BTreeMap::new();
     for (child, at, role) in &world.roles {
-        told.entry((child.to_string(), at.to_string())).or_default().push(*role);
+        signals.entry((child.to_string(), at.to_string())).or_default().push(*role);
     }
-    told
+    signals
 }
 
 /// The role of each copy in the registry, by child and node.
@@ -52,9 +52,9 @@ fn active_active_signals_follow_the_setting() {
         let world = started(Model::ActiveActive, signal);
         assert_eq!(has_role(&world, Role::Active), 2 * CHILDREN);
         let expected = if matches!(signal, Signal::Active | Signal::All) { 2 * CHILDREN } else { 0 };
-        let told = told(&world);
-        assert_eq!(told.len(), expected, "{signal:?}");
-        assert!(told.values().all(|roles| *roles == [Role::Active]), "{signal:?}: {told:?}");
+        let signals = role_signals(&world);
+        assert_eq!(signals.len(), expected, "{signal:?}");
+        assert!(signals.values().all(|roles| *roles == [Role::Active]), "{signal:?}: {signals:?}");
     }
 }
 
@@ -64,16 +64,16 @@ fn active_active_signals_follow_the_setting() {
 fn active_passive_always_signals_the_active_copy() {
     for signal in SIGNALS {
         let world = started(Model::ActivePassive, signal);
-        let (told, roles) = (told(&world), roles(&world));
+        let (signals, roles) = (role_signals(&world), roles(&world));
         assert_eq!((has_role(&world, Role::Active), has_role(&world, Role::Passive)), (CHILDREN, CHILDREN));
         for (copy, role) in &roles {
-            let words = told.get(copy).map_or(&[][..], Vec::as_slice);
+            let received = signals.get(copy).map_or(&[][..], Vec::as_slice);
             match (role, signal) {
-                (Role::Active, _) => assert_eq!(words.last(), Some(&Role::Active), "{signal:?}: {copy:?}"),
-                (Role::Passive, Signal::Passive | Signal::All) => assert_eq!(words, [Role::Passive], "{signal:?}"),
-                (Role::Passive, Signal::None | Signal::Active) => assert_eq!(words, [], "{signal:?}: {copy:?}"),
+                (Role::Active, _) => assert_eq!(received.last(), Some(&Role::Active), "{signal:?}: {copy:?}"),
+                (Role::Passive, Signal::Passive | Signal::All) => assert_eq!(received, [Role::Passive], "{signal:?}"),
+                (Role::Passive, Signal::None | Signal::Active) => assert_eq!(received, [], "{signal:?}: {copy:?}"),
             }
-            let promotions = words.iter().filter(|word| **word == Role::Active).count();
+            let promotions = received.iter().filter(|word| **word == Role::Active).count();
             assert_eq!(promotions, usize::from(*role == Role::Active), "{signal:?}: {copy:?} is notified once");
         }
     }
@@ -94,22 +94,25 @@ fn failover_always_signals_promotions() {
         assert!(orphans.len() > 3);
         world.roles.clear();
         world.crash("n2");
-        let (after, told) = (roles(&world), told(&world));
+        let (after, signals) = (roles(&world), role_signals(&world));
         assert_eq!((has_role(&world, Role::Active), has_role(&world, Role::Passive)), (CHILDREN, CHILDREN));
         let mut promoted = 0;
         for (copy, role) in &after {
-            let words = told.get(copy).map_or(&[][..], Vec::as_slice);
+            let received = signals.get(copy).map_or(&[][..], Vec::as_slice);
             let (new, was) = (!before.contains_key(copy), before.get(copy) == Some(&Role::Active));
             match role {
-                Role::Active if was => assert_eq!(words, [], "{signal:?}: {copy:?} was active all along"),
+                Role::Active if was => assert_eq!(received, [], "{signal:?}: {copy:?} was active all along"),
                 Role::Active => {
                     promoted += 1;
-                    assert!(orphans.contains(&&copy.0) && words.last() == Some(&Role::Active), "{signal:?}: {copy:?}");
+                    assert!(
+                        orphans.contains(&&copy.0) && received.last() == Some(&Role::Active),
+                        "{signal:?}: {copy:?}"
+                    );
                 }
                 Role::Passive if new && matches!(signal, Signal::Passive | Signal::All) => {
-                    assert_eq!(words, [Role::Passive], "{signal:?}: {copy:?}");
+                    assert_eq!(received, [Role::Passive], "{signal:?}: {copy:?}");
                 }
-                Role::Passive => assert_eq!(words, [], "{signal:?}: {copy:?}"),
+                Role::Passive => assert_eq!(received, [], "{signal:?}: {copy:?}"),
             }
         }
         assert_eq!(promoted, orphans.len(), "{signal:?}");

@@ -15,7 +15,7 @@ use process_hub_core::spec::ChildSpec;
 use process_hub_core::steering::{Steer, SteerError};
 use process_hub_core::strategy::{Candidate, Distribute};
 
-use crate::world::build::{steer, way};
+use crate::world::build::{direction, steer};
 use crate::world::{World, hub_id, id, node, spec};
 
 fn cannot_read(world: &mut World, name: &str, child: &ChildId) {
@@ -44,7 +44,7 @@ fn announced_early(migration: Migration) -> World {
     assert_eq!(world.count("n3"), homed.len());
 
     // n2's announcements reach n1 before the starts, which arrive only through the periodic registry comparison.
-    world.behind.extend(["n2", "n3"].map(|from| (way(from, "n1"), Duration::from_millis(100))));
+    world.anti_entropy_delays.extend(["n2", "n3"].map(|from| (direction(from, "n1"), Duration::from_millis(100))));
     world.heal();
     world.run_for(20_000);
     world
@@ -108,7 +108,7 @@ fn kept_state_returns_when_spec_is_unreadable() {
     }
     assert_eq!(world.count("n1"), 0, "only their states are left");
 
-    world.steps = Some(100_000);
+    world.steps_left = Some(100_000);
     children.iter().for_each(|child| cannot_read(&mut world, "n2", child));
     world.run_for(5_000);
     assert!(world.starts < 1_000, "{} starts", world.starts);

@@ -1,6 +1,6 @@
 //! Nodes that do not count for a quorum, or not yet.
 
-use crate::world::build::{steer, way};
+use crate::world::build::{direction, steer};
 use crate::world::{World, hub_id};
 use process_hub_core::config::{HubConfig, Partition, Synchronization};
 use process_hub_core::id::RequestId;
@@ -8,8 +8,8 @@ use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::steering::Steer;
 use std::time::Duration;
 
-/// Members must not forward a rumor (a change spread by gossip) from a node that is not admitted to the quorum. No
-/// member applies the change, so it would look new each time and circulate for ever.
+/// Members must not forward a rumor from a node that is not admitted to the quorum. No member applies the change, so it
+/// would look new each time and circulate for ever.
 #[test]
 fn rumors_of_unadmitted_nodes_are_not_forwarded() {
     let partition = Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true };
@@ -66,7 +66,7 @@ fn excluded_members_children_run_elsewhere() {
     world.start_ok("a", 40);
     world.partition(&["a"], &["b"]);
     for (name, others) in [("c", ["b", "d"]), ("d", ["a", "c"])] {
-        world.cut.extend(others.into_iter().flat_map(|other| [way(name, other), way(other, name)]));
+        world.cut.extend(others.into_iter().flat_map(|other| [direction(name, other), direction(other, name)]));
         world.join(name, 1, false);
     }
     world.partition(&["a", "c"], &["b", "d"]);

@@ -4,7 +4,7 @@ use process_hub_core::internals::{HubInput, HubMessage};
 
 use super::{founded, locks};
 use crate::world::World;
-use crate::world::build::way;
+use crate::world::build::direction;
 
 const NAMES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 
@@ -28,7 +28,7 @@ fn short_cuts_end_no_child() {
     let (live, before) = (world.live.clone(), locks(&world));
     for pause in (0..=400).step_by(50) {
         world.run_for(500 + pause);
-        world.cut = all_links().map(|(from, to)| way(from, to)).collect();
+        world.cut = all_links().map(|(from, to)| direction(from, to)).collect();
         world.run_for(2_550);
         reconnect(&mut world);
     }
@@ -43,7 +43,7 @@ fn late_answers_keep_the_lease() {
     let mut world = founded("majority:5", &NAMES, false);
     let (live, before) = (world.live.clone(), locks(&world));
     for _ in 0..10 {
-        world.waits = all_links().map(|(from, to)| way(from, to)).collect();
+        world.held_links = all_links().map(|(from, to)| direction(from, to)).collect();
         world.run_for(1_000);
         // Deliver only the messages held so far. The answers to them are delayed in turn.
         for (from, to, body) in std::mem::take(&mut world.held_messages) {
@@ -56,7 +56,7 @@ fn late_answers_keep_the_lease() {
 #[test]
 fn long_cut_still_ends_children_within_the_lease() {
     let mut world = founded("majority:5", &NAMES, false);
-    world.cut = all_links().map(|(from, to)| way(from, to)).collect();
+    world.cut = all_links().map(|(from, to)| direction(from, to)).collect();
     world.run_for(3_000);
     assert_eq!(world.live.len(), 0);
 }
@@ -66,7 +66,7 @@ fn long_cut_still_ends_children_within_the_lease() {
 #[test]
 fn late_request_of_a_leaver_delays_no_view() {
     let mut world = founded("majority:5", &NAMES, false);
-    world.waits.insert(way("n5", "n1"));
+    world.held_links.insert(direction("n5", "n1"));
     world.run_for(400);
     let asks = |body: &HubMessage| matches!(body, HubMessage::LeaseAsk { .. });
     let (from, _, body) = world.held_messages.iter().find(|(.., body)| asks(body)).cloned().unwrap();

@@ -41,7 +41,7 @@ impl Restarted {
                 restarted.receive(name, HubMessage::Same { round, context: WireContext::default() });
             }
         }
-        restarted.pass(20);
+        restarted.advance_time(20);
         restarted
     }
 
@@ -76,7 +76,7 @@ impl Restarted {
     }
 
     /// Advances time and ticks the hub, which begins a lease round if one is due.
-    fn pass(&mut self, seconds: u64) {
+    fn advance_time(&mut self, seconds: u64) {
         self.now += Duration::from_secs(seconds);
         self.sent_after(HubInput::Tick);
         self.sent_after(HubInput::Tick);
@@ -84,8 +84,8 @@ impl Restarted {
 
     /// Lets n1 send a round of lease requests. Returns the `Standing` that it then reports to n2: whether it counts
     /// towards a quorum.
-    fn counts_for(&mut self) -> Standing {
-        self.pass(2);
+    fn reported_standing(&mut self) -> Standing {
+        self.advance_time(2);
         let ask = HubMessage::LeaseAsk { round: 9, ballot: 0, known: Known::default() };
         let standing = self.receive("n2", ask).into_iter().find_map(|body| match body {
             HubMessage::LeaseGrant { standing, .. } => Some(standing),
@@ -108,15 +108,15 @@ fn loss_expires_on_time_after_restart() {
     let names = vec![lost.node.clone()];
     let hello = n1.hello(Phase::Ready, WireMemory { names, losses: vec![lost], ..WireMemory::default() });
     n1.receive("n2", hello);
-    let told = n1.sent_after(HubInput::MemberUp(member("n4")));
-    let ago = told.iter().find_map(|body| match body {
+    let sent = n1.sent_after(HubInput::MemberUp(member("n4")));
+    let ago = sent.iter().find_map(|body| match body {
         HubMessage::Hello(hello) => hello.memory.losses.first().map(|loss| loss.ago),
         _ => None,
     });
     assert_eq!(ago, Some(28_500_000));
-    n1.pass(2);
-    let told = n1.sent_after(HubInput::MemberUp(member("n5")));
-    assert!(told.iter().any(|body| matches!(body, HubMessage::Hello(hello) if hello.memory.losses.is_empty())));
+    n1.advance_time(2);
+    let sent = n1.sent_after(HubInput::MemberUp(member("n5")));
+    assert!(sent.iter().any(|body| matches!(body, HubMessage::Hello(hello) if hello.memory.losses.is_empty())));
 }
 
 /// The quorum state after an operator's first reset.
@@ -127,18 +127,18 @@ fn after_reset() -> Known {
 #[test]
 fn waited_node_counts_after_reset() {
     let mut n1 = Restarted::new();
-    assert_eq!(n1.counts_for(), Standing::Waited);
+    assert_eq!(n1.reported_standing(), Standing::Waited);
     n1.receive("n2", HubMessage::Reset(WireMemory { known: after_reset(), ..WireMemory::default() }));
-    assert_eq!(n1.counts_for(), Standing::Counted);
+    assert_eq!(n1.reported_standing(), Standing::Counted);
 }
 
 #[test]
 fn reset_counts_although_epoch_is_known() {
     let mut n1 = Restarted::new();
     n1.receive("n3", HubMessage::LeaseAsk { round: 1, ballot: 0, known: after_reset() });
-    assert_eq!(n1.counts_for(), Standing::Waited, "n1 may have known this epoch before its restart");
+    assert_eq!(n1.reported_standing(), Standing::Waited, "n1 may have known this epoch before its restart");
     n1.receive("n2", HubMessage::Reset(WireMemory { known: after_reset(), ..WireMemory::default() }));
-    assert_eq!(n1.counts_for(), Standing::Counted);
+    assert_eq!(n1.reported_standing(), Standing::Counted);
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn names_of_another_epoch_are_no_reset() {
     let mut n1 = Restarted::new();
     let names = vec![member("n2").node];
     n1.receive("n2", HubMessage::Memory(WireMemory { known: after_reset(), names, losses: vec![] }));
-    assert_eq!(n1.counts_for(), Standing::Waited, "n1 may have known this epoch before its restart");
+    assert_eq!(n1.reported_standing(), Standing::Waited, "n1 may have known this epoch before its restart");
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn superseded_reset_is_ignored() {
     let mut n1 = Restarted::new();
     n1.receive("n3", HubMessage::LeaseAsk { round: 1, ballot: 0, known: Known { epoch: 2, ..after_reset() } });
     n1.receive("n2", HubMessage::Reset(WireMemory { known: after_reset(), ..WireMemory::default() }));
-    assert_eq!(n1.counts_for(), Standing::Waited);
+    assert_eq!(n1.reported_standing(), Standing::Waited);
 }
 
 /// A node ignores reports that unknown nodes were lost, so that a hostile member cannot exhaust its memory with them.
@@ -183,8 +183,8 @@ fn only_names_that_were_members_can_be_lost() {
     n1.receive("n2", hello);
     let losses = (0..100).map(|at| WireLoss { node: NodeId::new(format!("x{at}")).unwrap(), ago: 0 }).collect();
     n1.receive("n2", HubMessage::Memory(WireMemory { losses, ..WireMemory::default() }));
-    let told = n1.sent_after(HubInput::MemberUp(member("n4")));
-    assert!(told.iter().any(|body| matches!(body, HubMessage::Hello(hello) if hello.memory.losses.is_empty())));
+    let sent = n1.sent_after(HubInput::MemberUp(member("n4")));
+    assert!(sent.iter().any(|body| matches!(body, HubMessage::Hello(hello) if hello.memory.losses.is_empty())));
 }
 
 /// A hostile member must not be able to make the ballot, the counter in lease requests, wrap around.
@@ -205,8 +205,8 @@ fn ballot_never_wraps_around() {
     }
     let installed = Some(Mark { view: n1.hub.view_hash(), number: 100, ballot: u64::MAX });
     let batch = Batch { installed, snapshot: Snapshot::Last, phase: Some(Phase::Ready), ..Batch::default() };
-    let told = n1.receive("n2", HubMessage::Batch { epoch: 1, number: 0, batch: Arc::new(batch) });
-    let ballots = told.iter().filter_map(|body| match body {
+    let sent = n1.receive("n2", HubMessage::Batch { epoch: 1, number: 0, batch: Arc::new(batch) });
+    let ballots = sent.iter().filter_map(|body| match body {
         HubMessage::LeaseAsk { ballot, .. } => Some(*ballot),
         _ => None,
     });
@@ -218,8 +218,8 @@ fn ballot_never_wraps_around() {
 #[test]
 fn names_are_resent_after_reconnect() {
     let mut n1 = Restarted::new();
-    let told = n1.sent_after(HubInput::Reachable(member("n2")));
-    assert!(told.iter().any(|body| matches!(body, HubMessage::Memory(_))), "{told:?}");
+    let sent = n1.sent_after(HubInput::Reachable(member("n2")));
+    assert!(sent.iter().any(|body| matches!(body, HubMessage::Memory(_))), "{sent:?}");
 }
 
 /// A node that was never admitted does not raise the quorum's size, so the leases that it grants must not count either.

@@ -13,7 +13,7 @@ use process_hub_core::{ExitReason, Hub};
 use crate::world::{World, hub_id, id, node, spec};
 
 /// A child id that is owned by the node `at`.
-fn of(world: &World, at: &str) -> String {
+fn child_owned_by(world: &World, at: &str) -> String {
     let mut names = (0..).map(|count| format!("c{count}"));
     names.find(|name| world.hubs["n1"].owner(&id(name)) == Some(&node(at))).unwrap()
 }
@@ -35,8 +35,8 @@ fn answer(world: &mut World, request: process_hub_core::id::RequestId) -> Option
 fn instantly_finished_job_counts_as_started() {
     for restart in [Restart::Temporary, Restart::Transient] {
         let mut world = World::new(&["n1", "n2"]);
-        let job = of(&world, "n2");
-        world.takes = Duration::from_millis(10);
+        let job = child_owned_by(&world, "n2");
+        world.start_duration = Duration::from_millis(10);
         let options = StartOptions { on_failure: OnFailure::Rollback, ..StartOptions::default() };
         let request = ask(&mut world, ChildSpec { restart, ..spec(&job) }, options);
         let sequence = world.live[&(id(&job), node("n2"))];
@@ -62,9 +62,9 @@ fn early_finished_replica_counts_as_started() {
         let options = StartOptions { on_failure: OnFailure::Rollback, ..StartOptions::default() };
         // n2's copies are slow, and n1's are not.
         if asked == "n1" {
-            world.waits.insert((node("n2"), node("n1")));
+            world.held_links.insert((node("n2"), node("n1")));
         } else {
-            world.takes = Duration::from_millis(100);
+            world.start_duration = Duration::from_millis(100);
         }
         let children = vec![job, spec("other")];
         let request = world.request(asked, Request::Start { hub: hub_id(), children, options });
@@ -82,15 +82,15 @@ fn early_finished_replica_counts_as_started() {
     }
 }
 
-/// A job finishes while its hub is locked (has no quorum) or its node is leaving. The job must not run again after the
-/// hub unlocks, or after the last node restarts.
+/// A job finishes while its hub is locked or its node is leaving. The job must not run again after the hub unlocks, or
+/// after the last node restarts.
 #[test]
 fn job_finishing_during_lock_or_leave_ends() {
     for leaves in [false, true] {
         let partition = Partition::DynamicQuorum { quorum_size: 80, threshold_time: Duration::from_secs(100) };
         let names = if leaves { &["n1"][..] } else { &["n1", "n2", "n3"] };
         let mut world = World::with(names, HubConfig { partition, ..HubConfig::new(hub_id()) });
-        let job = of(&world, "n1");
+        let job = child_owned_by(&world, "n1");
         world.hangs.insert(id(&job));
         ask(&mut world, spec(&job).restart(Restart::Temporary), StartOptions::default());
         if leaves {
@@ -122,7 +122,7 @@ fn start_before_first_quorum_succeeds_immediately() {
 fn rolled_back_batch_reports_failure() {
     let mut world = World::new(&["n1", "n2"]);
     world.cut.insert((node("n1"), node("n2")));
-    let child = of(&world, "n1");
+    let child = child_owned_by(&world, "n1");
     let timeout = Duration::from_secs(1);
     let options = StartOptions { on_failure: OnFailure::Rollback, timeout, ..StartOptions::default() };
     let request = ask(&mut world, spec(child), options);
@@ -138,7 +138,7 @@ fn leaving_members_ack_is_not_durable() {
     world.input("n2", HubInput::Leave);
     world.run_for(100);
     world.cut.insert((node("n1"), node("n3")));
-    let child = of(&world, "n1");
+    let child = child_owned_by(&world, "n1");
     let request = ask(&mut world, spec(child), StartOptions::default());
     world.run_for(200);
     assert_eq!(answer(&mut world, request), None);
@@ -159,7 +159,7 @@ fn paused_start_completes_with_enough_copies() {
     let child = names.find(|name| all.hubs["n1"].owners(&id(name)).contains(&&node("n4"))).unwrap();
     world.request("n1", Request::Steer { hub: hub_id(), act: Steer::Pause });
     world.run_for(500);
-    world.takes = Duration::from_secs(3);
+    world.start_duration = Duration::from_secs(3);
     let request = ask(&mut world, spec(child), StartOptions::default());
     world.run_for(1_000);
     world.join("n4", 1, false);
@@ -175,8 +175,8 @@ fn finished_job_spares_a_later_start() {
     // `takes` decides whether the first copy is already up or still starting.
     for (restart, takes) in [(Restart::Temporary, 0), (Restart::Transient, 0), (Restart::Temporary, 200)] {
         let mut world = World::new(&["n1", "n2", "n3"]);
-        world.takes = Duration::from_millis(takes);
-        let job = of(&world, "n1");
+        world.start_duration = Duration::from_millis(takes);
+        let job = child_owned_by(&world, "n1");
         let here = (id(&job), node("n1"));
         let start = |job: &str| Request::Start {
             hub: hub_id(),
@@ -185,7 +185,7 @@ fn finished_job_spares_a_later_start() {
         };
         world.request("n2", start(&job));
         let first = world.live[&here];
-        world.waits.insert((node("n2"), node("n1")));
+        world.held_links.insert((node("n2"), node("n1")));
         world.request("n2", Request::Stop { hub: hub_id(), ids: vec![id(&job)], options: StopOptions::default() });
         world.request("n3", start(&job));
         world.run_for(takes);
@@ -205,12 +205,12 @@ fn finished_job_spares_a_later_start() {
 #[test]
 fn unseen_start_is_not_considered_stopped() {
     let mut world = World::new(&["n1", "n2", "n3"]);
-    let child = of(&world, "n1");
+    let child = child_owned_by(&world, "n1");
     let start = |arg: u8| {
         let children = vec![ChildSpec { args: vec![arg].into(), ..spec(&child) }];
         Request::Start { hub: hub_id(), children, options: StartOptions::default() }
     };
-    world.waits.insert((node("n2"), node("n3")));
+    world.held_links.insert((node("n2"), node("n3")));
     world.request("n2", start(2));
     world.request("n3", start(3));
     world.release();

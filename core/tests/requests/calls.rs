@@ -120,7 +120,7 @@ fn reply_from_outside_the_view_counts() {
 #[test]
 fn queued_call_survives_raised_boot() {
     let mut moving = Moving::new(cold());
-    assert_eq!(moving.wanted(), ["old: take"]);
+    assert_eq!(moving.take_effects(), ["old: take"]);
     let from = moving.from.clone();
     let call = moving.call(&from, "hi");
     let before = moving.world.member(&from).unwrap();

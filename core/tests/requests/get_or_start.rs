@@ -10,7 +10,7 @@ use process_hub_core::request::{GetOrStartError, GetOrStartOutcome, StartOptions
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::steering::Steer;
 
-use crate::world::build::{config, start, steer, way};
+use crate::world::build::{config, direction, start, steer};
 use crate::world::{World, hub_id, id, node, spec};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
@@ -83,7 +83,7 @@ fn a_stopped_instance_is_not_found() {
     let others: Vec<_> = NODES.into_iter().filter(|name| !world.live.contains_key(&(id("c"), node(name)))).collect();
     let (caller, replacer) = (others[0], others[1]);
     // The caller's node receives the stop and the new start, but not the end of the old instance.
-    world.waits.extend(world.live.keys().map(|(_, owner)| (owner.clone(), node(caller))));
+    world.held_links.extend(world.live.keys().map(|(_, owner)| (owner.clone(), node(caller))));
     let other = ChildSpec::new(id("c"), Kind::new("echo").unwrap(), Vec::new());
     world.request(replacer, Request::Stop { hub: hub_id(), ids: vec![id("c")], options: StopOptions::default() });
     let (children, options) = (vec![other.clone()], StartOptions::default());
@@ -120,7 +120,7 @@ fn an_oversized_spec_is_not_forwarded() {
 fn a_silent_starter_ends_in_a_timeout() {
     let mut world = settled();
     let child = child_of(&world, "n2");
-    world.waits.insert(way("n1", "n2"));
+    world.held_links.insert(direction("n1", "n2"));
     assert_eq!(get_or_start(&mut world, "n1", spec(&child)), Err(GetOrStartError::Timeout(child)));
 }
 
@@ -144,18 +144,18 @@ fn a_start_that_congestion_delays_past_a_view_change_is_dropped() {
     let mut ids = (0..).map(|at| id(format!("c{at}")));
     let child = ids.find(|child| is_on(&world, child, "n2") && is_on(&later, child, "n1")).unwrap();
 
-    world.waits.insert(way("n2", "n3"));
+    world.held_links.insert(direction("n2", "n3"));
     let large = |at| ChildSpec::new(id(format!("large{at}")), spec("c").kind, vec![0; limits::SPEC / 2]);
     world.request("n2", start((0..2 * limits::WINDOW / limits::SPEC).map(large).collect()));
     let delayed = ask(&mut world, "n2", spec(&child));
     reweigh(&mut world);
-    world.waits.insert(way("n1", "n2"));
+    world.held_links.insert(direction("n1", "n2"));
     ask(&mut world, "n1", spec(&child));
     world.run();
     assert_eq!(["n1", "n2"].map(|name| world.hubs[name].registry().declared(&child).count()), [1, 0]);
 
     // The congestion ends before the start of n1 arrives.
-    world.waits.remove(&way("n2", "n3"));
+    world.held_links.remove(&direction("n2", "n3"));
     world.wires.extend(std::mem::take(&mut world.held_messages));
     world.run();
     world.release();

@@ -209,9 +209,8 @@ fn stop_survives_four_thousand_restarts() {
     world.assert_converged(0);
 }
 
-/// A context (the set of starts that a node has seen) is truncated to fit a message, but must not omit the same
-/// incarnations each time. Otherwise a restarted node would mistake the stopped starts of those incarnations for new
-/// ones.
+/// A context is truncated to fit a message, but must not omit the same incarnations each time. Otherwise a restarted
+/// node would mistake the stopped starts of those incarnations for new ones.
 #[test]
 #[ignore = "long"]
 fn stop_survives_restart_of_all_witnesses() {
@@ -229,8 +228,8 @@ fn stop_survives_restart_of_all_witnesses() {
     world.assert_converged(0);
 }
 
-/// A context (the set of starts that a node has seen) lists a start individually if it follows a gap in the start
-/// numbers. With many incarnations and gaps, the context must still fit a message.
+/// A context lists a start individually if it follows a gap in the start numbers. With many incarnations and gaps, the
+/// context must still fit a message.
 #[test]
 fn a_context_fits_into_a_message() {
     let mut world = World::new(&["n1"]);

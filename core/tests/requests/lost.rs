@@ -9,7 +9,7 @@ use process_hub_core::id::{Boot, Member, RequestId};
 use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::request::{CallError, GetOrStartOutcome, Target};
 
-use crate::world::build::way;
+use crate::world::build::direction;
 use crate::world::{World, hub_id, id, node, spec};
 
 /// Two nodes, of which `n1` calls a child on `n2`. The test answers the calls itself.
@@ -139,7 +139,7 @@ fn a_slow_reply_is_not_sent_twice() {
     let call = pair.call("x".into());
     pair.deliver();
     pair.reply();
-    pair.world.waits.insert(way("n2", "n1"));
+    pair.world.held_links.insert(direction("n2", "n1"));
     pair.world.run_for(3_000);
     let held = |wanted: fn(&HubMessage) -> bool| pair.world.held_messages.iter().filter(|held| wanted(&held.2)).count();
     assert!(held(|body| matches!(body, HubMessage::CallReport(_))) > 1);
@@ -152,7 +152,7 @@ fn a_slow_reply_is_not_sent_twice() {
 fn a_loss_that_no_link_shows_is_found_within_a_second() {
     for (from, to) in [("n1", "n2"), ("n2", "n1")] {
         let mut pair = Pair::started(4);
-        pair.world.cut.insert(way(from, to));
+        pair.world.cut.insert(direction(from, to));
         let call = pair.call("x".into());
         pair.world.run_for(1_200);
         assert_eq!(pair.outcome(call), None);

@@ -15,7 +15,7 @@ use process_hub_core::steering::Steer;
 use process_hub_core::wire::record::RecordedStep;
 use proptest::prelude::*;
 
-use crate::world::build::{config, steer, way};
+use crate::world::build::{config, direction, steer};
 use crate::world::{World, hub_id, id, node, spec};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
@@ -115,7 +115,7 @@ fn a_change_neither_revives_a_stopped_child_nor_reaches_its_next_start() {
 #[test]
 fn a_change_may_overtake_its_start() {
     let mut world = World::new(&NODES);
-    world.waits.insert(way("n1", "n3"));
+    world.held_links.insert(direction("n1", "n3"));
     world.request("n1", crate::world::build::start(vec![spec("c")]));
     change(&mut world, "n2", set("tag", "blue")).unwrap();
     world.release();
@@ -125,14 +125,14 @@ fn a_change_may_overtake_its_start() {
 #[test]
 fn a_silent_member_leaves_a_change_unconfirmed() {
     let mut world = cluster();
-    world.waits.insert(way("n1", "n3"));
+    world.held_links.insert(direction("n1", "n3"));
     assert_eq!(change(&mut world, "n1", set("tag", "blue")), Err(MetadataError::Unconfirmed(id("c"))));
 }
 
 #[test]
 fn a_new_stream_repeats_an_open_change() {
     let mut world = cluster();
-    world.cut.insert(way("n1", "n3"));
+    world.cut.insert(direction("n1", "n3"));
     let request = begin(&mut world, "n1", set("tag", "blue"));
     world.cut.clear();
     world.loses = Some(|_, _, body| matches!(body, HubMessage::Listing { .. }));
@@ -145,7 +145,7 @@ fn a_minority_confirms_no_change() {
     let mut world = World::with(&NODES, config(&[("partition", "majority:3")]));
     world.run_for(30_000);
     start(&mut world);
-    world.cut.extend([way("n1", "n2"), way("n1", "n3")]);
+    world.cut.extend([direction("n1", "n2"), direction("n1", "n3")]);
     let request = begin(&mut world, "n1", set("tag", "blue"));
     world.partition(&["n1"], &["n2", "n3"]);
     assert_eq!(answer(&mut world, request), Err(MetadataError::Unconfirmed(id("c"))));
@@ -236,7 +236,7 @@ proptest! {
         let mut world = cluster();
         for (at, key, act) in steps {
             let key = key.to_string().repeat(5_000);
-            world.waits.extend(NODES.map(|to| way(NODES[at], to)));
+            world.held_links.extend(NODES.map(|to| direction(NODES[at], to)));
             begin(&mut world, NODES[at], if act < 5 { remove(&key) } else { set(&key, NODES[at]) });
             if act == 0 {
                 world.release();

@@ -1,6 +1,6 @@
 //! Requests whose results depend on messages that overtake each other.
 
-use crate::world::build::{balanced, children, start, way};
+use crate::world::build::{balanced, children, direction, start};
 use crate::world::{World, hub_id, node};
 use process_hub_core::config::{HubConfig, Migration};
 use process_hub_core::driver::{Reply, Request};
@@ -13,7 +13,7 @@ use std::time::Duration;
 #[test]
 fn start_completes_when_rows_precede_pins() {
     let mut world = World::with(&["n1", "n2", "n3", "n4", "n5"], balanced());
-    world.waits.insert(way("n1", "n5"));
+    world.held_links.insert(direction("n1", "n5"));
     let request = world.request("n5", start(children(20)));
     assert!(!world.replies.contains_key(&request), "n5 has received no assignment");
     world.release();
@@ -31,7 +31,7 @@ fn stop_does_not_confirm_restarted_child() {
     let (slow, ended) = (on(&world, "n3")[0].clone(), on(&world, "n2"));
     world.hangs.insert(slow.clone());
     // n2 crashes before n1 has received the stop, so n1 restarts n2's children.
-    world.waits.insert(way("n3", "n1"));
+    world.held_links.insert(direction("n3", "n1"));
     let ids = ended.iter().cloned().chain([slow]).collect();
     let options = StopOptions { timeout: Duration::from_secs(3), ..StopOptions::default() };
     let request = world.request("n3", Request::Stop { hub: hub_id(), ids, options });

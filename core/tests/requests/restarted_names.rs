@@ -15,7 +15,7 @@ use process_hub_core::spec::Restart;
 use crate::world::{World, hub_id, id, node, spec};
 
 /// A child id that is owned by the node `at`.
-fn of(world: &World, at: &str) -> String {
+fn child_owned_by(world: &World, at: &str) -> String {
     let mut names = (0..).map(|count| format!("c{count}"));
     names.find(|name| world.hubs["n1"].owner(&id(name)) == Some(&node(at))).unwrap()
 }
@@ -36,7 +36,7 @@ fn ask(world: &mut World, at: &str, request: Request) -> RequestId {
 #[test]
 fn stop_waits_for_earlier_starts_copy() {
     let mut world = World::new(&["n1", "n2"]);
-    let child = of(&world, "n2");
+    let child = child_owned_by(&world, "n2");
     world.request("n1", start(&child, true));
     world.hangs.insert(id(&child));
     assert_eq!(world.stop("n1", &[&child]).status, Status::Error);
@@ -48,14 +48,14 @@ fn stop_waits_for_earlier_starts_copy() {
 /// Starts and stops a child twice, before the row of its first copy arrives from `n2`. That copy does not end. Returns
 /// the child and the second stop.
 fn stop_ahead_of_earlier_row(world: &mut World) -> (String, RequestId) {
-    let child = of(world, "n2");
+    let child = child_owned_by(world, "n2");
     let stop = |wait| Request::Stop {
         hub: hub_id(),
         ids: vec![id(&child)],
         options: StopOptions { wait, ..StopOptions::default() },
     };
     world.hangs.insert(id(&child));
-    world.waits.insert((node("n2"), node("n1")));
+    world.held_links.insert((node("n2"), node("n1")));
     for request in [start(&child, false), stop(false), start(&child, false)] {
         world.request("n1", request);
     }
@@ -88,7 +88,7 @@ fn stop_reports_lost_node_of_earlier_copy() {
 fn new_start_resets_restart_backoff() {
     let config = HubConfig { max_restarts: 1, restart_window: Duration::from_secs(60), ..HubConfig::new(hub_id()) };
     let mut world = World::with(&["n1", "n2"], config);
-    let child = of(&world, "n2");
+    let child = child_owned_by(&world, "n2");
     world.request("n1", start(&child, true));
     for _ in 0..2 {
         world.exit("n2", &child, ExitReason::Error("failed".into()));
@@ -109,12 +109,12 @@ fn new_start_resets_restart_backoff() {
 #[test]
 fn failed_concurrent_starts_leave_nothing() {
     let mut world = World::new(&["n1", "n2"]);
-    let child = of(&world, "n1");
+    let child = child_owned_by(&world, "n1");
     world.broken.insert(id(&child));
     // Make the instance ignore a stop while it is starting, so that it still reports a failed start.
     world.hangs.insert(id(&child));
-    world.takes = Duration::from_millis(100);
-    world.waits.extend([(node("n1"), node("n2")), (node("n2"), node("n1"))]);
+    world.start_duration = Duration::from_millis(100);
+    world.held_links.extend([(node("n1"), node("n2")), (node("n2"), node("n1"))]);
     let requests = ["n1", "n2"].map(|at| world.request(at, start(&child, true)));
     world.release();
     world.run_for(15_000);
@@ -134,7 +134,7 @@ fn failed_concurrent_starts_leave_nothing() {
 #[test]
 fn start_completing_at_deadline_is_consistent() {
     let mut world = World::new(&["n1", "n2"]);
-    let child = of(&world, "n1");
+    let child = child_owned_by(&world, "n1");
     world.cut.extend([(node("n1"), node("n2")), (node("n2"), node("n1"))]);
     let timeout = Duration::from_secs(5);
     let options = StartOptions { on_failure: OnFailure::Rollback, timeout, ..StartOptions::default() };
@@ -158,14 +158,14 @@ fn start_completing_at_deadline_is_consistent() {
 fn job_started_again(finishes: bool) -> Vec<ChildFailure> {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.run_for(500);
-    let child = of(&world, "n2");
+    let child = child_owned_by(&world, "n2");
     let job = || {
         let children = vec![spec(&child).restart(Restart::Temporary)];
         Request::Start { hub: hub_id(), children, options: StartOptions::default() }
     };
-    world.waits.insert((node("n2"), node("n1")));
+    world.held_links.insert((node("n2"), node("n1")));
     if !finishes {
-        world.waits.extend([(node("n1"), node("n2")), (node("n3"), node("n2"))]);
+        world.held_links.extend([(node("n1"), node("n2")), (node("n3"), node("n2"))]);
     }
     let first = world.request("n1", job());
     if finishes {

@@ -103,7 +103,7 @@ fn a_malformed_context_is_dropped_from_its_message() {
 }
 
 #[test]
-fn headers_are_read_as_the_w3c_says() {
+fn headers_are_read_as_the_w3c_specifies() {
     let read = |header: &str| TraceContext::parse(header, "").map(|context| context.to_string());
     assert_eq!(read(HEADER).as_deref(), Some(HEADER));
     assert_eq!(read(&format!("01{}-more", &HEADER[2..])).as_deref(), Some(HEADER));

@@ -12,7 +12,7 @@ use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::spec::Role;
 use process_hub_core::steering::{Hindrance, Steer, SteerError};
 
-use crate::world::build::{config, own_migration, steer};
+use crate::world::build::{config, custom_migration, steer};
 use crate::world::{World, node};
 
 pub(super) const NODES: [&str; 3] = ["n1", "n2", "n3"];
@@ -141,7 +141,7 @@ fn the_hook_names_both_values() {
     let mut world = running(config(&[]));
     set(&mut world, "n1", "migration", "hot").unwrap();
     let changed = HookEvent::SettingsChanged { fields: vec![("migration".into(), "cold".into(), "hot".into())] };
-    assert_eq!(world.told("n2", |event| event.kind() == HookKind::SettingsChanged), [changed]);
+    assert_eq!(world.hooks_on("n2", |event| event.kind() == HookKind::SettingsChanged), [changed]);
 }
 
 #[test]
@@ -318,7 +318,7 @@ fn placement_waits_until_change_reaches_all() {
 
 #[test]
 fn custom_strategy_rolls_in_and_is_replaced() {
-    let (plain, custom) = (config(&[]), HubConfig { migration: own_migration(), ..config(&[]) });
+    let (plain, custom) = (config(&[]), HubConfig { migration: custom_migration(), ..config(&[]) });
     let mut world = running(plain.clone());
     NODES.into_iter().for_each(|name| restart(&mut world, name, &custom));
     assert_effective(&world, &custom);

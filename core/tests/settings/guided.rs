@@ -1,4 +1,4 @@
-//! A running hub changes to guided distribution (callers choose the nodes). Its children stay where they are.
+//! A running hub changes to guided distribution. Its children stay where they are.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use process_hub_core::internals::HubMessage;
 use process_hub_core::steering::{Hindrance, Steer};
 
 use super::changes::{COUNT, running, set};
-use crate::world::build::{config, steer, way};
+use crate::world::build::{config, direction, steer};
 use crate::world::{World, hub_id, id, node};
 
-/// Pins (assigns) all children to a node that then crashes. They restart on their owners on the hash ring, but their
-/// pins still name the crashed node.
+/// Pins all children to a node that then crashes. They restart on their owners on the hash ring, but their pins still
+/// name the crashed node.
 fn with_stale_pins(migration: &str) -> World {
     let mut world = running(config(&[("migration", migration)]));
     world.join("n4", 1, false);
@@ -48,7 +48,7 @@ fn stale_pin_is_replaced_by_new_home() {
     let mut world = with_stale_pins("cold");
     let before = world.live.clone();
     // Hold these links back, so that no view completes under `guided` before n5 has joined.
-    world.waits.extend([way("n3", "n1"), way("n3", "n2"), way("n1", "n3")]);
+    world.held_links.extend([direction("n3", "n1"), direction("n3", "n2"), direction("n1", "n3")]);
     set(&mut world, "n2", "distribution", "guided").unwrap();
     world.join("n5", 1, false);
     world.run_for(100);
@@ -64,7 +64,7 @@ fn stale_pin_is_replaced_via_joiner() {
     let before = world.live.clone();
     world.loses = Some(|_, to, body| to.as_str() == "n5" && !matches!(body, HubMessage::Hello(_)));
     world.join("n5", 1, false);
-    world.waits.extend([way("n2", "n1"), way("n2", "n3")]);
+    world.held_links.extend([direction("n2", "n1"), direction("n2", "n3")]);
     set(&mut world, "n2", "distribution", "guided").unwrap();
     assert_eq!(world.hubs["n1"].config().distribution, Distribution::Guided);
     world.loses = None;
@@ -142,8 +142,8 @@ fn stale_pin_is_replaced_after_a_restart_of_all() {
 fn stale_pin_is_replaced_if_its_stand_in_is_lost() {
     let mut world = with_stale_pins("cold");
     assert!(world.count("n3") > 0);
-    world.waits.insert(way("n2", "n3"));
-    world.waits.insert(way("n1", "n3"));
+    world.held_links.insert(direction("n2", "n3"));
+    world.held_links.insert(direction("n1", "n3"));
     set(&mut world, "n2", "distribution", "guided").unwrap();
     world.crash("n3");
     world.release();

@@ -2,5 +2,5 @@
 
 mod changes;
 mod guided;
-mod lasting;
+mod persistence;
 mod shared;

@@ -107,13 +107,13 @@ fn older_build_needs_all_settings_equal() {
         hello.terms.all.truncate(HubConfig::SETTINGS.len());
         hello.terms = hello.terms.all.into();
         world.input("n1", HubInput::Message { from: me, body: HubMessage::Hello(hello) });
-        let told = world.hooks_of(HookKind::ConfigMismatch);
+        let mismatches = world.hooks_of(HookKind::ConfigMismatch);
         let names = |(at, event): &(NodeId, HookEvent)| match event {
             HookEvent::ConfigMismatch { fields, .. } => (at.to_string(), fields.clone()),
             _ => (at.to_string(), Vec::new()),
         };
         let expected = (!is_shared).then(|| ("n1".to_owned(), vec![("max_restarts".into(), "100".into(), "7".into())]));
-        assert_eq!(told.iter().map(names).collect::<Vec<_>>(), Vec::from_iter(expected));
+        assert_eq!(mismatches.iter().map(names).collect::<Vec<_>>(), Vec::from_iter(expected));
     }
 }
 

@@ -137,7 +137,7 @@ fn meet_during_alter(hub: &mut Hub, phase: Phase, opening: Snapshot) -> Vec<Chil
     give(hub, 1, HubInput::Request { id: RequestId(1), request });
     let other = Member { node: NodeId::new("n2").unwrap(), boot: Boot(2) };
     let effects = give(hub, 2, HubInput::MemberUp(other.clone()));
-    let said = effects.iter().find_map(|effect| match effect {
+    let sent_hello = effects.iter().find_map(|effect| match effect {
         Effect::Send { message: Packet(Message::Hub { body: HubMessage::Hello(hello), .. }), .. } => {
             Some(hello.clone())
         }
@@ -145,7 +145,7 @@ fn meet_during_alter(hub: &mut Hub, phase: Phase, opening: Snapshot) -> Vec<Chil
     });
     // n2 reuses this node's hello. Its batch shows that it has just become ready or, with `Snapshot::Part`, that it
     // was ready all along.
-    let hello = HubMessage::Hello(Box::new(Hello { phase, minted: other.boot, ..*said.unwrap() }));
+    let hello = HubMessage::Hello(Box::new(Hello { phase, minted: other.boot, ..*sent_hello.unwrap() }));
     let batch = Arc::new(Batch { phase: Some(Phase::Ready), snapshot: opening, ..Batch::default() });
     for body in [hello, HubMessage::Batch { epoch: 1, number: 0, batch }] {
         give(hub, 3, HubInput::Message { from: other.clone(), body });

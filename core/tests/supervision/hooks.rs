@@ -9,10 +9,10 @@ use process_hub_core::id::{Boot, Member, NodeId, Pid, Token};
 use process_hub_core::internals::HubInput;
 use process_hub_core::request::{ChildFailure, StartOptions, Status};
 
-use crate::world::build::own_migration;
+use crate::world::build::custom_migration;
 use crate::world::{World, hub_id, id, node, spec};
 
-fn of(kinds: &[HookKind]) -> impl Fn(&HookEvent) -> bool {
+fn of_kinds(kinds: &[HookKind]) -> impl Fn(&HookEvent) -> bool {
     move |event| kinds.contains(&event.kind())
 }
 
@@ -43,7 +43,7 @@ fn join_and_loss_fire_hooks_in_order() {
         HookEvent::PostNodeJoin { node: joined.clone() },
     ];
     for name in ["n1", "n2"] {
-        assert_eq!(world.told(name, of(&VIEW)), up, "{name}");
+        assert_eq!(world.hooks_on(name, of_kinds(&VIEW)), up, "{name}");
     }
     world.assert_converged(60);
     world.hooks.clear();
@@ -55,7 +55,7 @@ fn join_and_loss_fire_hooks_in_order() {
         HookEvent::PostNodeLeave { node: joined },
     ];
     for name in ["n1", "n2"] {
-        assert_eq!(world.told(name, of(&VIEW)), down, "{name}");
+        assert_eq!(world.hooks_on(name, of_kinds(&VIEW)), down, "{name}");
     }
     world.assert_converged(60);
 }
@@ -68,11 +68,11 @@ fn redistribution_hooks_enclose_the_moves() {
     world.hooks.clear();
     world.join("n2", 1, false);
     let moves = [HookKind::PreRedistribution, HookKind::PreChildrenRedistribution, HookKind::PostRedistribution];
-    let told = world.told("n1", of(&moves));
-    let kinds: Vec<_> = told.iter().map(HookEvent::kind).collect();
+    let fired = world.hooks_on("n1", of_kinds(&moves));
+    let kinds: Vec<_> = fired.iter().map(HookEvent::kind).collect();
     assert_eq!((kinds.first(), kinds.last()), (Some(&moves[0]), Some(&moves[2])));
     assert!(kinds[1..kinds.len() - 1].iter().all(|kind| *kind == moves[1]) && kinds.len() > 2, "{kinds:?}");
-    let moved = told.iter().map(|event| match event {
+    let moved = fired.iter().map(|event| match event {
         HookEvent::PreChildrenRedistribution { event, node: to, children } => {
             assert_eq!((*event, to), (Some(TopologyChange::NodeUp), &node("n2")));
             children.len()
@@ -96,7 +96,7 @@ fn leaving_node_fires_leave_hooks() {
         HookEvent::PostRedistribution { event: TopologyChange::NodeDown, nodes },
         HookEvent::PostNodeLeave { node: member("n2", 1) },
     ];
-    assert_eq!(world.told("n1", of(&VIEW)), down);
+    assert_eq!(world.hooks_on("n1", of_kinds(&VIEW)), down);
     assert_eq!(world.count("n1"), 20);
 }
 
@@ -160,13 +160,13 @@ fn start_failure_hook_fires_on_owner() {
     let failed = HookEvent::ChildStartFailed { id: id("bad"), reason: failure.clone() };
     assert_eq!(result.errors[0].reason, failure);
     let kinds = [HookKind::PreChildrenStart, HookKind::PostChildrenStart, HookKind::ChildStartFailed];
-    let told = world.told(&owner, of(&kinds));
-    assert_eq!(told.len(), 3, "{told:?}");
-    assert_eq!(told[0], HookEvent::PreChildrenStart { children: vec![id("bad")] });
-    let HookEvent::PostChildrenStart { children } = &told[1] else { unreachable!("{told:?}") };
+    let fired = world.hooks_on(&owner, of_kinds(&kinds));
+    assert_eq!(fired.len(), 3, "{fired:?}");
+    assert_eq!(fired[0], HookEvent::PreChildrenStart { children: vec![id("bad")] });
+    let HookEvent::PostChildrenStart { children } = &fired[1] else { unreachable!("{fired:?}") };
     assert!(matches!(&children[..], [StartedChild { outcome: Err(words), .. }] if words == "broken"), "{children:?}");
-    assert_eq!(told[2], failed);
-    assert_eq!(world.told(other, of(&kinds)), []);
+    assert_eq!(fired[2], failed);
+    assert_eq!(world.hooks_on(other, of_kinds(&kinds)), []);
 
     // A child that has run before stays declared when its restart fails, and is retried.
     world.broken.clear();
@@ -175,7 +175,7 @@ fn start_failure_hook_fires_on_owner() {
     world.hooks.clear();
     world.exit(&owner, "bad", ExitReason::Normal);
     world.run_for(500);
-    let again = world.told(&owner, of(&[HookKind::ChildStartFailed]));
+    let again = world.hooks_on(&owner, of_kinds(&[HookKind::ChildStartFailed]));
     assert!(again.len() > 1 && again.iter().all(|event| *event == failed), "{again:?}");
     world.broken.clear();
     world.run_for(5_000);
@@ -209,7 +209,7 @@ fn restart_intensity_fires_once_and_delays() {
 /// Two nodes with incompatible settings each report the other node and the differing fields once.
 #[test]
 fn config_mismatch_hook_fires_once() {
-    let mut world = World::with(&["n1"], HubConfig { migration: own_migration(), ..HubConfig::new(hub_id()) });
+    let mut world = World::with(&["n1"], HubConfig { migration: custom_migration(), ..HubConfig::new(hub_id()) });
     world.config.migration = Migration::hot_swap();
     world.config.redundancy = Redundancy::replication(3);
     world.config.max_restarts = 7;
@@ -227,8 +227,8 @@ fn config_mismatch_hook_fires_once() {
         (node("n1"), HookEvent::ConfigMismatch { node: member("n2", 1), fields: fields(one, other) }),
         (node("n2"), HookEvent::ConfigMismatch { node: member("n1", 1), fields: fields(other, one) }),
     ];
-    let mut told = world.hooks_of(HookKind::ConfigMismatch);
-    told.sort_by(|a, b| a.0.cmp(&b.0));
-    assert_eq!(told, expected);
+    let mut fired = world.hooks_of(HookKind::ConfigMismatch);
+    fired.sort_by(|a, b| a.0.cmp(&b.0));
+    assert_eq!(fired, expected);
     assert!(world.hubs.values().all(|hub| hub.view().len() == 1), "it is kept out of the view");
 }

@@ -9,7 +9,7 @@ use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::monitor::{EndReason, MonitorError};
 use process_hub_core::request::Target;
 
-use crate::world::build::{balanced, way};
+use crate::world::build::{balanced, direction};
 use crate::world::log::warnings_during;
 use crate::world::{World, hub_id, id};
 
@@ -101,7 +101,7 @@ fn a_lost_reason_is_asked_for_again() {
 #[test]
 fn a_pid_that_overtakes_its_row_is_not_reported() {
     let (mut world, child, _) = pair(7);
-    world.waits.insert(way("n2", "n1"));
+    world.held_links.insert(direction("n2", "n1"));
     world.exit("n2", &child, ExitReason::Normal);
     world.run();
     let pid = world.hubs["n2"].registry().lookup(&id(&child)).unwrap().placements[0].pid.clone();

@@ -8,18 +8,18 @@ use process_hub_core::internals::{HubInput, HubMessage, Prompt};
 use process_hub_core::request::{ChildFailure, StartOptions, StartOutcome, StopOptions};
 use process_hub_core::spec::ChildSpec;
 
-use crate::world::build::{config, start, way};
+use crate::world::build::{config, direction, start};
 use crate::world::{World, hub_id, id, node, spec};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 /// How long an acknowledgement waits for a batch, in milliseconds.
 const DELAY: u64 = 50;
 /// How long a child takes to start, in milliseconds. Its declaration and its row are then two broadcasts.
-const TAKES: u64 = 2;
+const START_TIME: u64 = 2;
 
 fn idle(mut world: World) -> World {
     world.run_for(200);
-    world.takes = Duration::from_millis(TAKES);
+    world.start_duration = Duration::from_millis(START_TIME);
     assert_eq!(in_flight(&world), 0);
     world
 }
@@ -48,7 +48,7 @@ fn child_on(world: &World, owner: &str) -> ChildSpec {
 fn frames_of(world: &mut World, request: Request) -> usize {
     let before = world.messages;
     let request = world.request("n1", request);
-    frames_in(world, TAKES);
+    frames_in(world, START_TIME);
     assert!(world.replies.contains_key(&request), "the request waits for a deferred acknowledgement");
     world.messages - before
 }
@@ -71,7 +71,7 @@ fn lone_start_takes_at_most_five_frames_and_defers_the_rest() {
         let mut world = idle(World::new(&NODES));
         assert_eq!(frames_of_start(&mut world, owner), at_once, "{owner}");
         world.assert_converged(1);
-        assert_eq!(frames_in(&mut world, DELAY - TAKES - 5), 0, "{owner}");
+        assert_eq!(frames_in(&mut world, DELAY - START_TIME - 5), 0, "{owner}");
         assert_eq!(frames_in(&mut world, 10), deferred, "{owner}");
         assert_eq!(in_flight(&world), 0);
     }
@@ -92,7 +92,7 @@ fn starts_one_after_another_take_fewer_than_five_frames_each() {
 }
 
 #[test]
-fn start_that_nobody_awaits_takes_four_frames() {
+fn unawaited_start_takes_four_frames() {
     for owner in NODES {
         let mut world = idle(World::new(&NODES));
         let child = child_on(&world, owner);
@@ -147,9 +147,9 @@ fn superseded_start_waits_for_no_deferred_acknowledgement() {
     // n1 has made more starts, so its next one loses.
     frames_of_start(&mut world, "n1");
     let child = child_on(&world, "n3");
-    world.waits.extend([way("n2", "n1"), way("n3", "n1")]);
+    world.held_links.extend([direction("n2", "n1"), direction("n3", "n1")]);
     world.request("n2", start(vec![child.clone()]));
-    frames_in(&mut world, TAKES);
+    frames_in(&mut world, START_TIME);
     let request = world.request("n1", start(vec![child]));
     world.release();
     let Some(Reply::Start(Ok(StartOutcome::Done(result)))) = world.replies.get(&request) else { panic!("no answer") };
@@ -169,7 +169,7 @@ fn leave_waits_for_no_deferred_acknowledgement() {
 fn full_window_waits_for_no_deferred_acknowledgement() {
     let mut world = idle(World::new(&NODES));
     // Nobody sends a row, which could carry an acknowledgement.
-    world.takes = Duration::from_secs(1);
+    world.start_duration = Duration::from_secs(1);
     let kind = spec("c").kind;
     let large = |at| ChildSpec::new(id(format!("c{at}")), kind.clone(), vec![0; 32 << 10]);
     for at in 0..300 {
@@ -184,7 +184,7 @@ fn full_window_waits_for_no_deferred_acknowledgement() {
 #[test]
 fn silent_member_delays_one_start_by_the_delay_at_most() {
     let mut world = idle(World::new(&NODES));
-    world.waits.insert(way("n1", "n2"));
+    world.held_links.insert(direction("n1", "n2"));
     let request = world.request("n1", start(vec![child_on(&world, "n1")]));
     frames_in(&mut world, DELAY + 1);
     assert!(world.replies.contains_key(&request));
@@ -195,7 +195,7 @@ fn silent_member_delays_one_start_by_the_delay_at_most() {
 fn nearest_member_is_asked_for_the_acknowledgement() {
     for far in ["n2", "n3"] {
         let mut world = idle(World::new(&NODES));
-        world.rates.insert(way(far, "n1"), 500);
+        world.rates.insert(direction(far, "n1"), 500);
         // A stop times all members.
         world.start_ok("n1", 1);
         world.stop("n1", &["c0"]);
@@ -212,14 +212,14 @@ fn broadcast_leaves_no_acknowledgement_deferred() {
     let names: Vec<String> = (1..=11).map(|at| format!("n{at}")).collect();
     let mut world = idle(World::new(&names.iter().map(String::as_str).collect::<Vec<_>>()));
     let requests: Vec<_> = names[1..].iter().map(|at| world.request(at, start(vec![child_on(&world, "n1")]))).collect();
-    frames_in(&mut world, TAKES + 1);
+    frames_in(&mut world, START_TIME + 1);
     assert!(requests.iter().all(|request| world.replies.contains_key(request)));
 }
 
 #[test]
 fn resent_batch_is_acknowledged_at_once() {
     let mut world = idle(World::new(&NODES));
-    world.cut.insert(way("n1", "n3"));
+    world.cut.insert(direction("n1", "n3"));
     frames_of_start(&mut world, "n2");
     world.cut.clear();
     frames_in(&mut world, 490);

@@ -39,8 +39,8 @@ fn large_concurrent_starts_are_sent_in_parts() {
     world.assert_converged(0);
 }
 
-/// The joiner's context (the set of starts that it has seen) is truncated to fit a frame. It must still cover the
-/// starts of the large child `c`, or the joiner would be sent those starts again for ever.
+/// The joiner's context is truncated to fit a frame. It must still cover the starts of the large child `c`, or the
+/// joiner would be sent those starts again for ever.
 #[test]
 #[ignore = "long"]
 fn large_starts_sync_despite_truncated_context() {

@@ -1,4 +1,4 @@
-//! The registry rows (one for each copy of a child) of a member that disconnects and reconnects.
+//! The registry rows of a member that disconnects and reconnects.
 
 use std::sync::Arc;
 
@@ -166,8 +166,7 @@ fn row(id: &str, sequence: u64) -> WireRow {
     WireRow { id, dot, sequence, lineage: 0, token: sequence, role, state }
 }
 
-/// A rumor (a change spread by gossip) shows a copy as running. An older listing that shows it as still starting must
-/// not undo that.
+/// A rumor shows a copy as running. An older listing that shows it as still starting must not undo that.
 #[test]
 fn stale_stream_takes_no_copy_down() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
@@ -187,8 +186,8 @@ fn stale_stream_takes_no_copy_down() {
     assert_eq!((up("c"), up("d")), (1, 1));
 }
 
-/// A rumor (a change spread by gossip) can overtake a member's restarted stream of changes. The older changes that the
-/// stream then repeats must not undo the rumor's change.
+/// A rumor can overtake a member's restarted stream of changes. The older changes that the stream then repeats must not
+/// undo the rumor's change.
 #[test]
 fn stale_stream_does_not_undo_rumors() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
@@ -205,8 +204,8 @@ fn stale_stream_does_not_undo_rumors() {
 
     assert_eq!(connect_and_list(&mut hub, 1), ["child_registered"]);
     for batch in &changes[..2] {
-        let told = Bytes::new();
-        let rumor = HubMessage::Rumor { origin: other(), view: 0, told, batch: batch.clone() };
+        let bitmap = Bytes::new();
+        let rumor = HubMessage::Rumor { origin: other(), view: 0, told: bitmap, batch: batch.clone() };
         assert_eq!(receive(&mut hub, rumor).len(), 1);
     }
     let shown = |hub: &Hub| -> Vec<String> {
@@ -268,16 +267,16 @@ fn interrupted_listing_removes_no_rows() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
     let mut hub = Hub::new(HubConfig::new(HubId::new("h").unwrap()), me, true, Time::ZERO).unwrap();
     send_hello(&mut hub);
-    let say =
+    let send_batch =
         |hub: &mut Hub, epoch, number, batch| receive(hub, HubMessage::Batch { epoch, number, batch: Arc::new(batch) });
     let HubMessage::Batch { batch, .. } = listing(1, 1) else { panic!("no batch") };
     let listed = |snapshot| Batch { snapshot, ..(*batch).clone() };
     let nothing = |snapshot| Batch { phase: Some(Phase::Ready), snapshot, ..Batch::default() };
-    assert_eq!(say(&mut hub, 1, 0, listed(Snapshot::Part)), ["child_registered"]);
+    assert_eq!(send_batch(&mut hub, 1, 0, listed(Snapshot::Part)), ["child_registered"]);
     for epoch in 2..20 {
-        assert_eq!(say(&mut hub, epoch, 0, nothing(Snapshot::Part)), [""; 0]);
+        assert_eq!(send_batch(&mut hub, epoch, 0, nothing(Snapshot::Part)), [""; 0]);
     }
-    assert_eq!(say(&mut hub, 19, 1, listed(Snapshot::Last)), [""; 0]);
-    assert_eq!(say(&mut hub, 20, 0, nothing(Snapshot::Part)), [""; 0]);
-    assert_eq!(say(&mut hub, 20, 1, nothing(Snapshot::Last)), ["child_unregistered"]);
+    assert_eq!(send_batch(&mut hub, 19, 1, listed(Snapshot::Last)), [""; 0]);
+    assert_eq!(send_batch(&mut hub, 20, 0, nothing(Snapshot::Part)), [""; 0]);
+    assert_eq!(send_batch(&mut hub, 20, 1, nothing(Snapshot::Last)), ["child_unregistered"]);
 }

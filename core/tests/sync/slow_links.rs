@@ -12,7 +12,7 @@ use process_hub_core::request::StartOptions;
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::steering::Steer;
 
-use crate::world::build::{config, steer, way};
+use crate::world::build::{config, direction, steer};
 use crate::world::{World, hub_id, id, spec};
 
 /// The default `barrier_timeout`, in milliseconds.
@@ -27,7 +27,7 @@ fn declare(world: &mut World, at: &str, children: Vec<ChildSpec>) {
 fn with_backlog() -> World {
     let mut world = World::new(&["n1", "n2"]);
     world.start_ok("n1", 20);
-    world.rates.insert(way("n2", "n1"), 64 << 10);
+    world.rates.insert(direction("n2", "n1"), 64 << 10);
     let large = |at| ChildSpec::new(id(format!("large{at}")), Kind::new("counter").unwrap(), vec![0; 60 << 10]);
     declare(&mut world, "n2", (0..30).map(large).collect());
     world
@@ -40,7 +40,7 @@ fn until_dropped(world: &mut World, most: u64, mut meanwhile: impl FnMut(&mut Wo
     (100..=most).step_by(100).find(|now| {
         meanwhile(world, *now);
         world.run_for(100);
-        !world.told("n1", |event| event.kind() == HookKind::PreNodeLeave).is_empty()
+        !world.hooks_on("n1", |event| event.kind() == HookKind::PreNodeLeave).is_empty()
     })
 }
 
@@ -87,13 +87,12 @@ fn member_is_dropped_a_timeout_after_its_progress_ends() {
     let mut world = with_backlog();
     world.request("n1", steer(Steer::Cordon));
     assert_eq!(until_dropped(&mut world, 2 * BARRIER, |_, _| ()), None);
-    world.waits.insert(way("n2", "n1"));
+    world.held_links.insert(direction("n2", "n1"));
     world.later.clear();
     assert!(until_dropped(&mut world, BARRIER, |_, _| ()).is_some());
 }
 
-/// Forwards n2's messages to n1, with the marks (n2's confirmations of a view) removed. Acknowledgements are dropped
-/// unless `acks` is set.
+/// Forwards n2's messages to n1, with the marks removed. Acknowledgements are dropped unless `acks` is set.
 fn pass_without_marks(world: &mut World, acks: bool) {
     for (from, _, mut body) in std::mem::take(&mut world.held_messages) {
         match &mut body {
@@ -108,7 +107,7 @@ fn pass_without_marks(world: &mut World, acks: bool) {
 #[test]
 fn busy_member_without_a_backlog_must_mark_in_time() {
     let mut world = World::new(&["n1", "n2"]);
-    world.waits.insert(way("n2", "n1"));
+    world.held_links.insert(direction("n2", "n1"));
     world.request("n1", steer(Steer::Pause));
     let took = until_dropped(&mut world, 2 * BARRIER, |world, now| {
         chatter(world, now);
@@ -120,7 +119,7 @@ fn busy_member_without_a_backlog_must_mark_in_time() {
 #[test]
 fn endless_stream_delays_a_view_for_120_timeouts() {
     let mut world = World::with(&["n1", "n2"], config(&[("barrier_timeout", "200ms")]));
-    world.waits.insert(way("n2", "n1"));
+    world.held_links.insert(direction("n2", "n1"));
     world.request("n1", steer(Steer::Pause));
     let took = until_dropped(&mut world, 30_000, |world, now| {
         chatter(world, now);

@@ -8,7 +8,7 @@ use process_hub_core::id::ChildId;
 use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::request::{StopOptions, StopOutcome};
 
-use crate::world::build::{config, way};
+use crate::world::build::{config, direction};
 use crate::world::{World, hub_id, id, node};
 
 const COUNT: usize = 60;
@@ -39,7 +39,7 @@ fn stop(world: &mut World, at: &str, children: &[ChildId]) {
 
 /// Heals all cuts, but delays the answers to n1's comparisons by a second.
 fn heal_slowly(world: &mut World) {
-    world.behind.extend(["n2", "n3"].map(|from| (way(from, "n1"), Duration::from_secs(1))));
+    world.anti_entropy_delays.extend(["n2", "n3"].map(|from| (direction(from, "n1"), Duration::from_secs(1))));
     world.heal();
 }
 
@@ -76,7 +76,7 @@ fn stop_of_a_node_that_is_never_met_stays() {
     let (mut world, own) = cluster(MAJORITY);
     cut_off_n1(&mut world);
     for (one, other) in [("n1", "n3"), ("n3", "n1")] {
-        world.cut.remove(&way(one, other));
+        world.cut.remove(&direction(one, other));
         world.input(one, HubInput::MemberUp(world.member(other).unwrap()));
     }
     world.run();
@@ -96,7 +96,7 @@ fn stale_member_brings_no_stopped_child_into_a_compared_range() {
     stop(&mut world, "n3", &(0..COUNT).map(|at| id(format!("c{at}"))).collect::<Vec<_>>());
     world.start_ok_named("n3", "other", 1);
     world.loses = Some(|from, _, body| *from == node("n3") && matches!(body, HubMessage::Listing { .. }));
-    world.behind.insert(way("n2", "n1"), Duration::from_millis(100));
+    world.anti_entropy_delays.insert(direction("n2", "n1"), Duration::from_millis(100));
     world.heal();
     world.run_for(5_000);
     assert_eq!(world.hubs["n1"].registry().len(), 0);
@@ -108,7 +108,7 @@ fn stop_is_not_answered_while_a_lost_node_may_restart_the_child() {
     // n1 does not notice the cut before its lease ends.
     let lost = world.member("n1").unwrap();
     for other in ["n2", "n3"] {
-        world.cut.extend([way("n1", other), way(other, "n1")]);
+        world.cut.extend([direction("n1", other), direction(other, "n1")]);
         world.down(other, &lost);
     }
     world.run();
@@ -136,7 +136,7 @@ fn silent_member_with_a_gap_delays_a_takeover_only_until_it_is_dropped() {
     cut_off_n1(&mut world);
     world.loses = Some(|from, _, body| *from == node("n1") && matches!(body, HubMessage::Same { .. }));
     world.heal();
-    world.cut.insert(way("n1", "n2"));
+    world.cut.insert(direction("n1", "n2"));
     world.crash("n3");
     world.run_for(u64::try_from(world.config.barrier_timeout.as_millis()).unwrap() + 100);
     assert_eq!(world.count("n2"), COUNT);

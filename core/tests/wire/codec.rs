@@ -221,7 +221,7 @@ fn oversized_message_fails_to_encode() {
 
 #[test]
 fn calls_and_replies_have_their_own_size_limit() {
-    let told = |len| {
+    let call_of_len = |len| {
         let payload = vec![0; len].into();
         let body = HubMessage::Call { number: 1, id: child("c"), sequence: 1, reply: true, payload };
         Message::Hub { hub: hub(), body }
@@ -230,8 +230,8 @@ fn calls_and_replies_have_their_own_size_limit() {
         let body = HubMessage::CallReply { number: 1, reply: Ok(vec![0; len].into()) };
         Message::Hub { hub: hub(), body }
     };
-    assert!(decode(&encoded(&told(limits::PAYLOAD))).is_ok());
-    assert!(matches!(encode(&told(limits::PAYLOAD + 1), &mut Vec::new()), Err(EncodeError::Unsupported(_))));
+    assert!(decode(&encoded(&call_of_len(limits::PAYLOAD))).is_ok());
+    assert!(matches!(encode(&call_of_len(limits::PAYLOAD + 1), &mut Vec::new()), Err(EncodeError::Unsupported(_))));
     assert!(decode(&encoded(&answered(limits::PAYLOAD))).is_ok());
     assert!(matches!(decode(&encoded(&answered(limits::PAYLOAD + 1))), Err(DecodeError::Malformed(_))));
 }
@@ -280,7 +280,7 @@ fn frames_have_bounds() {
 }
 
 #[test]
-fn a_claimed_frame_takes_no_room() {
+fn a_claimed_frame_length_allocates_nothing() {
     let mut reader = FrameReader::new();
     reader.push(&[0, 15, 255, 255, 1]);
     assert_eq!((reader.next(), reader.buffered()), (Ok(None), 5));

@@ -239,7 +239,7 @@ fn younger_duplicate_learns_name_is_taken() {
 fn authenticated_peer_learns_name_holder() {
     let first = Member { boot: Boot(7), ..member("n1") };
     let addr = "n1:1".into();
-    let told = |by| Err(HandshakeError::NameTaken { holder: first.clone(), addr: "n1:1".into(), by: member(by) });
+    let name_taken = |by| Err(HandshakeError::NameTaken { holder: first.clone(), addr: "n1:1".into(), by: member(by) });
 
     // The responder sends the refusal instead of its proof.
     let mut pair = Pair::new(config("n1"), config("n2"));
@@ -250,13 +250,13 @@ fn authenticated_peer_learns_name_holder() {
     let Ok(Step::Send(proof)) = proof else { panic!("{proof:?}") };
     assert!(matches!(pair.responder.handle(&proof, |_| None), Ok(Step::Done { .. })));
     let refusal = pair.responder.name_taken(&first, &addr).unwrap();
-    assert_eq!(pair.initiator.handle(&refusal, |_| None), told("n2"));
+    assert_eq!(pair.initiator.handle(&refusal, |_| None), name_taken("n2"));
 
     // The initiator sends the refusal as its first message after the handshake.
     let mut pair = Pair::new(config("n2"), config("n1"));
     assert!(pair.run().0.is_ok());
     let mut refusal = pair.initiator.name_taken(&first, &addr).unwrap();
-    assert_eq!(pair.responder.handle(&refusal, |_| None), told("n2"));
+    assert_eq!(pair.responder.handle(&refusal, |_| None), name_taken("n2"));
     let mut pair = Pair::new(config("n2"), config("n1"));
     assert!(pair.run().0.is_ok());
     *refusal.last_mut().unwrap() ^= 1;
@@ -422,7 +422,7 @@ fn sizes_are_checked_at_the_start() {
 /// Adversary scripts that mostly deliver messages unchanged, so that some handshakes succeed.
 fn acts() -> impl Strategy<Value = Vec<u8>> {
     let act = prop_oneof![
-        6 => (0..6_u8, any::<u8>(), any::<u8>()).prop_map(|(to, what, more)| [(to << 4) | 15, what, more]),
+        6 => (0..6_u8, any::<u8>(), any::<u8>()).prop_map(|(to, choice, more)| [(to << 4) | 15, choice, more]),
         1 => any::<[u8; 3]>(),
     ];
     proptest::collection::vec(act, 0..40).prop_map(|acts| acts.concat())
@@ -452,7 +452,7 @@ proptest! {
 fn the_adversary_can_be_honest() {
     // Deliver n1's hello to n2, n2's answer to n1, and so on. The second argument of `deliver` is an index into all of
     // n1's messages followed by all of n2's, so it shifts as more are sent.
-    let deliver = |to: u8, what: u8| [(to << 4) | 15, what, 0];
+    let deliver = |to: u8, choice: u8| [(to << 4) | 15, choice, 0];
     let script = [deliver(1, 0), deliver(0, 1), deliver(1, 1), deliver(0, 3)].concat();
     adversary::run(&script);
     assert_eq!(adversary::opened(&script), 2);

@@ -9,7 +9,7 @@ use process_hub_core::spec::ChildSpec;
 use process_hub_core::steering::Steer;
 use process_hub_core::strategy::Migrate;
 
-pub(crate) fn way(from: &str, to: &str) -> (NodeId, NodeId) {
+pub(crate) fn direction(from: &str, to: &str) -> (NodeId, NodeId) {
     (node(from), node(to))
 }
 
@@ -42,7 +42,7 @@ pub(crate) fn config(settings: &[(&str, &str)]) -> HubConfig {
 }
 
 /// A custom migration strategy, which only nodes that have its code can use. It prints as `custom own v1`.
-pub(crate) fn own_migration() -> Migration {
+pub(crate) fn custom_migration() -> Migration {
     struct Own;
 
     impl Migrate for Own {

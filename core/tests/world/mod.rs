@@ -36,19 +36,19 @@ pub(crate) struct World {
     pub(crate) loses: Option<fn(&NodeId, &NodeId, &HubMessage) -> bool>,
     /// The links (from, to) whose messages are held back until [`World::release`]. The next field queues those
     /// messages.
-    pub(crate) waits: BTreeSet<(NodeId, NodeId)>,
+    pub(crate) held_links: BTreeSet<(NodeId, NodeId)>,
     pub(crate) held_messages: VecDeque<(Member, Member, HubMessage)>,
     /// The delay of anti-entropy messages on each link (from, to), as if they were queued behind a backlog.
-    pub(crate) behind: BTreeMap<(NodeId, NodeId), Duration>,
+    pub(crate) anti_entropy_delays: BTreeMap<(NodeId, NodeId), Duration>,
     /// The minimum interval between two batches on a link. Simulates a slow link.
-    pub(crate) trickle: Duration,
+    pub(crate) batch_interval: Duration,
     /// The bandwidth of each link (from, to), in bytes per second. Messages stay in order, and links that are not
     /// listed have no delay.
     pub(crate) rates: BTreeMap<(NodeId, NodeId), u32>,
     /// When the last batch queued on each link arrives.
-    free: BTreeMap<(NodeId, NodeId), Time>,
+    link_free_at: BTreeMap<(NodeId, NodeId), Time>,
     /// How many more steps `run` may take, or `None` for no limit.
-    pub(crate) steps: Option<usize>,
+    pub(crate) steps_left: Option<usize>,
     /// The highest number of effects that a hub has emitted in one step.
     pub(crate) most_effects: usize,
     /// Each node's instances. They check the hub's effects against the driver's contract.
@@ -62,7 +62,7 @@ pub(crate) struct World {
     /// Nodes on which every start fails.
     pub(crate) failing: BTreeSet<NodeId>,
     /// Children whose snapshots always fail.
-    pub(crate) refuses: BTreeSet<ChildId>,
+    pub(crate) failing_snapshots: BTreeSet<ChildId>,
     /// Whether every instance rejects a state that is handed over to it.
     pub(crate) takes_no_state: bool,
     /// Children that ignore `Effect::Stop`.
@@ -82,9 +82,9 @@ pub(crate) struct World {
     /// The state of each live instance. If `None`, the world does not answer `TakeState` and `GiveState`.
     pub(crate) states: Option<BTreeMap<(ChildId, NodeId), Bytes>>,
     /// How many states each instance has received, by node and sequence number.
-    pub(crate) given: BTreeMap<(NodeId, u64), usize>,
+    pub(crate) received_states: BTreeMap<(NodeId, u64), usize>,
     /// How long a child takes to start. Its start event waits in `later` meanwhile.
-    pub(crate) takes: Duration,
+    pub(crate) start_duration: Duration,
     pub(crate) later: Vec<(Time, NodeId, HubInput)>,
     /// The nodes that have a disk, and the state saved on each disk.
     pub(crate) disks: BTreeMap<NodeId, Option<SavedState>>,
@@ -116,7 +116,7 @@ fn encoded(body: &HubMessage) -> usize {
 }
 
 /// Whether a message belongs to an anti-entropy comparison.
-fn compares(body: &HubMessage) -> bool {
+fn is_anti_entropy(body: &HubMessage) -> bool {
     use HubMessage::{Digests, Listing, Pull, PullRange, Same};
     matches!(body, Pull { .. } | Same { .. } | Digests { .. } | PullRange { .. } | Listing { .. })
 }
@@ -135,13 +135,13 @@ impl World {
             cut: BTreeSet::new(),
             joined: BTreeMap::new(),
             loses: None,
-            waits: BTreeSet::new(),
+            held_links: BTreeSet::new(),
             held_messages: VecDeque::new(),
-            behind: BTreeMap::new(),
-            trickle: Duration::ZERO,
+            anti_entropy_delays: BTreeMap::new(),
+            batch_interval: Duration::ZERO,
             rates: BTreeMap::new(),
-            free: BTreeMap::new(),
-            steps: None,
+            link_free_at: BTreeMap::new(),
+            steps_left: None,
             most_effects: 0,
             hosts: BTreeMap::new(),
             live: BTreeMap::new(),
@@ -150,7 +150,7 @@ impl World {
             next: 0,
             broken: BTreeSet::new(),
             failing: BTreeSet::new(),
-            refuses: BTreeSet::new(),
+            failing_snapshots: BTreeSet::new(),
             takes_no_state: false,
             hangs: BTreeSet::new(),
             messages: 0,
@@ -161,8 +161,8 @@ impl World {
             max_protocol: wire::PROTOCOL,
             options: Default::default(),
             states: None,
-            given: BTreeMap::new(),
-            takes: Duration::ZERO,
+            received_states: BTreeMap::new(),
+            start_duration: Duration::ZERO,
             later: Vec::new(),
             disks: BTreeMap::new(),
             stuck_disks: BTreeSet::new(),
@@ -212,10 +212,12 @@ impl World {
                 Output::Ended(ended) => drop(self.live.remove(&(ended.id, ended.pid.node))),
                 Output::Send(to, body) => self.wires.push_back((me.clone(), to, body)),
                 Output::Effect(effect, due) => {
-                    let slow = matches!(due, Some(Due::Start(..))) && !self.takes.is_zero();
+                    let slow = matches!(due, Some(Due::Start(..))) && !self.start_duration.is_zero();
                     let answer = self.carry_out(&me, effect).and_then(|outcome| Instances::answer(due?, outcome));
                     match answer.map(|(_, sequence, event)| HubInput::Child { sequence, event }) {
-                        Some(input) if slow => self.later.push((self.now + self.takes, me.node.clone(), input)),
+                        Some(input) if slow => {
+                            self.later.push((self.now + self.start_duration, me.node.clone(), input))
+                        }
                         input => self.events.extend(input.map(|input| (me.node.clone(), input))),
                     }
                 }
@@ -243,10 +245,10 @@ impl World {
             Effect::Stop { id, .. } if !self.hangs.contains(&id) => return Some(Ok(Bytes::new())),
             Effect::Deliver { payload, .. } => return Some(Ok(payload)),
             Effect::TakeState { id, .. } => {
-                return unless(self.refuses.contains(&id), "never", self.states.as_ref()?[&(id, at)].clone());
+                return unless(self.failing_snapshots.contains(&id), "never", self.states.as_ref()?[&(id, at)].clone());
             }
             Effect::GiveState { id, sequence, state, why, .. } => {
-                *self.given.entry((at.clone(), sequence)).or_default() += 1;
+                *self.received_states.entry((at.clone(), sequence)).or_default() += 1;
                 let states = self.states.as_mut()?;
                 // Only a handover replaces the state. On a merge the instance keeps its own, as a child's default
                 // `merge` does.
@@ -282,7 +284,7 @@ impl World {
 
     /// Delivers the messages that were held back, and unblocks all links.
     pub(crate) fn release(&mut self) {
-        self.waits.clear();
+        self.held_links.clear();
         self.wires.extend(std::mem::take(&mut self.held_messages));
         self.run();
     }
@@ -292,7 +294,7 @@ impl World {
         let before = self.messages;
         loop {
             assert!(self.messages - before < 1_000_000, "messages without end");
-            match &mut self.steps {
+            match &mut self.steps_left {
                 Some(0) => return,
                 Some(steps) => *steps -= 1,
                 None => {}
@@ -306,11 +308,14 @@ impl World {
                 continue;
             }
             if let Some((from, to, body)) = self.wires.pop_front() {
-                if self.waits.contains(&(from.node.clone(), to.node.clone())) {
+                if self.held_links.contains(&(from.node.clone(), to.node.clone())) {
                     self.held_messages.push_back((from, to, body));
                     continue;
                 }
-                if let Some(takes) = self.behind.get(&(from.node.clone(), to.node.clone())).filter(|_| compares(&body))
+                if let Some(takes) = self
+                    .anti_entropy_delays
+                    .get(&(from.node.clone(), to.node.clone()))
+                    .filter(|_| is_anti_entropy(&body))
                 {
                     self.later.push((self.now + *takes, to.node, HubInput::Message { from, body }));
                     continue;
@@ -318,11 +323,11 @@ impl World {
                 let way = (from.node.clone(), to.node.clone());
                 let takes = match self.rates.get(&way) {
                     Some(rate) => Duration::from_secs(encoded(&body) as u64) / *rate,
-                    None if matches!(body, HubMessage::Batch { .. }) => self.trickle,
+                    None if matches!(body, HubMessage::Batch { .. }) => self.batch_interval,
                     None => Duration::ZERO,
                 };
                 if !takes.is_zero() {
-                    let free = self.free.entry(way).or_default();
+                    let free = self.link_free_at.entry(way).or_default();
                     *free = (*free).max(self.now) + takes;
                     self.later.push((*free, to.node, HubInput::Message { from, body }));
                     continue;
@@ -495,18 +500,18 @@ impl World {
         assert_eq!(rows.len(), declared);
         let truth: BTreeSet<(ChildId, NodeId, u64)> =
             self.live.iter().map(|((id, node), sequence)| (id.clone(), node.clone(), *sequence)).collect();
-        let mut told = BTreeSet::new();
+        let mut registered = BTreeSet::new();
         for (id, lookup) in rows {
             assert_eq!(lookup.placements.len(), 1, "{id} runs {} times", lookup.placements.len());
             let pid = &lookup.placements[0].pid;
             assert_eq!(self.hubs.values().next().unwrap().owner(id), Some(&pid.node));
-            told.insert((id.clone(), pid.node.clone(), pid.sequence));
+            registered.insert((id.clone(), pid.node.clone(), pid.sequence));
         }
-        assert_eq!(told, truth);
+        assert_eq!(registered, truth);
     }
 
     /// The hook events of node `name` that match `wanted`.
-    pub(crate) fn told(&self, name: &str, wanted: impl Fn(&HookEvent) -> bool) -> Vec<HookEvent> {
+    pub(crate) fn hooks_on(&self, name: &str, wanted: impl Fn(&HookEvent) -> bool) -> Vec<HookEvent> {
         let here = self.hooks.iter().filter(|(node, _)| node.as_str() == name);
         here.map(|(_, event)| event.clone()).filter(wanted).collect()
     }

@@ -27,7 +27,7 @@ use crate::transport::Transport;
 use crate::wait::unless;
 
 /// How long the test of one duty may take. Only a failing test gets near it.
-const LIMIT: Duration = Duration::from_secs(60);
+const DUTY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The names of the two nodes.
 const NODES: [&str; 2] = ["n1", "n2"];
 
@@ -93,17 +93,17 @@ impl Timer {
 }
 
 /// How the test of a duty has failed. Any error converts to it.
-struct Found(String);
+struct DutyError(String);
 
-impl<E: Display> From<E> for Found {
+impl<E: Display> From<E> for DutyError {
     fn from(error: E) -> Self {
         Self(error.to_string())
     }
 }
 
-type Checked<T = ()> = Result<T, Found>;
+type DutyResult<T = ()> = Result<T, DutyError>;
 
-fn ensure(holds: bool, otherwise: impl Display) -> Checked {
+fn ensure(holds: bool, otherwise: impl Display) -> DutyResult {
     if holds { Ok(()) } else { Err(otherwise.into()) }
 }
 
@@ -114,13 +114,14 @@ struct Suite {
 
 impl Suite {
     /// Runs the test of one duty. Returns whether it has passed.
-    async fn duty(&mut self, name: &'static str, rule: &str, test: impl Future<Output = Checked>) -> bool {
+    async fn check_duty(&mut self, name: &'static str, rule: &str, test: impl Future<Output = DutyResult>) -> bool {
         // `unless` polls the timer first, so the timer's wake-up cannot complete a test whose own wake-up was lost.
-        let found = match unless(self.timer.sleep(LIMIT), AssertUnwindSafe(Box::pin(test)).catch_unwind()).await {
+        let found = match unless(self.timer.sleep(DUTY_TIMEOUT), AssertUnwindSafe(Box::pin(test)).catch_unwind()).await
+        {
             Ok(Ok(Ok(()))) => return true,
-            Ok(Ok(Err(Found(text)))) => text,
+            Ok(Ok(Err(DutyError(text)))) => text,
             Ok(Err(_)) => "the test has panicked".to_owned(),
-            Err(()) => format!("the test still waits after {LIMIT:?}"),
+            Err(()) => format!("the test still waits after {DUTY_TIMEOUT:?}"),
         };
         self.failed.0.push((name, format!("{rule}, but {found}")));
         false

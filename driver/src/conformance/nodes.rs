@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use process_hub_core::id::Addr;
 
-use super::{Checked, LIMIT, NODES, Suite, Timer, ensure};
+use super::{DUTY_TIMEOUT, DutyResult, NODES, Suite, Timer, ensure};
 use crate::prelude::*;
 use crate::wait::unless;
 use crate::{Cookie, NodeHandle, NodeId, NodeOptions, Runtime, Transport};
@@ -16,9 +16,9 @@ const CHILDREN: usize = 16;
 const MESSAGE: usize = 100_000;
 
 /// Counts the bytes of its messages.
-struct Scale(usize);
+struct ByteCounter(usize);
 
-impl Child for Scale {
+impl Child for ByteCounter {
     const KIND: &'static str = "scale";
     type Args = ();
     type Message = Bytes;
@@ -47,48 +47,48 @@ impl Child for Scale {
 pub(super) async fn check<T: Transport>(suite: &mut Suite, runtime: &impl Runtime, ends: [(T, Addr); 2]) {
     let (timer, mut nodes) = (suite.timer.clone(), Vec::new());
     let rule = "two nodes must meet, call each other's children, and hand them over in a leave";
-    suite.duty("nodes", rule, work(runtime, &timer, ends, &mut nodes)).await;
+    suite.check_duty("nodes", rule, run_workload(runtime, &timer, ends, &mut nodes)).await;
     for node in nodes {
-        let _ = unless(timer.sleep(LIMIT), node.shutdown()).await;
+        let _ = unless(timer.sleep(DUTY_TIMEOUT), node.shutdown()).await;
     }
 }
 
-async fn work<T: Transport>(
+async fn run_workload<T: Transport>(
     runtime: &impl Runtime,
     timer: &Timer,
     ends: [(T, Addr); 2],
     nodes: &mut Vec<NodeHandle>,
-) -> Checked {
+) -> DutyResult {
     let mut secret = [0; 32];
     runtime.fill(&mut secret);
     let mut config = HubConfig::new(HubId::new("conformance")?);
     // A slow machine must not split the cluster.
-    (config.migration, config.barrier_timeout) = (Migration::hot_swap().with_handover(), LIMIT);
+    (config.migration, config.barrier_timeout) = (Migration::hot_swap().with_handover(), DUTY_TIMEOUT);
     let mut hubs = Vec::new();
     for (name, (transport, addr)) in NODES.into_iter().zip(ends) {
         let mut options = NodeOptions::new(NodeId::new(name)?, addr);
         options.join.extend(nodes.first().map(|first| first.advertises().clone()));
         options.cookies.push(Cookie::new(secret)?);
-        options.membership.suspicion = LIMIT;
+        options.membership.suspicion = DUTY_TIMEOUT;
         let node = crate::start(options, runtime.clone(), transport).await?;
         nodes.push(node.clone());
-        hubs.push(node.hub(config.clone()).child::<Scale>().start().await?);
+        hubs.push(node.hub(config.clone()).child::<ByteCounter>().start().await?);
     }
     while hubs.iter().any(|hub| hub.readiness().is_err() || hub.members().len() < NODES.len()) {
         timer.sleep(Duration::from_millis(10)).await;
     }
     call_all(&hubs[0], 1).await?;
     call_all(&hubs[1], 2).await?;
-    let left = nodes[0].leave(LIMIT / 2).await?;
+    let left = nodes[0].leave(DUTY_TIMEOUT / 2).await?;
     ensure(left == 0, format_args!("{left} children have not moved"))?;
     call_all(&hubs[1], 3).await
 }
 
 /// Calls each child for the `nth` time, and starts it if necessary.
-async fn call_all(hub: &Hub, nth: usize) -> Checked {
+async fn call_all(hub: &Hub, nth: usize) -> DutyResult {
     let call = |number| async move {
         let id = format!("c{number}");
-        let child = hub.get_or_start::<Scale>(&id, ()).await?.with_timeout(LIMIT / 2);
+        let child = hub.get_or_start::<ByteCounter>(&id, ()).await?.with_timeout(DUTY_TIMEOUT / 2);
         let total = child.call(vec![7; MESSAGE].into()).await?;
         ensure(total == nth * MESSAGE, format_args!("{id} counted {total} bytes in {nth} calls of {MESSAGE}"))
     };

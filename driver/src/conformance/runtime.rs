@@ -9,7 +9,7 @@ use std::time::Duration;
 use process_hub_core::Time;
 use tokio::sync::{Notify, oneshot};
 
-use super::{Checked, LIMIT, Suite, Timer, ensure};
+use super::{DUTY_TIMEOUT, DutyResult, Suite, Timer, ensure};
 use crate::runtime::Runtime;
 use crate::wait::unless;
 
@@ -19,24 +19,26 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub(super) async fn check<R: Runtime>(suite: &mut Suite, runtime: &R) {
     let timer = &suite.timer.clone();
     let rule = "`now` must count microseconds, never go back, and be the same in all clones";
-    let has_clock = suite.duty("clock", rule, clock(runtime, timer)).await;
-    suite.duty("wall_clock", "`wall_clock_ms` must count milliseconds", wall_clock(runtime, timer)).await;
+    let has_clock = suite.check_duty("clock", rule, clock(runtime, timer)).await;
+    suite.check_duty("wall_clock", "`wall_clock_ms` must count milliseconds", wall_clock(runtime, timer)).await;
     suite
-        .duty("randomness", "`fill` must set every bit at random, and never repeat", async { randomness(runtime) })
+        .check_duty("randomness", "`fill` must set every bit at random, and never repeat", async {
+            randomness(runtime)
+        })
         .await;
-    if suite.duty("spawn", "each spawned task must run, beside all others", spawn(runtime)).await {
-        suite.duty("wake_together", "`wake_together` must wake its batch", wake_together(runtime)).await;
+    if suite.check_duty("spawn", "each spawned task must run, beside all others", spawn(runtime)).await {
+        suite.check_duty("wake_together", "`wake_together` must wake its batch", wake_together(runtime)).await;
     }
     let rule = "a sleep must end, and not before `now` has reached its time";
-    if has_clock && suite.duty("sleep", rule, sleep(runtime)).await {
+    if has_clock && suite.check_duty("sleep", rule, sleep(runtime)).await {
         let rule = "a sleep whose time has passed must end at once, however late it is polled";
-        suite.duty("sleep_past", rule, sleep_past(runtime, timer)).await;
-        suite.duty("sleep_far", "a sleep until the largest `Time` must wait", sleep_far(runtime, timer)).await;
-        suite.duty("sleep_waker", "a sleep must wake the task that polled it last", sleep_waker(runtime)).await;
+        suite.check_duty("sleep_past", rule, sleep_past(runtime, timer)).await;
+        suite.check_duty("sleep_far", "a sleep until the largest `Time` must wait", sleep_far(runtime, timer)).await;
+        suite.check_duty("sleep_waker", "a sleep must wake the task that polled it last", sleep_waker(runtime)).await;
     }
 }
 
-async fn clock(runtime: &impl Runtime, timer: &Timer) -> Checked {
+async fn clock(runtime: &impl Runtime, timer: &Timer) -> DutyResult {
     let (began, mut last) = (runtime.now(), Time::ZERO);
     for _ in 0..10 {
         timer.sleep(PAUSE / 10).await;
@@ -46,10 +48,13 @@ async fn clock(runtime: &impl Runtime, timer: &Timer) -> Checked {
         }
     }
     let passed = last.since(began);
-    ensure((PAUSE / 2..2 * LIMIT).contains(&passed), format_args!("it counted {} in {PAUSE:?}", passed.as_micros()))
+    ensure(
+        (PAUSE / 2..2 * DUTY_TIMEOUT).contains(&passed),
+        format_args!("it counted {} in {PAUSE:?}", passed.as_micros()),
+    )
 }
 
-async fn wall_clock(runtime: &impl Runtime, timer: &Timer) -> Checked {
+async fn wall_clock(runtime: &impl Runtime, timer: &Timer) -> DutyResult {
     let mut counted = 0;
     // Try again, since the wall clock may jump.
     for _ in 0..3 {
@@ -58,14 +63,14 @@ async fn wall_clock(runtime: &impl Runtime, timer: &Timer) -> Checked {
         ensure(before < 1 << 44, format_args!("it shows {before}, which is centuries away"))?;
         timer.sleep(PAUSE).await;
         counted = runtime.wall_clock_ms().saturating_sub(before);
-        if (PAUSE / 2..2 * LIMIT).contains(&Duration::from_millis(counted)) {
+        if (PAUSE / 2..2 * DUTY_TIMEOUT).contains(&Duration::from_millis(counted)) {
             return Ok(());
         }
     }
     Err(format_args!("it counted {counted} in {PAUSE:?}").into())
 }
 
-fn randomness(runtime: &impl Runtime) -> Checked {
+fn randomness(runtime: &impl Runtime) -> DutyResult {
     // An odd length shows a generator that fills only whole words.
     const LEN: usize = 37;
     let (mut seen, mut numbers, mut ones, mut zeros) = (BTreeSet::new(), BTreeSet::new(), [0; LEN], [0; LEN]);
@@ -85,7 +90,7 @@ fn randomness(runtime: &impl Runtime) -> Checked {
 }
 
 /// Spawns a chain of tasks, from within a task. Each waits for the task that is spawned after it.
-async fn spawn(runtime: &impl Runtime) -> Checked {
+async fn spawn(runtime: &impl Runtime) -> DutyResult {
     let (mut done, all_done) = oneshot::channel();
     let inner = runtime.clone();
     runtime.clone().spawn(async move {
@@ -103,7 +108,7 @@ async fn spawn(runtime: &impl Runtime) -> Checked {
     ensure(all_done.await.is_ok(), "a task was dropped before its end")
 }
 
-async fn wake_together(runtime: &impl Runtime) -> Checked {
+async fn wake_together(runtime: &impl Runtime) -> DutyResult {
     struct Batch(Notify);
 
     impl Wake for Batch {
@@ -123,7 +128,7 @@ async fn wake_together(runtime: &impl Runtime) -> Checked {
     ensure(woken.await.is_ok(), "the calling task has ended")
 }
 
-async fn sleep(runtime: &impl Runtime) -> Checked {
+async fn sleep(runtime: &impl Runtime) -> DutyResult {
     for micros in [0, 1, 400, 999, 1_000, 1_900, 20_500, 0, 1, 999] {
         let at = runtime.now() + Duration::from_micros(micros);
         runtime.sleep_until(at).await;
@@ -133,7 +138,7 @@ async fn sleep(runtime: &impl Runtime) -> Checked {
     Ok(())
 }
 
-async fn sleep_past(runtime: &impl Runtime, timer: &Timer) -> Checked {
+async fn sleep_past(runtime: &impl Runtime, timer: &Timer) -> DutyResult {
     let sleeps = [Time::ZERO, runtime.now() + 2 * PAUSE].map(|at| runtime.sleep_until(at));
     timer.sleep(2 * PAUSE).await;
     for sleep in sleeps {
@@ -144,12 +149,12 @@ async fn sleep_past(runtime: &impl Runtime, timer: &Timer) -> Checked {
     Ok(())
 }
 
-async fn sleep_far(runtime: &impl Runtime, timer: &Timer) -> Checked {
+async fn sleep_far(runtime: &impl Runtime, timer: &Timer) -> DutyResult {
     let waits = unless(runtime.sleep_until(Time(u64::MAX)), timer.sleep(PAUSE / 10)).await.is_ok();
     ensure(waits, "it has ended")
 }
 
-async fn sleep_waker(runtime: &impl Runtime) -> Checked {
+async fn sleep_waker(runtime: &impl Runtime) -> DutyResult {
     let mut sleep = pin!(runtime.sleep_until(runtime.now() + PAUSE));
     if sleep.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
         sleep.await;

@@ -9,7 +9,7 @@ use futures_util::future::{try_join, try_join_all};
 use process_hub_core::id::Addr;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use super::{Checked, Found, NODES, Suite, Timer, ensure};
+use super::{DutyError, DutyResult, NODES, Suite, Timer, ensure};
 use crate::transport::{ConnectError, Connection, Listener, Transport};
 use crate::wait::unless;
 
@@ -17,21 +17,23 @@ pub(super) async fn check<T: Transport>(suite: &mut Suite, [(host, addr), (diall
     let net = &Network { host, dialler, addr, timer: suite.timer.clone() };
     // All other tests listen and connect.
     let rule = "a connection to a listener's `local_addr` must open, and deliver flushed bytes";
-    if !suite.duty("connect", rule, async { net.pair().await.map(drop) }).await
-        || !suite.duty("listen_again", "a dropped listener must free its address", net.listen_again()).await
+    if !suite.check_duty("connect", rule, async { net.pair().await.map(drop) }).await
+        || !suite.check_duty("listen_again", "a dropped listener must free its address", net.listen_again()).await
     {
         return;
     }
-    suite.duty("address_in_use", "`listen` must fail at an address in use", net.address_in_use()).await;
-    suite.duty("resolve", "`resolve` must find a listener's address", net.resolve()).await;
-    suite.duty("refusal", "a dial without a listener must be `Refused` or `Unreachable`", net.refusal()).await;
-    suite.duty("many_streams", "simultaneous connections must all open, and stay apart", net.many_streams()).await;
-    suite.duty("order", "a stream must deliver all bytes in order, both ways at once", net.order()).await;
-    suite.duty("read_waker", "a read must wake the task that polled the stream last", net.read_waker()).await;
-    suite.duty("close", "the peer must read a closed stream's last bytes, and then its end", net.close()).await;
-    suite.duty("drop", "the peer's read must end when a stream is dropped", net.dropped()).await;
+    suite.check_duty("address_in_use", "`listen` must fail at an address in use", net.address_in_use()).await;
+    suite.check_duty("resolve", "`resolve` must find a listener's address", net.resolve()).await;
+    suite.check_duty("refusal", "a dial without a listener must be `Refused` or `Unreachable`", net.refusal()).await;
+    suite
+        .check_duty("many_streams", "simultaneous connections must all open, and stay apart", net.many_streams())
+        .await;
+    suite.check_duty("order", "a stream must deliver all bytes in order, both ways at once", net.order()).await;
+    suite.check_duty("read_waker", "a read must wake the task that polled the stream last", net.read_waker()).await;
+    suite.check_duty("close", "the peer must read a closed stream's last bytes, and then its end", net.close()).await;
+    suite.check_duty("drop", "the peer's read must end when a stream is dropped", net.dropped()).await;
     let rule = "both ends must have one `exporter`, unique unless zero, and `certified` must name the peer";
-    suite.duty("channel", rule, net.channel()).await;
+    suite.check_duty("channel", rule, net.channel()).await;
 }
 
 struct Network<T> {
@@ -45,14 +47,14 @@ struct Network<T> {
 type Pair<T> = (Connection<<T as Transport>::Stream>, Connection<<T as Transport>::Stream>);
 
 impl<T: Transport> Network<T> {
-    async fn listen(&self, addr: &Addr) -> Checked<T::Listener> {
-        self.host.listen(addr).await.map_err(|error| Found(format!("listening at {addr} failed: {error}")))
+    async fn listen(&self, addr: &Addr) -> DutyResult<T::Listener> {
+        self.host.listen(addr).await.map_err(|error| DutyError(format!("listening at {addr} failed: {error}")))
     }
 
     /// Opens a stream, and waits for the echo of `hello`. The dialler speaks first, as a node does.
-    async fn dial(&self, addr: &Addr, hello: u8) -> Checked<Connection<T::Stream>> {
+    async fn dial(&self, addr: &Addr, hello: u8) -> DutyResult<Connection<T::Stream>> {
         let dialled = self.dialler.connect(addr).await;
-        let mut dialled = dialled.map_err(|error| Found(format!("dialling {addr} failed: {error}")))?;
+        let mut dialled = dialled.map_err(|error| DutyError(format!("dialling {addr} failed: {error}")))?;
         dialled.stream.write_u8(hello).await?;
         dialled.stream.flush().await?;
         let echo = dialled.stream.read_u8().await?;
@@ -60,7 +62,7 @@ impl<T: Transport> Network<T> {
         Ok(dialled)
     }
 
-    async fn answer(&self, listener: &mut T::Listener) -> Checked<Connection<T::Stream>> {
+    async fn answer(&self, listener: &mut T::Listener) -> DutyResult<Connection<T::Stream>> {
         let (incoming, _) = listener.accept().await?;
         let mut accepted = self.host.establish(incoming).await?;
         let hello = accepted.stream.read_u8().await?;
@@ -70,13 +72,13 @@ impl<T: Transport> Network<T> {
     }
 
     /// A new connection, and its listener, on which the connection may depend.
-    async fn pair(&self) -> Checked<(Pair<T>, T::Listener)> {
+    async fn pair(&self) -> DutyResult<(Pair<T>, T::Listener)> {
         let mut listener = self.listen(&self.addr).await?;
         let pair = try_join(self.dial(&listener.local_addr(), 1), self.answer(&mut listener)).await?;
         Ok((pair, listener))
     }
 
-    async fn listen_again(&self) -> Checked {
+    async fn listen_again(&self) -> DutyResult {
         let ((dialled, accepted), listener) = self.pair().await?;
         let addr = listener.local_addr();
         // The accepting end closes first, which under TCP leaves its address in TIME-WAIT.
@@ -85,21 +87,21 @@ impl<T: Transport> Network<T> {
         try_join(self.dial(&addr, 2), self.answer(&mut listener)).await.map(drop)
     }
 
-    async fn address_in_use(&self) -> Checked {
+    async fn address_in_use(&self) -> DutyResult {
         let listener = self.listen(&self.addr).await?;
         let addr = listener.local_addr();
         let second = self.dialler.listen(&addr).await;
         ensure(second.is_err(), format_args!("two nodes listen at {addr}"))
     }
 
-    async fn resolve(&self) -> Checked {
+    async fn resolve(&self) -> DutyResult {
         let mut listener = self.listen(&self.addr).await?;
         let found = self.dialler.resolve(&listener.local_addr()).await?;
         let addr = found.first().ok_or("it found none")?;
         try_join(self.dial(addr, 3), self.answer(&mut listener)).await.map(drop)
     }
 
-    async fn refusal(&self) -> Checked {
+    async fn refusal(&self) -> DutyResult {
         let addr = self.listen(&self.addr).await?.local_addr();
         // A node counts a dial that gets no answer as `Unreachable`.
         match unless(self.timer.sleep(Duration::from_secs(5)), self.dialler.connect(&addr)).await {
@@ -109,7 +111,7 @@ impl<T: Transport> Network<T> {
         }
     }
 
-    async fn many_streams(&self) -> Checked {
+    async fn many_streams(&self) -> DutyResult {
         const STREAMS: u8 = 8;
         let mut listener = self.listen(&self.addr).await?;
         let addr = listener.local_addr();
@@ -123,7 +125,7 @@ impl<T: Transport> Network<T> {
         try_join(try_join_all((0..STREAMS).map(|hello| self.dial(&addr, hello))), answers).await.map(drop)
     }
 
-    async fn order(&self) -> Checked {
+    async fn order(&self) -> DutyResult {
         // More than the sockets' buffers take, so that writes are partial and have to wait.
         const LEN: usize = 4 << 20;
         let ((dialled, accepted), _listener) = self.pair().await?;
@@ -131,7 +133,7 @@ impl<T: Transport> Network<T> {
         try_join(exchange(dialled.stream, &there, &back), exchange(accepted.stream, &back, &there)).await.map(drop)
     }
 
-    async fn read_waker(&self) -> Checked {
+    async fn read_waker(&self) -> DutyResult {
         let ((mut dialled, mut accepted), _listener) = self.pair().await?;
         let is_pending = pin!(accepted.stream.read_u8()).poll(&mut Context::from_waker(Waker::noop())).is_pending();
         ensure(is_pending, "a read has ended although nothing was written")?;
@@ -144,7 +146,7 @@ impl<T: Transport> Network<T> {
         Ok(())
     }
 
-    async fn close(&self) -> Checked {
+    async fn close(&self) -> DutyResult {
         let ((Connection { mut stream, .. }, mut accepted), _listener) = self.pair().await?;
         let last = pattern(251, 64 << 10);
         let write = async {
@@ -160,13 +162,13 @@ impl<T: Transport> Network<T> {
         }
     }
 
-    async fn dropped(&self) -> Checked {
+    async fn dropped(&self) -> DutyResult {
         let ((mut dialled, accepted), _listener) = self.pair().await?;
         drop(accepted);
         ensure(dialled.stream.read_u8().await.is_err(), "it gave a byte that was never written")
     }
 
-    async fn channel(&self) -> Checked {
+    async fn channel(&self) -> DutyResult {
         let mut earlier = None;
         for _ in 0..2 {
             let ((dialled, accepted), _listener) = self.pair().await?;
@@ -188,13 +190,13 @@ fn pattern(period: u8, len: usize) -> Vec<u8> {
 }
 
 /// Writes and reads at once. Returns the stream, so that it stays open until the peer has finished too.
-async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(stream: S, ours: &[u8], theirs: &[u8]) -> Checked<S> {
+async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(stream: S, ours: &[u8], theirs: &[u8]) -> DutyResult<S> {
     let (mut reader, mut writer) = tokio::io::split(stream);
     try_join(send(&mut writer, ours), receive(&mut reader, theirs)).await?;
     Ok(reader.unsplit(writer))
 }
 
-async fn send(stream: &mut (impl AsyncWrite + Unpin), mut bytes: &[u8]) -> Checked {
+async fn send(stream: &mut (impl AsyncWrite + Unpin), mut bytes: &[u8]) -> DutyResult {
     let mut size = 1;
     while let Some(piece) = bytes.split_off(..size.min(bytes.len())).filter(|piece| !piece.is_empty()) {
         stream.write_all(piece).await?;
@@ -203,7 +205,7 @@ async fn send(stream: &mut (impl AsyncWrite + Unpin), mut bytes: &[u8]) -> Check
     Ok(stream.flush().await?)
 }
 
-async fn receive(stream: &mut (impl AsyncRead + Unpin), expected: &[u8]) -> Checked {
+async fn receive(stream: &mut (impl AsyncRead + Unpin), expected: &[u8]) -> DutyResult {
     let (mut buffer, mut at) = (vec![0; 10_000], 0);
     while at < expected.len() {
         let len = stream.read(&mut buffer).await?;

@@ -30,7 +30,7 @@ pub(crate) trait AnyCall: Any + Send + Sync {
     /// Ends the call without a reply. The caller gets its message back unless the instance has taken it.
     fn abort(&self);
     /// Marks the call as slow, so that its caller starts a timer for the deadline.
-    fn mark_slow(&self);
+    fn set_slow(&self);
 }
 
 /// A message and its reply, in one allocation. Either the instance takes the message or the caller gets it back, so it
@@ -39,7 +39,7 @@ pub(crate) struct Call<C: Child>(Mutex<State<C>>);
 
 struct State<C: Child> {
     stage: Stage<C>,
-    slow: bool,
+    is_slow: bool,
     caller: Option<Waker>,
 }
 
@@ -47,7 +47,7 @@ enum Stage<C: Child> {
     Queued(C::Message),
     Taken,
     Answered(Answer<C>),
-    Over,
+    Finished,
 }
 
 /// How a call has ended.
@@ -62,7 +62,7 @@ pub(crate) enum Answer<C: Child> {
 
 impl<C: Child> Call<C> {
     pub(crate) fn new(message: C::Message, slow: bool) -> Self {
-        Self(Mutex::new(State { stage: Stage::Queued(message), slow, caller: None }))
+        Self(Mutex::new(State { stage: Stage::Queued(message), is_slow: slow, caller: None }))
     }
 
     /// Takes the message, unless the call was aborted.
@@ -89,12 +89,12 @@ impl<C: Child> Call<C> {
     pub(crate) fn poll(&self, cx: &Context<'_>) -> Poll<Option<Answer<C>>> {
         let mut state = self.state();
         if matches!(state.stage, Stage::Answered(_))
-            && let Stage::Answered(answer) = mem::replace(&mut state.stage, Stage::Over)
+            && let Stage::Answered(answer) = mem::replace(&mut state.stage, Stage::Finished)
         {
             return Poll::Ready(Some(answer));
         }
         state.caller = Some(cx.waker().clone());
-        if mem::take(&mut state.slow) { Poll::Ready(None) } else { Poll::Pending }
+        if mem::take(&mut state.is_slow) { Poll::Ready(None) } else { Poll::Pending }
     }
 
     fn state(&self) -> MutexGuard<'_, State<C>> {
@@ -106,7 +106,7 @@ impl<C: Child> Call<C> {
 impl<C: Child> AnyCall for Call<C> {
     fn abort(&self) {
         let mut state = self.state();
-        state.stage = match mem::replace(&mut state.stage, Stage::Over) {
+        state.stage = match mem::replace(&mut state.stage, Stage::Finished) {
             Stage::Queued(message) => Stage::Answered(Answer::Returned(message)),
             Stage::Taken => Stage::Answered(Answer::Gone),
             other => other,
@@ -114,9 +114,9 @@ impl<C: Child> AnyCall for Call<C> {
         wake(state);
     }
 
-    fn mark_slow(&self) {
+    fn set_slow(&self) {
         let mut state = self.state();
-        state.slow = true;
+        state.is_slow = true;
         wake(state);
     }
 }

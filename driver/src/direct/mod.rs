@@ -32,9 +32,9 @@ const SHARDS: usize = 256;
 pub(crate) struct Routes {
     seed: u64,
     shards: Box<[Shard]>,
-    /// The time until which the routes may be used. Under a quorum with leases, it is when this node's lease (its
-    /// permission to serve) expires. Callers check it themselves, because a busy driver may close the routes too late.
-    until: AtomicU64,
+    /// The time until which the routes may be used. Under a quorum with leases, it is when this node's lease expires.
+    /// Callers check it themselves, because a busy driver may close the routes too late.
+    usable_until: AtomicU64,
 }
 
 /// One shard of the routes. Aligned to a cache line, so that callers on different shards do not contend.
@@ -59,25 +59,25 @@ struct Route {
 /// could overtake this one.
 #[derive(Debug)]
 pub(crate) struct Ticket {
-    _counted: Arc<()>,
+    _ref_count: Arc<()>,
 }
 
 impl Routes {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { seed, shards: (0..SHARDS).map(|_| Shard::default()).collect(), until: AtomicU64::new(0) }
+        Self { seed, shards: (0..SHARDS).map(|_| Shard::default()).collect(), usable_until: AtomicU64::new(0) }
     }
 
     /// Allows callers to use the routes until `until`.
     pub(crate) fn serve_until(&self, until: Time) {
         // Every caller reads this cache line, so avoid invalidating it with a needless store.
-        if self.until.load(Ordering::Relaxed) != until.0 {
-            self.until.store(until.0, Ordering::Release);
+        if self.usable_until.load(Ordering::Relaxed) != until.0 {
+            self.usable_until.store(until.0, Ordering::Release);
         }
     }
 
     /// The time last passed to [`Routes::serve_until`].
-    pub(crate) fn until(&self) -> Time {
-        Time(self.until.load(Ordering::Acquire))
+    pub(crate) fn usable_until(&self) -> Time {
+        Time(self.usable_until.load(Ordering::Acquire))
     }
 
     /// Opens the route to a child that has none. Returns false while a [`Ticket`] prevents that.
@@ -117,10 +117,10 @@ impl Routes {
         let (hash, shard) = self.shard(id);
         let routes = shard.routes.read().unwrap_or_else(PoisonError::into_inner);
         match routes.find(hash, |route| route.id == *id) {
-            Some(route) if route.child == TypeId::of::<C>() && now.0 < self.until.load(Ordering::Acquire) => {
+            Some(route) if route.child == TypeId::of::<C>() && now.0 < self.usable_until.load(Ordering::Acquire) => {
                 Ok(push(&route.mailbox, route.kind, message))
             }
-            _ => Err((message, Ticket { _counted: shard.tickets.clone() })),
+            _ => Err((message, Ticket { _ref_count: shard.tickets.clone() })),
         }
     }
 
@@ -137,17 +137,18 @@ impl Routes {
         let (hash, shard) = self.shard(id);
         let routes = shard.routes.read().unwrap_or_else(PoisonError::into_inner);
         let route = routes.find(hash, |route| route.id == *id)?;
-        (route.sequence == sequence && now < self.until()).then(|| route.mailbox.push(envelope, capacity).ok())?
+        (route.sequence == sequence && now < self.usable_until())
+            .then(|| route.mailbox.push(envelope, capacity).ok())?
     }
 
     fn shard(&self, id: &ChildId) -> (u64, &Shard) {
-        let (hash, shard) = place(id, self.seed);
+        let (hash, shard) = hash_and_shard(id, self.seed);
         (hash, &self.shards[shard])
     }
 }
 
 /// A child's hash, and the index of its shard.
-fn place(id: &ChildId, seed: u64) -> (u64, usize) {
+fn hash_and_shard(id: &ChildId, seed: u64) -> (u64, usize) {
     let hash = xxh3_64_with_seed(id.as_str().as_bytes(), seed);
     // The hash table uses the low bits and the top seven, so pick the shard by other bits.
     (hash, (hash >> 32) as usize % SHARDS)

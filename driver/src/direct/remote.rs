@@ -17,7 +17,7 @@ use process_hub_core::request::Target;
 use process_hub_core::shortcut::{Outgoing, RemoteCopy, Shortcut};
 use tokio::sync::oneshot;
 
-use crate::direct::{SHARDS, Ticket, place};
+use crate::direct::{SHARDS, Ticket, hash_and_shard};
 use crate::runtime::AnyRuntime;
 use crate::session::LinkId;
 use crate::session::outbox::Outbox;
@@ -32,7 +32,7 @@ pub(crate) struct Remote {
     has_routes: AtomicBool,
     shortcuts: RwLock<LiteMap<LinkId, Arc<SharedShortcut>>>,
     /// Counts the tickets of [`Remote::hold_replies`].
-    reports: Arc<()>,
+    reply_tickets: Arc<()>,
 }
 
 #[derive(Default)]
@@ -40,7 +40,7 @@ pub(crate) struct Remote {
 struct Shard {
     routes: RwLock<HashTable<Route>>,
     /// Counts the tickets of [`Remote::hold_calls`].
-    tickets: Arc<()>,
+    call_tickets: Arc<()>,
 }
 
 struct Route {
@@ -56,25 +56,31 @@ pub(crate) struct SharedShortcut {
     pub(crate) peer: Member,
     pub(crate) outbox: Arc<Outbox>,
     /// Whether the last call found no other call open.
-    was_alone: AtomicBool,
+    was_only_call: AtomicBool,
     state: Mutex<Shortcut<oneshot::Sender<Reply>>>,
 }
 
 impl Remote {
     pub(crate) fn new(seed: u64) -> Self {
         let (has_routes, shortcuts, reports) = Default::default();
-        Self { seed, shards: (0..SHARDS).map(|_| Shard::default()).collect(), has_routes, shortcuts, reports }
+        Self {
+            seed,
+            shards: (0..SHARDS).map(|_| Shard::default()).collect(),
+            has_routes,
+            shortcuts,
+            reply_tickets: reports,
+        }
     }
 
     /// Makes calls to this child go through the driver while the ticket exists, so that they stay behind a message that
     /// is on its way there.
     pub(crate) fn hold_calls(&self, id: &ChildId) -> Ticket {
-        Ticket { _counted: self.shard(id).1.tickets.clone() }
+        Ticket { _ref_count: self.shard(id).1.call_tickets.clone() }
     }
 
     /// Makes replies go through the driver while the ticket exists, so that they stay behind an instance's report.
     pub(crate) fn hold_replies(&self) -> Ticket {
-        Ticket { _counted: self.reports.clone() }
+        Ticket { _ref_count: self.reply_tickets.clone() }
     }
 
     pub(crate) fn shortcut(&self, link: LinkId) -> Option<Arc<SharedShortcut>> {
@@ -111,7 +117,7 @@ impl Remote {
     }
 
     fn shard(&self, id: &ChildId) -> (u64, &Shard) {
-        let (hash, shard) = place(id, self.seed);
+        let (hash, shard) = hash_and_shard(id, self.seed);
         (hash, &self.shards[shard])
     }
 }
@@ -127,7 +133,7 @@ fn is_held(tickets: &Arc<()>) -> bool {
 impl SharedShortcut {
     pub(crate) fn new(hub: HubId, link: LinkId, peer: Member, outbox: Arc<Outbox>) -> Self {
         let state = Mutex::new(Shortcut::new(hub, peer.clone()));
-        Self { link, peer, outbox, was_alone: AtomicBool::new(true), state }
+        Self { link, peer, outbox, was_only_call: AtomicBool::new(true), state }
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Shortcut<oneshot::Sender<Reply>>> {
@@ -154,7 +160,7 @@ impl HubShared {
         let routes = shard.routes.read().unwrap_or_else(PoisonError::into_inner);
         let Route { copy, shortcut, .. } = routes.find(hash, |route| route.id == *to.id())?;
         let now = self.node.runtime.now();
-        if is_held(&shard.tickets) || now >= self.routes.until() {
+        if is_held(&shard.call_tickets) || now >= self.routes.usable_until() {
             return None;
         }
         let (call, (answer, reply)) = (Outgoing { to, payload, trace: current_trace(), timeout }, oneshot::channel());
@@ -166,7 +172,7 @@ impl HubShared {
         sent.ok()?;
         // The first call of a burst finds no other call open either, but the call before it did.
         let is_alone = state.sent() == 1;
-        let was_alone = shortcut.was_alone.swap(is_alone, Ordering::Relaxed);
+        let was_alone = shortcut.was_only_call.swap(is_alone, Ordering::Relaxed);
         drop(state);
         self.ask_for_recall();
         shortcut.flush(&self.node.runtime, (is_alone && was_alone) || is_due == Some(true));
@@ -175,7 +181,7 @@ impl HubShared {
 
     /// Sends a reply through the shortcut that has delivered its call. Returns false if the reply needs the driver.
     pub(crate) fn reply_remote(&self, shortcut: &SharedShortcut, sequence: u64, call: &CallKey, reply: &Bytes) -> bool {
-        if self.has_unapplied_endings() || is_held(&self.remote.reports) {
+        if self.has_unapplied_endings() || is_held(&self.remote.reply_tickets) {
             return false;
         }
         let now = self.node.runtime.now();

@@ -13,7 +13,7 @@ thread_local! {
 }
 
 /// The messages of an ended instance that the driver forwards.
-pub(crate) fn after_bug(mut unhandled: Vec<QueuedMessage>) -> Vec<QueuedMessage> {
+pub(crate) fn apply_deliberate_bug(mut unhandled: Vec<QueuedMessage>) -> Vec<QueuedMessage> {
     unhandled.retain(|message| message.call.is_some() || !OPEN_WHILE_FROZEN.get());
     unhandled
 }

@@ -29,7 +29,7 @@ impl Watchdog {
         runtime.spawn(Box::pin(async move {
             period.await;
             let mailboxes = std::mem::take(&mut *watched.lock().unwrap_or_else(PoisonError::into_inner));
-            mailboxes.iter().for_each(|mailbox| mailbox.mark_calls_slow());
+            mailboxes.iter().for_each(|mailbox| mailbox.set_calls_slow());
         }));
     }
 }

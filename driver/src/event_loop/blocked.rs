@@ -12,7 +12,7 @@ const LOG: &str = "process_hub::driver::blocked";
 
 /// The maximum number of blocked instances that are logged individually. A higher number suggests an overloaded
 /// runtime, so beyond this limit a line is logged only each time the number doubles.
-const LOGGED: usize = 64;
+const MAX_LOGGED: usize = 64;
 
 /// The instances of one hub that block their threads, keyed by the instance's sequence number.
 #[derive(Debug, Default)]
@@ -20,9 +20,9 @@ pub(super) struct Blocked(BTreeMap<u64, ChildId>);
 
 impl Blocked {
     pub(super) fn insert(&mut self, hub: &Hub, sequence: u64, id: ChildId) {
-        hub.shared().node.stats.children_blocked.one();
+        hub.shared().node.stats.children_blocked.increment();
         let blocked = self.0.len() + 1;
-        if blocked <= LOGGED || blocked.is_power_of_two() {
+        if blocked <= MAX_LOGGED || blocked.is_power_of_two() {
             tracing::error!(
                 target: LOG,
                 hub = %hub.id(), %id, sequence, blocked,
@@ -35,7 +35,7 @@ impl Blocked {
 
     /// Records that an instance's task has ended, and logs that if it was blocked.
     pub(super) fn ended(&mut self, hub: &Hub, sequence: u64) {
-        if let Some(id) = self.0.remove(&sequence).filter(|_| self.0.len() < LOGGED) {
+        if let Some(id) = self.0.remove(&sequence).filter(|_| self.0.len() < MAX_LOGGED) {
             tracing::info!(target: LOG, hub = %hub.id(), %id, sequence, "a blocked child has ended");
         }
     }

@@ -11,7 +11,7 @@ impl Driver {
     /// Runs the health checks that are due.
     pub(super) fn check_health(&mut self, now: Time) {
         self.children.inspect(now, &self.node);
-        if self.missing_peers.next <= now {
+        if self.missing_peers.next_check_at <= now {
             self.check_peers(now);
         }
     }
@@ -35,8 +35,8 @@ impl Driver {
 
     fn hub_checkup(&self, now: Time, hub: &Hub) -> HubCheckup {
         let id = &hub.config().id;
-        let (counts, saves) = (self.journal.counts(id), self.saver.as_ref().and_then(|saver| saver.saves(id, now)));
-        let (down_children, down_child) = self.journal.down(id);
+        let (counts, saves) = (self.journal.counts(id), self.saver.as_ref().and_then(|saver| saver.stats(id, now)));
+        let (down_children, down_child) = self.journal.down_children(id);
         let mut protocols = hub.protocols();
         hub.remembered_nodes().for_each(|node| _ = protocols.entry(node.clone()).or_insert(0));
         let older = protocols.iter().filter(|(_, version)| **version < process_hub_core::wire::PROTOCOL);
@@ -47,7 +47,7 @@ impl Driver {
             duplicates: counts.duplicates,
             down_children,
             down_child: down_child.cloned(),
-            unsaved: saves.map_or(Duration::ZERO, |saves| saves.unsaved),
+            unsaved: saves.map_or(Duration::ZERO, |saves| saves.unsaved_for),
             crowded: hub.crowded().map(|crowded| crowded.to_string()),
             many_forgotten: hub.many_forgotten(),
             older_nodes: older.map(|(node, _)| node.clone()).collect(),

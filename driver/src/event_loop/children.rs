@@ -22,7 +22,7 @@ use crate::event_loop::id_map::IdMap;
 use crate::event_loop::takeovers::Takeovers;
 use crate::events::HubEvent;
 use crate::hooks::Dispatcher;
-use crate::instance::mailbox::{Envelope, Freeze, Mailbox, Take};
+use crate::instance::mailbox::{AcceptState, Envelope, Freeze, Mailbox};
 use crate::instance::{Job, KILLED_EARLY};
 use crate::runtime::AnyRuntime;
 use crate::shared::{Hub, OnBlocked};
@@ -32,13 +32,13 @@ use crate::wakeups::Wakeups;
 /// stopping.
 #[derive(Debug)]
 pub(crate) struct Children {
-    hubs: LiteMap<HubId, Local>,
+    hubs: LiteMap<HubId, HubInstances>,
     deadlines: BTreeMap<(Time, HubId, u64), ChildId>,
     pub(super) wakeups: Wakeups,
 }
 
 #[derive(Debug)]
-struct Local {
+struct HubInstances {
     hub: Hub,
     hooks: Dispatcher,
     instances: IdMap<u64, Instance>,
@@ -55,23 +55,21 @@ struct Instance {
     /// The index of the instance's kind in the hub's kinds. It can differ from the declared kind, because a
     /// `ChildDataAlter` hook handler may change the spec.
     kind: u32,
-    started: bool,
-    /// The `counter` field of the instance's fencing token.
-    counter: u64,
-    /// The number of the handover attempt for which the instance is frozen (handles no messages). Cleared when the
-    /// instance serves again.
-    frozen: Option<u32>,
+    has_started: bool,
+    token_counter: u64,
+    /// The number of the handover attempt for which the instance is frozen. Cleared when the instance serves again.
+    frozen_attempt: Option<u32>,
     /// Set once the instance was asked to stop.
-    ending: Option<Ending>,
+    stop_deadlines: Option<StopDeadlines>,
 }
 
 /// The deadlines of a stopping instance.
 #[derive(Clone, Copy, Debug)]
-struct Ending {
-    /// The next deadline. It is first the time at which the instance is killed, and after that `last`.
-    next: Time,
+struct StopDeadlines {
+    /// The next deadline. It is first the time at which the instance is killed, and after that `abandon_at`.
+    next_at: Time,
     /// When the instance is abandoned: it is reported as ended even if its task still runs.
-    last: Time,
+    abandon_at: Time,
 }
 
 /// How long before its stop deadline an instance is killed, so that its task has time to drop resources that the next
@@ -80,7 +78,7 @@ const KILL_MARGIN: Duration = Duration::from_millis(50);
 
 /// The maximum number of delayed takeovers (instances that have waited for a lost node to return) that start per hub in
 /// one pass of the driver's loop.
-const TAKEOVERS: usize = 1_024;
+const MAX_TAKEOVERS_PER_TURN: usize = 1_024;
 
 /// Spawns the task of an instance whose kind the hub knows.
 fn spawn(wakeups: &mut Wakeups, hub: &Hub, job: Job) {
@@ -89,7 +87,7 @@ fn spawn(wakeups: &mut Wakeups, hub: &Hub, job: Job) {
     }
 }
 
-impl Local {
+impl HubInstances {
     fn close_route(&mut self, sequence: u64) {
         if let Some(id) = self.routed.remove(&sequence) {
             self.hub.shared().routes.close(&id);
@@ -105,8 +103,8 @@ impl Local {
         for instance in self.instances.iter().collect::<BTreeMap<_, _>>().into_values() {
             instance.mailbox.kill();
             instance.mailbox.close();
-            if instance.started {
-                stats.children_ended.one();
+            if instance.has_started {
+                stats.children_ended.increment();
             }
         }
     }
@@ -120,7 +118,8 @@ impl Children {
     pub(crate) fn open(&mut self, hub: Hub) {
         let hooks = Dispatcher::open(hub.clone());
         let (instances, routed, blocked, takeovers, inspection) = Default::default();
-        self.hubs.insert(hub.id().clone(), Local { hub, hooks, instances, routed, blocked, takeovers, inspection });
+        self.hubs
+            .insert(hub.id().clone(), HubInstances { hub, hooks, instances, routed, blocked, takeovers, inspection });
     }
 
     pub(crate) fn hub(&self, id: &HubId) -> Option<&Hub> {
@@ -132,8 +131,8 @@ impl Children {
     }
 
     /// Queues an event for the hub's hook handlers, and for the readers of its events.
-    pub(crate) fn hook(&mut self, id: &HubId, event: HookEvent) {
-        if let Some(Local { hub, hooks, takeovers, .. }) = self.hubs.get_mut(id) {
+    pub(crate) fn emit_hook(&mut self, id: &HubId, event: HookEvent) {
+        if let Some(HubInstances { hub, hooks, takeovers, .. }) = self.hubs.get_mut(id) {
             if let HookEvent::PostNodeJoin { node } = &event {
                 takeovers.joined(node);
             }
@@ -147,15 +146,15 @@ impl Children {
         if let Some(local) = self.hubs.get_mut(id)
             && let Some(longest) = local.hub.shared().takeover_delays.values().max()
         {
-            local.takeovers.install(now, members, *longest);
+            local.takeovers.install_members(now, members, *longest);
         }
     }
 
     /// Starts the instances that have waited long enough for a lost node to return.
-    pub(crate) fn take_over(&mut self, now: Time) {
-        for (_, Local { hub, takeovers, .. }) in &mut self.hubs {
+    pub(crate) fn start_due_takeovers(&mut self, now: Time) {
+        for (_, HubInstances { hub, takeovers, .. }) in &mut self.hubs {
             std::iter::from_fn(|| takeovers.next_due(now))
-                .take(TAKEOVERS)
+                .take(MAX_TAKEOVERS_PER_TURN)
                 .for_each(|job| spawn(&mut self.wakeups, hub, job));
         }
     }
@@ -185,10 +184,10 @@ impl Children {
         let instance = Instance {
             mailbox: mailbox.clone(),
             kind: shared.kinds.position(&spec.kind),
-            started: false,
-            counter: token.counter,
-            frozen: None,
-            ending: None,
+            has_started: false,
+            token_counter: token.counter,
+            frozen_attempt: None,
+            stop_deadlines: None,
         };
         let replaced = local.instances.insert(sequence, instance);
         invariant!(replaced.is_none(), "{pid} is started twice");
@@ -216,9 +215,9 @@ impl Children {
         }
         self.close_route(hub, sequence);
         let Some(instance) = self.instance(hub, sequence) else { return };
-        if instance.ending.is_none() {
+        if instance.stop_deadlines.is_none() {
             let next = now + (within - KILL_MARGIN.min(within / 4));
-            instance.ending = Some(Ending { next, last: now + within });
+            instance.stop_deadlines = Some(StopDeadlines { next_at: next, abandon_at: now + within });
             let waker = instance.mailbox.stop(why);
             self.wakeups.wake(waker);
             self.deadlines.insert((next, hub.clone(), sequence), id);
@@ -228,14 +227,14 @@ impl Children {
     /// The counter of an instance's fencing token, if the instance has started and was not asked to stop.
     pub(crate) fn token_counter(&self, hub: &HubId, sequence: u64) -> Option<u64> {
         let instance = self.hubs.get(hub)?.instances.get(&sequence)?;
-        (instance.started && instance.ending.is_none()).then_some(instance.counter)
+        (instance.has_started && instance.stop_deadlines.is_none()).then_some(instance.token_counter)
     }
 
     /// Sends an instance its new role and fencing token.
     pub(crate) fn set_role(&mut self, hub: &HubId, sequence: u64, role: Role, token: Token) {
         self.close_route(hub, sequence);
         if let Some(instance) = self.instance(hub, sequence) {
-            instance.counter = token.counter;
+            instance.token_counter = token.counter;
             instance.mailbox.set_role(role, token);
         }
     }
@@ -251,22 +250,22 @@ impl Children {
             self.close_route(hub, sequence);
         }
         if let Some(instance) = self.instance(hub, sequence) {
-            instance.frozen = Some(attempt);
+            instance.frozen_attempt = Some(attempt);
             instance.mailbox.freeze(Freeze { attempt, until });
         }
     }
 
     /// Hands an instance the state of another copy.
-    pub(crate) fn give(&mut self, hub: &HubId, sequence: u64, take: Take) {
+    pub(crate) fn deliver_state(&mut self, hub: &HubId, sequence: u64, take: AcceptState) {
         if let Some(instance) = self.instance(hub, sequence) {
-            instance.mailbox.take(take);
+            instance.mailbox.accept_state(take);
         }
     }
 
     /// Lets a standby or frozen instance handle messages.
     pub(crate) fn serve(&mut self, hub: &HubId, sequence: u64, token: Token) {
         if let Some(instance) = self.instance(hub, sequence) {
-            (instance.frozen, instance.counter) = (None, token.counter);
+            (instance.frozen_attempt, instance.token_counter) = (None, token.counter);
             instance.mailbox.serve(token);
         }
     }
@@ -284,8 +283,8 @@ impl Children {
         let capacity = local.hub.shared().node.mailbox_capacity;
         let Some(instance) = local.instances.get(&sequence) else { return Err(envelope.call) };
         let waker = instance.mailbox.push(envelope, capacity).map_err(|refused| {
-            local.hub.shared().node.stats.mailbox_full.one();
-            local.inspection.full.insert(instance.kind, id.clone());
+            local.hub.shared().node.stats.mailbox_full.increment();
+            local.inspection.full_mailboxes.insert(instance.kind, id.clone());
             refused.call
         })?;
         self.wakeups.delivered(waker, capacity);
@@ -297,10 +296,11 @@ impl Children {
     pub(crate) fn open_route(&mut self, core: &process_hub_core::Hub, sequence: u64) -> Option<()> {
         let local = self.hubs.get_mut(&core.config().id)?;
         let shared = local.hub.shared();
-        if !shared.direct || local.routed.contains_key(&sequence) {
+        if !shared.allows_direct || local.routed.contains_key(&sequence) {
             return None;
         }
-        let instance = local.instances.get(&sequence).filter(|it| it.frozen.is_none() && it.ending.is_none())?;
+        let instance =
+            local.instances.get(&sequence).filter(|it| it.frozen_attempt.is_none() && it.stop_deadlines.is_none())?;
         let id = core.child_of(sequence)?;
         let is_it = |pid: &Pid| pid.sequence == sequence && pid.node == shared.node.member.node;
         core.registry().lookup(id)?.placements.iter().find(|copy| is_it(&copy.pid) && copy.role == Role::Active)?;
@@ -340,7 +340,12 @@ impl Children {
 
     /// Applies an instance's event to this table. Returns the unhandled messages if the instance has ended, or `None`
     /// if the event must not be passed to the core.
-    pub(crate) fn report(&mut self, hub: &HubId, sequence: u64, event: &mut ChildEvent) -> Option<Vec<QueuedMessage>> {
+    pub(crate) fn apply_event(
+        &mut self,
+        hub: &HubId,
+        sequence: u64,
+        event: &mut ChildEvent,
+    ) -> Option<Vec<QueuedMessage>> {
         let local = self.hubs.get_mut(hub)?;
         if matches!(event, ChildEvent::Altered { .. }) {
             return Some(Vec::new());
@@ -351,8 +356,8 @@ impl Children {
         let instance = local.instances.get_mut(&sequence)?;
         match event {
             ChildEvent::Started => {
-                instance.started = true;
-                local.hub.shared().node.stats.children_started.one();
+                instance.has_started = true;
+                local.hub.shared().node.stats.children_started.increment();
             }
             // A message may have arrived since the report. Once the route is closed, only the core can deliver another.
             ChildEvent::Idle => {
@@ -361,7 +366,7 @@ impl Children {
             }
             // This state is from an aborted handover attempt. The instance has resumed since, and handles its queued
             // messages itself.
-            ChildEvent::State { attempt, .. } if instance.frozen != Some(*attempt) => return None,
+            ChildEvent::State { attempt, .. } if instance.frozen_attempt != Some(*attempt) => return None,
             // Attach the mailbox's messages to the state. These are all the unhandled messages, because the core
             // delivers no more after this event.
             ChildEvent::State { attempt, state, .. } => {
@@ -376,28 +381,28 @@ impl Children {
     /// The earliest stop deadline or delayed takeover.
     pub(crate) fn next_deadline(&self) -> Option<Time> {
         let takeovers = self.hubs.values().filter_map(|local| local.takeovers.deadline());
-        takeovers.chain(self.next_end()).min()
+        takeovers.chain(self.next_stop_deadline()).min()
     }
 
-    fn next_end(&self) -> Option<Time> {
+    fn next_stop_deadline(&self) -> Option<Time> {
         self.deadlines.first_key_value().map(|((at, ..), _)| *at)
     }
 
     /// Kills instances that are past their stop deadline. If a killed instance has still not ended, abandons it and
     /// returns the event to pass to the core, with the messages that the instance has left.
-    pub(crate) fn overdue(&mut self, now: Time) -> Option<(HubId, u64, ChildEvent, Vec<QueuedMessage>)> {
-        while self.next_end()? <= now {
+    pub(crate) fn kill_overdue(&mut self, now: Time) -> Option<(HubId, u64, ChildEvent, Vec<QueuedMessage>)> {
+        while self.next_stop_deadline()? <= now {
             let ((_, hub, sequence), id) = self.deadlines.pop_first()?;
             let Some(instance) = self.instance(&hub, sequence) else { continue };
-            let Some(ending) = &mut instance.ending else { continue };
+            let Some(ending) = &mut instance.stop_deadlines else { continue };
             instance.mailbox.kill();
-            if ending.next < ending.last {
-                let last = ending.last;
-                ending.next = last;
+            if ending.next_at < ending.abandon_at {
+                let last = ending.abandon_at;
+                ending.next_at = last;
                 self.deadlines.insert((last, hub, sequence), id);
                 continue;
             }
-            let event = if instance.started {
+            let event = if instance.has_started {
                 ChildEvent::Exited { reason: ExitReason::Killed }
             } else {
                 ChildEvent::StartFailed { reason: KILLED_EARLY }
@@ -445,12 +450,12 @@ impl Children {
         local.close_route(sequence);
         let unhandled = instance.mailbox.drain();
         #[cfg(test)]
-        let unhandled = crate::direct::tests::after_bug(unhandled);
+        let unhandled = crate::direct::tests::apply_deliberate_bug(unhandled);
         instance.mailbox.close();
-        if instance.started {
-            local.hub.shared().node.stats.children_ended.one();
+        if instance.has_started {
+            local.hub.shared().node.stats.children_ended.increment();
         }
-        if let Some(Ending { next, .. }) = instance.ending {
+        if let Some(StopDeadlines { next_at: next, .. }) = instance.stop_deadlines {
             self.deadlines.remove(&(next, hub.clone(), sequence));
         }
         unhandled

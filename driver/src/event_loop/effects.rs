@@ -16,15 +16,15 @@ use smol_str::SmolStr;
 use crate::error::OpenHubError;
 use crate::event_loop::{Caller, Driver};
 use crate::events::HubEvent;
-use crate::instance::mailbox::{Envelope, Take};
+use crate::instance::mailbox::{AcceptState, Envelope};
 use crate::layer::Layer;
 use crate::shared::HubSlot;
-use crate::view::{Applied, ReadView};
+use crate::view::{ReadView, RowChange};
 
 const LOG: &str = "process_hub::driver::effects";
 
 /// The fewest effects in a step for which `prefetch` is worth its cost.
-const MANY_EFFECTS: usize = 32;
+const MIN_PREFETCH_EFFECTS: usize = 32;
 
 impl Driver {
     pub(super) fn apply_effects(&mut self, now: Time, effects: &mut Effects) {
@@ -47,15 +47,15 @@ impl Driver {
                 }
             }
             Effect::TakeState { hub, sequence, attempt, deadline, .. } => {
-                self.journal.paused(now, &hub, sequence);
+                self.journal.record_pause(now, &hub, sequence);
                 self.children.freeze(&hub, sequence, attempt, now + deadline);
             }
             Effect::GiveState { hub, sequence, state, why, deadline, .. } => {
-                self.journal.given(now, &hub, state.len(), &why);
-                self.children.give(&hub, sequence, Take { state, why, until: now + deadline });
+                self.journal.record_state_received(now, &hub, state.len(), &why);
+                self.children.deliver_state(&hub, sequence, AcceptState { state, why, until: now + deadline });
             }
             Effect::Serve { hub, sequence, token, .. } => {
-                self.journal.resumed(now, &self.children, &hub, sequence);
+                self.journal.record_resume(now, &self.children, &hub, sequence);
                 self.children.serve(&hub, sequence, token);
             }
             Effect::Start { hub, spec, pid, token, role, standby } => {
@@ -80,7 +80,7 @@ impl Driver {
                 self.log_hook(now, &hub, &event);
                 self.hook(&hub, event);
             }
-            Effect::RegistryChanged { hub, id } => self.mirror(now, &hub, &id),
+            Effect::RegistryChanged { hub, id } => self.mirror_child(now, &hub, &id),
             Effect::SampleLoad { hub } => self.sample_load(hub),
             Effect::HubClosed { hub } => {
                 self.shortcuts.close_all();
@@ -130,7 +130,7 @@ impl Driver {
         why: StopReason,
         deadline: Duration,
     ) {
-        self.journal.resumed(now, &self.children, &hub, sequence);
+        self.journal.record_resume(now, &self.children, &hub, sequence);
         if why == StopReason::Leaving {
             self.count_unplaced(now, &hub, &id);
         }
@@ -139,7 +139,7 @@ impl Driver {
         {
             let loses_state =
                 why == StopReason::Moved && self.children.moves_without_its_state(core.config(), sequence);
-            self.journal.stopping(core, &id, why, counter, loses_state);
+            self.journal.record_stop(core, &id, why, counter, loses_state);
         }
         self.children.stop(&hub, id, sequence, why, now, deadline);
     }
@@ -153,7 +153,7 @@ impl Driver {
             self.follow_ups.push_back(Input::Child { hub, sequence, event: ChildEvent::Refused { call } });
         } else if self.recorder.is_none() {
             // Direct routes open only without a recorder, because direct messages would not be recorded.
-            self.delivered.push((hub, sequence));
+            self.delivered_to.push((hub, sequence));
         }
     }
 
@@ -167,21 +167,21 @@ impl Driver {
         let has_no_state = matches!(event, HookEvent::MigrationFailed { id, .. } if self.is_stateless(hub, id));
         match self.node.hub(hub) {
             core if has_no_state => core.into_iter().for_each(|core| self.journal.skip_loss(core)),
-            Some(core) => self.journal.hook(now, core, event),
-            None => self.journal.closing(hub, event),
+            Some(core) => self.journal.record_hook(now, core, event),
+            None => self.journal.record_closing(hub, event),
         }
     }
 
     /// Whether a child belongs to an extension. It may run twice, and has no state to lose.
     fn is_stateless(&self, hub: &HubId, id: &ChildId) -> bool {
-        let hub = self.children.hub(hub).map(|hub| hub.shared()).filter(|hub| !hub.stateless.is_empty());
+        let hub = self.children.hub(hub).map(|hub| hub.shared()).filter(|hub| !hub.stateless_kinds.is_empty());
         hub.is_some_and(|hub| hub.view.declared(id).is_some_and(|(spec, _)| hub.is_stateless(&spec)))
     }
 
-    /// If a step has many effects, loads the changed children's entries in the read view (the handles' copy of the
-    /// registry) into the CPU cache before they are updated.
+    /// If a step has many effects, loads the changed children's entries in the read view into the CPU cache before they
+    /// are updated.
     fn prefetch(&self, effects: &Effects) {
-        if effects.len() < MANY_EFFECTS {
+        if effects.len() < MIN_PREFETCH_EFFECTS {
             return;
         }
         let changes = effects.iter().filter_map(|effect| match effect {
@@ -195,27 +195,27 @@ impl Driver {
     }
 
     /// Copies a child's registry entry into the read view, the copy of the registry that handles read.
-    fn mirror(&mut self, now: Time, id: &HubId, child: &ChildId) {
+    fn mirror_child(&mut self, now: Time, id: &HubId, child: &ChildId) {
         let (Some(hub), Some(core)) = (self.children.close_route_to(id, child), self.node.hub(id)) else { return };
         hub.shared().remote.close_route(child);
         let view = &hub.shared().view;
         if core.is_locked() {
-            view.lock(true);
+            view.set_locked(true);
         }
         let (lookup, found) = core.lookup_running(child).unzip();
         if lookup.is_none() {
             self.journal.forget(id, child);
         }
-        self.unseen.update(hub, child, lookup.as_ref());
+        self.unseen_children.update(hub, child, lookup.as_ref());
         let spec = lookup.as_ref().and_then(|lookup| lookup.spec.as_ref());
         self.declared_specs.mirror(core, view, child, spec);
         let is_stateless = spec.is_some_and(|spec| hub.shared().is_stateless(spec));
-        let Applied { came_from, new_spec } = view.apply(child, lookup, found == Some(true));
+        let RowChange { came_from, new_spec } = view.apply(child, lookup, found == Some(true));
         if let Some(from) = came_from {
-            self.journal.came(now, id, from);
+            self.journal.record_move_in(now, id, from);
         }
         if is_stateless {
-            hub.shared().placement.send_replace(());
+            hub.shared().placement_changed.send_replace(());
         }
         #[cfg(feature = "streams")]
         hub.shared().streams.registry_changed(Some(child));
@@ -227,16 +227,16 @@ impl Driver {
     }
 
     fn send(&mut self, now: Time, to: Member, lane: Lane, message: Packet) {
-        self.shortcuts.sending(&to, &message);
+        self.shortcuts.record_send(&to, &message);
         match self.links.send(&to, lane, message) {
             Some(Pushed::Queued) => {}
             Some(Pushed::Overflowed) => {
-                self.shared.stats.messages_dropped.one();
-                self.journal.congested(now, &to);
+                self.shared.stats.messages_dropped.increment();
+                self.journal.log_congested(now, &to);
                 self.follow_ups.push_back(Input::Link(LinkEvent::Congested { member: to }));
             }
-            Some(Pushed::Dropped) => self.shared.stats.messages_dropped.one(),
-            None => self.shared.stats.messages_unsent.one(),
+            Some(Pushed::Dropped) => self.shared.stats.messages_dropped.increment(),
+            None => self.shared.stats.messages_unsent.increment(),
         }
     }
 
@@ -251,16 +251,16 @@ impl Driver {
             let shown: Vec<_> = core.registry().shown().collect();
             let view = &hub.shared().view;
             if core.is_locked() {
-                view.lock(true);
+                view.set_locked(true);
             }
-            view.install(members.clone(), &shown);
-            view.want(core.copies());
-            view.lock(core.is_locked());
-            view.steer(core.steering());
-            show_protocols(id, view, core);
+            view.install_members(members.clone(), &shown);
+            view.set_wanted_copies(core.copies());
+            view.set_locked(core.is_locked());
+            view.set_steering(core.steering());
+            mirror_protocols(id, view, core);
             view.set_settings(core.settings());
-            view.set_owning(core.owning_nodes());
-            hub.shared().placement.send_replace(());
+            view.set_eligible_owners(core.owning_nodes());
+            hub.shared().placement_changed.send_replace(());
             #[cfg(feature = "streams")]
             hub.shared().streams.registry_changed(None);
             hub.shared().phase.send_if_modified(|phase| {
@@ -290,7 +290,7 @@ impl Driver {
     fn close_hub(&mut self, id: &HubId) {
         self.warn_if_last(id);
         self.children.close(id);
-        self.unseen.close(id);
+        self.unseen_children.close(id);
         self.declared_specs.close(id);
         let Some(hub) = self.hubs_mut().remove(id) else { return };
         hub.shared().view.close();
@@ -307,16 +307,16 @@ impl Driver {
         if let HookEvent::ChildUnregistered { id, pid } = &event
             && let Some(hub) = self.children.hub(hub)
         {
-            hub.shared().view.was_on(id, pid);
+            hub.shared().view.record_predecessor(id, pid);
         }
         if matches!(event, HookEvent::ConfigMismatch { .. }) {
             self.mismatches.check_now();
         }
-        self.children.hook(hub, event);
+        self.children.emit_hook(hub, event);
     }
 
     /// Ends all hubs at shutdown. Emits `CoordinatorShutdown` for those that have not emitted it by leaving.
-    pub(super) fn announce_end(&mut self) {
+    pub(super) fn announce_shutdown(&mut self) {
         let hubs: Vec<HubId> = self.hubs_mut().values().map(|hub| hub.id().clone()).collect();
         for hub in hubs {
             self.warn_if_last(&hub);
@@ -347,7 +347,7 @@ impl Driver {
             (Some(Caller::Open(hub, answer)), Reply::Opened(Ok(()))) => {
                 // Publish the lock state here: a hub that has no quorum yet is locked (runs no children) from its first
                 // step, and no change of members reports that.
-                hub.shared().view.lock(self.node.hub(hub.id()).is_some_and(process_hub_core::Hub::is_locked));
+                hub.shared().view.set_locked(self.node.hub(hub.id()).is_some_and(process_hub_core::Hub::is_locked));
                 self.mirror_quorum(hub.id());
                 self.publish_readiness();
                 drop(answer.send(Ok(())));
@@ -371,7 +371,7 @@ impl Driver {
 }
 
 /// Copies the members' protocol versions into the read view, and logs when the version that the hub uses changes.
-fn show_protocols(hub: &HubId, view: &ReadView, core: &process_hub_core::Hub) {
+fn mirror_protocols(hub: &HubId, view: &ReadView, core: &process_hub_core::Hub) {
     let (protocols, protocol) = (core.protocols(), core.protocol());
     if view.protocols().values().min() != Some(&protocol) {
         let older = protocols.iter().filter(|(_, version)| **version < core.max_protocol());

@@ -12,22 +12,22 @@ use process_hub_core::spec::ChildSpec;
 use crate::child::StartCause;
 use crate::error::Closed;
 use crate::event_loop::Driver;
-use crate::hooks::{Change, HookError, Limits, NewInstance, discard};
+use crate::hooks::{Change, HandlerTimeouts, HookError, NewInstance, discard};
 use crate::shared::Hub;
 
 /// The core's knowledge of a hub's handlers. The default is that of a new hub.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Awaited {
+pub(super) struct AwaitedHandlers {
     /// Whether starts wait, for handlers of either sort.
     holds_starts: bool,
-    limits: Limits,
+    limits: HandlerTimeouts,
 }
 
-impl Awaited {
+impl AwaitedHandlers {
     fn of(hub: &Hub) -> Self {
         let hooks = &hub.shared().hooks;
-        let limits = Limits::of(hooks);
-        Self { holds_starts: hooks.wants(HookKind::ChildDataAlter) || !limits.for_starts().is_zero(), limits }
+        let limits = HandlerTimeouts::of(hooks);
+        Self { holds_starts: hooks.has_handlers(HookKind::ChildDataAlter) || !limits.for_starts().is_zero(), limits }
     }
 }
 
@@ -38,15 +38,15 @@ impl Driver {
             discard(change);
             return Err(Closed.into());
         };
-        let known = Awaited::of(&hub);
+        let known = AwaitedHandlers::of(&hub);
         hub.shared().hooks.change(change)?;
         self.announce_handlers(now, &hub, known);
         Ok(())
     }
 
     /// Notifies the core if it has to wait for other handlers than the `known` ones.
-    pub(super) fn announce_handlers(&mut self, now: Time, hub: &Hub, known: Awaited) {
-        let (Awaited { holds_starts, limits }, id) = (Awaited::of(hub), hub.id());
+    pub(super) fn announce_handlers(&mut self, now: Time, hub: &Hub, known: AwaitedHandlers) {
+        let (AwaitedHandlers { holds_starts, limits }, id) = (AwaitedHandlers::of(hub), hub.id());
         if limits != known.limits {
             self.children.hooks(id).into_iter().for_each(|hooks| hooks.set_limits(limits));
             let (starts, moves) = (limits.for_starts(), limits.for_moves());
@@ -61,7 +61,7 @@ impl Driver {
         let nodes = self.node.hub(hub).into_iter().flat_map(|core| core.owners(&spec.id)).cloned().collect();
         let arrives = !matches!(self.start_cause(hub, &spec.id, false), StartCause::New | StartCause::Restarted);
         if let Some(hooks) = self.children.hooks(hub) {
-            hooks.before_start(NewInstance { sequence, spec, nodes, arrives });
+            hooks.before_start(NewInstance { sequence, spec, nodes, is_moving_in: arrives });
         }
     }
 

@@ -17,7 +17,7 @@ use crate::shared::{ChildReport, Command};
 use crate::wakeups::Alarm;
 
 /// The most inputs taken from a channel at once. The links are flushed after each batch.
-const BATCH: usize = 512;
+const MAX_BATCH: usize = 512;
 
 /// The receivers of the driver's channels, and the batches taken from them.
 pub(crate) struct Inbox {
@@ -25,15 +25,15 @@ pub(crate) struct Inbox {
     from_children: mpsc::UnboundedReceiver<ChildReport>,
     from_links: mpsc::Receiver<SessionEvent>,
     from_store: mpsc::UnboundedReceiver<WriteResult>,
-    signals: Arc<Signals>,
+    ready_channels: Arc<ReadyChannels>,
     wakers: [Waker; 4],
     /// A bit set of the channels that have no waker registered at present. They cannot wake the driver, so the next
     /// wait must poll them anyway.
     unregistered: u8,
-    pub(crate) written: Vec<WriteResult>,
+    pub(crate) write_results: Vec<WriteResult>,
     pub(crate) commands: Vec<Command>,
     pub(crate) reports: Vec<ChildReport>,
-    pub(crate) news: Vec<SessionEvent>,
+    pub(crate) session_events: Vec<SessionEvent>,
     pub(super) alarm: Alarm,
     /// Whether the last wait gave the thread to other tasks.
     pub(super) has_slept: bool,
@@ -58,15 +58,15 @@ impl Source {
 
 /// The channels that have woken the driver. It polls only those.
 #[derive(Default)]
-struct Signals {
+struct ReadyChannels {
     bits: AtomicU8,
     driver: AtomicWaker,
 }
 
 /// The waker of one channel.
-struct Signal(Arc<Signals>, Source);
+struct ChannelWaker(Arc<ReadyChannels>, Source);
 
-impl Wake for Signal {
+impl Wake for ChannelWaker {
     fn wake(self: Arc<Self>) {
         self.0.bits.fetch_or(self.1.bit(), Ordering::AcqRel);
         self.0.driver.wake();
@@ -75,7 +75,7 @@ impl Wake for Signal {
 
 /// Why a wait ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Woken {
+pub(crate) enum WakeReason {
     /// Inputs were received.
     Inputs,
     /// The timer expired.
@@ -92,32 +92,32 @@ impl Inbox {
         from_store: mpsc::UnboundedReceiver<WriteResult>,
     ) -> Self {
         let (commands, reports, news) = (Vec::new(), Vec::new(), Vec::new());
-        let signals = Arc::new(Signals::default());
+        let signals = Arc::new(ReadyChannels::default());
         Self {
-            wakers: Source::ALL.map(|source| Arc::new(Signal(signals.clone(), source)).into()),
-            signals,
+            wakers: Source::ALL.map(|source| Arc::new(ChannelWaker(signals.clone(), source)).into()),
+            ready_channels: signals,
             unregistered: u8::MAX,
             from_handles,
             from_children,
             from_links,
             from_store,
-            written: Vec::new(),
+            write_results: Vec::new(),
             commands,
             reports,
-            news,
+            session_events: news,
             alarm: Alarm::default(),
             has_slept: false,
         }
     }
 
     /// Takes the results of all state writes that have finished, without waiting.
-    pub(crate) fn take_written(&mut self) -> Vec<WriteResult> {
-        self.written.extend(std::iter::from_fn(|| self.from_store.try_recv().ok()));
-        std::mem::take(&mut self.written)
+    pub(crate) fn take_write_results(&mut self) -> Vec<WriteResult> {
+        self.write_results.extend(std::iter::from_fn(|| self.from_store.try_recv().ok()));
+        std::mem::take(&mut self.write_results)
     }
 
     /// Waits for an input, or until the time `wake`. `now` may be slightly out of date.
-    pub(crate) async fn wait(&mut self, runtime: &AnyRuntime, now: Time, wake: Option<Time>) -> Woken {
+    pub(crate) async fn wait(&mut self, runtime: &AnyRuntime, now: Time, wake: Option<Time>) -> WakeReason {
         let due = wake.is_some_and(|at| at <= now);
         if let Some(wake) = wake.filter(|_| !due) {
             self.alarm.set(runtime, wake);
@@ -125,22 +125,22 @@ impl Inbox {
         let mut was_polled = false;
         poll_fn(|cx| {
             self.has_slept = std::mem::replace(&mut was_polled, true);
-            self.signals.driver.register(cx.waker());
-            let signalled = self.signals.bits.swap(0, Ordering::AcqRel) | std::mem::take(&mut self.unregistered);
+            self.ready_channels.driver.register(cx.waker());
+            let signalled = self.ready_channels.bits.swap(0, Ordering::AcqRel) | std::mem::take(&mut self.unregistered);
             let mut any = false;
             for (source, waker) in Source::ALL.into_iter().zip(&self.wakers).filter(|(it, _)| signalled & it.bit() != 0)
             {
                 let cx = &mut Context::from_waker(waker);
                 let received = match source {
-                    Source::Handles => self.from_handles.poll_recv_many(cx, &mut self.commands, BATCH),
+                    Source::Handles => self.from_handles.poll_recv_many(cx, &mut self.commands, MAX_BATCH),
                     // Take all reports, not just one batch. Their number is bounded by the number of messages delivered
                     // to children.
                     Source::Children => {
                         let reports = self.from_children.len().max(1);
                         self.from_children.poll_recv_many(cx, &mut self.reports, reports)
                     }
-                    Source::Links => self.from_links.poll_recv_many(cx, &mut self.news, BATCH),
-                    Source::Store => self.from_store.poll_recv_many(cx, &mut self.written, BATCH),
+                    Source::Links => self.from_links.poll_recv_many(cx, &mut self.session_events, MAX_BATCH),
+                    Source::Store => self.from_store.poll_recv_many(cx, &mut self.write_results, MAX_BATCH),
                 };
                 // A closed channel is not polled again. Only the store's channel closes, on a node without a store.
                 if matches!(received, Poll::Ready(1..)) {
@@ -148,12 +148,12 @@ impl Inbox {
                 }
             }
             if any {
-                return Poll::Ready(Woken::Inputs);
+                return Poll::Ready(WakeReason::Inputs);
             }
             if due {
-                return Poll::Ready(Woken::Busy);
+                return Poll::Ready(WakeReason::Busy);
             }
-            self.alarm.poll(cx).map(|()| Woken::Time)
+            self.alarm.poll(cx).map(|()| WakeReason::Time)
         })
         .await
     }

@@ -14,12 +14,12 @@ const LOG: &str = "process_hub::driver::leave";
 
 /// Per hub, the children that ended with this node because no other node took them over.
 #[derive(Debug, Default)]
-pub(super) struct LeaveLosses(LiteMap<HubId, Ended>);
+pub(super) struct LeaveLosses(LiteMap<HubId, EndedChildren>);
 
 #[derive(Debug, Default)]
-struct Ended {
-    all: u64,
-    /// How many of `all` ended although other nodes stay up.
+struct EndedChildren {
+    total: u64,
+    /// How many of `total` ended although other nodes stay up.
     lost: u64,
     /// Whether other nodes stay up, cached with the time of the check.
     others_stay: (Option<Time>, bool),
@@ -71,7 +71,7 @@ impl Driver {
         if ended.others_stay.0 != Some(now) {
             ended.others_stay = (Some(now), !self.node.non_takers(hub).is_empty());
         }
-        ended.all += 1;
+        ended.total += 1;
         ended.lost += u64::from(ended.others_stay.1);
     }
 
@@ -86,7 +86,7 @@ impl Driver {
         let is_saved = self.saver.is_some();
         // With a store, count only running children: a saved child that is not running loses nothing.
         let all = if is_saved { view.copies().values().sum() } else { view.len() };
-        let has_stateless = !handle.shared().stateless.is_empty();
+        let has_stateless = !handle.shared().stateless_kinds.is_empty();
         let stateless =
             has_stateless.then(|| view.dump()).into_iter().flat_map(BTreeMap::into_values).filter(|child| {
                 child.spec.as_ref().is_some_and(|spec| handle.shared().is_stateless(spec))
@@ -94,7 +94,7 @@ impl Driver {
             });
         let all = all.saturating_sub(stateless.count());
         if all > 0 {
-            Ended { all: all as u64, ..Ended::default() }.log(hub, is_saved);
+            EndedChildren { total: all as u64, ..EndedChildren::default() }.log(hub, is_saved);
         }
     }
 
@@ -119,9 +119,9 @@ impl Driver {
     }
 }
 
-impl Ended {
+impl EndedChildren {
     fn log(&self, hub: &HubId, is_saved: bool) {
-        let (children, lost) = (self.all, self.lost);
+        let (children, lost) = (self.total, self.lost);
         match (lost, is_saved) {
             (0, false) => tracing::warn!(
                 target: LOG,

@@ -11,7 +11,7 @@ use crate::session::{Dialled, Opened, SessionEvent};
 const LOG: &str = "process_hub::driver::link_events";
 
 impl Driver {
-    pub(super) fn news(&mut self, now: Time, news: SessionEvent) {
+    pub(super) fn handle_session_event(&mut self, now: Time, news: SessionEvent) {
         match news {
             SessionEvent::Opened(opened) => self.link_opened(now, opened),
             SessionEvent::Messages { link, from, messages, handled } => {
@@ -24,23 +24,23 @@ impl Driver {
                     self.handle(now, Input::Message { from: from.clone(), message });
                 }
                 // Lend first, so that the link's next messages find their shortcuts ready.
-                self.tend_shortcuts(now);
+                self.maintain_shortcuts(now);
                 drop(handled);
             }
             SessionEvent::Urgent => self.handle_urgent(),
             SessionEvent::Drained { link, member } => {
                 if self.links.is_open(link, &member) {
-                    self.journal.drained(now, &member);
+                    self.journal.log_drained(now, &member);
                     self.handle(now, Input::Link(LinkEvent::Drained { member }));
                 }
             }
-            SessionEvent::Lost { link, member, why } => {
-                if self.links.lost(link, &member) {
+            SessionEvent::Down { link, member, why } => {
+                if self.links.link_down(link, &member) {
                     self.link_down(member, &why);
-                    self.settle(now);
+                    self.run_follow_ups(now);
                 }
             }
-            SessionEvent::Failed { addr, reason } => self.handle(now, Input::Link(reason.event(addr))),
+            SessionEvent::DialFailed { addr, reason } => self.handle(now, Input::Link(reason.event(addr))),
             SessionEvent::Search(event) => self.search_event(now, event),
             SessionEvent::NotListening => tracing::error!(target: LOG, "no more links are accepted"),
         }
@@ -49,7 +49,7 @@ impl Driver {
     /// Handles the links' urgent messages and then accepted links, ahead of all queued inputs.
     pub(super) fn handle_urgent(&mut self) {
         self.handle_urgent_messages();
-        while let Ok(opened) = self.accepted.try_recv() {
+        while let Ok(opened) = self.accepted_links.try_recv() {
             self.link_opened(self.now(), opened);
             // Many links may wait, and their first frames and the leases must not.
             self.handle_urgent_messages();
@@ -61,7 +61,7 @@ impl Driver {
     fn handle_urgent_messages(&mut self) {
         let Some(members) = self.shared.urgent.take() else { return };
         for from in members {
-            let Some((link, messages)) = self.links.urgent(&from) else { continue };
+            let Some((link, messages)) = self.links.take_urgent(&from) else { continue };
             for message in messages {
                 if self.links.is_open(link, &from) {
                     self.handle(self.now(), Input::Message { from: from.clone(), message });
@@ -72,7 +72,7 @@ impl Driver {
 
     /// Passes the core a keep-alive for each peer that has sent data, because its real messages may still be queued.
     pub(super) fn report_live_peers(&mut self) {
-        for (from, activity) in self.links.heard() {
+        for (from, activity) in self.links.take_activity() {
             if activity == Activity::Backlog {
                 // Send a keep-alive too: the peer's ping may be stuck behind its other data, and the peer may be
                 // waiting for the answer.
@@ -83,25 +83,26 @@ impl Driver {
     }
 
     fn link_opened(&mut self, now: Time, opened: Opened) {
-        let Opened { link, member, addr, known, version, dialled, outbox, urgent, keep } = opened;
+        let Opened { link, member, addr, known_boot: known, version, dialled, outbox, urgent, keep_reply: keep } =
+            opened;
         // Drop the new link if a lookup of a host name led to a member that already has a link. The member will not
         // keep it either, because the accepting end follows the decision of the dialling end (see the core's
         // `Table::offer`).
         let superfluous = dialled.as_ref().is_some_and(Dialled::is_from_lookup) && self.links.has(&member)
             // Also drop the link if another process with the member's name has connected meanwhile. The rejected
             // process learns the reason in the handshake of its next dial.
-            || self.shared.is_taken(&member, &addr);
-        let dialled = dialled.map(|dialled| dialled.asked);
+            || self.shared.is_name_taken(&member, &addr);
+        let dialled = dialled.map(|dialled| dialled.requested);
         let kept = !superfluous && self.links.offer(link, &member, dialled.is_some(), outbox, urgent);
         if !kept || keep.send(true).is_err() {
-            self.links.lost(link, &member);
+            self.links.link_down(link, &member);
             if let Some(addr) = dialled {
                 let (reason, node) = (DialFailure::Duplicate, Some(member.node));
                 self.handle(now, Input::Link(LinkEvent::Failed { addr, reason, node }));
             }
             return;
         }
-        self.shared.stats.links_up.one();
+        self.shared.stats.links_up.increment();
         tracing::info!(target: LOG, peer = %member, %addr, opened_by_us = dialled.is_some(), protocol = version, "link up");
         // The first frame confirms to the peer that this node keeps the link.
         self.links.send(&member, Lane::Probe, Packet::KEEPALIVE);
@@ -110,7 +111,7 @@ impl Driver {
 
     /// Logs and counts a closed link, and reports it to the core after the current step.
     pub(super) fn link_down(&mut self, member: Member, why: &str) {
-        self.shared.stats.links_down.one();
+        self.shared.stats.links_down.increment();
         tracing::info!(target: LOG, peer = %member, why, "link down");
         self.follow_ups.push_back(Input::Link(LinkEvent::Down { member }));
     }

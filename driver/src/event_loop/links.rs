@@ -15,7 +15,7 @@ use crate::session::urgent::{Activity, Urgent};
 const FLUSH_BATCH: usize = 32;
 /// If at most this many links need a flush, the driver writes to them itself: that is cheaper than waking their
 /// writers.
-const FEW_LINKS: usize = 4;
+const MAX_INLINE_FLUSHES: usize = 4;
 
 #[derive(Debug)]
 pub(crate) struct Links {
@@ -63,17 +63,17 @@ impl Links {
     }
 
     /// The link to any incarnation of `node`.
-    pub(crate) fn named(&self, node: &NodeId) -> Option<(LinkId, &Member, &Arc<Outbox>)> {
+    pub(crate) fn link_to_node(&self, node: &NodeId) -> Option<(LinkId, &Member, &Arc<Outbox>)> {
         self.open.named(node).map(|link| (link.id, &link.member, &link.data.outbox))
     }
 
     /// Takes the urgent messages that have arrived from `member`, and returns them with the link's id.
-    pub(crate) fn urgent(&mut self, member: &Member) -> Option<(LinkId, Vec<Packet>)> {
+    pub(crate) fn take_urgent(&mut self, member: &Member) -> Option<(LinkId, Vec<Packet>)> {
         self.open.to(member).map(|link| (link.id, link.data.urgent.take()))
     }
 
     /// The members that have sent bytes since the last call, even if their messages are not handled yet.
-    pub(crate) fn heard(&self) -> Vec<(Member, Activity)> {
+    pub(crate) fn take_activity(&self) -> Vec<(Member, Activity)> {
         let activity = |link: &OpenLink<Queues>| link.data.urgent.take_activity().map(|it| (link.member.clone(), it));
         self.open.links().filter_map(activity).collect()
     }
@@ -87,18 +87,18 @@ impl Links {
         link.unflushed += 1;
         let pushed = link.outbox.push(lane, message);
         if link.unflushed.is_multiple_of(FLUSH_BATCH) {
-            link.outbox.flush_here();
+            link.outbox.flush_inline();
         }
         Some(pushed)
     }
 
     /// Writes the newly queued messages of all links. If many links have some, wakes their writer tasks instead.
     pub(crate) fn flush(&mut self) {
-        let here = self.unflushed.len() <= FEW_LINKS;
+        let here = self.unflushed.len() <= MAX_INLINE_FLUSHES;
         for member in self.unflushed.drain(..) {
             if let Some(OpenLink { data: link, .. }) = self.open.to(&member) {
                 link.unflushed = 0;
-                if here { link.outbox.flush_here() } else { link.outbox.flush() }
+                if here { link.outbox.flush_inline() } else { link.outbox.flush() }
             }
         }
     }
@@ -110,12 +110,12 @@ impl Links {
     }
 
     /// Forgets a link that has ended. Returns whether it was still in use.
-    pub(crate) fn lost(&mut self, id: LinkId, member: &Member) -> bool {
+    pub(crate) fn link_down(&mut self, id: LinkId, member: &Member) -> bool {
         self.closing.retain(|closing| *closing != id);
         self.is_open(id, member) && self.open.remove(member).is_some()
     }
 
-    /// Closes all links; each is reported as lost once its queue is written.
+    /// Closes all links; each is reported as down once its queue is written.
     pub(crate) fn close_all(&mut self) {
         for member in self.open.links().map(|link| link.member.clone()).collect::<Vec<_>>() {
             self.hang_up(&member);

@@ -8,52 +8,52 @@ use process_hub_core::id::{HubId, NodeId};
 use process_hub_core::{Hub, MemberState, Time};
 
 use crate::event_loop::Driver;
-use crate::event_loop::saving::Saves;
+use crate::event_loop::saving::SaveStats;
 use crate::stats::METRICS;
 use crate::timing::label;
 
-const EVERY: Duration = Duration::from_secs(1);
+const REPORT_PERIOD: Duration = Duration::from_secs(1);
 const METADATA: Metadata<'_> = Metadata::new(module_path!(), Level::INFO, Some(module_path!()));
 
 /// The metrics that were last reported. Needed to turn totals into increments, and to zero the gauges that disappear.
 #[derive(Default)]
 pub(super) struct Meter {
-    next: Time,
-    counted: HashMap<Key, u64>,
+    next_report_at: Time,
+    counters: HashMap<Key, u64>,
     /// The reported gauges, each with whether the current round has set it.
-    shown: HashMap<Key, bool>,
+    gauges: HashMap<Key, bool>,
 }
 
 /// Reports metrics under the labels of one node, or of one of its hubs.
-struct Sheet<'a> {
+struct MetricScope<'a> {
     meter: &'a mut Meter,
     labels: Vec<Label>,
 }
 
-impl Sheet<'_> {
+impl MetricScope<'_> {
     fn key(&self, name: &'static str, more: Option<(&'static str, &str)>) -> Key {
         let more = more.map(|(key, value)| label(key, value));
         Key::from_parts(name, self.labels.iter().cloned().chain(more).collect::<Vec<_>>())
     }
 
-    fn show(&mut self, name: &'static str, value: f64) {
-        self.show_by(name, None, value);
+    fn set_gauge(&mut self, name: &'static str, value: f64) {
+        self.set_labelled_gauge(name, None, value);
     }
 
     #[expect(clippy::cast_precision_loss, reason = "nothing here has 53 bits")]
-    fn show_count(&mut self, name: &'static str, more: Option<(&'static str, &str)>, value: usize) {
-        self.show_by(name, more, value as f64);
+    fn set_count_gauge(&mut self, name: &'static str, more: Option<(&'static str, &str)>, value: usize) {
+        self.set_labelled_gauge(name, more, value as f64);
     }
 
-    fn show_by(&mut self, name: &'static str, more: Option<(&'static str, &str)>, value: f64) {
+    fn set_labelled_gauge(&mut self, name: &'static str, more: Option<(&'static str, &str)>, value: f64) {
         let key = self.key(name, more);
         with_recorder(|recorder| recorder.register_gauge(&key, &METADATA).set(value));
-        self.meter.shown.insert(key, true);
+        self.meter.gauges.insert(key, true);
     }
 
     fn count(&mut self, name: &'static str, more: Option<(&'static str, &str)>, total: u64) {
         let key = self.key(name, more);
-        let reported = self.meter.counted.entry(key.clone()).or_default();
+        let reported = self.meter.counters.entry(key.clone()).or_default();
         let increase = total.saturating_sub(std::mem::replace(reported, total));
         with_recorder(|recorder| recorder.register_counter(&key, &METADATA).increment(increase));
     }
@@ -65,15 +65,15 @@ impl Meter {
         Self::default()
     }
 
-    fn sheet(&mut self, node: &NodeId, hub: Option<&HubId>) -> Sheet<'_> {
+    fn scope(&mut self, node: &NodeId, hub: Option<&HubId>) -> MetricScope<'_> {
         let node = label("node", node.as_str());
         let hub = hub.map(|hub| label("hub", hub.as_str()));
-        Sheet { meter: self, labels: [node].into_iter().chain(hub).collect() }
+        MetricScope { meter: self, labels: [node].into_iter().chain(hub).collect() }
     }
 
     /// Zeroes the gauges that this round did not set, such as the instance count of a node that has left.
     fn end_round(&mut self) {
-        self.shown.retain(|key, reported| {
+        self.gauges.retain(|key, reported| {
             if !std::mem::take(reported) {
                 with_recorder(|recorder| recorder.register_gauge(key, &METADATA).set(0.0));
                 return false;
@@ -84,10 +84,10 @@ impl Meter {
 }
 
 impl Driver {
-    /// Reports all metrics, at most once per [`EVERY`].
+    /// Reports all metrics, at most once per [`REPORT_PERIOD`].
     pub(super) fn measure_if_due(&mut self, now: Time) {
-        if now >= self.meter.next {
-            self.meter.next = now + EVERY;
+        if now >= self.meter.next_report_at {
+            self.meter.next_report_at = now + REPORT_PERIOD;
             self.measure();
         }
     }
@@ -96,7 +96,7 @@ impl Driver {
     pub(super) fn measure(&mut self) {
         let mut meter = std::mem::take(&mut self.meter);
         let me = &self.shared.member.node;
-        let mut sheet = meter.sheet(me, None);
+        let mut scope = meter.scope(me, None);
         let members = self.node.members();
         for (state, label) in [
             (MemberState::Up, "up"),
@@ -105,109 +105,109 @@ impl Driver {
             (MemberState::Left, "left"),
         ] {
             let count = members.iter().filter(|info| info.state == state).count();
-            sheet.show_count("process_hub_members", Some(("state", label)), count);
+            scope.set_count_gauge("process_hub_members", Some(("state", label)), count);
         }
-        sheet.show_count("process_hub_links", None, self.links.count());
-        sheet.show_count("process_hub_link_queue_bytes", None, self.links.queued_bytes());
+        scope.set_count_gauge("process_hub_links", None, self.links.count());
+        scope.set_count_gauge("process_hub_link_queue_bytes", None, self.links.queued_bytes());
         let commands = &self.shared.commands;
-        sheet.show_count("process_hub_queued_requests", None, commands.max_capacity() - commands.capacity());
+        scope.set_count_gauge("process_hub_queued_requests", None, commands.max_capacity() - commands.capacity());
         let counted = self.shared.stats.snapshot();
         for ((name, total), (metric, _)) in counted.iter().zip(METRICS) {
             match name {
                 // Skip this counter here: it is reported per hub.
                 "children_started" => {}
                 // These are gauges, not counters.
-                "timeout_factor" => sheet.show("process_hub_timeout_factor", number(total)),
-                "longest_turn_us" => sheet.show("process_hub_longest_turn_seconds", number(total) / 1e6),
-                _ => sheet.count(metric, None, total),
+                "timeout_factor" => scope.set_gauge("process_hub_timeout_factor", to_f64(total)),
+                "longest_turn_us" => scope.set_gauge("process_hub_longest_turn_seconds", to_f64(total) / 1e6),
+                _ => scope.count(metric, None, total),
             }
         }
-        self.measure_condition(&mut sheet);
+        self.measure_condition(&mut scope);
         for hub in self.node.hubs() {
             let id = &hub.config().id;
-            let mut sheet = meter.sheet(me, Some(id));
-            self.measure_hub(&mut sheet, hub);
-            if let Some(saves) = self.saver.as_ref().and_then(|saver| saver.saves(id, self.now())) {
-                measure_saves(&mut sheet, &saves);
+            let mut scope = meter.scope(me, Some(id));
+            self.measure_hub(&mut scope, hub);
+            if let Some(saves) = self.saver.as_ref().and_then(|saver| saver.stats(id, self.now())) {
+                measure_saves(&mut scope, &saves);
             }
         }
         meter.end_round();
         self.meter = meter;
     }
 
-    fn measure_condition(&self, sheet: &mut Sheet<'_>) {
-        sheet.show_by("process_hub_build_info", Some(("version", env!("CARGO_PKG_VERSION"))), 1.0);
-        sheet.count("process_hub_stalls_total", None, self.journal.stalls.count);
-        sheet.count("process_hub_stalled_seconds_total", None, self.journal.stalls.total.as_secs());
+    fn measure_condition(&self, scope: &mut MetricScope<'_>) {
+        scope.set_labelled_gauge("process_hub_build_info", Some(("version", env!("CARGO_PKG_VERSION"))), 1.0);
+        scope.count("process_hub_stalls_total", None, self.journal.stalls.count);
+        scope.count("process_hub_stalled_seconds_total", None, self.journal.stalls.total.as_secs());
         // A node without a certificate reports NaN below. That raises no alert, because comparisons with NaN are false.
         let seconds = |at: SystemTime| at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs_f64();
         let validity = self.dialler.certificate_validity();
         let [start, end] = validity.map_or([f64::NAN; 2], |valid| [valid.start, valid.end].map(seconds));
-        sheet.show("process_hub_certificate_expiry_timestamp_seconds", end);
-        sheet.show("process_hub_certificate_lifetime_seconds", end - start);
+        scope.set_gauge("process_hub_certificate_expiry_timestamp_seconds", end);
+        scope.set_gauge("process_hub_certificate_lifetime_seconds", end - start);
     }
 
-    fn measure_hub(&self, sheet: &mut Sheet<'_>, hub: &Hub) {
-        sheet.show("process_hub_locked", f64::from(u8::from(hub.is_locked())));
+    fn measure_hub(&self, scope: &mut MetricScope<'_>, hub: &Hub) {
+        scope.set_gauge("process_hub_locked", f64::from(u8::from(hub.is_locked())));
         let shared = self.children.hub(&hub.config().id);
         let is_ready = shared.is_some_and(|shared| shared.readiness().is_ok());
-        sheet.show("process_hub_ready", f64::from(u8::from(is_ready)));
+        scope.set_gauge("process_hub_ready", f64::from(u8::from(is_ready)));
         let is_paused = shared.is_some_and(|shared| shared.operator().steering().paused);
-        sheet.show("process_hub_paused", f64::from(u8::from(is_paused)));
-        sheet.show("process_hub_protocol", f64::from(hub.protocol()));
-        sheet.show_count("process_hub_down_children", None, self.journal.down(&hub.config().id).0);
+        scope.set_gauge("process_hub_paused", f64::from(u8::from(is_paused)));
+        scope.set_gauge("process_hub_protocol", f64::from(hub.protocol()));
+        scope.set_count_gauge("process_hub_down_children", None, self.journal.down_children(&hub.config().id).0);
         let margin = hub.margin();
         // The margin is how many more nodes may fail before the quorum is lost. A hub that uses no quorum reports NaN,
         // because zero would raise an alert and NaN does not.
         let spare = margin.as_ref().and_then(|margin| i32::try_from(margin.spare()).ok());
-        sheet.show("process_hub_quorum_margin", spare.map_or(f64::NAN, f64::from));
-        sheet.show_count("process_hub_quorum_absent_nodes", None, margin.map_or(0, |margin| margin.absent.len()));
-        sheet.show_count("process_hub_nodes", None, hub.view().len());
-        sheet.show_count("process_hub_declared_children", None, hub.registry().len());
+        scope.set_gauge("process_hub_quorum_margin", spare.map_or(f64::NAN, f64::from));
+        scope.set_count_gauge("process_hub_quorum_absent_nodes", None, margin.map_or(0, |margin| margin.absent.len()));
+        scope.set_count_gauge("process_hub_nodes", None, hub.view().len());
+        scope.set_count_gauge("process_hub_declared_children", None, hub.registry().len());
         let (all, starting) = (hub.local_len(), hub.starting_len());
         for (state, count) in
             [("running", all.saturating_sub(starting)), ("starting", starting), ("waiting", hub.held_len())]
         {
-            sheet.show_count("process_hub_children", Some(("state", state)), count);
+            scope.set_count_gauge("process_hub_children", Some(("state", state)), count);
         }
         let mut instances = std::collections::BTreeMap::<&str, usize>::new();
         for (node, count) in hub.registry().instances() {
             *instances.entry(node.as_str()).or_default() += count;
         }
         for (node, count) in instances {
-            sheet.show_count("process_hub_instances", Some(("on", node)), count);
+            scope.set_count_gauge("process_hub_instances", Some(("on", node)), count);
         }
-        sheet.show_count("process_hub_moving_children", None, hub.migrations());
+        scope.set_count_gauge("process_hub_moving_children", None, hub.migrations());
         let open = hub.open_requests() + self.shortcuts.open_calls(&hub.config().id);
-        sheet.show_count("process_hub_open_requests", None, open);
+        scope.set_count_gauge("process_hub_open_requests", None, open);
         let (bytes, messages) = hub.waiting();
-        sheet.show_count("process_hub_unacknowledged_bytes", None, bytes);
-        sheet.show_count("process_hub_waiting_messages", None, messages);
+        scope.set_count_gauge("process_hub_unacknowledged_bytes", None, bytes);
+        scope.set_count_gauge("process_hub_waiting_messages", None, messages);
         let counts = self.journal.counts(&hub.config().id);
-        sheet.count("process_hub_starts_total", None, counts.started);
-        sheet.count("process_hub_start_failures_total", None, counts.not_started);
-        sheet.count("process_hub_child_failures_total", None, counts.failed);
-        sheet.count("process_hub_restarts_total", None, counts.restarted);
-        sheet.count("process_hub_locks_total", None, counts.locks);
-        sheet.count("process_hub_lost_states_total", None, counts.lost_states);
-        sheet.count("process_hub_duplicates_total", None, counts.duplicates);
+        scope.count("process_hub_starts_total", None, counts.started);
+        scope.count("process_hub_start_failures_total", None, counts.failed_starts);
+        scope.count("process_hub_child_failures_total", None, counts.failed);
+        scope.count("process_hub_restarts_total", None, counts.restarted);
+        scope.count("process_hub_locks_total", None, counts.locks);
+        scope.count("process_hub_lost_states_total", None, counts.lost_states);
+        scope.count("process_hub_duplicates_total", None, counts.duplicates);
         let (into, out) = (Some(("direction", "in")), Some(("direction", "out")));
-        sheet.count("process_hub_moves_total", into, counts.came);
-        sheet.count("process_hub_moves_total", out, counts.went);
-        sheet.count("process_hub_handover_bytes_total", into, counts.bytes_in);
-        sheet.count("process_hub_handover_bytes_total", out, counts.bytes_out);
+        scope.count("process_hub_moves_total", into, counts.moved_in);
+        scope.count("process_hub_moves_total", out, counts.moved_out);
+        scope.count("process_hub_handover_bytes_total", into, counts.bytes_in);
+        scope.count("process_hub_handover_bytes_total", out, counts.bytes_out);
     }
 }
 
-fn measure_saves(sheet: &mut Sheet<'_>, saves: &Saves) {
-    sheet.show("process_hub_last_save_timestamp_seconds", number(saves.last_ms) / 1e3);
-    sheet.show("process_hub_last_save_duration_seconds", saves.took.as_secs_f64());
-    sheet.show("process_hub_unsaved_seconds", saves.unsaved.as_secs_f64());
-    sheet.count("process_hub_save_failures_total", None, saves.failures);
+fn measure_saves(scope: &mut MetricScope<'_>, saves: &SaveStats) {
+    scope.set_gauge("process_hub_last_save_timestamp_seconds", to_f64(saves.last_ms) / 1e3);
+    scope.set_gauge("process_hub_last_save_duration_seconds", saves.last_duration.as_secs_f64());
+    scope.set_gauge("process_hub_unsaved_seconds", saves.unsaved_for.as_secs_f64());
+    scope.count("process_hub_save_failures_total", None, saves.failures);
 }
 
 #[expect(clippy::cast_precision_loss, reason = "nothing here has 53 bits")]
-fn number(value: u64) -> f64 {
+fn to_f64(value: u64) -> f64 {
     value as f64
 }
 

@@ -8,17 +8,17 @@ use tokio::sync::oneshot;
 
 use crate::event_loop::{Caller, Driver};
 use crate::handle::Monitor;
-use crate::shared::Admission;
+use crate::shared::MailboxCheck;
 
 impl Driver {
     pub(super) fn send_to_child(
         &mut self,
         now: Time,
         request: Request,
-        admission: Option<Admission>,
+        admission: Option<MailboxCheck>,
         answer: oneshot::Sender<Reply>,
     ) {
-        if let Some(Admission { sender, refused }) = admission
+        if let Some(MailboxCheck { sender, refused }) = admission
             && let Some(refusal) = self.children.refusal(&self.node, &request, sender)
         {
             return drop(refused.send(refusal));

@@ -13,28 +13,28 @@ use crate::log_backoff::Trouble;
 const LOG: &str = "process_hub::driver::mismatches";
 
 /// How often the driver checks for mismatches.
-const EVERY: Duration = Duration::from_secs(1);
+const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct Mismatches {
-    next: Time,
-    troubles: BTreeMap<(HubId, NodeId), Trouble>,
+    next_check_at: Time,
+    log_backoffs: BTreeMap<(HubId, NodeId), Trouble>,
 }
 
 impl Mismatches {
     /// Makes the next check run at once, because the core has just reported a mismatch.
     pub(super) fn check_now(&mut self) {
-        self.next = Time::ZERO;
+        self.next_check_at = Time::ZERO;
     }
 }
 
 impl Driver {
     pub(super) fn check_mismatches(&mut self, now: Time) {
-        if self.mismatches.next > now {
+        if self.mismatches.next_check_at > now {
             return;
         }
-        self.mismatches.next = now + EVERY;
-        let mut former = std::mem::take(&mut self.mismatches.troubles);
+        self.mismatches.next_check_at = now + CHECK_PERIOD;
+        let mut former = std::mem::take(&mut self.mismatches.log_backoffs);
         for core in self.node.hubs() {
             let id = &core.config().id;
             let mismatches = core.mismatches();
@@ -44,7 +44,7 @@ impl Driver {
                 if trouble.happened(now).is_some() {
                     log(id, mismatch);
                 }
-                self.mismatches.troubles.insert(about, trouble);
+                self.mismatches.log_backoffs.insert(about, trouble);
             }
             if let Some(hub) = self.children.hub(id) {
                 hub.shared().view.set_mismatches(mismatches);

@@ -17,11 +17,11 @@ use crate::layer::{Layer, Symptom};
 const CHECK: &str = "peers_missing";
 const PERIOD: Duration = Duration::from_secs(1);
 /// How many of the missing peers the finding names.
-const NAMED: usize = 8;
+const MAX_NAMED: usize = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct MissingPeers {
-    pub(super) next: Time,
+    pub(super) next_check_at: Time,
     hubs: LiteMap<HubId, Peers>,
 }
 
@@ -37,7 +37,7 @@ enum Peers {
 
 impl Driver {
     pub(super) fn check_peers(&mut self, now: Time) {
-        self.missing_peers.next = now + PERIOD;
+        self.missing_peers.next_check_at = now + PERIOD;
         self.missing_peers.hubs.retain(|id, _| self.node.hub(id).is_some());
         let (me, disk) = (&self.shared.member.node, self.persister.as_ref().and_then(|persister| persister.states()));
         let has_lost_one =
@@ -65,7 +65,7 @@ impl Driver {
                 disk.set_last(id, (!was_last).then(|| Vec::from_iter(seeds()).join("\n")));
             }
             let missing =
-                Vec::from_iter(core.remembered_nodes().filter(|it| *it != me).map(NodeId::as_str).take(NAMED));
+                Vec::from_iter(core.remembered_nodes().filter(|it| *it != me).map(NodeId::as_str).take(MAX_NAMED));
             if *peers != Peers::Awaited || missing.is_empty() || core.readiness().is_err() {
                 layer.vitals().withdraw(CHECK);
                 continue;

@@ -48,7 +48,7 @@ use crate::error::OpenHubError;
 use crate::event_loop::children::Children;
 use crate::event_loop::dialler::Dial;
 use crate::event_loop::id_map::IdMap;
-use crate::event_loop::inbox::{Inbox, Woken};
+use crate::event_loop::inbox::{Inbox, WakeReason};
 use crate::event_loop::journal::Journal;
 use crate::event_loop::leave::LeaveLosses;
 use crate::event_loop::links::Links;
@@ -56,11 +56,11 @@ use crate::event_loop::mismatches::Mismatches;
 use crate::event_loop::persisting::Persister;
 use crate::event_loop::restoring::Restores;
 use crate::event_loop::saving::Saver;
-use crate::event_loop::start_cause::Unseen;
+use crate::event_loop::start_cause::UnseenChildren;
 use crate::instance::yield_now;
 use crate::record::Recorder;
 use crate::saved::WriteResult;
-use crate::session::{Opened, SessionEvent, Stop};
+use crate::session::{ListenGuard, Opened, SessionEvent};
 use crate::shared::{ChildReport, Command, Hub, NodeShared, Report};
 
 pub(crate) use self::spawn::spawn;
@@ -71,10 +71,10 @@ const LOG: &str = "process_hub::driver";
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the driver handles inputs before it checks timers and links. If probes and keep-alives waited for a whole
 /// burst of other work, peers would consider this node dead.
-const TURN: Duration = Duration::from_millis(5);
+const MAX_TURN_TIME: Duration = Duration::from_millis(5);
 
 /// How many times the driver reuses one reading of the clock while the core does nothing but forward calls.
-const CLOCK_REUSES: u8 = 8;
+const MAX_CLOCK_REUSES: u8 = 8;
 /// How often the driver does its periodic work while it only forwards calls.
 const CHORES_PERIOD: Duration = Duration::from_millis(20);
 
@@ -92,8 +92,8 @@ struct Driver {
     shortcuts: shortcuts::Shortcuts,
     dialler: Box<dyn Dial>,
     // Dropped to stop listening.
-    listening: Option<Stop>,
-    accepted: mpsc::UnboundedReceiver<Opened>,
+    listen_guard: Option<ListenGuard>,
+    accepted_links: mpsc::UnboundedReceiver<Opened>,
     callers: IdMap<RequestId, Caller>,
     journal: Journal,
     #[cfg(feature = "metrics")]
@@ -103,21 +103,20 @@ struct Driver {
     // Inputs that result from applying effects. The core receives them after the current step.
     follow_ups: VecDeque<Input>,
     // The instances that received a message in the current step. Direct routes to them may open after the step.
-    delivered: Vec<(HubId, u64)>,
-    unseen: Unseen,
+    delivered_to: Vec<(HubId, u64)>,
+    unseen_children: UnseenChildren,
     // When the driver last checked timers and links, or last woke up.
     maintained_at: Time,
-    // When live peers were last reported to the core.
-    heard: Time,
+    liveness_reported_at: Time,
     // When the driver last yielded its thread to other tasks.
     yielded_at: Time,
     // The last reading of the clock, and how many more times it may be used.
-    clock: (Time, u8),
+    cached_time: (Time, u8),
     // When the periodic work is due. A step that does more than forward a call makes it due at once.
     chores_at: Time,
     // A cache of the core's next timeout; it may be too early, but never too late. It is cleared by each step of the
     // core that does more than forward a call.
-    timeout: Option<Option<Time>>,
+    cached_timeout: Option<Option<Time>>,
     stopping: bool,
     /// The flight recorder, which records the core's inputs for replay. `None` if recording is off.
     recorder: Option<Recorder>,
@@ -137,7 +136,7 @@ struct Driver {
     /// The addresses to join, as configured.
     seeds: Vec<Addr>,
     /// Limits the rate of log lines about specs that this node cannot read.
-    unreadable: crate::log_backoff::Trouble,
+    unreadable_log: crate::log_backoff::Trouble,
     declared_specs: metadata::DeclaredSpecs,
 }
 
@@ -172,7 +171,7 @@ impl Driver {
         node: Node,
         shared: Arc<NodeShared>,
         dialler: Box<dyn Dial>,
-        stop: Stop,
+        stop: ListenGuard,
         accepted: mpsc::UnboundedReceiver<Opened>,
     ) -> Self {
         Self {
@@ -185,21 +184,21 @@ impl Driver {
             #[cfg(feature = "metrics")]
             meter: measure::Meter::new(),
             dialler,
-            listening: Some(stop),
-            accepted,
+            listen_guard: Some(stop),
+            accepted_links: accepted,
             shared,
             callers: IdMap::default(),
             next_request: 0,
             effects: Effects::new(),
             follow_ups: VecDeque::new(),
-            delivered: Vec::new(),
-            unseen: Unseen::default(),
+            delivered_to: Vec::new(),
+            unseen_children: UnseenChildren::default(),
             maintained_at: Time::ZERO,
-            heard: Time::ZERO,
+            liveness_reported_at: Time::ZERO,
             yielded_at: Time::ZERO,
-            clock: (Time::ZERO, 0),
+            cached_time: (Time::ZERO, 0),
             chores_at: Time::ZERO,
-            timeout: None,
+            cached_timeout: None,
             stopping: false,
             recorder: None,
             restores: Restores::default(),
@@ -211,20 +210,20 @@ impl Driver {
             settings_monitor: settings::SettingsMonitor::default(),
             quorum_monitor: quorum::QuorumMonitor::default(),
             seeds: Vec::new(),
-            unreadable: Default::default(),
+            unreadable_log: Default::default(),
             declared_specs: Default::default(),
         }
     }
 
     async fn run(mut self, mut inbox: Inbox) {
-        tracing::info!(target: LOG, addr = %self.shared.advertises, "node started");
+        tracing::info!(target: LOG, addr = %self.shared.advertised_addr, "node started");
         while !self.stopping {
             let saves = self.saver.as_ref().and_then(Saver::next_due);
             let writes = self.persister.as_ref().and_then(Persister::next_due);
             let (ends, recall) = (self.children.next_deadline(), self.shortcuts.recall_at);
             let due = [self.next_timeout(), ends, recall, saves, writes].into_iter().flatten();
             let wake =
-                if self.restores.is_empty() { due.fold(self.journal.next_look(), Time::min) } else { Time::ZERO };
+                if self.restores.is_empty() { due.fold(self.journal.next_check_at(), Time::min) } else { Time::ZERO };
             let woken = inbox.wait(&self.shared.runtime, self.maintained_at, Some(wake)).await;
             self.maintained_at = self.read_clock();
             self.note_running(self.maintained_at, wake);
@@ -232,16 +231,16 @@ impl Driver {
                 self.yielded_at = self.maintained_at;
             }
             match woken {
-                Woken::Inputs => self.take(&mut inbox).await,
-                Woken::Time => {}
-                Woken::Busy => {
+                WakeReason::Inputs => self.handle_inbox(&mut inbox).await,
+                WakeReason::Time => {}
+                WakeReason::Busy => {
                     self.children.wakeups.release();
                     yield_now().await;
                     self.read_clock();
                 }
             }
             self.maintain();
-            if self.children.wakeups.len() > 1 || self.maintained_at.since(self.yielded_at) >= TURN {
+            if self.children.wakeups.len() > 1 || self.maintained_at.since(self.yielded_at) >= MAX_TURN_TIME {
                 self.yield_to_tasks(&mut inbox, self.maintained_at).await;
             } else {
                 self.children.wakeups.release();
@@ -253,17 +252,17 @@ impl Driver {
     /// Handles urgent messages, runs due timers and periodic work, and flushes the links.
     fn maintain(&mut self) {
         let now = self.recent_time();
-        self.shared.stall_guard.turned(now);
-        self.shared.stats.longest_turn_us.at_least(now.since(self.maintained_at).as_micros() as u64);
+        self.shared.stall_guard.record_turn(now);
+        self.shared.stats.longest_turn_us.raise_to(now.since(self.maintained_at).as_micros() as u64);
         self.note_running(now, Time::ZERO);
         self.handle_urgent();
-        if now.since(self.heard) >= LIVENESS_PERIOD {
-            self.heard = now;
+        if now.since(self.liveness_reported_at) >= LIVENESS_PERIOD {
+            self.liveness_reported_at = now;
             self.report_live_peers();
         }
         self.continue_restores(now);
         self.tick(now);
-        self.tend_shortcuts(now);
+        self.maintain_shortcuts(now);
         self.links.flush();
         if let Some(recorder) = &mut self.recorder {
             recorder.flush();
@@ -285,7 +284,7 @@ impl Driver {
         self.chores_at = now + CHORES_PERIOD;
         self.shared.stats.timeout_factor.set(self.node.timeout_factor().into());
         self.publish_readiness();
-        self.journal.look(now, &self.node, &self.children);
+        self.journal.check_if_due(now, &self.node, &self.children);
         #[cfg(feature = "metrics")]
         self.measure_if_due(now);
         self.check_health(now);
@@ -295,15 +294,15 @@ impl Driver {
     }
 
     fn read_clock(&mut self) -> Time {
-        self.clock = (self.now(), CLOCK_REUSES);
-        self.clock.0
+        self.cached_time = (self.now(), MAX_CLOCK_REUSES);
+        self.cached_time.0
     }
 
-    /// The current time, or a cached reading of the clock that has been reused at most `CLOCK_REUSES` times.
+    /// The current time, or a cached reading of the clock that has been reused at most `MAX_CLOCK_REUSES` times.
     fn recent_time(&mut self) -> Time {
-        let Some(uses) = self.clock.1.checked_sub(1) else { return self.read_clock() };
-        self.clock.1 = uses;
-        self.clock.0
+        let Some(uses) = self.cached_time.1.checked_sub(1) else { return self.read_clock() };
+        self.cached_time.1 = uses;
+        self.cached_time.0
     }
 
     /// Lets other tasks run. A task that the driver woke, such as a link's writer, may be scheduled next on this
@@ -311,27 +310,29 @@ impl Driver {
     /// keep coming. A plain yield would not do: tokio then checks its sockets only after dozens of turns, which on a
     /// slow machine outlast a lease.
     async fn yield_to_tasks(&mut self, inbox: &mut Inbox, now: Time) {
-        self.children.wakeups.release_together(&mut inbox.alarm, now + TURN).await;
+        self.children.wakeups.release_together(&mut inbox.alarm, now + MAX_TURN_TIME).await;
         self.yielded_at = self.read_clock();
     }
 
-    /// Runs `maintain` if a burst of inputs has lasted for [`TURN`]. Returns the time from before `maintain` ran.
+    /// Runs `maintain` if a burst of inputs has lasted for [`MAX_TURN_TIME`]. Returns the time from before `maintain`
+    /// ran.
     fn maintain_if_due(&mut self) -> Time {
         let now = self.recent_time();
-        if now.since(self.maintained_at) >= TURN {
+        if now.since(self.maintained_at) >= MAX_TURN_TIME {
             self.maintain();
         }
         now
     }
 
-    /// Like `maintain_if_due`, but also yields to other tasks once per [`TURN`], and then handles the finished writes.
+    /// Like `maintain_if_due`, but also yields to other tasks once per [`MAX_TURN_TIME`], and then handles the finished
+    /// writes.
     async fn maintain_and_yield(&mut self, inbox: &mut Inbox) -> Time {
         let now = self.maintain_if_due();
-        if now.since(self.yielded_at) < TURN {
+        if now.since(self.yielded_at) < MAX_TURN_TIME {
             return now;
         }
         self.yield_to_tasks(inbox, now).await;
-        self.confirm_writes(inbox.take_written());
+        self.confirm_writes(inbox.take_write_results());
         self.recent_time()
     }
 
@@ -339,20 +340,22 @@ impl Driver {
     fn confirm_writes(&mut self, written: Vec<WriteResult>) {
         for result in written {
             let now = self.now();
-            if let Some(confirmation) = self.persister.as_mut().and_then(|persister| persister.finished(now, result)) {
+            if let Some(confirmation) =
+                self.persister.as_mut().and_then(|persister| persister.write_finished(now, result))
+            {
                 self.handle(now, confirmation);
             }
         }
     }
 
     /// Handles all inputs that the inbox has received.
-    async fn take(&mut self, inbox: &mut Inbox) {
-        self.confirm_writes(take(&mut inbox.written));
+    async fn handle_inbox(&mut self, inbox: &mut Inbox) {
+        self.confirm_writes(take(&mut inbox.write_results));
         let (mut news, mut reports, mut commands) =
-            (take(&mut inbox.news), take(&mut inbox.reports), take(&mut inbox.commands));
+            (take(&mut inbox.session_events), take(&mut inbox.reports), take(&mut inbox.commands));
         for news in news.drain(..) {
             let now = self.maintain_and_yield(inbox).await;
-            self.news(now, news);
+            self.handle_session_event(now, news);
         }
         for ChildReport { hub, sequence, report } in reports.drain(..) {
             // Run due timers before handling the report: handling it may drain the mailbox of a child that is frozen
@@ -360,7 +363,7 @@ impl Driver {
             let now = self.maintain_and_yield(inbox).await;
             match report {
                 Report::Event(event) => self.child_event(now, hub, sequence, event),
-                Report::Served(event) => self.handle(now, Input::Child { hub, sequence, event }),
+                Report::ServiceReply(event) => self.handle(now, Input::Child { hub, sequence, event }),
                 Report::Ending(reason, unapplied) => {
                     self.child_event(now, hub, sequence, ChildEvent::Ending { reason });
                     drop(unapplied);
@@ -370,7 +373,7 @@ impl Driver {
                     drop(hold);
                 }
                 Report::MonitorDropped(id) => self.cancel_monitor(now, hub, id),
-                Report::ShortcutUsed => self.shortcuts.used(now),
+                Report::ShortcutUsed => self.shortcuts.schedule_recall(now),
             }
         }
         for command in commands.drain(..) {
@@ -378,13 +381,13 @@ impl Driver {
             self.command(now, command);
         }
         // Keep the buffers.
-        (inbox.news, inbox.reports, inbox.commands) = (news, reports, commands);
+        (inbox.session_events, inbox.reports, inbox.commands) = (news, reports, commands);
     }
 
     fn child_event(&mut self, now: Time, hub: HubId, sequence: u64, mut event: ChildEvent) {
-        let Some(unhandled) = self.children.report(&hub, sequence, &mut event) else { return };
-        self.pass_on(now, &hub, sequence, unhandled);
-        if Journal::reads(&event)
+        let Some(unhandled) = self.children.apply_event(&hub, sequence, &mut event) else { return };
+        self.return_unhandled(now, &hub, sequence, unhandled);
+        if Journal::needs_event(&event)
             && let Some(core) = self.node.hub(&hub)
         {
             self.journal.report(now, core, sequence, &event);
@@ -393,22 +396,22 @@ impl Driver {
     }
 
     /// Passes an ended instance's unhandled messages back to the core.
-    fn pass_on(&mut self, now: Time, hub: &HubId, sequence: u64, queued: Vec<QueuedMessage>) {
+    fn return_unhandled(&mut self, now: Time, hub: &HubId, sequence: u64, queued: Vec<QueuedMessage>) {
         if !queued.is_empty() {
             self.handle(now, Input::Child { hub: hub.clone(), sequence, event: ChildEvent::unhandled(queued) });
         }
     }
 
     fn next_timeout(&mut self) -> Option<Time> {
-        *self.timeout.get_or_insert_with(|| self.node.next_timeout())
+        *self.cached_timeout.get_or_insert_with(|| self.node.next_timeout())
     }
 
     fn tick(&mut self, now: Time) {
         self.cancel_dropped(now);
-        self.children.take_over(now);
+        self.children.start_due_takeovers(now);
         for _ in 0..limits::PASS {
-            let Some((hub, sequence, event, unhandled)) = self.children.overdue(now) else { break };
-            self.pass_on(now, &hub, sequence, unhandled);
+            let Some((hub, sequence, event, unhandled)) = self.children.kill_overdue(now) else { break };
+            self.return_unhandled(now, &hub, sequence, unhandled);
             self.handle(now, Input::Child { hub, sequence, event });
         }
         if self.next_timeout().is_some_and(|at| at <= now) {
@@ -430,7 +433,7 @@ impl Driver {
             Command::Request { request: Request::Explain { hub, id }, answer } => {
                 self.request(now, Request::Explain { hub: hub.clone(), id }, Caller::Explain(hub, answer));
             }
-            Command::Message { request, ticket, hold, admission, answer } => {
+            Command::Message { request, ticket, hold, mailbox_check: admission, answer } => {
                 drop(ticket);
                 self.send_to_child(now, request, admission, answer);
                 drop(hold);
@@ -459,7 +462,7 @@ impl Driver {
         if let Request::Start { hub, children, options } = &request
             && !options.wait
         {
-            self.journal.initiated(hub, children);
+            self.journal.record_unawaited(hub, children);
         }
         self.settings_monitor.requested(&request);
         let id = RequestId(self.next_request);
@@ -487,7 +490,7 @@ impl Driver {
         // addresses to join would wrongly appear ready.
         let (opened, mut outcome) = oneshot::channel();
         self.request(now, request, Caller::Open(hub.clone(), opened));
-        self.announce_handlers(now, &hub, handlers::Awaited::default());
+        self.announce_handlers(now, &hub, handlers::AwaitedHandlers::default());
         self.refresh_settings(now);
         self.begin_restore(now, hub.id());
         if let Ok(outcome) = outcome.try_recv() {
@@ -498,7 +501,7 @@ impl Driver {
     /// Runs one step of the core, then the follow-up steps that its effects cause.
     fn handle(&mut self, now: Time, input: Input) {
         self.step(now, input);
-        self.settle(now);
+        self.run_follow_ups(now);
     }
 
     fn step(&mut self, now: Time, mut input: Input) {
@@ -506,7 +509,7 @@ impl Driver {
         // The caller may have read the clock before a stall, and other steps may have run since.
         let now = if now < self.node.now() { self.now() } else { now };
         self.recall_for(now, &input);
-        self.shared.stats.inputs.one();
+        self.shared.stats.inputs.increment();
         let mut effects = take(&mut self.effects);
         if let Some(recorder) = &mut self.recorder {
             recorder.input(now, &input);
@@ -515,19 +518,21 @@ impl Driver {
         self.node.step(now, input, &mut effects);
         self.shared.witness.iter().for_each(|witness| witness.effects(&self.node, &effects));
         match self.node.call_timeout() {
-            Some(at) => self.timeout = self.timeout.map(|cached| Some(cached.map_or(at, |cached| cached.min(at)))),
-            None => (self.timeout, self.clock.1, self.chores_at) = (None, 0, Time::ZERO),
+            Some(at) => {
+                self.cached_timeout = self.cached_timeout.map(|cached| Some(cached.map_or(at, |cached| cached.min(at))))
+            }
+            None => (self.cached_timeout, self.cached_time.1, self.chores_at) = (None, 0, Time::ZERO),
         }
         if let Some(recorder) = &mut self.recorder {
             recorder.effects(&effects);
         }
-        // The core raises this node's boot (incarnation number) if it learns that peers know a later incarnation of its
-        // name. Publish the boot before applying the effects, because links that they open must use the new number.
+        // The core raises this node's boot if it learns that peers know a later incarnation of its name. Publish the
+        // boot before applying the effects, because links that they open must use the new number.
         self.shared.boot.store(self.node.member().boot.0, Ordering::Release);
         self.shared.stats.effects.add(effects.len() as u64);
         self.apply_effects(now, &mut effects);
         self.effects = effects;
-        for (hub, sequence) in self.delivered.drain(..) {
+        for (hub, sequence) in self.delivered_to.drain(..) {
             if let Some(core) = self.node.hub(&hub) {
                 self.children.open_route(core, sequence);
             }
@@ -535,7 +540,7 @@ impl Driver {
     }
 
     /// Passes the queued follow-up inputs to the core.
-    fn settle(&mut self, now: Time) {
+    fn run_follow_ups(&mut self, now: Time) {
         // Follow-ups are answers to effects and rarely cause further follow-ups, so this loop ends.
         while let Some(input) = self.follow_ups.pop_front() {
             self.step(now, input);
@@ -546,7 +551,7 @@ impl Driver {
     /// for queued messages to be written.
     async fn close(mut self, mut inbox: Inbox) {
         self.journal.finish();
-        self.announce_end();
+        self.announce_shutdown();
         if let Some(recorder) = &mut self.recorder {
             recorder.flush();
         }
@@ -555,9 +560,9 @@ impl Driver {
         self.children.kill_all();
         self.shortcuts.close_all();
         self.links.close_all();
-        self.listening = None;
-        self.accepted.close();
-        while self.accepted.try_recv().is_ok() {}
+        self.listen_guard = None;
+        self.accepted_links.close();
+        while self.accepted_links.try_recv().is_ok() {}
         let mut listening = true;
         let until = self.now() + FLUSH_TIMEOUT;
         if let Some(saver) = self.saver.take() {
@@ -568,9 +573,9 @@ impl Driver {
         }
         while (listening || !self.links.all_ended()) && self.now() < until {
             inbox.wait(&self.shared.runtime, self.now(), Some(until)).await;
-            for news in inbox.news.drain(..) {
+            for news in inbox.session_events.drain(..) {
                 match news {
-                    SessionEvent::Lost { link, member, .. } => drop(self.links.lost(link, &member)),
+                    SessionEvent::Down { link, member, .. } => drop(self.links.link_down(link, &member)),
                     SessionEvent::NotListening => listening = false,
                     _ => {}
                 }

@@ -22,7 +22,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How long the store may leave a write unanswered before an error is logged.
 const HANG_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a node that is shutting down waits for a write that is still in progress and has not failed.
-const LAST_WRITE: Duration = Duration::from_secs(5);
+const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Writes the small state that one node keeps on disk for each hub, such as operators' decisions.
 pub(super) struct Persister {
@@ -30,22 +30,22 @@ pub(super) struct Persister {
     results: mpsc::UnboundedSender<WriteResult>,
     /// The latest write of each hub, until the store confirms it. An entry stays even if its hub closes.
     unconfirmed: LiteMap<HubId, Unconfirmed>,
-    troubles: LiteMap<HubId, Trouble>,
+    log_backoffs: LiteMap<HubId, Trouble>,
 }
 
 struct Unconfirmed {
     number: u64,
     state: Box<SavedState>,
-    /// If true, the write has failed and is repeated at `due`. If false, the store counts as hung from `due` on.
+    /// If true, the write has failed and is repeated at `due_at`. If false, the store counts as hung from `due_at` on.
     has_failed: bool,
-    due: Time,
+    due_at: Time,
 }
 
 impl Persister {
     /// Creates a persister. Returns `None` if the store cannot keep the hubs' states.
     pub(super) fn new(store: Store, results: mpsc::UnboundedSender<WriteResult>) -> Option<Self> {
         store.0.states()?;
-        Some(Self { store, results, unconfirmed: LiteMap::new(), troubles: LiteMap::new() })
+        Some(Self { store, results, unconfirmed: LiteMap::new(), log_backoffs: LiteMap::new() })
     }
 
     pub(super) fn states(&self) -> Option<&dyn SavedStateStore> {
@@ -63,19 +63,23 @@ impl Persister {
 
     pub(super) fn write(&mut self, now: Time, number: u64, state: Box<SavedState>) {
         let Some(states) = self.store.0.states() else { return };
-        let write = Unconfirmed { number, state: state.clone(), has_failed: false, due: now + HANG_TIMEOUT };
+        let write = Unconfirmed { number, state: state.clone(), has_failed: false, due_at: now + HANG_TIMEOUT };
         self.unconfirmed.insert(state.hub().clone(), write);
         states.save_state(StateWrite { state, number, results: self.results.clone() });
     }
 
     /// Handles the result of a write. Returns the confirmation for the core if it has succeeded.
-    pub(super) fn finished(&mut self, now: Time, WriteResult { hub, number, result }: WriteResult) -> Option<Input> {
+    pub(super) fn write_finished(
+        &mut self,
+        now: Time,
+        WriteResult { hub, number, result }: WriteResult,
+    ) -> Option<Input> {
         let latest = self.unconfirmed.get_mut(&hub).filter(|latest| latest.number == number);
         if let Err(error) = result {
             if let Some(latest) = latest {
-                (latest.has_failed, latest.due) = (true, now + RETRY_DELAY);
+                (latest.has_failed, latest.due_at) = (true, now + RETRY_DELAY);
             }
-            if let Some(times) = self.troubles.entry(hub.clone()).or_default().happened(now) {
+            if let Some(times) = self.log_backoffs.entry(hub.clone()).or_default().happened(now) {
                 tracing::error!(target: LOG, %hub, error = error.to_string(), times, "the hub's state is not saved; retrying");
             }
             return None;
@@ -83,7 +87,7 @@ impl Persister {
         if latest.is_some() {
             self.unconfirmed.remove(&hub);
         }
-        if let Some(lasted) = self.troubles.get_mut(&hub).and_then(|trouble| trouble.over(now)) {
+        if let Some(lasted) = self.log_backoffs.get_mut(&hub).and_then(|trouble| trouble.over(now)) {
             tracing::info!(target: LOG, %hub, seconds = lasted.as_secs(), "the hub's state is saved again");
         }
         Some(Input::Persisted { hub, number })
@@ -91,32 +95,32 @@ impl Persister {
 
     /// When `retry_due` next has work to do.
     pub(super) fn next_due(&self) -> Option<Time> {
-        self.unconfirmed.values().map(|write| write.due).min()
+        self.unconfirmed.values().map(|write| write.due_at).min()
     }
 
     /// Repeats the writes that have failed, and logs those that hang.
     pub(super) fn retry_due(&mut self, now: Time) {
-        let due = self.unconfirmed.iter().filter(|(_, write)| write.due <= now);
+        let due = self.unconfirmed.iter().filter(|(_, write)| write.due_at <= now);
         for hub in due.map(|(hub, _)| hub.clone()).collect::<Vec<_>>() {
             let Some(write) = self.unconfirmed.remove(&hub) else { continue };
             if write.has_failed {
                 self.write(now, write.number, write.state);
                 continue;
             }
-            if self.troubles.entry(hub.clone()).or_default().happened(now).is_some() {
+            if self.log_backoffs.entry(hub.clone()).or_default().happened(now).is_some() {
                 tracing::error!(target: LOG, %hub, "the hub's state is not saved: its disk hangs, or is too slow");
             }
-            self.unconfirmed.insert(hub, Unconfirmed { due: now + HANG_TIMEOUT, ..write });
+            self.unconfirmed.insert(hub, Unconfirmed { due_at: now + HANG_TIMEOUT, ..write });
         }
     }
 
     /// Waits for the last writes at shutdown. Repeats failed ones until `retry_until`.
     pub(super) async fn finish(mut self, inbox: &mut Inbox, runtime: &AnyRuntime, retry_until: Time) {
-        let until = runtime.now() + LAST_WRITE;
+        let until = runtime.now() + LAST_WRITE_TIMEOUT;
         loop {
             let now = runtime.now();
-            for result in inbox.take_written() {
-                self.finished(now, result);
+            for result in inbox.take_write_results() {
+                self.write_finished(now, result);
             }
             let is_given_up = |write: &Unconfirmed| now >= if write.has_failed { retry_until } else { until };
             if self.unconfirmed.values().all(is_given_up) {

@@ -15,44 +15,45 @@ const LOG: &str = "process_hub::driver::quorum";
 
 /// How often the driver polls the quorums. Polling is needed because the core emits no effect when a joining node
 /// appears, or when a node's intention to leave changes.
-const EVERY: Duration = Duration::from_millis(200);
+const POLL_PERIOD: Duration = Duration::from_millis(200);
 /// How often the driver checks whether a hub remembers too many nodes. The check needs a scan.
-const HISTORY_EVERY: Duration = Duration::from_secs(10);
-/// A hub that stays locked (without a quorum) for this long is logged again. Most locks end sooner, and so does a new
-/// node's search for peers.
-const LASTING: Duration = Duration::from_secs(4);
-/// A leaving node whose children still serve after this long without a taker waits for one. Otherwise they stop sooner.
-const TAKER_GRACE: Duration = Duration::from_secs(1);
+const HISTORY_PERIOD: Duration = Duration::from_secs(10);
+/// A hub that stays locked for this long is logged again. Most locks end sooner, and so does a new node's search for
+/// peers.
+const LONG_LOCK: Duration = Duration::from_secs(4);
+/// A leaving node whose children still serve after this long without a target waits for one. Otherwise they stop
+/// sooner.
+const NO_TARGET_GRACE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(super) struct QuorumMonitor {
-    next: Time,
-    next_history: Time,
-    hubs: LiteMap<HubId, Troubles>,
+    next_poll_at: Time,
+    history_check_at: Time,
+    hubs: LiteMap<HubId, LogBackoffs>,
 }
 
 #[derive(Debug, Default)]
-struct Troubles {
+struct LogBackoffs {
     /// While the hub is locked: the code of the cause, the time since which that cause has applied, and the back-off
     /// for logging it.
     lock: Option<(&'static str, Time, Trouble)>,
     leave: Option<Trouble>,
     /// While a leave that has begun lacks a node to take its children: since when, and the back-off for logging that.
-    taker: Option<(Time, Trouble)>,
+    no_target: Option<(Time, Trouble)>,
     history: Trouble,
 }
 
 impl Driver {
     pub(super) fn check_quorums(&mut self, now: Time) {
-        if self.quorum_monitor.next > now {
+        if self.quorum_monitor.next_poll_at > now {
             return;
         }
-        self.quorum_monitor.next = now + EVERY;
+        self.quorum_monitor.next_poll_at = now + POLL_PERIOD;
         self.node.hubs().for_each(|core| self.mirror_quorum(&core.config().id));
         let monitor = &mut self.quorum_monitor;
-        let checks_history = monitor.next_history <= now;
+        let checks_history = monitor.history_check_at <= now;
         if checks_history {
-            monitor.next_history = now + HISTORY_EVERY;
+            monitor.history_check_at = now + HISTORY_PERIOD;
         }
         monitor.hubs.retain(|hub, _| self.node.hub(hub).is_some());
         for core in self.node.hubs() {
@@ -64,7 +65,7 @@ impl Driver {
             let serving = last.filter(|_| {
                 self.children.hub(id).is_some_and(|hub| hub.shared().view.copies().keys().any(|it| it.node == *me))
             });
-            troubles.log_taker(now, serving);
+            troubles.log_no_target(now, serving);
             if checks_history {
                 troubles.log_history(now, core);
             }
@@ -78,7 +79,7 @@ impl Driver {
     }
 }
 
-impl Troubles {
+impl LogBackoffs {
     fn log_lock(&mut self, now: Time, core: &Hub) {
         let Some(lock) = core.lock_cause() else {
             self.lock = None;
@@ -89,7 +90,7 @@ impl Troubles {
         let code = back_off.map_or(lock.code(), |why| why.code());
         self.lock.take_if(|(cause, ..)| *cause != code);
         let (cause, since, trouble) = self.lock.get_or_insert_with(|| (code, now, Trouble::default()));
-        if now.since(*since) >= LASTING && trouble.happened(now).is_some() {
+        if now.since(*since) >= LONG_LOCK && trouble.happened(now).is_some() {
             let hub = &core.config().id;
             match back_off {
                 Some(why) => tracing::warn!(target: LOG, %hub, cause, "{why}"),
@@ -112,13 +113,13 @@ impl Troubles {
         }
     }
 
-    fn log_taker(&mut self, now: Time, serving: Option<LastCopies>) {
+    fn log_no_target(&mut self, now: Time, serving: Option<LastCopies>) {
         let Some(last) = serving else {
-            self.taker = None;
+            self.no_target = None;
             return;
         };
-        let (since, trouble) = self.taker.get_or_insert_with(|| (now, Trouble::default()));
-        if now.since(*since) >= TAKER_GRACE && trouble.happened(now).is_some() {
+        let (since, trouble) = self.no_target.get_or_insert_with(|| (now, Trouble::default()));
+        if now.since(*since) >= NO_TARGET_GRACE && trouble.happened(now).is_some() {
             tracing::warn!(
                 target: LOG,
                 hub = %last.hub,

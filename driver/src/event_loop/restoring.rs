@@ -70,7 +70,7 @@ impl Driver {
     pub(super) fn restore_failed(&mut self, hub: HubId, error: &dyn Display) {
         let Some(saver) = self.saver.as_mut().filter(|saver| !saver.is_unrestored(&hub)) else { return };
         tracing::error!(target: LOG, %hub, error = error.to_string(), "the saved data could not be restored completely; it is left unchanged, and saving is off: stop the node, move the hub's data away or put a copy in its place, and start it again");
-        saver.mark_unrestored(hub);
+        saver.set_unrestored(hub);
     }
 
     /// Handles a caller's request for a save. If the hub is still being restored, the request waits until the restore

@@ -16,14 +16,14 @@ use crate::saved::{Outcome, Store};
 const LOG: &str = "process_hub::driver::saving";
 
 /// The shortest pause between two saves of a hub. The pause is also at least four times as long as the last save.
-const EVERY: Duration = Duration::from_secs(1);
+const MIN_SAVE_PAUSE: Duration = Duration::from_secs(1);
 /// The delay before retrying a part that the store had no room for.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// How long the store may make no progress before an error is logged.
 const HANG_TIMEOUT: Duration = Duration::from_secs(10);
 /// After each part, the saver pauses for this multiple of the time that the part took, to limit its share of the
 /// driver's time.
-const SHARE: u32 = 5;
+const PAUSE_FACTOR: u32 = 5;
 
 pub(super) type Answer = oneshot::Sender<Result<(), SaveError>>;
 
@@ -38,21 +38,21 @@ pub(super) struct Saver {
 #[derive(Default)]
 struct HubSaveState {
     /// The fingerprint of the data that was saved last.
-    print: Option<u64>,
-    under_way: Option<UnderWay>,
+    fingerprint: Option<u64>,
+    active_save: Option<ActiveSave>,
     /// When the saver next checks this hub.
-    due: Time,
+    due_at: Time,
     /// The time since which the store has made no progress with this hub. `hang_logged` is true once the hang has been
     /// logged.
-    held_up: Option<Time>,
+    stalled_since: Option<Time>,
     hang_logged: bool,
     /// How long it took to pass the last save to the store. `None` once its outcome is known.
-    given_in: Option<Duration>,
+    submit_duration: Option<Duration>,
     /// When the hub was last saved, in milliseconds since 1970, and how long that took.
-    last: (u64, Duration),
+    last_save: (u64, Duration),
     failures: u64,
     /// When the oldest unsaved change was noticed.
-    changed: Option<Time>,
+    dirty_since: Option<Time>,
     /// Callers that wait for a save that has yet to begin.
     next_callers: Vec<Answer>,
     /// Callers that wait for the save that began last.
@@ -61,22 +61,22 @@ struct HubSaveState {
 
 /// Statistics on the saves of one hub.
 #[cfg_attr(not(feature = "metrics"), allow(dead_code, reason = "read for metrics alone"))]
-pub(super) struct Saves {
+pub(super) struct SaveStats {
     /// When the hub was last saved, in milliseconds since 1970; 0 if this incarnation has not saved it.
     pub(super) last_ms: u64,
     /// How long the last save took.
-    pub(super) took: Duration,
+    pub(super) last_duration: Duration,
     /// For how long a change has waited to be saved.
-    pub(super) unsaved: Duration,
+    pub(super) unsaved_for: Duration,
     pub(super) failures: u64,
 }
 
-struct UnderWay {
-    print: u64,
+struct ActiveSave {
+    fingerprint: u64,
     saving: Saving,
-    began: Time,
+    started_at: Time,
     /// A part that the store had no room for, to be retried.
-    waits: Option<Box<SavedPart>>,
+    pending_part: Option<Box<SavedPart>>,
 }
 
 /// The result of offering the next part to the store.
@@ -84,7 +84,7 @@ enum Offered {
     Taken,
     NoRoom,
     /// No part was left: the store has the whole save.
-    All,
+    Complete,
 }
 
 impl Saver {
@@ -93,10 +93,10 @@ impl Saver {
     }
 
     /// Statistics on the saves of `hub`; `None` if it is not being saved.
-    pub(super) fn saves(&self, hub: &HubId, now: Time) -> Option<Saves> {
-        let HubSaveState { last: (last_ms, took), failures, changed, .. } = self.hubs.get(hub)?;
+    pub(super) fn stats(&self, hub: &HubId, now: Time) -> Option<SaveStats> {
+        let HubSaveState { last_save: (last_ms, took), failures, dirty_since: changed, .. } = self.hubs.get(hub)?;
         let unsaved = changed.map_or(Duration::ZERO, |since| now.since(since));
-        Some(Saves { last_ms: *last_ms, took: *took, unsaved, failures: *failures })
+        Some(SaveStats { last_ms: *last_ms, last_duration: *took, unsaved_for: unsaved, failures: *failures })
     }
 
     /// Loads the parts that an earlier incarnation saved for `hub`.
@@ -105,7 +105,7 @@ impl Saver {
     }
 
     /// Records that the saved data of `hub` could not be restored completely.
-    pub(super) fn mark_unrestored(&mut self, hub: HubId) {
+    pub(super) fn set_unrestored(&mut self, hub: HubId) {
         self.unrestored.insert(hub);
     }
 
@@ -126,15 +126,15 @@ impl Saver {
     /// Requests a save, and answers once a save that began after this call is written.
     pub(super) fn save_now(&mut self, now: Time, hub: HubId, answer: Answer) {
         let Some(kept) = self.hubs.get_mut(&hub) else { return drop(answer.send(Err(SaveError::NoStore(hub)))) };
-        if kept.under_way.is_none() && kept.callers.is_empty() && kept.next_callers.is_empty() {
-            kept.due = now;
+        if kept.active_save.is_none() && kept.callers.is_empty() && kept.next_callers.is_empty() {
+            kept.due_at = now;
         }
         kept.next_callers.push(answer);
     }
 
     /// When `save_due_parts` next has work to do.
     pub(super) fn next_due(&self) -> Option<Time> {
-        self.hubs.values().map(|kept| kept.due).min()
+        self.hubs.values().map(|kept| kept.due_at).min()
     }
 
     /// Advances the saves that are due, by at most one part per hub.
@@ -144,31 +144,31 @@ impl Saver {
             return;
         }
         self.hubs.retain(|id, _| node.hub(id).is_some());
-        for (id, kept) in self.hubs.iter_mut().filter(|(_, kept)| kept.due <= now) {
+        for (id, kept) in self.hubs.iter_mut().filter(|(_, kept)| kept.due_at <= now) {
             let Some(hub) = node.hub(id) else { continue };
             let mut outcome = self.store.0.outcome(id);
-            kept.check(self.store.0.outcome(id), runtime);
+            kept.update_stats(self.store.0.outcome(id), runtime);
             if let Some(pause) = kept.answer_callers(outcome) {
-                kept.due = now + pause;
-                kept.watch(id, outcome, now);
+                kept.due_at = now + pause;
+                kept.log_hang(id, outcome, now);
                 continue;
             }
-            kept.due = match kept.begin(hub, &self.store, now) {
-                false => now + EVERY,
-                true => match kept.give(hub, &self.store) {
+            kept.due_at = match kept.begin(hub, &self.store, now) {
+                false => now + MIN_SAVE_PAUSE,
+                true => match kept.offer_part(hub, &self.store) {
                     Offered::NoRoom => {
                         outcome = Outcome::Pending;
                         now + RETRY_DELAY
                     }
-                    Offered::Taken => now + runtime.now().since(now) * SHARE,
-                    Offered::All => now + EVERY.max(kept.end(now) * 4),
+                    Offered::Taken => now + runtime.now().since(now) * PAUSE_FACTOR,
+                    Offered::Complete => now + MIN_SAVE_PAUSE.max(kept.end(now) * 4),
                 },
             };
             let awaited = !kept.callers.is_empty() || !kept.next_callers.is_empty();
-            if awaited && kept.under_way.is_none() {
-                kept.due = now + RETRY_DELAY;
+            if awaited && kept.active_save.is_none() {
+                kept.due_at = now + RETRY_DELAY;
             }
-            kept.watch(id, outcome, now);
+            kept.log_hang(id, outcome, now);
         }
     }
 
@@ -176,7 +176,7 @@ impl Saver {
     pub(super) async fn finish(mut self, node: &Node, runtime: &AnyRuntime, until: Time) {
         for (id, kept) in self.hubs.iter_mut() {
             let Some(hub) = node.hub(id) else { continue };
-            while !kept.is_kept(hub, &self.store, runtime.now()) {
+            while !kept.try_flush(hub, &self.store, runtime.now()) {
                 if runtime.now() >= until {
                     tracing::error!(target: LOG, hub = %id, "the last changes are not saved, for the disk is too slow, full or lost: if all nodes end now, they come back without these");
                     break;
@@ -193,12 +193,12 @@ impl HubSaveState {
         self.callers.retain(|caller| !caller.is_closed());
         self.next_callers.retain(|caller| !caller.is_closed());
         match outcome {
-            _ if self.under_way.is_some() => return None,
+            _ if self.active_save.is_some() => return None,
             Outcome::Pending if !self.callers.is_empty() => return Some(RETRY_DELAY),
             // Retry a failing disk only at the usual interval.
             Outcome::Lost if !self.callers.is_empty() => {
                 self.next_callers.append(&mut self.callers);
-                return Some(EVERY);
+                return Some(MIN_SAVE_PAUSE);
             }
             Outcome::Written => self.callers.drain(..).for_each(|caller| drop(caller.send(Ok(())))),
             Outcome::Pending | Outcome::Lost => {}
@@ -208,14 +208,14 @@ impl HubSaveState {
     }
 
     /// Updates the statistics once the outcome of the last save is known.
-    fn check(&mut self, outcome: Outcome, runtime: &AnyRuntime) {
-        if outcome == Outcome::Pending || self.under_way.is_some() {
+    fn update_stats(&mut self, outcome: Outcome, runtime: &AnyRuntime) {
+        if outcome == Outcome::Pending || self.active_save.is_some() {
             return;
         }
-        let Some(took) = self.given_in.take() else { return };
+        let Some(took) = self.submit_duration.take() else { return };
         if outcome == Outcome::Written {
-            self.last = (runtime.wall_clock_ms(), took);
-            self.changed = None;
+            self.last_save = (runtime.wall_clock_ms(), took);
+            self.dirty_since = None;
         } else {
             self.failures += 1;
         }
@@ -223,37 +223,38 @@ impl HubSaveState {
 
     /// Begins a save if the hub has changed. Returns whether a save is in progress.
     fn begin(&mut self, hub: &Hub, store: &Store, now: Time) -> bool {
-        if self.under_way.is_some() {
+        if self.active_save.is_some() {
             return true;
         }
         // If the store has lost a save, repeat it. This is checked only between saves, since a save is repeated whole.
         if store.0.outcome(&hub.config().id) == Outcome::Lost {
-            self.print = None;
+            self.fingerprint = None;
         }
-        let print = hub.saved_print();
-        if self.print != Some(print) {
-            self.changed.get_or_insert(now);
-            self.under_way = Some(UnderWay { print, saving: hub.begin_saving(), began: now, waits: None });
+        let fingerprint = hub.saved_print();
+        if self.fingerprint != Some(fingerprint) {
+            self.dirty_since.get_or_insert(now);
+            self.active_save =
+                Some(ActiveSave { fingerprint, saving: hub.begin_saving(), started_at: now, pending_part: None });
         }
-        self.under_way.is_some()
+        self.active_save.is_some()
     }
 
     /// Logs when the store hangs, which it cannot report itself, and when it recovers.
-    fn watch(&mut self, hub: &HubId, outcome: Outcome, now: Time) {
+    fn log_hang(&mut self, hub: &HubId, outcome: Outcome, now: Time) {
         if outcome != Outcome::Pending {
-            self.held_up = None;
+            self.stalled_since = None;
             if outcome == Outcome::Written && std::mem::take(&mut self.hang_logged) {
                 tracing::info!(target: LOG, %hub, "the hub is saved again");
             }
             return;
         }
-        if now.since(*self.held_up.get_or_insert(now)) < HANG_TIMEOUT {
+        if now.since(*self.stalled_since.get_or_insert(now)) < HANG_TIMEOUT {
             return;
         }
         // Do not count the hang as part of this save's duration. The pause after a save is four times that duration, so
         // it could otherwise last for hours.
-        if let Some(under_way) = &mut self.under_way {
-            under_way.began = now;
+        if let Some(under_way) = &mut self.active_save {
+            under_way.started_at = now;
         }
         if !std::mem::replace(&mut self.hang_logged, true) {
             tracing::error!(target: LOG, %hub, "the hub is not saved: its disk has hung, or been too slow, for ten seconds");
@@ -261,14 +262,16 @@ impl HubSaveState {
     }
 
     /// Offers the next part to the store.
-    fn give(&mut self, hub: &Hub, store: &Store) -> Offered {
-        let Some(UnderWay { saving, waits, .. }) = &mut self.under_way else { return Offered::All };
+    fn offer_part(&mut self, hub: &Hub, store: &Store) -> Offered {
+        let Some(ActiveSave { saving, pending_part: waits, .. }) = &mut self.active_save else {
+            return Offered::Complete;
+        };
         let waited = waits.take();
         let makes_headway = waited.is_some();
-        let Some(part) = waited.or_else(|| hub.save_part(saving).map(Box::new)) else { return Offered::All };
+        let Some(part) = waited.or_else(|| hub.save_part(saving).map(Box::new)) else { return Offered::Complete };
         match store.0.save(part) {
             Ok(()) => {
-                self.held_up = self.held_up.filter(|_| !makes_headway);
+                self.stalled_since = self.stalled_since.filter(|_| !makes_headway);
                 Offered::Taken
             }
             Err(part) => {
@@ -279,17 +282,17 @@ impl HubSaveState {
     }
 
     /// Passes the store as many parts as it accepts. Returns whether the hub's current state is completely written.
-    fn is_kept(&mut self, hub: &Hub, store: &Store, now: Time) -> bool {
+    fn try_flush(&mut self, hub: &Hub, store: &Store, now: Time) -> bool {
         // Two rounds: finish the save in progress, then check whether the hub has changed since it began.
         for _ in 0..2 {
             if !self.begin(hub, store, now) {
                 return store.0.outcome(&hub.config().id) == Outcome::Written;
             }
             loop {
-                match self.give(hub, store) {
+                match self.offer_part(hub, store) {
                     Offered::Taken => {}
                     Offered::NoRoom => return false,
-                    Offered::All => break,
+                    Offered::Complete => break,
                 }
             }
             self.end(now);
@@ -299,10 +302,12 @@ impl HubSaveState {
 
     /// Ends a save whose parts the store has all accepted. Returns how long it took.
     fn end(&mut self, now: Time) -> Duration {
-        let Some(UnderWay { print, began, .. }) = self.under_way.take() else { return Duration::ZERO };
-        self.print = Some(print);
+        let Some(ActiveSave { fingerprint, started_at: began, .. }) = self.active_save.take() else {
+            return Duration::ZERO;
+        };
+        self.fingerprint = Some(fingerprint);
         let took = now.since(began);
-        self.given_in = Some(took);
+        self.submit_duration = Some(took);
         took
     }
 }

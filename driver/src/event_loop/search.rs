@@ -10,7 +10,7 @@ use crate::event_loop::Driver;
 const LOG: &str = "process_hub::driver::name_conflict";
 
 impl Driver {
-    /// Reports that the seeds (the addresses to join) are not resolved yet. Call this before any hub is opened.
+    /// Reports that the seeds are not resolved yet. Call this before any hub is opened.
     pub(super) fn begin_search(&mut self, seeds: &[Addr]) {
         self.seeds = seeds.to_vec();
         for seed in seeds {
@@ -20,7 +20,7 @@ impl Driver {
 
     /// Records that the driver runs, after a sleep that should have ended by `wake`, and reports a stall.
     pub(super) fn note_running(&mut self, now: Time, wake: Time) {
-        if self.journal.stalls.woke(now, wake) {
+        if self.journal.stalls.record_wake(now, wake) {
             self.search_event(now, SearchEvent::Stalled);
         }
     }

@@ -18,27 +18,27 @@ use crate::log_backoff::Trouble;
 const LOG: &str = "process_hub::driver::settings";
 
 /// How often the driver polls the settings. The core emits no effect when another member's proposal changes.
-const EVERY: Duration = Duration::from_millis(500);
+const POLL_PERIOD: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
 pub(super) struct SettingsMonitor {
-    next: Time,
+    next_poll_at: Time,
     /// The weight and labels that this node is configured with.
     pub(super) configured: (u32, Labels),
     /// The labels that crates built on the hub have added to this node through `Steer::Offer`. They are not logged as
     /// an operator's override.
-    offered: BTreeSet<SmolStr>,
+    offered_labels: BTreeSet<SmolStr>,
     waiting: LiteMap<HubId, Trouble>,
     /// The overrides of this node's configuration that were logged last.
     overrides: LiteMap<HubId, String>,
     /// The hubs for which the operators' decisions that were restored from disk have been logged.
-    reported: BTreeSet<HubId>,
+    restore_logged: BTreeSet<HubId>,
 }
 
 impl SettingsMonitor {
     pub(super) fn requested(&mut self, request: &Request) {
         if let Request::Steer { act: Steer::Offer { labels, .. }, .. } = request {
-            self.offered.extend(labels.iter().cloned());
+            self.offered_labels.extend(labels.iter().cloned());
         }
     }
 
@@ -46,13 +46,13 @@ impl SettingsMonitor {
     /// from disk.
     fn log_restored_steering(&mut self, core: &Hub, node: &NodeId) {
         let hub = &core.config().id;
-        if !core.has_disk() || self.reported.contains(hub) {
+        if !core.has_disk() || self.restore_logged.contains(hub) {
             return;
         }
         let steering = core.steering();
         // A node that is still joining may not be in the hub's list of members yet.
         let Some(me) = steering.nodes.get(node) else { return };
-        self.reported.insert(hub.clone());
+        self.restore_logged.insert(hub.clone());
         let decisions = [
             (me.draining, "this node is still drained: it takes no children until `undrain`"),
             (me.cordoned, "this node is still cordoned: it takes no new children until `uncordon`"),
@@ -62,7 +62,7 @@ impl SettingsMonitor {
             tracing::warn!(target: LOG, %hub, "{text}");
         }
         let (weight, labels) = &self.configured;
-        let lasting = || me.labels.iter().filter(|label| !self.offered.contains(*label));
+        let lasting = || me.labels.iter().filter(|label| !self.offered_labels.contains(*label));
         if me.weight != *weight || !lasting().eq(labels.iter()) {
             let labels = lasting().map(SmolStr::as_str).collect::<Vec<_>>().join(" ");
             tracing::warn!(target: LOG, %hub, weight = me.weight, labels, "an operator's weight or labels override this node's configuration");
@@ -91,15 +91,15 @@ impl SettingsMonitor {
 impl Driver {
     /// Checks the settings of all hubs now, after a hub was opened or an operator's command has changed them.
     pub(super) fn refresh_settings(&mut self, now: Time) {
-        self.settings_monitor.next = now;
+        self.settings_monitor.next_poll_at = now;
         self.check_settings(now);
     }
 
     pub(super) fn check_settings(&mut self, now: Time) {
-        if self.settings_monitor.next > now {
+        if self.settings_monitor.next_poll_at > now {
             return;
         }
-        self.settings_monitor.next = now + EVERY;
+        self.settings_monitor.next_poll_at = now + POLL_PERIOD;
         let mut former = std::mem::take(&mut self.settings_monitor.waiting);
         for core in self.node.hubs() {
             let (hub, settings) = (&core.config().id, core.settings());

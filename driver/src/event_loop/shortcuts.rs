@@ -26,24 +26,24 @@ pub(super) struct Shortcuts {
     /// The shortcuts to open, renew or remove at the end of the turn.
     due: BTreeSet<Key>,
     /// The remote children that the core has called in this turn.
-    called: Vec<(HubId, ChildId)>,
+    called_children: Vec<(HubId, ChildId)>,
     /// When the driver recalls all calls; `None` while no shortcut was used since the last time.
     pub(super) recall_at: Option<Time>,
 }
 
 impl Shortcuts {
-    pub(super) fn used(&mut self, now: Time) {
+    pub(super) fn schedule_recall(&mut self, now: Time) {
         self.recall_at.get_or_insert(now + PERIOD);
     }
 
     /// Notes a message that the core sends.
-    pub(super) fn sending(&mut self, to: &Member, message: &Packet) {
+    pub(super) fn record_send(&mut self, to: &Member, message: &Packet) {
         let traffic = message.traffic();
         let (Traffic::ToChild { hub, .. } | Traffic::ToNode { hub }) = traffic else { return };
         let key = (hub.clone(), to.node.clone());
         let is_open = self.open.get(&key).inspect(|(_, shortcut)| shortcut.lock().overtake()).is_some();
         if let Traffic::ToChild { id, reply: true, .. } = traffic {
-            self.called.push((hub.clone(), id.clone()));
+            self.called_children.push((hub.clone(), id.clone()));
         } else if !is_open {
             return;
         }
@@ -105,7 +105,7 @@ impl Driver {
 
     /// Does the periodic recall if it is due, and lends to the shortcuts that this turn has touched. Call it only after
     /// the driver has applied all effects, so that the core's messages are ahead of those that the shortcuts send next.
-    pub(super) fn tend_shortcuts(&mut self, now: Time) {
+    pub(super) fn maintain_shortcuts(&mut self, now: Time) {
         if self.shortcuts.recall_at.take_if(|at| *at <= now).is_some() {
             self.shared.is_recall_asked.store(false, Ordering::Relaxed);
             for (key, (_, shortcut)) in self.shortcuts.open.clone() {
@@ -113,13 +113,13 @@ impl Driver {
                 // A child that blocks its thread may have kept the runtime from waking the writer.
                 shortcut.outbox.flush();
                 self.shortcuts.due.remove(&key);
-                self.lend(now, key);
+                self.renew_shortcut(now, key);
             }
         }
         while let Some(key) = self.shortcuts.due.pop_first() {
-            self.lend(now, key);
+            self.renew_shortcut(now, key);
         }
-        for (hub, id) in take(&mut self.shortcuts.called) {
+        for (hub, id) in take(&mut self.shortcuts.called_children) {
             if let Some((peer, copy)) = self.node.remote_copy(&hub, &id)
                 && let Some((hub, shortcut)) = self.shortcuts.open.get(&(hub, peer.node.clone()))
                 && shortcut.peer == *peer
@@ -130,7 +130,7 @@ impl Driver {
     }
 
     /// Renews a shortcut, or removes it if its calls need the core. Opens a shortcut that does not exist.
-    fn lend(&mut self, now: Time, key: Key) {
+    fn renew_shortcut(&mut self, now: Time, key: Key) {
         let Some((hub, shortcut)) = self.shortcuts.open.get(&key).cloned() else { return self.open_shortcut(key) };
         if !(self.links.is_open(shortcut.link, &shortcut.peer) && self.node.lend(&mut shortcut.lock())) {
             shortcut.lock().close();
@@ -143,8 +143,8 @@ impl Driver {
 
     fn open_shortcut(&mut self, key: Key) {
         // A flight record would lack the calls of a shortcut.
-        let hub = self.children.hub(&key.0).filter(|hub| hub.shared().direct && self.recorder.is_none());
-        let (Some(hub), Some((link, peer, outbox))) = (hub, self.links.named(&key.1)) else { return };
+        let hub = self.children.hub(&key.0).filter(|hub| hub.shared().allows_direct && self.recorder.is_none());
+        let (Some(hub), Some((link, peer, outbox))) = (hub, self.links.link_to_node(&key.1)) else { return };
         let shortcut = Arc::new(SharedShortcut::new(key.0.clone(), link, peer.clone(), outbox.clone()));
         if self.node.lend(&mut shortcut.lock()) {
             hub.shared().remote.add(shortcut.clone());
@@ -158,7 +158,7 @@ impl Driver {
             self.next_request += 1;
             self.callers.insert(id, Caller::Handle(answer));
             // The call's deadline may be the core's next timeout.
-            self.timeout = None;
+            self.cached_timeout = None;
             id
         });
         failed.into_iter().for_each(|(answer, reply)| self.children.wakeups.reply(answer, reply));

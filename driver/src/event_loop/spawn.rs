@@ -29,9 +29,9 @@ use crate::watch;
 const LOG: &str = "process_hub::driver::spawn";
 
 /// Capacity of the command channel. When it is full, callers wait.
-const COMMANDS: usize = 1_024;
+const COMMAND_CAPACITY: usize = 1_024;
 /// Capacity of the session event channel. When it is full, the links' readers wait, which slows their peers down.
-const SESSION_EVENTS: usize = 256;
+const SESSION_EVENT_CAPACITY: usize = 256;
 
 /// Binds the node's address and spawns the driver and the tasks of its links.
 pub(crate) async fn spawn<R: Runtime, T: Transport>(
@@ -55,21 +55,21 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
     }
     config.membership = options.membership.clone();
     (config.weight, config.labels) = (options.weight, options.labels.clone());
-    let boot = options.boot.unwrap_or_else(|| boot(&runtime));
+    let boot = options.boot.unwrap_or_else(|| new_boot(&runtime));
     let seed = runtime.random_u64();
     let beginning = options.record.is_some().then(|| Beginning { config: config.clone(), boot, seed });
     let node = Node::new(config, boot, seed)?;
 
     let credentials = Credentials::new(&options, node.member(), &advertises)?;
-    let (commands, from_handles) = mpsc::channel(COMMANDS);
+    let (commands, from_handles) = mpsc::channel(COMMAND_CAPACITY);
     let (reports, from_children) = mpsc::unbounded_channel();
     let shared = Arc::new(NodeShared {
         member: node.member().clone(),
         boot: AtomicU64::new(node.member().boot.0),
         cluster: options.cluster.clone(),
-        listens_at,
-        advertises,
-        started: runtime.now(),
+        listen_addr: listens_at,
+        advertised_addr: advertises,
+        started_at: runtime.now(),
         has_cancelled: Default::default(),
         is_recall_asked: Default::default(),
         failure: Default::default(),
@@ -86,7 +86,7 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
         hubs: Default::default(),
         stats: Stats::default(),
     });
-    let (news, from_links) = mpsc::channel(SESSION_EVENTS);
+    let (news, from_links) = mpsc::channel(SESSION_EVENT_CAPACITY);
     let (accepted, accepted_links) = mpsc::unbounded_channel();
     let (stop, stopped) = oneshot::channel();
     let links =
@@ -108,7 +108,7 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
     let inbox = Inbox::new(from_handles, from_children, from_links, from_store);
     let period = options.membership.keepalive;
     let accepts = async move {
-        let guard = links.node.stall_guard.run(&links.runtime, period, || links.node.stats.keepalives_late.one());
+        let guard = links.node.stall_guard.run(&links.runtime, period, || links.node.stats.keepalives_late.increment());
         // The stall guard and the survey never complete; they are dropped when the accept loop ends.
         let endless = unless(guard, session::survey(&links));
         let _ = unless(session::accept(links.clone(), listener, stopped), endless).await;
@@ -118,8 +118,8 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
     Ok(shared)
 }
 
-/// Makes a boot (incarnation number) from the wall clock, so that it exceeds this node's earlier boots. The high bits
-/// are milliseconds; 20 random low bits separate two starts within one millisecond.
-fn boot(runtime: &impl Runtime) -> Boot {
+/// Makes a boot from the wall clock, so that it exceeds this node's earlier boots. The high bits are milliseconds; 20
+/// random low bits separate two starts within one millisecond.
+fn new_boot(runtime: &impl Runtime) -> Boot {
     Boot(runtime.wall_clock_ms() << 20 | runtime.random_u64() >> 44)
 }

@@ -12,12 +12,11 @@ use crate::event_loop::Driver;
 use crate::shared::Hub;
 
 /// Per hub, the children that existed before this node joined and that it has never seen running. They start as
-/// [`StartCause::Recovered`]. Other children need no entry, because the read view (the handles' copy of the registry)
-/// knows their previous instance.
+/// [`StartCause::Recovered`]. Other children need no entry, because the read view knows their previous instance.
 #[derive(Debug, Default)]
-pub(super) struct Unseen(LiteMap<HubId, HashSet<ChildId>>);
+pub(super) struct UnseenChildren(LiteMap<HubId, HashSet<ChildId>>);
 
-impl Unseen {
+impl UnseenChildren {
     pub(super) fn update(&mut self, hub: &Hub, id: &ChildId, lookup: Option<&Lookup>) {
         if lookup.is_none_or(|lookup| !lookup.placements.is_empty()) {
             if let Some(ids) = self.0.get_mut(hub.id()) {
@@ -45,7 +44,7 @@ impl Driver {
             Some(member) if member == self.shared.member => StartCause::Restarted,
             Some(member) if self.is_lost(hub, &member) => StartCause::TakenOver,
             Some(_) => StartCause::Moved,
-            None if self.unseen.0.get(hub).is_some_and(|ids| ids.contains(id)) => StartCause::Recovered,
+            None if self.unseen_children.0.get(hub).is_some_and(|ids| ids.contains(id)) => StartCause::Recovered,
             None => StartCause::New,
         }
     }

@@ -32,7 +32,7 @@ pub(super) struct Takeovers {
 #[derive(Debug)]
 struct Loss {
     at: Time,
-    logged: bool,
+    is_logged: bool,
 }
 
 #[derive(Debug)]
@@ -62,11 +62,11 @@ impl Driver {
 impl Takeovers {
     /// Records as lost the previous members that are missing from `members`, and forgets losses older than the
     /// `longest` delay.
-    pub(super) fn install(&mut self, now: Time, members: &[Member], longest: Duration) {
+    pub(super) fn install_members(&mut self, now: Time, members: &[Member], longest: Duration) {
         self.lost.retain(|_, loss| now.since(loss.at) < longest);
         let before = std::mem::replace(&mut self.members, members.to_vec());
         for member in before.into_iter().filter(|member| members.binary_search(member).is_err()) {
-            self.lost.insert(member.node, Loss { at: now, logged: false });
+            self.lost.insert(member.node, Loss { at: now, is_logged: false });
         }
     }
 
@@ -86,7 +86,7 @@ impl Takeovers {
     /// Holds a job until `delay` after the loss of `node`. Returns the job if that node is already back.
     pub(super) fn hold(&mut self, job: Job, node: NodeId, delay: Duration) -> Option<Job> {
         let Some(loss) = self.lost.get_mut(&node) else { return Some(job) };
-        if !std::mem::replace(&mut loss.logged, true) {
+        if !std::mem::replace(&mut loss.is_logged, true) {
             tracing::info!(target: LOG, hub = %job.hub.id(), %node, ?delay, "children wait for their lost node before they start here");
         }
         let until = loss.at + delay;

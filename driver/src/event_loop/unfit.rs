@@ -27,7 +27,7 @@ pub(super) fn check(hub: &Hub, spec: &ChildSpec) -> Option<Unfit> {
         Ok(()) => Unfit::Precondition(shared.health.check(spec).err()?),
     };
     // Report nothing if there is a `ChildDataAlter` hook handler, because it may still fix the spec.
-    (!shared.hooks.wants(HookKind::ChildDataAlter)).then_some(unfit)
+    (!shared.hooks.has_handlers(HookKind::ChildDataAlter)).then_some(unfit)
 }
 
 impl Driver {
@@ -42,7 +42,7 @@ impl Driver {
         // Do not warn if the spec requires labels: they are the intended way to keep a child off nodes that lack its
         // kind.
         if spec.requires.is_empty()
-            && let Some(times) = self.unreadable.happened(now)
+            && let Some(times) = self.unreadable_log.happened(now)
         {
             tracing::warn!(target: LOG, %hub, child = %spec.id, reason = reason.to_string(), times, "this node cannot read a child's spec: the child stays on other nodes, if any can run it");
         }

@@ -8,33 +8,36 @@ use litemap::LiteMap;
 /// that holds the fewest slots, so a stalled lane gets more than its share only once the other lanes are empty.
 pub(super) struct Lanes<T> {
     lanes: Vec<Lane<T>>,
-    free: usize,
+    free_slots: usize,
 }
 
 struct Lane<T> {
     waiting: VecDeque<T>,
-    open: usize,
+    in_flight: usize,
 }
 
 impl<T> Lanes<T> {
     pub(super) fn new<K: Ord>(items: impl IntoIterator<Item = (K, T)>, slots: usize) -> Self {
         let mut queues: LiteMap<K, VecDeque<T>> = LiteMap::new();
         items.into_iter().for_each(|(lane, item)| queues.entry(lane).or_default().push_back(item));
-        Self { lanes: queues.into_iter().map(|(_, waiting)| Lane { waiting, open: 0 }).collect(), free: slots }
+        Self {
+            lanes: queues.into_iter().map(|(_, waiting)| Lane { waiting, in_flight: 0 }).collect(),
+            free_slots: slots,
+        }
     }
 
     /// Gives a free slot to an item. Returns the item with its lane, for [`Lanes::release`].
     pub(super) fn admit(&mut self) -> Option<(usize, T)> {
-        let free = self.free.checked_sub(1)?;
+        let free = self.free_slots.checked_sub(1)?;
         let candidates = self.lanes.iter_mut().enumerate().filter(|(_, lane)| !lane.waiting.is_empty());
-        let (number, lane) = candidates.min_by_key(|(_, lane)| lane.open)?;
-        (self.free, lane.open) = (free, lane.open + 1);
+        let (number, lane) = candidates.min_by_key(|(_, lane)| lane.in_flight)?;
+        (self.free_slots, lane.in_flight) = (free, lane.in_flight + 1);
         lane.waiting.pop_front().map(|item| (number, item))
     }
 
     pub(super) fn release(&mut self, lane: usize) {
-        self.lanes[lane].open -= 1;
-        self.free += 1;
+        self.lanes[lane].in_flight -= 1;
+        self.free_slots += 1;
     }
 
     /// The items that never got a slot.

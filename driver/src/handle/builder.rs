@@ -21,8 +21,8 @@ use crate::hooks::{Change, HookHandler, Hooks};
 use crate::kinds::Kinds;
 use crate::layer::{Extension, Extensions, Layer};
 use crate::resources::{Needs, Resources};
-use crate::shared::{Command, Hub, HubShared, NodeShared, Obstacles, OnBlocked, answered};
-use crate::strategy_guard::{contained, contained_distribution};
+use crate::shared::{Command, Hub, HubShared, NodeShared, Obstacles, OnBlocked, await_answer};
+use crate::strategy_guard::{guard_distribution, guard_strategies};
 use crate::timing::Timing;
 use crate::view::ReadView;
 use crate::watch;
@@ -41,7 +41,7 @@ pub struct HubBuilder {
     distributor: Option<Arc<dyn AnyDistributor>>,
     children: Vec<ChildSpec>,
     resources: Resources,
-    needs: Vec<(&'static str, Needs)>,
+    required_resources: Vec<(&'static str, Needs)>,
     min_nodes: usize,
     startup_nodes: u32,
     direct: bool,
@@ -49,13 +49,13 @@ pub struct HubBuilder {
     takeover_delays: LiteMap<&'static str, Duration>,
     health: HealthRules,
     extensions: Extensions,
-    stateless: Vec<&'static str>,
+    stateless_kinds: Vec<&'static str>,
 }
 
 impl HubBuilder {
     pub(crate) fn new(node: Arc<NodeShared>, mut config: HubConfig) -> Self {
         node.witness.iter().for_each(|witness| witness.configure(&mut config));
-        let config = contained(config, node.witness.as_ref());
+        let config = guard_strategies(config, node.witness.as_ref());
         Self {
             node,
             config,
@@ -64,7 +64,7 @@ impl HubBuilder {
             distributor: None,
             children: Vec::new(),
             resources: Resources::default(),
-            needs: Vec::new(),
+            required_resources: Vec::new(),
             min_nodes: 1,
             startup_nodes: 1,
             direct: true,
@@ -72,14 +72,14 @@ impl HubBuilder {
             takeover_delays: LiteMap::new(),
             health: HealthRules::default(),
             extensions: Extensions::default(),
-            stateless: Vec::new(),
+            stateless_kinds: Vec::new(),
         }
     }
 
     /// Registers a kind of child, so that this node can run specs that name [`Child::KIND`].
     pub fn child<C: Child>(mut self) -> Self {
         self.kinds = self.kinds.and_then(|kinds| kinds.with::<C>());
-        self.needs.push((C::KIND, C::needs()));
+        self.required_resources.push((C::KIND, C::needs()));
         self
     }
 
@@ -122,7 +122,7 @@ impl HubBuilder {
     /// Places children by a custom strategy that also sets itself up with the hub, or checks starts. It replaces the
     /// configuration's distribution.
     pub fn distribution<D: Distributor>(mut self, strategy: Arc<D>) -> Self {
-        self.config.distribution = contained_distribution(strategy.clone(), self.node.witness.as_ref());
+        self.config.distribution = guard_distribution(strategy.clone(), self.node.witness.as_ref());
         self.distributor = Some(strategy);
         self
     }
@@ -198,7 +198,7 @@ impl HubBuilder {
     /// The node logs no warning when these children end with it. Their callbacks get no tracing spans; the messages
     /// that they send continue the trace of the message being handled.
     pub fn stateless_child<C: Child>(mut self) -> Self {
-        self.stateless.push(C::KIND);
+        self.stateless_kinds.push(C::KIND);
         self.child::<C>()
     }
 
@@ -210,7 +210,9 @@ impl HubBuilder {
         if let Some(witness) = self.node.witness.clone() {
             self = witness.equip(&self.config.id.clone(), self);
         }
-        let Self { node, config, kinds, hooks: changes, children, resources, needs, min_nodes, .. } = self;
+        let Self {
+            node, config, kinds, hooks: changes, children, resources, required_resources: needs, min_nodes, ..
+        } = self;
         config.check()?;
         needs.iter().try_for_each(|(kind, needs)| resources.check(kind, needs))?;
         super::weak_quorum::warn(&config);
@@ -226,16 +228,16 @@ impl HubBuilder {
         let hub = Hub(Arc::new(HubShared {
             obstacles: Mutex::new(Obstacles { core: Some(NotReady::Joining), ..Obstacles::default() }),
             extensions: extensions.clone(),
-            stateless: self.stateless,
-            placement: watch::Sender::new(()),
+            stateless_kinds: self.stateless_kinds,
+            placement_changed: watch::Sender::new(()),
             services: Default::default(),
             #[cfg(feature = "streams")]
             streams: crate::streams::Streams::new(&resources),
             routes: Routes::new(node.map_seed),
             remote: Remote::new(node.map_seed),
             watchdog: Default::default(),
-            endings: Arc::default(),
-            direct: self.direct,
+            unapplied_endings: Arc::default(),
+            allows_direct: self.direct,
             on_blocked: self.on_blocked,
             takeover_delays: self.takeover_delays,
             health: self.health,
@@ -255,14 +257,14 @@ impl HubBuilder {
         if let Some(strategy) = &hub.0.distributor {
             strategy.set_up(&hub).await.map_err(OpenHubError::Distribution)?;
         }
-        hub.0.hooks.leave_to_driver();
+        hub.0.hooks.hand_to_driver();
         for extension in &extensions {
             extension.clone().prepare(Layer::of(&hub)).await.map_err(OpenHubError::Extension)?;
         }
         let (answer, opened) = oneshot::channel();
         hub.commands().send(Command::Open { hub: hub.clone(), answer }).await.map_err(|_| Closed)?;
         if children.is_empty() && extensions.is_empty() {
-            answered(hub.commands(), opened).await??;
+            await_answer(hub.commands(), opened).await??;
             return Ok(hub);
         }
         // The hub opens even if the caller cancels, so a task starts the extensions and the static children. The
@@ -271,7 +273,7 @@ impl HubBuilder {
         let (_waits, over) = oneshot::channel::<()>();
         let task_hub = hub.clone();
         hub.runtime().spawn(Box::pin(async move {
-            let opened = answered(task_hub.commands(), opened).await.unwrap_or_else(|closed| Err(closed.into()));
+            let opened = await_answer(task_hub.commands(), opened).await.unwrap_or_else(|closed| Err(closed.into()));
             let is_open = opened.is_ok();
             for extension in extensions.into_iter().filter(|_| is_open) {
                 extension.start(Layer::of(&task_hub)).await;

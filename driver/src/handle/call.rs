@@ -17,19 +17,19 @@ use crate::codec;
 use crate::direct::message::{Answer, Call, Cast};
 use crate::direct::{Ticket, watchdog};
 use crate::error::{CallError, Closed};
-use crate::handle::resend::{Resend, Sending};
-use crate::instance::current::Current;
+use crate::handle::resend::{PendingSend, ResendPolicy};
+use crate::instance::current::CurrentInstance;
 use crate::instance::mailbox::Mailbox;
 use crate::instance::yield_now;
 use crate::runtime::BoxFuture;
-use crate::shared::{Admission, Command, Hub, answered};
+use crate::shared::{Command, Hub, MailboxCheck, await_answer};
 use crate::spans::current_trace;
 
 /// The default timeout of a call.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The outcome of a call's attempt on an open route.
-enum Direct<C: Child> {
+enum DirectAttempt<C: Child> {
     /// With the position of the child's kind, and the mailbox if the watchdog must learn of it.
     Queued(Arc<Call<C>>, u32, Option<Arc<Mailbox>>),
     Full(Arc<Call<C>>),
@@ -43,7 +43,7 @@ impl Hub {
         let kind = declared.as_ref().map_or("", |(spec, _)| spec.kind.as_str());
         let (now, id) = (self.runtime().now(), to.id().clone());
         let result = self.call_target(to, payload, timeout, None).await;
-        self.0.timing.called(self.runtime(), now, kind, &id, result.as_ref().err());
+        self.0.timing.record_call(self.runtime(), now, kind, &id, result.as_ref().err());
         result
     }
 
@@ -53,7 +53,7 @@ impl Hub {
         id: &ChildId,
         pid: Option<&Pid>,
         message: C::Message,
-        resend: Option<(&Resend, Duration)>,
+        resend: Option<(&ResendPolicy, Duration)>,
     ) -> Result<(), CallError> {
         if let Some(pid) = pid {
             return Box::pin(self.cast_encoded::<C>(Target::Pid(id.clone(), pid.clone()), message, None, resend)).await;
@@ -80,13 +80,13 @@ impl Hub {
         to: Target,
         message: C::Message,
         ticket: Option<Ticket>,
-        resend: Option<(&Resend, Duration)>,
+        resend: Option<(&ResendPolicy, Duration)>,
     ) -> Result<(), CallError> {
         let payload = codec::encode(&message, C::ENCODING)?;
         let Some((resend, timeout)) = resend else {
             return self.cast_by_driver(to, payload, current_trace(), ticket, false).await;
         };
-        let sending = Sending { resend, to, payload, is_call: false, deadline: self.runtime().now() + timeout };
+        let sending = PendingSend { resend, to, payload, is_call: false, deadline: self.runtime().now() + timeout };
         Box::pin(sending.run::<C>(self, ticket)).await.map(drop)
     }
 
@@ -96,7 +96,7 @@ impl Hub {
     }
 
     /// Puts a cast into a mailbox on this node. Fails if the child does not serve here, or its mailbox has no room.
-    pub(super) async fn offer_here(
+    pub(super) async fn offer_locally(
         &self,
         to: Target,
         payload: Bytes,
@@ -115,35 +115,35 @@ impl Hub {
         pid: Option<&Pid>,
         message: C::Message,
         timeout: Duration,
-        resend: Option<&Resend>,
+        resend: Option<&ResendPolicy>,
     ) -> Result<C::Reply, CallError> {
         let now = self.runtime().now();
         let deadline = now + timeout;
         if let Some(pid) = pid {
             let to = Target::Pid(id.clone(), pid.clone());
             let result = Box::pin(self.call_encoded::<C>(to, message, deadline, None, resend)).await;
-            self.0.timing.called(self.runtime(), now, C::KIND, id, result.as_ref().err());
+            self.0.timing.record_call(self.runtime(), now, C::KIND, id, result.as_ref().err());
             return result;
         }
         let sent = self.0.routes.send::<C, _>(id, now, message, |mailbox, kind, message| {
-            if Current::get() == Some(Current::of(mailbox)) {
-                return Direct::ToItself;
+            if CurrentInstance::get() == Some(CurrentInstance::of(mailbox)) {
+                return DirectAttempt::ToItself;
             }
             let call = Arc::new(Call::<C>::new(message, timeout <= watchdog::PERIOD));
             match mailbox.push_call(call.clone(), current_trace(), self.0.node.mailbox_capacity) {
-                Some(unwatched) => Direct::Queued(call, kind, unwatched.then(|| mailbox.clone())),
-                None => Direct::Full(call),
+                Some(unwatched) => DirectAttempt::Queued(call, kind, unwatched.then(|| mailbox.clone())),
+                None => DirectAttempt::Full(call),
             }
         });
         let outcome = match sent {
-            Ok(Direct::Queued(call, kind, unwatched)) => {
+            Ok(DirectAttempt::Queued(call, kind, unwatched)) => {
                 if let Some(mailbox) = unwatched {
                     self.0.watchdog.watch(mailbox, self.runtime(), now);
                 }
                 let mut timer = None;
                 match poll_fn(|cx| self.poll_answer(&call, deadline, &mut timer, cx)).await {
                     Some(Answer::Reply(reply)) => {
-                        self.0.timing.replied(self.runtime(), now, kind, id);
+                        self.0.timing.record_direct_call(self.runtime(), now, kind, id);
                         return Ok(reply);
                     }
                     Some(Answer::Returned(message)) => Ok((message, None)),
@@ -153,9 +153,9 @@ impl Hub {
                     None => Err(Refusal::Timeout(id.clone()).into()),
                 }
             }
-            Ok(Direct::ToItself) => Err(CallError::SelfCall(id.clone())),
-            Ok(Direct::Full(call)) => {
-                self.0.node.stats.mailbox_full.one();
+            Ok(DirectAttempt::ToItself) => Err(CallError::SelfCall(id.clone())),
+            Ok(DirectAttempt::Full(call)) => {
+                self.0.node.stats.mailbox_full.increment();
                 // Yield, so that a caller that retries at once does not starve the child.
                 yield_now().await;
                 let message = call.take().filter(|_| resend.is_some_and(|resend| resend.waits_for_room));
@@ -170,7 +170,7 @@ impl Hub {
             }
             Err(error) => Err(error),
         };
-        self.0.timing.called(self.runtime(), now, C::KIND, id, result.as_ref().err());
+        self.0.timing.record_call(self.runtime(), now, C::KIND, id, result.as_ref().err());
         result
     }
 
@@ -196,13 +196,13 @@ impl Hub {
         message: C::Message,
         deadline: Time,
         ticket: Option<Ticket>,
-        resend: Option<&Resend>,
+        resend: Option<&ResendPolicy>,
     ) -> Result<C::Reply, CallError> {
         let (payload, timeout) = (codec::encode(&message, C::ENCODING)?, deadline.since(self.runtime().now()));
         let reply = match resend {
             None => self.call_target(to, payload, timeout, ticket).await,
             Some(resend) => {
-                Box::pin(Sending { resend, to, payload, is_call: true, deadline }.run::<C>(self, ticket)).await
+                Box::pin(PendingSend { resend, to, payload, is_call: true, deadline }.run::<C>(self, ticket)).await
             }
         };
         Ok(codec::decode(&reply?)?)
@@ -238,7 +238,7 @@ impl Hub {
             Some(trace) => Request::TracedCall { hub, to, payload, timeout, trace },
             None => Request::Call { hub, to, payload, timeout },
         };
-        match self.ask_driver(request, ticket, hold, Current::get().is_some()).await? {
+        match self.ask_driver(request, ticket, hold, CurrentInstance::get().is_some()).await? {
             Reply::Call(reply) => Ok(reply?),
             _ => Err(Closed.into()),
         }
@@ -273,9 +273,9 @@ impl Hub {
         let (answer, reply) = oneshot::channel();
         let permit = self.commands().reserve().await.map_err(|_| Closed)?;
         let (refused, refusal) = needs_admission.then(oneshot::channel).unzip();
-        let admission = refused.map(|refused| Admission { sender: Current::get(), refused });
-        permit.send(Command::Message { request, ticket, hold, admission, answer });
-        let reply = answered(self.commands(), reply).await;
+        let admission = refused.map(|refused| MailboxCheck { sender: CurrentInstance::get(), refused });
+        permit.send(Command::Message { request, ticket, hold, mailbox_check: admission, answer });
+        let reply = await_answer(self.commands(), reply).await;
         reply.map_err(|closed| refusal.and_then(|mut refusal| refusal.try_recv().ok()).unwrap_or(closed.into()))
     }
 }

@@ -12,7 +12,7 @@ use crate::child::Child;
 use crate::codec::CodecError;
 use crate::error::CallError;
 use crate::handle::call::CALL_TIMEOUT;
-use crate::handle::resend::Resend;
+use crate::handle::resend::ResendPolicy;
 use crate::messages::MessageFor;
 use crate::shared::Hub;
 
@@ -24,7 +24,7 @@ pub struct ChildRef<C> {
     id: ChildId,
     /// The only instance that may receive the messages.
     pub(super) pid: Option<Arc<Pid>>,
-    pub(super) resend: Option<Arc<Resend>>,
+    pub(super) resend: Option<Arc<ResendPolicy>>,
     timeout: Duration,
     kind: PhantomData<fn() -> C>,
 }

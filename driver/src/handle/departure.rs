@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 
 use crate::error::Closed;
 use crate::layer::Layer;
-use crate::shared::{Hub, NodeShared, answered, ask, last_copies};
+use crate::shared::{Hub, NodeShared, ask, await_answer, last_copies};
 
 /// Gives the extensions of `hubs` up to two thirds of `deadline`, and then sends the request to leave with the time
 /// that remains. A leave that guards last copies and would lose some is refused before the extensions begin.
@@ -54,9 +54,9 @@ pub(super) async fn depart(
         // Programs take `NotReady::Leaving` as final, so a leave that may yet be refused does not report it.
         let is_forced = !matches!(request(deadline), Request::TryLeave { .. });
         if is_forced && poll_fn(|cx| Poll::Ready(poll_tasks(cx).is_pending())).await {
-            hubs.iter().for_each(|hub| hub.shared().change_obstacles(|obstacles| obstacles.leaves += 1));
+            hubs.iter().for_each(|hub| hub.shared().change_obstacles(|obstacles| obstacles.forced_leaves += 1));
             poll_fn(poll_tasks).await;
-            hubs.iter().for_each(|hub| hub.shared().change_obstacles(|obstacles| obstacles.leaves -= 1));
+            hubs.iter().for_each(|hub| hub.shared().change_obstacles(|obstacles| obstacles.forced_leaves -= 1));
         } else {
             poll_fn(poll_tasks).await;
         }
@@ -67,5 +67,5 @@ pub(super) async fn depart(
         }
         let _ = answer.send(reply);
     }));
-    answered(&node.commands, reply).await
+    await_answer(&node.commands, reply).await
 }

@@ -11,7 +11,7 @@ use process_hub_core::spec::{ChildSpec, Restart};
 use crate::child::Child;
 use crate::error::{Closed, GetOrStartError, SpecError};
 use crate::handle::ChildRef;
-use crate::handle::resend::Resend;
+use crate::handle::resend::ResendPolicy;
 use crate::shared::{Hub, ask};
 use crate::spec::SpecExt;
 
@@ -48,7 +48,7 @@ impl Hub {
         args: C::Args,
     ) -> Result<ChildRef<C>, GetOrStartError> {
         let id = ChildId::new(id).map_err(SpecError::from)?;
-        if C::IDLE_TIMEOUT.is_none() && self.runs::<C>(&id)? {
+        if C::IDLE_TIMEOUT.is_none() && self.is_child_running::<C>(&id)? {
             return Ok(ChildRef::new(self.clone(), id));
         }
         Box::pin(self.get_or_start_spec(ChildSpec::of::<C>(id, args)?, StartOptions::default().timeout)).await
@@ -70,11 +70,11 @@ impl Hub {
         check_kind::<C>(&spec)?;
         let (runtime, id) = (self.runtime(), spec.id.clone());
         let deadline = runtime.now() + timeout;
-        if self.0.distributor.is_some() && !self.runs::<C>(&id)? && !self.keeps(&id) {
+        if self.0.distributor.is_some() && !self.is_child_running::<C>(&id)? && !self.stays_declared(&id) {
             let checked = self.check_start(std::slice::from_ref(&spec), timeout).await;
             checked.map_err(|refusal| GetOrStartError::Failed { id: id.clone(), reason: refusal.to_string() })?;
         }
-        while !self.runs::<C>(&id)? {
+        while !self.is_child_running::<C>(&id)? {
             let (hub, timeout) = (self.id().clone(), deadline.since(runtime.now()));
             // Declare the guard before the request, so that on cancellation it sets the flag only after the reply's
             // receiver has been dropped.
@@ -91,17 +91,17 @@ impl Hub {
             }
         }
         let mut child = ChildRef::new(self.clone(), id);
-        child.resend = C::IDLE_TIMEOUT.map(|_| Resend { waits_for_room: false, spec: Some(spec) }.into());
+        child.resend = C::IDLE_TIMEOUT.map(|_| ResendPolicy { waits_for_room: false, spec: Some(spec) }.into());
         Ok(child)
     }
 
     /// Whether the child exists and cannot end by itself, so that a get-or-start only waits for it.
-    fn keeps(&self, id: &ChildId) -> bool {
+    fn stays_declared(&self, id: &ChildId) -> bool {
         self.0.view.declared(id).is_some_and(|(spec, _)| spec.restart == Restart::Permanent)
     }
 
     /// Whether the child runs, as far as this node knows.
-    fn runs<C: Child>(&self, id: &ChildId) -> Result<bool, GetOrStartError> {
+    fn is_child_running<C: Child>(&self, id: &ChildId) -> Result<bool, GetOrStartError> {
         if !self.is_alive() {
             return Err(Closed.into());
         }

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 use crate::error::Closed;
 use crate::hooks::{Change, HandlerInfo, HookError, HookHandler, run_handlers};
-use crate::shared::{Command, Hub, answered};
+use crate::shared::{Command, Hub, await_answer};
 
 impl Hub {
     /// The hub's hook handlers on this node: register, cancel or list them, or dispatch an event to them.
@@ -69,13 +69,13 @@ impl HookHandlers<'_> {
     }
 
     async fn change(self, change: Change) -> Result<(), HookError> {
-        let change = match self.hub.0.hooks.change_early(change) {
+        let change = match self.hub.0.hooks.change_before_open(change) {
             Ok(changed) => return changed,
             Err(change) => change,
         };
         let (answer, changed) = oneshot::channel();
         let command = Command::Hooks { hub: self.hub.id().clone(), change, answer };
         self.hub.commands().send(command).await.map_err(|_| Closed)?;
-        answered(self.hub.commands(), changed).await?
+        await_answer(self.hub.commands(), changed).await?
     }
 }

@@ -8,7 +8,7 @@ use process_hub_core::id::{ChildId, Pid, RequestId};
 use process_hub_core::monitor::{EndReason, MonitorError};
 use tokio::sync::oneshot;
 
-use crate::shared::{Command, Hub, Report, answered};
+use crate::shared::{Command, Hub, Report, await_answer};
 use crate::{Child, ChildRef, Context, TaskKey};
 
 /// A future for the end of one instance, from [`Hub::monitor`]. Dropping the monitor ends the watch.
@@ -82,7 +82,7 @@ impl Hub {
         let (closed, (answer, monitor)) = (|| MonitorError::UnknownHub(self.id().clone()), oneshot::channel());
         let command = Command::Monitor { hub: self.id().clone(), id: id.clone(), pid, answer };
         self.commands().send(command).await.map_err(|_| closed())?;
-        answered(self.commands(), monitor).await.map_err(|_| closed())?
+        await_answer(self.commands(), monitor).await.map_err(|_| closed())?
     }
 }
 

@@ -48,13 +48,13 @@ impl NodeHandle {
     /// The address that the node is bound to.
     #[must_use]
     pub fn listens_at(&self) -> &Addr {
-        &self.0.listens_at
+        &self.0.listen_addr
     }
 
     /// The address at which other nodes reach this node.
     #[must_use]
     pub fn advertises(&self) -> &Addr {
-        &self.0.advertises
+        &self.0.advertised_addr
     }
 
     /// Every member that the node knows of, itself included, sorted by name.
@@ -184,7 +184,7 @@ impl NodeHandle {
     pub async fn checkup(&self) -> Result<Checkup, Closed> {
         let (answer, report) = tokio::sync::oneshot::channel();
         self.0.commands.send(Command::Checkup { answer }).await.map_err(|_| Closed)?;
-        crate::shared::answered(&self.0.commands, report).await
+        crate::shared::await_answer(&self.0.commands, report).await
     }
 
     /// Updates this node's values in the recorder of the `metrics` crate, as the node itself does once a second.
@@ -196,7 +196,7 @@ impl NodeHandle {
     pub async fn publish_metrics(&self) -> Result<(), Closed> {
         let (answer, done) = tokio::sync::oneshot::channel();
         self.0.commands.send(Command::Measure { answer }).await.map_err(|_| Closed)?;
-        crate::shared::answered(&self.0.commands, done).await
+        crate::shared::await_answer(&self.0.commands, done).await
     }
 }
 

@@ -199,7 +199,7 @@ impl Operator<'_> {
     /// partition strategy. Never waits.
     #[must_use]
     pub fn margin(self) -> Option<Margin> {
-        self.hub.shared().view.margin()
+        self.hub.shared().view.quorum_margin()
     }
 
     /// Why the hub is locked (has no quorum) on this node, and how to unlock it. `None` if it is not locked. Never

@@ -18,30 +18,30 @@ use crate::spans::current_trace;
 use crate::{CallError, Child, GetOrStartError, Hub, Responder, Runtime};
 
 /// The service that takes the offers of other nodes.
-pub(crate) const OFFER: &str = "offer";
+pub(crate) const OFFER_SERVICE: &str = "offer";
 
 /// The second attempt follows at once. Then the pause doubles between these values.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
-const LONGEST_PAUSE: Duration = Duration::from_millis(16);
+const MIN_BACKOFF: Duration = Duration::from_millis(1);
+const MAX_BACKOFF: Duration = Duration::from_millis(16);
 
 /// The refusals after which a handle sends a message again.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Resend {
+pub(crate) struct ResendPolicy {
     pub(super) waits_for_room: bool,
     /// The spec from which a missing child starts again.
     pub(super) spec: Option<ChildSpec>,
 }
 
 /// An encoded message on its way.
-pub(super) struct Sending<'a> {
-    pub(super) resend: &'a Resend,
+pub(super) struct PendingSend<'a> {
+    pub(super) resend: &'a ResendPolicy,
     pub(super) to: Target,
     pub(super) payload: Bytes,
     pub(super) is_call: bool,
     pub(super) deadline: Time,
 }
 
-impl Sending<'_> {
+impl PendingSend<'_> {
     /// Returns the reply to a call. At the deadline, returns the last refusal.
     pub(super) async fn run<C: Child>(self, hub: &Hub, mut ticket: Option<Ticket>) -> Result<Bytes, CallError> {
         let (runtime, mut pause, mut slowest) = (hub.runtime(), Duration::ZERO, Duration::ZERO);
@@ -65,7 +65,7 @@ impl Sending<'_> {
             if !pause.is_zero() {
                 runtime.sleep_until(runtime.now() + pause).await;
             }
-            pause = (pause * 2).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
+            pause = (pause * 2).clamp(MIN_BACKOFF, MAX_BACKOFF);
         }
     }
 
@@ -93,11 +93,11 @@ impl Hub {
         let id = to.id().clone();
         let pid = if let Target::Pid(_, pid) = &to { Some(pid.clone()) } else { self.0.view.pid(&id) };
         let Some(Pid { node, .. }) = pid.filter(|pid| pid.node != self.member().node && !self.is_locked()) else {
-            return self.offer_here(to, payload, current_trace(), ticket).await;
+            return self.offer_locally(to, payload, current_trace(), ticket).await;
         };
         drop(ticket);
         let offer = layer::encode(&(&to, &payload), limits::FRAME)?;
-        match Layer::of(self).call_node(&node, OFFER, offer, timeout).await {
+        match Layer::of(self).call_node(&node, OFFER_SERVICE, offer, timeout).await {
             Ok(answer) => Ok(layer::decode::<Result<(), Refusal>>(&answer)??),
             // An older or embedded node takes no offers, but the reply to a call confirms the message too.
             Err(CallError::Refused(Refusal::NotFound(_) | Refusal::Failed(..) | Refusal::TooLarge { .. })) => {
@@ -112,15 +112,15 @@ impl Hub {
     }
 }
 
-/// The handler of [`OFFER`].
-pub(crate) fn take_offer(layer: Layer, offer: Bytes, responder: Responder<Bytes>) {
+/// The handler of [`OFFER_SERVICE`].
+pub(crate) fn handle_offer(layer: Layer, offer: Bytes, responder: Responder<Bytes>) {
     let (to, payload): (Target, Bytes) = match layer::decode(&offer) {
         Ok(offer) => offer,
         Err(error) => return responder.fail(error),
     };
     let (hub, id, trace) = (layer.hub().clone(), to.id().clone(), current_trace());
     layer.spawn(async move {
-        let taken = hub.offer_here(to, payload, trace, None).await.map_err(|error| match error {
+        let taken = hub.offer_locally(to, payload, trace, None).await.map_err(|error| match error {
             // The sender's node is in order, and should look for the next instance.
             CallError::Refused(Refusal::Locked(_) | Refusal::UnknownHub(_)) => Refusal::NotFound(id),
             CallError::Refused(refusal) => refusal,

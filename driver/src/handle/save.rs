@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use crate::error::{Closed, SaveError};
 use crate::handle::Pending;
-use crate::shared::{Command, Hub, answered, submit};
+use crate::shared::{Command, Hub, await_answer, submit};
 use crate::wait::unless;
 
 impl Hub {
@@ -25,7 +25,7 @@ impl Hub {
         let mut sleep = Mutex::new(self.runtime().sleep_until(self.runtime().now() + timeout));
         let deadline = poll_fn(move |cx| sleep.get_mut().unwrap_or_else(PoisonError::into_inner).as_mut().poll(cx));
         self.commands().send(Command::Save { hub: self.id().clone(), answer }).await.map_err(|_| Closed)?;
-        unless(deadline, answered(self.commands(), saved))
+        unless(deadline, await_answer(self.commands(), saved))
             .await
             .map_err(|()| SaveError::Timeout(self.id().clone()))??
     }
@@ -69,7 +69,7 @@ where
     };
     let reply = submit(hub.commands(), request).await?;
     Ok(Pending::new(async move {
-        let reply = answered(hub.commands(), reply).await?;
+        let reply = await_answer(hub.commands(), reply).await?;
         let result = outcome(reply)?;
         save_wait.wait(&hub).await?;
         Ok(result)

@@ -172,8 +172,7 @@ impl StartChildren {
         (hub, Request::Start { hub: id, children, options })
     }
 
-    /// Sends the start to the driver (the node's event loop). With `wait_for_quorum`, retries while the hub has no
-    /// quorum or is overloaded.
+    /// Sends the start to the driver. With `wait_for_quorum`, retries while the hub has no quorum or is overloaded.
     async fn ask(self) -> Result<Reply, Closed> {
         let hub = self.hub.clone();
         if !self.wait_for_quorum {

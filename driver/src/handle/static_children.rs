@@ -13,7 +13,7 @@ use process_hub_core::spec::{ChildSpec, Restart};
 use crate::error::Closed;
 use crate::events::HubEvent;
 use crate::layer::{Layer, Symptom};
-use crate::shared::{Hub, answered, ask, submit};
+use crate::shared::{Hub, ask, await_answer, submit};
 use crate::wait::unless;
 
 // Finding `static_child_failing` (error): while a node repeats the start of a
@@ -21,22 +21,22 @@ use crate::wait::unless;
 const CHECK: &str = "static_child_failing";
 const POLL_PERIOD: Duration = Duration::from_millis(100);
 /// The pause between two attempts doubles from the first to the longest.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+const MIN_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
 /// How many starts are open at once, which leaves room for the program's own requests.
-const AT_ONCE: usize = 8_192;
+const MAX_OPEN_STARTS: usize = 8_192;
 
 /// The children that need another attempt, and the last failure.
 #[derive(Default)]
-struct Failed {
+struct FailedStarts {
     ids: BTreeSet<ChildId>,
-    last: Option<(ChildId, String)>,
+    last_failure: Option<(ChildId, String)>,
 }
 
-impl Failed {
+impl FailedStarts {
     fn add(&mut self, id: &ChildId, reason: &impl ToString) {
         self.ids.insert(id.clone());
-        self.last = Some((id.clone(), reason.to_string()));
+        self.last_failure = Some((id.clone(), reason.to_string()));
     }
 }
 
@@ -46,25 +46,28 @@ pub(super) async fn start(hub: Hub, mut children: Vec<ChildSpec>, min_nodes: usi
     if hub.members().len() < min_nodes {
         tracing::info!(hub = %hub.id(), min_nodes, "the static children wait for more nodes");
     }
-    until(&hub, || hub.members().len() >= min_nodes).await?;
-    until(&hub, || !hub.is_locked()).await?;
+    wait_until(&hub, || hub.members().len() >= min_nodes).await?;
+    wait_until(&hub, || !hub.is_locked()).await?;
     children.retain(|spec| hub.0.view.declared(&spec.id).is_none());
-    let (layer, mut events, mut pause) = (Layer::of(&hub), hub.events(), FIRST_PAUSE);
+    let (layer, mut events, mut pause) = (Layer::of(&hub), hub.events(), MIN_BACKOFF);
     while !children.is_empty() && hub.readiness() != Err(NotReady::Leaving) {
-        let mut failed = Failed::default();
+        let mut failed = FailedStarts::default();
         match hub.check_start(&children, StartOptions::default().timeout).await {
             Ok(timeout) => {
                 let (jobs, permanent) =
                     (start_jobs(&hub, &children, timeout), start_permanent(&hub, &children, timeout));
                 let (jobs, permanent) = futures_util::future::try_join(jobs, permanent).await?;
-                failed = Failed { ids: &jobs.ids | &permanent.ids, last: permanent.last.or(jobs.last) };
+                failed = FailedStarts {
+                    ids: &jobs.ids | &permanent.ids,
+                    last_failure: permanent.last_failure.or(jobs.last_failure),
+                };
             }
             Err(refusal) => children.iter().for_each(|spec| failed.add(&spec.id, &refusal)),
         }
-        if let Some((id, reason)) = &failed.last {
+        if let Some((id, reason)) = &failed.last_failure {
             let message = format!("static children that do not run: {}, such as {id}: {reason}", failed.ids.len());
             let remedy = "mend the cause, or take the child out of `static_children`; the node keeps trying";
-            layer.warn(4 * LONGEST_PAUSE, Symptom::new(CHECK, "a first start fails", &message, remedy));
+            layer.warn(4 * MAX_BACKOFF, Symptom::new(CHECK, "a first start fails", &message, remedy));
         }
         // Another node may start a child meanwhile. A retry must not undo a later stop, or repeat a finished job.
         let started_elsewhere = async {
@@ -80,21 +83,21 @@ pub(super) async fn start(hub: Hub, mut children: Vec<ChildSpec>, min_nodes: usi
         };
         let may_retry = async {
             hub.runtime().sleep_until(hub.runtime().now() + pause).await;
-            until(&hub, || !hub.is_locked()).await
+            wait_until(&hub, || !hub.is_locked()).await
         };
         let _ = unless(started_elsewhere, may_retry).await;
         if !hub.is_alive() {
             return Err(Closed);
         }
         children.retain(|spec| failed.ids.contains(&spec.id));
-        pause = LONGEST_PAUSE.min(pause * 2);
+        pause = MAX_BACKOFF.min(pause * 2);
     }
     layer.vitals().withdraw(CHECK);
     Ok(())
 }
 
 /// Ends the retries of the children that can finish, since a missed event may have been the only sign of a run.
-fn give_up_jobs(hub: &Hub, children: &[ChildSpec], failed: &mut Failed) {
+fn give_up_jobs(hub: &Hub, children: &[ChildSpec], failed: &mut FailedStarts) {
     for spec in children {
         if spec.restart != Restart::Permanent && failed.ids.remove(&spec.id) {
             tracing::error!(hub = %hub.id(), id = %spec.id, "a static child is not retried, because it may have run on another node: start the child if it has not");
@@ -103,9 +106,9 @@ fn give_up_jobs(hub: &Hub, children: &[ChildSpec], failed: &mut Failed) {
 }
 
 /// Uses get-or-starts, so that one member declares each child, however many nodes list the child.
-async fn start_permanent(hub: &Hub, children: &[ChildSpec], timeout: Duration) -> Result<Failed, Closed> {
-    let mut failed = Failed::default();
-    for batch in children.chunks(AT_ONCE) {
+async fn start_permanent(hub: &Hub, children: &[ChildSpec], timeout: Duration) -> Result<FailedStarts, Closed> {
+    let mut failed = FailedStarts::default();
+    for batch in children.chunks(MAX_OPEN_STARTS) {
         let mut open = Vec::new();
         for spec in batch {
             if spec.restart == Restart::Permanent {
@@ -114,7 +117,7 @@ async fn start_permanent(hub: &Hub, children: &[ChildSpec], timeout: Duration) -
             }
         }
         for (id, reply) in open {
-            match answered(hub.commands(), reply).await? {
+            match await_answer(hub.commands(), reply).await? {
                 Reply::GetOrStart(Ok(_) | Err(GetOrStartError::OtherKind(..))) => {}
                 Reply::GetOrStart(Err(GetOrStartError::Timeout(_))) if hub.0.view.declared(id).is_some() => {}
                 Reply::GetOrStart(Err(error)) => failed.add(id, &error),
@@ -126,9 +129,9 @@ async fn start_permanent(hub: &Hub, children: &[ChildSpec], timeout: Duration) -
 }
 
 /// Starts the children that can finish. A get-or-start could miss a short run of such a child, and repeat the run.
-async fn start_jobs(hub: &Hub, children: &[ChildSpec], timeout: Duration) -> Result<Failed, Closed> {
+async fn start_jobs(hub: &Hub, children: &[ChildSpec], timeout: Duration) -> Result<FailedStarts, Closed> {
     let jobs = Vec::from_iter(children.iter().filter(|spec| spec.restart != Restart::Permanent).cloned());
-    let mut failed = Failed::default();
+    let mut failed = FailedStarts::default();
     if jobs.is_empty() {
         return Ok(failed);
     }
@@ -149,7 +152,7 @@ async fn start_jobs(hub: &Hub, children: &[ChildSpec], timeout: Duration) -> Res
     Ok(failed)
 }
 
-async fn until(hub: &Hub, holds: impl Fn() -> bool) -> Result<(), Closed> {
+async fn wait_until(hub: &Hub, holds: impl Fn() -> bool) -> Result<(), Closed> {
     while hub.is_alive() && !holds() {
         hub.runtime().sleep_until(hub.runtime().now() + POLL_PERIOD).await;
     }

@@ -13,32 +13,32 @@ use process_hub_core::driver::ChildEvent;
 use process_hub_core::hook::{HookEvent, HookKind};
 use tokio::sync::mpsc;
 
-use crate::hooks::worker::{NewInstance, Queue, ROOM, run_handlers};
+use crate::hooks::worker::{MAX_QUEUED, NewInstance, Queue, run_handlers};
 use crate::hooks::{HookHandler, Hooks};
 use crate::runtime::BoxFuture;
 use crate::shared::Hub;
 use crate::wait::unless;
 use crate::watch;
 
-const MEMBERS: [HookKind; 3] = [HookKind::PreNodeJoin, HookKind::PreNodeLeave, HookKind::PreRedistribution];
+const MEMBERSHIP_HOOKS: [HookKind; 3] = [HookKind::PreNodeJoin, HookKind::PreNodeLeave, HookKind::PreRedistribution];
 
 /// The time that the core allows beyond the handlers' timeouts, for the way to the handlers and back.
 const MARGIN: Duration = Duration::from_secs(1);
 
 /// Whether handlers of this kind can run before an action.
 pub(super) fn has_action(kind: HookKind) -> bool {
-    MEMBERS.contains(&kind) || matches!(kind, HookKind::PreChildrenStart | HookKind::PreChildrenRedistribution)
+    MEMBERSHIP_HOOKS.contains(&kind) || matches!(kind, HookKind::PreChildrenStart | HookKind::PreChildrenRedistribution)
 }
 
 /// The sums of the timeouts of the handlers that run before an action. `None` where there is no such handler.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Limits {
+pub(crate) struct HandlerTimeouts {
     members: Option<Duration>,
     starts: Option<Duration>,
     moves: Option<Duration>,
 }
 
-impl Limits {
+impl HandlerTimeouts {
     pub(crate) fn of(hooks: &Hooks) -> Self {
         let sum = |kinds: &[HookKind]| {
             let all: Vec<_> = kinds.iter().map(|kind| hooks.of(*kind)).collect();
@@ -46,7 +46,7 @@ impl Limits {
             before.map(|handler| handler.timeout).reduce(Duration::saturating_add)
         };
         Self {
-            members: sum(&MEMBERS),
+            members: sum(&MEMBERSHIP_HOOKS),
             starts: sum(&[HookKind::PreChildrenStart]),
             moves: sum(&[HookKind::PreChildrenRedistribution]),
         }
@@ -72,41 +72,49 @@ impl Limits {
 #[derive(Debug)]
 pub(crate) struct Dispatcher {
     queue: Queue,
-    limits: Limits,
+    limits: HandlerTimeouts,
     /// The jobs of the task, which is spawned for the first one.
     jobs: Option<mpsc::Sender<BoxFuture<()>>>,
     /// How many events of members have become jobs, and how many of these jobs have ended.
-    queued: u64,
-    ended: Arc<watch::Sender<u64>>,
+    queued_jobs: u64,
+    ended_jobs: Arc<watch::Sender<u64>>,
     /// The size of the batch that the last `PreChildrenStart` has announced, and its instances so far.
-    announced: usize,
+    batch_size: usize,
     batch: Vec<NewInstance>,
 }
 
 impl Dispatcher {
     pub(crate) fn open(hub: Hub) -> Self {
-        let (limits, ended) = (Limits::of(&hub.shared().hooks), Arc::new(watch::Sender::new(0)));
-        Self { queue: Queue::open(hub), limits, jobs: None, queued: 0, ended, announced: 0, batch: Vec::new() }
+        let (limits, ended) = (HandlerTimeouts::of(&hub.shared().hooks), Arc::new(watch::Sender::new(0)));
+        Self {
+            queue: Queue::open(hub),
+            limits,
+            jobs: None,
+            queued_jobs: 0,
+            ended_jobs: ended,
+            batch_size: 0,
+            batch: Vec::new(),
+        }
     }
 
-    pub(crate) fn set_limits(&mut self, limits: Limits) {
+    pub(crate) fn set_limits(&mut self, limits: HandlerTimeouts) {
         self.limits = limits;
     }
 
     /// Passes an event of the core to its handlers.
     pub(crate) fn emit(&mut self, event: &HookEvent) {
         match event {
-            HookEvent::PreChildrenStart { children } => self.announced = children.len(),
+            HookEvent::PreChildrenStart { children } => self.batch_size = children.len(),
             HookEvent::PostRedistribution { .. } | HookEvent::PostNodeJoin { .. } | HookEvent::PostNodeLeave { .. }
-                if self.is_behind() =>
+                if self.has_pending_jobs() =>
             {
                 // The end of a change of members must not overtake the handlers of its beginning.
                 let (queue, event) = (self.queue.clone(), event.clone());
-                return self.in_turn(async move { queue.emit(&event) });
+                return self.run_in_order(async move { queue.emit(&event) });
             }
-            _ if self.limits.members.is_some() && MEMBERS.contains(&event.kind()) => {
+            _ if self.limits.members.is_some() && MEMBERSHIP_HOOKS.contains(&event.kind()) => {
                 let (hub, event) = (self.queue.hub.clone(), event.clone());
-                self.in_turn(async move { run_handlers(&hub, event.kind(), &event, is_before).await });
+                self.run_in_order(async move { run_handlers(&hub, event.kind(), &event, is_before).await });
             }
             _ => {}
         }
@@ -119,17 +127,18 @@ impl Dispatcher {
             return self.queue.alter(instance);
         }
         self.batch.push(instance);
-        if self.batch.len() < self.announced {
+        if self.batch.len() < self.batch_size {
             return;
         }
         // New and restarting children have nothing to do with a change of members, and do not wait for its handlers.
-        let is_behind = self.is_behind();
-        let (held, free): (Vec<_>, Vec<_>) = self.batch.drain(..).partition(|instance| instance.arrives && is_behind);
+        let is_behind = self.has_pending_jobs();
+        let (held, free): (Vec<_>, Vec<_>) =
+            self.batch.drain(..).partition(|instance| instance.is_moving_in && is_behind);
         for (batch, after_members) in [(held, true), (free, false)].into_iter().filter(|(batch, _)| !batch.is_empty()) {
             let children = batch.iter().map(|instance| instance.spec.id.clone()).collect();
             let queue = self.queue.clone();
             let start = move || batch.into_iter().for_each(|instance| queue.alter(instance));
-            self.hold(HookEvent::PreChildrenStart { children }, after_members, start);
+            self.run_after_handlers(HookEvent::PreChildrenStart { children }, after_members, start);
         }
     }
 
@@ -138,15 +147,15 @@ impl Dispatcher {
         let hub = self.queue.hub.clone();
         let allow =
             move || sequences.into_iter().for_each(|sequence| hub.shared().report(sequence, ChildEvent::MayMove));
-        self.hold(event, self.is_behind(), allow);
+        self.run_after_handlers(event, self.has_pending_jobs(), allow);
     }
 
     /// Calls `action` after the handlers of `event`. With `after_members`, these first wait for the handlers of the
     /// changes of members so far, but no longer than one change may take.
-    fn hold(&mut self, event: HookEvent, after_members: bool, action: impl FnOnce() + Send + 'static) {
-        let (hub, turn, mut ended) = (self.queue.hub.clone(), self.queued, self.ended.subscribe());
+    fn run_after_handlers(&mut self, event: HookEvent, after_members: bool, action: impl FnOnce() + Send + 'static) {
+        let (hub, turn, mut ended) = (self.queue.hub.clone(), self.queued_jobs, self.ended_jobs.subscribe());
         let until = self.limits.members.filter(|_| after_members).map(|limit| hub.runtime().now() + limit);
-        let Some(room) = self.room() else { return action() };
+        let Some(room) = self.reserve_slot() else { return action() };
         room.send(Box::pin(async move {
             if let Some(until) = until {
                 let _ = unless(hub.runtime().sleep_until(until), ended.wait_for(|ended| *ended >= turn)).await;
@@ -157,29 +166,29 @@ impl Dispatcher {
     }
 
     /// Runs `job` after the jobs for all earlier events of members.
-    fn in_turn(&mut self, job: impl Future<Output = ()> + Send + 'static) {
-        let (turn, ended) = (self.queued, self.ended.clone());
-        let Some(room) = self.room() else { return };
+    fn run_in_order(&mut self, job: impl Future<Output = ()> + Send + 'static) {
+        let (turn, ended) = (self.queued_jobs, self.ended_jobs.clone());
+        let Some(room) = self.reserve_slot() else { return };
         room.send(Box::pin(async move {
             let _ = ended.subscribe().wait_for(|ended| *ended >= turn).await;
             job.await;
             ended.send_replace(turn + 1);
         }));
-        self.queued += 1;
+        self.queued_jobs += 1;
     }
 
     /// Whether handlers of a change of members have yet to end.
-    fn is_behind(&self) -> bool {
-        *self.ended.borrow() < self.queued
+    fn has_pending_jobs(&self) -> bool {
+        *self.ended_jobs.borrow() < self.queued_jobs
     }
 
     /// A place for one more job. `None` if too many wait: the job then counts as dropped.
-    fn room(&mut self) -> Option<mpsc::Permit<'_, BoxFuture<()>>> {
+    fn reserve_slot(&mut self) -> Option<mpsc::Permit<'_, BoxFuture<()>>> {
         let queue = &self.queue;
         let jobs = self.jobs.get_or_insert_with(|| {
-            let (jobs, mut waiting) = mpsc::channel::<BoxFuture<()>>(ROOM);
+            let (jobs, mut waiting) = mpsc::channel::<BoxFuture<()>>(MAX_QUEUED);
             let waiting = stream::poll_fn(move |cx| waiting.poll_recv(cx));
-            queue.hub.runtime().spawn(Box::pin(waiting.for_each_concurrent(ROOM, std::convert::identity)));
+            queue.hub.runtime().spawn(Box::pin(waiting.for_each_concurrent(MAX_QUEUED, std::convert::identity)));
             jobs
         });
         jobs.try_reserve().inspect_err(|_| queue.note_dropped()).ok()

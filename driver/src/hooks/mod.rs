@@ -19,7 +19,7 @@ use crate::error::Closed;
 use crate::runtime::BoxFuture;
 use crate::shared::Hub;
 
-pub(crate) use before::{Dispatcher, Limits};
+pub(crate) use before::{Dispatcher, HandlerTimeouts};
 pub(crate) use table::{Hooks, discard};
 pub(crate) use worker::{NewInstance, run_handlers};
 
@@ -28,15 +28,15 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A [`HookEvent`], or an event of a custom type.
 type AnyEvent = dyn Any + Send + Sync;
-type Tell = dyn Fn(Hub, &AnyEvent) -> BoxFuture<()> + Send + Sync;
-type Alter = dyn Fn(Hub, ChildSpec, Vec<NodeId>) -> BoxFuture<ChildSpec> + Send + Sync;
+type NotifyFn = dyn Fn(Hub, &AnyEvent) -> BoxFuture<()> + Send + Sync;
+type AlterFn = dyn Fn(Hub, ChildSpec, Vec<NodeId>) -> BoxFuture<ChildSpec> + Send + Sync;
 
 /// A handler's callback.
 #[derive(Clone)]
-pub(crate) enum Act {
+pub(crate) enum Callback {
     /// Handles the events of one type.
-    Tell(TypeId, Arc<Tell>),
-    Alter(Arc<Alter>),
+    Notify(TypeId, Arc<NotifyFn>),
+    Alter(Arc<AlterFn>),
 }
 
 /// A handler of one kind of hook event, known by its id.
@@ -64,7 +64,7 @@ pub struct HookHandler {
     pub(crate) priority: i32,
     pub(crate) timeout: Duration,
     pub(crate) is_before: bool,
-    pub(crate) act: Act,
+    pub(crate) callback: Callback,
 }
 
 impl HookHandler {
@@ -85,13 +85,13 @@ impl HookHandler {
         F: Fn(Hub, E) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = ()> + Send + 'static,
     {
-        let tell = move |hub, event: &AnyEvent| -> BoxFuture<()> {
+        let notify = move |hub, event: &AnyEvent| -> BoxFuture<()> {
             match event.downcast_ref::<E>() {
                 Some(event) => Box::pin(handler(hub, event.clone())),
                 None => Box::pin(async {}),
             }
         };
-        Self::acting(id, Act::Tell(TypeId::of::<E>(), Arc::new(tell)))
+        Self::from_callback(id, Callback::Notify(TypeId::of::<E>(), Arc::new(notify)))
     }
 
     /// Creates a handler for [`HookKind::ChildDataAlter`]. It receives the spec (kind, arguments and so on) of each
@@ -115,11 +115,11 @@ impl HookHandler {
         F: Fn(Hub, ChildSpec, Vec<NodeId>) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = ChildSpec> + Send + 'static,
     {
-        Self::acting(id, Act::Alter(Arc::new(move |hub, spec, nodes| Box::pin(handler(hub, spec, nodes)))))
+        Self::from_callback(id, Callback::Alter(Arc::new(move |hub, spec, nodes| Box::pin(handler(hub, spec, nodes)))))
     }
 
-    fn acting(id: impl AsRef<str>, act: Act) -> Self {
-        Self { id: SmolStr::new(id), priority: 0, timeout: TIMEOUT, is_before: false, act }
+    fn from_callback(id: impl AsRef<str>, callback: Callback) -> Self {
+        Self { id: SmolStr::new(id), priority: 0, timeout: TIMEOUT, is_before: false, callback }
     }
 
     /// Makes this node hold an action until the handler has returned, panicked or reached its
@@ -150,11 +150,11 @@ impl HookHandler {
         self
     }
 
-    pub(crate) fn fits(&self, kind: HookKind) -> bool {
-        let takes = match self.act {
-            Act::Alter(_) => kind == HookKind::ChildDataAlter,
-            Act::Tell(event, _) if event != TypeId::of::<HookEvent>() => kind == HookKind::Custom,
-            Act::Tell(..) => !matches!(kind, HookKind::ChildDataAlter | HookKind::Custom),
+    pub(crate) fn fits_kind(&self, kind: HookKind) -> bool {
+        let takes = match self.callback {
+            Callback::Alter(_) => kind == HookKind::ChildDataAlter,
+            Callback::Notify(event, _) if event != TypeId::of::<HookEvent>() => kind == HookKind::Custom,
+            Callback::Notify(..) => !matches!(kind, HookKind::ChildDataAlter | HookKind::Custom),
         };
         takes && (!self.is_before || before::has_action(kind))
     }

@@ -9,7 +9,7 @@ use litemap::LiteMap;
 use process_hub_core::hook::HookKind;
 
 use crate::hooks::{Change, HandlerInfo, HookError, HookHandler};
-use crate::instance::caught;
+use crate::instance::catch_panic;
 
 /// The handlers of a hub on this node.
 #[derive(Default)]
@@ -17,15 +17,15 @@ pub(crate) struct Hooks {
     /// The handlers of each kind, in the order in which they run.
     handlers: RwLock<LiteMap<HookKind, Arc<[HookHandler]>>>,
     /// One bit for each kind that has handlers.
-    wanted: AtomicU64,
+    kind_mask: AtomicU64,
     /// Whether the driver has taken the table over.
-    is_driven: Mutex<bool>,
+    is_driver_owned: Mutex<bool>,
 }
 
 impl Hooks {
     /// Whether there are handlers of this kind. Costs one atomic load.
-    pub(crate) fn wants(&self, kind: HookKind) -> bool {
-        self.wanted.load(Ordering::Acquire) & bit(kind) != 0
+    pub(crate) fn has_handlers(&self, kind: HookKind) -> bool {
+        self.kind_mask.load(Ordering::Acquire) & bit(kind) != 0
     }
 
     pub(crate) fn of(&self, kind: HookKind) -> Arc<[HookHandler]> {
@@ -44,13 +44,13 @@ impl Hooks {
     }
 
     /// Makes a change at once while the hub is being built. Afterwards returns the change, for the driver to make.
-    pub(crate) fn change_early(&self, change: Change) -> Result<Result<(), HookError>, Change> {
-        let is_driven = self.is_driven.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(crate) fn change_before_open(&self, change: Change) -> Result<Result<(), HookError>, Change> {
+        let is_driven = self.is_driver_owned.lock().unwrap_or_else(PoisonError::into_inner);
         if *is_driven { Err(change) } else { Ok(self.change(change)) }
     }
 
-    pub(crate) fn leave_to_driver(&self) {
-        *self.is_driven.lock().unwrap_or_else(PoisonError::into_inner) = true;
+    pub(crate) fn hand_to_driver(&self) {
+        *self.is_driver_owned.lock().unwrap_or_else(PoisonError::into_inner) = true;
     }
 
     pub(crate) fn change(&self, change: Change) -> Result<(), HookError> {
@@ -70,7 +70,7 @@ impl Hooks {
     }
 
     fn register(&self, kind: HookKind, group: &[HookHandler]) -> Result<(), HookError> {
-        if let Some(wrong) = group.iter().find(|handler| !handler.fits(kind)) {
+        if let Some(wrong) = group.iter().find(|handler| !handler.fits_kind(kind)) {
             return Err(HookError::WrongKind { kind, id: wrong.id.clone() });
         }
         let mut all = self.of(kind).to_vec();
@@ -89,25 +89,25 @@ impl Hooks {
     /// Drops all handlers when the hub has ended. They may hold a handle to the hub, and that cycle would leak it.
     pub(crate) fn release_handlers(&self) {
         let all = std::mem::take(&mut *self.handlers.write().unwrap_or_else(PoisonError::into_inner));
-        self.wanted.store(0, Ordering::Release);
+        self.kind_mask.store(0, Ordering::Release);
         discard(all);
     }
 
     fn put(&self, kind: HookKind, all: Vec<HookHandler>) {
         let mut handlers = self.handlers.write().unwrap_or_else(PoisonError::into_inner);
         if all.is_empty() {
-            self.wanted.fetch_and(!bit(kind), Ordering::Release);
+            self.kind_mask.fetch_and(!bit(kind), Ordering::Release);
             handlers.remove(&kind);
         } else {
             handlers.insert(kind, all.into());
-            self.wanted.fetch_or(bit(kind), Ordering::Release);
+            self.kind_mask.fetch_or(bit(kind), Ordering::Release);
         }
     }
 }
 
 /// Drops handlers and catches panics, because dropping the last reference runs the user's destructors.
 pub(crate) fn discard<T>(handlers: T) {
-    let _ = caught(|| drop(handlers));
+    let _ = catch_panic(|| drop(handlers));
 }
 
 fn bit(kind: HookKind) -> u64 {
@@ -135,11 +135,11 @@ mod tests {
     #[test]
     fn handlers_sort_by_priority_then_registration() {
         let (hooks, kind) = (Hooks::default(), HookKind::ChildRegistered);
-        assert!(!hooks.wants(kind));
+        assert!(!hooks.has_handlers(kind));
         hooks.change(Change::Register(kind, vec![handler("b", 0), handler("low", -1), handler("a", 0)])).unwrap();
         hooks.change(Change::Register(kind, vec![handler("high", 9), handler("c", 0)])).unwrap();
         assert_eq!(ids(&hooks, kind), ["high", "b", "a", "c", "low"]);
-        assert!(hooks.wants(kind) && !hooks.wants(HookKind::ChildUnregistered));
+        assert!(hooks.has_handlers(kind) && !hooks.has_handlers(HookKind::ChildUnregistered));
     }
 
     #[test]
@@ -164,7 +164,7 @@ mod tests {
         hooks.change(Change::Cancel(kind, vec!["a".into(), "nobody".into()])).unwrap();
         assert_eq!(ids(&hooks, kind), ["b"]);
         hooks.change(Change::Cancel(kind, vec!["b".into()])).unwrap();
-        assert!(!hooks.wants(kind) && hooks.list().is_empty());
+        assert!(!hooks.has_handlers(kind) && hooks.list().is_empty());
     }
 
     #[test]

@@ -17,19 +17,19 @@ use tokio::sync::mpsc;
 
 use crate::events::HubEvent;
 use crate::hooks::table::discard;
-use crate::hooks::{Act, AnyEvent, HookHandler};
-use crate::instance::{caught, yield_now};
+use crate::hooks::{AnyEvent, Callback, HookHandler};
+use crate::instance::{catch_panic, yield_now};
 use crate::layer::Symptom;
 use crate::runtime::BoxFuture;
 use crate::shared::Hub;
 
 /// The most events queued for slow handlers. Further ones are dropped and counted.
-pub(super) const ROOM: usize = 65_536;
+pub(super) const MAX_QUEUED: usize = 65_536;
 /// The time limit for running all alter handlers on one spec, queueing included. After that, the core stops waiting for
 /// the altered spec.
-const ALTER_LIMIT: Duration = Duration::from_secs(5);
+const ALTER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a skipped handler stays a finding.
-const SKIP_LASTS: Duration = Duration::from_secs(600);
+const SKIP_FINDING_TTL: Duration = Duration::from_secs(600);
 
 /// An instance that starts once the handlers have run.
 #[derive(Debug)]
@@ -39,13 +39,13 @@ pub(crate) struct NewInstance {
     /// The child's owners.
     pub(crate) nodes: Vec<NodeId>,
     /// Whether the child comes from another node.
-    pub(crate) arrives: bool,
+    pub(crate) is_moving_in: bool,
 }
 
 /// An event or a spec to run handlers for.
 #[derive(Debug)]
 enum Job {
-    Tell(HookEvent),
+    Notify(HookEvent),
     Alter { instance: NewInstance, until: Time },
 }
 
@@ -61,23 +61,23 @@ pub(super) struct Queue {
 impl Queue {
     /// Spawns the task that runs a hub's handlers.
     pub(super) fn open(hub: Hub) -> Self {
-        let (jobs, waiting) = mpsc::channel(ROOM);
-        hub.runtime().spawn(Box::pin(work(hub.clone(), waiting)));
+        let (jobs, waiting) = mpsc::channel(MAX_QUEUED);
+        hub.runtime().spawn(Box::pin(run_worker(hub.clone(), waiting)));
         Self { hub, jobs, is_full: Arc::default() }
     }
 
     /// Queues an event for its handlers, if it has any.
     pub(super) fn emit(&self, event: &HookEvent) {
-        if self.hub.shared().hooks.wants(event.kind()) {
-            self.send(Job::Tell(event.clone()));
+        if self.hub.shared().hooks.has_handlers(event.kind()) {
+            self.send(Job::Notify(event.clone()));
         }
     }
 
     /// Queues an instance for the alter handlers. If there are none, or the queue is full, lets it start at once.
     pub(super) fn alter(&self, instance: NewInstance) {
         let (sequence, spec) = (instance.sequence, instance.spec.clone());
-        let (shared, until) = (self.hub.shared(), self.hub.runtime().now() + ALTER_LIMIT);
-        if !(shared.hooks.wants(HookKind::ChildDataAlter) && self.send(Job::Alter { instance, until })) {
+        let (shared, until) = (self.hub.shared(), self.hub.runtime().now() + ALTER_TIMEOUT);
+        if !(shared.hooks.has_handlers(HookKind::ChildDataAlter) && self.send(Job::Alter { instance, until })) {
             shared.report(sequence, ChildEvent::Altered { spec });
         }
     }
@@ -88,7 +88,7 @@ impl Queue {
         let is_sent = self.jobs.try_send(job).is_ok();
         if !is_sent {
             self.note_dropped();
-        } else if self.jobs.capacity() > ROOM / 2 {
+        } else if self.jobs.capacity() > MAX_QUEUED / 2 {
             self.is_full.store(false, Ordering::Relaxed);
         }
         is_sent
@@ -96,33 +96,33 @@ impl Queue {
 
     /// Counts a dropped job, and logs once per overflow.
     pub(super) fn note_dropped(&self) {
-        self.hub.shared().node.stats.hook_events_dropped.one();
+        self.hub.shared().node.stats.hook_events_dropped.increment();
         report_skip(&self.hub, "the queue is full", "hook events are dropped, and children start unaltered");
         if !self.is_full.swap(true, Ordering::Relaxed) {
             tracing::error!(
                 hub = %self.hub.id(),
-                "handlers are too slow: {ROOM} events wait; further ones are dropped, and children start unaltered"
+                "handlers are too slow: {MAX_QUEUED} events wait; further ones are dropped, and children start unaltered"
             );
         }
     }
 }
 
 /// Releases the hub's handlers when the worker task is dropped, whether it finishes or its runtime shuts down.
-struct Working(Hub);
+struct WorkerGuard(Hub);
 
-impl Drop for Working {
+impl Drop for WorkerGuard {
     fn drop(&mut self) {
         self.0.shared().hooks.release_handlers();
     }
 }
 
-async fn work(hub: Hub, mut jobs: mpsc::Receiver<Job>) {
-    let working = Working(hub);
+async fn run_worker(hub: Hub, mut jobs: mpsc::Receiver<Job>) {
+    let working = WorkerGuard(hub);
     let hub = &working.0;
     let mut is_late = false;
     while let Some(job) = jobs.recv().await {
         match job {
-            Job::Tell(event) => run_handlers(hub, event.kind(), &event, |handler| !handler.is_before).await,
+            Job::Notify(event) => run_handlers(hub, event.kind(), &event, |handler| !handler.is_before).await,
             Job::Alter { instance, until } => {
                 let spec = alter(hub, &instance, until, &mut is_late).await;
                 hub.shared().report(instance.sequence, ChildEvent::Altered { spec });
@@ -136,7 +136,7 @@ async fn work(hub: Hub, mut jobs: mpsc::Receiver<Job>) {
 pub(crate) async fn run_handlers(hub: &Hub, kind: HookKind, event: &AnyEvent, is_meant: fn(&HookHandler) -> bool) {
     let handlers = hub.shared().hooks.of(kind);
     for handler in handlers.iter() {
-        if let Act::Tell(_, act) = &handler.act
+        if let Callback::Notify(_, act) = &handler.callback
             && is_meant(handler)
             && let Err(why) = run(hub, handler.timeout, || act(hub.clone(), event)).await
         {
@@ -152,10 +152,10 @@ async fn alter(hub: &Hub, instance: &NewInstance, until: Time, is_late: &mut boo
     let mut spec = instance.spec.clone();
     let handlers = hub.shared().hooks.of(HookKind::ChildDataAlter);
     for handler in handlers.iter() {
-        let Act::Alter(act) = &handler.act else { continue };
+        let Callback::Alter(act) = &handler.callback else { continue };
         let now = hub.runtime().now();
         if now >= until {
-            hub.shared().node.stats.hook_events_dropped.one();
+            hub.shared().node.stats.hook_events_dropped.increment();
             report_unaltered(hub, &spec, handler, "earlier handlers were too slow");
             if !std::mem::replace(is_late, true) {
                 tracing::error!(hub = %hub.id(), "handlers are too slow: children start unaltered");
@@ -186,14 +186,14 @@ async fn alter(hub: &Hub, instance: &NewInstance, until: Time, is_late: &mut boo
 async fn run<T>(hub: &Hub, limit: Duration, begin: impl FnOnce() -> BoxFuture<T>) -> Result<T, SmolStr> {
     // Count panics separately from timeouts.
     let noted = |text: SmolStr| {
-        hub.shared().node.stats.hook_handlers_panicked.one();
+        hub.shared().node.stats.hook_handlers_panicked.increment();
         text
     };
-    let mut future = Some(caught(begin).map_err(noted)?);
+    let mut future = Some(catch_panic(begin).map_err(noted)?);
     let mut sleep: Option<BoxFuture<()>> = None;
     let ended = poll_fn(|cx| {
         let Some(running) = &mut future else { return Poll::Ready(Err(SmolStr::default())) };
-        match caught(|| running.as_mut().poll(cx)) {
+        match catch_panic(|| running.as_mut().poll(cx)) {
             Ok(Poll::Ready(value)) => return Poll::Ready(Ok(value)),
             Err(text) => return Poll::Ready(Err(noted(text))),
             Ok(Poll::Pending) => {}
@@ -205,7 +205,7 @@ async fn run<T>(hub: &Hub, limit: Duration, begin: impl FnOnce() -> BoxFuture<T>
     })
     .await;
     // Dropping an aborted handler also runs user code, which may panic.
-    let dropped = caught(|| drop(future.take())).map_err(noted);
+    let dropped = catch_panic(|| drop(future.take())).map_err(noted);
     ended.and_then(|value| dropped.map(|()| value))
 }
 
@@ -219,12 +219,12 @@ fn report_skip(hub: &Hub, cause: &str, message: &str) {
     // Finding `handler_skipped` (warning): for ten minutes after a child started without the changes of an
     //   [alter handler](../children/hooks.md#altering-a-spec), or a hook event was dropped
     let symptom = Symptom::new("handler_skipped", cause, message, remedy);
-    hub.shared().timing.vitals.report(hub.runtime().now(), SKIP_LASTS, symptom);
+    hub.shared().timing.vitals.report(hub.runtime().now(), SKIP_FINDING_TTL, symptom);
 }
 
 fn report(hub: &Hub, kind: HookKind, handler: &HookHandler, why: SmolStr) {
     let shared = hub.shared();
-    shared.node.stats.hook_handlers_failed.one();
+    shared.node.stats.hook_handlers_failed.increment();
     tracing::error!(hub = %hub.id(), %kind, handler = handler.id.as_str(), why = why.to_string(), "a hook handler failed; the hub continues");
     shared.emit(|| HubEvent::HandlerFailed { kind, id: handler.id.clone(), why });
 }

@@ -11,10 +11,10 @@ use tokio::sync::{mpsc, watch};
 
 use crate::child::Child;
 use crate::context::Context;
-use crate::instance::caught;
+use crate::instance::catch_panic;
 use crate::instance::deferral::Deferral;
 use crate::instance::mailbox::Freeze;
-use crate::instance::reply::Deferred;
+use crate::instance::reply::DeferredReplies;
 use crate::instance::sources::Sources;
 use crate::instance::timers::Timers;
 use crate::runtime::{AnyRuntime, BoxFuture};
@@ -36,14 +36,14 @@ pub(crate) struct Background<C: Child> {
     pub(crate) timers: Timers<Event<C>>,
     pub(crate) tasks: Option<Tasks<C>>,
     pub(crate) sources: Option<Box<Sources<Event<C>>>>,
-    pub(crate) deferred: Option<Arc<Deferred<C>>>,
+    pub(crate) deferred: Option<Arc<DeferredReplies<C>>>,
     /// A handover that waits for deferred replies, and the timer that limits the wait.
     pub(crate) handover: Option<Box<(Freeze, BoxFuture<()>)>>,
     pub(crate) deferral: Option<Box<Deferral>>,
     #[cfg(feature = "streams")]
-    pub(crate) publishing: Option<crate::streams::Publishing>,
-    timers_next: bool,
-    sources_next: bool,
+    pub(crate) publishing: Option<crate::streams::PublishGuard>,
+    is_timers_turn: bool,
+    is_sources_turn: bool,
 }
 
 impl<C: Child> Default for Background<C> {
@@ -58,8 +58,8 @@ impl<C: Child> Default for Background<C> {
             deferral: None,
             #[cfg(feature = "streams")]
             publishing: None,
-            timers_next: false,
-            sources_next: false,
+            is_timers_turn: false,
+            is_sources_turn: false,
         }
     }
 }
@@ -67,14 +67,14 @@ impl<C: Child> Default for Background<C> {
 impl<C: Child> Background<C> {
     /// Polls for the next event. The sources alternate with the timers and the spawned tasks.
     pub(crate) fn poll_event(&mut self, runtime: &AnyRuntime, cx: &mut task::Context<'_>) -> Poll<Event<C>> {
-        for is_for_sources in [self.sources_next, !self.sources_next] {
+        for is_for_sources in [self.is_sources_turn, !self.is_sources_turn] {
             let polled = match &mut self.sources {
                 None => return self.poll_timers_and_tasks(runtime, cx),
                 Some(sources) if is_for_sources => sources.poll_event(runtime, cx),
                 Some(_) => self.poll_timers_and_tasks(runtime, cx),
             };
             if polled.is_ready() {
-                self.sources_next = !is_for_sources;
+                self.is_sources_turn = !is_for_sources;
                 return polled;
             }
         }
@@ -84,10 +84,10 @@ impl<C: Child> Background<C> {
     /// Polls for the next event from a timer or a spawned task. When both have events ready, they alternate.
     fn poll_timers_and_tasks(&mut self, runtime: &AnyRuntime, cx: &mut task::Context<'_>) -> Poll<Event<C>> {
         let Some(tasks) = &mut self.tasks else { return self.timers.poll_due(runtime, cx) };
-        for timers in [self.timers_next, !self.timers_next] {
+        for timers in [self.is_timers_turn, !self.is_timers_turn] {
             let polled = if timers { self.timers.poll_due(runtime, cx).map(Some) } else { tasks.events.poll_recv(cx) };
             if let Poll::Ready(Some(event)) = polled {
-                self.timers_next = !timers;
+                self.is_timers_turn = !timers;
                 return Poll::Ready(event);
             }
         }
@@ -107,13 +107,13 @@ impl<C: Child> Background<C> {
 pub(crate) struct Tasks<C: Child> {
     sender: mpsc::Sender<Event<C>>,
     pub(super) events: mpsc::Receiver<Event<C>>,
-    pub(crate) running: Running,
+    pub(crate) running: TaskCounter,
 }
 
 impl<C: Child> Tasks<C> {
     pub(crate) fn new(capacity: usize) -> Self {
         let (sender, events) = mpsc::channel(capacity.min(tokio::sync::Semaphore::MAX_PERMITS));
-        Self { sender, events, running: Running::default() }
+        Self { sender, events, running: TaskCounter::default() }
     }
 
     pub(crate) fn sender(&self) -> SelfSender<C> {
@@ -132,8 +132,8 @@ impl<C: Child> Tasks<C> {
             };
             // Ignore panics while dropping `work` and its unsent result: either one is left over only if the instance
             // has already ended.
-            let _ = caught(|| work.set(None));
-            let _ = caught(|| drop(unsent));
+            let _ = catch_panic(|| work.set(None));
+            let _ = catch_panic(|| drop(unsent));
             drop(running);
         })
     }
@@ -146,22 +146,22 @@ pub(super) async fn cancellable<C: Child>(
 ) -> Option<Event<C>> {
     let mut work = pin!(Some(work));
     let event = unless(cancelled, poll_fn(|cx| poll_caught(work.as_mut(), cx))).await.ok();
-    caught(|| work.set(None)).err().map(Event::Panicked).or(event)
+    catch_panic(|| work.set(None)).err().map(Event::Panicked).or(event)
 }
 
 fn poll_caught<C: Child>(
     work: Pin<&mut Option<impl Future<Output = Event<C>>>>,
     cx: &mut task::Context<'_>,
 ) -> Poll<Event<C>> {
-    let step = caught(|| work.as_pin_mut().map_or(Poll::Pending, |work| work.poll(cx)));
+    let step = catch_panic(|| work.as_pin_mut().map_or(Poll::Pending, |work| work.poll(cx)));
     step.unwrap_or_else(|text| Poll::Ready(Event::Panicked(text)))
 }
 
 /// Counts running tasks.
 #[derive(Default)]
-pub(crate) struct Running(watch::Sender<()>);
+pub(crate) struct TaskCounter(watch::Sender<()>);
 
-impl Running {
+impl TaskCounter {
     /// A task holds this value until it has dropped its future.
     pub(super) fn enter(&self) -> watch::Receiver<()> {
         self.0.subscribe()

@@ -5,14 +5,14 @@ use std::cell::Cell;
 use crate::instance::mailbox::Mailbox;
 
 thread_local! {
-    static CURRENT: Cell<Option<Current>> = const { Cell::new(None) };
+    static CURRENT: Cell<Option<CurrentInstance>> = const { Cell::new(None) };
 }
 
 /// Identifies an instance by the address of its mailbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Current(usize);
+pub(crate) struct CurrentInstance(usize);
 
-impl Current {
+impl CurrentInstance {
     #[inline]
     pub(crate) fn of(mailbox: &Mailbox) -> Self {
         Self(std::ptr::from_ref(mailbox).addr())

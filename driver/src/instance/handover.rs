@@ -10,8 +10,8 @@ use smol_str::SmolStr;
 
 use crate::child::{Child, ChildError};
 use crate::context::Context;
-use crate::instance::mailbox::{Freeze, Mailbox, Take};
-use crate::instance::{Cut, Outcome, guarded_until, outcome, report, serving, yield_now};
+use crate::instance::mailbox::{AcceptState, Freeze, Mailbox};
+use crate::instance::{Interruption, Outcome, guarded_until, outcome, report, serving, yield_now};
 use crate::state::State;
 
 /// Delays a handover until the child has sent its deferred replies. Returns `freeze` if there is no need to wait.
@@ -52,7 +52,7 @@ pub(super) async fn prepare<C: Child>(
         unfinished => unfinished.map(|_| None),
     };
     let (state, cut) = split_result(prepared);
-    if matches!(cut, Some(Cut::Killed { .. })) {
+    if matches!(cut, Some(Interruption::Killed { .. })) {
         return outcome(ctx, cut);
     }
     // If the child has no state to hand over, report an empty state.
@@ -62,8 +62,13 @@ pub(super) async fn prepare<C: Child>(
 }
 
 /// Passes another copy's state to [`Child::accept_handover`] or [`Child::merge`], and reports the result.
-pub(super) async fn take<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mailbox, take: Take) -> Outcome {
-    let Take { state, why, until } = take;
+pub(super) async fn accept_state<C: Child>(
+    child: &mut C,
+    ctx: &mut Context<C>,
+    mailbox: &Mailbox,
+    take: AcceptState,
+) -> Outcome {
+    let AcceptState { state, why, until } = take;
     let until = ctx.hub().runtime().sleep_until(until);
     let (result, cut) = match why {
         _ if state.is_empty() => (Ok(None), None),
@@ -78,7 +83,7 @@ pub(super) async fn take<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox:
             split_result(guarded_until(mailbox, until, async { child.merge(state, ctx).await }).await)
         }
     };
-    if matches!(cut, Some(Cut::Killed { .. })) {
+    if matches!(cut, Some(Interruption::Killed { .. })) {
         return outcome(ctx, cut);
     }
     report(ctx, ChildEvent::StateTaken { result: result.map(drop) });
@@ -87,12 +92,14 @@ pub(super) async fn take<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox:
 }
 
 /// Splits a callback's result into the result to report and the panic or kill, if any, that ends the instance.
-fn split_result<T>(called: Result<Option<Result<T, ChildError>>, Cut>) -> (Result<Option<T>, SmolStr>, Option<Cut>) {
+fn split_result<T>(
+    called: Result<Option<Result<T, ChildError>>, Interruption>,
+) -> (Result<Option<T>, SmolStr>, Option<Interruption>) {
     match called {
         Ok(Some(Ok(value))) => (Ok(Some(value)), None),
         Ok(Some(Err(error))) => (Err(error.into_text()), None),
         Ok(None) => (Err(SmolStr::new_static("it took too long")), None),
-        Err(Cut::Panicked(text)) => (Err(text.clone()), Some(Cut::Panicked(text))),
-        Err(killed @ Cut::Killed { .. }) => (Ok(None), Some(killed)),
+        Err(Interruption::Panicked(text)) => (Err(text.clone()), Some(Interruption::Panicked(text))),
+        Err(killed @ Interruption::Killed { .. }) => (Ok(None), Some(killed)),
     }
 }

@@ -11,18 +11,18 @@ use crate::instance::mailbox::Mailbox;
 use crate::{Child, Context};
 
 /// How many periods of the timer make up the idle time.
-pub(super) const LOOKS: u8 = 4;
+pub(super) const IDLE_TICKS: u8 = 4;
 
 /// Sets the next timer, if the kind has an idle time. Like all timers, it waits while a callback runs.
-pub(super) fn watch<C: Child>(ctx: &mut Context<C>, mailbox: &Arc<Mailbox>) {
+pub(super) fn set_timer<C: Child>(ctx: &mut Context<C>, mailbox: &Arc<Mailbox>) {
     let Some(timeout) = C::IDLE_TIMEOUT else { return };
-    let (period, mailbox) = ((timeout / LOOKS.into()).max(Duration::from_millis(1)), mailbox.clone());
+    let (period, mailbox) = ((timeout / IDLE_TICKS.into()).max(Duration::from_millis(1)), mailbox.clone());
     ctx.run_after(period, move |_, ctx| {
         let streams = ctx.background.as_ref().is_some_and(|background| background.streamed_replies > 0);
-        mailbox.count_look(streams || ctx.deferred().is_some_and(|deferred| deferred.owes_replies()));
+        mailbox.count_idle_tick(streams || ctx.deferred().is_some_and(|deferred| deferred.owes_replies()));
         if mailbox.is_idle() {
             super::report(ctx, ChildEvent::Idle);
         }
-        watch(ctx, &mailbox);
+        set_timer(ctx, &mailbox);
     });
 }

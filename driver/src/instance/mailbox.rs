@@ -14,21 +14,21 @@ use process_hub_core::{CallKey, StateUse, StopReason, Time};
 
 use crate::direct::message::{AnyCall, AnyCast};
 use crate::direct::remote::SharedShortcut;
-use crate::instance::caught;
+use crate::instance::catch_panic;
 use crate::instance::progress::Progress;
 
-/// After this many direct casts (one-way messages from the same node) to one mailbox, the sender yields, so that the
-/// child gets a chance to run even if both share a thread.
-const CASTS_IN_A_ROW: u8 = 32;
+/// After this many direct casts to one mailbox, the sender yields, so that the child gets a chance to run even if both
+/// share a thread.
+const CASTS_BEFORE_YIELD: u8 = 32;
 
 /// How far direct and offered casts fill a mailbox. The rest is left for calls, and for a predecessor's messages.
-fn room_for_casts(capacity: usize) -> usize {
+fn cast_capacity(capacity: usize) -> usize {
     (capacity / 2).max(1)
 }
 
 /// An entry of the queue: an encoded message from the driver or a link, or a [direct](crate::direct) call or cast.
 #[derive(Debug)]
-pub(crate) enum Letter {
+pub(crate) enum MailboxEntry {
     Encoded(Envelope),
     Call(Arc<dyn AnyCall>, Option<Trace>),
     Cast(Box<dyn AnyCast>, Option<Trace>),
@@ -46,7 +46,7 @@ pub(crate) struct Envelope {
 
 /// The next action for an instance's task.
 #[derive(Debug)]
-pub(crate) enum Next {
+pub(crate) enum NextAction {
     /// Stop, without handling queued messages.
     Stop(StopReason),
     /// Start or resume handling messages, with this fencing token.
@@ -56,9 +56,9 @@ pub(crate) enum Next {
     /// Prepare the child's state for a successor, and handle no more messages.
     Freeze(Freeze),
     /// Adopt or merge the state of another copy of the child.
-    Take(Take),
+    AcceptState(AcceptState),
     /// Handle a message.
-    Message(Letter),
+    Message(MailboxEntry),
     /// The instance was killed: end without any further callback.
     Killed,
 }
@@ -72,7 +72,7 @@ pub(crate) struct Freeze {
 
 /// A command to adopt or merge another copy's state, by the deadline `until`.
 #[derive(Debug)]
-pub(crate) struct Take {
+pub(crate) struct AcceptState {
     pub(crate) state: Bytes,
     pub(crate) why: StateUse,
     pub(crate) until: Time,
@@ -86,13 +86,13 @@ pub(crate) struct Mailbox {
     // Checked before each poll of a callback, so it is kept outside the lock.
     killed: AtomicBool,
     /// How often the idle timer has fired since the last message.
-    quiet: AtomicU8,
+    idle_ticks: AtomicU8,
     pub(crate) progress: Progress,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    queue: VecDeque<Letter>,
+    queue: VecDeque<MailboxEntry>,
     stop: Option<StopReason>,
     // Boxed, because most children never receive any of these commands.
     commands: Option<Box<PendingCommands>>,
@@ -102,7 +102,7 @@ struct State {
     /// The direct call that the task is handling.
     current_call: Option<Arc<dyn AnyCall>>,
     /// Whether this mailbox is on the list of the watchdog, which periodically looks for unanswered direct calls.
-    watched: bool,
+    is_watched: bool,
     casts: u8,
     /// The capacity that the kind has chosen.
     capacity: Option<NonZeroU32>,
@@ -116,7 +116,7 @@ enum WaitsFor {
     #[default]
     Message,
     /// A command. The instance handles no messages at present.
-    Order,
+    Command,
     /// Only a kill, because a callback is running.
     Kill,
 }
@@ -127,7 +127,7 @@ struct PendingCommands {
     serve: Option<Token>,
     role: Option<(Role, Token)>,
     freeze: Option<Freeze>,
-    take: Option<Take>,
+    accept_state: Option<AcceptState>,
 }
 
 impl Mailbox {
@@ -138,7 +138,7 @@ impl Mailbox {
         if state.queue.len() >= state.capacity(capacity) {
             return Err(envelope);
         }
-        state.queue.push_back(Letter::Encoded(envelope));
+        state.queue.push_back(MailboxEntry::Encoded(envelope));
         Ok(state.take_waker(WaitsFor::Message))
     }
 
@@ -150,8 +150,8 @@ impl Mailbox {
         if state.queue.len() >= state.capacity(capacity) {
             return None;
         }
-        state.queue.push_back(Letter::Call(call, trace));
-        let watched = std::mem::replace(&mut state.watched, true);
+        state.queue.push_back(MailboxEntry::Call(call, trace));
+        let watched = std::mem::replace(&mut state.is_watched, true);
         wake(state, WaitsFor::Message);
         Some(!watched)
     }
@@ -165,24 +165,24 @@ impl Mailbox {
         capacity: usize,
     ) -> Result<bool, Box<T>> {
         let mut state = self.state();
-        if state.queue.len() >= room_for_casts(state.capacity(capacity)) {
+        if state.queue.len() >= cast_capacity(state.capacity(capacity)) {
             return Err(cast);
         }
-        state.queue.push_back(Letter::Cast(cast, trace));
-        state.casts = (state.casts + 1) % CASTS_IN_A_ROW;
+        state.queue.push_back(MailboxEntry::Cast(cast, trace));
+        state.casts = (state.casts + 1) % CASTS_BEFORE_YIELD;
         let yields = state.casts == 0;
         wake(state, WaitsFor::Message);
         Ok(yields)
     }
 
     /// Marks all unanswered direct calls as slow, so that their callers start timers for their deadlines.
-    pub(crate) fn mark_calls_slow(&self) {
+    pub(crate) fn set_calls_slow(&self) {
         let mut state = self.state();
-        state.watched = false;
-        state.current_call.iter().for_each(|call| call.mark_slow());
+        state.is_watched = false;
+        state.current_call.iter().for_each(|call| call.set_slow());
         for letter in &state.queue {
-            if let Letter::Call(call, _) = letter {
-                call.mark_slow();
+            if let MailboxEntry::Call(call, _) = letter {
+                call.set_slow();
             }
         }
     }
@@ -193,11 +193,11 @@ impl Mailbox {
         let mut state = self.state();
         let (current_call, queue) = (state.current_call.take(), std::mem::take(&mut state.queue));
         drop(state);
-        for letter in current_call.map(|call| Letter::Call(call, None)).into_iter().chain(queue) {
-            if let Letter::Call(call, _) = &letter {
+        for letter in current_call.map(|call| MailboxEntry::Call(call, None)).into_iter().chain(queue) {
+            if let MailboxEntry::Call(call, _) = &letter {
                 call.abort();
             }
-            let _ = caught(|| drop(letter));
+            let _ = catch_panic(|| drop(letter));
         }
     }
 
@@ -206,14 +206,14 @@ impl Mailbox {
     pub(crate) fn stop(&self, why: StopReason) -> Option<Waker> {
         let mut state = self.state();
         state.stop.get_or_insert(why);
-        state.take_waker(WaitsFor::Order)
+        state.take_waker(WaitsFor::Command)
     }
 
     /// Notifies the instance of its role, ahead of any queued message.
     pub(crate) fn set_role(&self, role: Role, token: Token) {
         self.command(|commands| {
             // A passive copy has seen none of the child's messages, so its idle time begins again.
-            self.quiet.store(0, Ordering::Relaxed);
+            self.idle_ticks.store(0, Ordering::Relaxed);
             commands.role = Some((role, token));
         });
     }
@@ -224,8 +224,8 @@ impl Mailbox {
     }
 
     /// Makes the instance take the state of another copy after the current callback.
-    pub(crate) fn take(&self, take: Take) {
-        self.command(|commands| commands.take = Some(take));
+    pub(crate) fn accept_state(&self, take: AcceptState) {
+        self.command(|commands| commands.accept_state = Some(take));
     }
 
     /// Makes the instance handle messages, if it was a standby or was frozen for a handover. Cancels a freeze command
@@ -240,7 +240,7 @@ impl Mailbox {
     fn command(&self, change: impl FnOnce(&mut PendingCommands)) {
         let mut state = self.state();
         change(state.commands.get_or_insert_default());
-        wake(state, WaitsFor::Order);
+        wake(state, WaitsFor::Command);
     }
 
     /// Kills the instance: its task drops the running callback, if any, and ends.
@@ -267,11 +267,13 @@ impl Mailbox {
     }
 
     /// Whether an offered cast fits. Calls do not count against the casts' half, or steady calls would keep all casts out.
-    pub(crate) fn takes_offer(&self, capacity: usize) -> bool {
+    pub(crate) fn has_room_for_offer(&self, capacity: usize) -> bool {
         let state = self.state();
         let (queued, capacity) = (state.queue.len(), state.capacity(capacity));
-        let is_cast = |it: &&Letter| matches!(it, Letter::Cast(..) | Letter::Encoded(Envelope { call: None, .. }));
-        let room = room_for_casts(capacity);
+        let is_cast = |it: &&MailboxEntry| {
+            matches!(it, MailboxEntry::Cast(..) | MailboxEntry::Encoded(Envelope { call: None, .. }))
+        };
+        let room = cast_capacity(capacity);
         queued < room || queued < capacity && state.queue.iter().filter(is_cast).count() < room
     }
 
@@ -280,17 +282,17 @@ impl Mailbox {
     }
 
     /// Counts a period of the idle timer.
-    pub(super) fn count_look(&self, is_busy: bool) {
+    pub(super) fn count_idle_tick(&self, is_busy: bool) {
         // Without the lock, this count could overwrite the reset of `set_role`.
         let _state = self.state();
-        let looks = if is_busy { 0 } else { self.quiet.load(Ordering::Relaxed).saturating_add(1) };
-        self.quiet.store(looks, Ordering::Relaxed);
+        let looks = if is_busy { 0 } else { self.idle_ticks.load(Ordering::Relaxed).saturating_add(1) };
+        self.idle_ticks.store(looks, Ordering::Relaxed);
     }
 
     /// Whether the kind's idle time has passed since the last message, and no message waits.
     pub(crate) fn is_idle(&self) -> bool {
         let state = self.state();
-        state.queue.is_empty() && self.quiet.load(Ordering::Relaxed) > super::idle::LOOKS
+        state.queue.is_empty() && self.idle_ticks.load(Ordering::Relaxed) > super::idle::IDLE_TICKS
     }
 
     /// Takes the queued messages, oldest first. Direct calls go back to their callers, which send them again.
@@ -298,40 +300,40 @@ impl Mailbox {
         let queue = std::mem::take(&mut self.state().queue);
         // Catch panics: forwarding a message runs the user's `Serialize` and `Drop` code, which must not crash the
         // driver.
-        queue.into_iter().filter_map(|letter| caught(|| letter.forward()).ok()?).collect()
+        queue.into_iter().filter_map(|letter| catch_panic(|| letter.forward()).ok()?).collect()
     }
 
     /// Polls for the task's next action. Messages stay queued unless `serving` is set.
-    pub(crate) fn poll_next(&self, serving: bool, cx: &mut Context<'_>) -> Poll<Next> {
+    pub(crate) fn poll_next(&self, serving: bool, cx: &mut Context<'_>) -> Poll<NextAction> {
         // Declared before the lock guard so that it is dropped after the lock is released: the finished call may hold a
         // reply, whose `drop` is user code.
         let _handled;
         let mut state = self.state();
         _handled = state.current_call.take();
         if self.is_killed() {
-            return Poll::Ready(Next::Killed);
+            return Poll::Ready(NextAction::Killed);
         }
         // If the task runs late, a lock's stop may have caught up with its request for the last snapshot.
         let is_asked = state.commands.as_ref().is_some_and(|commands| commands.freeze.is_some());
         if let Some(why) = state.stop.take_if(|why| !(is_asked && *why == StopReason::Locked)) {
-            return Poll::Ready(Next::Stop(why));
+            return Poll::Ready(NextAction::Stop(why));
         }
         if let Some(next) = state.commands.as_mut().and_then(|commands| commands.next()) {
             return Poll::Ready(next);
         }
         state.commands = None;
         if serving && let Some(letter) = state.queue.pop_front() {
-            self.quiet.store(0, Ordering::Relaxed);
-            if let Letter::Call(call, _) = &letter {
+            self.idle_ticks.store(0, Ordering::Relaxed);
+            if let MailboxEntry::Call(call, _) = &letter {
                 state.current_call = Some(call.clone());
             }
             // Free the buffer, so that an idle child uses little memory.
             if state.queue.is_empty() && state.queue.capacity() > 4 {
                 state.queue = VecDeque::new();
             }
-            return Poll::Ready(Next::Message(letter));
+            return Poll::Ready(NextAction::Message(letter));
         }
-        state.waits_for = if serving { WaitsFor::Message } else { WaitsFor::Order };
+        state.waits_for = if serving { WaitsFor::Message } else { WaitsFor::Command };
         register(&mut state, cx);
         Poll::Pending
     }
@@ -375,20 +377,22 @@ impl State {
     }
 }
 
-impl Letter {
+impl MailboxEntry {
     /// Takes the trace in which the message was sent.
     pub(crate) fn take_trace(&mut self) -> Option<Trace> {
-        let (Letter::Encoded(Envelope { trace, .. }) | Letter::Call(_, trace) | Letter::Cast(_, trace)) = self;
+        let (MailboxEntry::Encoded(Envelope { trace, .. })
+        | MailboxEntry::Call(_, trace)
+        | MailboxEntry::Cast(_, trace)) = self;
         trace.take()
     }
 
     fn forward(self) -> Option<QueuedMessage> {
         match self {
-            Letter::Encoded(Envelope { payload, call, trace, .. }) => {
+            MailboxEntry::Encoded(Envelope { payload, call, trace, .. }) => {
                 return Some(QueuedMessage::new(call, payload, trace));
             }
-            Letter::Call(call, _) => call.abort(),
-            Letter::Cast(cast, trace) => match cast.encode() {
+            MailboxEntry::Call(call, _) => call.abort(),
+            MailboxEntry::Cast(cast, trace) => match cast.encode() {
                 Ok(payload) => return Some(QueuedMessage::new(None, payload, trace)),
                 Err(error) => tracing::warn!(
                     error = error.to_string(),
@@ -401,19 +405,19 @@ impl Letter {
 }
 
 impl PendingCommands {
-    fn next(&mut self) -> Option<Next> {
+    fn next(&mut self) -> Option<NextAction> {
         if let Some(token) = self.serve.take() {
-            return Some(Next::Serve(token));
+            return Some(NextAction::Serve(token));
         }
         if let Some((role, token)) = self.role.take() {
-            return Some(Next::Role(role, token));
+            return Some(NextAction::Role(role, token));
         }
-        // Run a pending `Take` before a pending `Freeze`, so that the state handed to a successor includes the state
-        // just received from another copy.
-        if let Some(take) = self.take.take() {
-            return Some(Next::Take(take));
+        // Run a pending `AcceptState` before a pending `Freeze`, so that the state handed to a successor includes the
+        // state just received from another copy.
+        if let Some(take) = self.accept_state.take() {
+            return Some(NextAction::AcceptState(take));
         }
-        self.freeze.take().map(Next::Freeze)
+        self.freeze.take().map(NextAction::Freeze)
     }
 }
 

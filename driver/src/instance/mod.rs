@@ -28,12 +28,12 @@ use process_hub_core::id::Token;
 use process_hub_core::spec::{ChildSpec, Role};
 use smol_str::SmolStr;
 
-use crate::child::{Child, ChildError, StartCause, StopCause, shortened};
+use crate::child::{Child, ChildError, StartCause, StopCause, truncated};
 use crate::codec::{self, CodecError, Encoding};
 use crate::context::Context;
 use crate::direct::message::{Call, Cast};
 use crate::instance::background::Event;
-use crate::instance::mailbox::{Envelope, Freeze, Letter, Mailbox, Next};
+use crate::instance::mailbox::{Envelope, Freeze, Mailbox, MailboxEntry, NextAction};
 use crate::instance::reply::Caller;
 use crate::shared::Hub;
 use crate::spans::Callback;
@@ -52,10 +52,10 @@ pub(crate) struct Job {
 }
 
 /// How many callbacks an instance runs without waiting before it yields to other tasks.
-const TURN: u8 = 64;
+const CALLBACKS_BEFORE_YIELD: u8 = 64;
 
 /// Why a callback did not return.
-enum Cut {
+enum Interruption {
     Panicked(SmolStr),
     Killed {
         /// Whether the callback's future panicked when it was dropped.
@@ -71,8 +71,8 @@ pub(crate) const KILLED_EARLY: SmolStr = SmolStr::new_static("was stopped while 
 /// The future is little larger than the child's own value: each callback's future is boxed, and freed when it
 /// completes. With a hundred thousand children, the size of an idle child dominates memory use.
 pub(crate) fn run<C: Child>(job: Job) -> impl Future<Output = ()> + Send {
-    let scope = spans::root::<C>(&job.hub, &job.spec.id, Callback::Start);
-    run_after(spans::within(scope, Box::pin(begin::<C>(job))))
+    let scope = spans::root_scope::<C>(&job.hub, &job.spec.id, Callback::Start);
+    run_after_start(spans::in_scope(scope, Box::pin(begin::<C>(job))))
 }
 
 /// Like [`run`], and shows a unit test the context of the started instance.
@@ -80,7 +80,7 @@ pub(crate) fn run_observed<C: Child>(
     job: Job,
     observe: impl FnOnce(&mut Context<C>) + Send + 'static,
 ) -> impl Future<Output = ()> + Send {
-    run_after(Box::pin(async {
+    run_after_start(Box::pin(async {
         let mut alive = begin::<C>(job).await?;
         observe(&mut alive.ctx);
         Some(alive)
@@ -88,7 +88,9 @@ pub(crate) fn run_observed<C: Child>(
 }
 
 #[expect(clippy::manual_async_fn, reason = "an `async fn` would store its argument twice")]
-fn run_after<C: Child>(beginning: spans::Boxed<'static, Option<Alive<C>>>) -> impl Future<Output = ()> + Send {
+fn run_after_start<C: Child>(
+    beginning: spans::Boxed<'static, Option<LiveInstance<C>>>,
+) -> impl Future<Output = ()> + Send {
     async move {
         let mut alive = beginning.await;
         let Some(here) = &mut alive else { return };
@@ -102,7 +104,8 @@ fn run_after<C: Child>(beginning: spans::Boxed<'static, Option<Alive<C>>>) -> im
             // and creates timer messages.
             let mut serving = pin!(here.serve());
             poll_fn(|cx| {
-                caught(|| serving.as_mut().poll(cx)).map_or_else(|text| Poll::Ready(Err(text)), |polled| polled.map(Ok))
+                catch_panic(|| serving.as_mut().poll(cx))
+                    .map_or_else(|text| Poll::Ready(Err(text)), |polled| polled.map(Ok))
             })
             .await
         };
@@ -115,27 +118,27 @@ fn run_after<C: Child>(beginning: spans::Boxed<'static, Option<Alive<C>>>) -> im
 }
 
 /// An instance that has started.
-struct Alive<C: Child> {
+struct LiveInstance<C: Child> {
     child: C,
     ctx: Context<C>,
     mailbox: Arc<Mailbox>,
     // Whether the instance handles messages and timers: false while it is a standby, or is frozen for a handover.
-    serving: bool,
+    is_serving: bool,
     // Whether the last action was a message. If so, a due timer or a task's result goes next.
     last_was_message: bool,
     // Callbacks since the task last waited or yielded.
-    turn: u8,
+    callbacks_since_yield: u8,
     should_park: bool,
 }
 
 /// Starts an instance. If the start fails, reports the failure to the driver and returns `None`.
-async fn begin<C: Child>(job: Job) -> Option<Alive<C>> {
+async fn begin<C: Child>(job: Job) -> Option<LiveInstance<C>> {
     let Job { hub, spec, sequence, token, role, mailbox, standby, cause } = job;
     mailbox.progress.callback_begins();
     if let Some(capacity) = C::MAILBOX_CAPACITY {
         mailbox.set_capacity(capacity);
     }
-    let args = caught(|| codec::decode_args::<C>(&spec.args));
+    let args = catch_panic(|| codec::decode_args::<C>(&spec.args));
     let mut ctx = Context::<C>::new(hub, spec, sequence, token, role, cause);
     let started = match args {
         Ok(Ok(args)) => {
@@ -144,33 +147,33 @@ async fn begin<C: Child>(job: Job) -> Option<Alive<C>> {
                 if !standby {
                     serving::begin(&mut child, &mut ctx).await;
                 }
-                ctx.note_deferral(&child);
+                ctx.report_deferral(&child);
                 Ok(child)
             };
             guarded(&mailbox, start).await
         }
         Ok(Err(error)) => Ok(Err(ChildError::new(format!("its arguments do not fit: {error}")))),
-        Err(text) => Err(Cut::Panicked(text)),
+        Err(text) => Err(Interruption::Panicked(text)),
     };
     let reason = match started {
         Ok(Ok(child)) => {
-            idle::watch(&mut ctx, &mailbox);
-            return Some(Alive {
+            idle::set_timer(&mut ctx, &mailbox);
+            return Some(LiveInstance {
                 child,
                 ctx,
                 mailbox,
-                serving: !standby,
+                is_serving: !standby,
                 last_was_message: false,
-                turn: 0,
+                callbacks_since_yield: 0,
                 should_park: false,
             });
         }
         Ok(Err(error)) => error.into_text(),
-        Err(Cut::Panicked(text)) => {
+        Err(Interruption::Panicked(text)) => {
             note_panic(&ctx);
             text
         }
-        Err(Cut::Killed { panicked }) => {
+        Err(Interruption::Killed { panicked }) => {
             if panicked {
                 note_panic(&ctx);
             }
@@ -184,8 +187,8 @@ async fn begin<C: Child>(job: Job) -> Option<Alive<C>> {
 }
 
 /// Drops an instance and its timers, and only then reports its end: a successor may need the resources that they hold.
-fn end<C: Child>(alive: Option<Alive<C>>, reason: ExitReason) {
-    let Some(Alive { child, mut ctx, .. }) = alive else { return };
+fn end<C: Child>(alive: Option<LiveInstance<C>>, reason: ExitReason) {
+    let Some(LiveInstance { child, mut ctx, .. }) = alive else { return };
     serving::report_dropped_results(&mut ctx);
     let (hub, sequence, tasks) = (ctx.hub().clone(), ctx.sequence(), ctx.tasks_ended());
     // Drop the deferred calls first, so that their callers get `Gone` rather than an error about a dropped responder.
@@ -211,15 +214,15 @@ fn report_end(hub: &Hub, sequence: u64, tasks: Option<impl Future<Output = ()> +
 
 /// Drops a value that may run user code in its `drop`. Returns the panic's text if that panics.
 fn drop_guarded<T>(hub: &Hub, its: T) -> Option<SmolStr> {
-    let panicked = caught(move || drop(its)).err();
+    let panicked = catch_panic(move || drop(its)).err();
     if panicked.is_some() {
-        hub.shared().node.stats.children_panicked.one();
+        hub.shared().node.stats.children_panicked.increment();
     }
     panicked
 }
 
 fn note_panic<C: Child>(ctx: &Context<C>) {
-    ctx.hub().shared().node.stats.children_panicked.one();
+    ctx.hub().shared().node.stats.children_panicked.increment();
 }
 
 /// How a callback ended.
@@ -233,26 +236,26 @@ enum Outcome {
     Ended(ExitReason),
 }
 
-impl<C: Child> Alive<C> {
+impl<C: Child> LiveInstance<C> {
     /// Runs callbacks until the instance ends.
     async fn serve(&mut self) -> ExitReason {
         loop {
-            self.ctx.note_deferral(&self.child);
-            self.turn += 1;
-            if self.turn == TURN {
-                self.turn = 0;
+            self.ctx.report_deferral(&self.child);
+            self.callbacks_since_yield += 1;
+            if self.callbacks_since_yield == CALLBACKS_BEFORE_YIELD {
+                self.callbacks_since_yield = 0;
                 yield_now().await;
             }
             let outcome = match self.ctx.take_end() {
-                Some(cause) => spans::within(
-                    spans::root::<C>(self.ctx.hub(), self.ctx.id(), Callback::Stop),
+                Some(cause) => spans::in_scope(
+                    spans::root_scope::<C>(self.ctx.hub(), self.ctx.id(), Callback::Stop),
                     Box::pin(stop(&mut self.child, &mut self.ctx, &self.mailbox, cause)),
                 ),
                 None => {
                     self.mailbox.progress.callback_ends();
                     let todo = poll_fn(|cx| self.poll_todo(cx)).await;
                     self.mailbox.progress.callback_begins();
-                    self.last_was_message = matches!(todo, Todo::Inbox(Next::Message(_)));
+                    self.last_was_message = matches!(todo, Todo::Inbox(NextAction::Message(_)));
                     self.show_trace(&todo);
                     if crate::spans::are_on() { self.traced_callback(todo) } else { self.callback(todo) }
                 }
@@ -266,10 +269,12 @@ impl<C: Child> Alive<C> {
     }
 
     /// Polls for the next action. Commands come first, so that nothing keeps a child from stopping. After that,
-    /// messages alternate with the child's own events (timers and task results). While `serving` is false, neither
+    /// messages alternate with the child's own events (timers and task results). While `is_serving` is false, neither
     /// messages nor events are handled, except that events still run while a handover waits for deferred replies.
     fn poll_todo(&mut self, cx: &mut task::Context<'_>) -> Poll<Todo<C>> {
-        let Self { ctx, mailbox, serving, last_was_message, turn, should_park, .. } = self;
+        let Self {
+            ctx, mailbox, is_serving: serving, last_was_message, callbacks_since_yield: turn, should_park, ..
+        } = self;
         if std::mem::take(should_park) {
             *turn = 0;
             mailbox.park(cx);
@@ -280,7 +285,7 @@ impl<C: Child> Alive<C> {
                 return Poll::Ready(Todo::Inbox(order));
             }
             if let Poll::Ready(event) = ctx.poll_event(cx) {
-                return Poll::Ready(Todo::Own(event));
+                return Poll::Ready(Todo::Background(event));
             }
         }
         if let Poll::Ready(next) = mailbox.poll_next(*serving, cx) {
@@ -293,7 +298,7 @@ impl<C: Child> Alive<C> {
             if (*serving || background.handover.is_some())
                 && let Poll::Ready(event) = ctx.poll_event(cx)
             {
-                return Poll::Ready(Todo::Own(event));
+                return Poll::Ready(Todo::Background(event));
             }
         }
         *turn = 0;
@@ -302,29 +307,31 @@ impl<C: Child> Alive<C> {
 
     /// Returns the future that carries out `todo`.
     fn callback(&mut self, todo: Todo<C>) -> Pin<Box<dyn Future<Output = Outcome> + Send + '_>> {
-        let Self { child, ctx, mailbox, serving, .. } = self;
+        let Self { child, ctx, mailbox, is_serving: serving, .. } = self;
         match todo {
-            Todo::Own(Event::Message(message)) => Box::pin(answer(child, ctx, mailbox, message, None)),
-            Todo::Own(Event::Run(run)) => {
-                let cut = caught(|| run(child, ctx)).err().map(Cut::Panicked);
-                Box::pin(ready(outcome(ctx, cut)))
+            Todo::Background(Event::Message(message)) => Box::pin(handle_message(child, ctx, mailbox, message, None)),
+            Todo::Background(Event::Run(run)) => {
+                let interruption = catch_panic(|| run(child, ctx)).err().map(Interruption::Panicked);
+                Box::pin(ready(outcome(ctx, interruption)))
             }
-            Todo::Own(Event::Panicked(text)) => Box::pin(ready(outcome(ctx, Some(Cut::Panicked(text))))),
-            Todo::Inbox(Next::Message(letter)) => match open(ctx, letter) {
-                Some((message, caller)) => Box::pin(answer(child, ctx, mailbox, message, caller)),
+            Todo::Background(Event::Panicked(text)) => {
+                Box::pin(ready(outcome(ctx, Some(Interruption::Panicked(text)))))
+            }
+            Todo::Inbox(NextAction::Message(letter)) => match unpack_message(ctx, letter) {
+                Some((message, caller)) => Box::pin(handle_message(child, ctx, mailbox, message, caller)),
                 None => Box::pin(async {
                     yield_now().await;
                     Outcome::Done
                 }),
             },
-            Todo::Inbox(Next::Role(role, token)) => {
+            Todo::Inbox(NextAction::Role(role, token)) => {
                 ctx.set_role(role, token);
                 Box::pin(async move {
-                    let cut = guarded(mailbox, async { child.role_changed(role, ctx).await }).await.err();
-                    outcome(ctx, cut)
+                    let interruption = guarded(mailbox, async { child.role_changed(role, ctx).await }).await.err();
+                    outcome(ctx, interruption)
                 })
             }
-            Todo::Inbox(Next::Freeze(freeze)) => {
+            Todo::Inbox(NextAction::Freeze(freeze)) => {
                 *serving = false;
                 match handover::wait_for_replies(ctx, freeze) {
                     Some(freeze) => Box::pin(handover::prepare(child, ctx, mailbox, freeze)),
@@ -332,27 +339,27 @@ impl<C: Child> Alive<C> {
                 }
             }
             Todo::Prepare(freeze) => Box::pin(handover::prepare(child, ctx, mailbox, freeze)),
-            Todo::Inbox(Next::Take(take)) => Box::pin(handover::take(child, ctx, mailbox, take)),
-            Todo::Inbox(Next::Serve(token)) => {
+            Todo::Inbox(NextAction::AcceptState(take)) => Box::pin(handover::accept_state(child, ctx, mailbox, take)),
+            Todo::Inbox(NextAction::Serve(token)) => {
                 *serving = true;
                 ctx.set_token(token);
                 if let Some(background) = &mut ctx.background {
                     background.handover = None;
                 }
                 Box::pin(async move {
-                    let cut = guarded(mailbox, serving::begin(child, ctx)).await.err();
-                    outcome(ctx, cut)
+                    let interruption = guarded(mailbox, serving::begin(child, ctx)).await.err();
+                    outcome(ctx, interruption)
                 })
             }
-            Todo::Inbox(Next::Stop(why)) => Box::pin(stop(child, ctx, mailbox, StopCause::Told(why))),
-            Todo::Inbox(Next::Killed) => Box::pin(ready(Outcome::Ended(ExitReason::Killed))),
+            Todo::Inbox(NextAction::Stop(why)) => Box::pin(stop(child, ctx, mailbox, StopCause::Told(why))),
+            Todo::Inbox(NextAction::Killed) => Box::pin(ready(Outcome::Ended(ExitReason::Killed))),
         }
     }
 }
 
 /// Runs [`Child::stop`], the last callback.
 async fn stop<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mailbox, cause: StopCause) -> Outcome {
-    let told = matches!(cause, StopCause::Told(_));
+    let is_requested = matches!(cause, StopCause::Told(_));
     let reason = match &cause {
         StopCause::Told(_) => ExitReason::Shutdown,
         StopCause::Done => ExitReason::Normal,
@@ -362,11 +369,11 @@ async fn stop<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mailbox, 
         serving::detach(ctx).await;
         child.stop(cause, ctx).await;
     };
-    let cut = guarded(mailbox, last).await.err();
-    match outcome(ctx, cut) {
+    let interruption = guarded(mailbox, last).await.err();
+    match outcome(ctx, interruption) {
         Outcome::Done => Outcome::Ended(reason),
         // A panic in `stop` does not turn a requested stop into a failure: the child may be continuing elsewhere.
-        Outcome::Ended(ExitReason::Error(error)) if told => {
+        Outcome::Ended(ExitReason::Error(error)) if is_requested => {
             tracing::error!(hub = %ctx.hub().id(), id = %ctx.id(), error = error.to_string(), "a child panicked as it ended");
             Outcome::Ended(reason)
         }
@@ -374,16 +381,16 @@ async fn stop<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mailbox, 
     }
 }
 
-fn outcome<C: Child>(ctx: &Context<C>, cut: Option<Cut>) -> Outcome {
-    match cut {
+fn outcome<C: Child>(ctx: &Context<C>, interruption: Option<Interruption>) -> Outcome {
+    match interruption {
         None => Outcome::Done,
-        Some(Cut::Killed { panicked }) => {
+        Some(Interruption::Killed { panicked }) => {
             if panicked {
                 note_panic(ctx);
             }
             Outcome::Ended(ExitReason::Killed)
         }
-        Some(Cut::Panicked(text)) => {
+        Some(Interruption::Panicked(text)) => {
             note_panic(ctx);
             Outcome::Ended(ExitReason::Error(text))
         }
@@ -392,27 +399,27 @@ fn outcome<C: Child>(ctx: &Context<C>, cut: Option<Cut>) -> Outcome {
 
 /// The task's next action.
 enum Todo<C: Child> {
-    Inbox(Next),
-    Own(Event<C>),
+    Inbox(NextAction),
+    Background(Event<C>),
     Prepare(Freeze),
 }
 
 /// Extracts the message and its caller, if any, from a mailbox entry. Returns `None` if there is nothing to handle.
-fn open<C: Child>(ctx: &Context<C>, letter: Letter) -> Option<(C::Message, Option<Caller<C>>)> {
+fn unpack_message<C: Child>(ctx: &Context<C>, letter: MailboxEntry) -> Option<(C::Message, Option<Caller<C>>)> {
     // The downcasts cannot fail: the child's type was checked when the sender looked up this mailbox.
     match letter {
-        Letter::Call(call, _) => {
+        MailboxEntry::Call(call, _) => {
             let call = (call as Arc<dyn Any + Send + Sync>).downcast::<Call<C>>().ok()?;
             Some((call.take()?, Some(Caller::Direct(call))))
         }
-        Letter::Cast(cast, _) => Some(((cast as Box<dyn Any>).downcast::<Cast<C>>().ok()?.0, None)),
-        Letter::Encoded(envelope) => match codec::decode(&envelope.payload) {
+        MailboxEntry::Cast(cast, _) => Some(((cast as Box<dyn Any>).downcast::<Cast<C>>().ok()?.0, None)),
+        MailboxEntry::Encoded(envelope) => match codec::decode(&envelope.payload) {
             Ok(message) => {
                 let Envelope { payload, call, shortcut, .. } = envelope;
                 Some((message, call.map(|call| Caller::Encoded(call, Encoding::of(&payload), shortcut))))
             }
             Err(error) => {
-                refuse(ctx, envelope, &error);
+                reject_undecodable(ctx, envelope, &error);
                 None
             }
         },
@@ -420,7 +427,7 @@ fn open<C: Child>(ctx: &Context<C>, letter: Letter) -> Option<(C::Message, Optio
 }
 
 /// Handles a message, and answers its caller unless the child replies later.
-async fn answer<C: Child>(
+async fn handle_message<C: Child>(
     child: &mut C,
     ctx: &mut Context<C>,
     mailbox: &Mailbox,
@@ -438,7 +445,7 @@ async fn answer<C: Child>(
         reply = Some(child.handle(message, ctx).await);
         // Report the result of `Child::defer_move` to the driver before replying. A caller that receives a reply such
         // as "the job has begun" can then be sure that the child's move to another node is already deferred.
-        ctx.note_deferral(child);
+        ctx.report_deferral(child);
     };
     let outcome = match guarded(mailbox, handle).await {
         Ok(()) => {
@@ -452,9 +459,9 @@ async fn answer<C: Child>(
             }
             Outcome::Done
         }
-        Err(Cut::Panicked(text)) => {
+        Err(Interruption::Panicked(text)) => {
             // Count the panic in the node's statistics before the caller learns of it.
-            let outcome = outcome(ctx, Some(Cut::Panicked(text.clone())));
+            let outcome = outcome(ctx, Some(Interruption::Panicked(text.clone())));
             ctx.report_ending(ExitReason::Error(text.clone()));
             caller.into_iter().for_each(|caller| caller.reply(ctx.hub(), ctx.sequence(), Err(text.clone())));
             outcome
@@ -471,33 +478,33 @@ async fn answer<C: Child>(
 }
 
 /// Replies with an error to a call whose message cannot be decoded as `C::Message`.
-fn refuse<C: Child>(ctx: &Context<C>, envelope: Envelope, error: &CodecError) {
+fn reject_undecodable<C: Child>(ctx: &Context<C>, envelope: Envelope, error: &CodecError) {
     if let Some(call) = envelope.call {
-        let reply = Err(shortened(&format!("the message does not fit kind `{}`: {error}", C::KIND)));
+        let reply = Err(truncated(&format!("the message does not fit kind `{}`: {error}", C::KIND)));
         report(ctx, ChildEvent::Replied { call, reply });
     }
 }
 
 /// Runs a callback. Ends early if it panics, and stops polling it once the instance is killed. Call the callback inside
 /// the future passed here: a callback that is not an `async fn` may panic before it returns its future.
-async fn guarded<T>(mailbox: &Mailbox, callback: impl Future<Output = T>) -> Result<T, Cut> {
+async fn guarded<T>(mailbox: &Mailbox, callback: impl Future<Output = T>) -> Result<T, Interruption> {
     let mut callback = pin!(Some(callback));
     let result = poll_fn(|cx| {
         if mailbox.is_killed() {
-            return Poll::Ready(Err(Cut::Killed { panicked: false }));
+            return Poll::Ready(Err(Interruption::Killed { panicked: false }));
         }
         let step = || callback.as_mut().as_pin_mut().map_or(Poll::Pending, |callback| callback.poll(cx));
-        match current::Current::of(mailbox).during(|| caught(step)) {
+        match current::CurrentInstance::of(mailbox).during(|| catch_panic(step)) {
             Ok(Poll::Ready(value)) => Poll::Ready(Ok(value)),
-            Ok(Poll::Pending) => mailbox.poll_killed(cx).map(|()| Err(Cut::Killed { panicked: false })),
-            Err(text) => Poll::Ready(Err(Cut::Panicked(text))),
+            Ok(Poll::Pending) => mailbox.poll_killed(cx).map(|()| Err(Interruption::Killed { panicked: false })),
+            Err(text) => Poll::Ready(Err(Interruption::Panicked(text))),
         }
     })
     .await;
     // Dropping the callback's future runs user code, which may panic too.
-    match (result, caught(|| callback.set(None))) {
-        (Err(Cut::Killed { .. }), Err(_)) => Err(Cut::Killed { panicked: true }),
-        (Ok(_), Err(text)) => Err(Cut::Panicked(text)),
+    match (result, catch_panic(|| callback.set(None))) {
+        (Err(Interruption::Killed { .. }), Err(_)) => Err(Interruption::Killed { panicked: true }),
+        (Ok(_), Err(text)) => Err(Interruption::Panicked(text)),
         (result, _) => result,
     }
 }
@@ -507,7 +514,7 @@ async fn guarded_until<T>(
     mailbox: &Mailbox,
     end: impl Future<Output = ()>,
     callback: impl Future<Output = T>,
-) -> Result<Option<T>, Cut> {
+) -> Result<Option<T>, Interruption> {
     let (mut callback, mut end) = (pin!(Some(guarded(mailbox, callback))), pin!(end));
     let result = poll_fn(|cx| {
         let polled = callback.as_mut().as_pin_mut().map_or(Poll::Pending, |callback| callback.poll(cx));
@@ -517,8 +524,8 @@ async fn guarded_until<T>(
         }
     })
     .await;
-    match caught(|| callback.set(None)) {
-        Err(text) if result.is_ok() => Err(Cut::Panicked(text)),
+    match catch_panic(|| callback.set(None)) {
+        Err(text) if result.is_ok() => Err(Interruption::Panicked(text)),
         _ => result,
     }
 }
@@ -529,13 +536,13 @@ fn report<C: Child>(ctx: &Context<C>, event: ChildEvent) {
 
 /// Runs `body`, and returns the panic's text if it panics. After a panic, the values that `body` used must only be
 /// dropped.
-pub(crate) fn caught<T>(body: impl FnOnce() -> T) -> Result<T, SmolStr> {
+pub(crate) fn catch_panic<T>(body: impl FnOnce() -> T) -> Result<T, SmolStr> {
     catch_unwind(AssertUnwindSafe(body)).map_err(|panic| panic_text(panic.as_ref()))
 }
 
 fn panic_text(panic: &(dyn Any + Send)) -> SmolStr {
     let text = panic.downcast_ref::<&str>().copied().or_else(|| panic.downcast_ref::<String>().map(String::as_str));
-    shortened(&format!("panicked: {}", text.unwrap_or("(no text)")))
+    truncated(&format!("panicked: {}", text.unwrap_or("(no text)")))
 }
 
 /// Lets other tasks of the runtime run. When a child's report wakes the driver, the runtime may schedule the driver

@@ -9,7 +9,7 @@ use process_hub_core::CallKey;
 use process_hub_core::driver::ChildEvent;
 use smol_str::SmolStr;
 
-use crate::child::{Child, ChildError, shortened};
+use crate::child::{Child, ChildError, truncated};
 use crate::codec::{self, Encoding};
 use crate::direct::message::{AnyCall, Call};
 use crate::direct::remote::SharedShortcut;
@@ -81,7 +81,7 @@ impl<C: Child> Caller<C> {
         match self {
             Caller::Direct(call) => call.reply(outcome),
             Caller::Encoded(call, asked_in, shortcut) => {
-                let unsent = |error| shortened(&format!("it was handled, but its reply cannot be sent: {error}"));
+                let unsent = |error| truncated(&format!("it was handled, but its reply cannot be sent: {error}"));
                 // Borrow the value, so that it is dropped after the report: a panic in its `drop` must not affect the
                 // caller.
                 let reply = match &outcome {
@@ -100,7 +100,7 @@ impl<C: Child> Caller<C> {
 }
 
 /// The calls that an instance has handled and not answered.
-pub(crate) struct Deferred<C: Child> {
+pub(crate) struct DeferredReplies<C: Child> {
     hub: Hub,
     sequence: u64,
     state: Mutex<State<C>>,
@@ -108,7 +108,7 @@ pub(crate) struct Deferred<C: Child> {
 
 struct State<C: Child> {
     /// The number of the newest responder.
-    last: u64,
+    last_responder: u64,
     /// `Some` while the newest responder is not yet bound to its caller, which happens when `handle` returns. The inner
     /// value is the reply, if the responder has already sent one.
     unbound: Option<Option<Outcome<C::Reply>>>,
@@ -117,18 +117,18 @@ struct State<C: Child> {
     waker: Option<Waker>,
 }
 
-impl<C: Child> Deferred<C> {
+impl<C: Child> DeferredReplies<C> {
     pub(crate) fn new(hub: Hub, sequence: u64) -> Self {
-        let state = State { last: 0, unbound: None, callers: BTreeMap::new(), waker: None };
+        let state = State { last_responder: 0, unbound: None, callers: BTreeMap::new(), waker: None };
         Self { hub, sequence, state: Mutex::new(state) }
     }
 
     pub(crate) fn responder(self: &Arc<Self>) -> Responder<C::Reply> {
         self.discard_unbound();
         let mut state = self.state();
-        state.last += 1;
+        state.last_responder += 1;
         state.unbound = Some(None);
-        let (deferred, number) = (Arc::downgrade(self), state.last);
+        let (deferred, number) = (Arc::downgrade(self), state.last_responder);
         Responder(Some(Box::new(move |outcome| {
             if let Some(deferred) = deferred.upgrade() {
                 deferred.reply(number, outcome);
@@ -151,9 +151,9 @@ impl<C: Child> Deferred<C> {
                 if let Caller::Direct(call) = &caller {
                     // Make the caller start its own deadline timer now. The watchdog, which normally does that, sees
                     // only calls that are in a mailbox or being handled.
-                    call.mark_slow();
+                    call.set_slow();
                 }
-                let number = state.last;
+                let number = state.last_responder;
                 state.callers.insert(number, caller);
             }
             Some(Some(outcome)) => {
@@ -185,7 +185,7 @@ impl<C: Child> Deferred<C> {
             drop(state);
             caller.reply(&self.hub, self.sequence, outcome);
             waker.into_iter().for_each(Waker::wake);
-        } else if number == state.last
+        } else if number == state.last_responder
             && let Some(early) = &mut state.unbound
         {
             *early = Some(outcome);
@@ -198,7 +198,7 @@ impl<C: Child> Deferred<C> {
     }
 }
 
-impl<C: Child> Drop for Deferred<C> {
+impl<C: Child> Drop for DeferredReplies<C> {
     /// Aborts the direct calls. The core answers the other callers when it learns that the instance has ended.
     fn drop(&mut self) {
         for caller in self.state().callers.values() {

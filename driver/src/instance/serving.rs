@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::instance::background::{Event, cancellable};
 use crate::instance::mailbox::Mailbox;
 use crate::instance::sources::{Source, Sources, Task, TaskKey};
-use crate::instance::{Cut, Outcome, answer, caught, outcome};
+use crate::instance::{Interruption, Outcome, catch_panic, handle_message, outcome};
 
 impl<C: Child> Context<C> {
     /// Reads `stream` while this instance serves, and runs `then` on the child with each item, and with `None` if the
@@ -69,11 +69,11 @@ impl<C: Child> Context<C> {
         let counted = (self.tasks().running.enter(), is_attached.then(|| self.sources().attached_tasks.enter()));
         let body = Box::pin(async move {
             if let Some(event) = cancellable(cancelled, work).await {
-                let _ = caught(|| drop(finish.send(event)));
+                let _ = catch_panic(|| drop(finish.send(event)));
             }
             drop(counted);
         });
-        let mut task = Task { unspawned: None, keep: Some(keep), result, is_attached };
+        let mut task = Task { unspawned: None, cancel_guard: Some(keep), result, is_attached };
         if is_attached {
             task.unspawned = Some(body);
         } else {
@@ -104,7 +104,7 @@ fn run<C: Child, T: Send + 'static>(
 
 /// Runs [`Child::begin_serving`], unless the instance has never ceased to serve: a move can be aborted that early.
 pub(super) async fn begin<C: Child>(child: &mut C, ctx: &mut Context<C>) {
-    let Some(cause) = ctx.next_serve.take() else { return };
+    let Some(cause) = ctx.next_serve_cause.take() else { return };
     if !has_begin_serving::<C>() && ctx.used_sources().is_some_and(|it| std::mem::take(&mut it.has_detached)) {
         tracing::warn!(
             hub = %ctx.hub().id(), id = %ctx.id(),
@@ -118,7 +118,7 @@ pub(super) async fn begin<C: Child>(child: &mut C, ctx: &mut Context<C>) {
 
 /// Drops the attached streams and tasks, and waits until the tasks have released their resources.
 pub(super) async fn detach<C: Child>(ctx: &mut Context<C>) {
-    ctx.next_serve.get_or_insert(ServeCause::Resumed);
+    ctx.next_serve_cause.get_or_insert(ServeCause::Resumed);
     let Some(sources) = ctx.used_sources() else { return };
     sources.detach();
     if let Some(ended) = sources.attached_tasks.ended() {
@@ -136,13 +136,13 @@ pub(super) async fn drain<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox
             None => ctx.background.as_mut()?.tasks.as_mut()?.events.try_recv().ok(),
         };
         let handled = match event {
-            _ if mailbox.is_killed() => outcome(ctx, Some(Cut::Killed { panicked: false })),
-            Some(Event::Message(message)) => answer(child, ctx, mailbox, message, None).await,
+            _ if mailbox.is_killed() => outcome(ctx, Some(Interruption::Killed { panicked: false })),
+            Some(Event::Message(message)) => handle_message(child, ctx, mailbox, message, None).await,
             Some(Event::Run(run)) => {
-                let cut = caught(|| run(child, ctx)).err().map(Cut::Panicked);
+                let cut = catch_panic(|| run(child, ctx)).err().map(Interruption::Panicked);
                 outcome(ctx, cut)
             }
-            Some(Event::Panicked(text)) => outcome(ctx, Some(Cut::Panicked(text))),
+            Some(Event::Panicked(text)) => outcome(ctx, Some(Interruption::Panicked(text))),
             None => Outcome::Done,
         };
         if ctx.is_ending() || matches!(handled, Outcome::Ended(_)) {

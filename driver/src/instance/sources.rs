@@ -12,7 +12,7 @@ use futures_util::stream::BoxStream;
 use futures_util::task::AtomicWaker;
 use tokio::sync::oneshot;
 
-use crate::instance::background::Running;
+use crate::instance::background::TaskCounter;
 use crate::runtime::{AnyRuntime, BoxFuture};
 
 /// Identifies a task or a stream of an instance, for [`Context::cancel_task`](crate::Context::cancel_task).
@@ -29,7 +29,7 @@ pub(super) struct Task<E> {
     /// An attached task is spawned at its first poll, so a standby never runs one.
     pub(super) unspawned: Option<BoxFuture<()>>,
     /// Dropping this sender cancels the task.
-    pub(super) keep: Option<oneshot::Sender<()>>,
+    pub(super) cancel_guard: Option<oneshot::Sender<()>>,
     pub(super) result: oneshot::Receiver<E>,
     pub(super) is_attached: bool,
 }
@@ -39,20 +39,20 @@ pub(crate) struct Sources<E> {
     inserted: u64,
     /// The sources take turns in the order of their keys, from this key on.
     next_turn: u64,
-    woken: Arc<Woken>,
-    pub(super) attached_tasks: Running,
+    woken: Arc<WokenSources>,
+    pub(super) attached_tasks: TaskCounter,
     /// Whether [`Sources::detach`] has found anything to end.
     pub(super) has_detached: bool,
 }
 
 /// The sources that need a poll. The others cost nothing, however many there are.
 #[derive(Default)]
-struct Woken {
+struct WokenSources {
     keys: Mutex<BTreeSet<u64>>,
     instance: AtomicWaker,
 }
 
-impl Woken {
+impl WokenSources {
     fn keys(&self) -> MutexGuard<'_, BTreeSet<u64>> {
         self.keys.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -64,7 +64,7 @@ impl Woken {
     }
 }
 
-struct SourceWaker(u64, Arc<Woken>);
+struct SourceWaker(u64, Arc<WokenSources>);
 
 impl Wake for SourceWaker {
     fn wake(self: Arc<Self>) {
@@ -130,7 +130,7 @@ impl<E> Sources<E> {
             let stays = match source {
                 Source::Task(task) if !task.is_attached => return true,
                 Source::Task(task) => {
-                    task.keep = None;
+                    task.cancel_guard = None;
                     task.unspawned.is_none()
                 }
                 Source::Stream(_) => false,

@@ -9,8 +9,8 @@ use process_hub_core::id::ChildId;
 
 use crate::child::{Child, has_begin_serving};
 use crate::instance::background::Event;
-use crate::instance::mailbox::{Envelope, Letter, Next, Take};
-use crate::instance::{Alive, Outcome, Todo};
+use crate::instance::mailbox::{AcceptState, Envelope, MailboxEntry, NextAction};
+use crate::instance::{LiveInstance, Outcome, Todo};
 use crate::shared::Hub;
 use crate::spans::{self, Callback, Scope};
 
@@ -18,12 +18,12 @@ pub(super) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Creates the tracing scope for a callback that no message has caused, such as `start`. Returns `None` while spans are
 /// off.
-pub(super) fn root<C: Child>(hub: &Hub, id: &ChildId, callback: Callback) -> Option<Scope> {
+pub(super) fn root_scope<C: Child>(hub: &Hub, id: &ChildId, callback: Callback) -> Option<Scope> {
     spans::are_on().then(|| scope::<C>(hub, id, callback, None))
 }
 
 /// Puts `future` into the scope, if there is one.
-pub(super) fn within<'a, T: 'a>(scope: Option<Scope>, future: Boxed<'a, T>) -> Boxed<'a, T> {
+pub(super) fn in_scope<'a, T: 'a>(scope: Option<Scope>, future: Boxed<'a, T>) -> Boxed<'a, T> {
     match scope {
         Some(scope) => Box::pin(scope.around(future)),
         None => future,
@@ -33,40 +33,42 @@ pub(super) fn within<'a, T: 'a>(scope: Option<Scope>, future: Boxed<'a, T>) -> B
 fn scope<C: Child>(hub: &Hub, id: &ChildId, callback: Callback, sender: Option<Trace>) -> Scope {
     // Open no span for a child that belongs to an extension: such a child only forwards messages, and the extension
     // itself opens the spans for the user's callbacks.
-    if hub.shared().stateless.contains(&C::KIND) {
+    if hub.shared().stateless_kinds.contains(&C::KIND) {
         return Scope::forwarding(sender);
     }
     Scope::new(hub, callback, C::KIND, id, sender.as_ref())
 }
 
-impl<C: Child> Alive<C> {
+impl<C: Child> LiveInstance<C> {
     /// Shows the trace of the next message to a simulation.
     #[inline]
     pub(super) fn show_trace(&self, todo: &Todo<C>) {
         if process_hub_core::CHECKS_INVARIANTS
-            && let Todo::Inbox(Next::Message(Letter::Encoded(Envelope { call, trace: Some(trace), .. }))) = todo
+            && let Todo::Inbox(NextAction::Message(MailboxEntry::Encoded(Envelope {
+                call, trace: Some(trace), ..
+            }))) = todo
             && let Some(witness) = &self.ctx.hub().shared().node.witness
         {
             witness.handles(self.ctx.hub().id(), self.ctx.sequence(), call.as_ref(), trace);
         }
     }
 
-    /// Like [`Alive::callback`], but runs the callback inside its tracing span.
+    /// Like [`LiveInstance::callback`], but runs the callback inside its tracing span.
     pub(super) fn traced_callback(&mut self, mut todo: Todo<C>) -> Boxed<'_, Outcome> {
         let (callback, sender) = match &mut todo {
-            Todo::Inbox(Next::Message(letter)) => (Callback::Handle, letter.take_trace()),
-            Todo::Own(Event::Message(_)) => (Callback::Handle, None),
-            Todo::Own(Event::Run(_)) => (Callback::Run, None),
-            Todo::Inbox(Next::Serve(_)) if has_begin_serving::<C>() => (Callback::Run, None),
-            Todo::Inbox(Next::Role(..)) => (Callback::RoleChanged, None),
+            Todo::Inbox(NextAction::Message(letter)) => (Callback::Handle, letter.take_trace()),
+            Todo::Background(Event::Message(_)) => (Callback::Handle, None),
+            Todo::Background(Event::Run(_)) => (Callback::Run, None),
+            Todo::Inbox(NextAction::Serve(_)) if has_begin_serving::<C>() => (Callback::Run, None),
+            Todo::Inbox(NextAction::Role(..)) => (Callback::RoleChanged, None),
             // `Freeze` calls `prepare_handover` directly only if there are no deferred replies. Otherwise it first
             // waits for them, and the callback runs later, as `Todo::Prepare`.
-            Todo::Inbox(Next::Freeze(_)) if self.ctx.deferred().is_none() => (Callback::PrepareHandover, None),
+            Todo::Inbox(NextAction::Freeze(_)) if self.ctx.deferred().is_none() => (Callback::PrepareHandover, None),
             Todo::Prepare(_) => (Callback::PrepareHandover, None),
-            Todo::Inbox(Next::Take(Take { state, why, .. })) if !state.is_empty() => {
+            Todo::Inbox(NextAction::AcceptState(AcceptState { state, why, .. })) if !state.is_empty() => {
                 (if *why == StateUse::Handover { Callback::AcceptHandover } else { Callback::Merge }, None)
             }
-            Todo::Inbox(Next::Stop(_)) => (Callback::Stop, None),
+            Todo::Inbox(NextAction::Stop(_)) => (Callback::Stop, None),
             _ => return self.callback(todo),
         };
         let mut scope = scope::<C>(self.ctx.hub(), self.ctx.id(), callback, sender);

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::child::{Child, ChildError, StopCause};
 use crate::codec;
 use crate::context::Context;
-use crate::testing::{Alone, stop};
+use crate::testing::{DriverlessHub, stop};
 
 /// A child whose messages select its behaviour.
 struct Puppet {
@@ -20,7 +20,7 @@ struct Puppet {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-enum Tell {
+enum Order {
     Note(u32),
     Read,
     Panic,
@@ -33,7 +33,7 @@ enum Tell {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-enum Begin {
+enum StartMode {
     Well,
     Badly,
     Panicking,
@@ -42,33 +42,33 @@ enum Begin {
 
 impl Child for Puppet {
     const KIND: &'static str = "puppet";
-    type Args = Begin;
-    type Message = Tell;
+    type Args = StartMode;
+    type Message = Order;
     type Reply = Vec<u32>;
 
-    async fn start(args: Begin, _: &mut Context<Self>) -> Result<Self, ChildError> {
+    async fn start(args: StartMode, _: &mut Context<Self>) -> Result<Self, ChildError> {
         match args {
-            Begin::Well => Ok(Puppet { log: Vec::new() }),
-            Begin::Badly => Err("no luck".parse::<u8>().map_err(ChildError::from).unwrap_err()),
-            Begin::Panicking => panic!("no start"),
-            Begin::Never => std::future::pending().await,
+            StartMode::Well => Ok(Puppet { log: Vec::new() }),
+            StartMode::Badly => Err("no luck".parse::<u8>().map_err(ChildError::from).unwrap_err()),
+            StartMode::Panicking => panic!("no start"),
+            StartMode::Never => std::future::pending().await,
         }
     }
 
-    async fn handle(&mut self, message: Tell, ctx: &mut Context<Self>) -> Vec<u32> {
+    async fn handle(&mut self, message: Order, ctx: &mut Context<Self>) -> Vec<u32> {
         match message {
-            Tell::Note(n) => self.log.push(n),
-            Tell::Read => {}
-            Tell::Panic => panic!("told to {}", "panic"),
-            Tell::Hang => std::future::pending().await,
-            Tell::Finish => ctx.stop(),
-            Tell::Fail => ctx.fail(ChildError::new("told to fail")),
-            Tell::Later(millis, n) => drop(ctx.send_after(Duration::from_millis(millis), Tell::Note(n))),
-            Tell::Every(millis) => {
-                ctx.interval(Duration::from_millis(millis), || Tell::Note(0));
+            Order::Note(n) => self.log.push(n),
+            Order::Read => {}
+            Order::Panic => panic!("told to {}", "panic"),
+            Order::Hang => std::future::pending().await,
+            Order::Finish => ctx.stop(),
+            Order::Fail => ctx.fail(ChildError::new("told to fail")),
+            Order::Later(millis, n) => drop(ctx.send_after(Duration::from_millis(millis), Order::Note(n))),
+            Order::Every(millis) => {
+                ctx.interval(Duration::from_millis(millis), || Order::Note(0));
             }
-            Tell::Forget => {
-                let timer = ctx.send_after(Duration::from_millis(1), Tell::Note(9));
+            Order::Forget => {
+                let timer = ctx.send_after(Duration::from_millis(1), Order::Note(9));
                 ctx.cancel(timer);
             }
         }
@@ -97,11 +97,11 @@ fn reply(event: ChildEvent) -> (u64, Result<Vec<u32>, String>) {
 
 #[tokio::test(start_paused = true)]
 async fn instances_answer_in_order_and_stop() {
-    let mut alone = Alone::new();
-    let mailbox = alone.run::<Puppet>(1, Begin::Well);
+    let mut alone = DriverlessHub::new();
+    let mailbox = alone.run::<Puppet>(1, StartMode::Well);
     assert_eq!(alone.event().await, Started);
-    alone.call::<Puppet>(&mailbox, 10, &Tell::Note(1));
-    alone.call::<Puppet>(&mailbox, 11, &Tell::Note(2));
+    alone.call::<Puppet>(&mailbox, 10, &Order::Note(1));
+    alone.call::<Puppet>(&mailbox, 11, &Order::Note(2));
     assert_eq!(reply(alone.event().await), (10, Ok(vec![1])));
     assert_eq!(reply(alone.event().await), (11, Ok(vec![1, 2])));
     stop(&mailbox);
@@ -110,33 +110,33 @@ async fn instances_answer_in_order_and_stop() {
 
 #[tokio::test(start_paused = true)]
 async fn role_changes_overtake_queued_messages() {
-    let mut alone = Alone::new();
-    let mailbox = alone.run::<Puppet>(1, Begin::Well);
+    let mut alone = DriverlessHub::new();
+    let mailbox = alone.run::<Puppet>(1, StartMode::Well);
     assert_eq!(alone.event().await, Started);
     let token = |counter| Token { counter, ..crate::testing::token(1) };
-    alone.call::<Puppet>(&mailbox, 10, &Tell::Note(1));
+    alone.call::<Puppet>(&mailbox, 10, &Order::Note(1));
     mailbox.set_role(Role::Passive, token(1));
     mailbox.set_role(Role::Active, token(7));
     assert_eq!(reply(alone.event().await), (10, Ok(vec![107, 1])), "of two roles the last counts");
     mailbox.set_role(Role::Passive, token(7));
-    alone.call::<Puppet>(&mailbox, 11, &Tell::Read);
+    alone.call::<Puppet>(&mailbox, 11, &Order::Read);
     assert_eq!(reply(alone.event().await), (11, Ok(vec![107, 1, 207])));
 }
 
 #[tokio::test(start_paused = true)]
 async fn failed_starts_report_the_childs_error() {
-    let mut alone = Alone::new();
-    alone.run::<Puppet>(1, Begin::Badly);
+    let mut alone = DriverlessHub::new();
+    alone.run::<Puppet>(1, StartMode::Badly);
     assert_eq!(alone.event().await, StartFailed { reason: "invalid digit found in string".into() });
-    alone.run::<Puppet>(2, Begin::Panicking);
+    alone.run::<Puppet>(2, StartMode::Panicking);
     assert_eq!(alone.event().await, StartFailed { reason: "panicked: no start".into() });
 }
 
 #[tokio::test(start_paused = true)]
 async fn panics_fail_the_call_and_instance() {
-    let mut alone = Alone::new();
-    let mailbox = alone.run::<Puppet>(1, Begin::Well);
-    alone.call::<Puppet>(&mailbox, 10, &Tell::Panic);
+    let mut alone = DriverlessHub::new();
+    let mailbox = alone.run::<Puppet>(1, StartMode::Well);
+    alone.call::<Puppet>(&mailbox, 10, &Order::Panic);
     assert_eq!(alone.event().await, Started);
     assert_eq!(reply(alone.event().await), (10, Err("panicked: told to panic".to_owned())));
     assert_eq!(alone.event().await, Exited { reason: ExitReason::Error("panicked: told to panic".into()) });
@@ -144,10 +144,12 @@ async fn panics_fail_the_call_and_instance() {
 
 #[tokio::test(start_paused = true)]
 async fn instances_can_stop_or_fail_themselves() {
-    let mut alone = Alone::new();
-    for (tell, reason) in [(Tell::Finish, ExitReason::Normal), (Tell::Fail, ExitReason::Error("told to fail".into()))] {
-        let mailbox = alone.run::<Puppet>(1, Begin::Well);
-        alone.call::<Puppet>(&mailbox, 10, &tell);
+    let mut alone = DriverlessHub::new();
+    for (order, reason) in
+        [(Order::Finish, ExitReason::Normal), (Order::Fail, ExitReason::Error("told to fail".into()))]
+    {
+        let mailbox = alone.run::<Puppet>(1, StartMode::Well);
+        alone.call::<Puppet>(&mailbox, 10, &order);
         assert_eq!(alone.event().await, Started);
         assert_eq!(reply(alone.event().await), (10, Ok(vec![])));
         assert_eq!(alone.event().await, Exited { reason });
@@ -156,12 +158,12 @@ async fn instances_can_stop_or_fail_themselves() {
 
 #[tokio::test(start_paused = true)]
 async fn kills_drop_hanging_callbacks() {
-    let mut alone = Alone::new();
-    let hanging = alone.run::<Puppet>(1, Begin::Well);
+    let mut alone = DriverlessHub::new();
+    let hanging = alone.run::<Puppet>(1, StartMode::Well);
     assert_eq!(alone.event().await, Started);
-    alone.call::<Puppet>(&hanging, 10, &Tell::Hang);
-    let starting = alone.run::<Puppet>(2, Begin::Never);
-    let stopping = alone.run::<Puppet>(3, Begin::Well);
+    alone.call::<Puppet>(&hanging, 10, &Order::Hang);
+    let starting = alone.run::<Puppet>(2, StartMode::Never);
+    let stopping = alone.run::<Puppet>(3, StartMode::Well);
     assert_eq!(alone.event().await, Started);
     stopping.stop(StopReason::Moved).into_iter().for_each(std::task::Waker::wake);
     tokio::time::sleep(Duration::from_millis(1)).await;
@@ -178,8 +180,8 @@ async fn kills_drop_hanging_callbacks() {
 
 #[tokio::test(start_paused = true)]
 async fn undecodable_messages_are_refused_harmlessly() {
-    let mut alone = Alone::new();
-    let mailbox = alone.run::<Puppet>(1, Begin::Well);
+    let mut alone = DriverlessHub::new();
+    let mailbox = alone.run::<Puppet>(1, StartMode::Well);
     assert_eq!(alone.event().await, Started);
     let call = Some(process_hub_core::CallKey { caller: crate::testing::member("n2", 1), number: 5 });
     mailbox
@@ -190,28 +192,28 @@ async fn undecodable_messages_are_refused_harmlessly() {
     let (number, refused) = reply(alone.event().await);
     assert_eq!(number, 5);
     assert!(refused.unwrap_err().starts_with("the message does not fit kind `puppet`"));
-    alone.call::<Puppet>(&mailbox, 6, &Tell::Read);
+    alone.call::<Puppet>(&mailbox, 6, &Order::Read);
     assert_eq!(reply(alone.event().await), (6, Ok(vec![])));
 }
 
 #[tokio::test(start_paused = true)]
 async fn timers_fire_in_order() {
-    let mut alone = Alone::new();
-    let mailbox = alone.run::<Puppet>(1, Begin::Well);
+    let mut alone = DriverlessHub::new();
+    let mailbox = alone.run::<Puppet>(1, StartMode::Well);
     assert_eq!(alone.event().await, Started);
-    alone.call::<Puppet>(&mailbox, 1, &Tell::Later(20, 2));
-    alone.call::<Puppet>(&mailbox, 2, &Tell::Later(10, 1));
-    alone.call::<Puppet>(&mailbox, 3, &Tell::Forget);
+    alone.call::<Puppet>(&mailbox, 1, &Order::Later(20, 2));
+    alone.call::<Puppet>(&mailbox, 2, &Order::Later(10, 1));
+    alone.call::<Puppet>(&mailbox, 3, &Order::Forget);
     for number in 1..=3 {
         assert_eq!(reply(alone.event().await), (number, Ok(vec![])));
     }
     tokio::time::sleep(Duration::from_millis(30)).await;
-    alone.call::<Puppet>(&mailbox, 4, &Tell::Read);
+    alone.call::<Puppet>(&mailbox, 4, &Order::Read);
     assert_eq!(reply(alone.event().await), (4, Ok(vec![1, 2])));
-    alone.call::<Puppet>(&mailbox, 5, &Tell::Every(10));
+    alone.call::<Puppet>(&mailbox, 5, &Order::Every(10));
     assert_eq!(reply(alone.event().await).0, 5);
     tokio::time::sleep(Duration::from_millis(35)).await;
-    alone.call::<Puppet>(&mailbox, 6, &Tell::Read);
+    alone.call::<Puppet>(&mailbox, 6, &Order::Read);
     assert_eq!(reply(alone.event().await), (6, Ok(vec![1, 2, 0, 0, 0])));
 }
 
@@ -219,12 +221,12 @@ async fn timers_fire_in_order() {
 /// would starve its timers.
 #[tokio::test(start_paused = true)]
 async fn due_timers_alternate_with_queued_messages() {
-    let mut alone = Alone::new();
-    let mailbox = alone.run::<Puppet>(1, Begin::Well);
-    for (number, tell) in
-        [Tell::Later(0, 7), Tell::Later(0, 8), Tell::Note(1), Tell::Note(2), Tell::Read].iter().enumerate()
+    let mut alone = DriverlessHub::new();
+    let mailbox = alone.run::<Puppet>(1, StartMode::Well);
+    for (number, order) in
+        [Order::Later(0, 7), Order::Later(0, 8), Order::Note(1), Order::Note(2), Order::Read].iter().enumerate()
     {
-        alone.call::<Puppet>(&mailbox, number as u64, tell);
+        alone.call::<Puppet>(&mailbox, number as u64, order);
     }
     assert_eq!(alone.event().await, Started);
     for _ in 0..4 {
@@ -245,7 +247,7 @@ async fn killed_callbacks_are_not_polled_again() {
         super::yield_now().await;
         steps += 1;
     };
-    assert!(matches!(super::guarded(&mailbox, callback).await, Err(super::Cut::Killed { panicked: false })));
+    assert!(matches!(super::guarded(&mailbox, callback).await, Err(super::Interruption::Killed { panicked: false })));
     assert_eq!(steps, 1);
 }
 
@@ -265,13 +267,13 @@ async fn a_drop_panic_still_counts_as_killed() {
         mailbox.kill();
         std::future::pending::<()>().await;
     };
-    assert!(matches!(super::guarded(&mailbox, callback).await, Err(super::Cut::Killed { panicked: true })));
+    assert!(matches!(super::guarded(&mailbox, callback).await, Err(super::Interruption::Killed { panicked: true })));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_full_mailbox_hands_the_message_back() {
-    let alone = Alone::new();
-    let mailbox = alone.run::<Puppet>(1, Begin::Never);
+    let alone = DriverlessHub::new();
+    let mailbox = alone.run::<Puppet>(1, StartMode::Never);
     let envelope = || super::Envelope { payload: Bytes::new(), call: None, trace: None, shortcut: None };
     assert!(mailbox.push(envelope(), 2).is_ok());
     assert!(mailbox.push(envelope(), 2).is_ok());
@@ -282,14 +284,14 @@ async fn a_full_mailbox_hands_the_message_back() {
 #[test]
 fn a_minimal_child_is_small() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let size = runtime.block_on(async { Alone::new().size::<Puppet>(Begin::Well) });
+    let size = runtime.block_on(async { DriverlessHub::new().size::<Puppet>(StartMode::Well) });
     assert!(size <= 384, "{size} bytes");
 }
 
 #[test]
 fn a_new_role_begins_the_idle_time_again() {
     let mailbox = super::mailbox::Mailbox::default();
-    (0..=super::idle::LOOKS).for_each(|_| mailbox.count_look(false));
+    (0..=super::idle::IDLE_TICKS).for_each(|_| mailbox.count_idle_tick(false));
     assert!(mailbox.is_idle());
     mailbox.set_role(Role::Active, crate::testing::token(7));
     assert!(!mailbox.is_idle());

@@ -16,23 +16,24 @@ pub struct TimerKey {
     number: u64,
 }
 
-pub(crate) type Make<M> = Box<dyn FnMut() -> M + Send>;
+pub(crate) type MakeMessage<M> = Box<dyn FnMut() -> M + Send>;
 
-enum Due<M> {
+enum TimerKind<M> {
     Once(M),
-    Every(Duration, Make<M>),
+    Every(Duration, MakeMessage<M>),
 }
 
 /// The most timers that a cancellation scans.
-const SCANNED: usize = 16;
+const MAX_SCANNED: usize = 16;
 
 /// The due time of each timer, by its number.
 struct Index(BTreeMap<u64, Time>);
 
 /// An instance's timers, ordered by due time, then by the order in which they were set.
 pub(crate) struct Timers<M> {
-    due: BTreeMap<(Time, u64), Due<M>>,
-    /// Built when one of more than [`SCANNED`] timers is cancelled, so that other children need no memory for an index.
+    due: BTreeMap<(Time, u64), TimerKind<M>>,
+    /// Built when one of more than [`MAX_SCANNED`] timers is cancelled, so that other children need no memory for an
+    /// index.
     index: Option<Box<Index>>,
     next: u64,
     sleep: Option<(Time, BoxFuture<()>)>,
@@ -46,21 +47,21 @@ impl<M> Default for Timers<M> {
 
 impl<M> Timers<M> {
     pub(crate) fn once(&mut self, at: Time, message: M) -> TimerKey {
-        self.insert(at, Due::Once(message))
+        self.insert(at, TimerKind::Once(message))
     }
 
-    pub(crate) fn every(&mut self, now: Time, period: Duration, make: Make<M>) -> TimerKey {
-        self.insert(now + period, Due::Every(period, make))
+    pub(crate) fn every(&mut self, now: Time, period: Duration, make: MakeMessage<M>) -> TimerKey {
+        self.insert(now + period, TimerKind::Every(period, make))
     }
 
-    fn insert(&mut self, at: Time, due: Due<M>) -> TimerKey {
+    fn insert(&mut self, at: Time, due: TimerKind<M>) -> TimerKey {
         let number = self.next;
         self.next += 1;
         self.schedule(at, number, due);
         TimerKey { number }
     }
 
-    fn schedule(&mut self, at: Time, number: u64, due: Due<M>) {
+    fn schedule(&mut self, at: Time, number: u64, due: TimerKind<M>) {
         self.due.insert((at, number), due);
         if let Some(index) = &mut self.index {
             index.0.insert(number, at);
@@ -68,7 +69,7 @@ impl<M> Timers<M> {
     }
 
     pub(crate) fn cancel(&mut self, timer: TimerKey) {
-        if self.index.is_none() && self.due.len() <= SCANNED {
+        if self.index.is_none() && self.due.len() <= MAX_SCANNED {
             return self.due.retain(|(_, number), _| *number != timer.number);
         }
         let build = || Box::new(Index(self.due.keys().map(|(at, number)| (*number, *at)).collect()));
@@ -106,14 +107,14 @@ impl<M> Timers<M> {
             index.0.remove(&number);
         }
         match due {
-            Due::Once(message) => message,
-            Due::Every(period, mut make) => {
+            TimerKind::Once(message) => message,
+            TimerKind::Every(period, mut make) => {
                 let message = make();
                 // Schedule the timer for the next multiple of its period that lies in the future. Missed ticks are
                 // skipped.
                 let missed = now.since(at).as_micros() / period.as_micros();
                 let ahead = u32::try_from(missed + 1).unwrap_or(u32::MAX);
-                self.schedule(at + period.saturating_mul(ahead), number, Due::Every(period, make));
+                self.schedule(at + period.saturating_mul(ahead), number, TimerKind::Every(period, make));
                 message
             }
         }

@@ -14,39 +14,39 @@ use crate::kinds::{AnyKind, Kinds, Typed};
 
 /// The JSON conversions for one kind of child.
 pub(crate) trait AnyJson: Send + Sync {
-    fn args_from(&self, json: &Value) -> Result<Bytes, Problem>;
-    fn args_to(&self, args: &[u8]) -> Result<Value, Problem>;
-    fn message_from(&self, json: &Value) -> Result<Bytes, Problem>;
-    fn reply_to(&self, reply: &[u8]) -> Result<Value, Problem>;
+    fn args_from(&self, json: &Value) -> Result<Bytes, ConversionError>;
+    fn args_to(&self, args: &[u8]) -> Result<Value, ConversionError>;
+    fn message_from(&self, json: &Value) -> Result<Bytes, ConversionError>;
+    fn reply_to(&self, reply: &[u8]) -> Result<Value, ConversionError>;
 }
 
 /// A conversion error, to which the caller adds the kind's name.
-pub(crate) enum Problem {
+pub(crate) enum ConversionError {
     Json(serde_json::Error),
     Codec(codec::CodecError),
 }
 
 impl<C: Child> AnyJson for Typed<C> {
-    fn args_from(&self, json: &Value) -> Result<Bytes, Problem> {
-        codec::encode_args::<C>(&from_json(json)?).map_err(Problem::Codec)
+    fn args_from(&self, json: &Value) -> Result<Bytes, ConversionError> {
+        codec::encode_args::<C>(&from_json(json)?).map_err(ConversionError::Codec)
     }
-    fn args_to(&self, args: &[u8]) -> Result<Value, Problem> {
+    fn args_to(&self, args: &[u8]) -> Result<Value, ConversionError> {
         to_json(codec::decode_args::<C>(args))
     }
-    fn message_from(&self, json: &Value) -> Result<Bytes, Problem> {
-        codec::encode::<C::Message>(&from_json(json)?, C::ENCODING).map_err(Problem::Codec)
+    fn message_from(&self, json: &Value) -> Result<Bytes, ConversionError> {
+        codec::encode::<C::Message>(&from_json(json)?, C::ENCODING).map_err(ConversionError::Codec)
     }
-    fn reply_to(&self, reply: &[u8]) -> Result<Value, Problem> {
+    fn reply_to(&self, reply: &[u8]) -> Result<Value, ConversionError> {
         to_json(codec::decode::<C::Reply>(reply))
     }
 }
 
-fn from_json<T: DeserializeOwned>(json: &Value) -> Result<T, Problem> {
-    T::deserialize(json).map_err(Problem::Json)
+fn from_json<T: DeserializeOwned>(json: &Value) -> Result<T, ConversionError> {
+    T::deserialize(json).map_err(ConversionError::Json)
 }
 
-fn to_json(decoded: Result<impl Serialize, codec::CodecError>) -> Result<Value, Problem> {
-    serde_json::to_value(decoded.map_err(Problem::Codec)?).map_err(Problem::Json)
+fn to_json(decoded: Result<impl Serialize, codec::CodecError>) -> Result<Value, ConversionError> {
+    serde_json::to_value(decoded.map_err(ConversionError::Codec)?).map_err(ConversionError::Json)
 }
 
 /// The JSON conversions for one kind of child, together with the kind's name for error messages.
@@ -57,7 +57,7 @@ pub(crate) struct KindJson<'a> {
 
 impl Kinds {
     pub(crate) fn json<'a>(&'a self, kind: &'a Kind) -> Result<KindJson<'a>, JsonError> {
-        let unknown = || JsonError::UnknownKind { kind: kind.clone(), known: self.known() };
+        let unknown = || JsonError::UnknownKind { kind: kind.clone(), known: self.format_known() };
         Ok(KindJson { kind, typed: self.get(kind).ok_or_else(unknown)? })
     }
 }
@@ -76,11 +76,11 @@ impl KindJson<'_> {
         self.typed.json().reply_to(reply).map_err(|problem| self.error("reply", problem))
     }
 
-    fn error(&self, what: &'static str, problem: Problem) -> JsonError {
+    fn error(&self, subject: &'static str, problem: ConversionError) -> JsonError {
         let kind = self.kind.clone();
         match problem {
-            Problem::Json(error) => JsonError::Mismatch { kind, what, problem: error.to_string() },
-            Problem::Codec(source) => JsonError::Codec { kind, source },
+            ConversionError::Json(error) => JsonError::Mismatch { kind, what: subject, problem: error.to_string() },
+            ConversionError::Codec(source) => JsonError::Codec { kind, source },
         }
     }
 }

@@ -16,7 +16,7 @@ use smol_str::{SmolStr, format_smolstr};
 use crate::child::Child;
 use crate::codec;
 use crate::error::OpenHubError;
-use crate::instance::{Job, caught, run};
+use crate::instance::{Job, catch_panic, run};
 use crate::runtime::BoxFuture;
 
 /// How to run children of one kind.
@@ -48,7 +48,7 @@ impl<C: Child> AnyKind for Typed<C> {
     }
 
     fn check_args(&self, args: &[u8]) -> Result<(), SmolStr> {
-        match caught(|| codec::decode_args::<C>(args).map(drop)) {
+        match catch_panic(|| codec::decode_args::<C>(args).map(drop)) {
             Ok(read) => read.map_err(|error| format_smolstr!("its arguments do not fit: {error}")),
             Err(panic) => Err(format_smolstr!("reading its arguments panicked: {panic}")),
         }
@@ -96,7 +96,7 @@ impl Kinds {
 
     /// Like [`Kinds::get`], but an unknown kind is an error that lists the known kinds.
     pub(crate) fn find(&self, kind: &Kind) -> Result<&dyn AnyKind, SmolStr> {
-        self.get(kind).ok_or_else(|| format_smolstr!("unknown kind `{kind}`, this node knows: {}", self.known()))
+        self.get(kind).ok_or_else(|| format_smolstr!("unknown kind `{kind}`, this node knows: {}", self.format_known()))
     }
 
     pub(crate) fn position(&self, kind: &Kind) -> u32 {
@@ -112,7 +112,7 @@ impl Kinds {
     }
 
     /// The known kinds, as a list for error messages.
-    pub(crate) fn known(&self) -> String {
+    pub(crate) fn format_known(&self) -> String {
         if self.0.is_empty() {
             return "none".to_owned();
         }

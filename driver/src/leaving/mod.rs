@@ -59,7 +59,7 @@ struct Options {
     node: NodeHandle,
     timeout: Duration,
     /// Whether the program has set the timeout, which then includes the wait for running attempts.
-    is_limited: bool,
+    has_custom_timeout: bool,
     /// The timeout's name in log lines.
     timeout_name: &'static str,
     delay: Duration,
@@ -103,7 +103,7 @@ impl Signals {
         let options = Options {
             node: node.clone(),
             timeout: Duration::from_secs(15),
-            is_limited: false,
+            has_custom_timeout: false,
             timeout_name: "the leave's timeout",
             delay: Duration::from_secs(2),
             probes: None,
@@ -117,7 +117,7 @@ impl LeaveOnSignal {
     /// Sets how long the leave may take. The service manager must wait longer than this timeout plus `delay` before it
     /// kills the process. Running activities get two thirds of it. Default: 15 s after the running activities have ended.
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        (self.options.timeout, self.options.is_limited) = (timeout, true);
+        (self.options.timeout, self.options.has_custom_timeout) = (timeout, true);
         self
     }
 
@@ -161,7 +161,7 @@ impl IntoFuture for LeaveOnSignal {
     type IntoFuture = BoxFuture<Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(procedure::until_left(self))
+        Box::pin(procedure::run_until_left(self))
     }
 }
 

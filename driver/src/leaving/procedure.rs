@@ -22,7 +22,7 @@ const JOIN_GRACE: Duration = Duration::from_secs(3);
 /// The interval for rechecking whether other nodes can take the children.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// By how much a forced leave may exceed the timeout, so that children have time to stop.
-const OVERRUN: Duration = Duration::from_secs(2);
+const MAX_OVERRUN: Duration = Duration::from_secs(2);
 
 /// The state of this node's attempt to leave the cluster.
 struct Leave<'a> {
@@ -31,24 +31,24 @@ struct Leave<'a> {
     clock: Clock,
     /// The instant from which the timeout is counted: the time of the request to leave. The delay for load balancers is
     /// added once it has elapsed, so it does not count against the timeout. Nor does the default wait for attempts.
-    began: Time,
+    started_at: Time,
     is_announced: bool,
     has_delayed: bool,
     /// The guards of [`Extension::wind_down`].
-    stopping: Vec<Box<dyn Any + Send + Sync>>,
+    wind_down_guards: Vec<Box<dyn Any + Send + Sync>>,
     /// Since when the node has waited for attempts. A second signal can end that wait.
     paused_at: Option<Time>,
 }
 
 /// Runs the node until it has been asked to leave and has left.
-pub(super) async fn until_left(leave: LeaveOnSignal) -> Outcome {
+pub(super) async fn run_until_left(leave: LeaveOnSignal) -> Outcome {
     let LeaveOnSignal { options, mut signals, mut forced } = leave;
     let node = &options.node;
     for (activity, needed) in ask_extensions(node, |extension, hub| extension.needed_deadline(hub)) {
-        if options.is_limited && options.timeout < needed {
+        if options.has_custom_timeout && options.timeout < needed {
             let name = options.timeout_name;
             tracing::warn!(target: LOG, activity, "{name} can interrupt this activity: raise it to {needed:?}, or set none");
-        } else if !options.is_limited {
+        } else if !options.has_custom_timeout {
             // Attempts get two thirds of a deadline.
             let grace = needed / 3 * 2 + options.timeout + options.delay;
             tracing::info!(
@@ -69,10 +69,10 @@ pub(super) async fn until_left(leave: LeaveOnSignal) -> Outcome {
         node,
         options: &options,
         clock: node.clock(),
-        began: node.clock().now(),
+        started_at: node.clock().now(),
         is_announced: false,
         has_delayed: false,
-        stopping: Vec::new(),
+        wind_down_guards: Vec::new(),
         paused_at: None,
     };
     // The hubs whose quorums the forced leave ends.
@@ -81,7 +81,7 @@ pub(super) async fn until_left(leave: LeaveOnSignal) -> Outcome {
         leave.announce().await;
     } else {
         let too_late = format!("{} allows no longer wait", options.timeout_name);
-        let why = match unless(leave.without_loss(), unless(&mut forced, signals.urgent())).await {
+        let why = match unless(leave.leave_without_loss(), unless(&mut forced, signals.urgent())).await {
             Err(left) => match left {
                 Err(LeaveError::Quorum(needed)) => {
                     broken.extend(needed.iter().map(|needed| needed.hub.clone()));
@@ -93,11 +93,11 @@ pub(super) async fn until_left(leave: LeaveOnSignal) -> Outcome {
             // `urgent` ignores SIGHUP, which may follow the first signal automatically and so must not force the node
             // to leave.
             Ok(Ok(again)) => {
-                // Children that still wait for a taker get their `stop`.
+                // Children that still wait for a target get their `stop`.
                 if has_begun(node) && node.last_copies().await.unwrap_or_default().is_empty() {
-                    return at_once(node, again).await;
+                    return stop_at_once(node, again).await;
                 }
-                broken.extend(node.hubs().iter().filter(|hub| is_needed(hub)).map(|hub| hub.id().clone()));
+                broken.extend(node.hubs().iter().filter(|hub| is_needed_for_quorum(hub)).map(|hub| hub.id().clone()));
                 node.hubs().iter().for_each(|hub| Layer::of(hub).hurry_leave());
                 again
             }
@@ -108,10 +108,10 @@ pub(super) async fn until_left(leave: LeaveOnSignal) -> Outcome {
         leave.report_leaving();
     }
     // Waiting for activities and then for a quorum can use up part of the reserve.
-    let deadline = leave.reserve().clamp(leave.remaining(), leave.remaining().saturating_add(OVERRUN));
+    let deadline = leave.reserved_time().clamp(leave.remaining(), leave.remaining().saturating_add(MAX_OVERRUN));
     match unless(node.leave(deadline), signals.urgent()).await {
         Err(left) => outcome(left.map_err(Into::into), &broken),
-        Ok(again) => at_once(node, again).await,
+        Ok(again) => stop_at_once(node, again).await,
     }
 }
 
@@ -123,17 +123,17 @@ fn ask_extensions<T>(node: &NodeHandle, ask: impl Fn(&dyn Extension, &Hub) -> Op
 impl Leave<'_> {
     /// The time until the deadline.
     fn remaining(&self) -> Duration {
-        self.options.timeout.saturating_sub(self.clock.now().since(self.began))
+        self.options.timeout.saturating_sub(self.clock.now().since(self.started_at))
     }
 
     /// The last third of the timeout, which is reserved for the children to move or stop. The node stops waiting for a
     /// safe moment to leave when only this much time remains.
-    fn reserve(&self) -> Duration {
+    fn reserved_time(&self) -> Duration {
         self.options.timeout / 3
     }
 
     /// Leaves as soon as leaving ends no quorum and loses no child. Fails once only the reserved time remains.
-    async fn without_loss(&mut self) -> Result<u64, LeaveError> {
+    async fn leave_without_loss(&mut self) -> Result<u64, LeaveError> {
         let mut is_logged = false;
         loop {
             // Keep reporting the node as ready while it runs children that no other node could take over.
@@ -145,15 +145,15 @@ impl Leave<'_> {
                 Err(LeaveError::LastCopies(last)) => last,
                 left => return left,
             };
-            let wait = self.remaining().saturating_sub(self.reserve()).min(RETRY_INTERVAL);
-            let is_early = self.clock.now().since(self.began) < JOIN_GRACE && last.iter().any(may_join);
+            let wait = self.remaining().saturating_sub(self.reserved_time()).min(RETRY_INTERVAL);
+            let is_early = self.clock.now().since(self.started_at) < JOIN_GRACE && last.iter().any(may_join);
             if (wait.is_zero() || !is_early) && !std::mem::replace(&mut is_logged, true) {
                 last.iter().for_each(|last| log(last, self.options.timeout_name));
             }
             if wait.is_zero() {
                 return Err(LeaveError::LastCopies(last));
             }
-            self.stopping.clear();
+            self.wind_down_guards.clear();
             if std::mem::take(&mut self.is_announced) {
                 self.options.probes.iter().for_each(|probes| probes.stay());
                 (self.options.on_change)(false);
@@ -164,9 +164,9 @@ impl Leave<'_> {
 
     /// Gives the running attempts their declared time, unless the program has limited the leave.
     async fn finish_attempts(&mut self) {
-        if !self.options.is_limited {
+        if !self.options.has_custom_timeout {
             let attempts: Vec<_>;
-            (self.stopping, attempts) =
+            (self.wind_down_guards, attempts) =
                 ask_extensions(self.node, |extension, hub| extension.wind_down(hub)).into_iter().unzip();
             self.paused_at = Some(self.clock.now());
             join_all(attempts).await;
@@ -175,7 +175,7 @@ impl Leave<'_> {
     }
 
     fn resume_timeout(&mut self) {
-        self.began += self.paused_at.take().map_or(Duration::ZERO, |at| self.clock.now().since(at));
+        self.started_at += self.paused_at.take().map_or(Duration::ZERO, |at| self.clock.now().since(at));
     }
 
     /// Reports the node as leaving. Returns whether a load balancer polls its readiness.
@@ -191,7 +191,7 @@ impl Leave<'_> {
         if self.report_leaving() && !std::mem::replace(&mut self.has_delayed, true) {
             let delay = self.options.delay;
             self.clock.sleep(delay).await;
-            self.began += delay;
+            self.started_at += delay;
         }
     }
 }
@@ -202,13 +202,13 @@ fn has_begun(node: &NodeHandle) -> bool {
 }
 
 /// Whether the hub would lose its quorum if this node left now.
-fn is_needed(hub: &Hub) -> bool {
+fn is_needed_for_quorum(hub: &Hub) -> bool {
     let ends = |margin: crate::Margin| margin.counting.len() > 1 && margin.spare_without(&hub.member().node) < 0;
     hub.readiness() == Err(NotReady::NeededForQuorum) || (!hub.is_locked() && hub.operator().margin().is_some_and(ends))
 }
 
 /// Ends the node without its children's `stop`, because a signal has interrupted its leave.
-async fn at_once(node: &NodeHandle, why: &str) -> Outcome {
+async fn stop_at_once(node: &NodeHandle, why: &str) -> Outcome {
     tracing::warn!(target: LOG, why, "leaving at once");
     // A shutdown still saves the most recent starts and stops.
     node.shutdown().await;

@@ -69,14 +69,14 @@ fn ignores_hangup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    mask.map_or_else(a_child_ignores_hangup, |mask| mask & 1 != 0)
+    mask.map_or_else(shell_ignores_hangup, |mask| mask & 1 != 0)
 }
 
 /// Tests whether SIGHUP is ignored by running a shell that sends SIGHUP to itself. The shell inherits ignored signals,
 /// so it survives only if this process would. Used on systems without `/proc`, such as macOS, where a direct query
 /// needs unsafe code.
 #[cfg(unix)]
-fn a_child_ignores_hangup() -> bool {
+fn shell_ignores_hangup() -> bool {
     let shell = std::process::Command::new("/bin/sh").args(["-c", "kill -s HUP $$"]).output();
     shell.ok().is_none_or(|shell| shell.status.code().is_some())
 }

@@ -8,7 +8,7 @@ use process_hub_core::driver::{Effect, Effects, Fingerprint, Input};
 use process_hub_core::wire::record::{Beginning, RecordedStep};
 
 /// A block is passed to the sink as soon as it reaches this many bytes.
-const BLOCK: usize = 256 << 10;
+const BLOCK_BYTES: usize = 256 << 10;
 
 /// A piece of a record. The driver emits the beginning once, then steps and gaps.
 #[derive(Clone, Debug, PartialEq)]
@@ -66,15 +66,14 @@ impl fmt::Debug for Sink {
 pub(crate) struct Recorder {
     sink: Sink,
     fingerprint: Fingerprint,
-    /// The number of the next step.
-    next: u64,
-    first: u64,
+    next_step: u64,
+    first_step: u64,
     count: u32,
     bytes: Vec<u8>,
     /// The offset of the current step in `bytes`; `None` if that step is not recorded.
-    open: Option<usize>,
+    step_offset: Option<usize>,
     /// Lost steps that the sink has not been notified of: the number of the first, and the count.
-    lost: Option<(u64, u64)>,
+    pending_gap: Option<(u64, u64)>,
 }
 
 impl Recorder {
@@ -85,72 +84,81 @@ impl Recorder {
             return None;
         }
         let fingerprint = Fingerprint::default();
-        Some(Self { sink, fingerprint, next: 0, first: 0, count: 0, bytes: Vec::new(), open: None, lost: None })
+        Some(Self {
+            sink,
+            fingerprint,
+            next_step: 0,
+            first_step: 0,
+            count: 0,
+            bytes: Vec::new(),
+            step_offset: None,
+            pending_gap: None,
+        })
     }
 
     /// Records the input of a step. Call it before the node handles the input.
     pub(crate) fn input(&mut self, now: Time, input: &Input) {
         let start = self.bytes.len();
-        self.open = (RecordedStep::open(now, input, &mut self.bytes).is_ok()).then_some(start);
+        self.step_offset = (RecordedStep::open(now, input, &mut self.bytes).is_ok()).then_some(start);
         // Leave out a request that exceeds the decoder's limits, because a replay could not read it. If the core
         // rejects the request, nothing changes and the omission is harmless. Otherwise the record gets a gap.
-        if let (Input::Request { .. }, Some(start)) = (input, self.open)
+        if let (Input::Request { .. }, Some(start)) = (input, self.step_offset)
             && !RecordedStep::reads_back(&self.bytes[start..])
         {
             self.bytes.truncate(start);
-            self.open = None;
+            self.step_offset = None;
         }
     }
 
     /// Completes the current step with the hash of its effects.
     pub(crate) fn effects(&mut self, effects: &Effects) {
-        if self.open.take().is_none() {
+        if self.step_offset.take().is_none() {
             let refused = effects.len() == 1 && effects.iter().all(|effect| matches!(effect, Effect::Reply { .. }));
             if !refused {
                 tracing::warn!(
-                    step = self.next,
+                    step = self.next_step,
                     "a request cannot be recorded, such as a hub with a custom strategy: later steps cannot be replayed"
                 );
                 self.fingerprint.add(effects);
-                self.lose(1);
+                self.record_gap(1);
             }
             return;
         }
         self.fingerprint.add(effects);
         RecordedStep::close(self.fingerprint.value(), &mut self.bytes);
-        self.next += 1;
+        self.next_step += 1;
         self.count += 1;
-        if self.bytes.len() >= BLOCK {
+        if self.bytes.len() >= BLOCK_BYTES {
             self.flush();
         }
     }
 
     /// Marks the next `count` steps as lost.
-    fn lose(&mut self, count: u64) {
+    fn record_gap(&mut self, count: u64) {
         self.flush();
-        let lost = self.lost.get_or_insert((self.next, 0));
+        let lost = self.pending_gap.get_or_insert((self.next_step, 0));
         lost.1 += count;
-        self.next += count;
-        self.first = self.next;
+        self.next_step += count;
+        self.first_step = self.next_step;
     }
 
     /// Passes any pending gap and the buffered steps to the sink.
     pub(crate) fn flush(&mut self) {
-        if let Some((first, count)) = self.lost
+        if let Some((first, count)) = self.pending_gap
             && self.sink.0.put(Piece::Gap { first, count }).is_ok()
         {
-            self.lost = None;
+            self.pending_gap = None;
         }
         if self.count == 0 {
             return;
         }
         let room = self.bytes.len();
-        let bytes = std::mem::replace(&mut self.bytes, Vec::with_capacity(room.min(BLOCK)));
-        let (first, count) = (self.first, self.count);
-        (self.first, self.count) = (self.next, 0);
-        let kept = self.lost.is_none() && self.sink.0.put(Piece::Steps { first, count, bytes }).is_ok();
+        let bytes = std::mem::replace(&mut self.bytes, Vec::with_capacity(room.min(BLOCK_BYTES)));
+        let (first, count) = (self.first_step, self.count);
+        (self.first_step, self.count) = (self.next_step, 0);
+        let kept = self.pending_gap.is_none() && self.sink.0.put(Piece::Steps { first, count, bytes }).is_ok();
         if !kept {
-            let lost = self.lost.get_or_insert((first, 0));
+            let lost = self.pending_gap.get_or_insert((first, 0));
             lost.1 += u64::from(count);
         }
     }

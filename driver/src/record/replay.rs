@@ -72,8 +72,8 @@ pub struct Replay {
     beginning: Beginning,
     effects: Effects,
     fingerprint: Fingerprint,
-    frozen: FrozenHash,
-    next: u64,
+    frozen_hash: FrozenHash,
+    next_step: u64,
     next_segment: u32,
     progress: Replayed,
 }
@@ -93,8 +93,8 @@ impl Replay {
             beginning: head.beginning.clone(),
             effects: Effects::new(),
             fingerprint: Fingerprint::default(),
-            frozen: FrozenHash::default(),
-            next: 0,
+            frozen_hash: FrozenHash::default(),
+            next_step: 0,
             next_segment: 1,
             progress: Replayed::default(),
         })
@@ -115,8 +115,8 @@ impl Replay {
 
     /// Counts the steps from the next expected one up to `first` as missing.
     fn skip_to(&mut self, first: u64) {
-        self.progress.missing += first.saturating_sub(self.next);
-        self.next = self.next.max(first);
+        self.progress.missing += first.saturating_sub(self.next_step);
+        self.next_step = self.next_step.max(first);
     }
 
     /// Whether the replay is still exact: no step is missing so far.
@@ -137,7 +137,7 @@ impl Replay {
             }
             Recorded::Step(number, entry) => {
                 self.skip_to(number);
-                self.next = self.next.saturating_add(1);
+                self.next_step = self.next_step.saturating_add(1);
                 if !self.is_exact() {
                     self.progress.beyond += 1;
                     observe(number, entry, None);
@@ -157,7 +157,7 @@ impl Replay {
             self.progress.from = now;
         }
         observe(number, entry, Some((&self.effects, &self.node)));
-        if !self.frozen.matches(&self.effects, recorded) && recorded != replayed {
+        if !self.frozen_hash.matches(&self.effects, recorded) && recorded != replayed {
             return Err(ReplayError::Diverged { number, now, recorded, replayed });
         }
         self.progress.steps += 1;

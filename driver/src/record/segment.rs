@@ -12,15 +12,15 @@ use process_hub_core::wire::{DecodeError, EncodeError};
 
 use crate::blocks::{self, BadBlock};
 
-const MARK: &[u8; 8] = b"PHRECORD";
+const MAGIC: &[u8; 8] = b"PHRECORD";
 const VERSION: u16 = 1;
 /// The length in bytes of the file's preamble: the magic bytes, the file format's version and the step encoding's
 /// version.
-const PREAMBLE: usize = 12;
+const PREAMBLE_LEN: usize = 12;
 
-const HEAD: u8 = 0;
-const STEPS: u8 = 1;
-const GAP: u8 = 2;
+const HEAD_TAG: u8 = 0;
+const STEPS_TAG: u8 = 1;
+const GAP_TAG: u8 = 2;
 
 /// The file's header.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,7 +59,7 @@ pub enum RecordError {
     Mark,
     /// The file was written in a format version that this program cannot read.
     #[error("the record has format {file}.{entries}, this program reads {known}: replay it with the version that wrote it",
-        known = Known)]
+        known = SupportedVersion)]
     Version {
         /// The version of the file's format.
         file: u16,
@@ -90,9 +90,9 @@ pub enum RecordError {
     },
 }
 
-struct Known;
+struct SupportedVersion;
 
-impl std::fmt::Display for Known {
+impl std::fmt::Display for SupportedVersion {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{VERSION}.{}", record::VERSION)
     }
@@ -137,7 +137,7 @@ fn take<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], DecodeError> {
 /// Writes one file.
 #[derive(Debug)]
 pub struct SegmentWriter<W> {
-    to: W,
+    output: W,
     written: u64,
 }
 
@@ -147,11 +147,11 @@ impl<W: Write> SegmentWriter<W> {
     /// # Errors
     /// When the write fails. The file may then be partly written.
     pub fn begin(mut to: W, head: &Head) -> io::Result<Self> {
-        to.write_all(MARK)?;
+        to.write_all(MAGIC)?;
         to.write_all(&VERSION.to_le_bytes())?;
         to.write_all(&record::VERSION.to_le_bytes())?;
-        let mut this = Self { to, written: PREAMBLE as u64 };
-        let mut body = vec![HEAD];
+        let mut this = Self { output: to, written: PREAMBLE_LEN as u64 };
+        let mut body = vec![HEAD_TAG];
         head.encode(&mut body).map_err(io::Error::other)?;
         this.block(&body)?;
         Ok(this)
@@ -163,7 +163,7 @@ impl<W: Write> SegmentWriter<W> {
     /// When the write fails. A partial block may remain, which a reader rejects.
     pub fn steps(&mut self, first: u64, count: u32, steps: &[u8]) -> io::Result<()> {
         let mut body = Vec::with_capacity(steps.len() + 13);
-        body.push(STEPS);
+        body.push(STEPS_TAG);
         body.extend_from_slice(&first.to_le_bytes());
         body.extend_from_slice(&count.to_le_bytes());
         body.extend_from_slice(steps);
@@ -175,14 +175,14 @@ impl<W: Write> SegmentWriter<W> {
     /// # Errors
     /// When the write fails.
     pub fn gap(&mut self, first: u64, count: u64) -> io::Result<()> {
-        let mut body = vec![GAP];
+        let mut body = vec![GAP_TAG];
         body.extend_from_slice(&first.to_le_bytes());
         body.extend_from_slice(&count.to_le_bytes());
         self.block(&body)
     }
 
     fn block(&mut self, body: &[u8]) -> io::Result<()> {
-        self.written += blocks::write(&mut self.to, body)?;
+        self.written += blocks::write(&mut self.output, body)?;
         Ok(())
     }
 
@@ -194,7 +194,7 @@ impl<W: Write> SegmentWriter<W> {
 
     /// Returns the underlying writer.
     pub fn into_inner(self) -> W {
-        self.to
+        self.output
     }
 }
 
@@ -202,12 +202,12 @@ impl<W: Write> SegmentWriter<W> {
 #[derive(Clone, Debug)]
 pub struct Segment<'a> {
     bytes: &'a [u8],
-    at: usize,
+    offset: usize,
     head: Head,
     /// The rest of the current block: the block's offset, the next step's number, the count of steps left, and their
     /// bytes.
     block: Option<(usize, u64, u32, &'a [u8])>,
-    over: bool,
+    is_finished: bool,
 }
 
 impl<'a> Segment<'a> {
@@ -218,21 +218,21 @@ impl<'a> Segment<'a> {
     pub fn open(bytes: &'a [u8]) -> Result<Self, RecordError> {
         // Accept a prefix of the magic bytes here: a writer that was killed early may have written no more than that.
         // Such a file is reported as `Torn` below.
-        if !bytes.starts_with(&MARK[..MARK.len().min(bytes.len())]) {
+        if !bytes.starts_with(&MAGIC[..MAGIC.len().min(bytes.len())]) {
             return Err(RecordError::Mark);
         }
-        let preamble = bytes.get(..PREAMBLE).ok_or(RecordError::Torn { at: 0 })?;
+        let preamble = bytes.get(..PREAMBLE_LEN).ok_or(RecordError::Torn { at: 0 })?;
         let number = |at: usize| u16::from_le_bytes([preamble[at], preamble[at + 1]]);
         let (file, entries) = (number(8), number(10));
         if (file, entries) != (VERSION, record::VERSION) {
             return Err(RecordError::Version { file, entries });
         }
-        let (body, at) = block(bytes, PREAMBLE)?.ok_or(RecordError::Torn { at: PREAMBLE })?;
-        let Some((&HEAD, body)) = body.split_first() else {
-            return Err(RecordError::Damaged { at: PREAMBLE, what: "the head is missing" });
+        let (body, at) = block(bytes, PREAMBLE_LEN)?.ok_or(RecordError::Torn { at: PREAMBLE_LEN })?;
+        let Some((&HEAD_TAG, body)) = body.split_first() else {
+            return Err(RecordError::Damaged { at: PREAMBLE_LEN, what: "the head is missing" });
         };
-        let head = Head::decode(body).map_err(|source| RecordError::Unreadable { at: PREAMBLE, source })?;
-        Ok(Self { bytes, at, head, block: None, over: false })
+        let head = Head::decode(body).map_err(|source| RecordError::Unreadable { at: PREAMBLE_LEN, source })?;
+        Ok(Self { bytes, offset: at, head, block: None, is_finished: false })
     }
 
     /// The file's header.
@@ -247,11 +247,11 @@ impl<'a> Segment<'a> {
     }
 
     pub(crate) fn next_item(&mut self) -> Option<Result<Recorded, RecordError>> {
-        if self.over {
+        if self.is_finished {
             return None;
         }
         let item = self.read().transpose();
-        self.over = !matches!(item, Some(Ok(_)));
+        self.is_finished = !matches!(item, Some(Ok(_)));
         item
     }
 
@@ -269,18 +269,18 @@ impl<'a> Segment<'a> {
                     return Err(RecordError::Unreadable { at, source });
                 }
             }
-            let at = self.at;
+            let at = self.offset;
             let Some((body, next)) = block(self.bytes, at)? else { return Ok(None) };
-            self.at = next;
+            self.offset = next;
             let unreadable = |source| RecordError::Unreadable { at, source };
             let (mut rest, sort) = body.split_first().map_or((body, u8::MAX), |(sort, rest)| (rest, *sort));
             let first = u64::from_le_bytes(take(&mut rest).map_err(unreadable)?);
             match sort {
-                STEPS => {
+                STEPS_TAG => {
                     let count = u32::from_le_bytes(take(&mut rest).map_err(unreadable)?);
                     self.block = Some((at, first, count, rest));
                 }
-                GAP => {
+                GAP_TAG => {
                     let count = u64::from_le_bytes(take(&mut rest).map_err(unreadable)?);
                     return Ok(Some(Recorded::Gap { first, count }));
                 }

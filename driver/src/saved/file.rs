@@ -7,7 +7,7 @@ use process_hub_core::saved::files::{self, BadBlock, BadFile};
 use process_hub_core::wire::DecodeError;
 
 const VERSION: u8 = files::CHILDREN_VERSION[0];
-const PARTS: u8 = files::CHILDREN_VERSION[1];
+const PARTS_VERSION: u8 = files::CHILDREN_VERSION[1];
 
 /// The content of a hub's file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub enum SavedFileError {
     #[error("it is not a hub's data file: it does not begin with PHSAVED")]
     Mark,
     /// The file was written in a format version that this program cannot read.
-    #[error("it has format {file}.{encoding}, and this program reads {VERSION}.{PARTS}")]
+    #[error("it has format {file}.{encoding}, and this program reads {VERSION}.{PARTS_VERSION}")]
     Version {
         /// The version of the file's format.
         file: u8,
@@ -77,7 +77,7 @@ impl SavedFile {
 /// Writes one file.
 #[derive(Debug)]
 pub struct SavedWriter<W> {
-    to: W,
+    output: W,
 }
 
 impl<W: Write> SavedWriter<W> {
@@ -87,7 +87,7 @@ impl<W: Write> SavedWriter<W> {
     /// When the write fails. The file may then be partly written.
     pub fn begin(mut to: W, cluster: &str) -> io::Result<Self> {
         to.write_all(&files::begin_children(cluster).map_err(io::Error::other)?)?;
-        Ok(Self { to })
+        Ok(Self { output: to })
     }
 
     /// Writes the next part. After the last one, the file is whole.
@@ -97,12 +97,12 @@ impl<W: Write> SavedWriter<W> {
     pub fn part(&mut self, part: &SavedPart) -> io::Result<()> {
         let mut block = Vec::new();
         files::write_part(part, &mut block).map_err(io::Error::other)?;
-        self.to.write_all(&block)
+        self.output.write_all(&block)
     }
 
     /// Returns the underlying writer.
     pub fn into_inner(self) -> W {
-        self.to
+        self.output
     }
 }
 

@@ -31,10 +31,10 @@ use crate::wait::{unless, within};
 
 /// The pause after a failed accept. The cause of the failure, such as a lack of file descriptors or memory, takes time
 /// to clear.
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The longest handshake of a slow node, in multiples of `hello_timeout`. It ends before the core gives the dial up.
-const MOST_TIMEOUTS: u32 = 4;
+const MAX_TIMEOUT_FACTOR: u32 = 4;
 
 /// The state that all links of a node share.
 pub(crate) struct Links<R, T> {
@@ -43,20 +43,20 @@ pub(crate) struct Links<R, T> {
     pub(crate) node: Arc<NodeShared>,
     pub(crate) limits: LinkLimits,
     pub(crate) credentials: Credentials,
-    pub(crate) news: SessionEventSender,
+    pub(crate) events: SessionEventSender,
     accepted: AcceptedSender,
     pub(crate) addresses: Addresses,
     /// The addresses to join.
     pub(super) seeds: Vec<Addr>,
     survey: Mutex<Survey>,
     /// Wakes the survey when there is a new indirect address.
-    pub(super) new_lead: Notify,
-    next: AtomicU64,
-    complaints: Mutex<Troubles>,
+    pub(super) survey_wakeup: Notify,
+    next_link: AtomicU64,
+    failure_log: Mutex<Troubles>,
 }
 
 /// Dropping this stops the accept loop.
-pub(crate) type Stop = oneshot::Sender<()>;
+pub(crate) type ListenGuard = oneshot::Sender<()>;
 
 impl<R: Runtime, T: Transport> Links<R, T> {
     pub(crate) fn new(
@@ -65,23 +65,23 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         node: Arc<NodeShared>,
         options: &NodeOptions,
         credentials: Credentials,
-        (news, accepted): (SessionEventSender, AcceptedSender),
+        (events, accepted): (SessionEventSender, AcceptedSender),
     ) -> Self {
-        let addresses = Addresses::new(&node.member, [node.listens_at.clone(), node.advertises.clone()]);
+        let addresses = Addresses::new(&node.member, [node.listen_addr.clone(), node.advertised_addr.clone()]);
         Self {
             runtime,
             transport,
             node,
             limits: options.limits.clone(),
             credentials,
-            news,
+            events,
             accepted,
             addresses,
             seeds: options.join.clone(),
             survey: Mutex::default(),
-            new_lead: Notify::new(),
-            next: AtomicU64::new(0),
-            complaints: Mutex::default(),
+            survey_wakeup: Notify::new(),
+            next_link: AtomicU64::new(0),
+            failure_log: Mutex::default(),
         }
     }
 
@@ -92,7 +92,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
     /// How much longer than `hello_timeout` a handshake may take, because this node is slow itself.
     pub(super) fn handshake_extension(&self) -> Duration {
         let factor = u32::try_from(self.node.stats.snapshot().timeout_factor).unwrap_or(u32::MAX);
-        self.limits.hello_timeout.saturating_mul(factor.clamp(1, MOST_TIMEOUTS) - 1)
+        self.limits.hello_timeout.saturating_mul(factor.clamp(1, MAX_TIMEOUT_FACTOR) - 1)
     }
 
     pub(super) fn survey(&self) -> MutexGuard<'_, Survey> {
@@ -101,16 +101,16 @@ impl<R: Runtime, T: Transport> Links<R, T> {
 
     /// Logs why a link with `addr` failed. If the same reason repeats, it is logged as a warning only at growing
     /// intervals.
-    pub(crate) fn log_link_failure(&self, addr: &Addr, what: &str, why: &str) {
-        match self.news(addr, why) {
-            Some(times) => tracing::warn!(%addr, why, times, "{what}"),
-            None => tracing::debug!(%addr, why, "{what}"),
+    pub(crate) fn log_link_failure(&self, addr: &Addr, summary: &str, why: &str) {
+        match self.count_failure(addr, why) {
+            Some(times) => tracing::warn!(%addr, why, times, "{summary}"),
+            None => tracing::debug!(%addr, why, "{summary}"),
         }
     }
 
     /// Logs that the two nodes have no protocol version in common, which no setting can fix.
     pub(crate) fn log_incompatible(&self, addr: &Addr, why: &HandshakeError) {
-        if self.news(addr, &why.to_string()).is_some() {
+        if self.count_failure(addr, &why.to_string()).is_some() {
             tracing::error!(%addr, why = why.to_string(), "a node there runs another version of the program: the two do not form one cluster");
         }
     }
@@ -121,50 +121,50 @@ impl<R: Runtime, T: Transport> Links<R, T> {
     }
 
     /// Counts a failure, and returns the count if it is time to log it.
-    pub(crate) fn news(&self, addr: &Addr, why: &str) -> Option<u64> {
-        self.complaints.lock().unwrap_or_else(PoisonError::into_inner).happened(self.now(), addr, why)
+    pub(crate) fn count_failure(&self, addr: &Addr, why: &str) -> Option<u64> {
+        self.failure_log.lock().unwrap_or_else(PoisonError::into_inner).happened(self.now(), addr, why)
     }
 
     /// Offers an authenticated link to the driver, and runs it if the driver keeps it.
-    pub(crate) async fn keep<S>(&self, stream: S, proved: Proved, dialled: Option<Dialled>)
+    pub(crate) async fn offer_and_run<S>(&self, stream: S, proved: Proved, dialled: Option<Dialled>)
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        let id = LinkId(self.next.fetch_add(1, Ordering::Relaxed));
+        let id = LinkId(self.next_link.fetch_add(1, Ordering::Relaxed));
         let outbox = Arc::new(Outbox::new(self.limits.outbound_bytes));
         let urgent = Arc::new(Urgent::default());
         let (keep, kept) = oneshot::channel();
         let Proved { peer: wire::Peer { member, addr, known, version }, frames } = proved;
         if let Some(dialled) = &dialled {
-            self.addresses.met(&dialled.at, &member);
+            self.addresses.record_answer(&dialled.reached, &member);
         }
         let opened = Opened {
             link: id,
             member: member.clone(),
             addr: addr.clone(),
-            known,
+            known_boot: known,
             version,
             dialled,
             outbox: outbox.clone(),
             urgent: urgent.clone(),
-            keep,
+            keep_reply: keep,
         };
         // An offer to a driver that has ended is dropped, which answers `kept`.
         if opened.dialled.is_some() {
             // A dialled link stays behind the dial's reports. Its peer waits for the first frame.
-            let _ = self.news.send(SessionEvent::Opened(opened)).await;
+            let _ = self.events.send(SessionEvent::Opened(opened)).await;
         } else if self.accepted.send(opened).is_ok() {
             // If the channel is full, the driver is busy and checks for accepted links anyway.
-            let _ = self.news.try_send(SessionEvent::Urgent);
+            let _ = self.events.try_send(SessionEvent::Urgent);
         }
         if !kept.await.unwrap_or(false) {
             return;
         }
-        self.addresses.linked(id, &member, &addr);
+        self.addresses.link_up(id, &member, &addr);
         let link = Link {
             runtime: self.runtime.clone(),
             node: self.node.clone(),
-            news: self.news.clone(),
+            events: self.events.clone(),
             id,
             member,
             version,
@@ -173,7 +173,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
             write_timeout: self.limits.write_timeout,
         };
         link.run(stream, frames).await;
-        self.addresses.unlinked(id);
+        self.addresses.link_down(id);
     }
 }
 
@@ -197,7 +197,7 @@ pub(crate) async fn accept<R: Runtime, T: Transport>(
                     links.runtime.spawn(serve_inbound(links.clone(), incoming, peer, ticket, eviction));
                 }
                 Err(limit) => {
-                    links.node.stats.strangers_refused.one();
+                    links.node.stats.strangers_refused.increment();
                     if let Some(times) = drops.happened(links.now()) {
                         tracing::warn!(
                             %peer, limit, times,
@@ -214,7 +214,7 @@ pub(crate) async fn accept<R: Runtime, T: Transport>(
                         "connections cannot be accepted: other nodes may take this one for dead"
                     );
                 }
-                let pause = links.runtime.sleep_until(links.now() + RETRY);
+                let pause = links.runtime.sleep_until(links.now() + RETRY_DELAY);
                 if unless(&mut stop, pause).await.is_err() {
                     break;
                 }
@@ -222,7 +222,7 @@ pub(crate) async fn accept<R: Runtime, T: Transport>(
         }
     }
     drop(listener);
-    let _ = links.news.send(SessionEvent::NotListening).await;
+    let _ = links.events.send(SessionEvent::NotListening).await;
 }
 
 /// A peer's address without the source port, which differs each time.
@@ -231,7 +231,7 @@ fn source(peer: &Peer) -> Addr {
 }
 
 /// Handles a connection that closed without sending anything, as health checks do.
-fn hung_up(peer: &Peer, ticket: &Ticket) {
+fn handle_silent_close(peer: &Peer, ticket: &Ticket) {
     ticket.refund();
     tracing::debug!(%peer, "an unauthenticated connection closed without sending anything");
 }
@@ -247,9 +247,9 @@ async fn serve_inbound<R: Runtime, T: Transport>(
     let outcome = unless(eviction, authenticate(&links, incoming, peer, &ticket)).await;
     drop(ticket);
     match outcome {
-        Ok(Some((stream, proved))) => links.keep(stream, proved, None).await,
+        Ok(Some((stream, proved))) => links.offer_and_run(stream, proved, None).await,
         Ok(None) => {}
-        Err(_) => links.node.stats.strangers_refused.one(),
+        Err(_) => links.node.stats.strangers_refused.increment(),
     }
 }
 
@@ -265,11 +265,11 @@ async fn authenticate<R: Runtime, T: Transport>(
     let connection = match secured.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into())) {
         Ok(connection) => connection,
         Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {
-            hung_up(&peer, ticket);
+            handle_silent_close(&peer, ticket);
             return None;
         }
         Err(error) => {
-            links.node.stats.handshakes_failed.one();
+            links.node.stats.handshakes_failed.increment();
             // Warn about rejected certificates: they suggest misconfiguration, not a stray connection.
             match error.kind() {
                 io::ErrorKind::PermissionDenied => {
@@ -307,7 +307,7 @@ async fn authenticate<R: Runtime, T: Transport>(
     match outcome {
         Some(Ok(proved)) => return Some((stream, proved)),
         Some(Err(Refusal::NotKept)) => tracing::debug!(%peer, "a member keeps another link"),
-        Some(Err(Refusal::Silent)) => hung_up(&peer, ticket),
+        Some(Err(Refusal::Silent)) => handle_silent_close(&peer, ticket),
         Some(Err(Refusal::Open(OpenError::Handshake(HandshakeError::Myself)))) => {}
         Some(Err(Refusal::Open(OpenError::Handshake(HandshakeError::NameTaken { holder, addr, by })))) => {
             links.report(SearchEvent::NameTaken { holder, addr, by }).await;
@@ -316,11 +316,11 @@ async fn authenticate<R: Runtime, T: Transport>(
             why @ (Refusal::Open(OpenError::SecondProcess { .. })
             | Refusal::Open(OpenError::Handshake(HandshakeError::SameName { .. }))),
         )) => {
-            links.node.stats.handshakes_failed.one();
+            links.node.stats.handshakes_failed.increment();
             links.log_rejected(peer, &why.to_string());
         }
         failed => {
-            links.node.stats.handshakes_failed.one();
+            links.node.stats.handshakes_failed.increment();
             match failed {
                 Some(Err(Refusal::Open(OpenError::Handshake(why @ HandshakeError::Version { .. })))) => {
                     links.report(SearchEvent::RejectedIncoming { from: source(&peer) }).await;

@@ -21,7 +21,7 @@ pub(crate) struct Addresses {
 struct State {
     links: LiteMap<LinkId, Member>,
     listeners: LiteMap<Addr, Member>,
-    looked_up: BTreeSet<Addr>,
+    running_lookups: BTreeSet<Addr>,
 }
 
 /// Why an address need not be dialled.
@@ -42,7 +42,7 @@ impl Addresses {
     }
 
     /// Records that `member` answered at `addr`.
-    pub(crate) fn met(&self, addr: &Addr, member: &Member) {
+    pub(crate) fn record_answer(&self, addr: &Addr, member: &Member) {
         let mut state = self.state();
         state.listeners.insert(addr.clone(), member.clone());
     }
@@ -53,13 +53,13 @@ impl Addresses {
     }
 
     /// Records an open link to `member`, which advertises `addr`.
-    pub(crate) fn linked(&self, link: LinkId, member: &Member, addr: &Addr) {
+    pub(crate) fn link_up(&self, link: LinkId, member: &Member, addr: &Addr) {
         let mut state = self.state();
         state.links.insert(link, member.clone());
         state.listeners.insert(addr.clone(), member.clone());
     }
 
-    pub(crate) fn unlinked(&self, link: LinkId) {
+    pub(crate) fn link_down(&self, link: LinkId) {
         let mut state = self.state();
         let State { links, listeners, .. } = &mut *state;
         links.remove(&link);
@@ -87,8 +87,8 @@ impl Addresses {
 
     /// Marks a DNS look-up of `addr` as running, or returns `None` if one already is. This keeps look-ups from piling
     /// up: they may take a long time, and cannot always be cancelled.
-    pub(crate) fn look_up(&self, addr: &Addr) -> Option<LookUp<'_>> {
-        self.state().looked_up.insert(addr.clone()).then(|| LookUp { addresses: self, addr: addr.clone() })
+    pub(crate) fn begin_lookup(&self, addr: &Addr) -> Option<LookupGuard<'_>> {
+        self.state().running_lookups.insert(addr.clone()).then(|| LookupGuard { addresses: self, addr: addr.clone() })
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -98,13 +98,13 @@ impl Addresses {
 
 /// A guard that marks a DNS look-up as running until the guard is dropped.
 #[derive(Debug)]
-pub(crate) struct LookUp<'a> {
+pub(crate) struct LookupGuard<'a> {
     addresses: &'a Addresses,
     addr: Addr,
 }
 
-impl Drop for LookUp<'_> {
+impl Drop for LookupGuard<'_> {
     fn drop(&mut self) {
-        self.addresses.state().looked_up.remove(&self.addr);
+        self.addresses.state().running_lookups.remove(&self.addr);
     }
 }

@@ -15,7 +15,7 @@ use crate::options::LinkLimits;
 use crate::transport::Peer;
 
 /// A connection that has not authenticated for this long gives its slot to a new one, if no other slot is free.
-const IDLE: Duration = Duration::from_secs(1);
+const EVICT_AFTER: Duration = Duration::from_secs(1);
 
 /// Counts and limits the connections that have not authenticated yet.
 #[derive(Clone, Debug)]
@@ -30,18 +30,18 @@ struct Inner {
 #[derive(Debug, Default)]
 struct State {
     /// By the number of the ticket, and so from the oldest to the newest.
-    strangers: BTreeMap<u64, Stranger>,
+    unauthenticated: BTreeMap<u64, Unauthenticated>,
     tickets: u64,
     // The start of the current one-second window, and the connections accepted in it.
-    since: Option<Time>,
+    window_started_at: Option<Time>,
     accepted: u32,
     accepted_by_network: BTreeMap<IpAddr, u32>,
 }
 
 #[derive(Debug)]
-struct Stranger {
+struct Unauthenticated {
     ip: Option<IpAddr>,
-    admitted: Time,
+    admitted_at: Time,
     /// Dropping this completes the connection's [`Eviction`].
     _slot: oneshot::Sender<()>,
 }
@@ -53,7 +53,7 @@ pub(crate) struct Ticket {
     number: u64,
     network: Option<IpAddr>,
     /// The start of the rate window in which the connection was admitted.
-    since: Option<Time>,
+    window_started_at: Option<Time>,
 }
 
 /// Completes when a connection has lost its slot, and must be closed.
@@ -74,7 +74,7 @@ impl Admission {
         let ip = peer.ip.filter(|ip| !ip.is_loopback());
         let (limits, network) = (&self.0.limits, ip.map(Peer::network));
         let mut state = self.state();
-        state.turn(now);
+        state.advance_window(now);
         let share = network.and_then(|network| state.accepted_by_network.get(&network)).copied().unwrap_or_default();
         if state.accepted >= limits.accepts_per_second || share >= limits.accepts_per_second.div_ceil(2) {
             return Err("accepts_per_second");
@@ -93,8 +93,8 @@ impl Admission {
         state.accepted += 1;
         state.tickets += 1;
         let (number, (slot, eviction)) = (state.tickets, oneshot::channel());
-        state.strangers.insert(number, Stranger { ip, admitted: now, _slot: slot });
-        Ok((Ticket { admission: self.clone(), number, network, since: state.since }, eviction))
+        state.unauthenticated.insert(number, Unauthenticated { ip, admitted_at: now, _slot: slot });
+        Ok((Ticket { admission: self.clone(), number, network, window_started_at: state.window_started_at }, eviction))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -104,21 +104,24 @@ impl Admission {
 
 impl State {
     /// Starts a new rate window once a second has passed.
-    fn turn(&mut self, now: Time) {
-        if self.since.is_none_or(|since| now.since(since) >= Duration::from_secs(1)) {
-            (self.since, self.accepted) = (Some(now), 0);
+    fn advance_window(&mut self, now: Time) {
+        if self.window_started_at.is_none_or(|since| now.since(since) >= Duration::from_secs(1)) {
+            (self.window_started_at, self.accepted) = (Some(now), 0);
             self.accepted_by_network.clear();
         }
     }
 
     /// Whether one more connection fits among those whose address `counts`. If necessary, evicts the oldest of them.
     fn make_room(&mut self, now: Time, limit: usize, counts: impl Fn(Option<IpAddr>) -> bool) -> bool {
-        let counted = || self.strangers.iter().filter(|(_, stranger)| counts(stranger.ip));
+        let counted = || self.unauthenticated.iter().filter(|(_, stranger)| counts(stranger.ip));
         if counted().count() < limit {
             return true;
         }
-        let idle = counted().next().filter(|(_, oldest)| now.since(oldest.admitted) >= IDLE).map(|(number, _)| *number);
-        idle.is_some_and(|number| self.strangers.remove(&number).is_some())
+        let idle = counted()
+            .next()
+            .filter(|(_, oldest)| now.since(oldest.admitted_at) >= EVICT_AFTER)
+            .map(|(number, _)| *number);
+        idle.is_some_and(|number| self.unauthenticated.remove(&number).is_some())
     }
 }
 
@@ -127,7 +130,7 @@ impl Ticket {
     /// almost nothing.
     pub(crate) fn refund(&self) {
         let mut state = self.admission.state();
-        if state.since != self.since {
+        if state.window_started_at != self.window_started_at {
             return;
         }
         state.accepted = state.accepted.saturating_sub(1);
@@ -141,7 +144,7 @@ impl Ticket {
 
 impl Drop for Ticket {
     fn drop(&mut self) {
-        self.admission.state().strangers.remove(&self.number);
+        self.admission.state().unauthenticated.remove(&self.number);
     }
 }
 

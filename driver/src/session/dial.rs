@@ -21,10 +21,9 @@ use crate::session::{Dialled, SessionEvent};
 use crate::transport::{ConnectError, Connection, Transport};
 use crate::wait::{unless, within};
 
-const NOT_JOINED: &str = "the node there cannot be joined";
+const CANNOT_JOIN_TEXT: &str = "the node there cannot be joined";
 
-/// How often the host name of a seed (an address to join) is resolved again. Its DNS records may appear late, and may
-/// change.
+/// How often the host name of a seed is resolved again. Its DNS records may appear late, and may change.
 const RESOLVE_PERIOD: Duration = Duration::from_secs(30);
 /// Replaces `RESOLVE_PERIOD` while this node has no links, or is not ready.
 const RESOLVE_PERIOD_ALONE: Duration = Duration::from_secs(5);
@@ -62,74 +61,74 @@ impl NoLink {
 /// Tries once to open a link to `addr`, and runs it. Reports success or failure to the driver. If `addr` resolves to
 /// several nodes, dials each one that has no link yet.
 pub(crate) async fn dial<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, addr: Addr) {
-    let Some(looking) = links.addresses.look_up(&addr) else {
+    let Some(looking) = links.addresses.begin_lookup(&addr) else {
         // An earlier look-up of this address is still running.
-        return links.failed(&addr, NoLink::Unreachable).await;
+        return links.report_failed(&addr, NoLink::Unreachable).await;
     };
     let found = {
         let mut answer = pin!(links.transport.resolve(&addr));
         match within(&links.runtime, links.limits.connect_timeout, answer.as_mut()).await {
             Some(found) => found,
             None => {
-                links.log_link_failure(&addr, NOT_FOUND, "the look-up takes long: do the name servers answer?");
-                links.failed(&addr, NoLink::Unreachable).await;
+                links.log_link_failure(&addr, UNREACHABLE_TEXT, "the look-up takes long: do the name servers answer?");
+                links.report_failed(&addr, NoLink::Unreachable).await;
                 answer.await
             }
         }
     };
     drop(looking);
-    links.looked_up(&addr, &found).await;
+    links.report_lookup(&addr, &found).await;
     let reached = match found {
-        Ok(found) => reach(&links, &addr, found).await,
-        Err(error) => Err(links.not_found(&addr, &error)),
+        Ok(found) => dial_all(&links, &addr, found).await,
+        Err(error) => Err(links.log_unreachable(&addr, &error)),
     };
     if let Err(reason) = reached {
         links.log_vacant_seed(&addr, reason);
-        links.failed(&addr, reason).await;
+        links.report_failed(&addr, reason).await;
     }
 }
 
-const NOT_FOUND: &str = "no connection can be opened to this address";
+const UNREACHABLE_TEXT: &str = "no connection can be opened to this address";
 
-/// Periodically resolves the host name of a seed (an address to join), and dials the nodes to which there is no link
-/// yet. This is needed because nodes that share the name may have formed separate clusters, or found only themselves.
-/// Returns when the node ends, or if resolving `name` yields just `name` again.
+/// Periodically resolves the host name of a seed, and dials the nodes to which there is no link yet. This is needed
+/// because nodes that share the name may have formed separate clusters, or found only themselves. Returns when the node
+/// ends, or if resolving `name` yields just `name` again.
 pub(crate) async fn resolve_periodically<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, name: Addr) {
     loop {
         let pause = links.runtime.sleep_until(links.now() + links.search_period());
-        if unless(links.news.closed(), pause).await.is_err() {
+        if unless(links.events.closed(), pause).await.is_err() {
             return;
         }
-        let Some(looking) = links.addresses.look_up(&name) else { continue };
+        let Some(looking) = links.addresses.begin_lookup(&name) else { continue };
         let found = links.transport.resolve(&name).await;
         drop(looking);
-        links.looked_up(&name, &found).await;
+        links.report_lookup(&name, &found).await;
         match found {
             Ok(found) if found == [name.clone()] => return,
             // The driver did not request this dial, so failures are not reported to it.
-            Ok(found) => drop(reach(&links, &name, found).await),
-            Err(error) => drop(links.not_found(&name, &error)),
+            Ok(found) => drop(dial_all(&links, &name, found).await),
+            Err(error) => drop(links.log_unreachable(&name, &error)),
         }
     }
 }
 
 /// Opens and runs a link to each address in `found` that has none yet. Fails if no new link opens.
-async fn reach<R: Runtime, T: Transport>(
+async fn dial_all<R: Runtime, T: Transport>(
     links: &Arc<Links<R, T>>,
     addr: &Addr,
     found: Vec<Addr>,
 ) -> Result<(), NoLink> {
     if found == [addr.clone()] {
         let (stream, proved) = open(links, addr, addr).await?;
-        links.keep(stream, proved, Some(Dialled { asked: addr.clone(), at: addr.clone() })).await;
+        links.offer_and_run(stream, proved, Some(Dialled { requested: addr.clone(), reached: addr.clone() })).await;
         return Ok(());
     }
-    let (strangers, failure) = choose(links, addr, found);
+    let (strangers, failure) = choose_addresses(links, addr, found);
     let (sender, mut outcomes) = mpsc::unbounded_channel();
     for at in strangers {
-        links
-            .runtime
-            .spawn(attempt(links.clone(), Dialled { asked: addr.clone(), at }, sender.clone()).in_current_span());
+        links.runtime.spawn(
+            dial_one(links.clone(), Dialled { requested: addr.clone(), reached: at }, sender.clone()).in_current_span(),
+        );
     }
     drop(sender);
     let mut result = Err(failure);
@@ -140,7 +139,11 @@ async fn reach<R: Runtime, T: Transport>(
 }
 
 /// The addresses in `found` to dial, and the dial's result if there are none.
-fn choose<R: Runtime, T: Transport>(links: &Links<R, T>, addr: &Addr, found: Vec<Addr>) -> (Vec<Addr>, NoLink) {
+fn choose_addresses<R: Runtime, T: Transport>(
+    links: &Links<R, T>,
+    addr: &Addr,
+    found: Vec<Addr>,
+) -> (Vec<Addr>, NoLink) {
     let mut failure = match found.is_empty() {
         true => NoLink::Unreachable,
         false => NoLink::Myself,
@@ -156,8 +159,8 @@ fn choose<R: Runtime, T: Transport>(links: &Links<R, T>, addr: &Addr, found: Vec
     // Nodes often share one list of names to join, so a name that resolves only to this node is normal once the node
     // has links. Log it only if there are none.
     let is_alone = failure == NoLink::Myself && strangers.is_empty() && !links.addresses.has_link();
-    if is_alone && links.news(addr, ALONE).is_some() {
-        tracing::info!(%addr, "{ALONE}");
+    if is_alone && links.count_failure(addr, ONLY_SELF_TEXT).is_some() {
+        tracing::info!(%addr, "{ONLY_SELF_TEXT}");
     }
     if strangers.len() > MAX_DIALS {
         let first = links.runtime.random_u64() % strangers.len() as u64;
@@ -168,29 +171,29 @@ fn choose<R: Runtime, T: Transport>(links: &Links<R, T>, addr: &Addr, found: Vec
 }
 
 /// Opens a link to one of a name's addresses, sends the outcome, and then runs the link.
-async fn attempt<R: Runtime, T: Transport>(
+async fn dial_one<R: Runtime, T: Transport>(
     links: Arc<Links<R, T>>,
     dialled: Dialled,
     outcome: mpsc::UnboundedSender<Result<(), NoLink>>,
 ) {
-    match open(&links, &dialled.asked, &dialled.at).await {
+    match open(&links, &dialled.requested, &dialled.reached).await {
         Ok((stream, proved)) => {
             let _ = outcome.send(Ok(()));
             drop(outcome);
-            links.keep(stream, proved, Some(dialled)).await;
+            links.offer_and_run(stream, proved, Some(dialled)).await;
         }
         Err(reason) => {
             // Report the rejection in a separate event: the dial has only one overall result, which would hide the
             // rejection if another of the name's addresses has a link.
             if reason == NoLink::Rejected {
-                links.report(SearchEvent::Rejected { seed: dialled.asked, at: dialled.at }).await;
+                links.report(SearchEvent::Rejected { seed: dialled.requested, at: dialled.reached }).await;
             }
             let _ = outcome.send(Err(reason));
         }
     }
 }
 
-const ALONE: &str = "the name to join resolves only to this node so far: it is looked up again periodically";
+const ONLY_SELF_TEXT: &str = "the name to join resolves only to this node so far: it is looked up again periodically";
 
 /// Opens a secured stream to `at`. The log calls the address `named`.
 async fn connect<R: Runtime, T: Transport>(
@@ -218,14 +221,16 @@ async fn connect<R: Runtime, T: Transport>(
             links.report(SearchEvent::Refused { at: at.clone() }).await;
             NoLink::Refused
         }
-        None if is_silent.load(Ordering::Relaxed) => links.silent(named, at, TIMED_OUT).await,
+        None if is_silent.load(Ordering::Relaxed) => links.report_silent(named, at, TIMED_OUT_TEXT).await,
         Some(Err(ConnectError::Unreachable)) | None => NoLink::Unreachable,
         Some(Err(ConnectError::Other(error))) if is_rejection(&error) => {
-            links.log_link_failure(named, NOT_JOINED, &error.to_string());
+            links.log_link_failure(named, CANNOT_JOIN_TEXT, &error.to_string());
             NoLink::Rejected
         }
-        Some(Err(ConnectError::Other(error))) if is_close(&error) => links.silent(named, at, UNSECURED).await,
-        Some(Err(ConnectError::Other(error))) => links.not_found(named, &error),
+        Some(Err(ConnectError::Other(error))) if is_close(&error) => {
+            links.report_silent(named, at, UNSECURED_TEXT).await
+        }
+        Some(Err(ConnectError::Other(error))) => links.log_unreachable(named, &error),
     })
 }
 
@@ -260,18 +265,18 @@ pub(super) async fn open<R: Runtime, T: Transport>(
         }
     };
     let rejected = |why: String| {
-        links.log_link_failure(&named, NOT_JOINED, &why);
+        links.log_link_failure(&named, CANNOT_JOIN_TEXT, &why);
         NoLink::Rejected
     };
-    let unanswered = |why| links.unanswered(&named, at, has_answered, why);
+    let unanswered = |why| links.report_unanswered(&named, at, has_answered, why);
     let failure = match outcome {
         Some(Ok(proved)) => {
-            links.answered(addr, at, &[&proved.peer.addr]).await;
+            links.report_answered(addr, at, &[&proved.peer.addr]).await;
             return Ok((stream, proved));
         }
         Some(Err(Refusal::Open(OpenError::Handshake(HandshakeError::Myself)))) => {
-            links.addresses.met(at, &links.node.member);
-            links.answered(addr, at, &[&links.node.advertises, &links.node.listens_at]).await;
+            links.addresses.record_answer(at, &links.node.member);
+            links.report_answered(addr, at, &[&links.node.advertised_addr, &links.node.listen_addr]).await;
             return Err(NoLink::Myself);
         }
         Some(Err(Refusal::Open(OpenError::Handshake(why @ HandshakeError::Version { .. })))) => {
@@ -285,21 +290,21 @@ pub(super) async fn open<R: Runtime, T: Transport>(
         Some(Err(Refusal::Stream(broken))) => match transport.explain(&broken) {
             Some(why) => rejected(why),
             None if is_rejection(&broken) => rejected(broken.to_string()),
-            None => unanswered(CLOSED).await,
+            None => unanswered(CLOSED_TEXT).await,
         },
-        Some(Err(Refusal::Closed)) => unanswered(CLOSED).await,
-        None => unanswered(TIMED_OUT).await,
+        Some(Err(Refusal::Closed)) => unanswered(CLOSED_TEXT).await,
+        None => unanswered(TIMED_OUT_TEXT).await,
         Some(Err(why)) => rejected(why.to_string()),
     };
-    links.node.stats.handshakes_failed.one();
+    links.node.stats.handshakes_failed.increment();
     Err(failure)
 }
 
-const CLOSED: &str = "the connection closes without an answer: a proxy there has no running node behind it, or the node \
+const CLOSED_TEXT: &str = "the connection closes without an answer: a proxy there has no running node behind it, or the node \
                       there has too many new connections";
-const UNSECURED: &str = "the connection closes before it is secured: a proxy there has no running node behind it, or the \
+const UNSECURED_TEXT: &str = "the connection closes before it is secured: a proxy there has no running node behind it, or the \
                          node there has too many new connections, or is an older build without TLS";
-const TIMED_OUT: &str = "the connection stays silent: a proxy there has no running node behind it, the node there has \
+const TIMED_OUT_TEXT: &str = "the connection stays silent: a proxy there has no running node behind it, the node there has \
                          stalled, or another service listens there";
 
 /// Whether the other side has answered the security layer's handshake, and that handshake has failed.
@@ -341,13 +346,13 @@ impl<R: Runtime, T: Transport> Links<R, T> {
             NoLink::Unreachable => "the host is not reached",
             _ => return,
         };
-        if self.seeds.contains(addr) && !self.addresses.has_link() && self.news(addr, why).is_some() {
+        if self.seeds.contains(addr) && !self.addresses.has_link() && self.count_failure(addr, why).is_some() {
             tracing::info!(%addr, why, "no node is found at this address to join");
         }
     }
 
     /// Records that a dial of `addr` has reached, at `at`, a node with the addresses `own`.
-    async fn answered(&self, addr: &Addr, at: &Addr, own: &[&Addr]) {
+    async fn report_answered(&self, addr: &Addr, at: &Addr, own: &[&Addr]) {
         let is_direct = own.contains(&addr) || own.contains(&at) || !self.seeds.contains(addr);
         let is_searching = self.is_searching();
         if !is_direct && self.survey().answered_indirectly(addr, at, is_searching) {
@@ -355,33 +360,33 @@ impl<R: Runtime, T: Transport> Links<R, T> {
             if is_searching {
                 self.report(SearchEvent::Survey { is_running: true }).await;
             }
-            self.new_lead.notify_one();
+            self.survey_wakeup.notify_one();
         }
         self.report(SearchEvent::Answered { at: at.clone(), is_direct }).await;
     }
 
-    async fn silent(&self, named: &Addr, at: &Addr, why: &str) -> NoLink {
+    async fn report_silent(&self, named: &Addr, at: &Addr, why: &str) -> NoLink {
         self.log_link_failure(named, "no node answers at this address", why);
         self.report(SearchEvent::Silent { at: at.clone() }).await;
         NoLink::Unanswered
     }
 
     /// Reports a handshake that has closed or timed out. `why` is the cause to log if no byte has arrived.
-    async fn unanswered(&self, named: &Addr, at: &Addr, has_begun: bool, why: &str) -> NoLink {
+    async fn report_unanswered(&self, named: &Addr, at: &Addr, has_begun: bool, why: &str) -> NoLink {
         if !has_begun {
-            return self.silent(named, at, why).await;
+            return self.report_silent(named, at, why).await;
         }
         let why = "the handshake breaks off after the first answer: check the network, and any proxy in between";
-        self.log_link_failure(named, NOT_JOINED, why);
+        self.log_link_failure(named, CANNOT_JOIN_TEXT, why);
         self.report(SearchEvent::BrokeOff { at: at.clone() }).await;
         NoLink::Unanswered
     }
 
     pub(super) async fn report(&self, event: SearchEvent) {
-        let _ = self.news.send(SessionEvent::Search(event)).await;
+        let _ = self.events.send(SessionEvent::Search(event)).await;
     }
 
-    async fn looked_up(&self, name: &Addr, found: &io::Result<Vec<Addr>>) {
+    async fn report_lookup(&self, name: &Addr, found: &io::Result<Vec<Addr>>) {
         if let Ok(found) = found {
             let gone = self.survey().resolved(name, found);
             gone.iter().for_each(|at| self.addresses.forget(at));
@@ -392,13 +397,13 @@ impl<R: Runtime, T: Transport> Links<R, T> {
     }
 
     /// Logs a failure to resolve or connect. An unknown name may be misspelt, or its DNS record may not exist yet.
-    fn not_found(&self, addr: &Addr, error: &io::Error) -> NoLink {
-        self.log_link_failure(addr, NOT_FOUND, &error.to_string());
+    fn log_unreachable(&self, addr: &Addr, error: &io::Error) -> NoLink {
+        self.log_link_failure(addr, UNREACHABLE_TEXT, &error.to_string());
         NoLink::Unreachable
     }
 
-    async fn failed(&self, addr: &Addr, reason: NoLink) {
+    async fn report_failed(&self, addr: &Addr, reason: NoLink) {
         tracing::debug!(%addr, ?reason, "a dial gave no link");
-        let _ = self.news.send(SessionEvent::Failed { addr: addr.clone(), reason }).await;
+        let _ = self.events.send(SessionEvent::DialFailed { addr: addr.clone(), reason }).await;
     }
 }

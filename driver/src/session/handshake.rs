@@ -25,48 +25,54 @@ const NOT_UNDERSTOOD: &[u8] = b"this port expects the handshake of a ProcessHub 
 pub(crate) struct Credentials {
     cluster: SmolStr,
     addr: Addr,
-    current: wire::Cookie,
-    previous: Option<wire::Cookie>,
+    current_cookie: wire::Cookie,
+    previous_cookie: Option<wire::Cookie>,
     versions: RangeInclusive<u16>,
 }
 
 impl Credentials {
-    /// Uses the first cookie (shared secret) in `options` as the current one, and the second as the previous one.
+    /// Uses the first cookie in `options` as the current one, and the second as the previous one.
     pub(crate) fn new(options: &NodeOptions, member: &Member, advertises: &Addr) -> Result<Self, StartNodeError> {
-        complaints(&options.cookies).for_each(|complaint| tracing::warn!("{complaint}"));
+        cookie_warnings(&options.cookies).for_each(|complaint| tracing::warn!("{complaint}"));
         let mut cookies = options.cookies.iter().cloned();
         let current = cookies.next().ok_or(StartNodeError::NoCookie)?;
         let previous = cookies.next();
         let versions = wire::versions_up_to(options.max_protocol)?;
-        let this = Self { cluster: options.cluster.clone(), addr: advertises.clone(), current, previous, versions };
+        let this = Self {
+            cluster: options.cluster.clone(),
+            addr: advertises.clone(),
+            current_cookie: current,
+            previous_cookie: previous,
+            versions,
+        };
         this.config(member, Channel::default())?;
         Ok(this)
     }
 
     pub(crate) fn has_weak_cookie(&self) -> bool {
-        self.current.is_weak() || self.previous.iter().any(wire::Cookie::is_weak)
+        self.current_cookie.is_weak() || self.previous_cookie.iter().any(wire::Cookie::is_weak)
     }
 
     pub(crate) fn has_previous_cookie(&self) -> bool {
-        self.previous.is_some()
+        self.previous_cookie.is_some()
     }
 
-    /// The configuration for one handshake. `member` must carry the node's current incarnation number (`boot`).
+    /// The configuration for one handshake. `member` must carry the node's current boot.
     fn config(&self, member: &Member, channel: Channel) -> Result<HandshakeConfig, ConfigError> {
-        let mut config = HandshakeConfig::new(member.clone(), &self.addr, &self.cluster, &self.current)?;
+        let mut config = HandshakeConfig::new(member.clone(), &self.addr, &self.cluster, &self.current_cookie)?;
         config = config.exporter(channel.exporter).versions(self.versions.clone());
         if let Some(names) = channel.certified {
             config = config.certified(names);
         }
-        Ok(match &self.previous {
+        Ok(match &self.previous_cookie {
             Some(previous) => config.previous(previous),
             None => config,
         })
     }
 }
 
-/// Returns warnings about cookies (shared secrets) that are weak or will not be used.
-fn complaints(cookies: &[wire::Cookie]) -> impl Iterator<Item = &'static str> {
+/// Returns warnings about cookies that are weak or will not be used.
+fn cookie_warnings(cookies: &[wire::Cookie]) -> impl Iterator<Item = &'static str> {
     let weak = cookies.iter().any(wire::Cookie::is_weak);
     let weak = weak.then_some("a cookie of fewer than 32 bytes can be guessed: use 32 random ones beyond loopback");
     let unused = cookies.len() > 2;
@@ -105,7 +111,7 @@ pub(crate) async fn initiate<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
     channel: Channel,
     has_answered: &mut bool,
 ) -> Result<Proved, Refusal> {
-    let config = credentials.config(&node.current_member(), channel)?.age(runtime.now().since(node.started));
+    let config = credentials.config(&node.current_member(), channel)?.age(runtime.now().since(node.started_at));
     let mut hello = Vec::new();
     let mut opening = Opening::dialled(config, nonce(runtime), &mut hello)?;
     if let Err(unsent) = send(stream, &hello).await {
@@ -121,7 +127,7 @@ pub(crate) async fn initiate<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
     if first.starts_with(NOT_UNDERSTOOD) {
         return Err(Refusal::NotUnderstood);
     }
-    converse(&mut opening, node, stream, first, || ()).await
+    run_handshake(&mut opening, node, stream, first, || ()).await
 }
 
 /// Opens a link on a stream that this node has accepted. Calls `on_proof` once the peer has proved that it knows the
@@ -134,17 +140,17 @@ pub(crate) async fn respond<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
     channel: Channel,
     on_proof: impl Fn(),
 ) -> Result<Proved, Refusal> {
-    let config = credentials.config(&node.current_member(), channel)?.age(runtime.now().since(node.started));
+    let config = credentials.config(&node.current_member(), channel)?.age(runtime.now().since(node.started_at));
     let mut opening = Opening::accepted(config, nonce(runtime));
     let first = receive(stream).await.map_err(|_| Refusal::Silent)?;
-    let proved = converse(&mut opening, node, stream, first, on_proof).await;
+    let proved = run_handshake(&mut opening, node, stream, first, on_proof).await;
     if matches!(proved, Err(Refusal::Open(OpenError::Frame(_) | OpenError::Handshake(HandshakeError::Stranger)))) {
         let _ = send(stream, NOT_UNDERSTOOD).await;
     }
     proved
 }
 
-async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
+async fn run_handshake<S: AsyncRead + AsyncWrite + Unpin>(
     opening: &mut Opening,
     node: &NodeShared,
     stream: &mut S,
@@ -193,13 +199,13 @@ mod tests {
 
     #[test]
     fn weak_or_unused_cookies_cause_warnings() {
-        let said = |texts: &[&str]| {
+        let warnings = |texts: &[&str]| {
             let cookies: Vec<_> = texts.iter().map(|text| wire::Cookie::new(text).unwrap()).collect();
-            complaints(&cookies).collect::<Vec<_>>().join("; ")
+            cookie_warnings(&cookies).collect::<Vec<_>>().join("; ")
         };
         let long = "a cookie that has thirty-two bytes";
-        assert_eq!(said(&[long, long]), "");
-        assert!(said(&[long, "too short"]).contains("can be guessed"));
-        assert!(said(&[long, long, long]).contains("the first two"));
+        assert_eq!(warnings(&[long, long]), "");
+        assert!(warnings(&[long, "too short"]).contains("can be guessed"));
+        assert!(warnings(&[long, long, long]).contains("the first two"));
     }
 }

@@ -17,18 +17,17 @@ use crate::session::outbox::Outbox;
 /// the driver counts as stuck, and the keep-alives stop.
 const MAX_DRIVER_STALL: Duration = Duration::from_secs(10);
 
-/// Detects stalls of the driver (the node's event loop). A healthy driver with links runs its loop at least twice in
-/// each keep-alive period.
+/// Detects stalls of the driver. A healthy driver with links runs its loop at least twice in each keep-alive period.
 #[derive(Debug, Default)]
 pub(crate) struct StallGuard {
     /// When the driver last ran an iteration of its loop.
-    turned: AtomicU64,
+    last_turn_at: AtomicU64,
     outboxes: Mutex<LiteMap<LinkId, Arc<Outbox>>>,
 }
 
 impl StallGuard {
-    pub(crate) fn turned(&self, now: Time) {
-        self.turned.store(now.0, Ordering::Relaxed);
+    pub(crate) fn record_turn(&self, now: Time) {
+        self.last_turn_at.store(now.0, Ordering::Relaxed);
     }
 
     pub(crate) fn add(&self, link: LinkId, outbox: Arc<Outbox>) {
@@ -43,7 +42,7 @@ impl StallGuard {
     /// each keep-alive. Never returns.
     pub(crate) async fn run(&self, runtime: &impl Runtime, period: Duration, sent: impl Fn()) {
         loop {
-            let (now, turned) = (runtime.now(), Time(self.turned.load(Ordering::Relaxed)));
+            let (now, turned) = (runtime.now(), Time(self.last_turn_at.load(Ordering::Relaxed)));
             if (period..MAX_DRIVER_STALL).contains(&now.since(turned)) {
                 for outbox in self.outboxes().values() {
                     outbox.push(Lane::Probe, Packet::KEEPALIVE);
@@ -78,7 +77,7 @@ mod tests {
         guard.add(LinkId(1), outbox.clone());
         let driver = async {
             loop {
-                guard.turned(runtime.now());
+                guard.record_turn(runtime.now());
                 runtime.sleep_until(runtime.now() + turns).await;
             }
         };

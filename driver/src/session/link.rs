@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 
 use crate::log_backoff::Trouble;
 use crate::runtime::Runtime;
-use crate::session::outbox::{Outbox, Work};
+use crate::session::outbox::{Outbox, WriterAction};
 use crate::session::urgent::Urgent;
 use crate::session::writer::Writer;
 use crate::session::{LinkId, SessionEvent, SessionEventSender, shortcuts};
@@ -25,9 +25,9 @@ use crate::wait::{unless, within, write_all};
 
 /// The most bytes read or written at a time. This also limits how much data is written ahead of a newly queued
 /// failure-detection probe. Either is larger only if a single message exceeds this size.
-pub(crate) const CHUNK: usize = 64 << 10;
+pub(crate) const MAX_CHUNK_BYTES: usize = 64 << 10;
 /// A write buffer that has grown beyond this size is freed. Shrinking would copy the buffer, and so would growing.
-const BUFFER: usize = 256 << 10;
+const MAX_BUFFER_BYTES: usize = 256 << 10;
 /// If a large write takes this long, the link counts as slow for [`SLOW_FOR`], and sends large messages in parts.
 const SLOW_WRITE: Duration = Duration::from_millis(20);
 const SLOW_FOR: Duration = Duration::from_secs(60);
@@ -38,7 +38,7 @@ const LINGER: Duration = Duration::from_millis(500);
 pub(crate) struct Link<R> {
     pub(crate) runtime: R,
     pub(crate) node: Arc<NodeShared>,
-    pub(crate) news: SessionEventSender,
+    pub(crate) events: SessionEventSender,
     pub(crate) id: LinkId,
     pub(crate) member: Member,
     /// The protocol version that messages are written in.
@@ -70,27 +70,27 @@ impl<R: Runtime> Link<R> {
         this.node.stall_guard.remove(this.id);
         this.outbox.abort();
         drop(reading);
-        let news = SessionEvent::Lost { link: this.id, member: this.member.clone(), why };
-        let _ = this.news.send(news).await;
+        let news = SessionEvent::Down { link: this.id, member: this.member.clone(), why };
+        let _ = this.events.send(news).await;
     }
 
     /// Reads until the stream ends or a frame is invalid. Returns the reason.
     async fn read<S: AsyncRead>(&self, mut stream: ReadHalf<S>, mut frames: FrameReader) -> SmolStr {
-        let mut chunk = vec![0; CHUNK].into_boxed_slice();
+        let mut chunk = vec![0; MAX_CHUNK_BYTES].into_boxed_slice();
         let mut shortcuts = shortcuts::Receiver::new(&self.node, self.id);
         loop {
             match self.decode(&mut frames) {
                 Ok(messages) => {
-                    if !self.report(messages, &mut shortcuts).await {
+                    if !self.forward_to_driver(messages, &mut shortcuts).await {
                         return SmolStr::new_static("the node has ended");
                     }
                 }
                 Err(why) => {
-                    self.node.stats.frames_bad.one();
+                    self.node.stats.frames_bad.increment();
                     return why;
                 }
             }
-            let direct = match frames.rest_of_frame(CHUNK) {
+            let direct = match frames.rest_of_frame(MAX_CHUNK_BYTES) {
                 Some(mut rest) => Some(stream.read_buf(&mut rest).await),
                 None => None,
             };
@@ -101,7 +101,7 @@ impl<R: Runtime> Link<R> {
             match read {
                 Ok(0) => return SmolStr::new_static("closed there"),
                 Ok(count) => {
-                    self.urgent.heard(count);
+                    self.urgent.record_received(count);
                     self.node.stats.bytes_received.add(count as u64);
                 }
                 // Treat this error as an ordinary close: a peer that is killed does not shut down its TLS stream
@@ -116,21 +116,21 @@ impl<R: Runtime> Link<R> {
 
     /// Sends the messages that no shortcut takes to the driver, and waits for room if necessary. Returns false if the
     /// driver has ended.
-    async fn report(&self, mut messages: Vec<Packet>, shortcuts: &mut shortcuts::Receiver<'_>) -> bool {
+    async fn forward_to_driver(&self, mut messages: Vec<Packet>, shortcuts: &mut shortcuts::Receiver<'_>) -> bool {
         if self.urgent.extract_urgent(&mut messages) {
             self.node.urgent.add(&self.member);
             // If the channel is full, the driver is busy and checks for urgent messages anyway.
-            let _ = self.news.try_send(SessionEvent::Urgent);
+            let _ = self.events.try_send(SessionEvent::Urgent);
         }
         let handled = shortcuts.take(&self.runtime, &mut messages).await;
         if messages.is_empty() {
             return true;
         }
         let news = SessionEvent::Messages { link: self.id, from: self.member.clone(), messages, handled };
-        let Err(refused) = self.news.try_send(news) else { return true };
-        self.urgent.held_up(true);
-        let taken = self.news.send(refused.into_inner()).await;
-        self.urgent.held_up(false);
+        let Err(refused) = self.events.try_send(news) else { return true };
+        self.urgent.set_reader_blocked(true);
+        let taken = self.events.send(refused.into_inner()).await;
+        self.urgent.set_reader_blocked(false);
         taken.is_ok()
     }
 
@@ -173,12 +173,12 @@ impl<R: Runtime> Link<R> {
         let mut unsent = Trouble::default();
         let mut slow_until = Time::ZERO;
         loop {
-            match poll_fn(|cx| self.outbox.poll_take(cx, CHUNK, &mut messages)).await {
-                Work::Close => return Ok(()),
-                Work::Write { drained } => {
+            match poll_fn(|cx| self.outbox.poll_take(cx, MAX_CHUNK_BYTES, &mut messages)).await {
+                WriterAction::Close => return Ok(()),
+                WriterAction::Write { drained } => {
                     let payloads = self.encode(&mut messages, &mut buffer, &mut unsent);
                     let len = buffer.len() + payloads.iter().map(|(_, payload)| payload.len()).sum::<usize>();
-                    let (began, mut written) = ((len >= CHUNK).then(|| self.runtime.now()), 0);
+                    let (began, mut written) = ((len >= MAX_CHUNK_BYTES).then(|| self.runtime.now()), 0);
                     for (at, payload) in payloads {
                         write_all(&self.runtime, self.write_timeout, stream, &buffer[written..at]).await?;
                         write_all(&self.runtime, self.write_timeout, stream, &payload).await?;
@@ -193,12 +193,12 @@ impl<R: Runtime> Link<R> {
                     self.node.stats.bytes_sent.add(len as u64);
                     if drained {
                         let news = SessionEvent::Drained { link: self.id, member: self.member.clone() };
-                        let _ = self.news.send(news).await;
+                        let _ = self.events.send(news).await;
                     }
                 }
             }
             buffer.clear();
-            if buffer.capacity() > BUFFER {
+            if buffer.capacity() > MAX_BUFFER_BYTES {
                 buffer = Vec::new();
             }
         }

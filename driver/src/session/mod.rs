@@ -29,7 +29,7 @@ use crate::session::urgent::Urgent;
 
 pub(crate) use process_hub_core::links::LinkId;
 
-pub(crate) use crate::session::accept::{Links, Stop, accept};
+pub(crate) use crate::session::accept::{Links, ListenGuard, accept};
 pub(crate) use crate::session::dial::{NoLink, dial, resolve_periodically};
 pub(crate) use crate::session::handshake::Credentials;
 pub(crate) use crate::session::survey::survey;
@@ -46,9 +46,9 @@ pub(crate) enum SessionEvent {
     /// The congested outbox of the link to this member has fallen below its low-water mark.
     Drained { link: LinkId, member: Member },
     /// The link is closed.
-    Lost { link: LinkId, member: Member, why: SmolStr },
+    Down { link: LinkId, member: Member, why: SmolStr },
     /// A dial failed.
-    Failed { addr: Addr, reason: NoLink },
+    DialFailed { addr: Addr, reason: NoLink },
     /// Progress in the search for other nodes: a DNS look-up has ended, or a handshake has ended.
     Search(SearchEvent),
     /// No more connections are accepted.
@@ -63,30 +63,30 @@ pub(crate) struct Opened {
     /// Where the member can be reached.
     pub(crate) addr: Addr,
     /// The highest incarnation number that the peer has seen for this node's name.
-    pub(crate) known: Option<Boot>,
+    pub(crate) known_boot: Option<Boot>,
     /// The protocol version of the link.
     pub(crate) version: u16,
     /// The addresses that this node dialled; `None` if the member opened the link.
     pub(crate) dialled: Option<Dialled>,
     pub(crate) outbox: Arc<Outbox>,
     pub(crate) urgent: Arc<Urgent>,
-    pub(crate) keep: oneshot::Sender<bool>,
+    pub(crate) keep_reply: oneshot::Sender<bool>,
 }
 
 /// The addresses of a successful dial.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Dialled {
     /// The address that the dial was requested for.
-    pub(crate) asked: Addr,
-    /// The address that answered. It differs from `asked` if that is a name that resolves to other addresses.
-    pub(crate) at: Addr,
+    pub(crate) requested: Addr,
+    /// The address that answered. It differs from `requested` if that is a name that resolves to other addresses.
+    pub(crate) reached: Addr,
 }
 
 impl Dialled {
     /// Whether the member was found by resolving a host name rather than dialled directly. If so, the new link is
     /// dropped when a link to that member already exists.
     pub(crate) fn is_from_lookup(&self) -> bool {
-        self.asked != self.at
+        self.requested != self.reached
     }
 }
 

@@ -11,10 +11,10 @@ use process_hub_core::{Lane, Time};
 use crate::session::writer::Writer;
 
 /// Up to this many queued bytes, the driver writes to the link itself instead of waking the writer's task.
-const FEW_BYTES: usize = 48 << 10;
+const MAX_INLINE_BYTES: usize = 48 << 10;
 /// The writer is due when this many offered messages wait, or the first of them has waited this long. Without the
 /// count, the two nodes would alternate instead of working in parallel.
-const OFFERED: (usize, Duration) = (32, Duration::from_micros(250));
+const FLUSH_THRESHOLD: (usize, Duration) = (32, Duration::from_micros(250));
 
 /// A link's send queue. The driver fills it and the link's writer empties it. The driver wakes the writer once per
 /// batch of messages, not once per message.
@@ -27,7 +27,7 @@ pub(crate) struct Outbox {
 #[derive(Debug)]
 struct State {
     queue: SendQueue,
-    closing: bool,
+    is_closing: bool,
     /// How many messages were offered since the writer last took any, and when the first was.
     offered: Option<(usize, Time)>,
     waker: Option<Waker>,
@@ -35,7 +35,7 @@ struct State {
 
 /// The next action of a link's writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Work {
+pub(crate) enum WriterAction {
     /// Write the dequeued messages. `drained` is true if a congested outbox has just fallen below its low-water mark.
     Write { drained: bool },
     /// Everything was written and the link is to be closed.
@@ -45,7 +45,7 @@ pub(crate) enum Work {
 impl Outbox {
     /// Creates an outbox that is congested when more than `high` bytes are queued.
     pub(crate) fn new(high: usize) -> Self {
-        let state = State { queue: SendQueue::new(high), closing: false, offered: None, waker: None };
+        let state = State { queue: SendQueue::new(high), is_closing: false, offered: None, waker: None };
         Self { state: Mutex::new(state), writer: OnceLock::new() }
     }
 
@@ -53,18 +53,18 @@ impl Outbox {
     /// next [`Outbox::flush`].
     pub(crate) fn push(&self, lane: Lane, message: Packet) -> Pushed {
         let mut state = self.state();
-        if state.closing { Pushed::Dropped } else { state.queue.enqueue(lane, message) }
+        if state.is_closing { Pushed::Dropped } else { state.queue.enqueue(lane, message) }
     }
 
     /// Appends a shortcut's message, and returns whether the writer is due. `None` if the queue is closed or half full.
     pub(crate) fn offer(&self, now: Time, message: Packet) -> Option<bool> {
         let mut state = self.state();
-        if state.closing || !state.queue.offer(message) {
+        if state.is_closing || !state.queue.offer(message) {
             return None;
         }
         let (count, since) = state.offered.get_or_insert((0, now));
         *count += 1;
-        Some(*count >= OFFERED.0 || now.since(*since) >= OFFERED.1)
+        Some(*count >= FLUSH_THRESHOLD.0 || now.since(*since) >= FLUSH_THRESHOLD.1)
     }
 
     /// Turns the splitting of large messages into parts on or off: see [`SendQueue::allow_parts`].
@@ -81,12 +81,12 @@ impl Outbox {
     }
 
     /// Like [`Outbox::flush`], but if few bytes are queued, the calling task writes them itself. Never blocks.
-    pub(crate) fn flush_here(&self) {
+    pub(crate) fn flush_inline(&self) {
         let mut state = self.state();
-        let (waker, few) = (state.waker.take(), state.queue.bytes() <= FEW_BYTES);
+        let (waker, few) = (state.waker.take(), state.queue.bytes() <= MAX_INLINE_BYTES);
         drop(state);
         match (waker, self.writer.get().filter(|_| few).and_then(Weak::upgrade)) {
-            (Some(waker), Some(writer)) => writer.poll_for(waker),
+            (Some(waker), Some(writer)) => writer.poll_inline(waker),
             (Some(waker), None) => waker.wake(),
             (None, _) => {}
         }
@@ -105,7 +105,7 @@ impl Outbox {
 
     /// Makes the writer close the link after it has written the queue. Later messages are dropped.
     pub(crate) fn close(&self) {
-        self.state().closing = true;
+        self.state().is_closing = true;
         self.flush();
     }
 
@@ -113,22 +113,22 @@ impl Outbox {
     pub(crate) fn abort(&self) {
         let mut state = self.state();
         state.queue.clear();
-        state.closing = true;
+        state.is_closing = true;
         drop(state);
         self.flush();
     }
 
     /// Moves messages that total about `room` bytes to `into`, failure-detection probes first. Returns `Pending` while
     /// there is nothing to do.
-    pub(crate) fn poll_take(&self, cx: &mut Context<'_>, room: usize, into: &mut Vec<Packet>) -> Poll<Work> {
+    pub(crate) fn poll_take(&self, cx: &mut Context<'_>, room: usize, into: &mut Vec<Packet>) -> Poll<WriterAction> {
         let mut state = self.state();
         let drained = state.queue.dequeue(room, into);
         state.offered = None;
-        if !into.is_empty() || (drained && !state.closing) {
-            return Poll::Ready(Work::Write { drained });
+        if !into.is_empty() || (drained && !state.is_closing) {
+            return Poll::Ready(WriterAction::Write { drained });
         }
-        if state.closing {
-            return Poll::Ready(Work::Close);
+        if state.is_closing {
+            return Poll::Ready(WriterAction::Close);
         }
         match &mut state.waker {
             Some(waker) => waker.clone_from(cx.waker()),
@@ -154,7 +154,7 @@ impl Wake for Outbox {
 mod tests {
     use super::*;
 
-    fn take(outbox: &Outbox) -> (usize, Poll<Work>) {
+    fn take(outbox: &Outbox) -> (usize, Poll<WriterAction>) {
         let mut taken = Vec::new();
         let work = outbox.poll_take(&mut Context::from_waker(Waker::noop()), 1_024, &mut taken);
         (taken.len(), work)
@@ -164,7 +164,7 @@ mod tests {
     fn writer_sees_the_end_of_congestion() {
         let outbox = Outbox::new(1_024);
         while outbox.push(Lane::Bulk, Packet::KEEPALIVE) == Pushed::Queued {}
-        assert_eq!(take(&outbox).1, Poll::Ready(Work::Write { drained: true }));
+        assert_eq!(take(&outbox).1, Poll::Ready(WriterAction::Write { drained: true }));
         assert_eq!(take(&outbox), (0, Poll::Pending));
     }
 
@@ -174,11 +174,11 @@ mod tests {
         outbox.push(Lane::Bulk, Packet::KEEPALIVE);
         outbox.close();
         assert_eq!(outbox.push(Lane::Bulk, Packet::KEEPALIVE), Pushed::Dropped);
-        assert_eq!(take(&outbox), (1, Poll::Ready(Work::Write { drained: false })));
-        assert_eq!(take(&outbox), (0, Poll::Ready(Work::Close)));
+        assert_eq!(take(&outbox), (1, Poll::Ready(WriterAction::Write { drained: false })));
+        assert_eq!(take(&outbox), (0, Poll::Ready(WriterAction::Close)));
         let outbox = Outbox::new(4_096);
         outbox.push(Lane::Bulk, Packet::KEEPALIVE);
         outbox.abort();
-        assert_eq!(take(&outbox), (0, Poll::Ready(Work::Close)));
+        assert_eq!(take(&outbox), (0, Poll::Ready(WriterAction::Close)));
     }
 }

@@ -20,9 +20,9 @@ use crate::wait::within;
 use crate::wakeups::{Alarm, Wakeups};
 
 /// The longest time for which the reader waits at once for the driver, or for the runtime to wake tasks.
-const WAIT: Duration = Duration::from_millis(5);
+const MAX_WAIT: Duration = Duration::from_millis(5);
 /// After a wait for the driver, the reader goes without one for this many times as long. Urgent messages may be unread.
-const REST: u32 = 3;
+const COOLDOWN_FACTOR: u32 = 3;
 
 /// Takes the messages of one link that need no driver.
 pub(super) struct Receiver<'a> {
@@ -33,16 +33,16 @@ pub(super) struct Receiver<'a> {
     /// Closed when the driver has handled the last message that must not be overtaken.
     handled: Option<oneshot::Receiver<()>>,
     /// When the reader may wait for the driver again.
-    waits_from: Time,
+    cooldown_until: Time,
 }
 
 /// A hub, and its shortcut on the link.
-type Found = (Hub, Arc<SharedShortcut>);
+type HubShortcut = (Hub, Arc<SharedShortcut>);
 
 impl<'a> Receiver<'a> {
     pub(super) fn new(node: &'a NodeShared, link: LinkId) -> Self {
         let wakeups = Wakeups::new(node.runtime.clone());
-        Self { node, link, wakeups, alarm: Alarm::default(), handled: None, waits_from: Time::ZERO }
+        Self { node, link, wakeups, alarm: Alarm::default(), handled: None, cooldown_until: Time::ZERO }
     }
 
     /// Removes the messages that the shortcuts take. If later messages must stay behind the remaining ones, returns a
@@ -59,16 +59,16 @@ impl<'a> Receiver<'a> {
             let (now, all, mut is_held) = (runtime.now(), messages.len(), false);
             messages.retain(|message| {
                 let is_taken = !is_held && self.take_one(now, &mut found, message).is_some();
-                is_held |= !is_taken && holds_up(message);
+                is_held |= !is_taken && blocks_later_messages(message);
                 !is_taken
             });
             if messages.is_empty() && all > 1 {
-                self.wakeups.release_together(&mut self.alarm, now + WAIT).await;
+                self.wakeups.release_together(&mut self.alarm, now + MAX_WAIT).await;
             } else {
                 self.wakeups.release();
             }
         }
-        let (sender, handled) = messages.iter().any(holds_up).then(oneshot::channel::<()>)?;
+        let (sender, handled) = messages.iter().any(blocks_later_messages).then(oneshot::channel::<()>)?;
         self.handled = Some(handled);
         Some(sender)
     }
@@ -79,12 +79,12 @@ impl<'a> Receiver<'a> {
         let Some(handled) = &mut self.handled else { return true };
         if handled.try_recv() == Err(TryRecvError::Empty) {
             let began = runtime.now();
-            if began < self.waits_from || !messages.iter().any(|message| shortcut.lock().expects(message)) {
+            if began < self.cooldown_until || !messages.iter().any(|message| shortcut.lock().expects(message)) {
                 return false;
             }
-            let is_done = within(runtime, WAIT, handled).await.is_some();
+            let is_done = within(runtime, MAX_WAIT, handled).await.is_some();
             let now = runtime.now();
-            self.waits_from = now + now.since(began).min(WAIT) * REST;
+            self.cooldown_until = now + now.since(began).min(MAX_WAIT) * COOLDOWN_FACTOR;
             if !is_done {
                 return false;
             }
@@ -94,7 +94,7 @@ impl<'a> Receiver<'a> {
     }
 
     /// The shortcut that may take a message.
-    fn find(&self, message: &Packet) -> Option<Found> {
+    fn find(&self, message: &Packet) -> Option<HubShortcut> {
         let (Traffic::ToChild { hub, .. } | Traffic::Reply { hub, .. }) = message.traffic() else { return None };
         let hubs = self.node.hubs.read().unwrap_or_else(PoisonError::into_inner);
         let hub = hubs.get(hub)?;
@@ -103,7 +103,7 @@ impl<'a> Receiver<'a> {
     }
 
     /// `None` if the message needs the driver. `found` is the shortcut of an earlier message.
-    fn take_one(&mut self, now: Time, found: &mut Found, message: &Packet) -> Option<()> {
+    fn take_one(&mut self, now: Time, found: &mut HubShortcut, message: &Packet) -> Option<()> {
         let (Traffic::ToChild { hub, .. } | Traffic::Reply { hub, .. }) = message.traffic() else { return None };
         if hub != found.0.id() {
             *found = self.find(message)?;
@@ -133,6 +133,6 @@ impl<'a> Receiver<'a> {
 }
 
 /// Whether later messages must stay behind this one. Replies have no order among themselves.
-fn holds_up(message: &Packet) -> bool {
+fn blocks_later_messages(message: &Packet) -> bool {
     !matches!(message.traffic(), Traffic::Reply { .. })
 }

@@ -21,13 +21,13 @@ const PAUSE_UNREADY: Duration = Duration::from_secs(1);
 /// Links to each node that answers at an indirect address. Never returns: groups of nodes that have formed apart must
 /// find each other too.
 pub(crate) async fn survey<R: Runtime, T: Transport>(links: &Arc<Links<R, T>>) {
-    links.new_lead.notified().await;
+    links.survey_wakeup.notified().await;
     loop {
         let is_running = links.survey().is_running();
         links.report(SearchEvent::Survey { is_running }).await;
         let usual = if links.is_ready() { links.search_period() } else { PAUSE_UNREADY };
         let pause = links.survey().pause(usual, links.runtime.random_u64());
-        if within(&links.runtime, pause, links.new_lead.notified()).await.is_some() {
+        if within(&links.runtime, pause, links.survey_wakeup.notified()).await.is_some() {
             continue;
         }
         let next = links.survey().next_dial();
@@ -43,7 +43,8 @@ async fn visit<R: Runtime, T: Transport>(links: &Arc<Links<R, T>>, seed: Addr, a
     match opened {
         Ok((stream, proved)) if !links.addresses.is_linked(&proved.peer.member) => {
             let own = links.clone();
-            let link = async move { own.keep(stream, proved, Some(Dialled { asked: seed, at })).await };
+            let link =
+                async move { own.offer_and_run(stream, proved, Some(Dialled { requested: seed, reached: at })).await };
             links.runtime.spawn(link.in_current_span());
         }
         // The core drops a rejection once its address gives another answer, but here that may come from another node.

@@ -12,7 +12,7 @@ const MAX_QUEUED: usize = 256;
 
 /// If at least this many bytes arrive from a peer between two checks by the driver, the peer counts as having a
 /// backlog: more data may be on its way.
-const BACKLOG: usize = 1_024;
+const BACKLOG_BYTES: usize = 1_024;
 
 /// How much a peer has sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,21 +28,20 @@ pub(crate) enum Activity {
 pub(crate) struct Urgent {
     messages: Mutex<Vec<Packet>>,
     /// How many bytes have arrived since the driver last checked.
-    heard: AtomicUsize,
+    received_bytes: AtomicUsize,
     /// Whether the reader is waiting for room in the driver's queue. It reads nothing meanwhile, so the peer must not
     /// count as silent.
-    held_up: AtomicBool,
+    is_reader_blocked: AtomicBool,
 }
 
 impl Urgent {
-    /// Records that bytes have arrived from the peer.
-    pub(crate) fn heard(&self, bytes: usize) {
-        self.heard.fetch_add(bytes, Ordering::AcqRel);
+    pub(crate) fn record_received(&self, bytes: usize) {
+        self.received_bytes.fetch_add(bytes, Ordering::AcqRel);
     }
 
-    pub(crate) fn held_up(&self, held_up: bool) {
-        self.held_up.store(held_up, Ordering::Release);
-        self.heard(1);
+    pub(crate) fn set_reader_blocked(&self, held_up: bool) {
+        self.is_reader_blocked.store(held_up, Ordering::Release);
+        self.record_received(1);
     }
 
     /// Moves the urgent messages out of `messages`, as far as there is room. Returns whether there were any.
@@ -68,8 +67,8 @@ impl Urgent {
     /// The peer's activity since the last call. `None` if no bytes have arrived and the reader is not waiting for room
     /// in the driver's queue.
     pub(crate) fn take_activity(&self) -> Option<Activity> {
-        let bytes = self.heard.swap(0, Ordering::AcqRel);
-        let is_backlog = bytes >= BACKLOG || self.held_up.load(Ordering::Acquire);
+        let bytes = self.received_bytes.swap(0, Ordering::AcqRel);
+        let is_backlog = bytes >= BACKLOG_BYTES || self.is_reader_blocked.load(Ordering::Acquire);
         if is_backlog { Some(Activity::Backlog) } else { (bytes > 0).then_some(Activity::Light) }
     }
 }
@@ -127,13 +126,13 @@ mod tests {
     fn blocked_reader_keeps_its_peer_alive() {
         let urgent = Urgent::default();
         let twice = || [urgent.take_activity(), urgent.take_activity()];
-        urgent.heard(5);
+        urgent.record_received(5);
         assert_eq!(twice(), [Some(Activity::Light), None]);
-        urgent.heard(BACKLOG);
+        urgent.record_received(BACKLOG_BYTES);
         assert_eq!(twice(), [Some(Activity::Backlog), None]);
-        urgent.held_up(true);
+        urgent.set_reader_blocked(true);
         assert_eq!(twice(), [Some(Activity::Backlog); 2]);
-        urgent.held_up(false);
+        urgent.set_reader_blocked(false);
         assert_eq!(twice(), [Some(Activity::Light), None]);
     }
 }

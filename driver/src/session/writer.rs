@@ -8,7 +8,7 @@ use std::future::poll_fn;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-use crate::instance::caught;
+use crate::instance::catch_panic;
 use crate::runtime::BoxFuture;
 
 /// A link's write future; `None` once it has completed.
@@ -26,7 +26,7 @@ impl Writer {
 
     /// Polls the future on the calling task instead of waking the writer's task. If the future has to wait, it later
     /// wakes the writer's task through `waker`.
-    pub(crate) fn poll_for(&self, waker: Waker) {
+    pub(crate) fn poll_inline(&self, waker: Waker) {
         let polled = self.0.try_lock().map(|mut future| poll(&mut future, &mut Context::from_waker(&waker)));
         if !matches!(polled, Ok(Poll::Pending)) {
             waker.wake();
@@ -37,10 +37,10 @@ impl Writer {
 /// Polls the future and catches panics, so that a panic in the transport ends the link, not the driver.
 fn poll(slot: &mut Option<BoxFuture<()>>, cx: &mut Context<'_>) -> Poll<()> {
     let Some(future) = slot else { return Poll::Ready(()) };
-    if matches!(caught(|| future.as_mut().poll(cx)), Ok(Poll::Pending)) {
+    if matches!(catch_panic(|| future.as_mut().poll(cx)), Ok(Poll::Pending)) {
         return Poll::Pending;
     }
-    let _ = caught(|| *slot = None);
+    let _ = catch_panic(|| *slot = None);
     Poll::Ready(())
 }
 

@@ -10,7 +10,7 @@ use crate::direct::Ticket;
 use crate::error::{CallError, Closed, SaveError};
 use crate::handle::Monitor;
 use crate::hooks::{Change, HookError};
-use crate::instance::current::Current;
+use crate::instance::current::CurrentInstance;
 use crate::shared::Hub;
 use crate::wait::unless;
 
@@ -19,13 +19,12 @@ use crate::wait::unless;
 pub(crate) enum Command {
     /// A request for the core.
     Request { request: Request, answer: oneshot::Sender<Reply> },
-    /// A message to a child: a call, or a cast (which gets no reply). `ticket` holds back the local direct path, and
-    /// `hold` the remote one.
+    /// A message to a child: a call, or a cast. `ticket` holds back the local direct path, and `hold` the remote one.
     Message {
         request: Request,
         ticket: Option<Ticket>,
         hold: Ticket,
-        admission: Option<Admission>,
+        mailbox_check: Option<MailboxCheck>,
         answer: oneshot::Sender<Reply>,
     },
     /// Watch an instance.
@@ -56,19 +55,19 @@ pub(crate) enum Command {
 
 /// Makes the driver check a message against its receiver's mailbox. A refused message gets no other answer.
 #[derive(Debug)]
-pub(crate) struct Admission {
-    pub(crate) sender: Option<Current>,
+pub(crate) struct MailboxCheck {
+    pub(crate) sender: Option<CurrentInstance>,
     pub(crate) refused: oneshot::Sender<CallError>,
 }
 
 /// Sends a request and waits for its reply. Once the request is sent, dropping the future does not cancel it.
 pub(crate) async fn ask(commands: &mpsc::Sender<Command>, request: Request) -> Result<Reply, Closed> {
-    answered(commands, submit(commands, request).await?).await
+    await_answer(commands, submit(commands, request).await?).await
 }
 
 /// Waits for a command's answer, or for the node to end. Waiting only for the answer could hang: a command that is sent
 /// just as the node ends stays in the channel, and is never answered.
-pub(crate) async fn answered<T>(
+pub(crate) async fn await_answer<T>(
     commands: &mpsc::Sender<Command>,
     mut answer: oneshot::Receiver<T>,
 ) -> Result<T, Closed> {
@@ -83,7 +82,7 @@ pub(crate) async fn answered<T>(
 pub(crate) async fn last_copies(commands: &mpsc::Sender<Command>) -> Result<Vec<LastCopies>, Closed> {
     let (answer, last) = oneshot::channel();
     commands.send(Command::LastCopies { answer }).await.map_err(|_| Closed)?;
-    answered(commands, last).await
+    await_answer(commands, last).await
 }
 
 /// Sends a request, and returns the receiver for its reply.

@@ -49,9 +49,9 @@ pub(crate) struct HubShared {
     pub(crate) watchdog: Watchdog,
     /// Tracks the [`Report::Ending`] reports that the driver has not applied yet. Each holds a clone of this `Arc`, so
     /// the reference count shows whether any is outstanding.
-    pub(crate) endings: Arc<()>,
+    pub(crate) unapplied_endings: Arc<()>,
     /// Whether messages may bypass the driver.
-    pub(crate) direct: bool,
+    pub(crate) allows_direct: bool,
     pub(crate) on_blocked: OnBlocked,
     /// For each kind of child, how long a takeover waits for a lost node to return.
     pub(crate) takeover_delays: LiteMap<&'static str, Duration>,
@@ -68,9 +68,9 @@ pub(crate) struct HubShared {
     pub(crate) obstacles: Mutex<Obstacles>,
     pub(crate) extensions: Vec<Arc<dyn crate::layer::Extension>>,
     /// The kinds of children that an extension starts. These children have no state to lose.
-    pub(crate) stateless: Vec<&'static str>,
+    pub(crate) stateless_kinds: Vec<&'static str>,
     /// Signals a change of the members, of the lock, or of a child of these kinds.
-    pub(crate) placement: watch::Sender<()>,
+    pub(crate) placement_changed: watch::Sender<()>,
     pub(crate) services: crate::services::Services,
     #[cfg(feature = "streams")]
     pub(crate) streams: crate::streams::Streams,
@@ -80,7 +80,7 @@ pub(crate) struct HubShared {
 #[derive(Debug, Default)]
 pub(crate) struct Obstacles {
     /// How many forced leaves wait for the work of extensions.
-    pub(crate) leaves: usize,
+    pub(crate) forced_leaves: usize,
     pub(crate) core: Option<NotReady>,
     pub(crate) extension: Option<NotReady>,
 }
@@ -91,24 +91,24 @@ impl HubShared {
         let _ = self.node.reports.send(ChildReport { hub: self.config.id.clone(), sequence, report: report.into() });
     }
 
-    /// Whether any instance has begun to exit by itself but may still be shown as running in the read view (the copy of
-    /// the registry that handles read).
+    /// Whether any instance has begun to exit by itself but may still be shown as running in the read view.
     pub(crate) fn has_unapplied_endings(&self) -> bool {
-        let any = Arc::strong_count(&self.endings) > 1;
-        // Pairs with the driver's drop of the last clone of `endings`, which happens after it has updated the view.
+        let any = Arc::strong_count(&self.unapplied_endings) > 1;
+        // Pairs with the driver's drop of the last clone of `unapplied_endings`, which happens after it has updated the
+        // view.
         fence(Ordering::Acquire);
         any
     }
 
     pub(crate) fn is_stateless(&self, spec: &crate::ChildSpec) -> bool {
-        self.stateless.contains(&spec.kind.as_str())
+        self.stateless_kinds.contains(&spec.kind.as_str())
     }
 
     /// Marks the hub as closed and wakes its waiters, because the node has left it or ended.
     pub(crate) fn end(&self) {
         self.publish_readiness(Err(NotReady::Leaving));
         self.phase.send_replace(None);
-        self.placement.send_replace(());
+        self.placement_changed.send_replace(());
         #[cfg(feature = "streams")]
         self.streams.close();
     }
@@ -121,10 +121,10 @@ impl HubShared {
     pub(crate) fn change_obstacles(&self, change: impl FnOnce(&mut Obstacles)) {
         let mut obstacles = self.obstacles.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut obstacles);
-        let leaving = (obstacles.leaves > 0).then_some(NotReady::Leaving);
+        let leaving = (obstacles.forced_leaves > 0).then_some(NotReady::Leaving);
         let now = leaving.or(obstacles.core).or(obstacles.extension).map_or(Ok(()), Err);
         if *self.readiness.borrow() != now {
-            self.readiness.send_modify(|told| *told = now);
+            self.readiness.send_modify(|published| *published = now);
         }
     }
 

@@ -20,17 +20,16 @@ use crate::witness::Witness;
 
 /// The state of a node that its handles, hubs, links and driver share.
 pub(crate) struct NodeShared {
-    /// The node's name and the incarnation number (boot) that it started with, as they appear in the `Pid`s of its
-    /// instances.
+    /// The node's name and the boot that it started with, as they appear in the `Pid`s of its instances.
     pub(crate) member: Member,
     /// The node's current incarnation number. It starts as the number in `member`. If peers know a higher number for
     /// this node's name, the core raises the current number above theirs.
     pub(crate) boot: AtomicU64,
     pub(crate) cluster: SmolStr,
-    pub(crate) listens_at: Addr,
-    pub(crate) advertises: Addr,
+    pub(crate) listen_addr: Addr,
+    pub(crate) advertised_addr: Addr,
     /// When this node started.
-    pub(crate) started: Time,
+    pub(crate) started_at: Time,
     /// Whether a caller has dropped a get-or-start future since the driver last checked.
     pub(crate) has_cancelled: AtomicBool,
     /// Whether a [`Report::ShortcutUsed`](crate::shared::Report::ShortcutUsed) was sent since the last periodic recall.
@@ -59,7 +58,7 @@ impl NodeShared {
 
     /// Whether a live process other than `member` already uses the same node name. `addr` is the address at which
     /// `member` listens.
-    pub(crate) fn is_taken(&self, member: &Member, addr: &Addr) -> bool {
+    pub(crate) fn is_name_taken(&self, member: &Member, addr: &Addr) -> bool {
         links::holder(&self.members.borrow(), member, addr).is_some()
     }
 }

@@ -21,15 +21,15 @@ pub(crate) struct ChildReport {
 pub(crate) enum Report {
     Event(ChildEvent),
     /// The reply of a service, which has no instance.
-    Served(ChildEvent),
+    ServiceReply(ChildEvent),
     /// The ticket keeps the instance's next reply behind this report.
     Deferral(PendingLimit, Ticket),
     /// A shortcut has taken a message. This report is about no instance.
     ShortcutUsed,
     /// A monitor was dropped before its answer. This report is about no instance either.
     MonitorDropped(RequestId),
-    /// The instance is about to exit by itself. The `Arc` is a clone of `HubShared::endings`; the driver drops it once
-    /// the read view (the copy of the registry that handles read) reflects the exit.
+    /// The instance is about to exit by itself. The `Arc` is a clone of `HubShared::unapplied_endings`; the driver
+    /// drops it once the read view reflects the exit.
     Ending(ExitReason, Arc<()>),
 }
 

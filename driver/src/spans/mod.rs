@@ -38,12 +38,12 @@ static METADATA: Metadata<'static> = metadata! {
 };
 
 thread_local! {
-    static RUNNING: RefCell<Running> = const { RefCell::new(Running::AtDepth(0)) };
+    static RUNNING: RefCell<RunningCallback> = const { RefCell::new(RunningCallback::AtDepth(0)) };
 }
 
 /// The callback that a thread is running.
 #[derive(Debug)]
-enum Running {
+enum RunningCallback {
     /// The length of the chain of callbacks on this node that led to the running callback, counting that callback too;
     /// 0 outside callbacks.
     AtDepth(u8),
@@ -73,8 +73,8 @@ pub fn current_trace() -> Option<Trace> {
 
 fn capture() -> Option<Trace> {
     let depth = RUNNING.try_with(|running| match &*running.borrow() {
-        Running::AtDepth(depth) => Ok(*depth),
-        Running::Forwarding(trace) => Err(trace.clone()),
+        RunningCallback::AtDepth(depth) => Ok(*depth),
+        RunningCallback::Forwarding(trace) => Err(trace.clone()),
     });
     let depth = match depth.ok()? {
         Ok(MAX_DEPTH..) => return None,
@@ -140,7 +140,7 @@ callbacks! {
 #[derive(Debug)]
 pub struct Scope {
     span: Span,
-    running: Running,
+    running: RunningCallback,
 }
 
 impl Scope {
@@ -153,32 +153,32 @@ impl Scope {
         if let Some(context) = sender.and_then(Trace::context) {
             set_parent(&span, context, caller.is_none());
         }
-        Self { span, running: Running::AtDepth(caller.map_or(0, |caller| caller.depth) + 1) }
+        Self { span, running: RunningCallback::AtDepth(caller.map_or(0, |caller| caller.depth) + 1) }
     }
 
     /// A scope without a span, in which [`current_trace`] returns `sender`.
     pub(crate) fn forwarding(sender: Option<Trace>) -> Self {
-        Self { span: Span::none(), running: Running::Forwarding(sender) }
+        Self { span: Span::none(), running: RunningCallback::Forwarding(sender) }
     }
 
     /// Runs `code` in the span.
     pub(crate) fn run<T>(&mut self, code: impl FnOnce() -> T) -> T {
         /// Restores the thread's state, also after a panic.
-        struct Swapped<'a>(&'a mut Running);
+        struct RestoreGuard<'a>(&'a mut RunningCallback);
 
-        impl Swapped<'_> {
+        impl RestoreGuard<'_> {
             fn swap(&mut self) {
                 let _ = RUNNING.try_with(|running| std::mem::swap(&mut *running.borrow_mut(), self.0));
             }
         }
 
-        impl Drop for Swapped<'_> {
+        impl Drop for RestoreGuard<'_> {
             fn drop(&mut self) {
                 self.swap();
             }
         }
 
-        let mut swapped = Swapped(&mut self.running);
+        let mut swapped = RestoreGuard(&mut self.running);
         swapped.swap();
         self.span.in_scope(code)
     }

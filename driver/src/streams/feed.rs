@@ -7,37 +7,37 @@ use std::task::Poll;
 
 use process_hub_core::id::{ChildId, Pid};
 
-use super::follow::{Follower, Input, InstanceFollower, Output, REPEAT, StoredFollower};
+use super::follow::{Follower, Input, InstanceFollower, Output, REFETCH_PERIOD, StoredFollower};
 use super::lock;
 use super::port::{Mail, Port};
 use super::ring::{Chunk, Reader, Ring};
-use super::wire::{Address, Body, LOGS, Position, Topic};
+use super::wire::{Address, Body, LOGS_PORT, Position, Topic};
 use crate::runtime::BoxFuture;
 use crate::shared::Hub;
 
 /// Reads from a child's store how far the child's events have advanced (its position); `None` if the read fails.
-pub(super) type Check = Box<dyn Fn() -> BoxFuture<Option<Position>> + Send>;
+pub(super) type ReadPosition = Box<dyn Fn() -> BoxFuture<Option<Position>> + Send>;
 
 /// Identifies a feed by the child whose instance has the events. If that child is only the host of a stored (durable)
 /// child, the topic names the stored child.
 pub(super) type Key = (ChildId, Option<Topic>);
 
 #[derive(Debug)]
-pub(super) struct Listed {
+pub(super) struct FeedEntry {
     pub(super) port: u64,
     ring: Arc<Ring>,
 }
 
 /// Returns a reader of a child's feed of events, and starts the feed if this node has none. For a stored (durable)
 /// child, `check` is required: it reads the child's event position from the store.
-pub(super) fn join(hub: &Hub, key: Key, check: Option<Check>) -> Reader {
+pub(super) fn join(hub: &Hub, key: Key, check: Option<ReadPosition>) -> Reader {
     let mut feeds = lock(&hub.0.streams.feeds);
     if let Some(listed) = feeds.get(&key) {
         return listed.ring.reader();
     }
     let (port, ring) = (Port::open(hub), Arc::<Ring>::default());
     let reader = ring.reader();
-    feeds.insert(key.clone(), Listed { port: port.number(), ring: ring.clone() });
+    feeds.insert(key.clone(), FeedEntry { port: port.number(), ring: ring.clone() });
     drop(feeds);
     let follower: Box<dyn Follower> = match &key.1 {
         Some(topic) => Box::new(StoredFollower::new(topic.clone())),
@@ -55,23 +55,23 @@ struct Feed {
 }
 
 impl Feed {
-    async fn run(mut self, mut follower: Box<dyn Follower>, check: Option<Check>) {
+    async fn run(mut self, mut follower: Box<dyn Follower>, check: Option<ReadPosition>) {
         let (mut next, mut outputs, mut checking) = (Some(self.locate()), Vec::new(), None);
-        while let Some(input) = next.filter(|_| self.is_needed()) {
+        while let Some(input) = next.filter(|_| self.retain_if_read()) {
             let now = self.hub.runtime().now();
             follower.step(now, input, &mut outputs);
             for output in outputs.drain(..) {
                 match output {
                     Output::Fetch(node, topic, after) => {
-                        self.port.send(&Address { node, port: LOGS }, Body::Fetch { topic, after });
+                        self.port.send(&Address { node, port: LOGS_PORT }, Body::Fetch { topic, after });
                     }
                     Output::Check => checking = check.as_ref().map(|check| check()),
                     Output::Events(before, events) => self.ring.push(Chunk::new(before, events)),
                     Output::Gap => self.ring.push(Chunk::default()),
                 }
             }
-            // If the follower has no deadline, wake after `REPEAT` anyway, to check whether the feed still has readers.
-            let mut timer = self.hub.runtime().sleep_until(follower.deadline().unwrap_or(now + REPEAT));
+            // Without a deadline, wake after `REFETCH_PERIOD` anyway, to check whether the feed still has readers.
+            let mut timer = self.hub.runtime().sleep_until(follower.deadline().unwrap_or(now + REFETCH_PERIOD));
             next = poll_fn(|cx| {
                 if let Some(Poll::Ready(stored)) = checking.as_mut().map(|check| check.as_mut().poll(cx)) {
                     checking = None;
@@ -101,7 +101,7 @@ impl Feed {
 
     /// Whether the feed has readers. If it has none, this also removes it from `feeds`, under the lock that [`join`]
     /// takes, so that no new reader can join it.
-    fn is_needed(&self) -> bool {
+    fn retain_if_read(&self) -> bool {
         self.ring.has_readers() || {
             let mut feeds = lock(&self.hub.0.streams.feeds);
             self.ring.has_readers() || feeds.remove(&self.key).is_none()

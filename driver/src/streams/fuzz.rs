@@ -15,7 +15,7 @@ use super::wire::{Address, Batch, Body, Datagram, Position, Topic};
 use crate::codec;
 
 /// The epoch of the publisher, and of the stored record.
-pub(super) const EPOCH: u64 = 7;
+pub(super) const STREAM_EPOCH: u64 = 7;
 
 /// Decodes `bytes` as a list of datagrams, and passes all of them to each state machine that receives any. A datagram's
 /// `to` is not needed for routing, so it selects the delay and the local event before it. Returns the list's length.
@@ -28,7 +28,7 @@ pub fn fuzz_datagrams(bytes: &[u8]) -> usize {
         arrivals.push(Arrival { now, event: to % 4, from: Address { node: pid(0).node, port: from }, body });
     }
     publish(&arrivals);
-    follow(StoredFollower::new(Topic::Instance(EPOCH)), EPOCH, &arrivals);
+    follow(StoredFollower::new(Topic::Instance(STREAM_EPOCH)), STREAM_EPOCH, &arrivals);
     follow(InstanceFollower::new(), Position::start_of(&pid(0)).epoch, &arrivals);
     send_reply(&arrivals);
     receive_reply(&arrivals);
@@ -57,7 +57,7 @@ fn publish(arrivals: &[Arrival]) {
     for Arrival { now, event, from, body } in arrivals {
         logs.sweep(*now);
         for _ in 0..*event {
-            published = logs.publish(*now, EPOCH, Some(payload(published + 1)), &mut answers);
+            published = logs.publish(*now, STREAM_EPOCH, Some(payload(published + 1)), &mut answers);
         }
         if let Body::Fetch { topic, after } = body {
             answers.extend(logs.fetch(*now, from.clone(), topic.clone(), *after).map(|batch| (from.clone(), batch)));
@@ -70,19 +70,19 @@ fn publish(arrivals: &[Arrival]) {
     assert!(logs.is_empty());
 }
 
-/// Subscribers get consecutive events or a gap, and the follower never spins. `epoch` replaces [`EPOCH`] in batches,
-/// because a fuzzer would not guess the epoch of an instance.
-fn follow(mut follower: impl Follower, epoch: u64, arrivals: &[Arrival]) {
+/// Subscribers get consecutive events or a gap, and the follower never spins. `epoch` replaces [`STREAM_EPOCH`] in
+/// batches, because a fuzzer would not guess the epoch of an instance.
+fn follow(mut follower: impl Follower, stream_epoch: u64, arrivals: &[Arrival]) {
     let (mut next, mut outputs) = (None, Vec::new());
     for Arrival { now, event, from, body } in arrivals {
         let mut inputs = vec![match event {
             0 => Input::Located(Some(pid(0))),
             1 => Input::Located((from.port > 0).then(|| pid(from.port))),
-            2 => Input::Checked(Some(Position { epoch, number: from.port })),
+            2 => Input::Checked(Some(Position { epoch: stream_epoch, number: from.port })),
             _ => Input::Tick,
         }];
         if let Body::Batch(mut batch) = body.clone() {
-            batch.before.epoch ^= EPOCH ^ epoch;
+            batch.before.epoch ^= STREAM_EPOCH ^ stream_epoch;
             inputs.push(Input::Batch(batch));
         }
         for input in inputs {
@@ -106,7 +106,7 @@ fn send_reply(arrivals: &[Arrival]) {
     let (mut sender, mut made) = (Sender::new(Time::ZERO), 0);
     for Arrival { now, from, body, .. } in arrivals {
         let mut answer = sender.receive(*now, from, body);
-        if sender.is_wanted {
+        if sender.is_requested {
             answer = Some(sender.part(vec![payload(made)], None));
             made += 1;
         }

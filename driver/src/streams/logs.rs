@@ -17,11 +17,11 @@ pub(super) const RETENTION: Duration = Duration::from_secs(10);
 pub(super) const CAPACITY: usize = 4_096;
 pub(super) const CAPACITY_BYTES: usize = 4 << 20;
 /// Once all logs together exceed this many bytes, the large ones are cut down to an equal share.
-const ALL_BYTES: usize = 64 << 20;
+const MAX_TOTAL_BYTES: usize = 64 << 20;
 /// The bytes of memory counted for each event in addition to its payload.
-const OVERHEAD: usize = 64;
+const EVENT_OVERHEAD: usize = 64;
 /// The most events in a batch.
-const BATCH: usize = 1_024;
+const MAX_BATCH: usize = 1_024;
 
 pub(super) type Answers = Vec<(Address, Batch)>;
 
@@ -30,7 +30,7 @@ pub(super) struct Logs {
     logs: BTreeMap<Topic, Log>,
     /// The number of the last event of each running instance that has published. The key is the instance's epoch (the
     /// id of its event numbering).
-    instances: BTreeMap<u64, u64>,
+    last_numbers: BTreeMap<u64, u64>,
     bytes: usize,
 }
 
@@ -52,7 +52,7 @@ impl Logs {
     /// Adds an event of an instance, and returns its number. If `event` is `None`, skips a number, so that subscribers
     /// get a gap.
     pub(super) fn publish(&mut self, now: Time, epoch: u64, event: Option<Bytes>, answers: &mut Answers) -> u64 {
-        let last = self.instances.entry(epoch).or_default();
+        let last = self.last_numbers.entry(epoch).or_default();
         *last += 1;
         let (number, added) = (*last, u64::from(event.is_some()));
         self.append(now, Topic::Instance(epoch), Position { epoch, number: number - added }, event, answers);
@@ -61,7 +61,7 @@ impl Logs {
 
     /// Marks the log of an instance as ended, if that instance has published.
     pub(super) fn end(&mut self, now: Time, epoch: u64, answers: &mut Answers) {
-        let Some(number) = self.instances.remove(&epoch) else { return };
+        let Some(number) = self.last_numbers.remove(&epoch) else { return };
         self.logs.entry(Topic::Instance(epoch)).or_default().has_ended = true;
         self.append(now, Topic::Instance(epoch), Position { epoch, number }, None, answers);
     }
@@ -83,7 +83,7 @@ impl Logs {
         }
         let old = log.events.len();
         for event in events {
-            log.bytes += OVERHEAD + event.len();
+            log.bytes += EVENT_OVERHEAD + event.len();
             log.events.push_back((event, now));
         }
         let added = log.events.len() - old;
@@ -96,14 +96,14 @@ impl Logs {
                 None => drop(log.fetches.insert(to, (after, at))),
             }
         }
-        if self.bytes > ALL_BYTES {
+        if self.bytes > MAX_TOTAL_BYTES {
             self.make_room();
         }
     }
 
     /// Frees at least a quarter of the room, so that this pass over all logs is rare.
     fn make_room(&mut self) {
-        let share = ALL_BYTES / 4 * 3 / self.logs.values().filter(|log| log.bytes > 0).count().max(1);
+        let share = MAX_TOTAL_BYTES / 4 * 3 / self.logs.values().filter(|log| log.bytes > 0).count().max(1);
         for log in self.logs.values_mut() {
             self.bytes -= log.bytes;
             log.drop_while(|log| log.bytes > share);
@@ -114,7 +114,7 @@ impl Logs {
     /// Answers a fetch, or keeps it until there is something to send.
     pub(super) fn fetch(&mut self, now: Time, from: Address, topic: Topic, after: Option<Position>) -> Option<Batch> {
         let of_instance = match topic {
-            Topic::Instance(epoch) => Some(Position { epoch, number: *self.instances.get(&epoch).unwrap_or(&0) }),
+            Topic::Instance(epoch) => Some(Position { epoch, number: *self.last_numbers.get(&epoch).unwrap_or(&0) }),
             Topic::Stored { .. } => None,
         };
         let log = self.logs.entry(topic).or_default();
@@ -146,7 +146,7 @@ impl Log {
         while is_too_much(self)
             && let Some((event, _)) = self.events.pop_front()
         {
-            self.bytes -= OVERHEAD + event.len();
+            self.bytes -= EVENT_OVERHEAD + event.len();
         }
     }
 
@@ -166,7 +166,7 @@ impl Log {
             bytes <= MAX_EVENT
         };
         let newer = self.events.range(self.events.len() - kept..).map(|(event, _)| event);
-        let events: Vec<_> = newer.take(BATCH).take_while(fits).cloned().collect();
+        let events: Vec<_> = newer.take(MAX_BATCH).take_while(fits).cloned().collect();
         let before = Position { number: head.number - kept as u64, ..head };
         Some(Batch { before, is_last: self.has_ended && events.len() == kept, events })
     }

@@ -38,12 +38,12 @@ use self::logs::{Answers, Logs, RETENTION};
 use self::observer::Observer;
 pub(crate) use self::port::receive;
 use self::port::{Mail, Ports};
+pub(crate) use self::publish::PublishGuard;
 pub use self::publish::Publisher;
-pub(crate) use self::publish::Publishing;
 pub use self::replay::{EventId, EventIdError};
 pub use self::reply::{ReplyStream, StreamError, Streamed};
 pub use self::subscription::{Subscription, Update};
-use self::wire::{Body, LOGS};
+use self::wire::{Body, LOGS_PORT};
 pub use self::wire::{MAX_EVENT, Position};
 use crate::resources::Resources;
 use crate::shared::Hub;
@@ -58,7 +58,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub(crate) struct Streams {
     /// The logs of recent events, and whether the task that removes old events from them is running.
     logs: Mutex<(Logs, bool)>,
-    feeds: Mutex<BTreeMap<feed::Key, feed::Listed>>,
+    feeds: Mutex<BTreeMap<feed::Key, feed::FeedEntry>>,
     ports: Mutex<Ports>,
     /// The nodes that publish the events of stored children in place of the child that hosts them.
     redirects: Mutex<BTreeMap<ChildId, NodeId>>,
@@ -77,8 +77,8 @@ impl Streams {
         }
     }
 
-    /// Wakes the feeds (the tasks that fetch events for subscribers) that follow `child`, or all feeds if `child` is
-    /// `None`. Call it after the registry change has become visible to readers.
+    /// Wakes the feeds that follow `child`, or all feeds if `child` is `None`. Call it after the registry change has
+    /// become visible to readers.
     pub(crate) fn registry_changed(&self, child: Option<&ChildId>) {
         let feeds = lock(&self.feeds);
         if feeds.is_empty() {
@@ -105,7 +105,7 @@ fn with_logs<T>(hub: &Hub, change: impl FnOnce(&mut Logs, Time, &mut Answers) ->
     if !is_swept && hub.is_alive() {
         hub.runtime().spawn(Box::pin(sweep(hub.clone())));
     }
-    answers.into_iter().for_each(|(to, batch)| port::send(hub, LOGS, &to, Body::Batch(batch)));
+    answers.into_iter().for_each(|(to, batch)| port::send(hub, LOGS_PORT, &to, Body::Batch(batch)));
     result
 }
 

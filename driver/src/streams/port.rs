@@ -9,7 +9,7 @@ use process_hub_core::id::NodeId;
 use tokio::sync::mpsc;
 
 use super::lock;
-use super::wire::{Address, Body, Datagram, LOGS};
+use super::wire::{Address, Body, Datagram, LOGS_PORT};
 use crate::codec;
 use crate::shared::{Command, Hub};
 
@@ -101,7 +101,7 @@ pub(crate) fn receive(hub: &Hub, from: NodeId, payload: &Bytes) {
 
 fn handle(hub: &Hub, node: NodeId, Datagram { from, to, body }: Datagram) {
     let from = Address { node, port: from };
-    if let (LOGS, Body::Fetch { topic, after }) = (to, &body) {
+    if let (LOGS_PORT, Body::Fetch { topic, after }) = (to, &body) {
         return super::with_logs(hub, |logs, now, answers| {
             answers.extend(logs.fetch(now, from.clone(), topic.clone(), *after).map(|batch| (from, batch)));
         });

@@ -56,15 +56,15 @@ pub trait Publisher {
 }
 
 /// Held by an instance that has published. Dropping it marks the instance's log as complete.
-pub(crate) struct Publishing {
+pub(crate) struct PublishGuard {
     hub: Hub,
-    epoch: u64,
+    stream_epoch: u64,
 }
 
-impl Drop for Publishing {
+impl Drop for PublishGuard {
     fn drop(&mut self) {
         if self.hub.is_alive() {
-            with_logs(&self.hub, |logs, now, answers| logs.end(now, self.epoch, answers));
+            with_logs(&self.hub, |logs, now, answers| logs.end(now, self.stream_epoch, answers));
         }
     }
 }
@@ -79,7 +79,7 @@ impl<C: Child> Context<C> {
     where
         C: Publisher,
     {
-        let (event, epoch) = (codec::encode_named(event, MAX_EVENT)?, self.epoch());
+        let (event, epoch) = (codec::encode_named(event, MAX_EVENT)?, self.stream_epoch());
         let observed = self.hub().0.streams.observer.as_ref().map(|observer| (observer, event.clone()));
         let number = with_logs(self.hub(), |logs, now, answers| logs.publish(now, epoch, Some(event), answers));
         if let Some((observer, event)) = observed {
@@ -91,16 +91,16 @@ impl<C: Child> Context<C> {
     /// Notifies the subscribers of a gap in the events. Used when the child's state has changed without any event that
     /// they could see.
     pub(crate) fn publish_gap(&mut self) {
-        let epoch = self.epoch();
+        let epoch = self.stream_epoch();
         with_logs(self.hub(), |logs, now, answers| logs.publish(now, epoch, None, answers));
     }
 
-    fn epoch(&mut self) -> u64 {
+    fn stream_epoch(&mut self) -> u64 {
         if let Some(publishing) = self.background.as_ref().and_then(|background| background.publishing.as_ref()) {
-            return publishing.epoch;
+            return publishing.stream_epoch;
         }
         let (hub, epoch) = (self.hub().clone(), Position::start_of(&self.pid()).epoch);
-        self.background.get_or_insert_default().publishing = Some(Publishing { hub, epoch });
+        self.background.get_or_insert_default().publishing = Some(PublishGuard { hub, stream_epoch: epoch });
         epoch
     }
 }

@@ -14,7 +14,7 @@ use super::wire::Position;
 /// after a deletion. A plain number stands for that event in the current epoch, whichever it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EventId {
-    epoch: Option<u64>,
+    stream_epoch: Option<u64>,
     number: u64,
 }
 
@@ -32,24 +32,24 @@ impl EventId {
     }
 
     pub(super) fn at(position: Position) -> Self {
-        Self { epoch: Some(position.epoch), number: position.number }
+        Self { stream_epoch: Some(position.epoch), number: position.number }
     }
 
     /// The position after this event, for a child whose events have reached `head`.
     pub(super) fn position(self, head: Position) -> Position {
-        Position { epoch: self.epoch.unwrap_or(head.epoch), number: self.number }
+        Position { epoch: self.stream_epoch.unwrap_or(head.epoch), number: self.number }
     }
 }
 
 impl From<u64> for EventId {
     fn from(number: u64) -> Self {
-        Self { epoch: None, number }
+        Self { stream_epoch: None, number }
     }
 }
 
 impl fmt::Display for EventId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.epoch.map_or(Ok(()), |epoch| write!(f, "{epoch:x}-"))?;
+        self.stream_epoch.map_or(Ok(()), |epoch| write!(f, "{epoch:x}-"))?;
         write!(f, "{}", self.number)
     }
 }
@@ -60,7 +60,7 @@ impl FromStr for EventId {
     fn from_str(text: &str) -> Result<Self, EventIdError> {
         let (epoch, number) = text.split_once('-').map_or((None, text), |(epoch, number)| (Some(epoch), number));
         let epoch = epoch.map(|epoch| u64::from_str_radix(epoch, 16)).transpose();
-        Ok(Self { epoch: epoch.map_err(|_| EventIdError)?, number: number.parse().map_err(|_| EventIdError)? })
+        Ok(Self { stream_epoch: epoch.map_err(|_| EventIdError)?, number: number.parse().map_err(|_| EventIdError)? })
     }
 }
 
@@ -87,12 +87,12 @@ impl Replay {
     }
 
     /// The position after which the store must be read now, if at all.
-    pub(super) fn wanted(&self) -> Option<Position> {
+    pub(super) fn read_position(&self) -> Option<Position> {
         self.is_behind.then_some(self.position)
     }
 
     /// Judges `len` live events that follow `before`. Without events, the feed has reported a gap.
-    pub(super) fn live(&mut self, before: Position, len: usize) -> Verdict {
+    pub(super) fn check_live(&mut self, before: Position, len: usize) -> Verdict {
         if len == 0 || before.epoch != self.position.epoch || before.number > self.position.number {
             self.is_behind = true;
             // A child that had no events may have had a whole epoch since, of which the store keeps no trace.
@@ -104,7 +104,7 @@ impl Replay {
     }
 
     /// Judges `len` stored events that follow `before`. Without events, `before` is the child's latest position.
-    pub(super) fn stored(&mut self, before: Position, len: usize) -> Verdict {
+    pub(super) fn check_stored(&mut self, before: Position, len: usize) -> Verdict {
         let are_first = self.position == Position::default() && before.number == 0;
         let has_gap = before != self.position && !are_first;
         (self.position, self.is_behind) = (before.plus(len), len > 0);
@@ -123,16 +123,16 @@ mod tests {
     #[test]
     fn missed_events_come_from_the_store_and_none_comes_twice() {
         let mut replay = Replay::new(at(7, 2), at(7, 2));
-        assert_eq!((replay.live(at(7, 5), 3).skip, replay.wanted()), (3, Some(at(7, 2))));
-        assert_eq!((replay.stored(at(7, 2), 7), replay.wanted()), (Verdict::default(), Some(at(7, 9))));
-        assert_eq!((replay.stored(at(7, 9), 0), replay.wanted()), (Verdict::default(), None));
-        assert_eq!([replay.live(at(7, 8), 1).skip, replay.live(at(7, 8), 3).skip], [1, 1]);
-        assert_eq!((replay.live(at(7, 11), 1).skip, replay.wanted()), (0, None));
+        assert_eq!((replay.check_live(at(7, 5), 3).skip, replay.read_position()), (3, Some(at(7, 2))));
+        assert_eq!((replay.check_stored(at(7, 2), 7), replay.read_position()), (Verdict::default(), Some(at(7, 9))));
+        assert_eq!((replay.check_stored(at(7, 9), 0), replay.read_position()), (Verdict::default(), None));
+        assert_eq!([replay.check_live(at(7, 8), 1).skip, replay.check_live(at(7, 8), 3).skip], [1, 1]);
+        assert_eq!((replay.check_live(at(7, 11), 1).skip, replay.read_position()), (0, None));
     }
 
     #[test]
     fn only_expired_events_and_other_epochs_are_gaps() {
-        let has_gap = |position, before| Replay::new(position, at(7, 9)).stored(before, 1).has_gap;
+        let has_gap = |position, before| Replay::new(position, at(7, 9)).check_stored(before, 1).has_gap;
         assert!(has_gap(at(7, 2), at(7, 4)) && has_gap(at(6, 2), at(7, 2)) && has_gap(at(0, 0), at(7, 1)));
         assert!(!has_gap(at(7, 2), at(7, 2)) && !has_gap(at(0, 0), at(7, 0)));
     }

@@ -45,7 +45,7 @@ struct State {
     /// Each chunk, and how many readers have yet to take it.
     chunks: VecDeque<(Arc<Chunk>, usize)>,
     /// How many chunks have been dropped, and so the index of the first one in `chunks`.
-    first: u64,
+    first_index: u64,
     events: usize,
     bytes: usize,
     readers: usize,
@@ -63,7 +63,8 @@ impl State {
             && let Some((chunk, _)) = self.chunks.pop_front()
         {
             let (events, bytes) = chunk.size();
-            (self.first, self.events, self.bytes) = (self.first + 1, self.events - events, self.bytes - bytes);
+            (self.first_index, self.events, self.bytes) =
+                (self.first_index + 1, self.events - events, self.bytes - bytes);
         }
     }
 }
@@ -74,7 +75,7 @@ impl Ring {
         let mut state = lock(&self.0);
         state.readers += 1;
         state.last_reader += 1;
-        Reader { ring: self.clone(), id: state.last_reader, next: state.first + state.chunks.len() as u64 }
+        Reader { ring: self.clone(), id: state.last_reader, next: state.first_index + state.chunks.len() as u64 }
     }
 
     pub(super) fn has_readers(&self) -> bool {
@@ -128,8 +129,8 @@ impl Reader {
     /// The next chunk; `None` once the ring is closed and this reader has read all of its chunks.
     pub(super) fn poll_next(&mut self, cx: &Context<'_>) -> Poll<Option<Arc<Chunk>>> {
         let mut state = lock(&self.ring.0);
-        let Some(index) = self.next.checked_sub(state.first) else {
-            self.next = state.first;
+        let Some(index) = self.next.checked_sub(state.first_index) else {
+            self.next = state.first_index;
             return Poll::Ready(Some(Arc::default()));
         };
         if let Some((chunk, unread)) = state.chunks.get_mut(index as usize) {
@@ -149,7 +150,7 @@ impl Reader {
 impl Drop for Reader {
     fn drop(&mut self) {
         let mut state = lock(&self.ring.0);
-        let read = self.next.saturating_sub(state.first) as usize;
+        let read = self.next.saturating_sub(state.first_index) as usize;
         state.chunks.iter_mut().skip(read).for_each(|(_, unread)| *unread -= 1);
         state.trim();
         state.readers -= 1;

@@ -15,7 +15,7 @@ use process_hub_core::id::{ChildId, NodeId};
 use process_hub_core::request::CallError as Refusal;
 use serde::de::DeserializeOwned;
 
-use super::feed::{self, Check};
+use super::feed::{self, ReadPosition};
 use super::lock;
 use super::observer::{Observer, Seen};
 use super::replay::{EventId, Replay, Verdict};
@@ -77,14 +77,14 @@ struct Replaying {
 
 impl Replaying {
     fn poll_next(&mut self, reader: &mut Reader, cx: &mut Context<'_>) -> Poll<Option<(Arc<Chunk>, Verdict)>> {
-        let Some(after) = self.replay.wanted() else {
-            let judged = |chunk: Arc<Chunk>| (chunk.clone(), self.replay.live(chunk.before, chunk.events.len()));
+        let Some(after) = self.replay.read_position() else {
+            let judged = |chunk: Arc<Chunk>| (chunk.clone(), self.replay.check_live(chunk.before, chunk.events.len()));
             return reader.poll_next(cx).map(|chunk| chunk.map(judged));
         };
         let stored = ready!(self.reading.get_or_insert_with(|| (self.read)(after)).as_mut().poll(cx));
         self.reading = None;
         Poll::Ready(stored.map(|(before, events)| {
-            let verdict = self.replay.stored(before, events.len());
+            let verdict = self.replay.check_stored(before, events.len());
             (Arc::new(Chunk::new(before, events)), verdict)
         }))
     }
@@ -96,7 +96,7 @@ impl<E: DeserializeOwned + Send + Sync + 'static> Subscription<E> {
     pub(crate) async fn begin(
         hub: &Hub,
         route: &ChildId,
-        stored: Option<(&str, &ChildId, Check)>,
+        stored: Option<(&str, &ChildId, ReadPosition)>,
         timeout: Duration,
     ) -> Result<Self, CallError> {
         let (kind, child) = stored.as_ref().map_or((None, route), |(kind, id, _)| (Some(*kind), *id));

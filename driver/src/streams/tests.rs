@@ -7,7 +7,7 @@ use proptest::sample::{Index, select};
 use proptest::test_runner::RngSeed;
 
 use super::follow::{Follower, Input, InstanceFollower, Output, StoredFollower};
-use super::fuzz::{EPOCH, fuzz_datagrams};
+use super::fuzz::{STREAM_EPOCH, fuzz_datagrams};
 use super::logs::CAPACITY;
 use super::ring::{Chunk, Ring};
 use super::wire::{Address, Batch, Datagram, Part, Topic};
@@ -157,7 +157,7 @@ fn datagrams_keep_their_bytes() {
         Body::Cancel,
         Body::Gone,
     ];
-    let datagrams = bodies.map(|body| Datagram { from: u64::MAX, to: LOGS, body });
+    let datagrams = bodies.map(|body| Datagram { from: u64::MAX, to: LOGS_PORT, body });
     let (path, bytes) = ("tests/fixtures/datagrams.bin", crate::layer::encode(&datagrams, MAX_EVENT).unwrap());
     if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
         std::fs::write(path, &bytes).unwrap();
@@ -167,7 +167,8 @@ fn datagrams_keep_their_bytes() {
 }
 
 fn datagram() -> impl Strategy<Value = Datagram> {
-    let (epoch, number) = (select(&[EPOCH, EPOCH, 0]), select(&[0, 0, 1, 1, 2, 3, 5, u64::MAX - 1, u64::MAX]));
+    let (epoch, number) =
+        (select(&[STREAM_EPOCH, STREAM_EPOCH, 0]), select(&[0, 0, 1, 1, 2, 3, 5, u64::MAX - 1, u64::MAX]));
     let body = (0..32, epoch, number, 0..4_usize, prop::bool::weighted(0.2));
     let body = body.prop_map(|(kind, epoch, number, count, rare)| match kind {
         0..6 => Body::Fetch { topic: Topic::Instance(epoch), after: (!rare).then_some(at(epoch, number)) },

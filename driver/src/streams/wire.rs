@@ -52,7 +52,7 @@ pub(super) struct Address {
 }
 
 /// The port at which a node answers fetches from its event logs, which hold the recent events of its children.
-pub(super) const LOGS: u64 = 0;
+pub(super) const LOGS_PORT: u64 = 0;
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Datagram {

@@ -28,13 +28,13 @@ use crate::view::ReadView;
 use crate::watch;
 
 /// A hub on node `n1` (incarnation 1), with the receiving ends of the channels that its driver would read.
-pub(crate) struct Alone {
+pub(crate) struct DriverlessHub {
     pub(crate) hub: Hub,
     pub(crate) reports: mpsc::UnboundedReceiver<ChildReport>,
     _commands: mpsc::Receiver<Command>,
 }
 
-impl Alone {
+impl DriverlessHub {
     pub(crate) fn new() -> Self {
         let (node, from_handles, from_children) = node_without_driver(TestRuntime::current(), 4);
         let hub = Hub(Arc::new(HubShared {
@@ -47,8 +47,8 @@ impl Alone {
             routes: crate::direct::Routes::new(7),
             remote: crate::direct::remote::Remote::new(7),
             watchdog: Default::default(),
-            endings: Arc::default(),
-            direct: true,
+            unapplied_endings: Arc::default(),
+            allows_direct: true,
             on_blocked: Default::default(),
             takeover_delays: Default::default(),
             health: Default::default(),
@@ -56,8 +56,8 @@ impl Alone {
             resources: Default::default(),
             obstacles: Default::default(),
             extensions: Vec::new(),
-            stateless: Vec::new(),
-            placement: watch::Sender::new(()),
+            stateless_kinds: Vec::new(),
+            placement_changed: watch::Sender::new(()),
             services: Default::default(),
             events: broadcast::channel(8).0,
             hooks: Hooks::default(),
@@ -71,15 +71,15 @@ impl Alone {
 
     /// Runs an instance of `C` and returns its mailbox.
     pub(crate) fn run<C: Child>(&self, sequence: u64, args: C::Args) -> Arc<Mailbox> {
-        self.run_or_stand_by::<C>(sequence, args, false)
+        self.run_instance::<C>(sequence, args, false)
     }
 
     /// Runs a standby instance of `C` and returns its mailbox.
-    pub(crate) fn stand_by<C: Child>(&self, sequence: u64, args: C::Args) -> Arc<Mailbox> {
-        self.run_or_stand_by::<C>(sequence, args, true)
+    pub(crate) fn run_standby<C: Child>(&self, sequence: u64, args: C::Args) -> Arc<Mailbox> {
+        self.run_instance::<C>(sequence, args, true)
     }
 
-    fn run_or_stand_by<C: Child>(&self, sequence: u64, args: C::Args, standby: bool) -> Arc<Mailbox> {
+    fn run_instance<C: Child>(&self, sequence: u64, args: C::Args, standby: bool) -> Arc<Mailbox> {
         let spec = Arc::new(ChildSpec::of::<C>("c1", args).unwrap());
         let mailbox = Arc::new(Mailbox::default());
         let (hub, token, role) = (self.hub.clone(), token(1), Role::Active);

@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::executor::Executor;
 use super::{node_without_driver, or_panic, token};
-use crate::instance::mailbox::{Envelope, Freeze, Mailbox, Take};
+use crate::instance::mailbox::{AcceptState, Envelope, Freeze, Mailbox};
 use crate::instance::{Job, run_observed};
 use crate::shared::{ChildReport, Command, Report};
 use crate::{
@@ -77,12 +77,12 @@ impl<C: Child> TestChild<C> {
         let builder = set_up(HubBuilder::new(node, HubConfig::new(HubId::new("test")?)).child::<C>());
         let (opened, mut hub) = oneshot::channel();
         executor.spawn(async { drop(opened.send(builder.start().await)) });
-        executor.settle();
+        executor.run_until_idle();
         if let Ok(Command::Open { answer, .. }) = commands.try_recv() {
             let _ = answer.send(Ok(()));
         }
         drop(commands);
-        executor.settle();
+        executor.run_until_idle();
         let hub = or_panic("the hub does not open: give it only resources", hub.try_recv())?;
         let mut host = Host { executor, hub, spec, reports, answer: None, exits: BTreeMap::new(), count: 0 };
         Ok(Self { instance: host.start(StartCause::New)?, host })
@@ -135,7 +135,7 @@ impl<C: Child> TestChild<C> {
     pub fn hand_over(&mut self) -> Result<(), ChildError> {
         let mut other = self.host.start(StartCause::Moved)?;
         let moved = self.snapshot().and_then(|state| {
-            other.mailbox.take(Take {
+            other.mailbox.accept_state(AcceptState {
                 state: state.into_bytes(),
                 why: StateUse::Handover,
                 until: self.host.deadline(),
@@ -236,7 +236,7 @@ impl Host {
 
     #[track_caller]
     fn settle(&mut self) {
-        self.executor.settle();
+        self.executor.run_until_idle();
         while let Ok(ChildReport { sequence, report, .. }) = self.reports.try_recv() {
             match report {
                 Report::Event(ChildEvent::Exited { reason }) => drop(self.exits.insert(sequence, reason)),

@@ -11,9 +11,9 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::runtime::{BoxFuture, Runtime};
 
 /// 1 January 2030, at midnight in UTC.
-const EPOCH_MS: u64 = 1_893_456_000_000;
+const WALL_CLOCK_START_MS: u64 = 1_893_456_000_000;
 /// The most polls at one instant.
-const POLLS: usize = 100_000;
+const MAX_POLLS: usize = 100_000;
 
 #[derive(Clone, Default)]
 pub(super) struct Executor(Arc<Mutex<State>>);
@@ -45,7 +45,7 @@ impl Executor {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn number(&self) -> u64 {
+    fn next_number(&self) -> u64 {
         let mut state = self.state();
         state.count += 1;
         state.count
@@ -53,8 +53,8 @@ impl Executor {
 
     /// Runs the tasks until all of them wait.
     #[track_caller]
-    pub(super) fn settle(&self) {
-        for _ in 0..POLLS {
+    pub(super) fn run_until_idle(&self) {
+        for _ in 0..MAX_POLLS {
             let Some(number) = self.state().woken.pop_front() else { return };
             let Some((mut task, waker)) = self.state().tasks.remove(&number) else { continue };
             if task.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {
@@ -82,7 +82,7 @@ impl Executor {
 
 impl Runtime for Executor {
     fn spawn<F: Future<Output = ()> + Send + 'static>(&self, future: F) {
-        let number = self.number();
+        let number = self.next_number();
         let mut state = self.state();
         state.tasks.insert(number, (Box::pin(future), Arc::new(TaskWaker(number, Arc::downgrade(&self.0))).into()));
         state.woken.push_back(number);
@@ -93,7 +93,7 @@ impl Runtime for Executor {
     }
 
     fn sleep_until(&self, at: Time) -> impl Future<Output = ()> + Send + 'static {
-        let (executor, number) = (self.clone(), self.number());
+        let (executor, number) = (self.clone(), self.next_number());
         poll_fn(move |cx| {
             if at <= executor.now() {
                 return Poll::Ready(());
@@ -104,10 +104,10 @@ impl Runtime for Executor {
     }
 
     fn wall_clock_ms(&self) -> u64 {
-        EPOCH_MS + self.now().since(Time::ZERO).as_millis() as u64
+        WALL_CLOCK_START_MS + self.now().since(Time::ZERO).as_millis() as u64
     }
 
     fn fill(&self, bytes: &mut [u8]) {
-        bytes.fill_with(|| xxh3_64(&self.number().to_le_bytes()) as u8);
+        bytes.fill_with(|| xxh3_64(&self.next_number().to_le_bytes()) as u8);
     }
 }

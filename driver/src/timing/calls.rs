@@ -15,13 +15,13 @@ use crate::error::CallError;
 use crate::kinds::Kinds;
 use crate::vitals::{Meter, Vitals};
 
-/// The values of the metric label `error`. [`position`] gives an error's index in this list.
-const ERRORS: [&str; 9] =
+/// The values of the metric label `error`. [`error_index`] gives an error's index in this list.
+const ERROR_LABELS: [&str; 9] =
     ["not_found", "overloaded", "too_large", "timeout", "gone", "failed", "locked", "codec", "closed"];
 
 /// How many kinds that are not registered on this node get their own metric series. Any further kinds share one series
 /// with an empty kind name.
-const MAX_OTHERS: usize = 64;
+const MAX_UNREGISTERED: usize = 64;
 
 pub(super) struct Calls {
     labels: [Label; 2],
@@ -30,19 +30,19 @@ pub(super) struct Calls {
     registered: Box<[(SmolStr, Series)]>,
     /// The series of the kinds that this node calls but has not registered. Each is added at the first call of its
     /// kind.
-    others: RwLock<BTreeMap<SmolStr, Arc<Series>>>,
+    unregistered: RwLock<BTreeMap<SmolStr, Arc<Series>>>,
 }
 
 struct Series {
     meter: Arc<Meter>,
     durations: Histogram,
-    failures: [Counter; ERRORS.len()],
+    failures: [Counter; ERROR_LABELS.len()],
 }
 
 impl Calls {
     pub(super) fn new(labels: [Label; 2], kinds: &Kinds, vitals: Arc<Vitals>) -> Self {
         let registered = kinds.names().map(|kind| (kind.as_str().into(), Series::new(&labels, &vitals, kind.as_str())));
-        Self { registered: registered.collect(), labels, vitals, others: RwLock::default() }
+        Self { registered: registered.collect(), labels, vitals, unregistered: RwLock::default() }
     }
 
     pub(super) fn record_reply(&self, position: u32, span: Range<Time>, id: &ChildId) {
@@ -54,16 +54,16 @@ impl Calls {
     pub(super) fn record(&self, kind: &str, span: Range<Time>, id: &ChildId, error: Option<&CallError>) {
         match self.registered.binary_search_by(|(name, _)| name.as_str().cmp(kind)) {
             Ok(at) => self.registered[at].1.record(span, id, error),
-            Err(_) => self.other(kind).record(span, id, error),
+            Err(_) => self.unregistered_series(kind).record(span, id, error),
         }
     }
 
-    fn other(&self, kind: &str) -> Arc<Series> {
-        if let Some(series) = self.others.read().unwrap_or_else(PoisonError::into_inner).get(kind) {
+    fn unregistered_series(&self, kind: &str) -> Arc<Series> {
+        if let Some(series) = self.unregistered.read().unwrap_or_else(PoisonError::into_inner).get(kind) {
             return series.clone();
         }
-        let mut others = self.others.write().unwrap_or_else(PoisonError::into_inner);
-        let kind = if others.len() < MAX_OTHERS { kind } else { "" };
+        let mut others = self.unregistered.write().unwrap_or_else(PoisonError::into_inner);
+        let kind = if others.len() < MAX_UNREGISTERED { kind } else { "" };
         others.entry(kind.into()).or_insert_with(|| Arc::new(Series::new(&self.labels, &self.vitals, kind))).clone()
     }
 }
@@ -79,7 +79,7 @@ impl Series {
         Self {
             meter: vitals.new_meter(kind),
             durations: metrics::histogram!("process_hub_call_duration_seconds", labels.iter()),
-            failures: ERRORS.map(failures),
+            failures: ERROR_LABELS.map(failures),
         }
     }
 
@@ -89,12 +89,12 @@ impl Series {
         let failure = error.filter(|error| !matches!(error, CallError::Refused(Refusal::NotFound(_))));
         self.meter.count(span.start, span.end, id, failure.map(|error| error as _));
         if let Some(error) = error {
-            self.failures[position(error)].increment(1);
+            self.failures[error_index(error)].increment(1);
         }
     }
 }
 
-fn position(error: &CallError) -> usize {
+fn error_index(error: &CallError) -> usize {
     match error {
         CallError::Refused(Refusal::NotFound(_)) => 0,
         CallError::Refused(Refusal::Overloaded(_)) => 1,

@@ -40,16 +40,16 @@ pub(crate) struct ReadView {
     members: RwLock<Arc<[Member]>>,
     local: NodeId,
     /// How many copies of each child are to run.
-    wanted: AtomicUsize,
-    cells: Mutex<BTreeMap<Member, Arc<MemberCell>>>,
+    wanted_copies: AtomicUsize,
+    member_cells: Mutex<BTreeMap<Member, Arc<MemberCell>>>,
     /// Counts how often the hub was locked or unlocked. The count is odd while the hub is locked for lack of a quorum;
     /// the mirror may then be out of date.
-    locks: AtomicU64,
+    lock_changes: AtomicU64,
     /// The nodes that the quorum depends on and how many it needs, and the reason why the hub is locked, if it is.
     quorum: RwLock<(Option<Margin>, Option<Lock>)>,
     steering: RwLock<Arc<Steering>>,
     /// The members that can own children.
-    owning: RwLock<Arc<[NodeId]>>,
+    eligible_owners: RwLock<Arc<[NodeId]>>,
     settings: RwLock<Arc<SharedSettings>>,
     /// Members that cannot share the hub because their settings conflict.
     mismatches: RwLock<Arc<[Mismatch]>>,
@@ -58,7 +58,7 @@ pub(crate) struct ReadView {
 }
 
 /// How a child's entry has changed.
-pub(crate) struct Applied {
+pub(crate) struct RowChange {
     /// The child's previous node, if the child has just moved to this one.
     pub(crate) came_from: Option<NodeId>,
     /// The child's spec, unless the view had that spec before.
@@ -68,32 +68,32 @@ pub(crate) struct Applied {
 struct Row {
     id: ChildId,
     spec: Option<Arc<ChildSpec>>,
-    placed: SmallVec<[Placed; 1]>,
+    copies: SmallVec<[PlacedCopy; 1]>,
 }
 
-struct Placed {
+struct PlacedCopy {
     member: Arc<MemberCell>,
     sequence: u64,
-    counter: u64,
+    token_counter: u64,
     // The member that issued the copy's fencing token. `None` in the usual case that the issuer is `member` itself.
     issuer: Option<Box<Member>>,
     lineage: u32,
     role: Role,
     /// The copy has ended, and no other has replaced it yet. Hidden from readers.
-    gone: bool,
+    has_ended: bool,
     /// The copy belongs to an earlier start of this child id, so `predecessor` must not report it as the copy that a
     /// new instance replaces.
-    former: bool,
+    is_of_earlier_start: bool,
     /// Whether a get-or-start request would find the child already running. The value is the same for all copies of a
     /// child; it is stored here because it fits in this struct's padding.
-    found: bool,
+    counts_as_running: bool,
 }
 
-/// A member's state, shared by the rows of all children that have a copy on it. Once `alive` is false it stays false: a
-/// member that returns gets a new cell.
+/// A member's state, shared by the rows of all children that have a copy on it. Once `is_alive` is false it stays
+/// false: a member that returns gets a new cell.
 struct MemberCell {
     member: Member,
-    alive: AtomicBool,
+    is_alive: AtomicBool,
     /// The number of copies on the member. Counting on demand would block the driver while all rows are read.
     copies: AtomicUsize,
 }
@@ -104,13 +104,13 @@ impl ReadView {
             seed,
             shards: (0..SHARDS).map(|_| RwLock::default()).collect(),
             local: local.node.clone(),
-            wanted: AtomicUsize::new(1),
+            wanted_copies: AtomicUsize::new(1),
             members: RwLock::new(Arc::new([local])),
-            cells: Mutex::default(),
-            locks: AtomicU64::new(0),
+            member_cells: Mutex::default(),
+            lock_changes: AtomicU64::new(0),
             quorum: RwLock::default(),
             steering: RwLock::default(),
-            owning: RwLock::default(),
+            eligible_owners: RwLock::default(),
             settings: RwLock::default(),
             mismatches: RwLock::new(Arc::new([])),
             protocols: RwLock::default(),
@@ -119,22 +119,22 @@ impl ReadView {
 
     // ---- writing: the driver
 
-    /// Sets whether the hub is locked (has no quorum). The driver sets the flag before it writes any row of a locked
-    /// hub, and clears it only after it has written the up-to-date rows, so that every stale result is flagged.
-    pub(crate) fn lock(&self, locked: bool) {
-        let locks = self.locks.load(Ordering::Relaxed);
+    /// Sets whether the hub is locked. The driver sets the flag before it writes any row of a locked hub, and clears it
+    /// only after it has written the up-to-date rows, so that every stale result is flagged.
+    pub(crate) fn set_locked(&self, locked: bool) {
+        let locks = self.lock_changes.load(Ordering::Relaxed);
         if is_odd(locks) != locked {
-            self.locks.store(locks + 1, Ordering::Release);
+            self.lock_changes.store(locks + 1, Ordering::Release);
         }
     }
 
     /// Stores the operators' current settings for where children run, such as pauses, cordons and weights.
-    pub(crate) fn steer(&self, steering: Steering) {
+    pub(crate) fn set_steering(&self, steering: Steering) {
         *self.steering.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(steering);
     }
 
-    pub(crate) fn set_owning(&self, nodes: &[NodeId]) {
-        *self.owning.write().unwrap_or_else(PoisonError::into_inner) = nodes.into();
+    pub(crate) fn set_eligible_owners(&self, nodes: &[NodeId]) {
+        *self.eligible_owners.write().unwrap_or_else(PoisonError::into_inner) = nodes.into();
     }
 
     pub(crate) fn set_settings(&self, settings: SharedSettings) {
@@ -157,31 +157,31 @@ impl ReadView {
     }
 
     /// Sets how many copies of each child should run.
-    pub(crate) fn want(&self, copies: usize) {
-        self.wanted.store(copies, Ordering::Relaxed);
+    pub(crate) fn set_wanted_copies(&self, copies: usize) {
+        self.wanted_copies.store(copies, Ordering::Relaxed);
     }
 
     /// Mirrors the core's registry entry for `id`. `found` is true if a get-or-start request would find the child
     /// already running.
-    pub(crate) fn apply(&self, id: &ChildId, lookup: Option<Lookup>, found: bool) -> Applied {
+    pub(crate) fn apply(&self, id: &ChildId, lookup: Option<Lookup>, found: bool) -> RowChange {
         let hash = self.hash(id);
         let mut row = None;
         if let Some(Lookup { spec, placements }) = lookup {
-            let row = row.insert(Row { id: id.clone(), spec, placed: SmallVec::new() });
-            placements.into_iter().for_each(|placement| row.placed.push(self.placed(placement, found)));
+            let row = row.insert(Row { id: id.clone(), spec, copies: SmallVec::new() });
+            placements.into_iter().for_each(|placement| row.copies.push(self.new_copy(placement, found)));
         }
         let mut shard = self.shard(hash).write().unwrap_or_else(PoisonError::into_inner);
         let old = shard.get_mut(hash, id);
         recount(old.as_deref(), row.as_ref());
         let known = old.as_ref().and_then(|old| old.spec.as_ref()).map(Arc::as_ptr);
         let new_spec = row.as_ref().and_then(|row| row.spec.as_ref()).filter(|spec| known != Some(Arc::as_ptr(spec)));
-        let mut applied = Applied { came_from: None, new_spec: new_spec.cloned() };
+        let mut applied = RowChange { came_from: None, new_spec: new_spec.cloned() };
         match (old, row) {
             (Some(old), Some(mut new)) => {
-                let wanted = self.wanted.load(Ordering::Relaxed);
-                applied.came_from = old.left_by(&new, &self.local, wanted);
-                new.mark_former(old);
-                new.remember(old, wanted);
+                let wanted = self.wanted_copies.load(Ordering::Relaxed);
+                applied.came_from = old.move_source(&new, &self.local, wanted);
+                new.flag_earlier_starts(old);
+                new.keep_ended_copies(old, wanted);
                 *old = new;
             }
             (None, Some(new)) => shard.insert(hash, new),
@@ -201,36 +201,36 @@ impl ReadView {
 
     /// Records the ended copy `pid` as a hidden entry, so that the child's next instance can find its predecessor. The
     /// row may never have listed that copy, if it started and ended between two calls of `apply`.
-    pub(crate) fn was_on(&self, id: &ChildId, pid: &Pid) {
+    pub(crate) fn record_predecessor(&self, id: &ChildId, pid: &Pid) {
         let hash = self.hash(id);
         let member = self.cell(pid.member());
         let mut shard = self.shard(hash).write().unwrap_or_else(PoisonError::into_inner);
         let Some(row) = shard.get_mut(hash, id) else { return };
-        if row.placed.len() < self.wanted.load(Ordering::Relaxed) && !row.is_on(&pid.node) {
+        if row.copies.len() < self.wanted_copies.load(Ordering::Relaxed) && !row.is_on(&pid.node) {
             let (sequence, role) = (pid.sequence, Role::Active);
-            row.placed.push(Placed {
+            row.copies.push(PlacedCopy {
                 member,
                 sequence,
-                counter: 0,
+                token_counter: 0,
                 issuer: None,
                 lineage: 0,
                 role,
-                gone: true,
-                former: false,
-                found: false,
+                has_ended: true,
+                is_of_earlier_start: false,
+                counts_as_running: false,
             });
         }
     }
 
     /// Replaces the list of members, and hides the copies on every member that is not in `shown`. `shown` identifies
-    /// each member as its pids do: by the boot (incarnation number) that it started with. `members` differs from
-    /// `shown` if a node has since raised its boot to supersede an earlier process with the same name.
-    pub(crate) fn install(&self, members: Vec<Member>, shown: &[Member]) {
-        let mut cells = self.cells.lock().unwrap_or_else(PoisonError::into_inner);
+    /// each member as its pids do: by the boot that it started with. `members` differs from `shown` if a node has since
+    /// raised its boot to supersede an earlier process with the same name.
+    pub(crate) fn install_members(&self, members: Vec<Member>, shown: &[Member]) {
+        let mut cells = self.member_cells.lock().unwrap_or_else(PoisonError::into_inner);
         cells.retain(|member, cell| {
             let stays = shown.contains(member);
             if !stays {
-                cell.alive.store(false, Ordering::Release);
+                cell.is_alive.store(false, Ordering::Release);
             }
             stays
         });
@@ -240,38 +240,41 @@ impl ReadView {
 
     /// Removes all members and rows, after this node has left the hub.
     pub(crate) fn close(&self) {
-        self.install(Vec::new(), &[]);
+        self.install_members(Vec::new(), &[]);
         for shard in &self.shards {
             *shard.write().unwrap_or_else(PoisonError::into_inner) = Table::default();
         }
     }
 
-    fn placed(&self, placement: Placement, found: bool) -> Placed {
+    fn new_copy(&self, placement: Placement, found: bool) -> PlacedCopy {
         let Placement { pid, role, token } = placement;
         let sequence = pid.sequence;
         let issuer = Member { node: token.node, boot: token.boot };
         let member = self.cell(pid.member());
         let issuer = (issuer != member.member).then(|| Box::new(issuer));
-        Placed {
+        PlacedCopy {
             member,
             sequence,
-            counter: token.counter,
+            token_counter: token.counter,
             issuer,
             lineage: token.lineage,
             role,
-            gone: false,
-            former: false,
-            found,
+            has_ended: false,
+            is_of_earlier_start: false,
+            counts_as_running: found,
         }
     }
 
     fn cell(&self, member: Member) -> Arc<MemberCell> {
-        let mut cells = self.cells.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cells = self.member_cells.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(cell) = cells.get(&member) {
             return cell.clone();
         }
-        let cell =
-            Arc::new(MemberCell { member: member.clone(), alive: AtomicBool::new(true), copies: AtomicUsize::new(0) });
+        let cell = Arc::new(MemberCell {
+            member: member.clone(),
+            is_alive: AtomicBool::new(true),
+            copies: AtomicUsize::new(0),
+        });
         cells.insert(member, cell.clone());
         cell
     }
@@ -283,13 +286,13 @@ impl ReadView {
     }
 
     pub(crate) fn is_locked(&self) -> bool {
-        is_odd(self.locks.load(Ordering::Acquire))
+        is_odd(self.lock_changes.load(Ordering::Acquire))
     }
 
     pub(crate) fn pid(&self, id: &ChildId) -> Option<Pid> {
         let hash = self.hash(id);
         let shard = self.read(hash);
-        shard.get(hash, id)?.live().next().map(Placed::pid)
+        shard.get(hash, id)?.live().next().map(PlacedCopy::pid)
     }
 
     /// The spec of a declared child, and whether a get-or-start request would find the child already running.
@@ -297,15 +300,15 @@ impl ReadView {
         let hash = self.hash(id);
         let shard = self.read(hash);
         let row = shard.get(hash, id)?;
-        Some((row.spec.clone()?, row.live().any(|placed| placed.found)))
+        Some((row.spec.clone()?, row.live().any(|placed| placed.counts_as_running)))
     }
 
     /// The member that runs or last ran the instance which a new instance on this node would replace.
     pub(crate) fn predecessor(&self, id: &ChildId) -> Option<Member> {
         let hash = self.hash(id);
         let shard = self.read(hash);
-        let known = shard.get(hash, id)?.placed.iter().filter(|placed| !placed.former);
-        let all_run = known.clone().count() >= self.wanted.load(Ordering::Relaxed);
+        let known = shard.get(hash, id)?.copies.iter().filter(|placed| !placed.is_of_earlier_start);
+        let all_run = known.clone().count() >= self.wanted_copies.load(Ordering::Relaxed);
         let replaced = known.filter(|placed| all_run || !placed.is_live());
         Some(replaced.min_by_key(|placed| (*placed.node() != self.local, placed.is_live()))?.member.member.clone())
     }
@@ -314,18 +317,18 @@ impl ReadView {
         let hash = self.hash(id);
         let shard = self.read(hash);
         let row = shard.get(hash, id);
-        row.map_or_else(Vec::new, |row| row.live().map(Placed::pid).collect())
+        row.map_or_else(Vec::new, |row| row.live().map(PlacedCopy::pid).collect())
     }
 
     pub(crate) fn lookup(&self, id: &ChildId) -> Option<ChildLookup> {
         let hash = self.hash(id);
-        let (found, stale) = self.marked(|| self.read(hash).get(hash, id)?.lookup());
-        found.map(|lookup| marked(lookup, stale))
+        let (found, stale) = self.read_with_staleness(|| self.read(hash).get(hash, id)?.lookup());
+        found.map(|lookup| with_stale_flag(lookup, stale))
     }
 
     /// The running children whose spec passes `wanted`, sorted by name. `only` limits them to one member.
     pub(crate) fn list(&self, only: Option<&Member>, wanted: impl Fn(&ChildSpec) -> bool) -> ChildList {
-        let (mut children, stale) = self.marked(|| self.running(only, wanted));
+        let (mut children, stale) = self.read_with_staleness(|| self.running(only, wanted));
         children.sort_unstable();
         ChildList { children, stale }
     }
@@ -335,8 +338,8 @@ impl ReadView {
         for shard in &self.shards {
             let shard = shard.read().unwrap_or_else(PoisonError::into_inner);
             for row in shard.iter().filter(|row| row.spec.as_deref().is_some_and(&wanted)) {
-                let here = |placed: &&Placed| only.is_none_or(|only| placed.member.member == *only);
-                let pids: Vec<Pid> = row.live().filter(here).map(Placed::pid).collect();
+                let here = |placed: &&PlacedCopy| only.is_none_or(|only| placed.member.member == *only);
+                let pids: Vec<Pid> = row.live().filter(here).map(PlacedCopy::pid).collect();
                 if !pids.is_empty() {
                     list.push((row.id.clone(), pids));
                 }
@@ -354,7 +357,7 @@ impl ReadView {
             let is_here = only.is_none_or(|only| row.live().any(|placed| placed.member.member == *only));
             is_here.then(|| (spec.clone(), row.live().next().map(|placed| placed.node().clone())))
         };
-        let (mut children, stale) = self.marked(|| {
+        let (mut children, stale) = self.read_with_staleness(|| {
             let mut children = Vec::new();
             for shard in &self.shards {
                 children.extend(shard.read().unwrap_or_else(PoisonError::into_inner).iter().filter_map(select));
@@ -366,7 +369,7 @@ impl ReadView {
     }
 
     /// Calls `each` with the name and hash of every declared child in `shards` that runs nowhere.
-    pub(crate) fn each_down(&self, shards: impl Iterator<Item = usize>, mut each: impl FnMut(&ChildId, u64)) {
+    pub(crate) fn for_each_down(&self, shards: impl Iterator<Item = usize>, mut each: impl FnMut(&ChildId, u64)) {
         for shard in shards {
             let shard = self.shards[shard].read().unwrap_or_else(PoisonError::into_inner);
             let down = shard.iter().filter(|row| row.spec.is_some() && row.live().next().is_none());
@@ -375,7 +378,7 @@ impl ReadView {
     }
 
     pub(crate) fn dump(&self) -> BTreeMap<ChildId, ChildLookup> {
-        let (rows, stale) = self.marked(|| {
+        let (rows, stale) = self.read_with_staleness(|| {
             let mut rows = Vec::new();
             for shard in &self.shards {
                 let shard = shard.read().unwrap_or_else(PoisonError::into_inner);
@@ -383,21 +386,21 @@ impl ReadView {
             }
             rows
         });
-        rows.into_iter().map(|(id, lookup)| (id, marked(lookup, stale))).collect()
+        rows.into_iter().map(|(id, lookup)| (id, with_stale_flag(lookup, stale))).collect()
     }
 
-    /// Runs `read`, and also returns whether the hub was locked (had no quorum) at any time during it. The driver
-    /// updates `locks` before it writes any data of a locked hub, so a reader that sees such data also sees the change
-    /// of `locks`.
-    fn marked<T>(&self, read: impl FnOnce() -> T) -> (T, bool) {
-        let before = self.locks.load(Ordering::Acquire);
+    /// Runs `read`, and also returns whether the hub was locked at any time during it. The driver updates
+    /// `lock_changes` before it writes any data of a locked hub, so a reader that sees such data also sees the change
+    /// of `lock_changes`.
+    fn read_with_staleness<T>(&self, read: impl FnOnce() -> T) -> (T, bool) {
+        let before = self.lock_changes.load(Ordering::Acquire);
         let found = read();
-        (found, is_odd(before) || self.locks.load(Ordering::Acquire) != before)
+        (found, is_odd(before) || self.lock_changes.load(Ordering::Acquire) != before)
     }
 
     /// The number of running copies on each current member. Members without copies are omitted.
     pub(crate) fn copies(&self) -> BTreeMap<Member, usize> {
-        let cells = self.cells.lock().unwrap_or_else(PoisonError::into_inner);
+        let cells = self.member_cells.lock().unwrap_or_else(PoisonError::into_inner);
         let counts = cells.values().map(|cell| (cell.member.clone(), cell.copies.load(Ordering::Relaxed)));
         counts.filter(|(_, count)| *count > 0).collect()
     }
@@ -418,7 +421,7 @@ impl ReadView {
         self.settings.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub(crate) fn margin(&self) -> Option<Margin> {
+    pub(crate) fn quorum_margin(&self) -> Option<Margin> {
         self.quorum.read().unwrap_or_else(PoisonError::into_inner).0.clone()
     }
 
@@ -426,8 +429,8 @@ impl ReadView {
         self.quorum.read().unwrap_or_else(PoisonError::into_inner).1.clone()
     }
 
-    pub(crate) fn owning(&self) -> Arc<[NodeId]> {
-        self.owning.read().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(crate) fn eligible_owners(&self) -> Arc<[NodeId]> {
+        self.eligible_owners.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(crate) fn steering(&self) -> Arc<Steering> {
@@ -450,77 +453,77 @@ impl ReadView {
 /// Updates the members' copy counts when `new` replaces `old`. A member with a copy in both rows is not touched, so
 /// readers never see its count flicker.
 fn recount(old: Option<&Row>, new: Option<&Row>) {
-    fn only<'a>(row: Option<&'a Row>, other: Option<&'a Row>) -> impl Iterator<Item = &'a AtomicUsize> {
+    fn exclusive_counts<'a>(row: Option<&'a Row>, other: Option<&'a Row>) -> impl Iterator<Item = &'a AtomicUsize> {
         let cells = |row: Option<&'a Row>| row.into_iter().flat_map(Row::live).map(|placed| &placed.member);
         let first = cells(row)
             .enumerate()
             .filter(move |(at, cell)| !cells(row).take(*at).chain(cells(other)).any(|same| Arc::ptr_eq(same, cell)));
         first.map(|(_, cell)| &cell.copies)
     }
-    for copies in only(old, new) {
+    for copies in exclusive_counts(old, new) {
         copies.fetch_sub(1, Ordering::Relaxed);
     }
-    for copies in only(new, old) {
+    for copies in exclusive_counts(new, old) {
         copies.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 impl Row {
-    fn live(&self) -> impl Iterator<Item = &Placed> {
-        self.placed.iter().filter(|placed| placed.is_live())
+    fn live(&self) -> impl Iterator<Item = &PlacedCopy> {
+        self.copies.iter().filter(|placed| placed.is_live())
     }
 
     fn is_on(&self, node: &NodeId) -> bool {
-        self.placed.iter().any(|placed| placed.node() == node)
+        self.copies.iter().any(|placed| placed.node() == node)
     }
 
     /// If `next`, the updated version of this row, adds a copy on node `here`, returns the node of the replaced copy.
     /// That is a copy that `next` no longer lists or, if only one copy is wanted, the existing copy.
-    fn left_by(&self, next: &Row, here: &NodeId, wanted: usize) -> Option<NodeId> {
+    fn move_source(&self, next: &Row, here: &NodeId, wanted: usize) -> Option<NodeId> {
         if self.is_on(here) || !next.is_on(here) {
             return None;
         }
-        let replaced = self.placed.iter().find(|placed| !next.is_on(placed.node()));
-        replaced.or_else(|| self.placed.first().filter(|_| wanted == 1)).map(|placed| placed.node().clone())
+        let replaced = self.copies.iter().find(|placed| !next.is_on(placed.node()));
+        replaced.or_else(|| self.copies.first().filter(|_| wanted == 1)).map(|placed| placed.node().clone())
     }
 
     /// `before` is the previous version of this row. If the child has since been stopped or declared again, sets
-    /// `former` on the copies of the old declaration, in both versions of the row.
-    fn mark_former(&mut self, before: &mut Row) {
+    /// `is_of_earlier_start` on the copies of the old declaration, in both versions of the row.
+    fn flag_earlier_starts(&mut self, before: &mut Row) {
         let removed =
             before.spec.as_ref().is_some_and(|old| self.spec.as_ref().is_none_or(|new| !Arc::ptr_eq(old, new)));
-        for old in before.placed.iter_mut().filter(|old| removed || old.former) {
-            old.former = true;
-            for new in &mut self.placed {
-                new.former |= new.sequence == old.sequence && new.member.member == old.member.member;
+        for old in before.copies.iter_mut().filter(|old| removed || old.is_of_earlier_start) {
+            old.is_of_earlier_start = true;
+            for new in &mut self.copies {
+                new.is_of_earlier_start |= new.sequence == old.sequence && new.member.member == old.member.member;
             }
         }
     }
 
     /// Keeps the ended copies from `before`, the previous version of this row, as hidden entries until other copies
     /// replace them.
-    fn remember(&mut self, before: &mut Row, wanted: usize) {
-        for mut placed in before.placed.drain(..) {
-            if self.placed.len() >= wanted {
+    fn keep_ended_copies(&mut self, before: &mut Row, wanted: usize) {
+        for mut placed in before.copies.drain(..) {
+            if self.copies.len() >= wanted {
                 return;
             }
             if !self.is_on(placed.node()) {
-                placed.gone = true;
-                self.placed.push(placed);
+                placed.has_ended = true;
+                self.copies.push(placed);
             }
         }
     }
 
     fn lookup(&self) -> Option<Lookup> {
-        let placements: Vec<_> = self.live().map(Placed::placement).collect();
+        let placements: Vec<_> = self.live().map(PlacedCopy::placement).collect();
         // A stopped child has no spec. It is hidden from lookups once its last copy is gone.
         (self.spec.is_some() || !placements.is_empty()).then(|| Lookup { spec: self.spec.clone(), placements })
     }
 }
 
-impl Placed {
+impl PlacedCopy {
     fn is_live(&self) -> bool {
-        !self.gone && self.member.alive.load(Ordering::Acquire)
+        !self.has_ended && self.member.is_alive.load(Ordering::Acquire)
     }
 
     fn node(&self) -> &NodeId {
@@ -535,7 +538,7 @@ impl Placed {
     fn placement(&self) -> Placement {
         let issuer = self.issuer.as_deref().unwrap_or(&self.member.member);
         let (node, boot) = (issuer.node.clone(), issuer.boot);
-        let token = Token { lineage: self.lineage, counter: self.counter, node, boot };
+        let token = Token { lineage: self.lineage, counter: self.token_counter, node, boot };
         Placement { pid: self.pid(), role: self.role, token }
     }
 }
@@ -549,7 +552,7 @@ fn is_odd(locks: u64) -> bool {
     locks % 2 == 1
 }
 
-fn marked(lookup: Lookup, stale: bool) -> ChildLookup {
+fn with_stale_flag(lookup: Lookup, stale: bool) -> ChildLookup {
     let Lookup { spec, placements } = lookup;
     ChildLookup { spec, placements, stale }
 }

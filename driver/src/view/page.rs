@@ -7,7 +7,7 @@ use std::sync::PoisonError;
 use process_hub_core::id::{ChildId, NodeId};
 use process_hub_core::spec::ChildSpec;
 
-use super::{ChildLookup, Placed, ReadView, Row, marked};
+use super::{ChildLookup, PlacedCopy, ReadView, Row, with_stale_flag};
 
 /// A child in the registry, borrowed for the filter of [`Layer::page`](crate::layer::Layer::page).
 #[derive(Clone, Copy)]
@@ -28,7 +28,7 @@ impl<'a> RegistryRow<'a> {
 
     /// The nodes of its running copies.
     pub fn nodes(self) -> impl Iterator<Item = &'a NodeId> {
-        self.0.live().map(Placed::node)
+        self.0.live().map(PlacedCopy::node)
     }
 }
 
@@ -60,7 +60,7 @@ impl ReadView {
         let (mut rows, mut before, mut total) = (Vec::new(), 0, 0);
         // The lowest id that is known to lie beyond the page.
         let mut beyond: Option<ChildId> = None;
-        let ((), stale) = self.marked(|| {
+        let ((), stale) = self.read_with_staleness(|| {
             for shard in &self.shards {
                 let shard = shard.read().unwrap_or_else(PoisonError::into_inner);
                 let shown = shard.iter().filter(|row| row.spec.is_some() || row.live().next().is_some());
@@ -80,7 +80,7 @@ impl ReadView {
             }
         });
         rows.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-        let children = rows.into_iter().take(limit).map(|(id, lookup)| (id, marked(lookup, stale))).collect();
+        let children = rows.into_iter().take(limit).map(|(id, lookup)| (id, with_stale_flag(lookup, stale))).collect();
         RegistryPage { children, before, total }
     }
 }

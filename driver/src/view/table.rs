@@ -19,7 +19,7 @@ pub(super) struct Table {
 }
 
 /// Repeats a 32-bit hash in both halves, because the index uses both the lowest and the highest bits of a hash.
-fn spread(hash: u32) -> u64 {
+fn widen_hash(hash: u32) -> u64 {
     u64::from(hash) << 32 | u64::from(hash)
 }
 
@@ -43,7 +43,7 @@ impl Table {
     /// Adds the row of a child that has none.
     pub(super) fn insert(&mut self, hash: u64, row: Row) {
         let entry = (hash as u32, self.rows.len() as u32);
-        self.index.insert_unique(spread(entry.0), entry, |(hash, _)| spread(*hash));
+        self.index.insert_unique(widen_hash(entry.0), entry, |(hash, _)| widen_hash(*hash));
         self.rows.push(row);
     }
 
@@ -51,27 +51,27 @@ impl Table {
     pub(super) fn remove(&mut self, id: &ChildId, hash_of: impl Fn(&ChildId) -> u64) {
         let hash = hash_of(id);
         let Some(at) = self.position(hash, id) else { return };
-        if let Ok(entry) = self.index.find_entry(spread(hash as u32), |entry| entry.1 as usize == at) {
+        if let Ok(entry) = self.index.find_entry(widen_hash(hash as u32), |entry| entry.1 as usize == at) {
             entry.remove();
         }
         self.rows.swap_remove(at);
         if let Some(moved) = self.rows.get(at)
             && let Some(entry) =
-                self.index.find_mut(spread(hash_of(&moved.id) as u32), |it| it.1 as usize == self.rows.len())
+                self.index.find_mut(widen_hash(hash_of(&moved.id) as u32), |it| it.1 as usize == self.rows.len())
         {
             entry.1 = at as u32;
         }
     }
 
     /// The row that probably has this hash. Unlike [`Table::get`] it does not read the row.
-    fn guess(&self, hash: u64) -> Option<&Row> {
-        let (_, at) = self.index.find(spread(hash as u32), |(other, _)| *other == hash as u32)?;
+    fn probable_row(&self, hash: u64) -> Option<&Row> {
+        let (_, at) = self.index.find(widen_hash(hash as u32), |(other, _)| *other == hash as u32)?;
         self.rows.get(*at as usize)
     }
 
     fn position(&self, hash: u64, id: &ChildId) -> Option<usize> {
         let is_it = |(other, at): &(u32, u32)| *other == hash as u32 && self.rows[*at as usize].id == *id;
-        self.index.find(spread(hash as u32), is_it).map(|(_, at)| *at as usize)
+        self.index.find(widen_hash(hash as u32), is_it).map(|(_, at)| *at as usize)
     }
 }
 
@@ -82,8 +82,8 @@ impl ReadView {
     pub(crate) fn prefetch<'a>(&self, ids: impl Iterator<Item = &'a ChildId>) {
         let hashes: Vec<u64> = ids.map(|id| self.hash(id)).collect();
         let tables: Vec<_> = self.shards.iter().map(|it| it.read().unwrap_or_else(PoisonError::into_inner)).collect();
-        let rows: Vec<&Row> = hashes.iter().filter_map(|hash| tables[shard_of(*hash)].guess(*hash)).collect();
-        black_box(rows.iter().map(|row| row.placed.len() + row.id.as_str().len()).sum::<usize>());
+        let rows: Vec<&Row> = hashes.iter().filter_map(|hash| tables[shard_of(*hash)].probable_row(*hash)).collect();
+        black_box(rows.iter().map(|row| row.copies.len() + row.id.as_str().len()).sum::<usize>());
         black_box(rows.iter().filter_map(|row| row.spec.as_ref()).map(Arc::strong_count).sum::<usize>());
     }
 }
@@ -98,7 +98,7 @@ mod tests {
         let hash = |id: &ChildId| id.as_str().parse::<u64>().unwrap() % 7;
         let mut table = Table::default();
         for id in (0..100).map(id) {
-            table.insert(hash(&id), Row { id, spec: None, placed: Default::default() });
+            table.insert(hash(&id), Row { id, spec: None, copies: Default::default() });
         }
         (0..=102).step_by(3).for_each(|number| table.remove(&id(number), hash));
         for number in 0..100 {

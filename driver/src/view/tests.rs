@@ -22,11 +22,11 @@ fn lookup(name: &str, on: &[(&Member, u64)]) -> Option<Lookup> {
 fn lookups_return_the_applied_rows() {
     let (n1, n2) = (member("n1", 1), member("n2", 5));
     let view = ReadView::new(3, n1.clone());
-    view.install(vec![n1.clone(), n2.clone()], &[n1.clone(), n2.clone()]);
+    view.install_members(vec![n1.clone(), n2.clone()], &[n1.clone(), n2.clone()]);
     for (name, on) in [("a", &n1), ("b", &n2)] {
         view.apply(&id(name), lookup(name, &[(on, 7)]), true);
     }
-    let put_in = lookup("b", &[(&n2, 7)]).map(|lookup| marked(lookup, false));
+    let put_in = lookup("b", &[(&n2, 7)]).map(|lookup| with_stale_flag(lookup, false));
     assert_eq!(view.lookup(&id("b")), put_in, "token and issuer survive");
     assert_eq!(view.pid(&id("a")).unwrap().to_string(), "n1/1/7");
     assert_eq!(view.list(Some(&n1), |_| true).len(), 1);
@@ -40,15 +40,15 @@ fn lookups_return_the_applied_rows() {
 fn departed_members_are_hidden_at_once() {
     let (n1, n2) = (member("n1", 1), member("n2", 5));
     let view = ReadView::new(3, n1.clone());
-    view.install(vec![n1.clone(), n2.clone()], &[n1.clone(), n2.clone()]);
+    view.install_members(vec![n1.clone(), n2.clone()], &[n1.clone(), n2.clone()]);
     view.apply(&id("a"), lookup("a", &[(&n2, 7), (&n1, 8)]), true);
     view.apply(&id("b"), lookup("b", &[(&n2, 9)]), true);
-    view.install(vec![n1.clone()], std::slice::from_ref(&n1));
+    view.install_members(vec![n1.clone()], std::slice::from_ref(&n1));
     assert_eq!(view.pids(&id("a")).len(), 1);
     assert_eq!(view.pid(&id("b")), None);
     assert_eq!(view.lookup(&id("b")).unwrap().placements, [], "it is still declared");
     // The member returns, and its old rows stay hidden until they are applied again.
-    view.install(vec![n1.clone(), n2.clone()], &[n1, n2.clone()]);
+    view.install_members(vec![n1.clone(), n2.clone()], &[n1, n2.clone()]);
     assert_eq!(view.pid(&id("b")), None);
     view.apply(&id("b"), lookup("b", &[(&n2, 9)]), true);
     assert_eq!(view.pid(&id("b")).unwrap().sequence, 9);
@@ -66,22 +66,22 @@ fn reads_of_a_locked_hub_are_stale() {
     view.apply(&id("a"), lookup("a", &[(&n1, 7)]), true);
     let marks = || (view.lookup(&id("a")).unwrap().stale, view.list(None, |_| true).stale, view.dump()[&id("a")].stale);
     assert_eq!(marks(), (false, false, false));
-    view.lock(true);
-    view.lock(true);
+    view.set_locked(true);
+    view.set_locked(true);
     assert!(view.is_locked());
     assert_eq!(marks(), (true, true, true));
     assert!(view.list(None, |_| false).stale, "an empty result can be stale, too");
-    view.lock(false);
+    view.set_locked(false);
     assert!(!view.is_locked());
     assert_eq!(marks(), (false, false, false));
     // A result is also stale if the hub locks during the read, even briefly.
-    assert!(view.marked(|| view.lock(true)).1);
-    view.lock(false);
+    assert!(view.read_with_staleness(|| view.set_locked(true)).1);
+    view.set_locked(false);
     let briefly = || {
-        view.lock(true);
-        view.lock(false);
+        view.set_locked(true);
+        view.set_locked(false);
     };
-    assert!(view.marked(briefly).1);
+    assert!(view.read_with_staleness(briefly).1);
 }
 
 #[test]
@@ -94,10 +94,10 @@ fn concurrent_reads_never_miss_the_stale_flag() {
     std::thread::scope(|threads| {
         threads.spawn(|| {
             for _ in 0..50_000 {
-                view.lock(true);
+                view.set_locked(true);
                 view.apply(&id("a"), rows[1].clone(), true);
                 view.apply(&id("a"), rows[0].clone(), true);
-                view.lock(false);
+                view.set_locked(false);
             }
             done.store(true, Ordering::Release);
         });
@@ -113,8 +113,8 @@ fn concurrent_reads_never_miss_the_stale_flag() {
 fn comes_from(wanted: usize, steps: &[&[&str]]) -> Vec<String> {
     let members = ["n1", "n2", "n3"].map(|name| member(name, 1));
     let view = ReadView::new(3, members[0].clone());
-    view.install(members.to_vec(), &members);
-    view.want(wanted);
+    view.install_members(members.to_vec(), &members);
+    view.set_wanted_copies(wanted);
     let apply = |on: &&[&str]| {
         let on: Vec<_> = members.iter().filter(|member| on.contains(&member.node.as_str())).map(|on| (on, 7)).collect();
         let from = view.apply(&id("a"), lookup("a", &on), true).came_from;
@@ -145,7 +145,7 @@ fn unseen_copy_still_counts_as_predecessor() {
     let (n1, n2) = (member("n1", 1), member("n2", 1));
     let view = ReadView::new(3, n1.clone());
     view.apply(&id("a"), lookup("a", &[]), true);
-    view.was_on(&id("a"), &Pid { node: n2.node.clone(), boot: n2.boot, sequence: 4 });
+    view.record_predecessor(&id("a"), &Pid { node: n2.node.clone(), boot: n2.boot, sequence: 4 });
     assert_eq!((view.pid(&id("a")), view.copies().len()), (None, 0));
     assert_eq!(view.apply(&id("a"), lookup("a", &[(&n1, 1)]), true).came_from, Some(n2.node));
 }
@@ -169,7 +169,7 @@ fn pages_of_any_size_list_the_matching_rows_in_order() {
         }
         assert_eq!(listed, wanted);
     }
-    view.lock(true);
+    view.set_locked(true);
     assert!(view.page(None, 1, |_| true).children[0].1.stale);
     assert_eq!(view.page(None, 0, |_| true).children, []);
 }

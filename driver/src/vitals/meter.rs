@@ -15,15 +15,15 @@ use process_hub_core::Time;
 use process_hub_core::id::ChildId;
 use serde::{Deserialize, Serialize};
 
-use super::{lock, short};
+use super::{lock, truncated};
 
 /// Four buckets for each power of two of microseconds, up to a minute.
 const BUCKETS: usize = 100;
 /// The largest sample of a period.
-const SAMPLES: usize = 512;
+const MAX_SAMPLES: usize = 512;
 /// A child with fewer sampled calls may have been drawn by chance.
-const TELLING: u64 = 5;
-const BUSIEST: usize = 20;
+const MIN_SAMPLED_CALLS: u64 = 5;
+const MAX_BUSIEST: usize = 20;
 
 /// The calls that this node makes to one kind.
 #[derive(Debug)]
@@ -31,19 +31,19 @@ pub struct Meter {
     is_on: AtomicBool,
     /// The number of the current period.
     period: AtomicU64,
-    /// One call in `2^thinning` is sampled.
-    thinning: AtomicU32,
+    /// One call in `2^sample_shift` is sampled.
+    sample_shift: AtomicU32,
     buckets: [AtomicU32; BUCKETS],
     history: Mutex<History>,
 }
 
 #[derive(Debug, Default)]
 struct History {
-    /// The errors of the current period, and its sampled calls, each with the highest thinning that it survives.
+    /// The errors of the current period, and its sampled calls, each with the highest shift that it survives.
     errors: u32,
     sample: Vec<(u32, ChildId)>,
     last_error: Option<String>,
-    /// The past periods, the newest first. The recent ones also have their thinning and sample.
+    /// The past periods, the newest first. The recent ones also have their shift and sample.
     periods: VecDeque<Period>,
     samples: VecDeque<(u32, Vec<(u32, ChildId)>)>,
 }
@@ -81,8 +81,8 @@ impl Traffic {
 
 impl Meter {
     pub(super) fn new(is_on: bool) -> Self {
-        let (period, thinning, history) = Default::default();
-        Self { is_on: is_on.into(), period, thinning, buckets: [const { AtomicU32::new(0) }; BUCKETS], history }
+        let (period, sample_shift, history) = Default::default();
+        Self { is_on: is_on.into(), period, sample_shift, buckets: [const { AtomicU32::new(0) }; BUCKETS], history }
     }
 
     pub(super) fn start(&self) {
@@ -103,19 +103,19 @@ impl Meter {
         self.advance(now);
         let before = self.buckets[bucket(now.since(began))].fetch_add(1, Relaxed);
         let rank = scramble(now.0 ^ u64::from(before).rotate_right(24)).leading_zeros();
-        if rank < self.thinning.load(Relaxed) && error.is_none() {
+        if rank < self.sample_shift.load(Relaxed) && error.is_none() {
             return;
         }
         let history = &mut *lock(&self.history);
         if let Some(error) = error {
             history.errors = history.errors.saturating_add(1);
             if history.errors.is_power_of_two() {
-                history.last_error = Some(short(&error.to_string()));
+                history.last_error = Some(truncated(&error.to_string()));
             }
         }
-        history.sample.extend((rank >= self.thinning.load(Relaxed)).then(|| (rank, id.clone())));
-        while history.sample.len() > SAMPLES {
-            let dropped = self.thinning.fetch_add(1, Relaxed);
+        history.sample.extend((rank >= self.sample_shift.load(Relaxed)).then(|| (rank, id.clone())));
+        while history.sample.len() > MAX_SAMPLES {
+            let dropped = self.sample_shift.fetch_add(1, Relaxed);
             history.sample.retain(|(rank, _)| *rank > dropped);
         }
     }
@@ -131,7 +131,7 @@ impl Meter {
             let counts = self.buckets.iter().zip(0..).map(|(count, at)| (upper_bound(at), count.swap(0, Relaxed)));
             let durations = counts.filter(|(_, count)| *count > 0).collect();
             history.periods.push_front(Period { durations, errors: std::mem::take(&mut history.errors) });
-            history.samples.push_front((self.thinning.swap(0, Relaxed), std::mem::take(&mut history.sample)));
+            history.samples.push_front((self.sample_shift.swap(0, Relaxed), std::mem::take(&mut history.sample)));
             history.periods.truncate(Traffic::PERIODS);
             history.samples.truncate(Traffic::RECENT);
         }
@@ -143,16 +143,16 @@ impl Meter {
         let history = lock(&self.history);
         let oldest = history.periods.iter().rposition(|period| !period.durations.is_empty())?;
         let mut children = BTreeMap::<&ChildId, (u64, u64)>::new();
-        for (thinning, sample) in &history.samples {
+        for (sample_shift, sample) in &history.samples {
             for (_, id) in sample {
                 let (sampled, calls) = children.entry(id).or_default();
-                (*sampled, *calls) = (*sampled + 1, *calls + (1 << thinning.min(&u32::BITS)));
+                (*sampled, *calls) = (*sampled + 1, *calls + (1 << sample_shift.min(&u32::BITS)));
             }
         }
-        children.retain(|_, (sampled, calls)| sampled == calls || *sampled >= TELLING);
+        children.retain(|_, (sampled, calls)| sampled == calls || *sampled >= MIN_SAMPLED_CALLS);
         let mut busiest = Vec::from_iter(children.into_iter().map(|(id, (_, calls))| (id.clone(), calls)));
         busiest.sort_by_key(|(_, calls)| Reverse(*calls));
-        busiest.truncate(BUSIEST);
+        busiest.truncate(MAX_BUSIEST);
         let periods = Vec::from_iter(history.periods.range(..=oldest).cloned());
         let last_error = history.last_error.clone().filter(|_| periods.iter().any(|period| period.errors > 0));
         Some(Traffic { periods, busiest, last_error })
@@ -172,6 +172,6 @@ fn upper_bound(bucket: u32) -> u32 {
 
 /// Makes the sample independent of the order of calls. Every eighth call could be for the same child.
 fn scramble(value: u64) -> u64 {
-    const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
-    (0..3).fold(value, |value, _| (value ^ value >> 32).wrapping_mul(ODD))
+    const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
+    (0..3).fold(value, |value, _| (value ^ value >> 32).wrapping_mul(MULTIPLIER))
 }

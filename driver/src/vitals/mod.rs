@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::log_backoff::Trouble;
 
 /// The longest text of an error that is kept, in characters.
-const LONGEST_TEXT: usize = 600;
+const MAX_TEXT_LEN: usize = 600;
 
 /// The meters and symptoms of one hub on this node.
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ struct Inner {
     /// The latest symptom of each check and cause, and when it expires.
     symptoms: LiteMap<(String, String), (Time, Symptom)>,
     /// The back-off of the log lines of each check and cause.
-    logged: LiteMap<(String, String), Trouble>,
+    log_backoffs: LiteMap<(String, String), Trouble>,
     /// The kinds whose starts wait on purpose.
     slow_starters: BTreeSet<&'static str>,
 }
@@ -54,7 +54,12 @@ impl Symptom {
     /// A symptom. Its `cause` must come from a small set, such as the names of kinds.
     #[must_use]
     pub fn new(check: &'static str, cause: &str, message: &str, remedy: &str) -> Self {
-        Self { check: check.to_owned(), cause: short(cause), message: short(message), remedy: short(remedy) }
+        Self {
+            check: check.to_owned(),
+            cause: truncated(cause),
+            message: truncated(message),
+            remedy: truncated(remedy),
+        }
     }
 }
 
@@ -91,7 +96,7 @@ impl Vitals {
 
     /// Whether a log line about this symptom is due.
     pub(crate) fn should_log(&self, now: Time, Symptom { check, cause, .. }: &Symptom) -> bool {
-        lock(&self.0).logged.entry((check.clone(), cause.clone())).or_default().happened(now).is_some()
+        lock(&self.0).log_backoffs.entry((check.clone(), cause.clone())).or_default().happened(now).is_some()
     }
 
     /// Exempts a kind from `start_hanging`, because the kind reports the waits of its starts by itself.
@@ -118,6 +123,6 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn short(text: &str) -> String {
-    text.chars().take(LONGEST_TEXT).collect()
+fn truncated(text: &str) -> String {
+    text.chars().take(MAX_TEXT_LEN).collect()
 }

@@ -10,7 +10,7 @@ use crate::instance::yield_now;
 use crate::runtime::{AnyRuntime, BoxFuture};
 
 /// The most tasks that are spawned before the runtime's other tasks get a turn.
-pub(super) const BURST: usize = 32;
+pub(super) const MAX_BURST: usize = 32;
 
 /// The tasks that wait to be spawned, at most one for each instance. `None` while no task is spawning them.
 #[derive(Clone, Default)]
@@ -46,7 +46,7 @@ impl Launcher {
     fn next_burst(&self) -> Option<Vec<BoxFuture<()>>> {
         let mut waiting = self.waiting();
         waiting.take_if(|tasks| tasks.is_empty());
-        waiting.as_mut().map(|tasks| tasks.drain(..BURST.min(tasks.len())).collect())
+        waiting.as_mut().map(|tasks| tasks.drain(..MAX_BURST.min(tasks.len())).collect())
     }
 
     fn waiting(&self) -> MutexGuard<'_, Option<VecDeque<BoxFuture<()>>>> {

@@ -16,7 +16,7 @@ use process_hub_core::driver::Reply;
 use tokio::sync::oneshot;
 
 use crate::runtime::{AnyRuntime, BoxFuture};
-use crate::wakeups::launcher::{BURST, Launcher};
+use crate::wakeups::launcher::{Launcher, MAX_BURST};
 
 /// A task's one timer.
 #[derive(Default)]
@@ -80,7 +80,7 @@ impl Wakeups {
 
     /// Spawns an instance's task with the other wake-ups or, if these are many, through the launcher.
     pub(crate) fn spawn(&mut self, task: BoxFuture<()>) {
-        let has_room = self.pending.len() < BURST && self.launcher.is_idle();
+        let has_room = self.pending.len() < MAX_BURST && self.launcher.is_idle();
         let task = if has_room { Some(task) } else { self.launcher.push(&self.runtime, task) };
         self.pending.extend(task.map(Wakeup::Spawn));
     }
@@ -226,7 +226,7 @@ mod tests {
         wakeups.runtime.spawn(Box::pin(async move {
             let mut order = Vec::new();
             while order.len() < 10_000 {
-                assert!(started.len() <= BURST, "{} tasks have run since the last turn", started.len());
+                assert!(started.len() <= MAX_BURST, "{} tasks have run since the last turn", started.len());
                 order.extend(std::iter::from_fn(|| started.try_recv().ok()));
                 crate::instance::yield_now().await;
             }

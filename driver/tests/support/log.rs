@@ -20,8 +20,8 @@ pub fn listen() {
 }
 
 /// Takes all lines that this test has logged since the last call, and returns those that contain the given text.
-pub fn about(what: &str) -> Vec<String> {
-    LINES.take().into_iter().filter(|line| line.contains(what)).collect()
+pub fn about(text: &str) -> Vec<String> {
+    LINES.take().into_iter().filter(|line| line.contains(text)).collect()
 }
 
 struct Log;

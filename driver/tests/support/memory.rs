@@ -16,13 +16,13 @@ use tokio::time::Instant;
 pub struct Network {
     listeners: Arc<Mutex<HashMap<Addr, mpsc::UnboundedSender<DuplexStream>>>>,
     delay: Duration,
-    trouble: Arc<Trouble>,
+    faults: Arc<Faults>,
     channel: Channel,
 }
 
 /// Injected faults. They apply only to networks with a delay.
 #[derive(Debug, Default)]
-struct Trouble {
+struct Faults {
     /// Whether streams have stopped carrying data.
     stalled: watch::Sender<bool>,
     /// Bytes to insert before the next write.
@@ -32,17 +32,17 @@ struct Trouble {
 impl Network {
     /// Stops carrying data on all streams, until this is called with `false`.
     pub fn stall(&self, stalled: bool) {
-        self.trouble.stalled.send_replace(stalled);
+        self.faults.stalled.send_replace(stalled);
     }
 
     /// Inserts these bytes before the next write on any stream.
     pub fn inject(&self, junk: Vec<u8>) {
-        *self.trouble.junk.lock().unwrap() = Some(junk);
+        *self.faults.junk.lock().unwrap() = Some(junk);
     }
 
     /// Whether the bytes passed to `inject` have been inserted.
     pub fn is_injected(&self) -> bool {
-        self.trouble.junk.lock().unwrap().is_none()
+        self.faults.junk.lock().unwrap().is_none()
     }
 
     /// A network that delays all data by `delay`.
@@ -65,8 +65,8 @@ impl Network {
         if !self.delay.is_zero() {
             let (far, end) = tokio::io::duplex(64 << 10);
             let ((ours_out, ours_in), (far_out, far_in)) = (tokio::io::split(theirs), tokio::io::split(far));
-            tokio::spawn(carry(ours_out, far_in, self.delay, self.trouble.clone()));
-            tokio::spawn(carry(far_out, ours_in, self.delay, self.trouble.clone()));
+            tokio::spawn(carry(ours_out, far_in, self.delay, self.faults.clone()));
+            tokio::spawn(carry(far_out, ours_in, self.delay, self.faults.clone()));
             theirs = end;
         }
         self.listeners.lock().unwrap().get(addr)?.send(theirs).ok()?;
@@ -79,7 +79,7 @@ async fn carry(
     mut from: ReadHalf<DuplexStream>,
     mut to: WriteHalf<DuplexStream>,
     delay: Duration,
-    trouble: Arc<Trouble>,
+    trouble: Arc<Faults>,
 ) {
     let mut stalled = trouble.stalled.subscribe();
     let (under_way, mut arrived) = mpsc::unbounded_channel::<(Instant, Vec<u8>)>();

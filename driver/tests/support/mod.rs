@@ -136,12 +136,12 @@ pub async fn cluster_of<C: Child>(network: &Network, size: usize, config: HubCon
 }
 
 /// Waits, in virtual time, until `done`.
-pub async fn until(what: &str, mut done: impl FnMut() -> bool) {
+pub async fn until(condition: &str, mut done: impl FnMut() -> bool) {
     for _ in 0..60_000 {
         if done() {
             return;
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    panic!("waited a minute in vain: {what}");
+    panic!("waited a minute in vain: {condition}");
 }

@@ -17,9 +17,9 @@ use rand::RngExt;
 
 use super::Rule;
 use super::case::{Act, CHILDREN, Kind, NODES};
-use super::failure::Broken;
+use super::failure::BrokenRule;
 use super::net::NAMES;
-use super::world::{Open, TIMEOUT, World};
+use super::world::{OpenRequest, TIMEOUT, World};
 
 const fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -38,20 +38,20 @@ fn checks_after(kind: Kind) -> Vec<Check> {
 
 impl World<'_> {
     /// Starts all nodes and all children.
-    pub(super) fn form(&mut self) -> Result<(), Broken> {
-        (0..NODES).try_for_each(|node| self.boot(node))?;
-        self.rest()?;
+    pub(super) fn form(&mut self) -> Result<(), BrokenRule> {
+        (0..NODES).try_for_each(|node| self.start_process(node))?;
+        self.wait_until_idle()?;
         (0..CHILDREN).try_for_each(|child| self.start(child % NODES, child))?;
-        self.rest()
+        self.wait_until_idle()
     }
 
     /// Stops the callers, and waits until the cluster is at rest.
-    pub(super) fn rest(&mut self) -> Result<(), Broken> {
+    pub(super) fn wait_until_idle(&mut self) -> Result<(), BrokenRule> {
         self.traffic = None;
-        self.run_until(Self::judge)
+        self.run_until(Self::check_at_rest)
     }
 
-    pub(super) fn act(&mut self, Act { kind, node, child, amount }: Act) -> Result<(), Broken> {
+    pub(super) fn act(&mut self, Act { kind, node, child, amount }: Act) -> Result<(), BrokenRule> {
         self.probes.checker.keep_only(&checks_after(kind));
         if self.traffic.is_none() {
             self.hurry_callers();
@@ -72,13 +72,13 @@ impl World<'_> {
                 self.monitor(node, child);
                 self.probes.add_line(format_args!("A caller stops {id} through {name}"));
                 let options = StopOptions { wait: true, timeout: TIMEOUT };
-                self.ask(node, Request::Stop { hub, ids: [id].into(), options }, Open::Stop(child));
+                self.ask(node, Request::Stop { hub, ids: [id].into(), options }, OpenRequest::Stop(child));
             }
             Kind::Drain => {
                 for (act, verb) in [(Steer::Drain { deadline: TIMEOUT }, "drains"), (Steer::Undrain, "undrains")] {
                     self.probes.add_line(format_args!("An operator {verb} {name}"));
                     self.hurry_callers();
-                    self.ask(node, Request::Steer { hub: hub.clone(), act }, Open::Other);
+                    self.ask(node, Request::Steer { hub: hub.clone(), act }, OpenRequest::Other);
                     self.run(span(500))?;
                 }
             }
@@ -87,14 +87,14 @@ impl World<'_> {
                 self.probes.add_line(format_args!("A stranger connects to {name}"));
                 let garbage = (0..self.rng.random_range(0..300)).map(|_| self.rng.random());
                 let bytes = u32::from(amount).to_be_bytes().into_iter().chain(garbage).collect();
-                self.net.stranger(self.probes.now, node, bytes);
+                self.net.connect_stranger(self.probes.now, node, bytes);
             }
             Kind::Crash => {
                 self.monitor((node + 1) % NODES, child);
                 self.probes.add_line(format_args!("{name} crashes"));
                 self.kill(node);
                 self.run(span(12_000))?;
-                self.boot(node)?;
+                self.start_process(node)?;
             }
             Kind::Break => {
                 self.probes.add_line(format_args!("The connections of {name} break"));
@@ -102,9 +102,9 @@ impl World<'_> {
             }
             Kind::Cut => {
                 self.probes.add_line(format_args!("{name} is cut off for {:?}", span(15_000)));
-                self.net.cut = Some(node);
+                self.net.isolated_node = Some(node);
                 self.run(span(15_000))?;
-                self.net.cut = None;
+                self.net.isolated_node = None;
             }
             Kind::Pause => {
                 self.probes.add_line(format_args!("{name} stalls for {:?}", span(800)));
@@ -112,11 +112,11 @@ impl World<'_> {
                 self.run(span(800))?;
             }
             Kind::Disk => {
-                self.spoil_disk(node, amount % 2 == 0, span(4_000) + millis(2_000));
+                self.break_disk(node, amount % 2 == 0, span(4_000) + millis(2_000));
                 return Ok(());
             }
             Kind::Refuse => {
-                self.probes.refuses = Some(["start", "save", "load"][usize::from(amount % 3)]);
+                self.probes.failing_method = Some(["start", "save", "load"][usize::from(amount % 3)]);
                 self.migrate(node, child, 0);
             }
             Kind::Outage if self.has_disk => self.outage(node)?,
@@ -124,21 +124,21 @@ impl World<'_> {
             Kind::LostPeer => self.lose_only_peer()?,
         }
         self.run(millis(300))?;
-        self.rest()
+        self.wait_until_idle()
     }
 
     fn hurry_callers(&mut self) {
         self.traffic = Some((self.probes.now, self.probes.now + millis(150)));
     }
 
-    fn start(&mut self, node: usize, child: usize) -> Result<(), Broken> {
-        self.numbers += 1;
+    fn start(&mut self, node: usize, child: usize) -> Result<(), BrokenRule> {
+        self.last_number += 1;
         let id = self.ids[child].clone();
         self.probes.add_line(format_args!("A caller starts {id} through {}", NAMES[node]));
         let kind = ChildKind::new("probe").map_err(|error| (Rule::Error, format!("{error}")))?;
-        let children = [ChildSpec::new(id, kind, self.numbers.to_le_bytes())].into();
+        let children = [ChildSpec::new(id, kind, self.last_number.to_le_bytes())].into();
         let (hub, options) = (self.config.id.clone(), StartOptions { timeout: TIMEOUT, ..StartOptions::default() });
-        self.ask(node, Request::Start { hub, children, options }, Open::Start(child, self.numbers));
+        self.ask(node, Request::Start { hub, children, options }, OpenRequest::Start(child, self.last_number));
         Ok(())
     }
 
@@ -149,10 +149,10 @@ impl World<'_> {
         let mut others = self.hosts.iter().map(|host| &host.name).filter(|name| Some(*name) != owner);
         let Some(to) = others.nth(choice).cloned() else { return };
         self.probes.add_line(format_args!("An operator moves {id} to {to}"));
-        self.ask(node, Request::Steer { hub, act: Steer::Migrate { id, to, timeout: TIMEOUT } }, Open::Other);
+        self.ask(node, Request::Steer { hub, act: Steer::Migrate { id, to, timeout: TIMEOUT } }, OpenRequest::Other);
     }
 
-    fn restart(&mut self, node: usize, downtime: Duration) -> Result<(), Broken> {
+    fn restart(&mut self, node: usize, downtime: Duration) -> Result<(), BrokenRule> {
         let is_answered = |world: &mut Self| match &world.hosts[node].process {
             Some(process) if !process.open.is_empty() => {
                 Err((Rule::Stuck, format!("{} does not answer a request", NAMES[node])))
@@ -163,7 +163,11 @@ impl World<'_> {
         self.run_until(is_answered)?;
         self.probes.add_line(format_args!("{} begins to leave", NAMES[node]));
         self.hurry_callers();
-        self.ask(node, Request::TryLeave { hub: None, deadline: TIMEOUT, guards_last_copies: true }, Open::Other);
+        self.ask(
+            node,
+            Request::TryLeave { hub: None, deadline: TIMEOUT, guards_last_copies: true },
+            OpenRequest::Other,
+        );
         self.run_until(is_answered)?;
         if let Some(stayed) = self.hosts[node].process.as_mut().filter(|process| !process.has_left) {
             stayed.is_leaving = false;
@@ -175,11 +179,11 @@ impl World<'_> {
         self.kill(node);
         self.run(downtime)?;
         self.hurry_callers();
-        self.boot(node)
+        self.start_process(node)
     }
 
     /// Lets a node's writes fail or hang, unless its disk was bad just before: the core would call those writes overdue.
-    fn spoil_disk(&mut self, node: usize, fails: bool, span: Duration) {
+    fn break_disk(&mut self, node: usize, fails: bool, span: Duration) {
         let (now, mut storage) = (self.probes.now, self.hosts[node].files.storage());
         if storage.is_bad_until + millis(2_000) < now {
             (storage.is_bad_until, storage.fails) = (now + span, fails);
@@ -189,14 +193,14 @@ impl World<'_> {
     }
 
     /// n2 is cut off after the hello of n1, and before its registry.
-    fn lose_only_peer(&mut self) -> Result<(), Broken> {
+    fn lose_only_peer(&mut self) -> Result<(), BrokenRule> {
         self.config.partition = Partition::Divergence;
         self.probes.add_line("The hub gets `divergence` instead");
-        self.boot(0)?;
-        self.rest()?;
+        self.start_process(0)?;
+        self.wait_until_idle()?;
         (0..CHILDREN).try_for_each(|child| self.start(0, child))?;
-        self.rest()?;
-        self.boot(1)?;
+        self.wait_until_idle()?;
+        self.start_process(1)?;
         let end = self.probes.now + TIMEOUT;
         while self.hub(1).is_none_or(|hub| hub.view().iter().all(|it| it.node != self.hosts[0].name))
             && self.probes.now < end
@@ -204,9 +208,9 @@ impl World<'_> {
             self.run(Duration::from_micros(100))?;
         }
         self.probes.add_line("n2 has met n1, and is cut off");
-        self.net.cut = Some(1);
+        self.net.isolated_node = Some(1);
         self.run(TIMEOUT * 2)?;
-        self.net.cut = None;
+        self.net.isolated_node = None;
         if self.hub(1).is_some_and(|hub| hub.phase() != Phase::Joining && hub.registry().is_empty()) {
             let text = "n2 begins without the registry of n1: report a dial as refused only if the host refuses";
             return Err((Rule::SecondCluster, text.into()));
@@ -215,16 +219,16 @@ impl World<'_> {
     }
 
     /// All nodes lose power, once they have had time to save. Two of them must serve before `last` returns.
-    fn outage(&mut self, last: usize) -> Result<(), Broken> {
-        self.rest()?;
+    fn outage(&mut self, last: usize) -> Result<(), BrokenRule> {
+        self.wait_until_idle()?;
         let healed = self.hosts.iter().map(|host| host.files.storage().is_bad_until).max().unwrap_or_default();
         self.run(healed.since(self.probes.now) + millis(3_000))?;
         self.probes.add_line("All nodes lose power");
         (0..NODES).for_each(|node| self.kill(node));
         self.run(millis(1_000))?;
-        (0..NODES).filter(|node| *node != last).try_for_each(|node| self.boot(node))?;
-        self.rest()?;
+        (0..NODES).filter(|node| *node != last).try_for_each(|node| self.start_process(node))?;
+        self.wait_until_idle()?;
         self.hurry_callers();
-        self.boot(last)
+        self.start_process(last)
     }
 }

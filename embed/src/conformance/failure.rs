@@ -7,7 +7,7 @@ use std::vec::Vec;
 use process_hub_checks::Check;
 use process_hub_core::{Awaited, BreachKind};
 
-use super::VARIABLE;
+use super::CASE_ENV_VAR;
 use super::case::{Act, Case};
 
 /// The rule that a driver has broken.
@@ -39,19 +39,19 @@ pub enum Rule {
 }
 
 /// A rule, and a sentence on how it was broken.
-pub(super) type Broken = (Rule, String);
+pub(super) type BrokenRule = (Rule, String);
 
 /// A driver has broken its contract. `Display` and `Debug` both show the run, and how to repeat it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Failure {
-    broken: Broken,
+    broken: BrokenRule,
     seed: u64,
     pub(super) acts: Vec<Act>,
     story: Vec<String>,
 }
 
 impl Failure {
-    pub(super) fn new(broken: Broken, case: &Case, story: Vec<String>) -> Self {
+    pub(super) fn new(broken: BrokenRule, case: &Case, story: Vec<String>) -> Self {
         Self { broken, seed: case.seed, acts: case.acts.clone(), story }
     }
 
@@ -76,7 +76,7 @@ impl fmt::Display for Failure {
         }
         writeln!(f, "\n")?;
         self.story.iter().try_for_each(|line| writeln!(f, "{line}"))?;
-        write!(f, "\nTo repeat this run: {VARIABLE}={} cargo test", self.case())?;
+        write!(f, "\nTo repeat this run: {CASE_ENV_VAR}={} cargo test", self.case())?;
         // The test harness names each thread after its test.
         std::thread::current().name().filter(|name| *name != "main").map_or(Ok(()), |test| write!(f, " {test}"))
     }

@@ -41,7 +41,7 @@ use self::world::World;
 use crate::{BoxError, Embedded, Files, Setup, Sockets};
 
 /// The environment variable that replaces the seeds with one case.
-const VARIABLE: &str = "DRIVER_CASE";
+const CASE_ENV_VAR: &str = "DRIVER_CASE";
 
 /// Your driver, as the test calls it. It must take its time, its sockets, its files and its children from the test, and
 /// have no threads or randomness of its own.
@@ -166,7 +166,7 @@ impl Conformance {
 
     fn run_cases(&self, start: Start<'_>) -> Result<Summary, Failure> {
         let mut summary = Summary::default();
-        match (&self.cases, std::env::var(VARIABLE).ok().as_ref()) {
+        match (&self.cases, std::env::var(CASE_ENV_VAR).ok().as_ref()) {
             (Cases::Text(text), _) | (Cases::Seeds(_), Some(text)) => {
                 self.run_case(&Case::parse(text)?, start, &mut summary)?;
             }
@@ -204,7 +204,7 @@ impl Conformance {
                 begun += 1;
                 world.act(*act)?;
             }
-            world.rest()
+            world.wait_until_idle()
         };
         let outcome = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
             let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());

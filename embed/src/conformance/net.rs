@@ -22,9 +22,9 @@ pub(super) struct Net {
     connections: u64,
     pub(super) listens: [bool; NODES],
     /// The node that reaches no other.
-    pub(super) cut: Option<usize>,
+    pub(super) isolated_node: Option<usize>,
     /// When a full socket of each node takes bytes again.
-    writable: [Option<Time>; NODES],
+    writable_at: [Option<Time>; NODES],
 }
 
 struct End {
@@ -52,18 +52,25 @@ impl End {
 impl Net {
     pub(super) fn new(seed: u64) -> Self {
         let (ends, connections, listens, cut, writable) = Default::default();
-        Self { rng: ChaCha8Rng::seed_from_u64(seed), ends, connections, listens, cut, writable }
+        Self {
+            rng: ChaCha8Rng::seed_from_u64(seed),
+            ends,
+            connections,
+            listens,
+            isolated_node: cut,
+            writable_at: writable,
+        }
     }
 
     /// When a node's sockets next have an event.
     pub(super) fn due(&self, node: usize) -> Option<Time> {
-        let arrivals = self.ends.values().filter(|end| end.node == node).filter_map(|end| end.due(self.cut));
-        arrivals.chain(self.writable[node]).min()
+        let arrivals = self.ends.values().filter(|end| end.node == node).filter_map(|end| end.due(self.isolated_node));
+        arrivals.chain(self.writable_at[node]).min()
     }
 
     /// The sockets of one node, for one turn.
     pub(super) fn sockets(&mut self, now: Time, node: usize) -> impl Sockets {
-        self.writable[node].take_if(|at| *at <= now);
+        self.writable_at[node].take_if(|at| *at <= now);
         NodeSockets { net: self, now, node }
     }
 
@@ -84,7 +91,7 @@ impl Net {
     }
 
     /// A program outside the cluster connects to a node, sends these bytes, and then stays silent.
-    pub(super) fn stranger(&mut self, now: Time, node: usize, bytes: Vec<u8>) {
+    pub(super) fn connect_stranger(&mut self, now: Time, node: usize, bytes: Vec<u8>) {
         let dialling = self.open(now, NODES, node);
         self.send(now, dialling ^ 1, Arrival::Bytes(bytes));
     }
@@ -119,7 +126,7 @@ impl NodeSockets<'_> {
 
 impl Sockets for NodeSockets<'_> {
     fn accept(&mut self, name: &mut dyn FnMut() -> Option<LinkId>) {
-        let (Net { ends, cut, .. }, mut rejected) = (&mut *self.net, Vec::new());
+        let (Net { ends, isolated_node: cut, .. }, mut rejected) = (&mut *self.net, Vec::new());
         for (number, end) in ends.iter_mut().filter(|(_, end)| end.node == self.node && end.link.is_none()) {
             if end.due(*cut).is_some_and(|at| at <= self.now) {
                 end.arrivals.pop_front();
@@ -131,7 +138,7 @@ impl Sockets for NodeSockets<'_> {
     }
 
     fn poll(&mut self, report: &mut dyn FnMut(SocketEvent<'_>)) {
-        let Net { ends, cut, .. } = &mut *self.net;
+        let Net { ends, isolated_node: cut, .. } = &mut *self.net;
         ends.retain(|_, end| {
             let Some(link) = end.link.filter(|_| end.node == self.node) else { return true };
             while end.due(*cut).is_some_and(|at| at <= self.now) {
@@ -163,7 +170,7 @@ impl Sockets for NodeSockets<'_> {
         let Some(to) = self.find(link).map(|from| from ^ 1).filter(|_| !bytes.is_empty()) else { return 0 };
         let len = match self.net.rng.random_range(0..16) {
             0 => {
-                self.net.writable[self.node] = Some(self.now + Duration::from_millis(1));
+                self.net.writable_at[self.node] = Some(self.now + Duration::from_millis(1));
                 return 0;
             }
             1 | 2 => self.net.rng.random_range(1..=bytes.len()),

@@ -12,11 +12,11 @@ use process_hub_core::spec::ChildSpec;
 use process_hub_core::{StopReason, Time};
 
 use super::Rule;
-use super::failure::Broken;
+use super::failure::BrokenRule;
 use crate::{BoxError, Children, Instance};
 
 /// How many of the last lines a story keeps.
-const STORY: usize = 60;
+const MAX_STORY_LINES: usize = 60;
 
 /// One of the test's children. Its state is the list of the messages that it has handled.
 #[derive(Debug)]
@@ -33,11 +33,11 @@ pub struct Probes {
     pub(super) checker: Checker,
     pub(super) story: VecDeque<String>,
     /// The first rule that was broken.
-    pub(super) broken: Option<Broken>,
+    pub(super) broken: Option<BrokenRule>,
     pub(super) stages: BTreeMap<Pid, Stage>,
     pub(super) busy_until: Time,
     /// The method that fails at its next call.
-    pub(super) refuses: Option<&'static str>,
+    pub(super) failing_method: Option<&'static str>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,12 +66,12 @@ fn decode(state: &[u8]) -> Result<(Pid, Vec<u64>), BoxError> {
 impl Probes {
     pub(super) fn new(checks: impl IntoIterator<Item = Check>) -> Self {
         let (now, story, broken, stages, busy_until, refuses) = Default::default();
-        Self { now, checker: Checker::new(checks), story, broken, stages, busy_until, refuses }
+        Self { now, checker: Checker::new(checks), story, broken, stages, busy_until, failing_method: refuses }
     }
 
     pub(super) fn add_line(&mut self, line: impl Display) {
         if self.broken.is_none() {
-            self.story.drain(..self.story.len().saturating_sub(STORY - 1));
+            self.story.drain(..self.story.len().saturating_sub(MAX_STORY_LINES - 1));
             let millis = self.now.0 / 1_000;
             self.story.push_back(format!("{:4}.{:03} s  {line}.", millis / 1_000, millis % 1_000));
         }
@@ -83,15 +83,15 @@ impl Probes {
         }
     }
 
-    fn tell_of(&mut self, probe: &Probe, deed: impl Display) {
-        self.add_line(format_args!("{} on {} {deed}", probe.id, probe.pid.node));
+    fn log_action(&mut self, probe: &Probe, action: impl Display) {
+        self.add_line(format_args!("{} on {} {action}", probe.id, probe.pid.node));
     }
 
     fn attempt(&mut self, probe: &Probe, method: &str) -> Result<(), BoxError> {
-        if self.refuses.take_if(|refused| *refused == method).is_none() {
+        if self.failing_method.take_if(|refused| *refused == method).is_none() {
             return Ok(());
         }
-        self.tell_of(probe, format_args!("fails to {method}"));
+        self.log_action(probe, format_args!("fails to {method}"));
         Err("the test lets this fail".into())
     }
 }
@@ -102,14 +102,14 @@ impl Children for Probes {
     fn start(&mut self, Instance { spec, pid, .. }: &Instance) -> Result<Probe, BoxError> {
         let probe = Probe { id: spec.id.clone(), pid: pid.clone(), operations: Vec::new() };
         self.attempt(&probe, "start")?;
-        self.tell_of(&probe, "starts");
+        self.log_action(&probe, "starts");
         self.stages.insert(pid.clone(), Stage::Standby(None));
         self.record(&spec.id, Event::Began { instance: pid, start: start_of(spec) });
         Ok(probe)
     }
 
     fn serve(&mut self, probe: &mut Probe, Instance { role, token, .. }: &Instance) {
-        self.tell_of(probe, "serves");
+        self.log_action(probe, "serves");
         self.stages.insert(probe.pid.clone(), Stage::Serving);
         self.record(&probe.id, Event::Serves { instance: &probe.pid, role: *role, token });
     }
@@ -133,7 +133,7 @@ impl Children for Probes {
         self.stages.insert(probe.pid.clone(), Stage::Frozen);
         self.record(&probe.id, Event::Frozen { instance: &probe.pid });
         self.attempt(probe, "save")?;
-        self.tell_of(probe, format_args!("saves a state of {} messages", probe.operations.len()));
+        self.log_action(probe, format_args!("saves a state of {} messages", probe.operations.len()));
         let mut words = vec![probe.pid.to_string()];
         words.extend(probe.operations.iter().map(u64::to_string));
         Ok(words.join(" ").into())
@@ -145,13 +145,13 @@ impl Children for Probes {
             probe.operations = decode(state)?.1;
             self.record(&probe.id, Event::Adopted { instance: &probe.pid, state: &probe.operations });
         }
-        self.tell_of(probe, format_args!("loads a state of {} messages", probe.operations.len()));
+        self.log_action(probe, format_args!("loads a state of {} messages", probe.operations.len()));
         Ok(())
     }
 
     fn merge(&mut self, probe: &mut Probe, state: &[u8]) -> Result<(), BoxError> {
         let (from, operations) = decode(state)?;
-        self.tell_of(probe, format_args!("merges a state of {} messages", operations.len()));
+        self.log_action(probe, format_args!("merges a state of {} messages", operations.len()));
         self.record(&probe.id, Event::Merged { instance: &probe.pid, from: &from, state: &operations });
         probe.operations.extend(operations);
         probe.operations.sort_unstable();
@@ -160,7 +160,7 @@ impl Children for Probes {
     }
 
     fn stop(&mut self, probe: Probe, why: StopReason) {
-        self.tell_of(&probe, format_args!("stops ({why:?})"));
+        self.log_action(&probe, format_args!("stops ({why:?})"));
         self.stages.remove(&probe.pid);
         self.record(&probe.id, Event::Ended { instance: &probe.pid, by_itself: false });
     }

@@ -17,7 +17,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::case::{CHILDREN, NODES};
-use super::failure::Broken;
+use super::failure::BrokenRule;
 use super::files::SimFiles;
 use super::net::{NAMES, Net};
 use super::probes::{Probes, Stage, number, start_of};
@@ -25,12 +25,12 @@ use super::{Driver, Rule, Start};
 use crate::Setup;
 
 /// The time that a turn takes, and how many turns a driver may ask for without a pause.
-const TURN: Duration = Duration::from_micros(100);
-const MOST_TURNS: u32 = 10_000;
+const TURN_TIME: Duration = Duration::from_micros(100);
+const MAX_TURNS: u32 = 10_000;
 /// How often the test looks at the nodes.
-const LOOK: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a driver may take to act on an effect, or on the outcome of a write.
-const PROMPT: Duration = Duration::from_secs(1);
+const MAX_REACTION_TIME: Duration = Duration::from_secs(1);
 /// The timeout of each request. A cluster has three times as long to come to rest.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(25);
 
@@ -45,10 +45,10 @@ pub(super) struct World<'a> {
     /// The children, with the clock and the history.
     pub(super) probes: Probes,
     /// The last number of a start or a message.
-    pub(super) numbers: u64,
+    pub(super) last_number: u64,
     /// When the next message is sent, and until when messages follow each other closely. `None` while callers pause.
     pub(super) traffic: Option<(Time, Time)>,
-    looks_at: Time,
+    next_check_at: Time,
 }
 
 pub(super) struct Host {
@@ -59,14 +59,14 @@ pub(super) struct Host {
 
 pub(super) struct Process {
     driver: Box<dyn Driver>,
-    began: Time,
+    began_at: Time,
     /// The time that the driver has asked for, and the earliest time at which it can run.
     wakes_at: Option<Time>,
     pub(super) runs_from: Time,
     turns: u32,
     confirmed: u64,
     listed: [Option<u64>; CHILDREN],
-    pub(super) open: BTreeMap<RequestId, Open>,
+    pub(super) open: BTreeMap<RequestId, OpenRequest>,
     /// The index of each monitor's child. A monitor may stay open in a cluster at rest.
     monitors: BTreeMap<RequestId, usize>,
     /// Callers avoid a node before it is ready and while it leaves, as a load balancer does.
@@ -76,7 +76,7 @@ pub(super) struct Process {
 }
 
 /// A request that awaits its reply, with the index of its child and its number.
-pub(super) enum Open {
+pub(super) enum OpenRequest {
     Start(usize, u64),
     Stop(usize),
     Message(usize, u64),
@@ -99,7 +99,19 @@ impl<'a> World<'a> {
         let host = |name| Host { name: valid(NodeId::new(name)), files: SimFiles::new(rng.random()), process: None };
         let (hosts, ids) = (NAMES.map(host), ["ann", "bob", "cyd", "dot"].map(|id| valid(ChildId::new(id))));
         let net = Net::new(rng.random());
-        Self { start, has_disk, config, ids, rng, net, hosts, probes, numbers: 0, traffic: None, looks_at: Time::ZERO }
+        Self {
+            start,
+            has_disk,
+            config,
+            ids,
+            rng,
+            net,
+            hosts,
+            probes,
+            last_number: 0,
+            traffic: None,
+            next_check_at: Time::ZERO,
+        }
     }
 
     pub(super) fn hub(&self, node: usize) -> Option<&Hub> {
@@ -107,7 +119,7 @@ impl<'a> World<'a> {
     }
 
     /// Starts a node's process, unless it runs.
-    pub(super) fn boot(&mut self, node: usize) -> Result<(), Broken> {
+    pub(super) fn start_process(&mut self, node: usize) -> Result<(), BrokenRule> {
         let (now, Host { name, files, process: process @ None }) = (self.probes.now, &mut self.hosts[node]) else {
             return Ok(());
         };
@@ -123,7 +135,7 @@ impl<'a> World<'a> {
         let (began, wakes_at, runs_from) = (now, Some(now), now);
         *process = Some(Process {
             driver,
-            began,
+            began_at: began,
             wakes_at,
             runs_from,
             turns,
@@ -150,16 +162,16 @@ impl<'a> World<'a> {
         self.net.break_all(self.probes.now, node);
     }
 
-    pub(super) fn ask(&mut self, node: usize, request: Request, open: Open) {
+    pub(super) fn ask(&mut self, node: usize, request: Request, open: OpenRequest) {
         let Host { name, process: Some(process), .. } = &mut self.hosts[node] else { return };
         let id = process.driver.request(request);
         match open {
-            Open::Start(child, start) => self.probes.record(&self.ids[child], Event::Start { start }),
-            Open::Stop(child) => self.probes.record(&self.ids[child], Event::Stop { node: name, request: id.0 }),
-            Open::Message(child, operation) => {
+            OpenRequest::Start(child, start) => self.probes.record(&self.ids[child], Event::Start { start }),
+            OpenRequest::Stop(child) => self.probes.record(&self.ids[child], Event::Stop { node: name, request: id.0 }),
+            OpenRequest::Message(child, operation) => {
                 self.probes.record(&self.ids[child], Event::Send { node: name, operation })
             }
-            Open::Other => {}
+            OpenRequest::Other => {}
         }
         process.open.insert(id, open);
         process.wakes_at = Some(self.probes.now);
@@ -177,11 +189,11 @@ impl<'a> World<'a> {
     }
 
     /// Lets time pass.
-    pub(super) fn run(&mut self, span: Duration) -> Result<(), Broken> {
+    pub(super) fn run(&mut self, span: Duration) -> Result<(), BrokenRule> {
         let end = self.probes.now + span;
         loop {
             let turns = [0, 1, 2].map(|node| self.due(node));
-            let others = [Some(self.looks_at), self.traffic.map(|(next, _)| next)];
+            let others = [Some(self.next_check_at), self.traffic.map(|(next, _)| next)];
             let Some(now) = turns.into_iter().chain(others).flatten().min().filter(|next| *next <= end) else {
                 self.probes.now = end;
                 return Ok(());
@@ -189,9 +201,9 @@ impl<'a> World<'a> {
             self.probes.now = self.probes.now.max(now);
             match turns.iter().position(|due| *due == Some(now)) {
                 Some(node) => self.turn(node)?,
-                None if self.looks_at == now => {
-                    self.looks_at = now + LOOK;
-                    (0..NODES).try_for_each(|node| self.look(node))?;
+                None if self.next_check_at == now => {
+                    self.next_check_at = now + CHECK_INTERVAL;
+                    (0..NODES).try_for_each(|node| self.check_duties(node))?;
                 }
                 None => self.send_message(),
             }
@@ -200,10 +212,10 @@ impl<'a> World<'a> {
     }
 
     /// Lets time pass until `check` passes. Returns its last complaint if that takes too long.
-    pub(super) fn run_until(&mut self, check: impl Fn(&mut Self) -> Result<(), Broken>) -> Result<(), Broken> {
+    pub(super) fn run_until(&mut self, check: impl Fn(&mut Self) -> Result<(), BrokenRule>) -> Result<(), BrokenRule> {
         let end = self.probes.now + TIMEOUT * 3;
         loop {
-            self.run(LOOK)?;
+            self.run(CHECK_INTERVAL)?;
             match check(self) {
                 Err(_) if self.probes.now < end => {}
                 outcome => return outcome,
@@ -213,23 +225,23 @@ impl<'a> World<'a> {
 
     fn due(&self, node: usize) -> Option<Time> {
         let Host { files, process: Some(process), .. } = &self.hosts[node] else { return None };
-        let child = Some(self.probes.busy_until).filter(|until| *until + TURN > process.runs_from);
+        let child = Some(self.probes.busy_until).filter(|until| *until + TURN_TIME > process.runs_from);
         let events = [process.wakes_at, self.net.due(node), files.storage().due(), child];
         events.into_iter().flatten().min().map(|at| at.max(process.runs_from))
     }
 
-    fn turn(&mut self, node: usize) -> Result<(), Broken> {
+    fn turn(&mut self, node: usize) -> Result<(), BrokenRule> {
         let (now, Host { name, files, process: Some(process) }) = (self.probes.now, &mut self.hosts[node]) else {
             return Ok(());
         };
         files.storage().advance(now);
-        let (age, mut sockets) = (Time::ZERO + now.since(process.began), self.net.sockets(now, node));
+        let (age, mut sockets) = (Time::ZERO + now.since(process.began_at), self.net.sockets(now, node));
         let replies = process.driver.turn(age, &mut sockets, &mut self.probes);
         let replies = replies.map_err(|error| (Rule::Error, format!("the turn of {name} fails: {error}")))?;
         drop(sockets);
         process.turns = if now == process.runs_from { process.turns + 1 } else { 0 };
-        process.wakes_at = process.driver.next_timeout().map(|at| process.began + at.since(Time::ZERO));
-        process.runs_from = now + TURN;
+        process.wakes_at = process.driver.next_timeout().map(|at| process.began_at + at.since(Time::ZERO));
+        process.runs_from = now + TURN_TIME;
 
         let core = process.driver.node();
         if let Some(breach) = core.breaches().first() {
@@ -238,14 +250,14 @@ impl<'a> World<'a> {
         if let Some(overdue) = core.overdue().first() {
             return Err((Rule::Overdue(overdue.effect), format!("on {name}, {overdue}")));
         }
-        if process.turns > MOST_TURNS {
+        if process.turns > MAX_TURNS {
             return Err((Rule::BusyLoop, format!("{name} needs turn after turn: check `next_timeout`, and the reads")));
         }
         if let Some(hub) = core.hub(&self.config.id) {
             process.was_ready |= hub.readiness().is_ok();
             let (confirmed, succeeded_at) = (hub.confirmed_write(), files.storage().succeeded_at);
             if core::mem::replace(&mut process.confirmed, confirmed) < confirmed
-                && succeeded_at.is_none_or(|at| now.since(at) > PROMPT)
+                && succeeded_at.is_none_or(|at| now.since(at) > MAX_REACTION_TIME)
             {
                 let text = format!("{name} sends `Input::Persisted` for write {confirmed}, but no write has succeeded");
                 return Err((Rule::ConfirmedEarly, text));
@@ -265,20 +277,20 @@ impl<'a> World<'a> {
         let Host { name: node, process: Some(process), .. } = &mut self.hosts[node] else { return };
         process.has_left |= matches!(reply, Reply::Left(_));
         let (child, event) = match (process.open.remove(&id), reply) {
-            (Some(Open::Start(child, start)), Reply::Start(reply)) => {
+            (Some(OpenRequest::Start(child, start)), Reply::Start(reply)) => {
                 (child, Event::Started { node, start, outcome: Outcome::of_start(reply, &self.ids[child]) })
             }
             (_, Reply::Ended(outcome)) => {
                 let Some(&child) = process.monitors.get(&id) else { return };
                 (child, Event::Reported { node, request: id.0, reason: outcome.as_ref().ok() })
             }
-            (Some(Open::Stop(child)), Reply::Stop(reply)) => {
+            (Some(OpenRequest::Stop(child)), Reply::Stop(reply)) => {
                 (child, Event::Stopped { node, request: id.0, outcome: Outcome::of_stop(reply, &self.ids[child]) })
             }
-            (Some(Open::Message(child, operation)), Reply::Call(Ok(reply))) => {
+            (Some(OpenRequest::Message(child, operation)), Reply::Call(Ok(reply))) => {
                 (child, Event::Replied { operation, to: number(reply) })
             }
-            (Some(Open::Message(child, operation)), Reply::Call(Err(error))) => {
+            (Some(OpenRequest::Message(child, operation)), Reply::Call(Err(error))) => {
                 let (was_sound, may_have_been_handled) = (self.probes.broken.is_none(), error.may_have_been_handled());
                 self.probes.record(&self.ids[child], Event::Failed { operation, may_have_been_handled });
                 if let Some((_, text)) = self.probes.broken.as_mut().filter(|_| was_sound) {
@@ -302,30 +314,30 @@ impl<'a> World<'a> {
         if self.hosts[node].process.as_ref().is_none_or(|process| process.is_leaving || !process.was_ready) {
             return;
         }
-        self.numbers += 1;
+        self.last_number += 1;
         let (hub, to) = (self.config.id.clone(), Target::Child(self.ids[child].clone()));
-        let payload = self.numbers.to_le_bytes().to_vec().into();
+        let payload = self.last_number.to_le_bytes().to_vec().into();
         let request = match self.rng.random_ratio(1, 4) {
             true => Request::Cast { hub, to, payload },
             false => Request::Call { hub, to, payload, timeout: TIMEOUT },
         };
-        self.ask(node, request, Open::Message(child, self.numbers));
+        self.ask(node, request, OpenRequest::Message(child, self.last_number));
     }
 
     /// Checks the duties for which a driver has some time.
-    fn look(&mut self, node: usize) -> Result<(), Broken> {
+    fn check_duties(&mut self, node: usize) -> Result<(), BrokenRule> {
         let (now, Host { name, process: Some(process), .. }) = (self.probes.now, &self.hosts[node]) else {
             return Ok(());
         };
         let Some(hub) = process.driver.node().hub(&self.config.id) else { return Ok(()) };
-        if self.has_disk && !hub.has_disk() && now.since(process.began) > PROMPT {
+        if self.has_disk && !hub.has_disk() && now.since(process.began_at) > MAX_REACTION_TIME {
             let text = "without `Input::Disk`, so its quorum will not return from a stop of all nodes";
             return Err((Rule::NoDisk, format!("{name} has opened its hub {text}")));
         }
         for (id, found) in hub.registry().iter() {
             for copy in found.placements.iter().filter(|copy| copy.pid.node == *name) {
                 if let Some(Stage::Standby(listed_at)) = self.probes.stages.get_mut(&copy.pid)
-                    && now.since(*listed_at.get_or_insert(now)) > PROMPT
+                    && now.since(*listed_at.get_or_insert(now)) > MAX_REACTION_TIME
                 {
                     let text = "carry out `Effect::Serve`, and call `Children::serve`";
                     return Err((Rule::NotServing, format!("{id} on {name} should serve, but stands by: {text}")));
@@ -336,7 +348,7 @@ impl<'a> World<'a> {
     }
 
     /// Checks that the running nodes are at rest, and judges their lookups.
-    pub(super) fn judge(&mut self) -> Result<(), Broken> {
+    pub(super) fn check_at_rest(&mut self) -> Result<(), BrokenRule> {
         let up = || self.hosts.iter().filter_map(|host| Some((&host.name, host.process.as_ref()?)));
         let mut part = Part::new(up().map(|(name, _)| name.clone())).knows_all(true).one_active(true);
         for (name, process) in up() {

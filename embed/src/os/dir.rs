@@ -17,7 +17,7 @@ use bytes::Bytes;
 use crate::{BoxError, Files};
 
 /// How long `drop` waits for each write in progress.
-const LAST_WRITE: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The directory of one node, locked against other processes. Each write gets a thread, so a slow disk never stalls
 /// your loop. Only the owner can read the files, since children's arguments may hold secrets.
@@ -81,7 +81,7 @@ impl Files for Dir {
 /// Waits for the writes in progress, and so releases the lock. Gives up on a write after a second.
 impl Drop for Dir {
     fn drop(&mut self) {
-        self.writes.values().for_each(|write| drop(write.recv_timeout(LAST_WRITE)));
+        self.writes.values().for_each(|write| drop(write.recv_timeout(FLUSH_TIMEOUT)));
     }
 }
 

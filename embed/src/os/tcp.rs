@@ -17,10 +17,10 @@ use process_hub_core::links::LinkId;
 use crate::{SocketEvent, Sockets};
 
 /// The most connections that one turn accepts.
-const CONNECTIONS: usize = 128;
-/// One turn reads a connection at most `READS` times, into a buffer of this size.
-const BUFFER: usize = 64 << 10;
-const READS: usize = 16;
+const MAX_ACCEPTS: usize = 128;
+/// One turn reads a connection at most `MAX_READS` times, into a buffer of this size.
+const BUFFER_LEN: usize = 64 << 10;
+const MAX_READS: usize = 16;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Non-blocking TCP connections, without encryption. The standard library can neither look up a name nor connect
@@ -31,13 +31,13 @@ pub struct Tcp {
     streams: BTreeMap<LinkId, TcpStream>,
     /// The dials without an outcome, and whether each is still wanted.
     dials: BTreeMap<LinkId, bool>,
-    news: (Sender<News>, Receiver<News>),
+    dial_events: (Sender<DialEvent>, Receiver<DialEvent>),
     /// The host names whose first look-up was reported.
-    names: BTreeSet<Addr>,
+    reported_hosts: BTreeSet<Addr>,
     buffer: Vec<u8>,
 }
 
-enum News {
+enum DialEvent {
     Search(SearchEvent),
     Dialled(LinkId, io::Result<TcpStream>),
 }
@@ -51,7 +51,14 @@ impl Tcp {
         let listener = TcpListener::bind(addr)?;
         listener.set_nonblocking(true)?;
         let (streams, dials, names) = Default::default();
-        Ok(Self { listener, streams, dials, news: mpsc::channel(), names, buffer: vec![0; BUFFER] })
+        Ok(Self {
+            listener,
+            streams,
+            dials,
+            dial_events: mpsc::channel(),
+            reported_hosts: names,
+            buffer: vec![0; BUFFER_LEN],
+        })
     }
 
     /// The address of the listener, with the port that the system has chosen.
@@ -70,11 +77,11 @@ fn prepare(stream: TcpStream) -> io::Result<TcpStream> {
 }
 
 /// Connects to the first address of `seed` that answers. The dial counts as refused only if all addresses refuse.
-fn dial(seed: Addr, is_name: bool, news: &Sender<News>) -> io::Result<TcpStream> {
+fn dial(seed: Addr, is_name: bool, news: &Sender<DialEvent>) -> io::Result<TcpStream> {
     let addrs: Vec<SocketAddr> = seed.to_socket_addrs().into_iter().flatten().collect();
     if is_name {
         let event = if addrs.is_empty() { SearchEvent::LookUpFailed { seed } } else { SearchEvent::Resolved { seed } };
-        drop(news.send(News::Search(event)));
+        drop(news.send(DialEvent::Search(event)));
     }
     let mut is_refused = !addrs.is_empty();
     for addr in addrs {
@@ -88,26 +95,27 @@ fn dial(seed: Addr, is_name: bool, news: &Sender<News>) -> io::Result<TcpStream>
 
 impl Sockets for Tcp {
     fn accept(&mut self, name: &mut dyn FnMut() -> Option<LinkId>) {
-        for stream in self.listener.incoming().take(CONNECTIONS).map_while(Result::ok) {
+        for stream in self.listener.incoming().take(MAX_ACCEPTS).map_while(Result::ok) {
             self.streams.extend(prepare(stream).ok().and_then(|stream| Some((name()?, stream))));
         }
     }
 
     fn poll(&mut self, report: &mut dyn FnMut(SocketEvent<'_>)) {
-        for news in self.news.1.try_iter() {
+        for news in self.dial_events.1.try_iter() {
             match news {
-                News::Search(event) => report(SocketEvent::Search(event)),
-                News::Dialled(link, outcome) => match (self.dials.remove(&link), outcome.map_err(|error| error.kind()))
-                {
-                    (Some(true), Ok(stream)) => drop(self.streams.insert(link, stream)),
-                    (Some(true), Err(ErrorKind::ConnectionRefused)) => report(SocketEvent::Refused(link)),
-                    (Some(true), Err(_)) => report(SocketEvent::Closed(link)),
-                    _ => {}
-                },
+                DialEvent::Search(event) => report(SocketEvent::Search(event)),
+                DialEvent::Dialled(link, outcome) => {
+                    match (self.dials.remove(&link), outcome.map_err(|error| error.kind())) {
+                        (Some(true), Ok(stream)) => drop(self.streams.insert(link, stream)),
+                        (Some(true), Err(ErrorKind::ConnectionRefused)) => report(SocketEvent::Refused(link)),
+                        (Some(true), Err(_)) => report(SocketEvent::Closed(link)),
+                        _ => {}
+                    }
+                }
             }
         }
         for (link, stream) in &mut self.streams {
-            for _ in 0..READS {
+            for _ in 0..MAX_READS {
                 match stream.read(&mut self.buffer).map_err(|error| error.kind()) {
                     Ok(len @ 1..) => report(SocketEvent::Received(*link, &self.buffer[..len])),
                     Err(ErrorKind::WouldBlock | ErrorKind::Interrupted) => break,
@@ -121,15 +129,15 @@ impl Sockets for Tcp {
     }
 
     fn connect(&mut self, link: LinkId, addr: &str) {
-        let (seed, news, is_name) = (Addr::new(addr), self.news.0.clone(), addr.parse::<SocketAddr>().is_err());
-        if is_name && self.names.len() < limits::MEMBERS && self.names.insert(seed.clone()) {
-            drop(news.send(News::Search(SearchEvent::LookingUp { seed: seed.clone() })));
+        let (seed, news, is_name) = (Addr::new(addr), self.dial_events.0.clone(), addr.parse::<SocketAddr>().is_err());
+        if is_name && self.reported_hosts.len() < limits::MEMBERS && self.reported_hosts.insert(seed.clone()) {
+            drop(news.send(DialEvent::Search(SearchEvent::LookingUp { seed: seed.clone() })));
         }
         self.dials.insert(link, true);
-        let dial = move || drop(news.send(News::Dialled(link, dial(seed, is_name, &news))));
+        let dial = move || drop(news.send(DialEvent::Dialled(link, dial(seed, is_name, &news))));
         if self.dials.len() > limits::MEMBERS || thread::Builder::new().name("dial".to_owned()).spawn(dial).is_err() {
             tracing::warn!(addr, "a dial fails, because this process has no thread for it");
-            drop(self.news.0.send(News::Dialled(link, Err(ErrorKind::ResourceBusy.into()))));
+            drop(self.dial_events.0.send(DialEvent::Dialled(link, Err(ErrorKind::ResourceBusy.into()))));
         }
     }
 

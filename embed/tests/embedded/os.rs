@@ -60,7 +60,7 @@ impl Process {
 }
 
 #[test]
-fn node_joins_by_host_name_and_a_second_process_of_its_name_is_told() {
+fn node_joins_by_host_name_and_a_duplicate_name_is_reported() {
     let mut first = Process::new("a", 1, &[]);
     let seed = format!("localhost:{}", first.1.local_addr().unwrap().port());
     let mut second = Process::new("b", 2, &[&seed]);

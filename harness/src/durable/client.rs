@@ -16,7 +16,7 @@ use crate::gate::Cause;
 use crate::log::Event;
 use crate::platform::name;
 use crate::transcript::Content;
-use crate::world::{lock, stream};
+use crate::world::{lock, rng_stream};
 
 /// The timeout of a call's first attempt. It doubles with each further attempt.
 const FIRST_ATTEMPT: Duration = Duration::from_millis(500);
@@ -38,8 +38,8 @@ impl Cluster {
     ) -> Result<D::Reply, DurableError> {
         let key = {
             let mut log = lock(&self.world.log);
-            log.keys += 1;
-            format!("simulated caller {}", log.keys)
+            log.key_count += 1;
+            format!("simulated caller {}", log.key_count)
         };
         self.request_durable::<D>(id, text_of(&message), async |child| child.call_once(&key, message.clone()).await)
             .await
@@ -97,7 +97,7 @@ impl Cluster {
         text: String,
         ask: impl AsyncFn(DurableRef<D>) -> Result<D::Reply, DurableError>,
     ) -> Result<D::Reply, DurableError> {
-        let mut via = stream(self.world.seed, &format!("call {id} {text}")).random_range(0..self.size());
+        let mut via = rng_stream(self.world.seed, &format!("call {id} {text}")).random_range(0..self.size());
         via += (self.plan.timing % self.size() as u64) as usize;
         let (mut timeout, mut deadline) = (FIRST_ATTEMPT, self.world.now() + TIMEOUT);
         let (began, call_name) = (self.world.now(), || format!("the call of {} \"{id}\" with {text}", D::KIND));
@@ -118,7 +118,7 @@ impl Cluster {
             .await;
             let timed_out = outcome.is_none();
             let problem = match outcome {
-                Some(Ok(_)) if self.replies.is_closed() => "the reply is lost".to_owned(),
+                Some(Ok(_)) if self.reply_gate.is_closed() => "the reply is lost".to_owned(),
                 Some(Ok(reply)) => {
                     self.world.log(via, shown(format!("The caller of {text} receives {}.", text_of(&reply))));
                     let content = || Content::of_value(&reply);
@@ -162,12 +162,14 @@ impl Cluster {
 
     /// Cuts a machine off from the store of durable children, until [`Cluster::heal_store`].
     pub fn cut_store(&self, index: usize) {
-        self.world.store_faults.cut[self.by_hand(index, "cuts the store off from").index()].set(Cause::Scenario, true);
+        self.world.store_faults.cut[self.log_manual_fault(index, "cuts the store off from").index()]
+            .set(Cause::Scenario, true);
     }
 
     /// Lets a machine reach the store again.
     pub fn heal_store(&self, index: usize) {
-        self.world.store_faults.cut[self.by_hand(index, "connects the store to").index()].set(Cause::Scenario, false);
+        self.world.store_faults.cut[self.log_manual_fault(index, "connects the store to").index()]
+            .set(Cause::Scenario, false);
     }
 
     /// Makes the stored record of a durable child unreadable.

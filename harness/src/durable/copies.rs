@@ -22,7 +22,7 @@ use crate::log::Event;
 use crate::machine::Running;
 use crate::platform::name;
 use crate::store_faults::Move;
-use crate::world::{lock, stream};
+use crate::world::{lock, rng_stream};
 
 /// The pause before a command is repeated.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -46,7 +46,7 @@ impl Cluster {
         let world = &*self.world;
         (*lock(&world.longest_wait), *lock(&world.store_faults.moving)) = (None, Move::Begun);
         // A repeated move finds the children that an earlier one has left in the new store.
-        let (store, seeds) = (Memory::default(), Mutex::new(stream(world.seed, "new store")));
+        let (store, seeds) = (Memory::default(), Mutex::new(rng_stream(world.seed, "new store")));
         let is_moot = || *lock(&world.store_faults.moving) == Move::Finished;
         self.operate("move", via, is_moot, async |node| {
             let seed = lock(&seeds).random();
@@ -60,30 +60,30 @@ impl Cluster {
     /// Runs a command through one node after another, until it succeeds or is moot.
     async fn operate(
         &self,
-        what: &str,
+        description: &str,
         first: usize,
         is_moot: impl Fn() -> bool,
         command: impl AsyncFn(&Running) -> Result<(), ChildError>,
     ) {
-        let mut deadline = self.world.now().max(self.began() + self.plan.window.end) + TIMEOUT;
+        let mut deadline = self.world.now().max(self.began_at() + self.plan.window.end) + TIMEOUT;
         for via in (first..).map(|turn| turn % self.size()).take_while(|_| !is_moot()) {
-            let say = |text: String| self.world.log(via, Event::Fault(text));
+            let log_fault = |text: String| self.world.log(via, Event::Fault(text));
             let problem = match self.machines[via].running() {
                 Some(node) => {
-                    say(format!("An operator begins a {what} through {}.", name(via)));
+                    log_fault(format!("An operator begins a {description} through {}.", name(via)));
                     match while_alive(&node, command(&node)).await {
-                        Ok(()) => return say(format!("The {what} has finished.")),
+                        Ok(()) => return log_fault(format!("The {description} has finished.")),
                         Err(problem) => problem.to_string(),
                     }
                 }
                 None => format!("{} is down", name(via)),
             };
-            say(format!("The {what} fails: {problem}."));
+            log_fault(format!("The {description} fails: {problem}."));
             if self.world.store_faults.has_outage(self.world.now()) {
                 deadline = self.world.now() + TIMEOUT;
             } else if self.world.now() > deadline {
-                let text = format!("a {what} has failed for two simulated minutes: {problem}");
-                return self.world.violate(Promise::Progress, text);
+                let text = format!("a {description} has failed for two simulated minutes: {problem}");
+                return self.world.record_violation(Promise::Progress, text);
             }
             self.sleep(PAUSE).await;
         }

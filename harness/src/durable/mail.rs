@@ -10,7 +10,7 @@ use process_hub_durable::store::Key;
 use super::oracle::named;
 use crate::failure::Promise;
 use crate::invariants::Verdict;
-use crate::log::spelled;
+use crate::log::format_encoded;
 
 #[derive(Default)]
 pub(super) struct Mail {
@@ -86,7 +86,7 @@ impl Mail {
             let next = alike.min_by_key(|(number, it)| {
                 (it.bytes != *bytes, self.before(**number, it).is_some(), it.was_parked, it.committed)
             });
-            let (message, who) = (spelled(bytes), named(child));
+            let (message, who) = (format_encoded(bytes), named(child));
             let Some((&number, sent)) = next else {
                 return Err((
                     Promise::AppliedOnce,
@@ -94,7 +94,7 @@ impl Mail {
                 ));
             };
             if let Some(earlier) = self.before(number, sent) {
-                let text = format!("{message} has reached {who} before the earlier {}", spelled(&earlier.bytes));
+                let text = format!("{message} has reached {who} before the earlier {}", format_encoded(&earlier.bytes));
                 return Err((Promise::InboxInOrder, text));
             }
             self.waiting.remove(&number);
@@ -106,7 +106,7 @@ impl Mail {
     /// At rest a message is parked, waits behind one that fails, or has taken effect.
     pub(super) fn at_rest(&self, inbox: &InboxTable) -> Verdict {
         for (number, sent) in self.waiting.iter().filter(|(_, sent)| !self.is_repeat(sent)) {
-            let (message, who) = (spelled(&sent.bytes), named(&sent.to));
+            let (message, who) = (format_encoded(&sent.bytes), named(&sent.to));
             let Some(row) = inbox.of_child(&sent.to).find(|row| row.number == *number) else {
                 return Err((Promise::NoCallLost, format!("{message} was committed for {who}, and is lost")));
             };

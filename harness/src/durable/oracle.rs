@@ -12,7 +12,7 @@ use process_hub_durable::store::{Key, Row, Version, Write};
 
 use crate::failure::Promise;
 use crate::invariants::Verdict;
-use crate::log::spelled;
+use crate::log::format_encoded;
 
 /// A record counts as overdue only once it has been due for this long. Without this slack, a cluster with a recurring
 /// alarm would never count as settled.
@@ -135,13 +135,13 @@ impl Oracle {
             {
                 return Err((
                     Promise::AppliedOnce,
-                    format!("{} has taken effect on {} twice", spelled(message), who()),
+                    format!("{} has taken effect on {} twice", format_encoded(message), who()),
                 ));
             }
             if child.denied.contains(name) {
                 return Err((
                     Promise::AppliedOnce,
-                    format!("{} has taken effect on {} after a final refusal", spelled(message), who()),
+                    format!("{} has taken effect on {} after a final refusal", format_encoded(message), who()),
                 ));
             }
         }
@@ -160,7 +160,7 @@ impl Oracle {
                 let unsent = || {
                     (
                         Promise::AppliedOnce,
-                        format!("{} has reached {} more often than it was sent", spelled(message), who()),
+                        format!("{} has reached {} more often than it was sent", format_encoded(message), who()),
                     )
                 };
                 let at = child.expected.iter().position(|sent| sent == message).ok_or_else(unsent)?;
@@ -206,11 +206,11 @@ impl Oracle {
                 Some((stored, _)) if *stored == reply => Ok(()),
                 Some(_) => Err((
                     Promise::AppliedOnce,
-                    format!("{} has two different replies from {}", spelled(message), who()),
+                    format!("{} has two different replies from {}", format_encoded(message), who()),
                 )),
                 None => Err((
                     Promise::NoCallLost,
-                    format!("{} has acknowledged {}, which is not in the store", who(), spelled(message)),
+                    format!("{} has acknowledged {}, which is not in the store", who(), format_encoded(message)),
                 )),
             },
             // Check only calls with generated, numbered keys. A key that the caller chose may be shared by another
@@ -220,7 +220,7 @@ impl Oracle {
                 match child.calls.get(name) {
                     Some(_) => Err((
                         Promise::AppliedOnce,
-                        format!("{} has taken effect, despite the refusal: {error}", spelled(message)),
+                        format!("{} has taken effect, despite the refusal: {error}", format_encoded(message)),
                     )),
                     None => Ok(()),
                 }
@@ -240,8 +240,8 @@ impl Oracle {
                 let text = format!(
                     "{} has answered {} with {}, from a state that was not the stored one",
                     who(),
-                    spelled(query),
-                    spelled(&reply)
+                    format_encoded(query),
+                    format_encoded(&reply)
                 );
                 Err((Promise::NoStaleQuery, text))
             }
@@ -271,9 +271,10 @@ impl Oracle {
         let mut expected =
             self.children.iter().flat_map(|(key, child)| child.expected.iter().map(move |message| (key, message)));
         match expected.nth(unsent).filter(|_| !has_damage) {
-            Some((key, message)) => {
-                Err((Promise::NoCallLost, format!("{} was sent to {}, and is lost", spelled(message), named(key))))
-            }
+            Some((key, message)) => Err((
+                Promise::NoCallLost,
+                format!("{} was sent to {}, and is lost", format_encoded(message), named(key)),
+            )),
             None => Ok(()),
         }
     }

@@ -3,9 +3,9 @@
 use process_hub_durable::simulation::{Applied, Cause, Order, Pending};
 
 use super::story::request;
-use crate::paths::Paths;
+use crate::paths::PathCoverage;
 
-impl Paths {
+impl PathCoverage {
     pub(super) fn stored(&mut self, kind: &str, turn: &Applied) {
         let alarm = |name| format!("the alarm \"{name}\" of {kind}");
         let result = |pending: &Pending, is_ok| {

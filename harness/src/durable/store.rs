@@ -25,10 +25,10 @@ use super::story;
 use super::unnoticed::Watch;
 use crate::failure::Promise;
 use crate::invariants::Verdict;
-use crate::log::{Event, spelled};
+use crate::log::{Event, format_encoded};
 use crate::platform::name;
 use crate::process::Process;
-use crate::world::{World, lock, stream};
+use crate::world::{World, lock, rng_stream};
 
 /// How long a request takes to fail while its node is cut off from the store.
 const CUT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -75,7 +75,7 @@ impl Store {
             wall_ms: 0,
             landed: BTreeSet::new(),
             late: Vec::new(),
-            rng: stream(seed, "store"),
+            rng: rng_stream(seed, "store"),
             oracle: Oracle::default(),
             mail: Mail::default(),
             watch: Watch::default(),
@@ -128,7 +128,10 @@ impl Store {
     pub(super) fn require_fence(&self, world: &World, step: &str) {
         let state = lock(&self.state);
         if !state.sites[0].tables.heads.iter().any(|(key, (_, row))| key.control().is_none() && row.due_ms.is_some()) {
-            world.violate(Promise::NoCallLost, format!("the move {step} while the former store still takes writes"));
+            world.record_violation(
+                Promise::NoCallLost,
+                format!("the move {step} while the former store still takes writes"),
+            );
         }
     }
 
@@ -136,7 +139,10 @@ impl Store {
     pub(super) fn moved(&self, world: &World, tables: Tables) {
         let State { sites: [former, next], current, .. } = &mut *lock(&self.state);
         if let Some(key) = differing(&contents(&former.tables), &contents(&tables)).first() {
-            world.violate(Promise::NoCallLost, format!("the move has not copied {} as it is stored", named(key)));
+            world.record_violation(
+                Promise::NoCallLost,
+                format!("the move has not copied {} as it is stored", named(key)),
+            );
         }
         for key in tables.heads.keys() {
             let epoch_in = |tables: &Tables| epoch(&tables.heads.get(key)?.1.body);
@@ -155,7 +161,7 @@ impl State {
         let (turns, kind) = (self.oracle.turns(write.version), kind_of(&write.key));
         let result = self.sites[site].tables.write(with_rows);
         // A write that conflicts with its own first attempt discards nothing.
-        if lock(&world.log).detailed && !self.landed.contains(&write.version) {
+        if lock(&world.log).keeps_events && !self.landed.contains(&write.version) {
             self.landed.extend((result == Written::Done).then_some(write.version));
             let late = if is_late { "late " } else { "" };
             for turn in turns {
@@ -171,7 +177,7 @@ impl State {
         }
         if site != self.current && !turns.is_empty() {
             let text = format!("{} has stored a turn of {} in the former store, after the move", node(), child());
-            world.violate(Promise::NoCallLost, text);
+            world.record_violation(Promise::NoCallLost, text);
         }
         self.backups.values_mut().for_each(|moments| moments.changed(&self.sites[site].tables, &write.key));
         for turn in turns {
@@ -217,7 +223,7 @@ fn kind_of(key: &Key) -> &str {
 
 fn report(world: &World, verdict: Verdict) {
     if let Err((promise, text)) = verdict {
-        world.violate(promise, text);
+        world.record_violation(promise, text);
     }
 }
 
@@ -263,13 +269,13 @@ impl Connection {
     }
 
     fn note(&self, text: impl FnOnce() -> String) {
-        if lock(&self.0.world.log).detailed {
+        if lock(&self.0.world.log).keeps_events {
             self.0.world.log(self.0.machine, Event::Note(format!("On {}, {}.", name(self.0.machine), text())));
         }
     }
 
-    fn oracle<T>(&self, tell: impl FnOnce(&mut Oracle) -> T) -> T {
-        tell(&mut lock(&self.0.world.store.state).oracle)
+    fn oracle<T>(&self, update: impl FnOnce(&mut Oracle) -> T) -> T {
+        update(&mut lock(&self.0.world.store.state).oracle)
     }
 }
 
@@ -381,7 +387,7 @@ impl Observer for Connection {
     fn attempted(&self, child: &Key, name: &str, key: &str, number: u32, end: Option<&Result<Bytes, ActivityError>>) {
         let event = || match end {
             None => format!("begins, with the key {key}"),
-            Some(Ok(output)) => format!("succeeds with {}", spelled(output)),
+            Some(Ok(output)) => format!("succeeds with {}", format_encoded(output)),
             Some(Err(error)) => format!("fails: {error}"),
         };
         self.note(|| format!("attempt {number} of the activity \"{name}\" of {} {}", named(child), event()));

@@ -16,7 +16,7 @@ impl World {
     /// Fails the run if planned acts are its only faults.
     pub(super) fn noticed(&self, text: String) {
         if lock(&self.longest_wait).is_some() {
-            self.violate(Promise::Unnoticed, text);
+            self.record_violation(Promise::Unnoticed, text);
         }
     }
 

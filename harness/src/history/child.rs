@@ -8,11 +8,11 @@ use process_hub_checks::Check::{self, *};
 use process_hub_checks::Checker;
 
 /// The checks that one checker makes for a whole hub. It counts an instance only once that has started.
-pub(super) const OF_HUB: [Check; 4] = [Local, Agree, Truth, Rest];
+pub(super) const HUB_CHECKS: [Check; 4] = [Local, Agree, Truth, Rest];
 /// The checks that hold even if two starts have one number.
-const OF_ANY_START: [Check; 4] = [Calls, State, Tokens, Monitors];
+const ANY_START_CHECKS: [Check; 4] = [Calls, State, Tokens, Monitors];
 /// Further checks that hold if concurrent starts have one number, as long as none of those starts is removed.
-const OF_LASTING_STARTS: [Check; 5] = [Started, Undone, Listed, Survives, Stopped];
+const UNREMOVED_START_CHECKS: [Check; 5] = [Started, Undone, Listed, Survives, Stopped];
 
 pub(super) struct Child {
     pub(super) checker: Checker,
@@ -35,14 +35,14 @@ struct Start {
 #[derive(Clone)]
 pub(super) struct Snapshot {
     pub(super) bytes: Bytes,
-    pub(super) of: Pid,
+    pub(super) instance: Pid,
     pub(super) token: Token,
     pub(super) operations: Vec<u64>,
 }
 
 impl Default for Child {
     fn default() -> Self {
-        let checker = Checker::new(Check::ALL.iter().copied().filter(|check| !OF_HUB.contains(check)));
+        let checker = Checker::new(Check::ALL.iter().copied().filter(|check| !HUB_CHECKS.contains(check)));
         let (starts, listed_on, begun, snapshots) = Default::default();
         Self { checker, starts, listed_on, begun, is_removed: false, snapshots }
     }
@@ -50,30 +50,30 @@ impl Default for Child {
 
 impl Child {
     /// The number of the start with this spec. Metadata can change, and so does not count.
-    pub(super) fn start(&mut self, spec: &ChildSpec) -> u64 {
+    pub(super) fn start_number(&mut self, spec: &ChildSpec) -> u64 {
         let known = self.starts.iter().position(|it| it.spec.kind == spec.kind && it.spec.args == spec.args);
         self.starts.extend(known.is_none().then(|| Start { spec: spec.clone(), declarations: 0 }));
         known.map_or(self.starts.len(), |at| at + 1) as u64
     }
 
     /// Changes how often a start may have been declared, and returns the new count.
-    pub(super) fn count(&mut self, start: u64, change: i64) -> u64 {
+    pub(super) fn adjust_declarations(&mut self, start: u64, change: i64) -> u64 {
         let count = &mut self.starts[start as usize - 1].declarations;
         *count = count.saturating_add_signed(change);
         let count = *count;
-        self.mind_repeats();
+        self.relax_for_repeats();
         count
     }
 
-    pub(super) fn may_be_removed(&mut self) {
+    pub(super) fn record_possible_removal(&mut self) {
         self.is_removed = true;
-        self.mind_repeats();
+        self.relax_for_repeats();
     }
 
     /// A node knows several starts of the child at once.
     pub(super) fn has_concurrent_starts(&mut self) {
         if self.has_repeats() {
-            self.checker.keep_only(&[&OF_ANY_START[..], &OF_LASTING_STARTS].concat());
+            self.checker.keep_only(&[&ANY_START_CHECKS[..], &UNREMOVED_START_CHECKS].concat());
         }
     }
 
@@ -82,14 +82,17 @@ impl Child {
     }
 
     /// A new start with the spec of a removed one looks like that start's return.
-    fn mind_repeats(&mut self) {
+    fn relax_for_repeats(&mut self) {
         if self.is_removed && self.has_repeats() {
-            self.checker.keep_only(&OF_ANY_START);
+            self.checker.keep_only(&ANY_START_CHECKS);
         }
     }
 
     /// The snapshot with these bytes. Of equal ones, this prefers an instance outside `merged`, and then the latest.
     pub(super) fn snapshot(&self, bytes: &Bytes, merged: &[Pid]) -> Option<&Snapshot> {
-        self.snapshots.iter().filter(|it| it.bytes == bytes).max_by_key(|it| (!merged.contains(&it.of), &it.token))
+        self.snapshots
+            .iter()
+            .filter(|it| it.bytes == bytes)
+            .max_by_key(|it| (!merged.contains(&it.instance), &it.token))
     }
 }

@@ -9,11 +9,11 @@ use driver::{Distribution, HubConfig, Migration, Partition, Redundancy, Synchron
 use process_hub_checks::Check;
 
 /// The shortest timeout of a call, and the shortest deadline of a leave, that counts as planned.
-pub(super) const AMPLE: Duration = Duration::from_secs(4);
+pub(super) const MIN_PLANNED_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A fault that concerns all hubs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Act {
+pub(crate) enum ClusterFault {
     /// Packets are lost or held back.
     Disturbance,
     /// A disk is missing, wiped or full.
@@ -25,17 +25,17 @@ pub(crate) enum Act {
 
 /// Each level allows the faults of the levels before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Level {
+enum FaultLevel {
     #[default]
     Planned,
     Crashes,
-    Remembered,
-    Unforgotten,
+    NoChangesLost,
+    ChangesMayBeLost,
     Any,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Seat {
+enum NodeStatus {
     Empty,
     Unready,
     /// The hashes of the node's view and of its declared children.
@@ -47,12 +47,12 @@ enum Seat {
 pub(super) struct Contract {
     /// The settings of the first node that has opened the hub.
     config: Option<HubConfig>,
-    level: Level,
-    seats: Vec<Seat>,
+    level: FaultLevel,
+    statuses: Vec<NodeStatus>,
     /// Whether all nodes have been ready with one registry, and none has gone since.
-    is_whole: bool,
+    is_converged: bool,
     /// The machines on which an operator may have refused children.
-    closed: BTreeSet<usize>,
+    cordoned: BTreeSet<usize>,
     paused_since: BTreeMap<usize, Duration>,
     longest_pause: Duration,
     lacks_a_disk: bool,
@@ -64,19 +64,19 @@ pub(super) struct Contract {
 
 impl Contract {
     pub(super) fn new(size: usize) -> Self {
-        Self { seats: vec![Seat::Empty; size], ..Self::default() }
+        Self { statuses: vec![NodeStatus::Empty; size], ..Self::default() }
     }
 
-    pub(super) fn act(&mut self, act: Act, now: Duration) {
+    pub(super) fn record_fault(&mut self, act: ClusterFault, now: Duration) {
         match act {
-            Act::Disturbance => self.disturb(),
-            Act::DiskLoss => self.lacks_a_disk = true,
-            Act::ClockJump => self.lower(Level::Any),
-            Act::Pause(machine) => {
+            ClusterFault::Disturbance => self.record_disturbance(),
+            ClusterFault::DiskLoss => self.lacks_a_disk = true,
+            ClusterFault::ClockJump => self.weaken_to(FaultLevel::Any),
+            ClusterFault::Pause(machine) => {
                 self.paused_since.insert(machine, now);
-                self.disturb();
+                self.record_disturbance();
             }
-            Act::Resume(machine) => {
+            ClusterFault::Resume(machine) => {
                 self.longest_pause = self.longest_pause(now);
                 self.paused_since.remove(&machine);
             }
@@ -84,82 +84,89 @@ impl Contract {
     }
 
     /// The network, an operator or a child keeps the hub from moving children promptly.
-    pub(super) fn disturb(&mut self) {
+    pub(super) fn record_disturbance(&mut self) {
         // A leaver that is cut off takes its last changes with it.
-        self.lower(if self.seats.contains(&Seat::Leaving) { Level::Unforgotten } else { Level::Remembered });
+        self.weaken_to(if self.statuses.contains(&NodeStatus::Leaving) {
+            FaultLevel::ChangesMayBeLost
+        } else {
+            FaultLevel::NoChangesLost
+        });
     }
 
     /// An operator changes the shared settings, resets the quorum, or forgets a node.
-    pub(super) fn overrule(&mut self) {
-        (self.level, self.is_quorum_void) = (Level::Any, true);
+    pub(super) fn record_override(&mut self) {
+        (self.level, self.is_quorum_void) = (FaultLevel::Any, true);
     }
 
-    pub(super) fn open(&mut self, machine: usize, config: &HubConfig) {
-        self.seats[machine] = Seat::Unready;
+    pub(super) fn hub_opened(&mut self, machine: usize, config: &HubConfig) {
+        self.statuses[machine] = NodeStatus::Unready;
         if self.config.get_or_insert_with(|| config.clone()).shared_fields() != config.shared_fields() {
-            self.overrule();
+            self.record_override();
         }
     }
 
     /// Takes the hashes of a node's view and declared children, if the node is ready.
     pub(super) fn observe(&mut self, machine: usize, hashes: Option<(u64, u64)>) {
-        if let seat @ (Seat::Unready | Seat::Ready(..)) = &mut self.seats[machine] {
-            *seat = hashes.map_or(Seat::Unready, |(view, declared)| Seat::Ready(view, declared));
-            self.is_whole = self.is_whole || hashes.is_some() && self.seats.iter().all(|it| *it == self.seats[machine]);
+        if let status @ (NodeStatus::Unready | NodeStatus::Ready(..)) = &mut self.statuses[machine] {
+            *status = hashes.map_or(NodeStatus::Unready, |(view, declared)| NodeStatus::Ready(view, declared));
+            self.is_converged =
+                self.is_converged || hashes.is_some() && self.statuses.iter().all(|it| *it == self.statuses[machine]);
         }
     }
 
-    pub(super) fn is_whole(&self) -> bool {
-        self.is_whole
+    pub(super) fn is_converged(&self) -> bool {
+        self.is_converged
     }
 
     pub(super) fn is_ready(&self, machine: usize) -> bool {
-        matches!(self.seats[machine], Seat::Ready(..))
+        matches!(self.statuses[machine], NodeStatus::Ready(..))
     }
 
     /// An operator may keep children off this machine.
-    pub(super) fn close(&mut self, machine: usize) {
-        self.closed.insert(machine);
-        self.need_a_taker();
+    pub(super) fn cordon(&mut self, machine: usize) {
+        self.cordoned.insert(machine);
+        self.weaken_if_no_target();
     }
 
     pub(super) fn leave(&mut self, machine: usize, deadline: Duration) {
-        self.lose(machine, Seat::Leaving);
-        if deadline < AMPLE {
-            self.disturb();
+        self.remove_node(machine, NodeStatus::Leaving);
+        if deadline < MIN_PLANNED_TIMEOUT {
+            self.record_disturbance();
         }
     }
 
-    pub(super) fn end(&mut self, machine: usize, has_crashed: bool, now: Duration) {
-        if has_crashed && self.seats[machine] != Seat::Empty {
-            self.lower(Level::Crashes);
+    pub(super) fn node_ended(&mut self, machine: usize, has_crashed: bool, now: Duration) {
+        if has_crashed && self.statuses[machine] != NodeStatus::Empty {
+            self.weaken_to(FaultLevel::Crashes);
         }
-        self.act(Act::Resume(machine), now);
-        self.lose(machine, Seat::Empty);
+        self.record_fault(ClusterFault::Resume(machine), now);
+        self.remove_node(machine, NodeStatus::Empty);
     }
 
-    fn lose(&mut self, machine: usize, next: Seat) {
-        if self.seats[machine] == Seat::Empty || std::mem::replace(&mut self.seats[machine], next) == Seat::Leaving {
+    fn remove_node(&mut self, machine: usize, next: NodeStatus) {
+        if self.statuses[machine] == NodeStatus::Empty
+            || std::mem::replace(&mut self.statuses[machine], next) == NodeStatus::Leaving
+        {
             return;
         }
-        let staying = (0..self.seats.len()).filter(|other| self.is_ready(*other)).count();
+        let staying = (0..self.statuses.len()).filter(|other| self.is_ready(*other)).count();
         // Only in a whole and healthy cluster do the others know all that the node knew.
-        if !std::mem::take(&mut self.is_whole) || self.level > Level::Crashes || staying == 0 {
-            self.lower(Level::Unforgotten);
+        if !std::mem::take(&mut self.is_converged) || self.level > FaultLevel::Crashes || staying == 0 {
+            self.weaken_to(FaultLevel::ChangesMayBeLost);
         } else if staying < self.quorum().0.max(2) {
-            self.lower(Level::Remembered);
+            self.weaken_to(FaultLevel::NoChangesLost);
         }
         self.is_quorum_void |= staying == 0 && self.lacks_a_disk;
-        self.need_a_taker();
+        self.weaken_if_no_target();
     }
 
-    fn need_a_taker(&mut self) {
-        if !(0..self.seats.len()).any(|machine| self.is_ready(machine) && !self.closed.contains(&machine)) {
-            self.lower(Level::Remembered);
+    fn weaken_if_no_target(&mut self) {
+        if !(0..self.statuses.len()).any(|machine| self.is_ready(machine) && !self.cordoned.contains(&machine)) {
+            self.weaken_to(FaultLevel::NoChangesLost);
         }
     }
 
-    fn lower(&mut self, level: Level) {
+    fn weaken_to(&mut self, level: FaultLevel) {
         self.level = self.level.max(level);
     }
 
@@ -169,7 +176,7 @@ impl Contract {
 
     /// How many nodes certainly keep the hub unlocked, and whether two sides can never both serve.
     fn quorum(&self) -> (usize, bool) {
-        let size = self.seats.len();
+        let size = self.statuses.len();
         match self.config.as_ref().map(|config| &config.partition) {
             Some(Partition::Divergence) => (0, false),
             Some(&Partition::StaticQuorum { quorum_size, startup_confirm }) => {
@@ -185,7 +192,7 @@ impl Contract {
     /// The checks whose premises have held until now.
     pub(super) fn checks(&self, now: Duration) -> Vec<Check> {
         let Some(config) = &self.config else { return Check::ALWAYS.to_vec() };
-        let is_healthy = self.level <= Level::Crashes
+        let is_healthy = self.level <= FaultLevel::Crashes
             && !matches!(config.distribution, Distribution::Guided | Distribution::Custom(_))
             && !matches!(config.synchronization, Synchronization::Custom(_))
             && !matches!(config.partition, Partition::Custom(_));
@@ -201,15 +208,15 @@ impl Contract {
         let usual = if is_cold { Migration::cold_swap() } else { Migration::hot_swap() };
         let has_time = is_healthy && config.migration.clone().with_handover() == usual.with_handover();
         let holds = |check: &Check| match check {
-            Check::Listed => self.level <= Level::Unforgotten,
-            Check::Survives => self.level <= Level::Remembered,
-            Check::Stopped => is_healthy || has_quorum && self.level <= Level::Remembered,
+            Check::Listed => self.level <= FaultLevel::ChangesMayBeLost,
+            Check::Survives => self.level <= FaultLevel::NoChangesLost,
+            Check::Stopped => is_healthy || has_quorum && self.level <= FaultLevel::NoChangesLost,
             Check::Single => is_single,
             Check::Cold => is_single && is_alone && is_cold,
             Check::Fresh => is_single && hands_over,
             Check::Tokens => has_tokens,
             Check::Moved => has_time && hands_over,
-            Check::Served => has_time && self.level == Level::Planned && !self.may_fail_messages,
+            Check::Served => has_time && self.level == FaultLevel::Planned && !self.may_fail_messages,
             other => Check::ALWAYS.contains(other),
         };
         Check::ALL.iter().copied().filter(holds).collect()
@@ -224,12 +231,12 @@ mod tests {
     use super::*;
 
     /// The checks that are off two seconds after `acts` on three nodes.
-    fn lost(partition: &str, acts: fn(&mut Contract)) -> Vec<Check> {
+    fn disabled_checks(partition: &str, acts: fn(&mut Contract)) -> Vec<Check> {
         let (mut contract, mut config) = (Contract::new(3), HubConfig::new(HubId::new("hub").unwrap()));
         config.set("partition", partition).unwrap();
         config.migration = Migration::cold_swap().with_handover();
         for machine in 0..3 {
-            contract.open(machine, &config);
+            contract.hub_opened(machine, &config);
             contract.observe(machine, Some((1, 1)));
         }
         acts(&mut contract);
@@ -238,15 +245,18 @@ mod tests {
     }
 
     #[test]
-    fn each_act_ends_only_the_checks_whose_premise_it_breaks() {
-        assert_eq!(lost("majority:3", |it| it.leave(0, AMPLE)), []);
-        assert_eq!(lost("majority:3", |it| it.end(0, true, Duration::ZERO)), [Served]);
-        assert_eq!(lost("majority:3", Contract::disturb), [Moved, Served]);
-        assert_eq!(lost("majority:3", |it| (0..3).for_each(|machine| it.close(machine))), [Moved, Served]);
-        let two_crashes = |it: &mut Contract| (0..2).for_each(|machine| it.end(machine, true, Duration::ZERO));
-        assert_eq!(lost("majority:3", two_crashes), [Survives, Stopped, Moved, Served]);
-        let pause = |it: &mut Contract| it.act(Act::Pause(0), Duration::ZERO);
-        assert_eq!(lost("majority:3", pause), [Stopped, Single, Cold, Fresh, Moved, Served]);
-        assert_eq!(lost("divergence", Contract::disturb), [Stopped, Single, Cold, Tokens, Fresh, Moved, Served]);
+    fn a_fault_disables_only_the_checks_whose_premise_it_breaks() {
+        assert_eq!(disabled_checks("majority:3", |it| it.leave(0, MIN_PLANNED_TIMEOUT)), []);
+        assert_eq!(disabled_checks("majority:3", |it| it.node_ended(0, true, Duration::ZERO)), [Served]);
+        assert_eq!(disabled_checks("majority:3", Contract::record_disturbance), [Moved, Served]);
+        assert_eq!(disabled_checks("majority:3", |it| (0..3).for_each(|machine| it.cordon(machine))), [Moved, Served]);
+        let two_crashes = |it: &mut Contract| (0..2).for_each(|machine| it.node_ended(machine, true, Duration::ZERO));
+        assert_eq!(disabled_checks("majority:3", two_crashes), [Survives, Stopped, Moved, Served]);
+        let pause = |it: &mut Contract| it.record_fault(ClusterFault::Pause(0), Duration::ZERO);
+        assert_eq!(disabled_checks("majority:3", pause), [Stopped, Single, Cold, Fresh, Moved, Served]);
+        assert_eq!(
+            disabled_checks("divergence", Contract::record_disturbance),
+            [Stopped, Single, Cold, Tokens, Fresh, Moved, Served]
+        );
     }
 }

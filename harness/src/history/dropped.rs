@@ -21,38 +21,38 @@ pub(crate) fn hands_over(config: &HubConfig, child: &ChildSpec) -> bool {
 #[derive(Default)]
 pub(crate) struct States {
     /// The states that no other instance has taken, by machine and child.
-    held: BTreeMap<(usize, ChildId), Held>,
+    held: BTreeMap<(usize, ChildId), HeldState>,
     /// How many of its lost states each machine's node has reported.
     reported: BTreeMap<usize, u64>,
 }
 
-struct Held {
+struct HeldState {
     spec: Arc<ChildSpec>,
     /// Whether the node has a snapshot, which outlasts the instance.
-    is_given: bool,
+    has_snapshot: bool,
 }
 
 impl States {
     pub(crate) fn serves(&mut self, world: &World, machine: usize, spec: &Arc<ChildSpec>) {
-        if lock(&world.log).detailed {
-            self.held.insert((machine, spec.id.clone()), Held { spec: spec.clone(), is_given: false });
+        if lock(&world.log).keeps_events {
+            self.held.insert((machine, spec.id.clone()), HeldState { spec: spec.clone(), has_snapshot: false });
         }
     }
 
     /// An instance has given a snapshot to its node.
-    pub(crate) fn given(&mut self, machine: usize, id: &ChildId) {
-        self.held.entry((machine, id.clone())).and_modify(|held| held.is_given = true);
+    pub(crate) fn snapshot_created(&mut self, machine: usize, id: &ChildId) {
+        self.held.entry((machine, id.clone())).and_modify(|held| held.has_snapshot = true);
     }
 
     /// An instance has adopted or merged a snapshot.
-    pub(crate) fn taken(&mut self, id: &ChildId) {
-        self.held.retain(|(_, child), held| child != id || !held.is_given);
+    pub(crate) fn snapshot_consumed(&mut self, id: &ChildId) {
+        self.held.retain(|(_, child), held| child != id || !held.has_snapshot);
     }
 
     pub(crate) fn exited(&mut self, world: &World, machine: usize, id: &ChildId, reason: &ExitReason) {
         match reason {
-            _ if self.is_given(machine, id) => {}
-            ExitReason::Error(_) => self.lose(world, machine, id, "the instance fails"),
+            _ if self.has_snapshot(machine, id) => {}
+            ExitReason::Error(_) => self.log_dropped(world, machine, id, "the instance fails"),
             ExitReason::Normal => drop(self.held.remove(&(machine, id.clone()))),
             // The node has stopped the instance, and names the cause.
             ExitReason::Shutdown | ExitReason::Killed => {}
@@ -71,20 +71,20 @@ impl States {
         match effect {
             Effect::Stop { hub, id, why, .. } if hub == watched => {
                 let cause = match why {
-                    StopReason::Leaving => no_taker(node, hub),
-                    _ if self.is_given(machine, id) => return,
+                    StopReason::Leaving => describe_no_target(node, hub),
+                    _ if self.has_snapshot(machine, id) => return,
                     StopReason::Superseded => "another instance goes on with its own state".to_owned(),
                     StopReason::Moved => "the child moves without a handover".to_owned(),
                     _ => return,
                 };
-                self.lose(world, machine, id, &cause);
+                self.log_dropped(world, machine, id, &cause);
             }
             // The same event reports a move that fails and loses nothing.
             Effect::Hook { hub, event: HookEvent::MigrationFailed { id, reason, .. } } if hub == watched => {
                 let reported = self.reported.entry(machine).or_default();
                 if node.hub(hub).is_none_or(|core| core.lost_states() > *reported) {
                     *reported += 1;
-                    self.lose(world, machine, id, reason);
+                    self.log_dropped(world, machine, id, reason);
                 }
             }
             // A child that is stopped needs no state.
@@ -95,18 +95,18 @@ impl States {
         }
     }
 
-    fn is_given(&self, machine: usize, id: &ChildId) -> bool {
-        self.held.get(&(machine, id.clone())).is_some_and(|held| held.is_given)
+    fn has_snapshot(&self, machine: usize, id: &ChildId) -> bool {
+        self.held.get(&(machine, id.clone())).is_some_and(|held| held.has_snapshot)
     }
 
-    fn lose(&mut self, world: &World, machine: usize, id: &ChildId, cause: &str) {
+    fn log_dropped(&mut self, world: &World, machine: usize, id: &ChildId, cause: &str) {
         if let Some(held) = self.held.remove(&(machine, id.clone())) {
             world.log(machine, Event::Dropped(held.spec, cause.to_owned()));
         }
     }
 }
 
-fn no_taker(node: &Node, hub: &HubId) -> String {
+fn describe_no_target(node: &Node, hub: &HubId) -> String {
     let others: Vec<_> = node.non_takers(hub).iter().map(|(other, why)| format!("{other} {why}")).collect();
     let others = if others.is_empty() { String::new() } else { format!(" ({})", others.join(", ")) };
     format!("no other node can take the child{others}")

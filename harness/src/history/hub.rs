@@ -10,11 +10,11 @@ use driver::core::{ExitReason, Node, StateUse};
 use driver::{ChildId, ChildLookup, ChildSpec, Hub, HubId, NodeId, Pid, Restart, Role, Token};
 use process_hub_checks::{Check, Checker, Event, Part, Violation};
 
-use super::child::{Child, OF_HUB, Snapshot};
+use super::child::{Child, HUB_CHECKS, Snapshot};
 use super::contract::Contract;
 use super::dropped::{States, hands_over};
 use super::requests::{Requests, operation_of};
-use crate::excerpt::Sort;
+use crate::excerpt::LineKind;
 use crate::failure::Promise;
 use crate::invariants::Verdict;
 use crate::log;
@@ -23,24 +23,24 @@ use crate::transcript::Content;
 use crate::world::{World, lock};
 
 /// A callback that takes longer holds its child's move up.
-const PROMPT: Duration = Duration::from_millis(500);
+const SLOW_CALLBACK_THRESHOLD: Duration = Duration::from_millis(500);
 
 /// The machine and the sequence number of an instance.
-pub(super) type Key = (usize, u64);
+pub(super) type InstanceKey = (usize, u64);
 
 pub(crate) struct HubHistory {
     pub(super) id: HubId,
     pub(super) contract: Contract,
     pub(super) requests: Requests,
     /// The instances that have not ended.
-    pub(super) instances: BTreeMap<Key, Instance>,
+    pub(super) instances: BTreeMap<InstanceKey, Instance>,
     /// The children that are no shards. Durable children have checks of their own for their messages.
-    pub(super) ordinary: BTreeSet<ChildId>,
+    pub(super) ordinary_children: BTreeSet<ChildId>,
     checker: Checker,
     children: BTreeMap<ChildId, Child>,
     judges_children: bool,
     /// Since when a node has waited for a callback of each instance.
-    awaited: BTreeMap<Key, Duration>,
+    callback_pending_since: BTreeMap<InstanceKey, Duration>,
     view_hashes: BTreeMap<usize, u64>,
     states: States,
 }
@@ -59,7 +59,7 @@ pub(super) struct Instance {
     serves: bool,
     is_stopping: bool,
     /// The states that the instance is to take.
-    given: VecDeque<(Bytes, StateUse)>,
+    pending_snapshots: VecDeque<(Bytes, StateUse)>,
     merged: Vec<Pid>,
 }
 
@@ -70,17 +70,17 @@ pub(super) fn node(machine: usize) -> NodeId {
 impl HubHistory {
     pub(super) fn new(id: HubId, size: usize, judges_children: bool) -> Self {
         let (requests, instances, ordinary, children, awaited, view_hashes, states) = Default::default();
-        let (contract, checker) = (Contract::new(size), Checker::new(OF_HUB));
+        let (contract, checker) = (Contract::new(size), Checker::new(HUB_CHECKS));
         Self {
             id,
             contract,
             requests,
             instances,
-            ordinary,
+            ordinary_children: ordinary,
             checker,
             children,
             judges_children,
-            awaited,
+            callback_pending_since: awaited,
             view_hashes,
             states,
         }
@@ -96,33 +96,34 @@ impl HubHistory {
         for hub in hubs {
             for (id, ChildLookup { spec, placements, .. }) in hub.children().lookups() {
                 let node = &hub.member().node;
-                part.lists(node, &id, spec.as_ref().map(|spec| self.child(&id).start(spec)), &placements);
+                part.lists(node, &id, spec.as_ref().map(|spec| self.child(&id).start_number(spec)), &placements);
                 if spec.is_some_and(|spec| *specs.entry(id.clone()).or_insert_with(|| spec.clone()) != spec) {
                     let text = format!("AGREE: child {id}: {first} and {node} list different specs");
                     return Err((Promise::RegistriesAgree, text));
                 }
             }
         }
-        self.checker.judge(&part).map_err(broken)?;
+        self.checker.judge(&part).map_err(broken_promise)?;
         // Children may go on sending messages to each other, or never get to those in their mailboxes.
-        let is_busy = self.requests.last_sent + PROMPT > world.now() || !self.requests.delivered.is_empty();
+        let is_busy =
+            self.requests.last_sent_at + SLOW_CALLBACK_THRESHOLD > world.now() || !self.requests.delivered.is_empty();
         self.contract.may_fail_messages |= late && is_busy;
         let checks = self.checks(world);
         for (id, child) in &mut self.children {
             let mut part = Part::new(hubs.iter().map(|hub| hub.member().node.clone())).knows_all(true);
-            let start = specs.get(id).map(|spec| child.start(spec));
+            let start = specs.get(id).map(|spec| child.start_number(spec));
             hubs.iter().for_each(|hub| part.lists(&hub.member().node, id, start, &[]));
             child.checker.keep_only(&checks);
-            child.checker.judge(&part).map_err(broken)?;
+            child.checker.judge(&part).map_err(broken_promise)?;
         }
         Ok(())
     }
 
     pub(super) fn node_ended(&mut self, world: &World, machine: usize, has_crashed: bool, cause: &str) {
         let node = node(machine);
-        self.contract.end(machine, has_crashed, world.now());
+        self.contract.node_ended(machine, has_crashed, world.now());
         self.instances.retain(|key, _| key.0 != machine);
-        self.awaited.retain(|key, _| key.0 != machine);
+        self.callback_pending_since.retain(|key, _| key.0 != machine);
         self.requests.open.retain(|key, _| key.0 != machine);
         self.checker.process_ended(&node, has_crashed);
         for child in self.children.values_mut() {
@@ -135,25 +136,27 @@ impl HubHistory {
     pub(super) fn input(&mut self, world: &World, machine: usize, input: &Input) {
         match input {
             Input::Request { id, request } => self.asked(world, machine, *id, request),
-            Input::Child { hub, sequence, event } if *hub == self.id => self.report(world, (machine, *sequence), event),
+            Input::Child { hub, sequence, event } if *hub == self.id => {
+                self.on_child_event(world, (machine, *sequence), event)
+            }
             Input::DeferMove { hub, .. } | Input::Unreadable { hub, .. } | Input::CannotRun { hub, .. }
                 if *hub == self.id =>
             {
-                self.contract.disturb();
+                self.contract.record_disturbance();
             }
             _ => {}
         }
     }
 
-    fn report(&mut self, world: &World, key: Key, event: &ChildEvent) {
-        self.mind_slow_callbacks(world);
+    fn on_child_event(&mut self, world: &World, key: InstanceKey, event: &ChildEvent) {
+        self.detect_slow_callbacks(world);
         let Some(it) = self.instances.get_mut(&key) else { return };
         let (id, instance, start) = (&it.spec.id.clone(), &it.pid.clone(), it.start);
         match event {
             ChildEvent::Started => {
                 it.serves = !it.is_standby;
-                report(world, self.checker.record(id, Event::Began { instance, start }));
-                self.changed(world, key);
+                report_violation(world, self.checker.record(id, Event::Began { instance, start }));
+                self.record_serving(world, key);
             }
             ChildEvent::Replied { call, reply: Ok(reply) } => {
                 let operation = self.requests.handling.remove(call);
@@ -162,18 +165,18 @@ impl HubHistory {
             }
             ChildEvent::State { state: Ok(bytes), .. } | ChildEvent::TracedState { state: Ok(bytes), .. } => {
                 if !it.serves {
-                    self.states.given(key.0, id);
+                    self.states.snapshot_created(key.0, id);
                 }
                 let (token, operations) = (it.token.clone(), it.operations.iter().copied().collect());
                 self.child(id).snapshots.push(Snapshot {
                     bytes: bytes.clone(),
-                    of: instance.clone(),
+                    instance: instance.clone(),
                     token,
                     operations,
                 });
             }
-            ChildEvent::State { .. } | ChildEvent::TracedState { .. } => self.contract.disturb(),
-            ChildEvent::StateTaken { result } => self.took(world, key, result.is_ok()),
+            ChildEvent::State { .. } | ChildEvent::TracedState { .. } => self.contract.record_disturbance(),
+            ChildEvent::StateTaken { result } => self.on_snapshot_result(world, key, result.is_ok()),
             ChildEvent::StartFailed { .. } => self.ended(world, key),
             ChildEvent::Ending { .. } | ChildEvent::Idle => return self.finished(world, key.0, id),
             ChildEvent::Exited { reason } => {
@@ -186,16 +189,18 @@ impl HubHistory {
             }
             _ => return,
         }
-        self.awaited.remove(&key);
+        self.callback_pending_since.remove(&key);
     }
 
-    fn took(&mut self, world: &World, key: Key, has_accepted: bool) {
+    fn on_snapshot_result(&mut self, world: &World, key: InstanceKey, has_accepted: bool) {
         let Some(it) = self.instances.get_mut(&key) else { return };
-        let Some((bytes, why)) = it.given.pop_front().filter(|_| has_accepted) else { return self.contract.disturb() };
+        let Some((bytes, why)) = it.pending_snapshots.pop_front().filter(|_| has_accepted) else {
+            return self.contract.record_disturbance();
+        };
         let (id, instance) = (&it.spec.id.clone(), &it.pid.clone());
         // No message has the number 0, so the checker rejects a state that no instance has given.
         let snapshot = self.children.get(id).and_then(|child| child.snapshot(&bytes, &it.merged)).cloned();
-        let (from, state) = &snapshot.map_or_else(|| (instance.clone(), vec![0]), |it| (it.of, it.operations));
+        let (from, state) = &snapshot.map_or_else(|| (instance.clone(), vec![0]), |it| (it.instance, it.operations));
         let event = if why == StateUse::Handover {
             it.operations.clear();
             Event::Adopted { instance, state }
@@ -205,26 +210,26 @@ impl HubHistory {
         };
         it.operations.extend(state);
         self.record(world, id, event);
-        self.states.taken(id);
+        self.states.snapshot_consumed(id);
     }
 
     fn finished(&mut self, world: &World, machine: usize, id: &ChildId) {
-        self.child(id).may_be_removed();
+        self.child(id).record_possible_removal();
         self.record(world, id, Event::Finished { node: &node(machine) });
     }
 
-    fn ended(&mut self, world: &World, key: Key) {
+    fn ended(&mut self, world: &World, key: InstanceKey) {
         let Some(it) = self.instances.remove(&key) else { return };
         if !it.is_stopping {
-            self.contract.disturb();
+            self.contract.record_disturbance();
         }
         let event = Event::Ended { instance: &it.pid, by_itself: !it.is_stopping };
-        report(world, self.checker.record(&it.spec.id, event));
+        report_violation(world, self.checker.record(&it.spec.id, event));
         self.record(world, &it.spec.id, event);
     }
 
     pub(super) fn effects(&mut self, world: &World, machine: usize, node: &Node, effects: &Effects) {
-        self.mind_suspicions(world, machine, node);
+        self.detect_false_suspicions(world, machine, node);
         for effect in effects.iter() {
             self.states.effect(world, machine, node, &self.id, effect);
             self.effect(world, machine, node, effect);
@@ -248,7 +253,7 @@ impl HubHistory {
             Effect::Start { hub, spec, pid, token, role, standby } if *hub == self.id => {
                 // Hook handlers may have altered the instance's own spec.
                 let spec = self.look_up(world, machine, node, &spec.id).unwrap_or_else(|| spec.clone());
-                let start = self.child(&spec.id).start(&spec);
+                let start = self.child(&spec.id).start_number(&spec);
                 self.child(&spec.id).begun.insert(pid.clone());
                 self.record(world, &spec.id, Event::Began { instance: pid, start });
                 if *role == Role::Active && !standby {
@@ -265,11 +270,11 @@ impl HubHistory {
                     is_standby: *standby,
                     serves: false,
                     is_stopping: false,
-                    given: VecDeque::new(),
+                    pending_snapshots: VecDeque::new(),
                     merged: Vec::new(),
                 };
                 self.instances.insert((machine, pid.sequence), it);
-                self.awaited.insert((machine, pid.sequence), world.now());
+                self.callback_pending_since.insert((machine, pid.sequence), world.now());
             }
             Effect::Serve { hub, sequence, .. }
             | Effect::SetRole { hub, sequence, .. }
@@ -278,10 +283,12 @@ impl HubHistory {
             | Effect::Stop { hub, sequence, .. }
                 if *hub == self.id =>
             {
-                self.ordered(world, (machine, *sequence), effect);
+                self.on_instance_command(world, (machine, *sequence), effect);
             }
             // The hub waits for the user's hook handlers.
-            Effect::Alter { hub, .. } | Effect::BeforeMove { hub, .. } if *hub == self.id => self.contract.disturb(),
+            Effect::Alter { hub, .. } | Effect::BeforeMove { hub, .. } if *hub == self.id => {
+                self.contract.record_disturbance()
+            }
             Effect::HubClosed { hub } if *hub == self.id => {
                 self.node_ended(world, machine, false, "its node leaves the hub")
             }
@@ -290,7 +297,7 @@ impl HubHistory {
     }
 
     /// Handles a node's order to an instance.
-    fn ordered(&mut self, world: &World, key: Key, order: &Effect) {
+    fn on_instance_command(&mut self, world: &World, key: InstanceKey, order: &Effect) {
         let Some(it) = self.instances.get_mut(&key) else { return };
         let mut is_granted = false;
         match order {
@@ -300,7 +307,7 @@ impl HubHistory {
             }
             Effect::SetRole { role, token, .. } => (it.role, it.token, is_granted) = (*role, token.clone(), true),
             Effect::TakeState { .. } => it.serves = false,
-            Effect::GiveState { state, why, .. } => it.given.push_back((state.clone(), why.clone())),
+            Effect::GiveState { state, why, .. } => it.pending_snapshots.push_back((state.clone(), why.clone())),
             _ => it.is_stopping = true,
         }
         if is_granted && it.role == Role::Active {
@@ -308,15 +315,15 @@ impl HubHistory {
             self.record(world, &id, Event::Granted { token });
         }
         if !matches!(order, Effect::Serve { .. } | Effect::SetRole { .. }) {
-            self.awaited.entry(key).or_insert(world.now());
+            self.callback_pending_since.entry(key).or_insert(world.now());
         }
         if !matches!(order, Effect::GiveState { .. } | Effect::Stop { .. }) {
-            self.changed(world, key);
+            self.record_serving(world, key);
         }
     }
 
     /// Records whether and how an instance serves now.
-    fn changed(&mut self, world: &World, key: Key) {
+    fn record_serving(&mut self, world: &World, key: InstanceKey) {
         let Some(it) = self.instances.get(&key) else { return };
         let (id, instance, token) = (&it.spec.id.clone(), &it.pid.clone(), &it.token.clone());
         let serves = it.serves && !it.is_stopping;
@@ -324,7 +331,7 @@ impl HubHistory {
         if serves && it.hands_over {
             self.states.serves(world, key.0, &it.spec);
         }
-        report(world, self.checker.record(id, event));
+        report_violation(world, self.checker.record(id, event));
         self.record(world, id, event);
     }
 
@@ -335,12 +342,12 @@ impl HubHistory {
         if declared.next().is_some() {
             child.has_concurrent_starts();
         }
-        let start = spec.as_ref().map(|spec| child.start(spec));
+        let start = spec.as_ref().map(|spec| child.start_number(spec));
         match &spec {
             Some(spec) if child.listed_on.insert(machine) && !lock(&world.log).is_shard(spec) => {
-                self.ordinary.insert(id.clone());
+                self.ordinary_children.insert(id.clone());
             }
-            None if child.listed_on.remove(&machine) => child.may_be_removed(),
+            None if child.listed_on.remove(&machine) => child.record_possible_removal(),
             _ => {}
         }
         self.record(world, id, Event::Listed { node: &node.member().node, start });
@@ -354,31 +361,36 @@ impl HubHistory {
     pub(super) fn record(&mut self, world: &World, id: &ChildId, event: Event<'_>) {
         let (checks, checker) = (self.checks(world), &mut self.child(id).checker);
         checker.keep_only(&checks);
-        report(world, checker.record(id, event));
+        report_violation(world, checker.record(id, event));
     }
 
     fn checks(&mut self, world: &World) -> Vec<Check> {
-        self.mind_slow_callbacks(world);
+        self.detect_slow_callbacks(world);
         if self.judges_children { self.contract.checks(world.now()) } else { Vec::new() }
     }
 
     /// A node that drops a live member shows an unhealthy network, also if the test has used the simulator's own faults.
-    fn mind_suspicions(&mut self, world: &World, machine: usize, of: &Node) {
-        let Some(core) = of.hub(&self.id).filter(|_| self.contract.is_whole()) else { return };
+    fn detect_false_suspicions(&mut self, world: &World, machine: usize, of: &Node) {
+        let Some(core) = of.hub(&self.id).filter(|_| self.contract.is_converged()) else { return };
         if self.view_hashes.insert(machine, core.view_hash()) != Some(core.view_hash())
             && core.view().len() < world.size
         {
-            self.contract.disturb();
+            self.contract.record_disturbance();
         }
     }
 
-    fn mind_slow_callbacks(&mut self, world: &World) {
-        if self.awaited.values().min().is_some_and(|since| *since + PROMPT < world.now()) {
-            self.contract.disturb();
+    fn detect_slow_callbacks(&mut self, world: &World) {
+        if self
+            .callback_pending_since
+            .values()
+            .min()
+            .is_some_and(|since| *since + SLOW_CALLBACK_THRESHOLD < world.now())
+        {
+            self.contract.record_disturbance();
         }
     }
 
-    pub(crate) fn transcribe(&self, world: &World, key: Key, verb: &str, bytes: &Bytes) {
+    pub(crate) fn transcribe(&self, world: &World, key: InstanceKey, verb: &str, bytes: &Bytes) {
         // The callers of durable children transcribe their replies themselves.
         if let Some(Instance { spec, pid, .. }) =
             self.instances.get(&key).filter(|it| !lock(&world.log).is_shard(&it.spec))
@@ -387,23 +399,23 @@ impl HubHistory {
         }
     }
 
-    pub(crate) fn results_dropped(&self, world: &World, key: Key, count: usize) {
+    pub(crate) fn results_dropped(&self, world: &World, key: InstanceKey, count: usize) {
         if let Some(Instance { spec, pid, .. }) =
-            self.instances.get(&key).filter(|it| self.ordinary.contains(&it.spec.id))
+            self.instances.get(&key).filter(|it| self.ordinary_children.contains(&it.spec.id))
         {
             let results =
                 if count == 1 { "1 result of a task is".to_owned() } else { format!("{count} results of tasks are") };
             let text = format!("{} on {} ends, and {results} dropped unhandled.", spec.id, pid.node);
-            world.log(key.0, log::Event::Custom(Sort::Failure, text));
+            world.log(key.0, log::Event::Custom(LineKind::Failure, text));
         }
     }
 }
 
-fn report(world: &World, verdict: Result<(), Violation>) {
-    verdict.map_err(broken).unwrap_or_else(|(promise, text)| world.violate(promise, text));
+fn report_violation(world: &World, verdict: Result<(), Violation>) {
+    verdict.map_err(broken_promise).unwrap_or_else(|(promise, text)| world.record_violation(promise, text));
 }
 
-fn broken(violation: Violation) -> (Promise, String) {
+fn broken_promise(violation: Violation) -> (Promise, String) {
     let promise = match violation.check {
         Check::Local => Promise::OnePerNode,
         Check::Rest => Promise::EachChildOnce,

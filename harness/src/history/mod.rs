@@ -17,7 +17,7 @@ use driver::core::driver::{Effects, Input, Request};
 use driver::core::id::RequestId;
 use process_hub_checks::Check;
 
-pub(crate) use self::contract::Act;
+pub(crate) use self::contract::ClusterFault;
 pub(crate) use self::hub::HubHistory;
 use crate::world::{World, lock};
 
@@ -27,38 +27,42 @@ pub(crate) struct History {
     pub(crate) judges_children: bool,
     hubs: BTreeMap<HubId, HubHistory>,
     /// The acts whose effect lasts, for the hubs that open later.
-    acts: BTreeSet<Act>,
+    lasting_faults: BTreeSet<ClusterFault>,
 }
 
 impl World {
     /// Weakens the contracts of all hubs as far as this act demands.
-    pub(crate) fn act(&self, act: Act) {
+    pub(crate) fn record_fault(&self, act: ClusterFault) {
         let mut history = lock(&self.history);
-        history.acts.insert(if let Act::Pause(_) | Act::Resume(_) = act { Act::Disturbance } else { act });
-        history.hubs.values_mut().for_each(|hub| hub.contract.act(act, self.now()));
+        history.lasting_faults.insert(if let ClusterFault::Pause(_) | ClusterFault::Resume(_) = act {
+            ClusterFault::Disturbance
+        } else {
+            act
+        });
+        history.hubs.values_mut().for_each(|hub| hub.contract.record_fault(act, self.now()));
     }
 }
 
 impl History {
     pub(crate) fn new(size: usize) -> Self {
-        Self { size, judges_children: false, hubs: BTreeMap::new(), acts: BTreeSet::new() }
+        Self { size, judges_children: false, hubs: BTreeMap::new(), lasting_faults: BTreeSet::new() }
     }
 
     /// Names a hub to follow. The scenario may open others.
     pub(crate) fn watch(&mut self, id: &HubId) {
         self.hubs.entry(id.clone()).or_insert_with(|| {
             let mut hub = HubHistory::new(id.clone(), self.size, self.judges_children);
-            self.acts.iter().for_each(|act| hub.contract.act(*act, Default::default()));
+            self.lasting_faults.iter().for_each(|act| hub.contract.record_fault(*act, Default::default()));
             hub
         });
     }
 
-    pub(crate) fn of(&mut self, hub: &HubId) -> Option<&mut HubHistory> {
+    pub(crate) fn hub_history(&mut self, hub: &HubId) -> Option<&mut HubHistory> {
         self.hubs.get_mut(hub)
     }
 
     /// The checks that have judged a case.
-    pub(crate) fn judges(&self) -> BTreeSet<Check> {
+    pub(crate) fn exercised_checks(&self) -> BTreeSet<Check> {
         Check::ALL.iter().copied().filter(|check| self.hubs.values().any(|hub| hub.has_judged(*check))).collect()
     }
 
@@ -67,11 +71,11 @@ impl History {
         self.hubs.values_mut().for_each(|hub| hub.node_ended(world, machine, true, cause));
     }
 
-    pub(crate) fn label(&mut self, world: &World, machine: usize, id: RequestId, request: &mut Request) {
+    pub(crate) fn label_message(&mut self, world: &World, machine: usize, id: RequestId, request: &mut Request) {
         if let Request::Call { hub, .. } | Request::Cast { hub, .. } = request
             && let Some(hub) = self.hubs.get_mut(hub)
         {
-            hub.label(world, machine, id, request);
+            hub.label_message(world, machine, id, request);
         }
     }
 

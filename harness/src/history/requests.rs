@@ -12,16 +12,16 @@ use driver::core::steering::Steer;
 use driver::{ChildId, ChildSpec, Target};
 use process_hub_checks::{Event, Outcome};
 
-use super::contract::AMPLE;
-use super::hub::{HubHistory, Key, node};
+use super::contract::MIN_PLANNED_TIMEOUT;
+use super::hub::{HubHistory, InstanceKey, node};
 use crate::world::World;
 
 #[derive(Default)]
 pub(super) struct Requests {
-    pub(super) open: BTreeMap<(usize, RequestId), Open>,
-    /// The number of the latest message, and (`last_sent`) its time.
-    sent: u64,
-    pub(super) last_sent: Duration,
+    pub(super) open: BTreeMap<(usize, RequestId), OpenRequest>,
+    /// The number of the latest message, and (`last_sent_at`) its time.
+    last_operation: u64,
+    pub(super) last_sent_at: Duration,
     /// The unhandled casts and the open calls that have reached a mailbox, each with its reply once there is one.
     pub(super) delivered: BTreeMap<u64, Option<Bytes>>,
     /// The message whose trace is the latest effect. Its delivery is the next effect.
@@ -30,7 +30,7 @@ pub(super) struct Requests {
     pub(super) handling: BTreeMap<CallKey, u64>,
 }
 
-pub(super) enum Open {
+pub(super) enum OpenRequest {
     Start(Vec<(ChildId, u64)>),
     GetOrStart(ChildId, u64),
     Stop(Vec<ChildId>),
@@ -50,26 +50,26 @@ pub(super) fn operation_of(trace: &Trace) -> Option<u64> {
 
 impl HubHistory {
     /// Numbers a message to a child, and puts the number into its trace.
-    pub(super) fn label(&mut self, world: &World, machine: usize, id: RequestId, request: &mut Request) {
+    pub(super) fn label_message(&mut self, world: &World, machine: usize, id: RequestId, request: &mut Request) {
         let (Request::Call { to: Target::Child(child), .. } | Request::Cast { to: Target::Child(child), .. }) = request
         else {
             return;
         };
-        let (child, operation) = (child.clone(), self.requests.sent + 1);
-        let Some(trace) = trace_of(operation).filter(|_| self.ordinary.contains(&child)) else { return };
-        let has_time = !matches!(request, Request::Call { timeout, .. } if *timeout < AMPLE);
+        let (child, operation) = (child.clone(), self.requests.last_operation + 1);
+        let Some(trace) = trace_of(operation).filter(|_| self.ordinary_children.contains(&child)) else { return };
+        let has_time = !matches!(request, Request::Call { timeout, .. } if *timeout < MIN_PLANNED_TIMEOUT);
         *request = match request.clone() {
             Request::Call { hub, to, payload, timeout } => Request::TracedCall { hub, to, payload, timeout, trace },
             Request::Cast { hub, to, payload } => Request::TracedCast { hub, to, payload, trace },
             other => other,
         };
-        (self.requests.sent, self.requests.last_sent) = (operation, world.now());
+        (self.requests.last_operation, self.requests.last_sent_at) = (operation, world.now());
         self.contract.may_fail_messages |= !self.contract.is_ready(machine);
         self.record(world, &child, Event::Send { node: &node(machine), operation });
-        self.requests.open.insert((machine, id), Open::Message { child, operation, has_time });
+        self.requests.open.insert((machine, id), OpenRequest::Message { child, operation, has_time });
     }
 
-    pub(crate) fn handles(&mut self, world: &World, key: Key, call: Option<&CallKey>, trace: &Trace) {
+    pub(crate) fn handles(&mut self, world: &World, key: InstanceKey, call: Option<&CallKey>, trace: &Trace) {
         let Some((it, operation)) = self.instances.get_mut(&key).zip(operation_of(trace)) else { return };
         it.operations.insert(operation);
         let (child, instance) = (it.spec.id.clone(), &it.pid.clone());
@@ -82,36 +82,36 @@ impl HubHistory {
 
     pub(super) fn asked(&mut self, world: &World, machine: usize, id: RequestId, request: &Request) {
         let open = match request {
-            Request::OpenHub(config, _) if config.id == self.id => return self.contract.open(machine, config),
+            Request::OpenHub(config, _) if config.id == self.id => return self.contract.hub_opened(machine, config),
             Request::Start { hub, children, .. } if *hub == self.id => {
                 let starts = children.iter().map(|spec| (spec.id.clone(), self.requested(world, machine, spec, 1)));
-                Open::Start(starts.collect())
+                OpenRequest::Start(starts.collect())
             }
             // One get-or-start may declare its child several times.
             Request::GetOrStart { hub, spec, .. } if *hub == self.id => {
-                Open::GetOrStart(spec.id.clone(), self.requested(world, machine, spec, 2))
+                OpenRequest::GetOrStart(spec.id.clone(), self.requested(world, machine, spec, 2))
             }
             Request::Stop { hub, ids, .. } if *hub == self.id => {
                 for child in ids {
-                    self.child(child).may_be_removed();
+                    self.child(child).record_possible_removal();
                     self.record(world, child, Event::Stop { node: &node(machine), request: id.0 });
                 }
-                Open::Stop(ids.clone())
+                OpenRequest::Stop(ids.clone())
             }
             Request::Monitor { hub, id: child, pid } if *hub == self.id && self.child(child).begun.contains(pid) => {
                 self.record(world, child, Event::Monitor { node: &node(machine), request: id.0, instance: pid });
-                Open::Monitor(child.clone())
+                OpenRequest::Monitor(child.clone())
             }
             Request::LeaveHub { hub, .. } | Request::TryLeave { hub: Some(hub), .. } if *hub != self.id => return,
             Request::Leave { deadline } | Request::LeaveHub { deadline, .. } | Request::TryLeave { deadline, .. } => {
                 self.contract.leave(machine, *deadline);
-                Open::Leave
+                OpenRequest::Leave
             }
-            Request::ResetClusterSize { hub, .. } if *hub == self.id => return self.contract.overrule(),
+            Request::ResetClusterSize { hub, .. } if *hub == self.id => return self.contract.record_override(),
             Request::Steer { hub, act } if *hub == self.id => {
                 return match act {
-                    Steer::Cordon | Steer::Drain { .. } | Steer::Weight(_) => self.contract.close(machine),
-                    Steer::Forget { .. } | Steer::Set { .. } => self.contract.overrule(),
+                    Steer::Cordon | Steer::Drain { .. } | Steer::Weight(_) => self.contract.cordon(machine),
+                    Steer::Forget { .. } | Steer::Set { .. } => self.contract.record_override(),
                     _ => {}
                 };
             }
@@ -122,10 +122,10 @@ impl HubHistory {
 
     fn requested(&mut self, world: &World, machine: usize, spec: &ChildSpec, declarations: u32) -> u64 {
         if !spec.requires.is_empty() {
-            self.contract.disturb();
+            self.contract.record_disturbance();
         }
-        let start = self.child(&spec.id).start(spec);
-        if self.child(&spec.id).count(start, declarations.into()) == u64::from(declarations) {
+        let start = self.child(&spec.id).start_number(spec);
+        if self.child(&spec.id).adjust_declarations(start, declarations.into()) == u64::from(declarations) {
             // This also replaces the refusal of an earlier request with the same spec.
             self.record(world, &spec.id, Event::Started { node: &node(machine), start, outcome: Outcome::Unknown });
         }
@@ -136,30 +136,34 @@ impl HubHistory {
         let Some(open) = self.requests.open.remove(&(machine, id)) else { return };
         let node = &node(machine);
         match (open, reply) {
-            (Open::Start(starts), Reply::Start(reply)) => {
+            (OpenRequest::Start(starts), Reply::Start(reply)) => {
                 for (child, start) in starts {
                     let outcome = Outcome::of_start(reply, &child);
                     let is_refused = outcome == Outcome::Refused;
-                    let is_only = self.child(&child).count(start, -i64::from(is_refused)) == u64::from(!is_refused);
+                    let is_only =
+                        self.child(&child).adjust_declarations(start, -i64::from(is_refused)) == u64::from(!is_refused);
                     if is_only || outcome == Outcome::Succeeded {
                         self.record(world, &child, Event::Started { node, start, outcome });
                     }
                 }
             }
-            (Open::GetOrStart(child, start), Reply::GetOrStart(Ok(GetOrStartOutcome::Started))) => {
+            (OpenRequest::GetOrStart(child, start), Reply::GetOrStart(Ok(GetOrStartOutcome::Started))) => {
                 self.record(world, &child, Event::Started { node, start, outcome: Outcome::Succeeded });
             }
-            (Open::Stop(children), Reply::Stop(reply)) => {
+            (OpenRequest::Stop(children), Reply::Stop(reply)) => {
                 for child in children {
                     let outcome = Outcome::of_stop(reply, &child);
                     self.record(world, &child, Event::Stopped { node, request: id.0, outcome });
                 }
             }
-            (Open::Message { child, operation, .. }, Reply::Call(Ok(reply))) => {
+            (OpenRequest::Message { child, operation, .. }, Reply::Call(Ok(reply))) => {
                 let is_own = self.requests.delivered.remove(&operation).flatten().as_ref() == Some(reply);
                 self.record(world, &child, Event::Replied { operation, to: if is_own { operation } else { 0 } });
             }
-            (Open::Message { child, operation, has_time }, Reply::Call(Err(error)) | Reply::Cast(Err(error))) => {
+            (
+                OpenRequest::Message { child, operation, has_time },
+                Reply::Call(Err(error)) | Reply::Cast(Err(error)),
+            ) => {
                 // The hub answers for the way to a mailbox, and not for a child that is slow or overloaded.
                 self.contract.may_fail_messages |= self.requests.delivered.contains_key(&operation)
                     || matches!(error, CallError::Overloaded(_) | CallError::TooLarge { .. })
@@ -167,12 +171,12 @@ impl HubHistory {
                 let may_have_been_handled = error.may_have_been_handled();
                 self.record(world, &child, Event::Failed { operation, may_have_been_handled });
             }
-            (Open::Monitor(child), Reply::Ended(reply)) => {
+            (OpenRequest::Monitor(child), Reply::Ended(reply)) => {
                 self.record(world, &child, Event::Reported { node, request: id.0, reason: reply.as_ref().ok() });
                 // The check must see a second answer too.
-                self.requests.open.insert((machine, id), Open::Monitor(child));
+                self.requests.open.insert((machine, id), OpenRequest::Monitor(child));
             }
-            (Open::Leave, Reply::Stayed(_)) => self.contract.disturb(),
+            (OpenRequest::Leave, Reply::Stayed(_)) => self.contract.record_disturbance(),
             _ => {}
         }
     }

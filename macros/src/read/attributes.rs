@@ -43,7 +43,7 @@ impl SerdeOptions {
     }
 
     /// Names an option under which the method may get another value than its caller has passed.
-    pub(crate) fn asymmetry(&self, own: &Ident) -> Option<String> {
+    pub(crate) fn asymmetric_option(&self, own: &Ident) -> Option<String> {
         let written = self.name(own, "serialize");
         let mut read = self.all("alias").filter_map(text).chain([self.name(own, "deserialize")]);
         let pairs = [("deserialize_with", "serialize_with"), ("serialize_with", "deserialize_with")];

@@ -5,7 +5,7 @@ use quote::ToTokens;
 use syn::{FnArg, ImplItem, ImplItemFn, ReturnType, Signature, Type, Visibility, parse_quote, parse_quote_spanned};
 
 use super::method::context_name;
-use super::{Kind, Mistakes, Sort, types};
+use super::{Errors, Kind, MacroKind, types};
 
 /// The callbacks that return a future, each with the number of its parameters before the context.
 const CALLBACKS: [(&str, usize); 6] = [
@@ -16,32 +16,34 @@ const CALLBACKS: [(&str, usize); 6] = [
     ("merge", 2),
     ("stop", 2),
 ];
-const PAIR: [&str; 2] = ["prepare_handover", "accept_handover"];
+const HANDOVER_CALLBACKS: [&str; 2] = ["prepare_handover", "accept_handover"];
 
 impl Kind {
     /// Gives each callback the signature that the trait has.
-    pub(super) fn complete_callbacks(&mut self, mistakes: &mut Mistakes) {
-        if let Some(own) = PAIR.iter().find_map(|name| self.overridden(name)).cloned()
+    pub(super) fn complete_callbacks(&mut self, errors: &mut Errors) {
+        if let Some(own) = HANDOVER_CALLBACKS.iter().find_map(|name| self.overridden(name)).cloned()
             && self.options.handover.take().is_some()
         {
-            mistakes.add(own, "the option `handover` writes this method: remove the method or the option");
+            errors.add(own, "the option `handover` writes this method: remove the method or the option");
         }
         for item in &mut self.overrides {
             if let ImplItem::Fn(function) = item {
-                complete(&mut function.sig);
+                complete_signature(&mut function.sig);
             }
         }
     }
 
     /// The methods that compile, but probably do not work as their author expects, each with a warning.
-    pub(crate) fn doubtful_callbacks(&self) -> Vec<(&ImplItemFn, String)> {
-        let items = self.overrides.iter().chain(&self.block.items).filter(|_| self.sort == Sort::Child);
+    pub(crate) fn suspect_callbacks(&self) -> Vec<(&ImplItemFn, String)> {
+        let items = self.overrides.iter().chain(&self.block.items).filter(|_| self.macro_kind == MacroKind::Child);
         let functions = items.filter_map(|item| if let ImplItem::Fn(function) = item { Some(function) } else { None });
-        functions.filter_map(|it| Some((it, self.half_pair(&it.sig.ident).or_else(|| self.misspelling(it))?))).collect()
+        functions
+            .filter_map(|it| Some((it, self.unpaired_handover(&it.sig.ident).or_else(|| self.misspelling(it))?)))
+            .collect()
     }
 
-    fn half_pair(&self, name: &Ident) -> Option<String> {
-        let text = match PAIR.map(|name| self.overridden(name)) {
+    fn unpaired_handover(&self, name: &Ident) -> Option<String> {
+        let text = match HANDOVER_CALLBACKS.map(|name| self.overridden(name)) {
             [Some(own), None] if own == name => "without `accept_handover`, the successor refuses this state",
             [None, Some(own)] if own == name => "without `prepare_handover`, this release hands no state over",
             _ => return None,
@@ -65,12 +67,12 @@ impl Kind {
 
 /// Whether the item has the name of the callback `begin_serving`, but takes no `ServeCause`. Existing kinds may have
 /// such a method of their own.
-pub(super) fn is_namesake(item: &ImplItem) -> bool {
+pub(super) fn only_shares_name(item: &ImplItem) -> bool {
     let ImplItem::Fn(ImplItemFn { sig, .. }) = item else { return false };
     sig.ident == "begin_serving" && !sig.inputs.to_token_stream().to_string().contains("ServeCause")
 }
 
-fn complete(signature: &mut Signature) {
+fn complete_signature(signature: &mut Signature) {
     let Some((_, parameters)) = CALLBACKS.into_iter().find(|(name, _)| signature.ident == name) else { return };
     // Any other return type may be a future.
     let is_plain = match &signature.output {

@@ -1,6 +1,6 @@
 //! Finds two methods of which one could get the messages of the other.
 
-use super::{Form, Method, Role, types};
+use super::{ArgumentForm, Method, Role, types};
 
 /// The error for the second method, if the two clash.
 pub(super) fn between(first: &Method, second: &Method) -> Option<String> {
@@ -12,7 +12,7 @@ pub(super) fn between(first: &Method, second: &Method) -> Option<String> {
     } else if both(|method| method.role == Role::Alarm && !method.arguments.is_empty()) {
         Some("only one method can take the names of all other alarms: remove this method's parameter".into())
     } else {
-        lookalike(first, second).or_else(|| lookalike(second, first))
+        untagged_clash(first, second).or_else(|| untagged_clash(second, first))
     }
 }
 
@@ -24,13 +24,13 @@ fn shared_name<'a>(first: &Method, second: &'a Method) -> Option<&'a String> {
 }
 
 /// Serde tries the written names first. So an untagged text or map, which a caller chooses, could run the other method.
-fn lookalike(untagged: &Method, other: &Method) -> Option<String> {
+fn untagged_clash(untagged: &Method, other: &Method) -> Option<String> {
     let [argument] = &untagged.arguments[..] else { return None };
     let shares_enum = other.role == untagged.role || untagged.role == Role::Call && other.role.is_result();
-    if !untagged.is_untagged || untagged.form_of(1) != Form::Tuple || !shares_enum {
+    if !untagged.is_untagged || untagged.form_of(1) != ArgumentForm::Tuple || !shares_enum {
         return None;
     }
-    let is_written_as_text = other.arguments.is_empty() && other.form_of(0) == Form::Tuple;
+    let is_written_as_text = other.arguments.is_empty() && other.form_of(0) == ArgumentForm::Tuple;
     let (untagged, other) = (&untagged.ident, &other.ident);
     let remedy = match types::name_without_option(&argument.ty)?.as_str() {
         "String" if is_written_as_text => format!("add the option `fields` to `{other}`"),

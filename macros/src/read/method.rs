@@ -10,7 +10,7 @@ use syn::{
 };
 
 use super::options::{Case, MethodOptions};
-use super::{Kind, Mistakes, Sort, types};
+use super::{Errors, Kind, MacroKind, types};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
@@ -35,7 +35,7 @@ impl Role {
     }
 
     /// The fewest and the most arguments, with their description.
-    fn arguments(self) -> Option<(usize, usize, &'static str)> {
+    fn arity(self) -> Option<(usize, usize, &'static str)> {
         match self {
             Self::Start | Self::Call | Self::Query => None,
             Self::Alarm => Some((0, 1, "no argument, or `name: &str` for all other alarms")),
@@ -49,7 +49,7 @@ impl Role {
 
 /// How arguments are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum ArgumentForm {
     /// Nothing for no argument, the value for one, and a list for more.
     Tuple,
     Fields,
@@ -59,7 +59,7 @@ pub(crate) struct Argument {
     pub(crate) name: Ident,
     pub(crate) ty: TokenStream,
     /// The name of a checked alias of the type.
-    pub(crate) checked: Ident,
+    pub(crate) checked_alias: Ident,
     /// The parameter's `#[serde(…)]`.
     pub(crate) attributes: Vec<Attribute>,
 }
@@ -74,11 +74,11 @@ pub(crate) struct Method {
     pub(crate) aliases: Vec<String>,
     pub(crate) is_untagged: bool,
     /// The method's `#[cfg(…)]`.
-    pub(crate) conditions: Vec<Attribute>,
+    pub(crate) cfg_attributes: Vec<Attribute>,
     /// The attributes that concern callers: `deprecated`, `must_use`, and `doc(hidden)`.
-    pub(crate) for_callers: Vec<Attribute>,
+    pub(crate) caller_attributes: Vec<Attribute>,
     /// The method's `#[allow(…)]`.
-    pub(crate) allowed: Vec<Attribute>,
+    pub(crate) allow_attributes: Vec<Attribute>,
     pub(crate) description: String,
     pub(crate) is_async: bool,
     pub(crate) arguments: Vec<Argument>,
@@ -87,13 +87,14 @@ pub(crate) struct Method {
     pub(crate) takes_responder: bool,
     pub(crate) reply: TokenStream,
     /// The name of a checked alias of the reply's type. The names of the other aliases begin with this one.
-    pub(crate) checked: Ident,
+    pub(crate) checked_alias: Ident,
     /// The `T` of a reply `Streamed<T>`.
     pub(crate) streamed: Option<TokenStream>,
     /// The place of the return type, or else of the name.
-    pub(crate) output: Span,
-    /// The error of a wrong signature. All types of the method are then the alias `checked`, which holds this error.
-    pub(crate) mistake: Option<TokenStream>,
+    pub(crate) output_span: Span,
+    /// The error of a wrong signature. All types of the method are then the alias `checked_alias`, which holds this
+    /// error.
+    pub(crate) signature_error: Option<TokenStream>,
 }
 
 /// Removes the attributes that the compiler does not know. Returns the markers, and each parameter's `#[serde(…)]`.
@@ -109,20 +110,22 @@ pub(super) fn take_markers(function: &mut ImplItemFn) -> (Vec<(Role, Attribute)>
 
 impl Method {
     /// `None` for a method without a role.
-    pub(super) fn read(kind: &Kind, function: &mut ImplItemFn, mistakes: &mut Mistakes) -> Option<Self> {
+    pub(super) fn read(kind: &Kind, function: &mut ImplItemFn, errors: &mut Errors) -> Option<Self> {
         let (markers, attributes) = take_markers(function);
         let (role, options) = match markers.as_slice() {
-            [] if kind.sort == Sort::Child && function.sig.ident == "start" => (Role::Start, MethodOptions::default()),
+            [] if kind.macro_kind == MacroKind::Child && function.sig.ident == "start" => {
+                (Role::Start, MethodOptions::default())
+            }
             [] => return None,
-            [(role, marker), ..] if kind.sort == Sort::Child && *role != Role::Call => {
-                mistakes.add(marker, "an ordinary child has only `#[call]`: write that, or use `process_hub::durable`");
+            [(role, marker), ..] if kind.macro_kind == MacroKind::Child && *role != Role::Call => {
+                errors.add(marker, "an ordinary child has only `#[call]`: write that, or use `process_hub::durable`");
                 (Role::Call, MethodOptions::default())
             }
             [(role, marker), others @ ..] => {
                 if let Some((_, second)) = others.first() {
-                    mistakes.add(second, "a method has one marker: remove this one, or write a second method");
+                    errors.add(second, "a method has one marker: remove this one, or write a second method");
                 }
-                let options = MethodOptions::read(kind.sort, *role, marker, mistakes);
+                let options = MethodOptions::read(kind.macro_kind, *role, marker, errors);
                 (options.role.unwrap_or(*role), options)
             }
         };
@@ -131,24 +134,24 @@ impl Method {
             let (condition, error) =
                 (cfg.parse_args::<TokenStream>().ok(), Error::new_spanned(cfg, text).to_compile_error());
             let outer = function.attrs.iter().filter(|it| it.path().is_ident("cfg"));
-            mistakes.0.push(quote!(#(#outer)* #[cfg(not(#condition))] #error));
+            errors.0.push(quote!(#(#outer)* #[cfg(not(#condition))] #error));
         }
         let mut method = Self::new(kind, role, options, function);
         if let Err(error) = method.read_signature(kind, &function.sig, attributes) {
-            method.spoil(&mut function.sig, &error);
+            method.use_error_types(&mut function.sig, &error);
         }
-        let (reference, mut hiding) = kind.sort.reference();
+        let (reference, mut hiding) = kind.macro_kind.reference();
         if matches!(role, Role::Call | Role::Query) && hiding.any(|name| method.ident == name) {
             let ident = &method.ident;
             let text = format!("callers would get `{reference}::{ident}` in place of this method: rename the method");
-            mistakes.add(ident, text);
+            errors.add(ident, text);
         }
         Some(method)
     }
 
     fn new(kind: &Kind, role: Role, mut options: MethodOptions, function: &ImplItemFn) -> Self {
         let (ident, plain) = (function.sig.ident.clone(), function.sig.ident.unraw().to_string());
-        let checked = format_ident!("__{}_{plain}", kind.named(""));
+        let checked = format_ident!("__{}_{plain}", kind.item_name(""));
         let case = if role == Role::Alarm { Case::Snake } else { kind.options.case };
         let attributes = |name| function.attrs.iter().filter(move |it| it.path().is_ident(name));
         let lines = attributes("doc").filter_map(|it| match &it.meta.require_name_value().ok()?.value {
@@ -168,19 +171,19 @@ impl Method {
             is_untagged: options.is_untagged,
             options,
             ident,
-            conditions: attributes("cfg").cloned().collect(),
-            for_callers: attributes("deprecated").chain(attributes("must_use")).chain(hidden).cloned().collect(),
-            allowed: attributes("allow").cloned().collect(),
+            cfg_attributes: attributes("cfg").cloned().collect(),
+            caller_attributes: attributes("deprecated").chain(attributes("must_use")).chain(hidden).cloned().collect(),
+            allow_attributes: attributes("allow").cloned().collect(),
             description: lines.collect::<Vec<_>>().join("\n"),
             is_async: function.sig.asyncness.is_some(),
             arguments: Vec::new(),
             takes_context: false,
             takes_responder: false,
             reply: quote_spanned!(output=> ()),
-            checked,
+            checked_alias: checked,
             streamed: None,
-            output,
-            mistake: None,
+            output_span: output,
+            signature_error: None,
         }
     }
 
@@ -194,19 +197,19 @@ impl Method {
                 let text = "a reply is sent to its caller: return an owned, concrete type, such as `String`";
                 return Err(Error::new_spanned(reply, text));
             }
-            self.reply = kind.outside(reply);
-            self.streamed = types::content(reply, "Streamed").map(|item| kind.outside(item));
+            self.reply = kind.resolve_self(reply);
+            self.streamed = types::type_argument(reply, "Streamed").map(|item| kind.resolve_self(item));
         }
         let mut parameters = Vec::from_iter(parameters(signature).zip(forms));
         if let Some((last, _)) = parameters.pop_if(|(last, _)| context_name(last).is_some()) {
-            self.check_context(kind.sort, last)?;
+            self.check_context(kind.macro_kind, last)?;
             self.takes_context = true;
         }
-        if let Some(reply) = parameters.last().and_then(|(last, _)| types::content(&last.ty, "Responder")) {
+        if let Some(reply) = parameters.last().and_then(|(last, _)| types::type_argument(&last.ty, "Responder")) {
             self.read_responder(kind, signature, reply)?;
             parameters.pop();
         }
-        if let Some((fewest, most, wanted)) = self.role.arguments()
+        if let Some((fewest, most, wanted)) = self.role.arity()
             && !(fewest..=most).contains(&parameters.len())
         {
             return Err(Error::new_spanned(&self.ident, format!("after `self`, this method must take {wanted}")));
@@ -217,9 +220,9 @@ impl Method {
         let form = self.form_of(parameters.len());
         for (parameter, attributes) in parameters {
             self.check_argument(parameter, &attributes, form)?;
-            let (name, ty) = (self.argument_name(parameter), kind.outside(&parameter.ty));
-            let checked = format_ident!("{}__{}", self.checked, self.arguments.len());
-            self.arguments.push(Argument { name, ty, checked, attributes });
+            let (name, ty) = (self.argument_name(parameter), kind.resolve_self(&parameter.ty));
+            let checked = format_ident!("{}__{}", self.checked_alias, self.arguments.len());
+            self.arguments.push(Argument { name, ty, checked_alias: checked, attributes });
         }
         Ok(())
     }
@@ -238,9 +241,9 @@ impl Method {
         Err(Error::new_spanned(receiver.map_or_else(|| self.ident.to_token_stream(), ToTokens::to_token_stream), text))
     }
 
-    fn check_context(&self, sort: Sort, parameter: &PatType) -> syn::Result<()> {
+    fn check_context(&self, sort: MacroKind, parameter: &PatType) -> syn::Result<()> {
         let (wanted, text) = match (sort, self.role) {
-            (Sort::Child, _) => (("Context", true), "the context of an ordinary child is `&mut Context<Self>`"),
+            (MacroKind::Child, _) => (("Context", true), "the context of an ordinary child is `&mut Context<Self>`"),
             (_, Role::Query) => (("Rows", false), "a query has no turn: take `&Rows`, or mark the method `#[call]`"),
             _ => (("Turn", true), "the context of a durable child is `&mut Turn<Self>`"),
         };
@@ -248,14 +251,16 @@ impl Method {
     }
 
     fn read_responder(&mut self, kind: &Kind, signature: &Signature, reply: &Type) -> syn::Result<()> {
-        let text = match (kind.sort, self.role, &kind.options.reply, &signature.output) {
-            (Sort::Child, Role::Call, None, ReturnType::Default) => {
-                (self.takes_responder, self.reply) = (true, kind.outside(reply));
-                self.streamed = types::content(reply, "Streamed").map(|item| kind.outside(item));
+        let text = match (kind.macro_kind, self.role, &kind.options.reply, &signature.output) {
+            (MacroKind::Child, Role::Call, None, ReturnType::Default) => {
+                (self.takes_responder, self.reply) = (true, kind.resolve_self(reply));
+                self.streamed = types::type_argument(reply, "Streamed").map(|item| kind.resolve_self(item));
                 return Ok(());
             }
-            (Sort::Child, Role::Call, None, _) => "the responder sends this method's reply: remove the return type",
-            (Sort::Child, Role::Call, ..) => {
+            (MacroKind::Child, Role::Call, None, _) => {
+                "the responder sends this method's reply: remove the return type"
+            }
+            (MacroKind::Child, Role::Call, ..) => {
                 "a kind with the option `reply` gets its responder from `ctx.reply_later()`"
             }
             _ => "only a call to an ordinary child can reply later: remove the responder",
@@ -263,7 +268,7 @@ impl Method {
         Err(Error::new_spanned(&self.ident, text))
     }
 
-    fn check_argument(&self, parameter: &PatType, attributes: &[Attribute], form: Form) -> syn::Result<()> {
+    fn check_argument(&self, parameter: &PatType, attributes: &[Attribute], form: ArgumentForm) -> syn::Result<()> {
         let ty = &parameter.ty;
         if context_name(parameter).is_some() {
             Err(Error::new_spanned(ty, "move this parameter to the end"))
@@ -272,9 +277,9 @@ impl Method {
                 ty,
                 "an argument is sent to the child: take an owned, concrete type, such as `String`",
             ))
-        } else if form == Form::Fields && !matches!(*parameter.pat, Pat::Ident(_)) {
+        } else if form == ArgumentForm::Fields && !matches!(*parameter.pat, Pat::Ident(_)) {
             Err(Error::new_spanned(&parameter.pat, "the message has a field for this argument: give it a name"))
-        } else if let (Form::Tuple, Some(attribute)) = (form, attributes.first()) {
+        } else if let (ArgumentForm::Tuple, Some(attribute)) = (form, attributes.first()) {
             let remedy = match self.role {
                 Role::Call | Role::Query => "add the option `fields`",
                 _ => "take a struct, and put this attribute on its field",
@@ -294,26 +299,26 @@ impl Method {
     }
 
     /// Gives the method types that fit every use, so that its callers add no errors to the mistake.
-    fn spoil(&mut self, signature: &mut Signature, error: &Error) {
-        let checked = self.checked.clone();
+    fn use_error_types(&mut self, signature: &mut Signature, error: &Error) {
+        let checked = self.checked_alias.clone();
         self.arguments.clear();
         for input in &mut signature.inputs {
             match input {
                 FnArg::Typed(parameter) if context_name(parameter).is_some() => *parameter.ty = parse_quote!(#checked),
                 FnArg::Typed(parameter) => {
                     let (name, ty, checked) = (self.argument_name(parameter), quote!(#checked), checked.clone());
-                    self.arguments.push(Argument { name, ty, checked, attributes: Vec::new() });
+                    self.arguments.push(Argument { name, ty, checked_alias: checked, attributes: Vec::new() });
                 }
                 FnArg::Receiver(_) => {}
             }
         }
-        (self.reply, self.streamed, self.mistake) = (quote!(#checked), None, Some(error.to_compile_error()));
+        (self.reply, self.streamed, self.signature_error) = (quote!(#checked), None, Some(error.to_compile_error()));
     }
 
     /// The form in which this method writes so many arguments.
-    pub(crate) fn form_of(&self, arguments: usize) -> Form {
+    pub(crate) fn form_of(&self, arguments: usize) -> ArgumentForm {
         let has_fields = matches!(self.role, Role::Call | Role::Query) && arguments > 1;
-        self.options.form.unwrap_or(if has_fields { Form::Fields } else { Form::Tuple })
+        self.options.form.unwrap_or(if has_fields { ArgumentForm::Fields } else { ArgumentForm::Tuple })
     }
 }
 

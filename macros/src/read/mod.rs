@@ -15,18 +15,18 @@ use syn::ext::IdentExt;
 use syn::{Attribute, Error, ImplItem, Item, ItemImpl};
 
 pub(crate) use self::attributes::SerdeOptions;
-pub(crate) use self::method::{Argument, Form, Method, Role};
+pub(crate) use self::method::{Argument, ArgumentForm, Method, Role};
 pub(crate) use self::options::Handover;
 use self::options::KindOptions;
 
 /// Which of the two macros runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Sort {
+pub(crate) enum MacroKind {
     Child,
     Durable,
 }
 
-impl Sort {
+impl MacroKind {
     /// The optional items of the kind's trait. The block overrides one with an item of the same name.
     pub(crate) fn overridable(self) -> impl Iterator<Item = &'static str> {
         let names = match self {
@@ -58,9 +58,9 @@ impl Sort {
 
 /// The compile errors of one expansion.
 #[derive(Default)]
-pub(crate) struct Mistakes(Vec<TokenStream>);
+pub(crate) struct Errors(Vec<TokenStream>);
 
-impl Mistakes {
+impl Errors {
     fn record(&mut self, error: Error) {
         self.0.push(error.into_compile_error());
     }
@@ -70,7 +70,7 @@ impl Mistakes {
     }
 }
 
-impl ToTokens for Mistakes {
+impl ToTokens for Errors {
     fn to_tokens(&self, tokens: &mut TokenStream) {
         tokens.extend(self.0.iter().cloned());
     }
@@ -78,7 +78,7 @@ impl ToTokens for Mistakes {
 
 /// A kind of child, as its `impl` block describes it.
 pub(crate) struct Kind {
-    pub(crate) sort: Sort,
+    pub(crate) macro_kind: MacroKind,
     pub(crate) options: KindOptions,
     /// The last word of the type, with which the generated names begin.
     ident: Ident,
@@ -93,15 +93,15 @@ pub(crate) struct Kind {
 impl Kind {
     /// Fails with the code to keep if the item is no block of a concrete type.
     pub(crate) fn read(
-        sort: Sort,
+        sort: MacroKind,
         options: TokenStream,
         item: TokenStream,
-        mistakes: &mut Mistakes,
+        errors: &mut Errors,
     ) -> Result<Self, TokenStream> {
         let mut block = match syn::parse2(item.clone()) {
             Ok(Item::Impl(block)) => block,
             Ok(_) => {
-                mistakes.record(Error::new(Span::call_site(), "put this attribute on the type's `impl` block"));
+                errors.record(Error::new(Span::call_site(), "put this attribute on the type's `impl` block"));
                 return Err(item);
             }
             Err(error) => return Err(error.into_compile_error()),
@@ -109,7 +109,7 @@ impl Kind {
         let ident = match concrete_type(&block) {
             Ok(ident) => ident,
             Err(error) => {
-                mistakes.record(error);
+                errors.record(error);
                 for item in &mut block.items {
                     if let ImplItem::Fn(function) = item {
                         method::take_markers(function);
@@ -118,54 +118,63 @@ impl Kind {
                 return Err(block.into_token_stream());
             }
         };
-        let (options, items) = (KindOptions::read(sort, options, mistakes), std::mem::take(&mut block.items));
-        let mut kind =
-            Self { sort, options, ident, block, methods: Vec::new(), overrides: Vec::new(), events: Vec::new() };
-        kind.options.reply = kind.options.reply.as_ref().map(|reply| kind.outside(reply));
-        items.into_iter().for_each(|item| kind.place(item, mistakes));
-        kind.check_pairs(mistakes);
-        kind.check_overrides(mistakes);
-        kind.complete_callbacks(mistakes);
+        let (options, items) = (KindOptions::read(sort, options, errors), std::mem::take(&mut block.items));
+        let mut kind = Self {
+            macro_kind: sort,
+            options,
+            ident,
+            block,
+            methods: Vec::new(),
+            overrides: Vec::new(),
+            events: Vec::new(),
+        };
+        kind.options.reply = kind.options.reply.as_ref().map(|reply| kind.resolve_self(reply));
+        items.into_iter().for_each(|item| kind.add_item(item, errors));
+        kind.check_clashes(errors);
+        kind.check_overrides(errors);
+        kind.complete_callbacks(errors);
         Ok(kind)
     }
 
-    fn place(&mut self, mut item: ImplItem, mistakes: &mut Mistakes) {
-        let method = if let ImplItem::Fn(function) = &mut item { Method::read(self, function, mistakes) } else { None };
+    fn add_item(&mut self, mut item: ImplItem, errors: &mut Errors) {
+        let method = if let ImplItem::Fn(function) = &mut item { Method::read(self, function, errors) } else { None };
         match (method, name_of(&item)) {
             (Some(method), _) => self.methods.push(method),
             (None, Some(name)) if name == "Event" => return self.events.push(item),
-            (None, _) if callbacks::is_namesake(&item) => {}
-            (None, Some(name)) if self.sort.overridable().any(|it| name == it) => return self.overrides.push(item),
+            (None, _) if callbacks::only_shares_name(&item) => {}
+            (None, Some(name)) if self.macro_kind.overridable().any(|it| name == it) => {
+                return self.overrides.push(item);
+            }
             (None, _) => {}
         }
         self.block.items.push(item);
     }
 
     /// Two methods under `cfg` clash only in a build that has both.
-    fn check_pairs(&self, mistakes: &mut Mistakes) {
+    fn check_clashes(&self, errors: &mut Errors) {
         for (place, second) in self.methods.iter().enumerate() {
             for first in &self.methods[..place] {
                 if let Some(text) = clashes::between(first, second) {
-                    let conditions = first.conditions.iter().chain(&second.conditions);
+                    let conditions = first.cfg_attributes.iter().chain(&second.cfg_attributes);
                     let error = Error::new_spanned(&second.ident, text).to_compile_error();
-                    mistakes.0.push(quote!(#(#conditions)* #error));
+                    errors.0.push(quote!(#(#conditions)* #error));
                 }
             }
         }
     }
 
-    fn check_overrides(&self, mistakes: &mut Mistakes) {
+    fn check_overrides(&self, errors: &mut Errors) {
         if let (Some(alarm), Some(_)) = (self.overridden("alarm"), self.with_role(Role::Alarm).next()) {
-            mistakes.add(alarm, "the block has methods marked `#[alarm]`: mark this method too, for all other alarms");
+            errors.add(alarm, "the block has methods marked `#[alarm]`: mark this method too, for all other alarms");
         }
         let overrides = self.overrides.iter().filter(|item| name_of(item).is_some_and(|name| name == "rolls_back"));
-        if let Some(condition) = overrides.flat_map(conditions_of).next() {
-            mistakes.add(condition, "a build without `rolls_back` would undo no turn: move this `cfg` into the method");
+        if let Some(condition) = overrides.flat_map(cfg_attributes_of).next() {
+            errors.add(condition, "a build without `rolls_back` would undo no turn: move this `cfg` into the method");
         }
     }
 
     /// A type from the block, for use outside the block.
-    fn outside(&self, written: impl ToTokens) -> TokenStream {
+    fn resolve_self(&self, written: impl ToTokens) -> TokenStream {
         types::replace_self(written.into_token_stream(), &self.ty())
     }
 
@@ -175,7 +184,7 @@ impl Kind {
     }
 
     /// The name of a generated item, such as `OrderReply`.
-    pub(crate) fn named(&self, suffix: &str) -> Ident {
+    pub(crate) fn item_name(&self, suffix: &str) -> Ident {
         format_ident!("{}{suffix}", self.ident, span = Span::call_site())
     }
 
@@ -209,7 +218,7 @@ fn name_of(item: &ImplItem) -> Option<&Ident> {
 }
 
 /// The item's `#[cfg(…)]`.
-pub(crate) fn conditions_of(item: &ImplItem) -> impl Iterator<Item = &Attribute> {
+pub(crate) fn cfg_attributes_of(item: &ImplItem) -> impl Iterator<Item = &Attribute> {
     let attributes: &[Attribute] = match item {
         ImplItem::Fn(function) => &function.attrs,
         ImplItem::Type(ty) => &ty.attrs,

@@ -6,7 +6,7 @@ use syn::meta::ParseNestedMeta;
 use syn::parse::{Parse, Parser};
 use syn::{Attribute, Error, Expr, ExprLit, Lit, LitStr, Member, Meta, Token, Type};
 
-use super::{Form, Mistakes, Role, Sort};
+use super::{ArgumentForm, Errors, MacroKind, Role};
 
 /// The values of `rename_all`.
 #[derive(Clone, Copy, Default)]
@@ -83,25 +83,25 @@ pub(crate) struct KindOptions {
 }
 
 impl KindOptions {
-    pub(super) fn read(sort: Sort, tokens: TokenStream, mistakes: &mut Mistakes) -> Self {
+    pub(super) fn read(sort: MacroKind, tokens: TokenStream, errors: &mut Errors) -> Self {
         let mut options = Self::default();
         let read = syn::meta::parser(|option| options.set(sort, &option)).parse2(tokens).and_then(|()| {
             let missing = || Error::new(Span::call_site(), "the kind needs a name: add `kind = \"…\"`");
             if options.kind.is_empty() { Err(missing()) } else { Ok(()) }
         });
         if let Err(error) = read {
-            mistakes.record(error);
+            errors.record(error);
             options.kind = quote!("");
         }
         options
     }
 
-    fn set(&mut self, sort: Sort, option: &ParseNestedMeta<'_>) -> syn::Result<()> {
+    fn set(&mut self, sort: MacroKind, option: &ParseNestedMeta<'_>) -> syn::Result<()> {
         let known: &[_] = match sort {
-            Sort::Child => {
+            MacroKind::Child => {
                 &["kind", "handover", "mailbox", "idle", "rename_all", "reply", "messages", "replies", "derive"]
             }
-            Sort::Durable => &["kind", "rename_all", "reply", "messages", "queries", "replies", "derive"],
+            MacroKind::Durable => &["kind", "rename_all", "reply", "messages", "queries", "replies", "derive"],
         };
         match name_among(option, known)? {
             "kind" => self.kind = kind_name(sort, &option.value()?.parse()?)?,
@@ -122,15 +122,15 @@ impl KindOptions {
     }
 }
 
-fn kind_name(sort: Sort, name: &Expr) -> syn::Result<TokenStream> {
+fn kind_name(sort: MacroKind, name: &Expr) -> syn::Result<TokenStream> {
     let Expr::Lit(ExprLit { lit: Lit::Str(text), .. }) = name else { return Ok(quote!(#name)) };
     let text = text.value();
     let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
     match sort {
-        Sort::Child if !(1..=128).contains(&text.len()) => {
+        MacroKind::Child if !(1..=128).contains(&text.len()) => {
             Err(Error::new_spanned(name, "give the kind a name of 1 to 128 bytes"))
         }
-        Sort::Durable if !is_plain || !(1..=64).contains(&text.len()) => {
+        MacroKind::Durable if !is_plain || !(1..=64).contains(&text.len()) => {
             Err(Error::new_spanned(name, "give the kind a name of 1 to 64 letters, digits, `-`, `_` or `.`"))
         }
         _ => Ok(quote!(#name)),
@@ -156,11 +156,11 @@ fn name_among(option: &ParseNestedMeta<'_>, known: &[&'static str]) -> syn::Resu
 pub(crate) struct MethodOptions {
     pub(super) name: Option<String>,
     pub(super) aliases: Vec<String>,
-    pub(super) form: Option<Form>,
+    pub(super) form: Option<ArgumentForm>,
     pub(super) is_untagged: bool,
     /// The sort of a result that is not an activity's.
     pub(super) role: Option<Role>,
-    pub(crate) asked: Option<TokenStream>,
+    pub(crate) asked_type: Option<TokenStream>,
     pub(crate) is_err_final: bool,
     pub(crate) is_public: bool,
     pub(crate) route: Option<String>,
@@ -169,9 +169,9 @@ pub(crate) struct MethodOptions {
 }
 
 impl MethodOptions {
-    pub(super) fn read(sort: Sort, role: Role, marker: &Attribute, mistakes: &mut Mistakes) -> Self {
+    pub(super) fn read(sort: MacroKind, role: Role, marker: &Attribute, errors: &mut Errors) -> Self {
         let known: &[_] = match (sort, role) {
-            (Sort::Child, _) => &["name", "alias", "fields", "tuple", "untagged"],
+            (MacroKind::Child, _) => &["name", "alias", "fields", "tuple", "untagged"],
             (_, Role::Call) => {
                 &["public", "route", "existing", "final_err", "name", "alias", "fields", "tuple", "untagged"]
             }
@@ -185,9 +185,9 @@ impl MethodOptions {
         if !matches!(marker.meta, Meta::Path(_))
             && let Err(error) = marker.parse_nested_meta(|option| options.set(name_among(&option, known)?, &option))
         {
-            mistakes.record(error);
+            errors.record(error);
         } else if !options.is_public && (options.route.is_some() || options.needs_existing || options.takes_principal) {
-            mistakes.add(marker, "`route`, `existing` and `principal` describe a route of the gateway: add `public`");
+            errors.add(marker, "`route`, `existing` and `principal` describe a route of the gateway: add `public`");
         }
         options
     }
@@ -197,8 +197,8 @@ impl MethodOptions {
         match name {
             "name" => self.name = Some(text()?),
             "alias" => self.aliases.push(text()?),
-            "fields" => self.form = Some(Form::Fields),
-            "tuple" => self.form = Some(Form::Tuple),
+            "fields" => self.form = Some(ArgumentForm::Fields),
+            "tuple" => self.form = Some(ArgumentForm::Tuple),
             "untagged" => self.is_untagged = true,
             "public" => self.is_public = true,
             "route" => self.route = Some(text()?),
@@ -208,7 +208,8 @@ impl MethodOptions {
             "failed_attempt" => self.role = Some(Role::FailedAttempt),
             "unreadable" => self.role = Some(Role::Unreadable),
             _ => {
-                (self.role, self.asked) = (Some(Role::Answer), Some(option.value()?.parse::<Type>()?.to_token_stream()))
+                (self.role, self.asked_type) =
+                    (Some(Role::Answer), Some(option.value()?.parse::<Type>()?.to_token_stream()))
             }
         }
         Ok(())

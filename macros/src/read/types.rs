@@ -13,7 +13,7 @@ pub(super) fn last_segment(ty: &Type) -> Option<&PathSegment> {
 }
 
 /// The `T` of `Name<T>`.
-pub(super) fn content<'a>(ty: &'a Type, name: &str) -> Option<&'a Type> {
+pub(super) fn type_argument<'a>(ty: &'a Type, name: &str) -> Option<&'a Type> {
     let segment = last_segment(ty).filter(|segment| segment.ident == name)?;
     let PathArguments::AngleBracketed(list) = &segment.arguments else { return None };
     if let GenericArgument::Type(content) = list.args.first()? { Some(content) } else { None }
@@ -22,7 +22,7 @@ pub(super) fn content<'a>(ty: &'a Type, name: &str) -> Option<&'a Type> {
 /// The last word of `T` or of `Option<T>`, which is written like `T`.
 pub(super) fn name_without_option(ty: &TokenStream) -> Option<String> {
     let ty: Type = syn::parse2(ty.clone()).ok()?;
-    Some(last_segment(content(&ty, "Option").unwrap_or(&ty))?.ident.to_string())
+    Some(last_segment(type_argument(&ty, "Option").unwrap_or(&ty))?.ident.to_string())
 }
 
 pub(super) fn replace_self(tokens: TokenStream, kind: &TokenStream) -> TokenStream {

@@ -4,14 +4,14 @@ use proc_macro2::{Ident, Span, TokenStream};
 use quote::{format_ident, quote};
 
 use super::enums::Enums;
-use super::{allow, checks, gateway};
-use crate::read::{Argument, Kind, Method, Role, Sort};
+use super::{allow_lints, checks, gateway};
+use crate::read::{Argument, Kind, MacroKind, Method, Role};
 
 /// One typed method.
-pub(super) struct Typed<'a> {
+pub(super) struct TypedMethod<'a> {
     pub(super) method: &'a Method,
     /// Whether the method is the variant that takes an idempotency key, in `key()`.
-    pub(super) is_once: bool,
+    pub(super) takes_key: bool,
     pub(super) receiver: TokenStream,
     pub(super) arguments: &'a [Argument],
     pub(super) output: TokenStream,
@@ -34,7 +34,7 @@ pub(super) fn callable(kind: &Kind) -> impl Iterator<Item = &Method> {
     kind.methods.iter().filter(|method| matches!(method.role, Role::Call | Role::Query))
 }
 
-/// The values of [`Typed::is_once`] for a durable method. A method of the user keeps its name.
+/// The values of [`TypedMethod::takes_key`] for a durable method. A method of the user keeps its name.
 pub(super) fn variants(kind: &Kind, method: &Method) -> impl Iterator<Item = bool> + use<> {
     let once = format_ident!("{}_once", method.ident);
     let has_once = method.role == Role::Call && callable(kind).all(|other| other.ident != once);
@@ -44,42 +44,43 @@ pub(super) fn variants(kind: &Kind, method: &Method) -> impl Iterator<Item = boo
 /// Each trait, with its implementation.
 pub(super) fn traits(kind: &Kind, enums: &Enums<'_>) -> Vec<(TokenStream, TokenStream)> {
     let ty = kind.ty();
-    if kind.sort == Sort::Child {
+    if kind.macro_kind == MacroKind::Child {
         let methods = callable(kind).map(|method| on_child_ref(enums, method));
         // A streamed reply needs a node.
         let tests = callable(kind).filter(|it| it.streamed.is_none()).map(|method| on_test_child(kind, enums, method));
         return vec![
-            extension(kind, "Calls", &quote!(::process_hub::ChildRef<#ty>), methods),
-            extension(kind, "TestCalls", &quote!(::process_hub::testing::TestChild<#ty>), tests),
+            extension_trait(kind, "Calls", &quote!(::process_hub::ChildRef<#ty>), methods),
+            extension_trait(kind, "TestCalls", &quote!(::process_hub::testing::TestChild<#ty>), tests),
         ];
     }
-    let calls = callable(kind).flat_map(|it| variants(kind, it).map(|is_once| on_durable_ref(enums, it, is_once)));
+    let calls = callable(kind).flat_map(|it| variants(kind, it).map(|takes_key| on_durable_ref(enums, it, takes_key)));
     let tests = callable(kind).map(|method| on_test_child(kind, enums, method));
     let mut traits = vec![
-        extension(kind, "Calls", &quote!(::process_hub::durable::DurableRef<#ty>), calls),
-        extension(kind, "TestCalls", &quote!(::process_hub::durable::testing::TestChild<#ty>), tests),
+        extension_trait(kind, "Calls", &quote!(::process_hub::durable::DurableRef<#ty>), calls),
+        extension_trait(kind, "TestCalls", &quote!(::process_hub::durable::testing::TestChild<#ty>), tests),
     ];
     traits.extend(gateway::client(kind, enums));
     traits
 }
 
-pub(super) fn extension<'a>(
+pub(super) fn extension_trait<'a>(
     kind: &Kind,
     suffix: &str,
     handle: &TokenStream,
-    methods: impl Iterator<Item = Typed<'a>>,
+    methods: impl Iterator<Item = TypedMethod<'a>>,
 ) -> (TokenStream, TokenStream) {
-    let (name, bound, kind, allow) = (kind.named(suffix), checks::state_bound(kind), kind.named(""), allow(kind));
-    let item = |Typed { method, is_once, receiver, arguments, output, body }| {
-        let (conditions, key, own) = (&method.conditions, key(), &method.ident);
-        let (ident, key, manner) = match is_once {
+    let (name, bound, kind, allow) =
+        (kind.item_name(suffix), checks::state_bound(kind), kind.item_name(""), allow_lints(kind));
+    let item = |TypedMethod { method, takes_key, receiver, arguments, output, body }| {
+        let (conditions, key, own) = (&method.cfg_attributes, key(), &method.ident);
+        let (ident, key, manner) = match takes_key {
             true => (format_ident!("{own}_once"), quote!(#key: &str,), " under an idempotency key"),
             false => (own.clone(), quote!(), ""),
         };
         let parameters = arguments.iter().map(|Argument { name, ty, .. }| quote!(#name: #ty));
         let signature = quote!(#(#conditions)* fn #ident(#receiver, #key #(#parameters),*) -> #output);
         let documentation = format!("Runs `{kind}::{own}` on the child{manner}.");
-        let for_callers = &method.for_callers;
+        let for_callers = &method.caller_attributes;
         (
             quote!(#[doc = #documentation] #(#for_callers)* #signature;),
             quote!(#[inline] #[track_caller] #signature { #body }),
@@ -93,36 +94,36 @@ pub(super) fn extension<'a>(
     )
 }
 
-fn on_child_ref<'a>(enums: &Enums<'_>, method: &'a Method) -> Typed<'a> {
+fn on_child_ref<'a>(enums: &Enums<'_>, method: &'a Method) -> TypedMethod<'a> {
     let (reply, send) = match &method.streamed {
         Some(item) => (quote!(::process_hub::ReplyStream<#item>), quote!(stream)),
         None => (enums.reply_of(method).clone(), quote!(ask)),
     };
     let wrapped = wrapped(enums, method);
     let (output, body) = future(&reply, &quote!(::process_hub::CallError), &quote!(Self::#send(self, #wrapped)));
-    Typed { method, is_once: false, receiver: quote!(&self), arguments: &method.arguments, output, body }
+    TypedMethod { method, takes_key: false, receiver: quote!(&self), arguments: &method.arguments, output, body }
 }
 
-fn on_durable_ref<'a>(enums: &Enums<'_>, method: &'a Method, is_once: bool) -> Typed<'a> {
+fn on_durable_ref<'a>(enums: &Enums<'_>, method: &'a Method, takes_key: bool) -> TypedMethod<'a> {
     let (key, wrapped) = (key(), wrapped(enums, method));
-    let body = match (method.role, is_once) {
+    let body = match (method.role, takes_key) {
         (Role::Query, _) => quote!(Self::read(self, #wrapped)),
         (_, true) => quote!(Self::ask_once(self, #key, #wrapped)),
         (_, false) => quote!(Self::ask(self, #wrapped)),
     };
     let (output, body) = future(enums.reply_of(method), &quote!(::process_hub::durable::DurableError), &body);
-    Typed { method, is_once, receiver: quote!(&self), arguments: &method.arguments, output, body }
+    TypedMethod { method, takes_key, receiver: quote!(&self), arguments: &method.arguments, output, body }
 }
 
-fn on_test_child<'a>(kind: &Kind, enums: &Enums<'_>, method: &'a Method) -> Typed<'a> {
-    let (request, unwrap) = (enums.requests_of(method).value(method), unwrap(kind, method));
+fn on_test_child<'a>(kind: &Kind, enums: &Enums<'_>, method: &'a Method) -> TypedMethod<'a> {
+    let (request, unwrap) = (enums.requests_of(method).value(method), reply_extractor(kind, method));
     let (receiver, run) = match method.role {
         Role::Query => (quote!(&self), quote!(query)),
         _ => (quote!(&mut self), quote!(call)),
     };
     let body = quote!(#unwrap(Self::#run(self, #request)).expect("each method has its own reply"));
     let output = enums.reply_of(method).clone();
-    Typed { method, is_once: false, receiver, arguments: &method.arguments, output, body }
+    TypedMethod { method, takes_key: false, receiver, arguments: &method.arguments, output, body }
 }
 
 /// The type that ties a method's message to its reply.
@@ -132,8 +133,8 @@ fn wrapper(method: &Method) -> Ident {
 
 fn wrapper_trait(kind: &Kind, method: &Method) -> TokenStream {
     let ty = kind.ty();
-    match (kind.sort, method.role) {
-        (Sort::Child, _) => quote!(::process_hub::MessageFor<#ty>),
+    match (kind.macro_kind, method.role) {
+        (MacroKind::Child, _) => quote!(::process_hub::MessageFor<#ty>),
         (_, Role::Query) => quote!(::process_hub::durable::QueryTo<#ty>),
         _ => quote!(::process_hub::durable::MessageTo<#ty>),
     }
@@ -145,14 +146,15 @@ fn wrapped(enums: &Enums<'_>, method: &Method) -> TokenStream {
 }
 
 /// The function that takes a method's reply out of the kind's.
-pub(super) fn unwrap(kind: &Kind, method: &Method) -> TokenStream {
+pub(super) fn reply_extractor(kind: &Kind, method: &Method) -> TokenStream {
     let (wrapper, wrapper_trait) = (wrapper(method), wrapper_trait(kind, method));
     quote!(<#wrapper as #wrapper_trait>::from_reply)
 }
 
 pub(super) fn wrappers(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
     let definition = |method: &Method| {
-        let (conditions, wrapper, wrapper_trait) = (&method.conditions, wrapper(method), wrapper_trait(kind, method));
+        let (conditions, wrapper, wrapper_trait) =
+            (&method.cfg_attributes, wrapper(method), wrapper_trait(kind, method));
         let (request, reply, replies) = (enums.requests_of(method).ty(), enums.reply_of(method), enums.reply_type());
         let into = if method.role == Role::Query { quote!(into_query) } else { quote!(into_message) };
         let (pattern, bound) = (enums.reply(method, &quote!(__reply)), checks::state_bound(kind));

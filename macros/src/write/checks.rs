@@ -8,21 +8,21 @@ use proc_macro2::{Ident, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
 use syn::spanned::Spanned;
 
-use crate::read::{Argument, Kind, Role, SerdeOptions, Sort};
+use crate::read::{Argument, Kind, MacroKind, Role, SerdeOptions};
 
 fn state(kind: &Kind) -> Ident {
-    format_ident!("__{}", kind.named("State"))
+    format_ident!("__{}", kind.item_name("State"))
 }
 
 /// The alias of the option `reply`.
 pub(super) fn shared_reply(kind: &Kind) -> Option<Ident> {
-    kind.options.reply.as_ref().map(|_| format_ident!("__{}", kind.named("Reply")))
+    kind.options.reply.as_ref().map(|_| format_ident!("__{}", kind.item_name("Reply")))
 }
 
 /// For each `impl` that needs the traits of a durable child's state. The clause holds even if the state lacks them.
 pub(super) fn state_bound(kind: &Kind) -> Option<TokenStream> {
     let state = state(kind);
-    (kind.sort == Sort::Durable).then(|| quote!(where #state: ::process_hub::__private::Stored))
+    (kind.macro_kind == MacroKind::Durable).then(|| quote!(where #state: ::process_hub::__private::Stored))
 }
 
 pub(super) fn aliases(kind: &Kind) -> TokenStream {
@@ -31,17 +31,18 @@ pub(super) fn aliases(kind: &Kind) -> TokenStream {
         alias(kind, name, ty, &quote_spanned!(ty.span()=> ::process_hub::__private::#check::<#ty>()))
     };
     let mut all = TokenStream::new();
-    all.extend((kind.sort == Sort::Durable).then(|| checked(&state(kind), &kind.ty(), "check_state")));
+    all.extend((kind.macro_kind == MacroKind::Durable).then(|| checked(&state(kind), &kind.ty(), "check_state")));
     all.extend(shared_reply(kind).zip(kind.options.reply.as_ref()).map(|(name, ty)| checked(&name, ty, "check")));
     for method in &kind.methods {
-        let mut own =
-            Vec::from_iter(method.mistake.iter().map(|error| alias(kind, &method.checked, &quote!(()), error)));
-        if method.mistake.is_none() && method.role != Role::Alarm {
-            own.extend(method.arguments.iter().map(|argument| checked(&argument.checked, &argument.ty, "check")));
+        let mut own = Vec::from_iter(
+            method.signature_error.iter().map(|error| alias(kind, &method.checked_alias, &quote!(()), error)),
+        );
+        if method.signature_error.is_none() && method.role != Role::Alarm {
+            own.extend(method.arguments.iter().map(|argument| checked(&argument.checked_alias, &argument.ty, "check")));
             let is_sent = matches!(method.role, Role::Call | Role::Query) && kind.options.reply.is_none();
-            own.extend(is_sent.then(|| checked(&method.checked, &method.reply, "check")));
+            own.extend(is_sent.then(|| checked(&method.checked_alias, &method.reply, "check")));
         }
-        let conditions = &method.conditions;
+        let conditions = &method.cfg_attributes;
         all.extend(own.iter().map(|alias| quote!(#(#conditions)* #alias)));
     }
     all
@@ -57,8 +58,8 @@ pub(super) fn warnings(kind: &Kind) -> TokenStream {
             let ignored = ignored.filter(|_| at > 0 && super::gateway::has_bare_body(method));
             let ignored =
                 ignored.map(|it| format!("`{it}` does not apply to the route's body: add the option `fields`"));
-            let Some(text) = options.asymmetry(name).or(ignored) else { continue };
-            let (conditions, allowed) = (&method.conditions, &method.allowed);
+            let Some(text) = options.asymmetric_option(name).or(ignored) else { continue };
+            let (conditions, allowed) = (&method.cfg_attributes, &method.allow_attributes);
             let item = Ident::new("SERDE_ATTRIBUTE", name.span());
             all.extend(quote! {
                 #(#conditions)* #(#allowed)*
@@ -66,7 +67,7 @@ pub(super) fn warnings(kind: &Kind) -> TokenStream {
             });
         }
     }
-    for (function, text) in kind.doubtful_callbacks() {
+    for (function, text) in kind.suspect_callbacks() {
         let attributes = function.attrs.iter().filter(|it| it.path().is_ident("cfg") || it.path().is_ident("allow"));
         let item = Ident::new("CALLBACK", function.sig.ident.span());
         all.extend(quote!(#(#attributes)* const _: () = { #[deprecated = #text] const #item: () = (); #item };));
@@ -75,6 +76,6 @@ pub(super) fn warnings(kind: &Kind) -> TokenStream {
 }
 
 fn alias(kind: &Kind, name: &Ident, ty: &TokenStream, check: &TokenStream) -> TokenStream {
-    let allow = super::allow(kind);
+    let allow = super::allow_lints(kind);
     quote!(#allow type #name = ::process_hub::__private::Checked<#ty, { #check }>;)
 }

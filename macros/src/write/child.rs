@@ -5,20 +5,20 @@ use quote::{quote, quote_spanned};
 use syn::spanned::Spanned;
 
 use super::enums::{Enums, tuple};
-use super::{allow, invoke};
+use super::{allow_lints, invoke};
 use crate::read::{Kind, Method, Role};
 
 pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
-    let (ty, name, overrides, allow) = (kind.ty(), &kind.options.kind, &kind.overrides, allow(kind));
+    let (ty, name, overrides, allow) = (kind.ty(), &kind.options.kind, &kind.overrides, allow_lints(kind));
     let (message, reply) = (enums.messages.ty(), enums.reply_type());
     let start = kind.with_role(Role::Start).next();
     let arguments = start.map_or(&[][..], |start| &start.arguments);
-    let args = tuple(arguments.iter().map(|argument| &argument.checked));
+    let args = tuple(arguments.iter().map(|argument| &argument.checked_alias));
     let pattern = tuple(arguments.iter().map(|argument| &argument.name));
     let started = match start {
         Some(start) => {
             let (output, value) = (&start.reply, invoke(start));
-            quote_spanned!(start.output=> <#output as ::process_hub::__private::Started<Self>>::into_result(#value))
+            quote_spanned!(start.output_span=> <#output as ::process_hub::__private::Started<Self>>::into_result(#value))
         }
         None => quote_spanned!(ty.span()=> <#ty as ::process_hub::__private::StartsByDefault>::start()),
     };
@@ -59,7 +59,7 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
 }
 
 fn arm(enums: &Enums<'_>, method: &Method) -> TokenStream {
-    let (conditions, pattern, value) = (&method.conditions, enums.messages.value(method), invoke(method));
+    let (conditions, pattern, value) = (&method.cfg_attributes, enums.messages.value(method), invoke(method));
     let (replies, variant) = (&enums.replies, &method.variant);
     let reply = if method.takes_responder {
         quote!({

@@ -5,13 +5,14 @@ use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
 
 use super::enums::Enums;
-use super::{allow, checks, invoke};
+use super::{allow_lints, checks, invoke};
 use crate::read::{Kind, Method, Role};
 
 pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
     let (ty, name, overrides) = (kind.ty(), &kind.options.kind, &kind.overrides);
     let (message, query, reply) = (enums.messages.ty(), enums.queries.ty(), enums.reply_type());
-    let reads_rows = enums.queries.methods.iter().any(|method| method.takes_context && method.conditions.is_empty());
+    let reads_rows =
+        enums.queries.methods.iter().any(|method| method.takes_context && method.cfg_attributes.is_empty());
     let rows = (reads_rows && kind.overridden("ROWS").is_none()).then(|| {
         quote!(
             const ROWS: bool = true;
@@ -28,7 +29,7 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
         kind.overridden("rolls_back").is_none().then(|| rolls_back(kind, enums)),
         kind.overridden("alarm").is_none().then(|| alarm(kind)),
     ];
-    let (callbacks, allow, bound) = (callbacks.iter().flatten(), allow(kind), checks::state_bound(kind));
+    let (callbacks, allow, bound) = (callbacks.iter().flatten(), allow_lints(kind), checks::state_bound(kind));
     quote! {
         impl ::process_hub::durable::Durable for #ty #bound {
             const KIND: &'static str = #name;
@@ -46,13 +47,13 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
 
 fn handle(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
     let arms = enums.messages.methods.iter().map(|method| {
-        let (conditions, pattern, value) = (&method.conditions, enums.messages.value(method), invoke(method));
+        let (conditions, pattern, value) = (&method.cfg_attributes, enums.messages.value(method), invoke(method));
         let (replies, variant) = (&enums.replies, &method.variant);
         let reply = match &kind.options.reply {
             _ if method.options.is_err_final => enums.reply(method, &quote!({ __context.make_err_final(); #value })),
             _ if method.role == Role::Call => enums.reply(method, &value),
             Some(_) => {
-                let error = quote_spanned!(method.output=> error());
+                let error = quote_spanned!(method.output_span=> error());
                 quote!({
                     use ::process_hub::__private::NoResult as _;
                     let __reply: <Self as ::process_hub::durable::Durable>::Reply = #value;
@@ -89,13 +90,13 @@ fn handle(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
 /// Runs a method that has no caller, as a `Result<(), ChildError>`.
 fn outcome(method: &Method) -> TokenStream {
     let (output, value) = (&method.reply, invoke(method));
-    quote_spanned!(method.output=> <#output as ::process_hub::__private::Outcome>::into_result(#value))
+    quote_spanned!(method.output_span=> <#output as ::process_hub::__private::Outcome>::into_result(#value))
 }
 
 fn rolls_back(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
     let is_err = quote!(::process_hub::__private::Returned(__reply).is_err());
     let arms = kind.with_role(Role::Call).map(|method| {
-        let (conditions, pattern) = (&method.conditions, enums.reply(method, &quote!(__reply)));
+        let (conditions, pattern) = (&method.cfg_attributes, enums.reply(method, &quote!(__reply)));
         quote!(#(#conditions)* #pattern => #is_err,)
     });
     let body =
@@ -109,8 +110,8 @@ fn rolls_back(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
 }
 
 fn results(enums: &Enums<'_>) -> TokenStream {
-    let declarations = enums.messages.methods.iter().filter(|it| it.mistake.is_none()).filter_map(|method| {
-        let (first, asked, place) = (&method.arguments.first()?.ty, &method.options.asked, method.ident.span());
+    let declarations = enums.messages.methods.iter().filter(|it| it.signature_error.is_none()).filter_map(|method| {
+        let (first, asked, place) = (&method.arguments.first()?.ty, &method.options.asked_type, method.ident.span());
         let declare = match method.role {
             Role::Result => quote_spanned!(place=> activity::<#first>),
             Role::Answer => quote_spanned!(place=> ask::<#asked>),
@@ -118,7 +119,7 @@ fn results(enums: &Enums<'_>) -> TokenStream {
             Role::Unreadable => quote_spanned!(place=> unreadable),
             Role::Start | Role::Call | Role::Query | Role::Alarm => return None,
         };
-        let (conditions, names) = (&method.conditions, method.arguments.iter().map(|argument| &argument.name));
+        let (conditions, names) = (&method.cfg_attributes, method.arguments.iter().map(|argument| &argument.name));
         // With a type for each argument, the compiler blames the wrong one.
         let typed = method.arguments.iter().map(|argument| {
             let (name, ty) = (&argument.name, &argument.ty);
@@ -135,9 +136,9 @@ fn results(enums: &Enums<'_>) -> TokenStream {
 }
 
 fn is_result(enums: &Enums<'_>) -> Option<TokenStream> {
-    let methods = enums.messages.methods.iter().filter(|it| it.role.is_result() && it.mistake.is_none());
+    let methods = enums.messages.methods.iter().filter(|it| it.role.is_result() && it.signature_error.is_none());
     let arms = Vec::from_iter(methods.map(|method| {
-        let (conditions, pattern) = (&method.conditions, enums.messages.value(method));
+        let (conditions, pattern) = (&method.cfg_attributes, enums.messages.value(method));
         quote!(#(#conditions)* #pattern => true,)
     }));
     (!arms.is_empty()).then(|| {
@@ -154,7 +155,7 @@ fn needs_query_rows(method: &Method) -> bool {
 }
 
 fn query_arm(enums: &Enums<'_>, method: &Method, reply: &TokenStream) -> TokenStream {
-    let (conditions, pattern) = (&method.conditions, enums.queries.value(method));
+    let (conditions, pattern) = (&method.cfg_attributes, enums.queries.value(method));
     quote!(#(#conditions)* #pattern => #reply,)
 }
 
@@ -197,10 +198,12 @@ fn query_rows(enums: &Enums<'_>) -> TokenStream {
 }
 
 fn alarm_names(kind: &Kind) -> TokenStream {
-    let names = kind.with_role(Role::Alarm).flat_map(|Method { conditions, name, aliases, arguments, .. }| {
-        let own = if arguments.is_empty() { name } else { "*" };
-        aliases.iter().map(String::as_str).chain([own]).map(move |name| quote!(#(#conditions)* #name))
-    });
+    let names = kind.with_role(Role::Alarm).flat_map(
+        |Method { cfg_attributes: conditions, name, aliases, arguments, .. }| {
+            let own = if arguments.is_empty() { name } else { "*" };
+            aliases.iter().map(String::as_str).chain([own]).map(move |name| quote!(#(#conditions)* #name))
+        },
+    );
     quote!(const ALARM_NAMES: &'static [&'static str] = &[#(#names),*];)
 }
 
@@ -208,7 +211,7 @@ fn alarm(kind: &Kind) -> TokenStream {
     let mut methods = Vec::from_iter(kind.with_role(Role::Alarm));
     methods.sort_by_key(|method| method.arguments.len());
     let arms = methods.iter().map(|method| {
-        let Method { conditions, name, aliases, .. } = method;
+        let Method { cfg_attributes: conditions, name, aliases, .. } = method;
         let pattern =
             method.arguments.first().map(|any| &any.name).map_or(quote!(#name #(| #aliases)*), |it| quote!(#it));
         let outcome = outcome(method);

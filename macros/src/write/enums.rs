@@ -3,8 +3,8 @@
 use proc_macro2::{Ident, TokenStream};
 use quote::{ToTokens, quote};
 
-use super::{allow, checks};
-use crate::read::{Argument, Form, Kind, Method, Role, Sort};
+use super::{allow_lints, checks};
+use crate::read::{Argument, ArgumentForm, Kind, MacroKind, Method, Role};
 
 /// The messages of a kind, or its queries.
 pub(super) struct Requests<'a> {
@@ -15,9 +15,9 @@ pub(super) struct Requests<'a> {
 impl Requests<'_> {
     /// The only method, if its argument is the whole request. An untagged enum would be slower, and would hide that
     /// type from the check of a release.
-    fn bare(&self) -> Option<&Method> {
+    fn bare_method(&self) -> Option<&Method> {
         let [only] = self.methods[..] else { return None };
-        (only.is_untagged && only.form_of(only.arguments.len()) == Form::Tuple).then_some(only)
+        (only.is_untagged && only.form_of(only.arguments.len()) == ArgumentForm::Tuple).then_some(only)
     }
 
     /// Whether an untagged method shares the enum with another method.
@@ -27,17 +27,17 @@ impl Requests<'_> {
 
     pub(super) fn ty(&self) -> TokenStream {
         let name = &self.name;
-        self.bare().map_or(quote!(#name), |only| tuple(only.arguments.iter().map(|it| &it.checked)))
+        self.bare_method().map_or(quote!(#name), |only| tuple(only.arguments.iter().map(|it| &it.checked_alias)))
     }
 
     /// A request as a pattern or an expression, with the arguments in variables of their names.
     pub(super) fn value(&self, method: &Method) -> TokenStream {
         let (name, variant, names) = (&self.name, &method.variant, method.arguments.iter().map(|it| &it.name));
         match method.form_of(method.arguments.len()) {
-            _ if self.bare().is_some() => tuple(names),
-            Form::Fields => quote!(#name::#variant { #(#names),* }),
-            Form::Tuple if method.arguments.is_empty() => quote!(#name::#variant),
-            Form::Tuple => quote!(#name::#variant(#(#names),*)),
+            _ if self.bare_method().is_some() => tuple(names),
+            ArgumentForm::Fields => quote!(#name::#variant { #(#names),* }),
+            ArgumentForm::Tuple if method.arguments.is_empty() => quote!(#name::#variant),
+            ArgumentForm::Tuple => quote!(#name::#variant(#(#names),*)),
         }
     }
 
@@ -46,13 +46,13 @@ impl Requests<'_> {
         let mut methods = self.methods.clone();
         methods.sort_by_key(|method| method.is_untagged);
         let variant = |method: &Method| {
-            let types = method.arguments.iter().map(|it| &it.checked);
+            let types = method.arguments.iter().map(|it| &it.checked_alias);
             let content = match method.form_of(method.arguments.len()) {
-                Form::Fields => fields(&method.arguments),
-                Form::Tuple if method.arguments.is_empty() => quote!(),
-                Form::Tuple => quote!((#(#types),*)),
+                ArgumentForm::Fields => fields(&method.arguments),
+                ArgumentForm::Tuple if method.arguments.is_empty() => quote!(),
+                ArgumentForm::Tuple => quote!((#(#types),*)),
             };
-            let (untagged, head) = (method.is_untagged.then(|| quote!(#[serde(untagged)])), head(method));
+            let (untagged, head) = (method.is_untagged.then(|| quote!(#[serde(untagged)])), variant_head(method));
             quote!(#untagged #head #content)
         };
         methods.into_iter().map(variant).collect()
@@ -68,7 +68,7 @@ pub(super) struct Enums<'a> {
 
 impl<'a> Enums<'a> {
     pub(super) fn of(kind: &'a Kind) -> Self {
-        let name = |chosen: &Option<Ident>, suffix| chosen.clone().unwrap_or_else(|| kind.named(suffix));
+        let name = |chosen: &Option<Ident>, suffix| chosen.clone().unwrap_or_else(|| kind.item_name(suffix));
         let messages = kind.methods.iter().filter(|it| it.role == Role::Call || it.role.is_result()).collect();
         let queries = kind.with_role(Role::Query).collect();
         Self {
@@ -89,7 +89,7 @@ impl<'a> Enums<'a> {
 
     /// [`Enums::reply_of`], under its checked alias.
     pub(super) fn checked_reply_of(&self, method: &Method) -> Ident {
-        checks::shared_reply(self.kind).unwrap_or_else(|| method.checked.clone())
+        checks::shared_reply(self.kind).unwrap_or_else(|| method.checked_alias.clone())
     }
 
     /// The type that a caller of this method gets.
@@ -105,10 +105,10 @@ impl<'a> Enums<'a> {
 
     pub(super) fn definitions(&self) -> TokenStream {
         let mut definitions = TokenStream::new();
-        if self.messages.bare().is_none() {
+        if self.messages.bare_method().is_none() {
             definitions.extend(self.definition(&self.messages.name, "messages", &self.messages.variants()));
         }
-        if self.queries.bare().is_none() && self.kind.sort == Sort::Durable {
+        if self.queries.bare_method().is_none() && self.kind.macro_kind == MacroKind::Durable {
             definitions.extend(self.definition(&self.queries.name, "queries", &self.queries.variants()));
         }
         if self.kind.options.reply.is_none() {
@@ -119,22 +119,22 @@ impl<'a> Enums<'a> {
 
     /// The placeholder comes first, as in `messages!`, because bincode writes the places of variants.
     fn reply_variants(&self) -> Vec<TokenStream> {
-        let placeholder = (self.kind.sort == Sort::Child).then(|| {
+        let placeholder = (self.kind.macro_kind == MacroKind::Child).then(|| {
             quote! {
                 /// The placeholder for a reply that a responder sends later. No caller receives it.
                 RepliesLater
             }
         });
         let variants = self.messages.methods.iter().chain(&self.queries.methods).map(|method| {
-            let (head, reply) = (head(method), &method.checked);
+            let (head, reply) = (variant_head(method), &method.checked_alias);
             if method.role.is_result() { head } else { quote!(#head(#reply)) }
         });
         placeholder.into_iter().chain(variants).collect()
     }
 
     fn definition(&self, name: &Ident, content: &str, variants: &[TokenStream]) -> TokenStream {
-        let (derives, serde, allow) = (&self.kind.options.derives, serde(), allow(self.kind));
-        let documentation = format!("The {content} of the kind `{}`.", self.kind.named(""));
+        let (derives, serde, allow) = (&self.kind.options.derives, serde(), allow_lints(self.kind));
+        let documentation = format!("The {content} of the kind `{}`.", self.kind.item_name(""));
         quote! {
             #[doc = #documentation]
             #[derive(#(#derives),*)]
@@ -147,8 +147,8 @@ impl<'a> Enums<'a> {
 }
 
 /// A variant without its content.
-fn head(method: &Method) -> TokenStream {
-    let Method { conditions, name, aliases, variant, .. } = method;
+fn variant_head(method: &Method) -> TokenStream {
+    let Method { cfg_attributes: conditions, name, aliases, variant, .. } = method;
     quote!(#(#conditions)* #[serde(rename = #name #(, alias = #aliases)*)] #variant)
 }
 
@@ -160,8 +160,9 @@ pub(super) fn serde() -> TokenStream {
 }
 
 pub(super) fn fields(arguments: &[Argument]) -> TokenStream {
-    let fields =
-        arguments.iter().map(|Argument { attributes, name, checked, .. }| quote!(#(#attributes)* #name: #checked));
+    let fields = arguments
+        .iter()
+        .map(|Argument { attributes, name, checked_alias: checked, .. }| quote!(#(#attributes)* #name: #checked));
     quote!({ #(#fields),* })
 }
 

@@ -4,10 +4,10 @@ use proc_macro2::{Span, TokenStream};
 use quote::{format_ident, quote};
 use syn::ext::IdentExt;
 
-use super::calls::{self, Typed};
+use super::calls::{self, TypedMethod};
 use super::checks;
 use super::enums::{self, Enums};
-use crate::read::{Argument, Form, Kind, Method, Role, SerdeOptions, Sort};
+use crate::read::{Argument, ArgumentForm, Kind, MacroKind, Method, Role, SerdeOptions};
 
 /// The body of a request to a public method.
 struct Body<'a> {
@@ -15,7 +15,7 @@ struct Body<'a> {
     ty: TokenStream,
     /// The body as a pattern or an expression, with the arguments in variables of their names.
     value: TokenStream,
-    form: Form,
+    form: ArgumentForm,
 }
 
 impl<'a> Body<'a> {
@@ -23,11 +23,13 @@ impl<'a> Body<'a> {
         let arguments = method.arguments.get(method.options.takes_principal.into()..).unwrap_or_default();
         let (form, names) = (method.form_of(arguments.len()), arguments.iter().map(|argument| &argument.name));
         let (ty, value) = match form {
-            Form::Fields => {
+            ArgumentForm::Fields => {
                 let name = format_ident!("__{}Body", method.variant, span = Span::call_site());
                 (quote!(#name), quote!(#name { #(#names),* }))
             }
-            Form::Tuple => (enums::tuple(arguments.iter().map(|argument| &argument.checked)), enums::tuple(names)),
+            ArgumentForm::Tuple => {
+                (enums::tuple(arguments.iter().map(|argument| &argument.checked_alias)), enums::tuple(names))
+            }
         };
         Self { arguments, ty, value, form }
     }
@@ -39,7 +41,7 @@ fn public(kind: &Kind) -> impl Iterator<Item = &Method> {
 
 /// Whether the method has a route whose body lacks the names of the arguments.
 pub(super) fn has_bare_body(method: &Method) -> bool {
-    method.options.is_public && Body::of(method).form == Form::Tuple
+    method.options.is_public && Body::of(method).form == ArgumentForm::Tuple
 }
 
 fn route(method: &Method) -> String {
@@ -49,7 +51,7 @@ fn route(method: &Method) -> String {
 /// The types of the bodies, and the implementations of `Public` and of the client's `Kind`.
 pub(super) fn items(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
     let (ty, name, bound, mut items) = (kind.ty(), &kind.options.kind, checks::state_bound(kind), TokenStream::new());
-    if cfg!(feature = "client") && kind.sort == Sort::Durable {
+    if cfg!(feature = "client") && kind.macro_kind == MacroKind::Durable {
         items.extend(quote! {
             impl ::process_hub::client::Kind for #ty {
                 const NAME: &'static str = #name;
@@ -57,8 +59,8 @@ pub(super) fn items(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
         });
     }
     for (method, body) in public(kind).map(|method| (method, Body::of(method))) {
-        if cfg!(any(feature = "client", feature = "gateway")) && body.form == Form::Fields {
-            let (conditions, serde, name) = (&method.conditions, enums::serde(), &body.ty);
+        if cfg!(any(feature = "client", feature = "gateway")) && body.form == ArgumentForm::Fields {
+            let (conditions, serde, name) = (&method.cfg_attributes, enums::serde(), &body.ty);
             let fields = enums::fields(body.arguments);
             items.extend(quote!(#(#conditions)* #serde struct #name #fields));
         }
@@ -81,7 +83,7 @@ pub(super) fn items(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
 /// For a type without a schema or without statuses, the compiler picks the methods of `Fallback`, which do nothing.
 fn endpoint(kind: &Kind, enums: &Enums<'_>, method: &Method) -> TokenStream {
     let (Body { arguments, ty, value, form }, route) = (Body::of(method), route(method));
-    let (request, unwrap) = (enums.requests_of(method).value(method), calls::unwrap(kind, method));
+    let (request, unwrap) = (enums.requests_of(method).value(method), calls::reply_extractor(kind, method));
     let create = match (method.role, method.arguments.first().filter(|_| method.options.takes_principal)) {
         (_, Some(Argument { name, .. })) => {
             quote!(query_as(#route, |#name, #value| { let #name = ::core::convert::Into::into(#name); #request }, #unwrap))
@@ -92,11 +94,11 @@ fn endpoint(kind: &Kind, enums: &Enums<'_>, method: &Method) -> TokenStream {
     let description = Some(&method.description).filter(|text| !text.is_empty()).map(|text| quote!(.description(#text)));
     let existing = method.options.needs_existing.then(|| quote!(.existing()));
     let body = match (form, TokenStream::from_iter(arguments.iter().filter_map(field))) {
-        (Form::Tuple, _) => quote!(.body_schema()),
+        (ArgumentForm::Tuple, _) => quote!(.body_schema()),
         (_, fields) if fields.is_empty() => quote!(.field(::process_hub::gateway::Field::<()>::flattened())),
         (_, fields) => fields,
     };
-    let (conditions, reply) = (&method.conditions, enums.checked_reply_of(method));
+    let (conditions, reply) = (&method.cfg_attributes, enums.checked_reply_of(method));
     quote! {
         #(#conditions)*
         let __exposed = __exposed.endpoint(
@@ -107,7 +109,7 @@ fn endpoint(kind: &Kind, enums: &Enums<'_>, method: &Method) -> TokenStream {
 }
 
 /// Follows each of serde's options that affects the reading of a field.
-fn field(Argument { name, checked, attributes, .. }: &Argument) -> Option<TokenStream> {
+fn field(Argument { name, checked_alias: checked, attributes, .. }: &Argument) -> Option<TokenStream> {
     let options = Some(SerdeOptions::of(attributes)).filter(|it| !it.has("skip") && !it.has("skip_deserializing"))?;
     // A custom function may read any JSON, and serde then demands the field even for an `Option`.
     let (name, is_custom) = (options.name(name, "deserialize"), options.has("with") || options.has("deserialize_with"));
@@ -140,9 +142,9 @@ pub(super) fn client(kind: &Kind, enums: &Enums<'_>) -> Option<(TokenStream, Tok
             }
         });
         let (output, body) = calls::future(enums.reply_of(method), &quote!(::process_hub::client::Error), &body);
-        Typed { method, is_once, receiver: quote!(&self), arguments, output, body }
+        TypedMethod { method, takes_key: is_once, receiver: quote!(&self), arguments, output, body }
     };
     let methods = public(kind).flat_map(|it| calls::variants(kind, it).map(move |is_once| typed(it, is_once)));
     let ty = kind.ty();
-    Some(calls::extension(kind, "ClientCalls", &quote!(::process_hub::client::Remote<#ty>), methods))
+    Some(calls::extension_trait(kind, "ClientCalls", &quote!(::process_hub::client::Remote<#ty>), methods))
 }

@@ -14,21 +14,21 @@ use proc_macro2::{Ident, Span, TokenStream};
 use quote::{quote, quote_spanned};
 
 use self::enums::Enums;
-use crate::read::{Kind, Method, Role, Sort, conditions_of};
+use crate::read::{Kind, MacroKind, Method, Role, cfg_attributes_of};
 
 pub(crate) fn all(kind: &Kind) -> TokenStream {
     let (enums, block, ty) = (Enums::of(kind), &kind.block, kind.ty());
     let (aliases, warnings, definitions) = (checks::aliases(kind), checks::warnings(kind), enums.definitions());
     let publisher = kind.events.iter().map(|event| {
-        let conditions = conditions_of(event);
+        let conditions = cfg_attributes_of(event);
         quote!(#(#conditions)* impl ::process_hub::Publisher for #ty { #event })
     });
-    let implementation = match kind.sort {
-        Sort::Child => child::implementation(kind, &enums),
-        Sort::Durable => durable::implementation(kind, &enums),
+    let implementation = match kind.macro_kind {
+        MacroKind::Child => child::implementation(kind, &enums),
+        MacroKind::Durable => durable::implementation(kind, &enums),
     };
     let (traits, implementations): (Vec<_>, Vec<_>) = calls::traits(kind, &enums).into_iter().unzip();
-    let (wrappers, routes, allow) = (calls::wrappers(kind, &enums), gateway::items(kind, &enums), allow(kind));
+    let (wrappers, routes, allow) = (calls::wrappers(kind, &enums), gateway::items(kind, &enums), allow_lints(kind));
     quote! {
         #block
         #aliases
@@ -43,9 +43,9 @@ pub(crate) fn all(kind: &Kind) -> TokenStream {
 }
 
 /// Silences the lints that the user could not satisfy in generated code.
-fn allow(kind: &Kind) -> TokenStream {
+fn allow_lints(kind: &Kind) -> TokenStream {
     // Only where needed, because a crate may forbid this lint.
-    let mut attributes = kind.methods.iter().flat_map(|method| &method.for_callers);
+    let mut attributes = kind.methods.iter().flat_map(|method| &method.caller_attributes);
     let deprecated = attributes.any(|it| it.path().is_ident("deprecated")).then(|| quote!(#[allow(deprecated)]));
     quote! {
         #[allow(dead_code, missing_debug_implementations, non_camel_case_types, private_bounds, private_interfaces)]
@@ -57,7 +57,7 @@ fn allow(kind: &Kind) -> TokenStream {
 
 /// Runs a method, with its arguments in variables of their names, and its context in `__context`.
 fn invoke(method: &Method) -> TokenStream {
-    if method.mistake.is_some() {
+    if method.signature_error.is_some() {
         return quote!(::core::unreachable!());
     }
     // These variables must resolve like their definitions, also when the block comes from a `macro_rules!`.

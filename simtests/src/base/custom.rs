@@ -35,7 +35,7 @@ impl Distribute for Rendezvous {
 
 /// A custom redundancy: one copy per two members, at least one and at most three.
 #[derive(Debug)]
-pub(crate) struct EverySecond {
+pub(crate) struct CopyPerTwoMembers {
     pub(crate) model: Model,
     pub(crate) signal: Signal,
 }
@@ -43,7 +43,7 @@ pub(crate) struct EverySecond {
 const MODELS: [Model; 2] = [Model::ActiveActive, Model::ActivePassive];
 const SIGNALS: [Signal; 4] = [Signal::None, Signal::Active, Signal::Passive, Signal::All];
 
-impl EverySecond {
+impl CopyPerTwoMembers {
     /// Decodes a strategy from its `version()`, which encodes the model and the signal. `None` if the number is out of
     /// range.
     fn numbered(version: usize) -> Option<Self> {
@@ -52,7 +52,7 @@ impl EverySecond {
     }
 }
 
-impl Replicate for EverySecond {
+impl Replicate for CopyPerTwoMembers {
     fn name(&self) -> &'static str {
         "every-second"
     }
@@ -90,20 +90,20 @@ impl Tolerate for MoreThanLost {
     }
 }
 
-/// A custom synchronization: each member forwards changes to the next `most` members by name, wrapping around.
+/// A custom synchronization: each member forwards changes to the next `fanout` members by name, wrapping around.
 #[derive(Debug)]
-pub(crate) struct InLine {
+pub(crate) struct ForwardToNext {
     pub(crate) sync_interval: Duration,
-    pub(crate) most: usize,
+    pub(crate) fanout: usize,
 }
 
-impl Synchronize for InLine {
+impl Synchronize for ForwardToNext {
     fn name(&self) -> &'static str {
         "in-line"
     }
 
     fn version(&self) -> u32 {
-        u32::try_from(self.most).unwrap_or(u32::MAX)
+        u32::try_from(self.fanout).unwrap_or(u32::MAX)
     }
 
     fn sync_interval(&self) -> Duration {
@@ -114,7 +114,7 @@ impl Synchronize for InLine {
         let after = open.iter().skip_while(|other| other.node < teller.node);
         // Every fifth change is sent to no member, so the periodic comparison of registries (anti-entropy) has to
         // deliver it.
-        let most = if change % 5 == 4 { 0 } else { self.most };
+        let most = if change % 5 == 4 { 0 } else { self.fanout };
         after.chain(open).take(most).map(|other| other.node.clone()).collect()
     }
 }
@@ -122,14 +122,14 @@ impl Synchronize for InLine {
 /// A custom migration: the parity of a child's hash selects one of two migration modes.
 #[derive(Debug)]
 pub(crate) struct ByParity {
-    pub(crate) ways: [usize; 2],
+    pub(crate) modes: [usize; 2],
 }
 
 /// The strategy name of [`ByParity`].
 const NAME: &str = "by-parity";
 
 /// The migration modes that [`ByParity`] chooses from.
-const WAYS: [Migration; 4] = [
+const MODES: [Migration; 4] = [
     Migration::ColdSwap { handover: false, state_ttl: TTL, state_query_timeout: QUERY },
     Migration::ColdSwap { handover: true, state_ttl: TTL, state_query_timeout: QUERY },
     Migration::HotSwap {
@@ -146,15 +146,15 @@ const LIMIT: Duration = Duration::from_millis(1_500);
 
 impl ByParity {
     /// The number of distinct `ByParity` strategies.
-    pub(crate) const ALL: usize = WAYS.len() * WAYS.len();
+    pub(crate) const COUNT: usize = MODES.len() * MODES.len();
 
-    /// The strategy with this number, which must be below [`ByParity::ALL`].
+    /// The strategy with this number, which must be below [`ByParity::COUNT`].
     pub(crate) fn numbered(number: usize) -> Option<Self> {
-        (number < Self::ALL).then_some(Self { ways: [number / WAYS.len(), number % WAYS.len()] })
+        (number < Self::COUNT).then_some(Self { modes: [number / MODES.len(), number % MODES.len()] })
     }
 
     fn number(&self) -> usize {
-        self.ways[0] * WAYS.len() + self.ways[1]
+        self.modes[0] * MODES.len() + self.modes[1]
     }
 }
 
@@ -168,34 +168,34 @@ impl Migrate for ByParity {
     }
 
     fn way(&self, child: &ChildSpec) -> Migration {
-        WAYS[self.ways[usize::from(stable_hash(child.id.as_str().as_bytes()) & 1 == 1)]].clone()
+        MODES[self.modes[usize::from(stable_hash(child.id.as_str().as_bytes()) & 1 == 1)]].clone()
     }
 }
 
-/// The migration modes that a hub's children may use. For an unknown custom strategy, all of [`WAYS`].
-pub(crate) fn ways(hub: &HubConfig) -> Vec<Migration> {
+/// The migration modes that a hub's children may use. For an unknown custom strategy, all of [`MODES`].
+pub(crate) fn migration_modes(hub: &HubConfig) -> Vec<Migration> {
     let Migration::Custom(own) = &hub.migration else { return vec![hub.migration.clone()] };
     let known = Some(own).filter(|own| own.name() == NAME);
     let known = known.and_then(|own| ByParity::numbered(usize::try_from(own.version()).ok()?));
-    known.map_or(WAYS.to_vec(), |own| own.ways.map(|way| WAYS[way].clone()).to_vec())
+    known.map_or(MODES.to_vec(), |own| own.modes.map(|way| MODES[way].clone()).to_vec())
 }
 
 /// The longest time that one child's handover takes, in microseconds, including the wait before a retry.
-pub(crate) fn moving(migration: &Migration) -> u64 {
-    const AGAIN: u64 = SECOND;
+pub(crate) fn max_handover_time(migration: &Migration) -> u64 {
+    const RETRY_DELAY: u64 = SECOND;
     match migration {
         Migration::ColdSwap { handover: true, state_ttl, state_query_timeout } => {
-            2 * micros(*state_query_timeout) + micros(*state_ttl) + AGAIN
+            2 * micros(*state_query_timeout) + micros(*state_ttl) + RETRY_DELAY
         }
         Migration::HotSwap { handover: true, state_query_timeout, child_migration_timeout, retention } => {
-            2 * micros(*state_query_timeout) + micros(*child_migration_timeout + *retention) + AGAIN
+            2 * micros(*state_query_timeout) + micros(*child_migration_timeout + *retention) + RETRY_DELAY
         }
         _ => 0,
     }
 }
 
-/// The hub's custom strategies as (field, text) pairs that [`read`] parses.
-pub(crate) fn texts(hub: &HubConfig) -> Vec<(&'static str, String)> {
+/// The hub's custom strategies as (field, text) pairs that [`parse_field`] parses.
+pub(crate) fn to_fields(hub: &HubConfig) -> Vec<(&'static str, String)> {
     let mut texts = Vec::new();
     if let Distribution::Custom(own) = &hub.distribution {
         texts.push(("distribution", own.name().to_owned()));
@@ -216,13 +216,13 @@ pub(crate) fn texts(hub: &HubConfig) -> Vec<(&'static str, String)> {
     texts
 }
 
-/// Parses one field written by [`texts`]. Returns false if the text names no custom strategy.
-pub(crate) fn read(hub: &mut HubConfig, field: &str, text: &str) -> bool {
+/// Parses one field written by [`to_fields`]. Returns false if the text names no custom strategy.
+pub(crate) fn parse_field(hub: &mut HubConfig, field: &str, text: &str) -> bool {
     let words: Vec<&str> = text.split(' ').collect();
     match (field, &words[..]) {
         ("distribution", ["rendezvous"]) => hub.distribution = Distribution::Custom(Arc::new(Rendezvous)),
         ("redundancy", ["every-second", version]) => {
-            let Some(own) = version.parse().ok().and_then(EverySecond::numbered) else { return false };
+            let Some(own) = version.parse().ok().and_then(CopyPerTwoMembers::numbered) else { return false };
             hub.redundancy = Redundancy::Custom(Arc::new(own));
         }
         ("migration", [NAME, version]) => {
@@ -232,7 +232,7 @@ pub(crate) fn read(hub: &mut HubConfig, field: &str, text: &str) -> bool {
         ("partition", ["more-than-lost"]) => hub.partition = Partition::Custom(Arc::new(MoreThanLost)),
         ("synchronization", ["in-line", most, micros]) => {
             let (Ok(most), Ok(micros)) = (most.parse(), micros.parse()) else { return false };
-            let own = InLine { sync_interval: Duration::from_micros(micros), most };
+            let own = ForwardToNext { sync_interval: Duration::from_micros(micros), fanout: most };
             hub.synchronization = Synchronization::Custom(Arc::new(own));
         }
         _ => return false,
@@ -249,24 +249,24 @@ mod tests {
     fn custom_strategies_round_trip_as_text() {
         for version in 0..MODELS.len() * SIGNALS.len() {
             let mut hub = HubConfig::new(hub_id());
-            let redundancy = EverySecond::numbered(version).expect("there is one");
+            let redundancy = CopyPerTwoMembers::numbered(version).expect("there is one");
             hub.distribution = Distribution::Custom(Arc::new(Rendezvous));
             hub.migration = Migration::Custom(Arc::new(ByParity::numbered(2 * version).expect("there is one")));
             hub.redundancy = Redundancy::Custom(Arc::new(redundancy));
             hub.partition = Partition::Custom(Arc::new(MoreThanLost));
-            let own = InLine { sync_interval: Duration::from_micros(123_456), most: version };
+            let own = ForwardToNext { sync_interval: Duration::from_micros(123_456), fanout: version };
             hub.synchronization = Synchronization::Custom(Arc::new(own));
             let mut again = HubConfig::new(hub_id());
-            assert!(texts(&hub).iter().all(|(field, text)| read(&mut again, field, text)));
+            assert!(to_fields(&hub).iter().all(|(field, text)| parse_field(&mut again, field, text)));
             assert_eq!(hub, again);
-            assert_eq!(ways(&hub), ways(&again));
+            assert_eq!(migration_modes(&hub), migration_modes(&again));
             assert_eq!(hub.redundancy.model(), again.redundancy.model());
             assert_eq!(hub.synchronization.sync_interval(), again.synchronization.sync_interval());
         }
         let hub = HubConfig::new(hub_id());
-        assert_eq!(texts(&hub), []);
+        assert_eq!(to_fields(&hub), []);
         for (field, text) in hub.fields() {
-            assert!(!read(&mut hub.clone(), &field, &text), "{field} {text}");
+            assert!(!parse_field(&mut hub.clone(), &field, &text), "{field} {text}");
         }
     }
 }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::HostId;
 
 /// The maximum number of hosts in a recorded run.
-pub(crate) const MAX: usize = 64;
+pub(crate) const MAX_HOSTS: usize = 64;
 
 fn name(host: HostId) -> String {
     format!("n{}", host + 1)
@@ -14,8 +14,8 @@ fn name(host: HostId) -> String {
 pub(crate) fn number(name: &str) -> Result<HostId, String> {
     let number = name.strip_prefix('n').and_then(|digits| digits.parse::<usize>().ok());
     match number {
-        Some(number @ 1..=MAX) => Ok(number - 1),
-        _ => Err(format!("`{name}` is no host: they are called n1 to n{MAX}")),
+        Some(number @ 1..=MAX_HOSTS) => Ok(number - 1),
+        _ => Err(format!("`{name}` is no host: they are called n1 to n{MAX_HOSTS}")),
     }
 }
 

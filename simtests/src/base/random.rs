@@ -49,7 +49,7 @@ pub(crate) enum Stream {
     /// Whether disks fail, child starts hang and clocks jump.
     Failures = keyed(Purpose::Faults, u64::MAX - 3),
     /// Stalls of a process that last longer than the hub's `pause_bound` setting.
-    Overlong = keyed(Purpose::Faults, u64::MAX - 4),
+    OverlongStalls = keyed(Purpose::Faults, u64::MAX - 4),
     /// Whether and how often nodes restart with an incompatible wire encoding.
     Versions = keyed(Purpose::Faults, u64::MAX - 5),
     /// The limit on how many children a node examines in one step.
@@ -62,7 +62,7 @@ pub(crate) enum Stream {
     /// Whether the nodes run a mix of two releases, and whether some restart with changed child types.
     Releases = keyed(Purpose::Faults, u64::MAX - 20),
     /// Whether and how often the answer to a step of a state handover is lost.
-    Receipts = keyed(Purpose::Faults, u64::MAX - 21),
+    HandoverAcks = keyed(Purpose::Faults, u64::MAX - 21),
     /// Whether operators forget nodes, reset the size or restore backups during the faults.
     Operations = keyed(Purpose::Faults, u64::MAX - 40),
     /// The strategies and steps of a small run.
@@ -70,7 +70,7 @@ pub(crate) enum Stream {
     /// The contract of a run, and its quiet phases.
     Contract = keyed(Purpose::Config, 20),
     /// Whether a run has the default settings or those of the chart.
-    Usual = keyed(Purpose::Config, 21),
+    Preset = keyed(Purpose::Config, 21),
     /// The cluster and the callers of a run with planned acts.
     Planned = keyed(Purpose::Config, 22),
     /// The phases and settings of a chain.
@@ -84,7 +84,7 @@ pub(crate) enum Stream {
     /// Whether the periodic comparison of the nodes' registries (anti-entropy) runs only rarely.
     SyncInterval = keyed(Purpose::Strategies, u64::MAX - 1),
     /// The hub's settings before the cluster is reconfigured.
-    HubBefore = keyed(Purpose::Strategies, u64::MAX - 2),
+    InitialHub = keyed(Purpose::Strategies, u64::MAX - 2),
     /// How often shared settings change.
     SettingChanges = keyed(Purpose::Strategies, u64::MAX - 9),
     /// The random choices that the simulated clients make before their first request.
@@ -109,7 +109,7 @@ pub(crate) enum Stream {
     /// Which final operation or fault is tried on a converged cluster in which two nodes reach each other only through
     /// other nodes.
     RelayedTrial = keyed(Purpose::Trial, 2),
-    /// Which drill (a scripted scenario on a healthy cluster) the run ends with.
+    /// Which drill the run ends with.
     Drill = keyed(Purpose::Trial, 3),
     /// The hosts and times of the steps of the drill, the scripted scenario that ends a run.
     DrillSteps = keyed(Purpose::Trial, 4),
@@ -167,20 +167,20 @@ impl Random {
     }
 
     /// A uniformly distributed `u64`.
-    pub(crate) fn any(&mut self) -> u64 {
+    pub(crate) fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(STEP);
         mixed(self.0)
     }
 
     /// A number below `end`, obtained by scaling a random `u64`. Zero if `end` is zero.
-    fn share(&mut self, end: u64) -> u64 {
-        let share = (u128::from(self.any()) * u128::from(end)) >> 64;
+    fn scaled_below(&mut self, end: u64) -> u64 {
+        let share = (u128::from(self.next_u64()) * u128::from(end)) >> 64;
         u64::try_from(share).unwrap_or(0)
     }
 
     /// A number from `0` to below `end`; zero when `end` is zero.
     pub(crate) fn below(&mut self, end: usize) -> usize {
-        usize::try_from(self.share(end as u64)).unwrap_or(0)
+        usize::try_from(self.scaled_below(end as u64)).unwrap_or(0)
     }
 
     /// A number from `low` to `high`, both included.
@@ -189,8 +189,8 @@ impl Random {
             return low;
         }
         match (high - low).checked_add(1) {
-            Some(span) => low + self.share(span),
-            None => self.any(),
+            Some(span) => low + self.scaled_below(span),
+            None => self.next_u64(),
         }
     }
 
@@ -211,12 +211,12 @@ impl Random {
 
     /// True with a probability of `millionths` / 1,000,000.
     pub(crate) fn chance(&mut self, millionths: u32) -> bool {
-        millionths > 0 && self.share(1_000_000) < u64::from(millionths)
+        millionths > 0 && self.scaled_below(1_000_000) < u64::from(millionths)
     }
 
     /// True in half of the cases.
     pub(crate) fn coin(&mut self) -> bool {
-        self.any() >> 63 == 1
+        self.next_u64() >> 63 == 1
     }
 
     /// A random element of `from`, or `None` if it is empty.
@@ -244,20 +244,23 @@ mod tests {
 
     #[test]
     fn named_streams_follow_purpose_and_key() {
-        assert_eq!(Random::new(7, Stream::Faults).any(), Random::keyed(7, Purpose::Faults, []).any());
-        assert_eq!(Random::new(7, Stream::Reconfigure).any(), Random::keyed(7, Purpose::Faults, [0]).any());
-        assert_eq!(Random::new(7, Stream::Parts).any(), Random::keyed(7, Purpose::Faults, [u64::MAX - 7]).any());
+        assert_eq!(Random::new(7, Stream::Faults).next_u64(), Random::keyed(7, Purpose::Faults, []).next_u64());
+        assert_eq!(Random::new(7, Stream::Reconfigure).next_u64(), Random::keyed(7, Purpose::Faults, [0]).next_u64());
+        assert_eq!(
+            Random::new(7, Stream::Parts).next_u64(),
+            Random::keyed(7, Purpose::Faults, [u64::MAX - 7]).next_u64()
+        );
     }
 
     #[test]
     fn streams_are_independent_and_repeat() {
         let draw = |purpose| {
             let mut random = Random::keyed(7, purpose, []);
-            [random.any(), random.any()]
+            [random.next_u64(), random.next_u64()]
         };
         assert_eq!(draw(Purpose::Network), draw(Purpose::Network));
         assert_ne!(draw(Purpose::Network), draw(Purpose::Faults));
-        let keyed = |key| Random::keyed(7, Purpose::Network, key).any();
+        let keyed = |key| Random::keyed(7, Purpose::Network, key).next_u64();
         assert_eq!(keyed([1, 2]), keyed([1, 2]));
         assert!(keyed([1, 2]) != keyed([2, 1]) && keyed([0, 0]) != keyed([0, 1]));
     }

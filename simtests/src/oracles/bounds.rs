@@ -46,7 +46,7 @@ pub(crate) struct Bounds {
     pub(crate) keepalive: u64,
     /// The interval at which the membership protocol probes members to detect failures.
     pub(crate) probe: u64,
-    /// The interval of anti-entropy (the periodic comparison and repair of registries).
+    /// The interval of anti-entropy.
     pub(crate) sync: u64,
     /// The interval at which leases are renewed; zero without leases.
     pub(crate) lease: u64,
@@ -82,9 +82,8 @@ pub(crate) struct Bounds {
     pub(crate) autonomous: bool,
 }
 
-/// How many rounds of anti-entropy (the periodic comparison of registries) it takes until a change has reached all
-/// members.
-fn rounds(hub: &HubConfig, nodes: usize) -> u64 {
+/// How many rounds of anti-entropy it takes until a change has reached all members.
+fn anti_entropy_rounds(hub: &HubConfig, nodes: usize) -> u64 {
     let Some(recipients) = hub.synchronization.recipients() else { return 1 };
     let (mut reached, mut rounds) = (1, 0);
     while reached < nodes {
@@ -95,17 +94,17 @@ fn rounds(hub: &HubConfig, nodes: usize) -> u64 {
 }
 
 /// For how many fences a node that has crashed repeatedly may wait before it joins.
-const BACK_OFF: u64 = 4;
+const MAX_BACK_OFF_FENCES: u64 = 4;
 
 /// The maximum number of children in any simulation profile.
-const MOST_CHILDREN: u64 = 100;
+const MAX_CHILDREN: u64 = 100;
 
 impl Bounds {
     /// The time from the last fault to convergence with at most `children` children.
-    pub(crate) fn converge_with(&self, children: usize) -> u64 {
+    pub(crate) fn convergence_time(&self, children: usize) -> u64 {
         let turns = |children: u64| children.div_ceil(self.at_a_time).saturating_sub(1);
-        let children = u64::try_from(children).unwrap_or(MOST_CHILDREN).min(MOST_CHILDREN);
-        self.converge - (turns(MOST_CHILDREN) - turns(children)) * self.turn
+        let children = u64::try_from(children).unwrap_or(MAX_CHILDREN).min(MAX_CHILDREN);
+        self.converge - (turns(MAX_CHILDREN) - turns(children)) * self.turn
     }
 }
 
@@ -119,7 +118,7 @@ pub(crate) fn bounds(
     dial_timeout: u64,
 ) -> Bounds {
     let sync = micros(hub.synchronization.sync_interval());
-    let repair = sync * rounds(hub, nodes);
+    let repair = sync * anti_entropy_rounds(hub, nodes);
     // Double the delay, because a frame that is relayed through a third node takes two hops.
     let delay = 2 * delay;
     let keepalive = micros(membership.keepalive);
@@ -130,20 +129,20 @@ pub(crate) fn bounds(
     // Noticing that a network cut has ended can take the longest redial back-off plus one failed dial. A child that
     // failed too often waits up to `restart_window` to restart. One more second covers the remaining work.
     let constant = micros(membership.redial_max) + dial_timeout + micros(hub.restart_window) + SECOND;
-    // These quorums use leases (time-limited permissions to serve), which add to `quorum_takes` below: a restarted
-    // member waits, consults a quorum, and then waits for the leases from before its restart to expire. One that
-    // has crashed repeatedly backs off meanwhile, for longer.
+    // These quorums use leases, which add to `quorum_takes` below: a restarted member waits, consults a quorum, and
+    // then waits for the leases from before its restart to expire. One that has crashed repeatedly backs off meanwhile,
+    // for longer.
     let leased = matches!(hub.partition, Partition::StaticQuorum { .. } | Partition::MajorityQuorum { .. });
     let fence = micros(hub.lease + hub.pause_bound) + stop;
     let quorum_takes = match hub.partition {
         // Under a dynamic quorum, a side of a partition that has lost its quorum serves again after at most
         // `threshold_time`, when the members that it lost no longer count.
         Partition::DynamicQuorum { threshold_time, .. } => micros(threshold_time),
-        _ if leased => (BACK_OFF + 1) * fence + 2 * micros(hub.lease),
+        _ if leased => (MAX_BACK_OFF_FENCES + 1) * fence + 2 * micros(hub.lease),
         _ => 0,
     };
-    let ways = custom::ways(hub);
-    let moves = ways.iter().map(custom::moving).max().unwrap_or(0);
+    let ways = custom::migration_modes(hub);
+    let moves = ways.iter().map(custom::max_handover_time).max().unwrap_or(0);
     // After all members have lost the quorum, children with handover wait up to `recovery_grace` for the nodes that
     // hold their states.
     let returns = if leased && ways.iter().any(Migration::hands_over) { micros(hub.recovery_grace) } else { 0 };
@@ -151,11 +150,11 @@ pub(crate) fn bounds(
     // announced.
     let at_a_time = u64::from(hub.concurrent_moves);
     let turn = stop + 4 * delay + SECOND / 2;
-    let waits = (MOST_CHILDREN.div_ceil(at_a_time) - 1) * turn;
+    let waits = (MAX_CHILDREN.div_ceil(at_a_time) - 1) * turn;
     // The time to answer a request includes the hook handlers that alter a spec, gossip between members, and custom
     // strategies that delay a broadcast.
     let answers = SECOND / 4 + 12 * delay + if hub.synchronization.passes_on() { SECOND } else { 0 };
-    let (quorum, mutex) = promises(&hub.partition, nodes);
+    let (quorum, mutex) = quorum_guarantees(&hub.partition, nodes);
     // Mutual exclusion is not promised if several copies of a child serve at once: both sides of a partition may then
     // serve until the side without a quorum has stopped.
     let mutex = mutex && (hub.redundancy.copies(usize::MAX) == 1 || hub.redundancy.model() == Model::ActivePassive);
@@ -200,7 +199,7 @@ pub(crate) fn bounds(
         fence: if leased { fence } else { 0 },
         quorum,
         majority: matches!(hub.partition, Partition::MajorityQuorum { .. }),
-        rides_out: if leased { rides_out(hub, membership, delay) } else { 0 },
+        rides_out: if leased { max_tolerated_outage(hub, membership, delay) } else { 0 },
         // A node that restarts with its saved state may wait for the other nodes to return, and for the leases that it
         // had granted to expire.
         unlocks: detect + constant + barrier + fence + 2 * micros(hub.lease) + micros(hub.recovery_grace),
@@ -221,8 +220,9 @@ pub(crate) fn bounds(
     }
 }
 
-/// The longest network cut or process stall that must not end any child, as promised in `docs/strategies/membership.md`.
-fn rides_out(hub: &HubConfig, membership: &MembershipConfig, delay: u64) -> u64 {
+/// The longest network cut or process stall that must not end any child, as promised in
+/// `docs/strategies/membership.md`.
+fn max_tolerated_outage(hub: &HubConfig, membership: &MembershipConfig, delay: u64) -> u64 {
     let limit = micros((hub.lease * 7 / 8).min(membership.suspicion + 2 * membership.probe_period));
     let keepalive = micros(membership.keepalive);
     // Subtract the time to recover from the cut. If the link stayed open, that is only the round trips to renew a
@@ -233,7 +233,7 @@ fn rides_out(hub: &HubConfig, membership: &MembershipConfig, delay: u64) -> u64 
 }
 
 /// The quorum size for a cluster of `nodes` (zero if it is not fixed), and whether at most one side serves.
-fn promises(partition: &Partition, nodes: usize) -> (usize, bool) {
+fn quorum_guarantees(partition: &Partition, nodes: usize) -> (usize, bool) {
     match partition {
         Partition::StaticQuorum { quorum_size, startup_confirm: true } => {
             let quorum = *quorum_size as usize;
@@ -266,7 +266,7 @@ impl Bounds {
     }
 
     /// The guarantees that hold while the nodes run a mix of two settings.
-    pub(crate) fn either(self, other: &Self) -> Self {
+    pub(crate) fn mixed_with(self, other: &Self) -> Self {
         Self {
             copies: self.copies.max(other.copies),
             one_active: self.one_active && other.one_active,

@@ -11,7 +11,7 @@ use super::seen::Census;
 /// The children that are assigned to fewer nodes (owners) than they should have copies, although more nodes could take
 /// one. Each comes with its actual and expected number of owners. Empty under guided or custom distribution, where the
 /// expected number is unknown, and on a hub that lacks its quorum or is not ready, which places nothing.
-fn lacking(hub: &Hub) -> Vec<(ChildId, usize, usize)> {
+fn under_replicated(hub: &Hub) -> Vec<(ChildId, usize, usize)> {
     let gives = !hub.is_locked() && hub.phase() == Phase::Ready;
     if !gives || matches!(hub.config().distribution, Distribution::Guided | Distribution::Custom(_)) {
         return Vec::new();
@@ -23,11 +23,11 @@ fn lacking(hub: &Hub) -> Vec<(ChildId, usize, usize)> {
             .filter(|node| !node.draining && !node.cordoned && node.weight > 0 && node.labels.cover(&spec.requires))
             .count()
     };
-    let lacks = |(id, row): (&ChildId, Lookup)| {
+    let problem = |(id, row): (&ChildId, Lookup)| {
         let (has, should) = (hub.owners(id).len(), copies.min(able(row.spec.as_deref()?)));
         (has < should).then(|| (id.clone(), has, should))
     };
-    hub.registry().iter().filter_map(lacks).collect()
+    hub.registry().iter().filter_map(problem).collect()
 }
 
 /// Takes a snapshot of the hub's state, leaving `size` unset.
@@ -35,7 +35,7 @@ pub(crate) fn take_census(hub: &Hub) -> Census {
     let registry = hub.registry();
     Census {
         copies: hub.copies(),
-        lacking: lacking(hub),
+        under_replicated: under_replicated(hub),
         steering: hub.steering(),
         rows: registry
             .iter()
@@ -44,7 +44,7 @@ pub(crate) fn take_census(hub: &Hub) -> Census {
         digest: registry.declared_digest(),
         settled: hub.is_settled(),
         locked: hub.is_locked(),
-        open: hub.open_requests(),
+        open_requests: hub.open_requests(),
         moves: hub.migrations(),
         local: hub.local().map(|(id, sequence)| (id.clone(), sequence)).collect(),
         size: None,

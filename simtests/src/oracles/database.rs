@@ -11,8 +11,7 @@ use super::truth::{Key, Truth};
 use crate::base::HostId;
 
 /// Invariant READ: a simulated child writes each message to a database, and reads the database when it starts. A
-/// standby (a copy started ahead of a move) that received no state must not serve if the old copy has written since the
-/// standby's read.
+/// standby that received no state must not serve if the old copy has written since the standby's read.
 #[derive(Debug, Default)]
 pub(super) struct NoStaleRead {
     /// The number of writes of each child, and the copy that wrote last.
@@ -31,7 +30,7 @@ impl Oracle for NoStaleRead {
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
-        let key = |host: HostId, sequence: u64| (host, truth.hosts[host].lives, sequence);
+        let key = |host: HostId, sequence: u64| (host, truth.hosts[host].incarnation, sequence);
         match *seen {
             Seen::Effect { host, effect: Effect::Start { spec, pid, standby: true, .. } } => {
                 let written = self.written.get(&spec.id).map_or(0, |(count, _)| *count);
@@ -42,7 +41,7 @@ impl Oracle for NoStaleRead {
                 let written = self.written.entry(instance.id.clone()).or_insert((0, key(host, sequence)));
                 *written = (written.0 + 1, key(host, sequence));
             }
-            Seen::Took { host, sequence, .. } => {
+            Seen::StateAdopted { host, sequence, .. } => {
                 if let Some(read) = self.read.get_mut(&key(host, sequence)) {
                     *read = None;
                 }
@@ -54,7 +53,8 @@ impl Oracle for NoStaleRead {
                 let Some((count, writer)) = self.written.get(id) else { return };
                 // Accept missed writes if the writer still runs: copies on both sides of a partition may write at the
                 // same time.
-                let is_over = truth.instances.get(writer).is_none_or(|writer| writer.down.or(writer.gone).is_some());
+                let is_over =
+                    truth.instances.get(writer).is_none_or(|writer| writer.down_at.or(writer.gone_at).is_some());
                 verdict.check(*count == read || !is_over, host, id, || {
                     format!("it serves with what it had read before the last {} writes", count - read)
                 });

@@ -7,7 +7,7 @@ use process_hub_core::id::{ChildId, Kind, Pid, RequestId};
 use process_hub_core::request::GetOrStartOutcome;
 use process_hub_core::spec::ChildSpec;
 
-use super::ledger::{self, LifeKey, Start};
+use super::ledger::{self, IncarnationKey, Start};
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
 use crate::base::HostId;
@@ -17,62 +17,70 @@ use crate::base::HostId;
 /// point.
 #[derive(Debug, Default)]
 pub(super) struct DeclaredOnce {
-    /// For each child, the versions (the unique numbers of its starts) that any registry has listed.
-    shown: BTreeMap<ChildId, BTreeSet<u64>>,
-    /// For each start that a get-or-start declared, keyed by its version (unique number): when the declaring node's
-    /// registry first listed it.
+    /// For each child, the versions that any registry has listed.
+    listed_versions: BTreeMap<ChildId, BTreeSet<u64>>,
+    /// For each start that a get-or-start declared, keyed by its version: when the declaring node's registry first
+    /// listed it.
     declared: BTreeMap<u64, u64>,
     /// For each pair of node incarnations: since when the first has continuously seen the second as a member, and
     /// whether the first was ready before then.
-    together: BTreeMap<(LifeKey, LifeKey), (u64, bool)>,
+    in_view_since: BTreeMap<(IncarnationKey, IncarnationKey), (u64, bool)>,
     /// The nodes that have become ready.
-    ready: BTreeSet<LifeKey>,
+    ready: BTreeSet<IncarnationKey>,
 }
 
 impl DeclaredOnce {
-    fn viewed(&mut self, host: HostId, truth: &Truth) {
+    fn on_view(&mut self, host: HostId, truth: &Truth) {
         let here = &truth.hosts[host];
-        let life = (host, here.lives);
-        let view: Vec<LifeKey> = here.view.iter().filter_map(|member| truth.members.get(member).copied()).collect();
-        self.together.retain(|(one, other), _| one.0 != host || *one == life && view.contains(other));
+        let incarnation = (host, here.incarnation);
+        let view: Vec<IncarnationKey> =
+            here.view.iter().filter_map(|member| truth.members.get(member).copied()).collect();
+        self.in_view_since.retain(|(one, other), _| one.0 != host || *one == incarnation && view.contains(other));
         for other in view {
-            self.together.entry((life, other)).or_insert((truth.now, self.ready.contains(&life)));
+            self.in_view_since.entry((incarnation, other)).or_insert((truth.now, self.ready.contains(&incarnation)));
         }
-        if !truth.joins(host) {
-            self.ready.insert(life);
+        if !truth.is_down_or_joining(host) {
+            self.ready.insert(incarnation);
         }
     }
 
     /// Whether node `second` must know of a start that node `first` declared at time `at`. It must if the two have seen
     /// each other as members since then, or since `second` joined.
-    fn must_know(&self, first: LifeKey, second: LifeKey, at: u64, truth: &Truth) -> bool {
-        let is_there = truth.hosts[first.0].member.is_some() && truth.hosts[first.0].lives == first.1;
-        let (Some(there), Some(back)) = (self.together.get(&(first, second)), self.together.get(&(second, first)))
+    fn must_know(&self, first: IncarnationKey, second: IncarnationKey, at: u64, truth: &Truth) -> bool {
+        let is_there = truth.hosts[first.0].member.is_some() && truth.hosts[first.0].incarnation == first.1;
+        let (Some(there), Some(back)) =
+            (self.in_view_since.get(&(first, second)), self.in_view_since.get(&(second, first)))
         else {
             return false;
         };
         is_there && (there.0 < at && back.0 < at || !back.1)
     }
 
-    fn judge(&self, life: LifeKey, id: &ChildId, version: u64, truth: &Truth, verdict: &mut Verdict<'_>) {
+    fn judge(&self, incarnation: IncarnationKey, id: &ChildId, version: u64, truth: &Truth, verdict: &mut Verdict<'_>) {
         verdict.checked();
-        for other in self.shown.get(id).into_iter().flatten().filter(|other| **other != version) {
+        for other in self.listed_versions.get(id).into_iter().flatten().filter(|other| **other != version) {
             let Some(start) = truth.ledger.starts.get(other) else { continue };
             let text = match self.declared.get(other) {
-                Some(at) if stands(start) && (start.by == life || self.must_know(start.by, life, *at, truth)) => {
-                    let since = [(start.by, life), (life, start.by)].map(|pair| self.together.get(&pair));
+                Some(at)
+                    if is_in_force(start)
+                        && (start.by == incarnation || self.must_know(start.by, incarnation, *at, truth)) =>
+                {
+                    let since =
+                        [(start.by, incarnation), (incarnation, start.by)].map(|pair| self.in_view_since.get(&pair));
                     format!("which n{} declared at {at} us; in each other's view since {since:?}", start.by.0 + 1)
                 }
-                _ if start.is_wanted() && start.holders.contains(&life) => "which this node has shown".to_owned(),
+                _ if start.is_wanted() && start.listed_by.contains(&incarnation) => {
+                    "which this node has shown".to_owned()
+                }
                 _ => continue,
             };
-            verdict.fails(Some(life.0), Some(id), format!("start {version} is declared beside {other}, {text}"));
+            verdict.fails(Some(incarnation.0), Some(id), format!("start {version} is declared beside {other}, {text}"));
         }
     }
 }
 
 /// Whether this start is certainly still in force, because no node can have stopped it.
-fn stands(start: &Start) -> bool {
+fn is_in_force(start: &Start) -> bool {
     !start.maybe_stopped && !start.stopped
 }
 
@@ -87,17 +95,17 @@ impl Oracle for DeclaredOnce {
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         match *seen {
-            Seen::View { host, .. } => self.viewed(host, truth),
+            Seen::View { host, .. } => self.on_view(host, truth),
             Seen::Row { host, id, lookup, .. } => {
                 let Some(version) = lookup.and_then(|row| row.spec.as_deref()).map(ledger::version) else { return };
-                let life = (host, truth.hosts[host].lives);
-                if self.shown.get(id).is_some_and(|shown| shown.contains(&version)) {
+                let incarnation = (host, truth.hosts[host].incarnation);
+                if self.listed_versions.get(id).is_some_and(|shown| shown.contains(&version)) {
                     return;
                 }
-                self.shown.entry(id.clone()).or_default().insert(version);
+                self.listed_versions.entry(id.clone()).or_default().insert(version);
                 let start = truth.ledger.starts.get(&version);
-                if ledger::is_of_getter(version) && start.is_some_and(|start| start.by == life) {
-                    self.judge(life, id, version, truth, verdict);
+                if ledger::is_from_get_or_start(version) && start.is_some_and(|start| start.by == incarnation) {
+                    self.judge(incarnation, id, version, truth, verdict);
                     self.declared.insert(version, truth.now);
                 }
             }
@@ -109,12 +117,11 @@ impl Oracle for DeclaredOnce {
 /// GOT: a get-or-start reports success only if the child ran. After the reply `Started`, an instance has run from the
 /// caller's own spec. After `Found`, the caller's node lists an instance that has run with the caller's kind.
 #[derive(Debug, Default)]
-pub(super) struct Ran {
+pub(super) struct SuccessMeansRan {
     open: BTreeMap<(HostId, RequestId), ChildSpec>,
     /// The kind of each instance.
     kinds: BTreeMap<Pid, Kind>,
-    /// The starts made by get-or-start requests, identified by version (unique number), of which an instance has
-    /// served.
+    /// The starts made by get-or-start requests, identified by version, of which an instance has served.
     served: BTreeSet<u64>,
     /// The instances that each host's registry lists.
     listed: BTreeMap<(HostId, ChildId), Vec<Pid>>,
@@ -123,15 +130,15 @@ pub(super) struct Ran {
     found: Vec<(HostId, ChildSpec)>,
 }
 
-impl Ran {
+impl SuccessMeansRan {
     fn is_listed(&self, host: HostId, spec: &ChildSpec, truth: &Truth) -> bool {
-        let has_run = |pid: &Pid| truth.pids.get(pid).is_some_and(|key| truth.instances[key].up.is_some());
+        let has_run = |pid: &Pid| truth.pids.get(pid).is_some_and(|key| truth.instances[key].up_at.is_some());
         let mut listed = self.listed.get(&(host, spec.id.clone())).into_iter().flatten();
         listed.any(|pid| has_run(pid) && self.kinds.get(pid) == Some(&spec.kind))
     }
 }
 
-impl Oracle for Ran {
+impl Oracle for SuccessMeansRan {
     fn id(&self) -> &'static str {
         "GOT"
     }
@@ -150,7 +157,7 @@ impl Oracle for Ran {
             }
             Seen::Serving { host, sequence } => {
                 let version = truth.instance(host, sequence).map(|instance| instance.version);
-                self.served.extend(version.filter(|version| ledger::is_of_getter(*version)));
+                self.served.extend(version.filter(|version| ledger::is_from_get_or_start(*version)));
             }
             Seen::Row { host, id, lookup, .. } => {
                 let pids = lookup.into_iter().flat_map(|row| &row.placements).map(|place| place.pid.clone());
@@ -160,7 +167,7 @@ impl Oracle for Ran {
                 let Some(spec) = self.open.remove(&(host, *id)) else { return };
                 match outcome {
                     Ok(GetOrStartOutcome::Started) => {
-                        let ran = self.served.range(ledger::attempts(&spec)).next().is_some();
+                        let ran = self.served.range(ledger::attempt_versions(&spec)).next().is_some();
                         verdict.check(ran, host, &spec.id, || format!("request {} has started nothing that ran", id.0));
                     }
                     Ok(_) if self.is_listed(host, &spec, truth) => verdict.checked(),

@@ -11,24 +11,24 @@ use super::truth::{Instance, Key, Truth};
 use crate::base::HostId;
 
 /// All instances of child `id` except `key`, including those that have ended.
-fn others<'a>(truth: &'a Truth, key: Key, id: &'a ChildId) -> impl Iterator<Item = (&'a Key, &'a Instance)> {
+fn other_instances<'a>(truth: &'a Truth, key: Key, id: &'a ChildId) -> impl Iterator<Item = (&'a Key, &'a Instance)> {
     truth.instances.iter().filter(move |(other, instance)| **other != key && instance.id == *id)
 }
 
 /// The key of an instance in the host's current incarnation.
 fn key_of(truth: &Truth, host: HostId, sequence: u64) -> Key {
-    (host, truth.hosts[host].lives, sequence)
+    (host, truth.hosts[host].incarnation, sequence)
 }
 
 /// Invariant LAST: a node that is not leaving its hub does not end a copy just because no node is eligible to run it.
 /// Guided and custom distributions are exempt, since they may leave a child waiting for a node.
 #[derive(Debug, Default)]
-pub(super) struct Last {
+pub(super) struct LastCopyStays {
     /// Children that require labels. They are exempt: once their node loses a label, no node may qualify.
-    ask: BTreeSet<ChildId>,
+    needing_labels: BTreeSet<ChildId>,
 }
 
-impl Oracle for Last {
+impl Oracle for LastCopyStays {
     fn id(&self) -> &'static str {
         "LAST"
     }
@@ -41,10 +41,10 @@ impl Oracle for Last {
         if let Seen::Effect { effect: Effect::Start { spec, .. }, .. } = seen
             && !spec.requires.is_empty()
         {
-            self.ask.insert(spec.id.clone());
+            self.needing_labels.insert(spec.id.clone());
         }
         let Seen::Effect { host, effect: Effect::Stop { id, why: StopReason::Leaving, .. } } = *seen else { return };
-        if !truth.bounds.guided && !truth.bounds.by_recipe && !self.ask.contains(id) {
+        if !truth.bounds.guided && !truth.bounds.by_recipe && !self.needing_labels.contains(id) {
             let leaves = truth.hosts[host].phase == Some(Phase::Leaving);
             verdict.check(leaves, host, id, || "it is ended as if its node left".to_owned());
         }
@@ -53,13 +53,13 @@ impl Oracle for Last {
 
 /// S17: a copy that was frozen (paused) for a move is ended only if another copy has begun to serve since.
 #[derive(Debug, Default)]
-pub(super) struct Abort {
+pub(super) struct FrozenNeedsSuccessor {
     frozen: BTreeMap<Key, u64>,
     /// When a copy of each child was last ordered to serve. That copy may have failed without its node knowing.
-    let_serve: BTreeMap<ChildId, u64>,
+    serve_ordered_at: BTreeMap<ChildId, u64>,
 }
 
-impl Oracle for Abort {
+impl Oracle for FrozenNeedsSuccessor {
     fn id(&self) -> &'static str {
         "S17"
     }
@@ -72,13 +72,16 @@ impl Oracle for Abort {
         match *seen {
             Seen::Frozen { host, sequence } => drop(self.frozen.insert(key_of(truth, host, sequence), truth.now)),
             Seen::Serving { host, sequence } => drop(self.frozen.remove(&key_of(truth, host, sequence))),
-            Seen::Effect { effect: Effect::Serve { id, .. }, .. } => drop(self.let_serve.insert(id.clone(), truth.now)),
+            Seen::Effect { effect: Effect::Serve { id, .. }, .. } => {
+                self.serve_ordered_at.insert(id.clone(), truth.now);
+            }
             Seen::Effect { host, effect: Effect::Stop { id, sequence, why: StopReason::Moved, .. } } => {
                 let key = key_of(truth, host, *sequence);
                 let Some(since) = self.frozen.get(&key).filter(|_| truth.bounds.hot) else { return };
-                let served = |(_, other): (&Key, &Instance)| other.serves() || other.up.is_some_and(|up| up >= *since);
-                let let_serve = self.let_serve.get(id).is_some_and(|at| at >= since);
-                verdict.check(let_serve || others(truth, key, id).any(served), host, id, || {
+                let served =
+                    |(_, other): (&Key, &Instance)| other.serves() || other.up_at.is_some_and(|up| up >= *since);
+                let let_serve = self.serve_ordered_at.get(id).is_some_and(|at| at >= since);
+                verdict.check(let_serve || other_instances(truth, key, id).any(served), host, id, || {
                     format!("{} is ended although no other copy has come to serve", truth.instances[&key].pid)
                 });
             }

@@ -9,8 +9,8 @@ use process_hub_core::id::{ChildId, NodeId, RequestId};
 use process_hub_core::request::GetOrStartOutcome;
 use process_hub_core::spec::{ChildSpec, Role};
 
-use super::ledger::{attempts, version};
-use super::payload::{operation_of, replied};
+use super::ledger::{attempt_versions, version};
+use super::payload::{operation_of, replied_operation};
 use super::seen::{Seen, Violation};
 use super::truth::Truth;
 use crate::base::HostId;
@@ -18,15 +18,15 @@ use crate::base::HostId;
 #[derive(Debug)]
 pub(crate) struct History {
     pub(crate) checker: Checker,
-    open: BTreeMap<(HostId, RequestId), Open>,
+    open: BTreeMap<(HostId, RequestId), OpenRequest>,
     /// The host whose node has just left in order.
-    has_left: Option<HostId>,
+    just_left: Option<HostId>,
     violations: Vec<(HostId, process_hub_checks::Violation)>,
 }
 
 /// A request that awaits its reply.
 #[derive(Debug)]
-enum Open {
+enum OpenRequest {
     Start(Vec<(ChildId, u64)>),
     Stop(Vec<ChildId>),
     Call(ChildId, u64),
@@ -43,7 +43,7 @@ impl Violation {
 
 impl History {
     pub(crate) fn new(checks: Vec<Check>) -> Self {
-        Self { checker: Checker::new(checks), open: BTreeMap::new(), has_left: None, violations: Vec::new() }
+        Self { checker: Checker::new(checks), open: BTreeMap::new(), just_left: None, violations: Vec::new() }
     }
 
     fn record(&mut self, host: HostId, child: &ChildId, event: Event<'_>) {
@@ -54,8 +54,10 @@ impl History {
     pub(super) fn see(&mut self, seen: &Seen<'_>, truth: &Truth, violations: &mut Vec<Violation>) {
         let node = |host: HostId| &truth.names[host];
         match *seen {
-            Seen::Input { host, input: Input::Request { id, request } } => self.asked(host, node(host), *id, request),
-            Seen::Effect { host, effect: Effect::Reply { id, reply } } => self.answered(host, *id, reply, truth),
+            Seen::Input { host, input: Input::Request { id, request } } => {
+                self.on_request(host, node(host), *id, request)
+            }
+            Seen::Effect { host, effect: Effect::Reply { id, reply } } => self.on_reply(host, *id, reply, truth),
             Seen::Row { host, id, lookup, .. } => {
                 let start = lookup.and_then(|row| row.spec.as_deref()).map(version);
                 self.record(host, id, Event::Listed { node: node(host), start });
@@ -65,95 +67,97 @@ impl History {
             }
             Seen::Died { host } => {
                 self.open.retain(|(at, _), _| *at != host);
-                self.checker.process_ended(node(host), self.has_left.take() != Some(host));
+                self.checker.process_ended(node(host), self.just_left.take() != Some(host));
             }
             Seen::Healed { .. } => self.checker.wake(),
-            Seen::Effect { host, effect: Effect::Start { pid, .. } } => self.of_child(host, pid.sequence, seen, truth),
+            Seen::Effect { host, effect: Effect::Start { pid, .. } } => {
+                self.on_child_event(host, pid.sequence, seen, truth)
+            }
             Seen::Effect { host, effect: &(Effect::Serve { sequence, .. } | Effect::SetRole { sequence, .. }) }
             | Seen::Input { host, input: &Input::Child { sequence, .. } }
             | Seen::Serving { host, sequence }
             | Seen::Frozen { host, sequence }
             | Seen::Applied { host, sequence, .. }
-            | Seen::Took { host, sequence, .. }
-            | Seen::Ended { host, sequence } => self.of_child(host, sequence, seen, truth),
+            | Seen::StateAdopted { host, sequence, .. }
+            | Seen::Ended { host, sequence } => self.on_child_event(host, sequence, seen, truth),
             _ => return,
         }
         let found = self.violations.drain(..);
         violations.extend(found.map(|(host, found)| Violation::of_check(found, truth.now, Some(host))));
     }
 
-    fn asked(&mut self, host: HostId, node: &NodeId, id: RequestId, request: &Request) {
+    fn on_request(&mut self, host: HostId, node: &NodeId, id: RequestId, request: &Request) {
         let open = match request {
             Request::Start { children, .. } => {
                 children.iter().for_each(|spec| self.record(host, &spec.id, Event::Start { start: version(spec) }));
-                Open::Start(children.iter().map(|spec| (spec.id.clone(), version(spec))).collect())
+                OpenRequest::Start(children.iter().map(|spec| (spec.id.clone(), version(spec))).collect())
             }
             Request::Stop { ids, .. } => {
                 ids.iter().for_each(|child| self.record(host, child, Event::Stop { node, request: id.0 }));
-                Open::Stop(ids.clone())
+                OpenRequest::Stop(ids.clone())
             }
             Request::Call { to, payload, .. } | Request::Cast { to, payload, .. } => {
                 let operation = operation_of(payload);
                 self.record(host, to.id(), Event::Send { node, operation });
-                Open::Call(to.id().clone(), operation)
+                OpenRequest::Call(to.id().clone(), operation)
             }
             Request::ChangeMetadata { id: child, change, .. } => {
                 self.record(host, child, Event::Change { node, request: id.0, change });
-                Open::Change(child.clone())
+                OpenRequest::Change(child.clone())
             }
-            Request::GetOrStart { spec, .. } => Open::GetOrStart(spec.clone()),
+            Request::GetOrStart { spec, .. } => OpenRequest::GetOrStart(spec.clone()),
             Request::Monitor { id: child, pid, .. } => {
                 self.record(host, child, Event::Monitor { node, request: id.0, instance: pid });
-                Open::Monitor(child.clone())
+                OpenRequest::Monitor(child.clone())
             }
             _ => return,
         };
         self.open.insert((host, id), open);
     }
 
-    fn answered(&mut self, host: HostId, id: RequestId, reply: &Reply, truth: &Truth) {
+    fn on_reply(&mut self, host: HostId, id: RequestId, reply: &Reply, truth: &Truth) {
         let node = &truth.names[host];
         match (self.open.remove(&(host, id)), reply) {
-            (Some(Open::Start(starts)), Reply::Start(reply)) => {
+            (Some(OpenRequest::Start(starts)), Reply::Start(reply)) => {
                 for (child, start) in starts {
                     let outcome = Outcome::of_start(reply, &child);
                     self.record(host, &child, Event::Started { node, start, outcome });
                 }
             }
-            (Some(Open::GetOrStart(spec)), Reply::GetOrStart(Ok(GetOrStartOutcome::Started))) => {
-                let Some((&start, _)) = truth.ledger.starts.range(attempts(&spec)).next_back() else { return };
+            (Some(OpenRequest::GetOrStart(spec)), Reply::GetOrStart(Ok(GetOrStartOutcome::Started))) => {
+                let Some((&start, _)) = truth.ledger.starts.range(attempt_versions(&spec)).next_back() else { return };
                 self.record(host, &spec.id, Event::Started { node, start, outcome: Outcome::Succeeded });
             }
             // The premise that a change survives: no node is rolled back to a release that cannot keep the change.
-            (Some(Open::Change(child)), Reply::MetadataChanged(reply)) if !truth.older_release => {
+            (Some(OpenRequest::Change(child)), Reply::MetadataChanged(reply)) if !truth.older_release => {
                 let outcome = if reply.is_ok() { Outcome::Succeeded } else { Outcome::Unknown };
                 self.record(host, &child, Event::Changed { node, request: id.0, outcome });
             }
-            (Some(Open::Stop(children)), Reply::Stop(reply)) => {
+            (Some(OpenRequest::Stop(children)), Reply::Stop(reply)) => {
                 for child in children {
                     let outcome = Outcome::of_stop(reply, &child);
                     self.record(host, &child, Event::Stopped { node, request: id.0, outcome });
                 }
             }
-            (Some(Open::Call(child, operation)), Reply::Call(reply)) => {
+            (Some(OpenRequest::Call(child, operation)), Reply::Call(reply)) => {
                 let event = match reply {
-                    Ok(reply) => Event::Replied { operation, to: replied(reply) },
+                    Ok(reply) => Event::Replied { operation, to: replied_operation(reply) },
                     Err(error) => Event::Failed { operation, may_have_been_handled: error.may_have_been_handled() },
                 };
                 self.record(host, &child, event);
             }
-            (Some(Open::Monitor(child)), Reply::Ended(outcome)) => {
+            (Some(OpenRequest::Monitor(child)), Reply::Ended(outcome)) => {
                 self.record(host, &child, Event::Reported { node, request: id.0, reason: outcome.as_ref().ok() });
                 // Keep the request, so that the check sees a second answer.
-                self.open.insert((host, id), Open::Monitor(child));
+                self.open.insert((host, id), OpenRequest::Monitor(child));
             }
-            (_, Reply::Left(_) | Reply::HubLeft(Ok(_))) => self.has_left = Some(host),
+            (_, Reply::Left(_) | Reply::HubLeft(Ok(_))) => self.just_left = Some(host),
             _ => {}
         }
     }
 
     /// Handles an event of the instance with this number.
-    fn of_child(&mut self, host: HostId, sequence: u64, seen: &Seen<'_>, truth: &Truth) {
+    fn on_child_event(&mut self, host: HostId, sequence: u64, seen: &Seen<'_>, truth: &Truth) {
         let Some(this) = truth.instance(host, sequence) else { return };
         let (instance, token) = (&this.pid, &this.token);
         let mut record = |event| self.record(host, &this.id, event);
@@ -166,7 +170,7 @@ impl History {
                         record(Event::Began { instance, start: this.version });
                         !standby
                     }
-                    Effect::Serve { .. } => this.up.is_none(),
+                    Effect::Serve { .. } => this.up_at.is_none(),
                     _ => true,
                 };
                 if is_new && this.role == Role::Active {
@@ -179,9 +183,11 @@ impl History {
             Seen::Serving { .. } => record(serves),
             Seen::Frozen { .. } => record(Event::Frozen { instance }),
             Seen::Applied { operation, .. } => record(Event::Handled { instance, operation }),
-            Seen::Took { operations, merge: false, .. } => record(Event::Adopted { instance, state: operations }),
-            Seen::Took { operations, state, .. } => {
-                let Some(from) = truth.instances.get(&state.of) else { return };
+            Seen::StateAdopted { operations, merge: false, .. } => {
+                record(Event::Adopted { instance, state: operations })
+            }
+            Seen::StateAdopted { operations, state, .. } => {
+                let Some(from) = truth.instances.get(&state.source) else { return };
                 record(Event::Merged { instance, from: &from.pid, state: operations });
             }
             Seen::Ended { .. } => record(Event::Ended { instance, by_itself: this.stopping.is_none() }),

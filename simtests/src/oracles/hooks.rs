@@ -19,8 +19,8 @@ struct HookLog {
     /// Starts announced by `pre_children_start` and not yet carried out.
     announced: BTreeMap<ChildId, u32>,
     /// Instances whose spec was passed to the `child_data_alter` hook handlers, and which have not started yet.
-    asked: BTreeSet<u64>,
-    given: BTreeSet<u64>,
+    altering: BTreeSet<u64>,
+    started: BTreeSet<u64>,
     posted: BTreeSet<u64>,
     /// Announced starts that have had no `post_children_start` yet.
     open: BTreeMap<ChildId, u32>,
@@ -32,44 +32,45 @@ struct HookLog {
 /// For a view change: pre_node, pre_redistribution, post_redistribution, post_node. Once the node is idle, every
 /// sequence that began has finished.
 #[derive(Debug, Default)]
-pub(super) struct Order {
-    told: BTreeMap<HostId, HookLog>,
+pub(super) struct HookOrder {
+    logs: BTreeMap<HostId, HookLog>,
 }
 
-impl Order {
+impl HookOrder {
     fn hook(&mut self, host: HostId, event: &HookEvent, truth: &Truth, verdict: &mut Verdict<'_>) {
-        let told = self.told.entry(host).or_default();
+        let log = self.logs.entry(host).or_default();
         match event {
             HookEvent::PreChildrenStart { children } => {
                 for id in children {
-                    *told.announced.entry(id.clone()).or_default() += 1;
-                    *told.open.entry(id.clone()).or_default() += 1;
+                    *log.announced.entry(id.clone()).or_default() += 1;
+                    *log.open.entry(id.clone()).or_default() += 1;
                 }
             }
             HookEvent::PostChildrenStart { children } => {
                 for StartedChild { id, outcome, .. } in children {
-                    let open = told.open.entry(id.clone()).or_default();
+                    let open = log.open.entry(id.clone()).or_default();
                     verdict.check(*open > 0, host, id, || {
                         "post_children_start more often than pre_children_start".to_owned()
                     });
                     *open = open.saturating_sub(1);
                     let Ok(pid) = outcome else { continue };
-                    let given = told.given.contains(&pid.sequence);
-                    told.posted.insert(pid.sequence);
+                    let given = log.started.contains(&pid.sequence);
+                    log.posted.insert(pid.sequence);
                     verdict.check(given, host, id, || format!("post_children_start of {pid}, which was never started"));
                 }
             }
             HookEvent::ChildRegistered { id, pid } => {
-                let here = truth.pids.get(pid).is_some_and(|key| (key.0, key.1) == (host, truth.hosts[host].lives));
-                let posted = !here || told.posted.contains(&pid.sequence);
+                let here =
+                    truth.pids.get(pid).is_some_and(|key| (key.0, key.1) == (host, truth.hosts[host].incarnation));
+                let posted = !here || log.posted.contains(&pid.sequence);
                 verdict.check(posted, host, id, || format!("child_registered of {pid} before post_children_start"));
             }
-            HookEvent::PreNodeJoin { node } => told.stage(host, std::slice::from_ref(&node.node), true, 0, verdict),
-            HookEvent::PreNodeLeave { node } => told.stage(host, std::slice::from_ref(&node.node), false, 0, verdict),
-            HookEvent::PreRedistribution { event, nodes } => told.stage(host, nodes, up(*event), 1, verdict),
-            HookEvent::PostRedistribution { event, nodes } => told.stage(host, nodes, up(*event), 2, verdict),
-            HookEvent::PostNodeJoin { node } => told.stage(host, std::slice::from_ref(&node.node), true, 3, verdict),
-            HookEvent::PostNodeLeave { node } => told.stage(host, std::slice::from_ref(&node.node), false, 3, verdict),
+            HookEvent::PreNodeJoin { node } => log.stage(host, std::slice::from_ref(&node.node), true, 0, verdict),
+            HookEvent::PreNodeLeave { node } => log.stage(host, std::slice::from_ref(&node.node), false, 0, verdict),
+            HookEvent::PreRedistribution { event, nodes } => log.stage(host, nodes, up(*event), 1, verdict),
+            HookEvent::PostRedistribution { event, nodes } => log.stage(host, nodes, up(*event), 2, verdict),
+            HookEvent::PostNodeJoin { node } => log.stage(host, std::slice::from_ref(&node.node), true, 3, verdict),
+            HookEvent::PostNodeLeave { node } => log.stage(host, std::slice::from_ref(&node.node), false, 3, verdict),
             _ => {}
         }
     }
@@ -80,13 +81,13 @@ fn up(event: TopologyChange) -> bool {
 }
 
 impl HookLog {
-    fn announced(&mut self, host: HostId, id: &ChildId, what: &str, verdict: &mut Verdict<'_>) {
+    fn check_announced(&mut self, host: HostId, id: &ChildId, event_name: &str, verdict: &mut Verdict<'_>) {
         let announced = self.announced.get_mut(id).filter(|count| **count > 0);
         let holds = announced.is_some();
         if let Some(count) = announced {
             *count -= 1;
         }
-        verdict.check(holds, host, id, || format!("{what} before pre_children_start"));
+        verdict.check(holds, host, id, || format!("{event_name} before pre_children_start"));
     }
 
     fn stage(&mut self, host: HostId, nodes: &[NodeId], up: bool, stage: usize, verdict: &mut Verdict<'_>) {
@@ -103,7 +104,7 @@ impl HookLog {
     }
 
     /// Checks that an idle node has finished every hook sequence that it began.
-    fn all_over(&self, host: HostId, verdict: &mut Verdict<'_>) {
+    fn check_all_finished(&self, host: HostId, verdict: &mut Verdict<'_>) {
         for ((node, up), stages) in &self.stages {
             verdict.checked();
             if let Some(stage) = (1..STAGES.len()).find(|stage| stages[*stage] < stages[stage - 1]) {
@@ -122,7 +123,7 @@ impl HookLog {
     }
 }
 
-impl Oracle for Order {
+impl Oracle for HookOrder {
     fn id(&self) -> &'static str {
         "S23"
     }
@@ -133,23 +134,23 @@ impl Oracle for Order {
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         match *seen {
-            Seen::Booted { host, .. } => drop(self.told.insert(host, HookLog::default())),
+            Seen::Booted { host, .. } => drop(self.logs.insert(host, HookLog::default())),
             Seen::Effect { host, effect: Effect::Hook { event, .. } } => self.hook(host, event, truth, verdict),
             Seen::Effect { host, effect: Effect::Alter { pid, spec, .. } } => {
-                let told = self.told.entry(host).or_default();
-                told.asked.insert(pid.sequence);
-                told.announced(host, &spec.id, "child_data_alter", verdict);
+                let log = self.logs.entry(host).or_default();
+                log.altering.insert(pid.sequence);
+                log.check_announced(host, &spec.id, "child_data_alter", verdict);
             }
             Seen::Effect { host, effect: Effect::Start { pid, spec, .. } } => {
-                let told = self.told.entry(host).or_default();
-                told.given.insert(pid.sequence);
-                if !told.asked.remove(&pid.sequence) {
-                    told.announced(host, &spec.id, "a start", verdict);
+                let log = self.logs.entry(host).or_default();
+                log.started.insert(pid.sequence);
+                if !log.altering.remove(&pid.sequence) {
+                    log.check_announced(host, &spec.id, "a start", verdict);
                 }
             }
             Seen::Census { host, census } if census.settled => {
-                if let Some(told) = self.told.get(&host) {
-                    told.all_over(host, verdict);
+                if let Some(log) = self.logs.get(&host) {
+                    log.check_all_finished(host, verdict);
                 }
             }
             _ => {}
@@ -159,50 +160,50 @@ impl Oracle for Order {
 
 /// The state that results from applying all hook events of one incarnation of a host.
 #[derive(Debug, Default)]
-struct Folded {
+struct HookState {
     registered: BTreeSet<(ChildId, Pid)>,
     posted: BTreeSet<Pid>,
     updated: BTreeSet<Pid>,
     present: BTreeSet<Member>,
     /// Whether any `ChildRegistered` was emitted. Hand-written traces may omit these events.
-    any: bool,
+    has_registered: bool,
 }
 
 /// S24: each node emits every hook event once, and reports a handed-over state as delivered only after a copy has
 /// adopted it. At the end, the events add up to the contents of the registry.
 #[derive(Debug, Default)]
-pub(super) struct Once {
-    told: BTreeMap<HostId, Folded>,
+pub(super) struct HooksFireOnce {
+    states: BTreeMap<HostId, HookState>,
     /// The children whose copies on a node have taken over a state.
-    taken: BTreeSet<(NodeId, ChildId)>,
+    adopted: BTreeSet<(NodeId, ChildId)>,
 }
 
-impl Once {
+impl HooksFireOnce {
     fn hook(&mut self, host: HostId, event: &HookEvent, verdict: &mut Verdict<'_>) {
         if let HookEvent::HandoverDelivered { node, children } = event {
             for id in children {
-                let taken = self.taken.contains(&(node.clone(), id.clone()));
+                let taken = self.adopted.contains(&(node.clone(), id.clone()));
                 verdict.check(taken, host, id, || {
                     format!("its state is told to be delivered to {node}, which never took it")
                 });
             }
             return;
         }
-        let told = self.told.entry(host).or_default();
-        told.any |= matches!(event, HookEvent::ChildRegistered { .. });
+        let state = self.states.entry(host).or_default();
+        state.has_registered |= matches!(event, HookEvent::ChildRegistered { .. });
         let (id, once) = match event {
-            HookEvent::ChildRegistered { id, pid } => (Some(id), told.registered.insert((id.clone(), pid.clone()))),
-            HookEvent::ChildUnregistered { id, pid } => (Some(id), told.registered.remove(&(id.clone(), pid.clone()))),
+            HookEvent::ChildRegistered { id, pid } => (Some(id), state.registered.insert((id.clone(), pid.clone()))),
+            HookEvent::ChildUnregistered { id, pid } => (Some(id), state.registered.remove(&(id.clone(), pid.clone()))),
             HookEvent::ChildPidUpdated { id, pid } => {
-                let known = told.registered.contains(&(id.clone(), pid.clone()));
-                (Some(id), told.updated.insert(pid.clone()) && known)
+                let known = state.registered.contains(&(id.clone(), pid.clone()));
+                (Some(id), state.updated.insert(pid.clone()) && known)
             }
             HookEvent::PostChildrenStart { children } => {
                 let mut pids = children.iter().filter_map(|child| child.outcome.as_ref().ok());
-                (children.first().map(|child| &child.id), pids.all(|pid| told.posted.insert(pid.clone())))
+                (children.first().map(|child| &child.id), pids.all(|pid| state.posted.insert(pid.clone())))
             }
-            HookEvent::PreNodeJoin { node } => (None, told.present.insert(node.clone())),
-            HookEvent::PreNodeLeave { node } => (None, told.present.remove(node)),
+            HookEvent::PreNodeJoin { node } => (None, state.present.insert(node.clone())),
+            HookEvent::PreNodeLeave { node } => (None, state.present.remove(node)),
             _ => return,
         };
         verdict.checked();
@@ -212,25 +213,25 @@ impl Once {
     }
 
     fn census(&self, host: HostId, census: &Census, verdict: &mut Verdict<'_>) {
-        let Some(told) = self.told.get(&host).filter(|told| told.any) else { return };
+        let Some(state) = self.states.get(&host).filter(|state| state.has_registered) else { return };
         let listed: BTreeSet<(ChildId, Pid)> = census
             .rows
             .iter()
             .flat_map(|(id, lookup, _)| lookup.placements.iter().map(|placed| (id.clone(), placed.pid.clone())))
             .collect();
         verdict.checked();
-        if let Some((id, pid)) = listed.symmetric_difference(&told.registered).next() {
+        if let Some((id, pid)) = listed.symmetric_difference(&state.registered).next() {
             let text = format!(
                 "{pid} is listed: {}, and was told: {}",
                 listed.contains(&(id.clone(), pid.clone())),
-                told.registered.contains(&(id.clone(), pid.clone()))
+                state.registered.contains(&(id.clone(), pid.clone()))
             );
             verdict.fails(Some(host), Some(id), text);
         }
     }
 }
 
-impl Oracle for Once {
+impl Oracle for HooksFireOnce {
     fn id(&self) -> &'static str {
         "S24"
     }
@@ -241,10 +242,10 @@ impl Oracle for Once {
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         match *seen {
-            Seen::Booted { host, .. } => drop(self.told.insert(host, Folded::default())),
-            Seen::Took { host, sequence, .. } => {
+            Seen::Booted { host, .. } => drop(self.states.insert(host, HookState::default())),
+            Seen::StateAdopted { host, sequence, .. } => {
                 if let Some(instance) = truth.instance(host, sequence) {
-                    self.taken.insert((instance.pid.node.clone(), instance.id.clone()));
+                    self.adopted.insert((instance.pid.node.clone(), instance.id.clone()));
                 }
             }
             Seen::Effect { host, effect: Effect::Hook { event, .. } } => self.hook(host, event, verdict),

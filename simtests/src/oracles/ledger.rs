@@ -25,38 +25,37 @@ pub(crate) fn args(version: u64) -> Bytes {
     Bytes::copy_from_slice(&version.to_le_bytes())
 }
 
-/// Reads the version (the start's unique number) from a spec's arguments; zero if there is none.
+/// Reads the version from a spec's arguments; zero if there is none.
 #[must_use]
 pub(crate) fn version(spec: &ChildSpec) -> u64 {
     spec.args.first_chunk::<8>().map_or(0, |bytes| u64::from_le_bytes(*bytes))
 }
 
-/// The range of versions (unique start numbers) reserved for get-or-start requests. Each request has `ATTEMPTS` of
-/// them.
-const OF_GETTERS: Range<u64> = 1 << 56..1 << 57;
+/// The range of versions reserved for get-or-start requests. Each request has `ATTEMPTS` of them.
+const GET_OR_START_VERSIONS: Range<u64> = 1 << 56..1 << 57;
 const ATTEMPTS: u64 = 1_000_000;
 
 /// The child arguments for the get-or-start with this number: its first version, and the suffix `+attempt`. The suffix
 /// makes the core increment the version after each attempt to start the child.
 #[must_use]
-pub(crate) fn getter_args(number: u64) -> Vec<u8> {
-    [(OF_GETTERS.start + number * ATTEMPTS).to_le_bytes(), *b"+attempt"].concat()
+pub(crate) fn get_or_start_args(number: u64) -> Vec<u8> {
+    [(GET_OR_START_VERSIONS.start + number * ATTEMPTS).to_le_bytes(), *b"+attempt"].concat()
 }
 
 /// Whether this version belongs to a get-or-start.
 #[must_use]
-pub(crate) fn is_of_getter(version: u64) -> bool {
-    OF_GETTERS.contains(&version)
+pub(crate) fn is_from_get_or_start(version: u64) -> bool {
+    GET_OR_START_VERSIONS.contains(&version)
 }
 
-/// The versions (unique start numbers) that a get-or-start with this spec may use, one for each attempt.
+/// The versions that a get-or-start with this spec may use, one for each attempt.
 #[must_use]
-pub(crate) fn attempts(spec: &ChildSpec) -> Range<u64> {
+pub(crate) fn attempt_versions(spec: &ChildSpec) -> Range<u64> {
     version(spec)..version(spec) + ATTEMPTS
 }
 
 /// A host and the number of one of its incarnations.
-pub(crate) type LifeKey = (HostId, u32);
+pub(crate) type IncarnationKey = (HostId, u32);
 
 /// The outcome of one start.
 #[derive(Clone, Debug, Default)]
@@ -64,7 +63,7 @@ pub(crate) struct Start {
     /// The child to start.
     pub(crate) id: Option<ChildId>,
     /// The node incarnation that received the request or, for a get-or-start, declared the child.
-    pub(crate) by: LifeKey,
+    pub(crate) by: IncarnationKey,
     /// The start was refused, so it must never run.
     pub(crate) refused: bool,
     /// The start was accepted.
@@ -77,7 +76,7 @@ pub(crate) struct Start {
     /// A node that certainly knew of this start has stopped the child.
     pub(crate) stopped: bool,
     /// The node incarnations whose registry has ever shown this start as declared.
-    pub(crate) holders: Vec<LifeKey>,
+    pub(crate) listed_by: Vec<IncarnationKey>,
 }
 
 impl Start {
@@ -91,59 +90,59 @@ impl Start {
 #[derive(Clone, Debug)]
 struct OpenStart {
     versions: Vec<(ChildId, u64)>,
-    silent: bool,
+    may_roll_back_silently: bool,
 }
 
 #[derive(Clone, Debug)]
 struct OpenStop {
-    /// The children to stop, each with the version (the number of its start) that the node's registry listed.
+    /// The children to stop, each with the version that the node's registry listed.
     ids: Vec<(ChildId, Option<u64>)>,
 }
 
 #[derive(Clone, Debug, Default)]
-struct LifeLedger {
+struct IncarnationLedger {
     /// Stops requested while the node was joining. It applies them once it knows the declared children.
     early_stops: BTreeSet<ChildId>,
     known: BTreeMap<ChildId, Vec<u64>>,
-    shown: BTreeMap<ChildId, u64>,
+    listed: BTreeMap<ChildId, u64>,
     starts: BTreeMap<RequestId, OpenStart>,
     stops: BTreeMap<RequestId, OpenStop>,
-    getters: BTreeMap<RequestId, ChildSpec>,
+    get_or_starts: BTreeMap<RequestId, ChildSpec>,
 }
 
 /// All starts and stops.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    /// Every start, keyed by its version (its unique number).
+    /// Every start, keyed by its version.
     pub(crate) starts: BTreeMap<u64, Start>,
-    hosts: Vec<LifeLedger>,
+    hosts: Vec<IncarnationLedger>,
 }
 
 impl Ledger {
     pub(crate) fn new(hosts: usize) -> Self {
-        Self { hosts: vec![LifeLedger::default(); hosts], ..Self::default() }
+        Self { hosts: vec![IncarnationLedger::default(); hosts], ..Self::default() }
     }
 
     pub(crate) fn add_host(&mut self) {
-        self.hosts.push(LifeLedger::default());
+        self.hosts.push(IncarnationLedger::default());
     }
 
-    /// The version (unique number) of the start of child `id` that the host's registry currently lists.
+    /// The version of the start of child `id` that the host's registry currently lists.
     #[must_use]
-    pub(crate) fn shown(&self, host: HostId, id: &ChildId) -> Option<u64> {
-        self.hosts[host].shown.get(id).copied()
+    pub(crate) fn listed_version(&self, host: HostId, id: &ChildId) -> Option<u64> {
+        self.hosts[host].listed.get(id).copied()
     }
 
     /// Whether the host has an unanswered get-or-start request for this child.
     #[must_use]
-    pub(crate) fn has_getter(&self, host: HostId, id: &ChildId) -> bool {
-        self.hosts[host].getters.values().any(|spec| spec.id == *id)
+    pub(crate) fn has_get_or_start(&self, host: HostId, id: &ChildId) -> bool {
+        self.hosts[host].get_or_starts.values().any(|spec| spec.id == *id)
     }
 
     /// The host's latest unanswered get-or-start request for this child.
     #[must_use]
-    pub(crate) fn last_getter(&self, host: HostId, id: &ChildId) -> Option<RequestId> {
-        self.hosts[host].getters.iter().rfind(|(_, spec)| spec.id == *id).map(|(request, _)| *request)
+    pub(crate) fn last_get_or_start(&self, host: HostId, id: &ChildId) -> Option<RequestId> {
+        self.hosts[host].get_or_starts.iter().rfind(|(_, spec)| spec.id == *id).map(|(request, _)| *request)
     }
 
     fn learn(&mut self, host: HostId, id: &ChildId, version: u64) {
@@ -171,7 +170,7 @@ impl Ledger {
 
 pub(crate) fn see(truth: &mut Truth, seen: &Seen<'_>) {
     match *seen {
-        Seen::Booted { host, .. } => truth.ledger.hosts[host] = LifeLedger::default(),
+        Seen::Booted { host, .. } => truth.ledger.hosts[host] = IncarnationLedger::default(),
         Seen::Died { host } => {
             let ledger = &mut truth.ledger;
             let lost = std::mem::take(&mut ledger.hosts[host]);
@@ -184,8 +183,8 @@ pub(crate) fn see(truth: &mut Truth, seen: &Seen<'_>) {
             }
         }
         Seen::Input { host, input } => input_seen(truth, host, input),
-        Seen::Observed { host, id, starts } => {
-            if truth.joins(host) {
+        Seen::StopObserved { host, id, starts } => {
+            if truth.is_down_or_joining(host) {
                 return;
             }
             let Some(open) = truth.ledger.hosts[host].stops.get_mut(&id) else { return };
@@ -197,27 +196,27 @@ pub(crate) fn see(truth: &mut Truth, seen: &Seen<'_>) {
         }
         Seen::Effect { host, effect: Effect::Reply { id, reply } } => reply_seen(truth, host, *id, reply),
         Seen::Effect { host, effect: Effect::Send { message: Packet(message), .. } } => {
-            entries(message).iter().for_each(|entry| note_getter(truth, host, &entry.spec));
+            entries(message).iter().for_each(|entry| note_get_or_start(truth, host, &entry.spec));
         }
         Seen::Row { host, id, lookup, .. } => {
             if let Some(spec) = lookup.and_then(|lookup| lookup.spec.as_ref()) {
-                note_getter(truth, host, spec);
+                note_get_or_start(truth, host, spec);
             }
-            let life = (host, truth.hosts[host].lives);
+            let incarnation = (host, truth.hosts[host].incarnation);
             let ledger = &mut truth.ledger;
             match lookup.and_then(|lookup| lookup.spec.as_ref()) {
                 Some(spec) => {
                     let version = version(spec);
-                    ledger.hosts[host].shown.insert(id.clone(), version);
+                    ledger.hosts[host].listed.insert(id.clone(), version);
                     ledger.learn(host, id, version);
                     if let Some(start) = ledger.starts.get_mut(&version)
-                        && !start.holders.contains(&life)
+                        && !start.listed_by.contains(&incarnation)
                     {
-                        start.holders.push(life);
+                        start.listed_by.push(incarnation);
                     }
                 }
                 None => {
-                    ledger.hosts[host].shown.remove(id);
+                    ledger.hosts[host].listed.remove(id);
                 }
             }
         }
@@ -227,19 +226,19 @@ pub(crate) fn see(truth: &mut Truth, seen: &Seen<'_>) {
 
 /// Records a start made by a get-or-start request. The first node that lists the start in its registry, or sends it to
 /// another node, is taken to have declared it.
-fn note_getter(truth: &mut Truth, host: HostId, spec: &ChildSpec) {
+fn note_get_or_start(truth: &mut Truth, host: HostId, spec: &ChildSpec) {
     let version = version(spec);
-    if !is_of_getter(version) || truth.ledger.starts.contains_key(&version) {
+    if !is_from_get_or_start(version) || truth.ledger.starts.contains_key(&version) {
         return;
     }
-    let by = (host, truth.hosts[host].lives);
+    let by = (host, truth.hosts[host].incarnation);
     truth.ledger.starts.insert(version, Start { id: Some(spec.id.clone()), by, ..Start::default() });
     truth.ledger.learn(host, &spec.id, version);
 }
 
 fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {
-    let by = (host, truth.hosts[host].lives);
-    let joins = truth.joins(host);
+    let by = (host, truth.hosts[host].incarnation);
+    let joins = truth.is_down_or_joining(host);
     if !joins {
         truth.ledger.hosts[host].early_stops.clear();
     }
@@ -253,11 +252,11 @@ fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {
                 ledger.learn(host, id, *version);
             }
             // A start that is not awaited may be rolled back without notice.
-            let silent = !options.wait && options.on_failure == OnFailure::Rollback;
-            ledger.hosts[host].starts.insert(*id, OpenStart { versions, silent });
+            let may_roll_back_silently = !options.wait && options.on_failure == OnFailure::Rollback;
+            ledger.hosts[host].starts.insert(*id, OpenStart { versions, may_roll_back_silently });
         }
         Input::Request { id, request: Request::GetOrStart { spec, .. } } => {
-            truth.ledger.hosts[host].getters.insert(*id, spec.clone());
+            truth.ledger.hosts[host].get_or_starts.insert(*id, spec.clone());
         }
         Input::Request { id, request: Request::Stop { ids, .. } } => {
             let ledger = &mut truth.ledger;
@@ -265,7 +264,7 @@ fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {
             if joins {
                 ledger.hosts[host].early_stops.extend(ids.iter().cloned());
             }
-            let ids = ids.iter().map(|id| (id.clone(), ledger.shown(host, id).filter(|_| !joins))).collect();
+            let ids = ids.iter().map(|id| (id.clone(), ledger.listed_version(host, id).filter(|_| !joins))).collect();
             ledger.hosts[host].stops.insert(*id, OpenStop { ids });
         }
         Input::Request { request: Request::Restore { part, .. }, .. } => part.children().for_each(|spec| {
@@ -322,9 +321,9 @@ fn entries(message: &Message) -> &[WireEntry] {
 fn reply_seen(truth: &mut Truth, host: HostId, id: RequestId, reply: &Reply) {
     match reply {
         Reply::GetOrStart(outcome) => {
-            let spec = truth.ledger.hosts[host].getters.remove(&id);
+            let spec = truth.ledger.hosts[host].get_or_starts.remove(&id);
             if let (Some(spec), Ok(GetOrStartOutcome::Started)) = (spec, outcome)
-                && let Some((_, start)) = truth.ledger.starts.range_mut(attempts(&spec)).next_back()
+                && let Some((_, start)) = truth.ledger.starts.range_mut(attempt_versions(&spec)).next_back()
             {
                 (start.accepted, start.has_succeeded) = (true, true);
             }
@@ -337,7 +336,7 @@ fn reply_seen(truth: &mut Truth, host: HostId, id: RequestId, reply: &Reply) {
                     Err(_) => start.refused = true,
                     Ok(StartOutcome::Initiated) => {
                         start.accepted = true;
-                        start.maybe_stopped |= open.silent;
+                        start.maybe_stopped |= open.may_roll_back_silently;
                     }
                     Ok(StartOutcome::Done(result)) => {
                         start.accepted = true;

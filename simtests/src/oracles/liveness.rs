@@ -31,8 +31,8 @@ impl Oracle for NothingOpen {
             if !census.settled {
                 verdict.fails(Some(*host), None, "it is not settled");
             }
-            if census.open > 0 {
-                verdict.fails(Some(*host), None, format!("{} requests are open", census.open));
+            if census.open_requests > 0 {
+                verdict.fails(Some(*host), None, format!("{} requests are open", census.open_requests));
             }
             if census.moves > 0 {
                 verdict.fails(Some(*host), None, format!("{} moves are under way", census.moves));
@@ -40,9 +40,9 @@ impl Oracle for NothingOpen {
             let real = truth.live.iter().flat_map(|(id, keys)| keys.iter().map(move |key| (id, key)));
             let real: BTreeSet<_> =
                 real.filter(|(_, key)| key.0 == *host).map(|(id, key)| (id.clone(), key.2)).collect();
-            let told: BTreeSet<_> = census.local.iter().cloned().collect();
-            if real != told {
-                let odd: Vec<_> = real.symmetric_difference(&told).take(5).collect();
+            let reported: BTreeSet<_> = census.local.iter().cloned().collect();
+            if real != reported {
+                let odd: Vec<_> = real.symmetric_difference(&reported).take(5).collect();
                 verdict.fails(Some(*host), None, format!("its own list of instances is wrong in {odd:?}"));
             }
         }
@@ -52,13 +52,13 @@ impl Oracle for NothingOpen {
 /// L8: after convergence, nodes send only failure-detection probes, keep-alives, lease renewals and the periodic
 /// comparisons of their registries.
 #[derive(Debug, Default)]
-pub(super) struct Quiet {
+pub(super) struct QuietWhenConverged {
     since: Option<u64>,
     sent: BTreeMap<HostId, u64>,
     changes: BTreeMap<HostId, u64>,
 }
 
-impl Oracle for Quiet {
+impl Oracle for QuietWhenConverged {
     fn id(&self) -> &'static str {
         "L8"
     }
@@ -92,7 +92,7 @@ impl Oracle for Quiet {
                 let bound = 6 * each(bounds.probe)
                     + others * (2 * each(bounds.keepalive) + 4 * each(bounds.sync) + leases)
                     + 64;
-                for host in &truth.core {
+                for host in &truth.survivors {
                     verdict.checked();
                     let sent = self.sent.get(host).copied().unwrap_or(0);
                     if sent > bound {
@@ -111,9 +111,9 @@ impl Oracle for Quiet {
 
 /// L9: after any faults, a new node can join and a child can be started.
 #[derive(Debug)]
-pub(super) struct Joins;
+pub(super) struct NewNodeJoins;
 
-impl Oracle for Joins {
+impl Oracle for NewNodeJoins {
     fn id(&self) -> &'static str {
         "L9"
     }
@@ -123,19 +123,19 @@ impl Oracle for Joins {
     }
 
     fn see(&mut self, seen: &Seen<'_>, _: &Truth, verdict: &mut Verdict<'_>) {
-        let Seen::Joined { host, lacks } = *seen else { return };
+        let Seen::Joined { host, problem } = *seen else { return };
         verdict.checked();
-        if let Some(lacks) = lacks {
-            verdict.fails(Some(host), None, lacks);
+        if let Some(problem) = problem {
+            verdict.fails(Some(host), None, problem);
         }
     }
 }
 
 /// PROMPT: a healthy cluster carries out every request at once.
 #[derive(Debug)]
-pub(super) struct Prompt;
+pub(super) struct PromptReplies;
 
-impl Oracle for Prompt {
+impl Oracle for PromptReplies {
     fn id(&self) -> &'static str {
         "PROMPT"
     }
@@ -145,30 +145,29 @@ impl Oracle for Prompt {
     }
 
     fn see(&mut self, seen: &Seen<'_>, _: &Truth, verdict: &mut Verdict<'_>) {
-        let Seen::Asked { host, what, lacks } = *seen else { return };
+        let Seen::TrialRequest { host, description, problem } = *seen else { return };
         verdict.checked();
-        if let Some(lacks) = lacks {
-            verdict.fails(Some(host), None, format!("{what}: {lacks}"));
+        if let Some(problem) = problem {
+            verdict.fails(Some(host), None, format!("{description}: {problem}"));
         }
     }
 }
 
 /// L10: a node's memory grows with nodes and live children, not with history.
 #[derive(Debug)]
-pub(super) struct Memory;
+pub(super) struct BoundedMemory;
 
 /// The limits on the size of a hub's `Debug` output, which measures its memory use. They are in bytes: per host, per
 /// node incarnation, per child, and as a fixed base.
-const BYTES_A_HOST: usize = 8_192;
-const BYTES_A_LIFE: usize = 1_024;
-const BYTES_A_CHILD: usize = 2_048;
-const BYTES_IN_ALL: usize = 65_536;
-/// The bytes of `Debug` output allowed per tombstone (the record of a removed start), for at most `MOST_REMOVED`
-/// tombstones.
-const BYTES_A_REMOVED: usize = 512;
-const MOST_REMOVED: usize = 4_096;
+const BYTES_PER_HOST: usize = 8_192;
+const BYTES_PER_INCARNATION: usize = 1_024;
+const BYTES_PER_CHILD: usize = 2_048;
+const BASE_BYTES: usize = 65_536;
+/// The bytes of `Debug` output allowed per tombstone, for at most `MAX_TOMBSTONES` tombstones.
+const BYTES_PER_TOMBSTONE: usize = 512;
+const MAX_TOMBSTONES: usize = 4_096;
 
-impl Oracle for Memory {
+impl Oracle for BoundedMemory {
     fn id(&self) -> &'static str {
         "L10"
     }
@@ -180,12 +179,12 @@ impl Oracle for Memory {
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         let Seen::Census { host, census } = *seen else { return };
         let Some(size) = census.size else { return };
-        let lives: u32 = truth.hosts.iter().map(|host| host.lives).sum();
-        let bound = BYTES_IN_ALL
-            + BYTES_A_HOST * truth.hosts.len()
-            + BYTES_A_LIFE * lives as usize
-            + BYTES_A_CHILD * census.rows.len()
-            + BYTES_A_REMOVED * truth.ledger.starts.len().min(MOST_REMOVED);
+        let incarnations: u32 = truth.hosts.iter().map(|host| host.incarnation).sum();
+        let bound = BASE_BYTES
+            + BYTES_PER_HOST * truth.hosts.len()
+            + BYTES_PER_INCARNATION * incarnations as usize
+            + BYTES_PER_CHILD * census.rows.len()
+            + BYTES_PER_TOMBSTONE * truth.ledger.starts.len().min(MAX_TOMBSTONES);
         verdict.checked();
         if size > bound {
             let text = format!("{size} bytes of state with {} children, {bound} are allowed", census.rows.len());

@@ -43,12 +43,12 @@ use crate::proofs::Proofs;
 
 /// The real state of the simulated cluster (the ground truth), and all the oracles that check invariants against it.
 #[derive(Debug)]
-pub(crate) struct Watch {
+pub(crate) struct Observer {
     /// The ground truth, passed to the oracles with each event.
     pub(crate) truth: Truth,
     /// The checks from outside.
     pub(crate) history: History,
-    oracles: Vec<Watcher>,
+    oracles: Vec<OracleEntry>,
     wanted: Vec<Vec<usize>>,
     proofs: Proofs,
     /// The violations found so far.
@@ -57,7 +57,7 @@ pub(crate) struct Watch {
 
 /// An oracle with its id and the number of checks that it has made.
 #[derive(Debug)]
-struct Watcher {
+struct OracleEntry {
     id: &'static str,
     checked: u64,
     oracle: Box<dyn Oracle>,
@@ -66,7 +66,7 @@ struct Watcher {
 /// The invariants that honest members keep even if a malicious member sends arbitrary messages.
 pub(crate) const DESPITE_INSIDER: [&str; 4] = ["LOCAL", "S10", "S26", "S27"];
 /// Further invariants that hold if the malicious member does not impersonate others.
-pub(crate) const OF_OTHERS: [&str; 4] = ["S9", "S11", "L1", "L6"];
+pub(crate) const WITHOUT_IMPERSONATION: [&str; 4] = ["S9", "S11", "L1", "L6"];
 
 /// One of each oracle.
 fn all() -> Vec<Box<dyn Oracle>> {
@@ -76,48 +76,48 @@ fn all() -> Vec<Box<dyn Oracle>> {
         Box::new(rows::Monotonic::default()),
         Box::new(rows::OwnRows::default()),
         Box::new(rows::NoPhantom),
-        Box::new(state_arrival::Owed::default()),
+        Box::new(state_arrival::StateArrives::default()),
         Box::new(database::NoStaleRead::default()),
-        Box::new(handover::Abort::default()),
+        Box::new(handover::FrozenNeedsSuccessor::default()),
         Box::new(moves::Guided::default()),
-        Box::new(moves::PureOwner::default()),
-        Box::new(requests::Once::default()),
-        Box::new(requests::Honest::default()),
-        Box::new(hooks::Order::default()),
-        Box::new(hooks::Once::default()),
+        Box::new(moves::DeterministicOwners::default()),
+        Box::new(requests::AnsweredOnce::default()),
+        Box::new(requests::TruthfulReplies::default()),
+        Box::new(hooks::HookOrder::default()),
+        Box::new(hooks::HooksFireOnce::default()),
         Box::new(restarts::RestartRule::default()),
         Box::new(steps::BoundedQueues),
         Box::new(steps::NoLoop),
         Box::new(steps::RegistryCounters),
         Box::new(steps::NoNeedlessResend::default()),
-        Box::new(starts::Unique::default()),
+        Box::new(starts::UniquePids::default()),
         Box::new(rows::Mirror::default()),
-        Box::new(rows::Alike),
+        Box::new(rows::SameSettings),
         Box::new(outcome::Agreement),
         Box::new(outcome::Placed),
         Box::new(liveness::NothingOpen),
-        Box::new(liveness::Quiet::default()),
-        Box::new(liveness::Joins),
-        Box::new(liveness::Prompt),
-        Box::new(handover::Last::default()),
-        Box::new(liveness::Memory),
+        Box::new(liveness::QuietWhenConverged::default()),
+        Box::new(liveness::NewNodeJoins),
+        Box::new(liveness::PromptReplies),
+        Box::new(handover::LastCopyStays::default()),
+        Box::new(liveness::BoundedMemory),
         Box::new(get_or_start::DeclaredOnce::default()),
-        Box::new(get_or_start::Ran::default()),
-        Box::new(needless_loss::RidesOut::default()),
+        Box::new(get_or_start::SuccessMeansRan::default()),
+        Box::new(needless_loss::SurvivesShortOutage::default()),
         Box::new(needless_loss::KeepsState::default()),
-        Box::new(readiness::Joined::default()),
+        Box::new(readiness::NoEarlyFounding::default()),
     ]
 }
 
-impl Watch {
+impl Observer {
     /// Creates all oracles for a cluster of `hosts` hosts.
     #[must_use]
     pub(crate) fn new(hosts: usize, bounds: Bounds) -> Self {
-        let watcher = |oracle: Box<dyn Oracle>| Watcher { id: oracle.id(), checked: 0, oracle };
-        let oracles: Vec<Watcher> = all().into_iter().map(watcher).collect();
+        let watcher = |oracle: Box<dyn Oracle>| OracleEntry { id: oracle.id(), checked: 0, oracle };
+        let oracles: Vec<OracleEntry> = all().into_iter().map(watcher).collect();
         let wanted = (0..kind::COUNT)
             .map(|bit| {
-                let wants = |watcher: &Watcher| watcher.oracle.wants() & (1 << bit) != 0;
+                let wants = |watcher: &OracleEntry| watcher.oracle.wants() & (1 << bit) != 0;
                 (0..).zip(&oracles).filter(|(_, watcher)| wants(watcher)).map(|(index, _)| index).collect()
             })
             .collect();
@@ -138,26 +138,27 @@ impl Watch {
         self.history.see(seen, &self.truth, &mut self.violations);
         self.proofs.see(seen, &self.truth, &mut self.violations);
         for index in &self.wanted[seen.kind().trailing_zeros() as usize] {
-            let Watcher { id, checked, oracle } = &mut self.oracles[*index];
+            let OracleEntry { id, checked, oracle } = &mut self.oracles[*index];
             let mut verdict = Verdict { now, oracle: id, checked, violations: &mut self.violations };
             oracle.see(seen, &self.truth, &mut verdict);
         }
-        self.spare_insider();
+        self.exempt_insider();
     }
 
     /// Records a violation of a check from outside.
     pub(crate) fn report(&mut self, violation: Violation) {
         self.violations.push(violation);
-        self.spare_insider();
+        self.exempt_insider();
     }
 
     /// With a malicious member, only some invariants apply, and only to the honest members.
-    fn spare_insider(&mut self) {
+    fn exempt_insider(&mut self) {
         if self.truth.insider.is_some() && !self.violations.is_empty() {
             let insider = self.truth.insider;
-            let of_others = !self.truth.in_all_names;
+            let of_others = !self.truth.insider_impersonates;
             let asked = |found: &Violation| {
-                let asked = DESPITE_INSIDER.contains(&found.oracle) || of_others && OF_OTHERS.contains(&found.oracle);
+                let asked = DESPITE_INSIDER.contains(&found.oracle)
+                    || of_others && WITHOUT_IMPERSONATION.contains(&found.oracle);
                 asked && found.host != insider
             };
             self.violations.retain(asked);

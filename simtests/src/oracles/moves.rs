@@ -11,48 +11,50 @@ use super::ledger::version;
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
 
-/// S20: under consistent hashing, built-in or custom, a child's owners (the nodes that should run it) depend only on
-/// its id and the set of members. Children that an operator has pinned to a node are exempt. The shards of a durable
-/// kind must instead be spread evenly.
+/// S20: under consistent hashing, built-in or custom, a child's owners depend only on its id and the set of members.
+/// Children that an operator has pinned to a node are exempt. The shards of a durable kind must instead be spread
+/// evenly.
 #[derive(Debug, Default)]
-pub(super) struct PureOwner {
+pub(super) struct DeterministicOwners {
     /// The children that are exempt from the check: those that an operator has moved, those that some node cannot
     /// run, and those that require labels.
-    given: BTreeSet<ChildId>,
+    exempt: BTreeSet<ChildId>,
     unfit: super::unfit::Unfit,
     /// Whether all children are exempt from the check, because placement was influenced by a load balancer, a caller's
     /// choice of nodes, a cordon, a drain or a changed weight.
-    all_given: bool,
+    are_all_exempt: bool,
     /// Whether a child may be pinned to a node, which overrides the spread of shards.
     has_pins: bool,
     owners: BTreeMap<(Vec<NodeId>, ChildId), Vec<NodeId>>,
     /// The generation of the settings under which `owners` was recorded.
-    settings: u32,
+    settings_generation: u32,
 }
 
-impl PureOwner {
+impl DeterministicOwners {
     fn note(&mut self, seen: &Seen<'_>) {
         match seen {
             Seen::Input { input: Input::Request { request, .. }, .. } => match request {
                 Request::Steer { act: Steer::Migrate { id, .. }, .. } => {
-                    self.given.insert(id.clone());
+                    self.exempt.insert(id.clone());
                     self.has_pins = true;
                 }
                 // 1 is the default weight, so setting it changes nothing.
                 Request::Steer { act: Steer::Weight(1), .. } => {}
-                Request::Steer { act: Steer::Cordon, .. } => (self.all_given, self.has_pins) = (true, true),
-                Request::Steer { act: Steer::Drain { .. } | Steer::Weight(_), .. } => self.all_given = true,
+                Request::Steer { act: Steer::Cordon, .. } => (self.are_all_exempt, self.has_pins) = (true, true),
+                Request::Steer { act: Steer::Drain { .. } | Steer::Weight(_), .. } => self.are_all_exempt = true,
                 Request::Start { children, options, .. } => {
-                    self.all_given |= options.child_mapping.is_some();
+                    self.are_all_exempt |= options.child_mapping.is_some();
                     self.has_pins |= options.child_mapping.is_some();
                     // Exempt the children that require labels: operators may change the nodes' labels, and with them
                     // these children's owners.
                     let asks = children.iter().filter(|spec| !spec.requires.is_empty());
-                    self.given.extend(asks.map(|spec| spec.id.clone()));
+                    self.exempt.extend(asks.map(|spec| spec.id.clone()));
                 }
                 _ => {}
             },
-            Seen::Effect { effect: Effect::SampleLoad { .. }, .. } => (self.all_given, self.has_pins) = (true, true),
+            Seen::Effect { effect: Effect::SampleLoad { .. }, .. } => {
+                (self.are_all_exempt, self.has_pins) = (true, true)
+            }
             _ => {}
         }
     }
@@ -83,7 +85,7 @@ impl PureOwner {
 /// convergence it runs on each of those nodes that is available.
 #[derive(Debug, Default)]
 pub(super) struct Guided {
-    /// The nodes that the caller chose for each start, keyed by the start's version (its unique number).
+    /// The nodes that the caller chose for each start, keyed by the start's version.
     mapped: BTreeMap<u64, Vec<NodeId>>,
     migrated: BTreeMap<ChildId, BTreeSet<NodeId>>,
 }
@@ -92,9 +94,9 @@ impl Guided {
     /// Checks that each child has one copy per node that its caller chose, except for nodes that are absent or take no
     /// children. A node to which an operator moved the child may run one of those copies, but does not raise their
     /// number.
-    fn rests(&self, truth: &Truth, verdict: &mut Verdict<'_>) {
+    fn check_copies(&self, truth: &Truth, verdict: &mut Verdict<'_>) {
         let Some((first, census)) = truth.census.first_key_value() else { return };
-        if !truth.bounds.guided || census.locked || truth.joins(*first) {
+        if !truth.bounds.guided || census.locked || truth.is_down_or_joining(*first) {
             return;
         }
         for (id, row, _) in &census.rows {
@@ -102,14 +104,14 @@ impl Guided {
             let Some(mapped) = self.mapped.get(&version(spec)) else { continue };
             let nodes: BTreeSet<&NodeId> = mapped.iter().chain(self.migrated.get(id).into_iter().flatten()).collect();
             let takes = |node: &NodeId| {
-                let said = census.steering.nodes.get(node);
-                said.is_some_and(|node| {
+                let steering = census.steering.nodes.get(node);
+                steering.is_some_and(|node| {
                     !node.draining && !node.cordoned && node.weight > 0 && node.labels.cover(&spec.requires)
                 })
             };
             let away = nodes.iter().filter(|node| !takes(node)).count();
             let should = census.copies.min(mapped.len().saturating_sub(away));
-            let runs = truth.live(id).iter().filter(|key| truth.core.contains(&key.0)).count();
+            let runs = truth.live(id).iter().filter(|key| truth.survivors.contains(&key.0)).count();
             verdict.check(runs >= should, *first, id, || {
                 format!("{runs} copies run, and {should} could: it is mapped to {mapped:?}, and {away} of {nodes:?} are away")
             });
@@ -128,7 +130,7 @@ impl Oracle for Guided {
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         match *seen {
-            Seen::Converged => self.rests(truth, verdict),
+            Seen::Converged => self.check_copies(truth, verdict),
             Seen::Input { input: Input::Request { request, .. }, .. } => match request {
                 Request::Steer { act: Steer::Migrate { id, to, .. }, .. } => {
                     self.migrated.entry(id.clone()).or_default().insert(to.clone());
@@ -153,7 +155,7 @@ impl Oracle for Guided {
     }
 }
 
-impl Oracle for PureOwner {
+impl Oracle for DeterministicOwners {
     fn id(&self) -> &'static str {
         "S20"
     }
@@ -168,15 +170,15 @@ impl Oracle for PureOwner {
         }
         self.note(seen);
         if let Some(unfit) = self.unfit.see(seen, truth) {
-            self.given.insert(unfit);
+            self.exempt.insert(unfit);
             self.has_pins = true;
         }
-        if self.settings != truth.settings {
+        if self.settings_generation != truth.settings_generation {
             self.owners.clear();
-            self.settings = truth.settings;
+            self.settings_generation = truth.settings_generation;
         }
         let Seen::Row { host, id, lookup, owners } = *seen else { return };
-        if self.all_given || self.given.contains(id) || truth.mixed {
+        if self.are_all_exempt || self.exempt.contains(id) || truth.has_mixed_settings {
             return;
         }
         if truth.bounds.by_recipe && lookup.is_none_or(|row| row.spec.is_none()) {
@@ -185,8 +187,8 @@ impl Oracle for PureOwner {
         }
         let here = &truth.hosts[host];
         // Joining and leaving members are assigned no children. So the set of members determines a child's owners only
-        // once all members are ready and agree on the membership (`settled`).
-        if here.settled.is_none() || here.view.len() < 2 {
+        // once all members are ready and agree on the membership (`settled_since`).
+        if here.settled_since.is_none() || here.view.len() < 2 {
             return;
         }
         let mut names: Vec<_> = here.view.iter().map(|member| member.node.clone()).collect();

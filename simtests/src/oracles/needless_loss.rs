@@ -15,11 +15,11 @@ use crate::base::HostId;
 /// Invariant CUT: in a healthy cluster, no child is ended by a network cut or process stall that is short enough for
 /// the configured timeouts to tolerate.
 #[derive(Debug, Default)]
-pub(super) struct RidesOut {
+pub(super) struct SurvivesShortOutage {
     outage: Outage,
 }
 
-impl Oracle for RidesOut {
+impl Oracle for SurvivesShortOutage {
     fn id(&self) -> &'static str {
         "CUT"
     }
@@ -31,15 +31,15 @@ impl Oracle for RidesOut {
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         // Judge an ongoing outage by its length so far: the node cannot know that it will last any longer.
         let short = self.outage.length(truth).filter(|length| *length < truth.bounds.rides_out);
-        let began = self.outage.began(truth);
+        let began = self.outage.began_at(truth);
         self.outage.see(seen, truth);
         let (Some(length), Some(began)) = (short, began) else { return };
         match *seen {
-            Seen::Probe if self.outage.began(truth).is_none() => verdict.checked(),
+            Seen::Probe if self.outage.began_at(truth).is_none() => verdict.checked(),
             Seen::Effect { host, effect: Effect::Stop { id, sequence, why, .. } } => {
                 // Only children that were up before the outage must stay where they are. A child that started during it
                 // may have been placed under a temporary membership, so it may move.
-                let is_older = truth.instance(host, *sequence).and_then(|it| it.up).is_some_and(|up| up < began);
+                let is_older = truth.instance(host, *sequence).and_then(|it| it.up_at).is_some_and(|up| up < began);
                 if *why == StopReason::Locked || *why == StopReason::Moved && is_older {
                     let most = truth.bounds.rides_out;
                     let text = format!("it is ended ({why:?}) for an outage of {length} us; {most} are promised");
@@ -59,10 +59,10 @@ pub(super) struct KeepsState {
     /// For each child, the last instance that served until its hub lost the quorum.
     ended: BTreeMap<ChildId, Key>,
     /// The instances that have adopted a state during the outage.
-    heirs: BTreeSet<Key>,
+    adopters: BTreeSet<Key>,
     /// The hosts that another node did not see as members when, during the outage, it asked for a quorum's permission
     /// to serve. Such a host cannot rule out that another node has run its children.
-    passed_over: BTreeSet<HostId>,
+    excluded_hosts: BTreeSet<HostId>,
 }
 
 impl KeepsState {
@@ -70,8 +70,8 @@ impl KeepsState {
         let Some(instance) = truth.instances.get(&key) else { return };
         let Some(last) = self.ended.remove(&instance.id).filter(|last| *last != key) else { return };
         let before = &truth.instances[&last];
-        if before.version == instance.version && !self.passed_over.contains(&last.0) {
-            verdict.check(self.heirs.contains(&key), key.0, &instance.id, || {
+        if before.version == instance.version && !self.excluded_hosts.contains(&last.0) {
+            verdict.check(self.adopters.contains(&key), key.0, &instance.id, || {
                 format!(
                     "{} begins from nothing, and no other node has served since a lock ended {}",
                     instance.pid, before.pid
@@ -96,16 +96,16 @@ impl Oracle for KeepsState {
             return;
         }
         self.outage.see(seen, truth);
-        if self.outage.began(truth).is_none() {
-            (self.ended, self.heirs, self.passed_over) = Default::default();
+        if self.outage.began_at(truth).is_none() {
+            (self.ended, self.adopters, self.excluded_hosts) = Default::default();
             return;
         }
-        let key = |host: HostId, sequence| (host, truth.hosts[host].lives, sequence);
+        let key = |host: HostId, sequence| (host, truth.hosts[host].incarnation, sequence);
         match *seen {
             Seen::Effect { host, effect: Effect::Stop { id, sequence, why: StopReason::Locked, .. } }
                 if truth
                     .instance(host, *sequence)
-                    .is_some_and(|instance| instance.known_up && instance.up.is_some()) =>
+                    .is_some_and(|instance| instance.known_up && instance.up_at.is_some()) =>
             {
                 self.ended.insert(id.clone(), key(host, *sequence));
             }
@@ -120,9 +120,9 @@ impl Oracle for KeepsState {
                 let is_in_view = |other: &HostId| {
                     truth.hosts[*other].member.as_ref().is_some_and(|member| truth.hosts[host].view.contains(member))
                 };
-                self.passed_over.extend((0..truth.hosts.len()).filter(|other| !is_in_view(other)));
+                self.excluded_hosts.extend((0..truth.hosts.len()).filter(|other| !is_in_view(other)));
             }
-            Seen::Took { host, sequence, .. } => drop(self.heirs.insert(key(host, sequence))),
+            Seen::StateAdopted { host, sequence, .. } => drop(self.adopters.insert(key(host, sequence))),
             Seen::Serving { host, sequence } => self.serves(key(host, sequence), truth, verdict),
             _ => {}
         }

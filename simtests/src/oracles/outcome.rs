@@ -10,7 +10,7 @@ use super::steering::misplaced;
 use super::truth::Truth;
 use crate::base::HostId;
 
-/// The first host's census (the snapshot of its final state), which those of all other hosts must equal.
+/// The first host's census, which those of all other hosts must equal.
 fn reference(truth: &Truth) -> Option<(&HostId, &Census)> {
     truth.census.first_key_value()
 }
@@ -57,7 +57,7 @@ impl Oracle for Agreement {
             }
             // Compare as sets: the member list is sorted by name, so n10 comes before n2, unlike in the list of hosts.
             let view: BTreeSet<_> = truth.hosts[*host].view.iter().filter_map(|member| truth.host_of(member)).collect();
-            if view != truth.core.iter().copied().collect() {
+            if view != truth.survivors.iter().copied().collect() {
                 verdict.fails(Some(*host), None, format!("its view is {:?}", truth.hosts[*host].view));
             }
         }
@@ -84,18 +84,19 @@ impl Oracle for Placed {
         let Some((first, census)) = reference(truth) else { return };
         for (id, row, owners) in &census.rows {
             let Some(spec) = &row.spec else { continue };
-            let live: Vec<_> = truth.live(id).iter().filter(|key| truth.core.contains(&key.0)).collect();
+            let live: Vec<_> = truth.live(id).iter().filter(|key| truth.survivors.contains(&key.0)).collect();
             let version = super::ledger::version(spec);
             let places: Vec<_> = live.iter().map(|key| &truth.instances[*key]).collect();
             let runs_on = |node: &NodeId| places.iter().any(|place| place.pid.node == *node);
-            let said = |node: &NodeId| census.steering.nodes.get(node);
+            let steering_of = |node: &NodeId| census.steering.nodes.get(node);
             // Two deviations from the assigned nodes (`owners`) are allowed: a cordoned owner gets no new copy, and a
             // draining node keeps the copies that no other node takes.
             let owed = owners.iter().filter(|owner| !runs_on(owner));
-            let spares = owed.clone().all(|owner| said(owner).is_some_and(|node| node.cordoned));
+            let spares = owed.clone().all(|owner| steering_of(owner).is_some_and(|node| node.cordoned));
             let odd = || places.iter().filter(|place| !owners.contains(&place.pid.node));
             let empties = |node: &NodeSteering| node.draining || node.weight == 0;
-            let stays = odd().all(|place| owed.clone().count() > 0 || said(&place.pid.node).is_some_and(empties));
+            let stays =
+                odd().all(|place| owed.clone().count() > 0 || steering_of(&place.pid.node).is_some_and(empties));
             if owners.is_empty() && truth.bounds.guided {
                 // None of the nodes that the caller chose can take the child, so it waits. While rebalancing is paused,
                 // it may stay on its old node.
@@ -119,7 +120,7 @@ impl Oracle for Placed {
                 verdict.fails(Some(*first), Some(id), text);
             }
         }
-        for (id, has, should) in &census.lacking {
+        for (id, has, should) in &census.under_replicated {
             verdict.fails(Some(*first), Some(id), format!("it belongs to {has} nodes, and could to {should}"));
         }
     }

@@ -9,7 +9,7 @@ use super::truth::Key;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SimState {
     pub(crate) value: u64,
-    pub(crate) of: Key,
+    pub(crate) source: Key,
 }
 
 impl SimState {
@@ -18,9 +18,9 @@ impl SimState {
     /// Encodes the state in at least `len` bytes.
     pub(crate) fn encode(self, operations: &[u64], len: usize) -> Bytes {
         let mut bytes = self.value.to_le_bytes().to_vec();
-        bytes.extend((self.of.0 as u64).to_le_bytes());
-        bytes.extend(self.of.1.to_le_bytes());
-        bytes.extend(self.of.2.to_le_bytes());
+        bytes.extend((self.source.0 as u64).to_le_bytes());
+        bytes.extend(self.source.1.to_le_bytes());
+        bytes.extend(self.source.2.to_le_bytes());
         bytes.extend([operations.len() as u64].iter().chain(operations).flat_map(|word| word.to_le_bytes()));
         bytes.resize(len.max(bytes.len()), 0x5a);
         bytes.into()
@@ -28,8 +28,8 @@ impl SimState {
 
     pub(crate) fn decode(bytes: &[u8]) -> Option<(Self, Vec<u64>)> {
         let word = |at: usize| bytes.get(at..at + 8)?.first_chunk().map(|word| u64::from_le_bytes(*word));
-        let life = bytes.get(16..20)?.first_chunk().map(|word| u32::from_le_bytes(*word))?;
-        let state = Self { value: word(0)?, of: (usize::try_from(word(8)?).ok()?, life, word(20)?) };
+        let incarnation = bytes.get(16..20)?.first_chunk().map(|word| u32::from_le_bytes(*word))?;
+        let state = Self { value: word(0)?, source: (usize::try_from(word(8)?).ok()?, incarnation, word(20)?) };
         let count = usize::try_from(word(Self::LEN)?).ok()?;
         Some((state, (1..=count).map(|nth| word(Self::LEN + 8 * nth)).collect::<Option<_>>()?))
     }
@@ -46,6 +46,6 @@ pub(crate) fn reply_to(operation: u64, value: u64) -> Bytes {
 }
 
 /// Reads from a child's reply the number of the operation that it answers.
-pub(crate) fn replied(reply: &[u8]) -> u64 {
+pub(crate) fn replied_operation(reply: &[u8]) -> u64 {
     operation_of(reply.get(8..).unwrap_or_default())
 }

@@ -15,7 +15,7 @@ use crate::base::HostId;
 #[derive(Debug, Default)]
 pub(super) struct TokenOrder {
     /// For each host and child, the highest token that the host's registry has listed for a copy on another node.
-    known: BTreeMap<(HostId, ChildId), Token>,
+    highest_tokens: BTreeMap<(HostId, ChildId), Token>,
 }
 
 /// Whether `token` is later than `before` in both ways of comparing: with `<`, as a Rust program would, and by the two
@@ -36,12 +36,12 @@ impl Oracle for TokenOrder {
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         let (host, id, token, done) = match *seen {
-            Seen::Booted { host, .. } => return self.known.retain(|(other, _), _| *other != host),
+            Seen::Booted { host, .. } => return self.highest_tokens.retain(|(other, _), _| *other != host),
             Seen::Row { host, id, lookup: Some(row), .. } => {
                 let me = truth.hosts[host].member.as_ref().map(|member| &member.node);
                 let others = row.placements.iter().filter(|other| Some(&other.pid.node) != me);
                 let Some(highest) = others.map(|other| &other.token).max() else { return };
-                let known = self.known.entry((host, id.clone())).or_insert_with(|| highest.clone());
+                let known = self.highest_tokens.entry((host, id.clone())).or_insert_with(|| highest.clone());
                 if *known < *highest {
                     *known = highest.clone();
                 }
@@ -54,50 +54,49 @@ impl Oracle for TokenOrder {
             }
             // Check only the first `Serve`: a copy that resumes after a failed move may keep its token.
             Seen::Effect { host, effect: Effect::Serve { id, sequence, token, .. } }
-                if truth.instance(host, *sequence).is_some_and(|instance| instance.up.is_none()) =>
+                if truth.instance(host, *sequence).is_some_and(|instance| instance.up_at.is_none()) =>
             {
                 (host, id, token, "told to serve")
             }
             // Skip a start whose spec went through the `child_data_alter` hook handlers: its token was issued before
             // they ran.
             Seen::Effect { host, effect: Effect::Start { spec, pid, token, .. } }
-                if !truth.claimed.contains_key(&(host, truth.hosts[host].lives, pid.sequence)) =>
+                if !truth.altering.contains_key(&(host, truth.hosts[host].incarnation, pid.sequence)) =>
             {
                 (host, &spec.id, token, "started")
             }
             _ => return,
         };
-        let known = self.known.get(&(host, id.clone()));
+        let known = self.highest_tokens.get(&(host, id.clone()));
         let later = known.is_none_or(|known| is_later(token, known));
         verdict.check(later, host, id, || format!("it is {done} with token {token}, and {known:?} was known"));
     }
 }
 
 /// S6: a node that does not see a quorum of members starts nothing, even in the step in which it loses the quorum. A
-/// hub that is locked (barred from serving) by an expired lease or a custom partition rule starts nothing and stops its
-/// children.
+/// hub that is locked by an expired lease or a custom partition rule starts nothing and stops its children.
 #[derive(Debug, Default)]
 pub(super) struct NoStartWhenLocked {
     /// For each host whose hub is locked, when the lock began. A pause of the host's process restarts this time.
-    locked: BTreeMap<HostId, u64>,
+    locked_since: BTreeMap<HostId, u64>,
 }
 
 impl NoStartWhenLocked {
     fn judge_locked(&mut self, truth: &Truth, verdict: &mut Verdict<'_>) {
         for (host, here) in (0..).zip(&truth.hosts) {
             if here.locked && !here.stalled && here.member.is_some() {
-                self.locked.entry(host).or_insert(truth.now);
+                self.locked_since.entry(host).or_insert(truth.now);
             } else {
-                self.locked.remove(&host);
+                self.locked_since.remove(&host);
             }
         }
-        if self.locked.is_empty() {
+        if self.locked_since.is_empty() {
             return;
         }
         for key in truth.live.values().flatten() {
-            let Some(since) = self.locked.get(&key.0) else { continue };
+            let Some(since) = self.locked_since.get(&key.0) else { continue };
             let instance = &truth.instances[key];
-            let lasts = truth.now - instance.asked.max(*since);
+            let lasts = truth.now - instance.ordered_at.max(*since);
             if lasts > truth.bounds.stop + truth.bounds.slack {
                 verdict.check(instance.stopping.is_some(), key.0, &instance.id, || {
                     format!("{} goes on although the hub is locked for {lasts} us", instance.pid)

@@ -13,27 +13,27 @@ use crate::base::{HostId, SECOND};
 
 /// For how long after a peer rejects it a node must not become ready as a cluster of its own. The core waits 20 s, but
 /// by its own clock, which may run fast.
-const REJECTION: u64 = 19 * SECOND;
+const WAIT_AFTER_REJECTION: u64 = 19 * SECOND;
 
 /// READY: a node that is rejected by a peer, cannot resolve a peer's address, or is cut off from a member that it has
 /// met, does not found a new cluster, and so starts nothing.
 /// A node's first start is exempt: the simulator sets `first_start`, which founds a cluster on purpose.
 #[derive(Debug, Default)]
-pub(super) struct Joined {
+pub(super) struct NoEarlyFounding {
     /// For each joining host: the addresses at which its cluster may still exist, each with the reason why it was not
     /// reached and the time at which that reason expires.
-    joining: BTreeMap<HostId, BTreeMap<(Addr, Doubt), u64>>,
+    joining: BTreeMap<HostId, BTreeMap<(Addr, JoinObstacle), u64>>,
     /// The restarted hosts that have not been ready yet.
     restarted: BTreeSet<HostId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Doubt {
+enum JoinObstacle {
     Rejected,
     Unresolved,
 }
 
-impl Oracle for Joined {
+impl Oracle for NoEarlyFounding {
     fn id(&self) -> &'static str {
         "READY"
     }
@@ -44,32 +44,32 @@ impl Oracle for Joined {
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         match *seen {
-            Seen::Booted { host, .. } if truth.hosts[host].lives > 1 => {
+            Seen::Booted { host, .. } if truth.hosts[host].incarnation > 1 => {
                 self.restarted.insert(host);
                 drop(self.joining.insert(host, BTreeMap::new()))
             }
             Seen::Input { host, input: Input::Link(event) } => {
-                let Some(doubts) = self.joining.get_mut(&host) else { return };
+                let Some(obstacles) = self.joining.get_mut(&host) else { return };
                 match event {
                     LinkEvent::Failed { addr, reason: DialFailure::Rejected, .. } => {
                         verdict.checked();
-                        doubts.insert((addr.clone(), Doubt::Rejected), truth.now + REJECTION);
+                        obstacles.insert((addr.clone(), JoinObstacle::Rejected), truth.now + WAIT_AFTER_REJECTION);
                     }
                     LinkEvent::Failed { reason: DialFailure::Unreachable, .. } => {}
-                    LinkEvent::Failed { addr, .. } => drop(doubts.remove(&(addr.clone(), Doubt::Rejected))),
+                    LinkEvent::Failed { addr, .. } => drop(obstacles.remove(&(addr.clone(), JoinObstacle::Rejected))),
                     // A node that has a link to a peer may join through that peer, so stop tracking it.
                     LinkEvent::Up { .. } => drop(self.joining.remove(&host)),
                     _ => {}
                 }
             }
             Seen::Input { host, input: Input::Search(event) } => {
-                let Some(doubts) = self.joining.get_mut(&host) else { return };
+                let Some(obstacles) = self.joining.get_mut(&host) else { return };
                 match event {
                     SearchEvent::LookingUp { seed } if *seed != address(host) => {
                         verdict.checked();
-                        doubts.insert((seed.clone(), Doubt::Unresolved), u64::MAX);
+                        obstacles.insert((seed.clone(), JoinObstacle::Unresolved), u64::MAX);
                     }
-                    SearchEvent::Resolved { seed } => drop(doubts.remove(&(seed.clone(), Doubt::Unresolved))),
+                    SearchEvent::Resolved { seed } => drop(obstacles.remove(&(seed.clone(), JoinObstacle::Unresolved))),
                     _ => {}
                 }
             }
@@ -77,15 +77,15 @@ impl Oracle for Joined {
                 // With leases, a lone founder stays locked.
                 if self.restarted.remove(&host) && view.len() == 1 && truth.bounds.lease == 0 {
                     verdict.checked();
-                    let mut met = truth.hosts[host].met.iter().filter_map(|member| truth.host_of(member));
+                    let mut met = truth.hosts[host].met_while_joining.iter().filter_map(|member| truth.host_of(member));
                     let serves = |other: HostId| truth.hosts[other].phase == Some(Phase::Ready);
                     if let Some(lost) = met.find(|other| serves(*other) && truth.is_cut(*other, host)) {
                         let text = format!("it begins alone, although it has met {}", truth.names[lost]);
                         verdict.fails(Some(host), None, text);
                     }
                 }
-                let mut doubts = self.joining.remove(&host).into_iter().flatten();
-                if let Some(((addr, why), _)) = doubts.find(|(_, until)| *until > truth.now) {
+                let mut obstacles = self.joining.remove(&host).into_iter().flatten();
+                if let Some(((addr, why), _)) = obstacles.find(|(_, until)| *until > truth.now) {
                     verdict.fails(
                         Some(host),
                         None,
@@ -93,7 +93,7 @@ impl Oracle for Joined {
                     );
                 }
             }
-            Seen::Effect { host, effect: Effect::Start { spec, .. } } if truth.joins(host) => {
+            Seen::Effect { host, effect: Effect::Start { spec, .. } } if truth.is_down_or_joining(host) => {
                 verdict.fails(Some(host), Some(&spec.id), "it is started by a node that has not joined");
             }
             _ => {}

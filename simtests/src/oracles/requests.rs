@@ -10,32 +10,32 @@ use process_hub_core::request::{StartOutcome, StartResult, Status, StopOutcome, 
 use process_hub_core::steering::Steer;
 
 use super::seen::{Oracle, Seen, Verdict, kind};
-use super::stops::Confirmed;
+use super::stops::ConfirmedStops;
 use super::truth::Truth;
 use crate::base::HostId;
 
 /// S21: each request is answered exactly once, by its deadline.
 #[derive(Debug, Default)]
-pub(super) struct Once {
-    open: BTreeMap<(HostId, RequestId), Due>,
+pub(super) struct AnsweredOnce {
+    open: BTreeMap<(HostId, RequestId), Deadline>,
     /// For each host, the total time of its past stalls, and the start of the current stall.
     stalled: BTreeMap<HostId, (u64, Option<u64>)>,
 }
 
 #[derive(Debug)]
-struct Due {
+struct Deadline {
     at: u64,
     /// The deadline that applies instead of `at` if the hub loses its quorum meanwhile, since starts and stops then
     /// wait for the quorum to return.
-    locked: u64,
+    if_locked: u64,
     stalled: u64,
-    told: bool,
+    is_reported: bool,
 }
 
 /// How long the answer to an operator's command may wait for the disk.
 const DISK_TIMEOUT: Duration = Duration::from_secs(5);
 
-fn lasts(act: &Steer) -> bool {
+fn has_lasting_effect(act: &Steer) -> bool {
     !matches!(act, Steer::Migrate { .. } | Steer::Forget { .. })
 }
 
@@ -63,22 +63,22 @@ pub(super) fn micros(span: Duration) -> u64 {
     u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
 }
 
-impl Once {
-    fn overdue(&mut self, truth: &Truth, verdict: &mut Verdict<'_>) {
+impl AnsweredOnce {
+    fn check_overdue(&mut self, truth: &Truth, verdict: &mut Verdict<'_>) {
         let of_locked = self.open.iter_mut().filter(|((host, _), _)| truth.hosts[*host].locked);
-        of_locked.for_each(|(_, due)| due.at = due.at.max(due.locked));
-        for ((host, id), due) in self.open.iter_mut().filter(|(_, due)| !due.told && due.at < truth.now) {
+        of_locked.for_each(|(_, due)| due.at = due.at.max(due.if_locked));
+        for ((host, id), due) in self.open.iter_mut().filter(|(_, due)| !due.is_reported && due.at < truth.now) {
             let (total, since) = self.stalled.get(host).copied().unwrap_or_default();
             let stalled = total - due.stalled;
             if since.is_none() && due.at + stalled + truth.bounds.slack < truth.now {
-                due.told = true;
+                due.is_reported = true;
                 verdict.fails(Some(*host), None, format!("request {} has no answer after its deadline", id.0));
             }
         }
     }
 }
 
-impl Oracle for Once {
+impl Oracle for AnsweredOnce {
     fn id(&self) -> &'static str {
         "S21"
     }
@@ -91,7 +91,7 @@ impl Oracle for Once {
         match *seen {
             Seen::Input { host, input: Input::Request { id, request } } => {
                 let stalled = self.stalled.get(&host).map_or(0, |stalled| stalled.0);
-                let waits = truth.joins(host) || truth.window.is_some();
+                let waits = truth.is_down_or_joining(host) || truth.window.is_some();
                 let deadline = match request {
                     // Even a start or stop that is not awaited may take its full timeout here: it waits until the node
                     // has joined, and until the limit on unacknowledged data (the send window) lets it be sent.
@@ -99,21 +99,23 @@ impl Oracle for Once {
                     Request::Stop { options, .. } if waits => options.timeout,
                     // A command with a lasting effect is answered once it is saved, or when the wait for the disk times
                     // out.
-                    Request::Steer { act, .. } if truth.saves_states && lasts(act) => deadline(request) + DISK_TIMEOUT,
+                    Request::Steer { act, .. } if truth.saves_states && has_lasting_effect(act) => {
+                        deadline(request) + DISK_TIMEOUT
+                    }
                     request => deadline(request),
                 };
-                let patience = match request {
+                let locked_timeout = match request {
                     Request::Start { options, .. } => options.timeout,
                     Request::Stop { options, .. } => options.timeout,
                     _ => deadline,
                 };
-                let [at, locked] = [deadline, patience].map(|span| truth.now + micros(span));
-                self.open.insert((host, *id), Due { at, locked, stalled, told: false });
+                let [at, locked] = [deadline, locked_timeout].map(|span| truth.now + micros(span));
+                self.open.insert((host, *id), Deadline { at, if_locked: locked, stalled, is_reported: false });
             }
             // The simulator cancels only get-or-starts and monitors, which are then answered at once.
             Seen::Input { host, input: Input::Cancel { id, .. } } => {
                 if let Some(due) = self.open.get_mut(&(host, *id)) {
-                    (due.at, due.locked) = (truth.now, truth.now);
+                    (due.at, due.if_locked) = (truth.now, truth.now);
                 }
             }
             Seen::Effect { host, effect: Effect::Reply { id, .. } } => {
@@ -134,7 +136,7 @@ impl Oracle for Once {
                     _ => {}
                 }
             }
-            Seen::Probe => self.overdue(truth, verdict),
+            Seen::Probe => self.check_overdue(truth, verdict),
             _ => {}
         }
     }
@@ -143,20 +145,20 @@ impl Oracle for Once {
 /// S22: replies are truthful. The instances in the reply to a start did run, and a confirmed stop has ended the
 /// instance.
 #[derive(Debug, Default)]
-pub(super) struct Honest {
+pub(super) struct TruthfulReplies {
     starts: BTreeMap<(HostId, RequestId), (u64, BTreeMap<ChildId, u64>)>,
     stops: BTreeMap<(HostId, RequestId), (u64, BTreeMap<ChildId, u64>)>,
-    confirmed: Confirmed,
+    confirmed: ConfirmedStops,
 }
 
-impl Honest {
+impl TruthfulReplies {
     fn started(&self, key: (HostId, RequestId), result: &StartResult, truth: &Truth, verdict: &mut Verdict<'_>) {
         let Some((asked, versions)) = self.starts.get(&key) else { return };
         for (id, pids) in &result.started {
             for pid in pids {
                 let instance = truth.pids.get(pid).and_then(|key| truth.instances.get(key));
                 let lived = instance.is_some_and(|instance| {
-                    instance.id == *id && instance.up.is_some() && instance.gone.is_none_or(|gone| gone >= *asked)
+                    instance.id == *id && instance.up_at.is_some() && instance.gone_at.is_none_or(|gone| gone >= *asked)
                 });
                 verdict.check(lived, key.0, id, || format!("{pid} is reported as started and did not live meanwhile"));
                 let ours = instance.is_some_and(|instance| versions.get(id) == Some(&instance.version));
@@ -186,7 +188,7 @@ impl Honest {
                     let instance = &truth.instances[*other];
                     instance.pid.node == *node
                         && versions.get(id) == Some(&instance.version)
-                        && instance.asked < *asked
+                        && instance.ordered_at < *asked
                         && instance.serves()
                 });
                 verdict
@@ -196,7 +198,7 @@ impl Honest {
     }
 }
 
-impl Oracle for Honest {
+impl Oracle for TruthfulReplies {
     fn id(&self) -> &'static str {
         "S22"
     }
@@ -214,7 +216,7 @@ impl Oracle for Honest {
                     self.starts.insert((host, *id), (truth.now, versions.collect()));
                 }
                 Request::Stop { ids, .. } => {
-                    let shown = |id: &ChildId| Some((id.clone(), truth.ledger.shown(host, id)?));
+                    let shown = |id: &ChildId| Some((id.clone(), truth.ledger.listed_version(host, id)?));
                     self.stops.insert((host, *id), (truth.now, ids.iter().filter_map(shown).collect()));
                 }
                 _ => {}

@@ -19,18 +19,18 @@ pub(super) struct RestartRule {
     /// For each host, the starts that have ended there and must not restart.
     done: BTreeMap<HostId, BTreeSet<u64>>,
     /// The failures of each start, by host, child and version.
-    failed: BTreeMap<(HostId, ChildId, u64), Failed>,
+    failed: BTreeMap<(HostId, ChildId, u64), FailureHistory>,
 }
 
 /// The times of the failure that awaits a restart, of earlier failures, and of recent restarts.
 #[derive(Debug, Default)]
-struct Failed {
+struct FailureHistory {
     at: Option<u64>,
-    before: Vec<u64>,
+    earlier_failures: Vec<u64>,
     restarts: Vec<u64>,
     /// The limit on restarts per time window was reached. The restart then waits until the window allows another one,
     /// instead of for the back-off.
-    limited: bool,
+    is_rate_limited: bool,
 }
 
 impl RestartRule {
@@ -54,7 +54,7 @@ impl RestartRule {
         }
         let Some(failed) = self.failed.get_mut(&(host, id.clone(), version)) else { return };
         let Some(at) = failed.at.take() else { return };
-        let limited = std::mem::take(&mut failed.limited);
+        let limited = std::mem::take(&mut failed.is_rate_limited);
         verdict.checked();
         // Shorten each time span by the hub's drift, and at least by 0.1 %, because the node's clock may run too fast.
         let fast = |span: u64| span - (span / 1_000).max((span * truth.bounds.drift).div_ceil(1_000_000));
@@ -65,8 +65,8 @@ impl RestartRule {
             return;
         }
         // The back-off depends only on the earlier failures that happened within `window` of the latest failure.
-        failed.before.retain(|time| at - time < window);
-        if let Some(doublings) = failed.before.len().min(20).checked_sub(1).filter(|_| !limited) {
+        failed.earlier_failures.retain(|time| at - time < window);
+        if let Some(doublings) = failed.earlier_failures.len().min(20).checked_sub(1).filter(|_| !limited) {
             let least = fast((truth.bounds.restart_backoff << doublings).min(window));
             let waited = truth.now - at;
             if waited < least {
@@ -74,7 +74,7 @@ impl RestartRule {
                 verdict.fails(Some(host), Some(id), text);
             }
         }
-        failed.before.push(at);
+        failed.earlier_failures.push(at);
         failed.restarts.push(truth.now);
         failed.restarts.retain(|time| truth.now - time < window);
         if failed.restarts.len() > truth.bounds.max_restarts as usize {
@@ -109,7 +109,7 @@ impl Oracle for RestartRule {
             }
             Seen::Effect { host, effect: Effect::Hook { event: HookEvent::RestartIntensityReached { id }, .. } } => {
                 let its = self.failed.iter_mut().filter(|((at, of, _), _)| (at, of) == (&host, id));
-                its.for_each(|(_, failed)| failed.limited = true);
+                its.for_each(|(_, failed)| failed.is_rate_limited = true);
             }
             Seen::Effect { host, effect: Effect::Start { spec, .. } } => {
                 self.started(host, &spec.id, ledger::version(spec), truth, verdict);

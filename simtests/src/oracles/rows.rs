@@ -21,7 +21,7 @@ pub(super) struct Monotonic {
     newest: BTreeMap<HostId, BTreeMap<(ChildId, NodeId), Pid>>,
     sizes: BTreeMap<HostId, u32>,
     /// Whether an operator has reset the cluster size, made the hub forget a node, or made a node leave.
-    told: bool,
+    may_shrink: bool,
     views: BTreeMap<HostId, u64>,
 }
 
@@ -41,7 +41,7 @@ impl Oracle for Monotonic {
                 self.sizes.remove(&host);
             }
             Seen::Input { input: Input::Request { request, .. }, .. } => {
-                self.told |= matches!(
+                self.may_shrink |= matches!(
                     request,
                     Request::ResetClusterSize { .. }
                         | Request::Steer { act: Steer::Forget { .. }, .. }
@@ -54,8 +54,8 @@ impl Oracle for Monotonic {
                 let before = self.sizes.insert(host, size).unwrap_or_default();
                 verdict.checked();
                 // The size may also shrink if a malicious member (`insider`) can forge a reset, or if the settings have
-                // changed (`switched`), because a new partition strategy starts with its own size.
-                if size < before && !self.told && !truth.switched && truth.insider.is_none() {
+                // changed (`has_switched_settings`), because a new partition strategy starts with its own size.
+                if size < before && !self.may_shrink && !truth.has_switched_settings && truth.insider.is_none() {
                     let text = format!("it took the cluster to be of {before} nodes, now of {size}");
                     verdict.fails(Some(host), None, text);
                 }
@@ -91,13 +91,15 @@ pub(super) struct OwnRows {
 impl OwnRows {
     fn sent(host: HostId, batch: &Batch, truth: &Truth, verdict: &mut Verdict<'_>) {
         for row in &batch.rows {
-            let key = (host, truth.hosts[host].lives, row.sequence);
-            let instance = truth.instances.get(&key).map(|instance| &instance.id).or_else(|| truth.claimed.get(&key));
+            let key = (host, truth.hosts[host].incarnation, row.sequence);
+            let instance = truth.instances.get(&key).map(|instance| &instance.id).or_else(|| truth.altering.get(&key));
             // A row without a fencing token means that the child waits to be restarted. Such a row is valid only if the
             // child's last instance on this node exited without being ordered to stop.
             let restarts = || {
                 let mut earlier = truth.instances.range((key.0, key.1, 0)..key).map(|(_, instance)| instance);
-                earlier.rfind(|one| one.id == row.id).is_some_and(|last| last.gone.is_some() && last.stopping.is_none())
+                earlier
+                    .rfind(|one| one.id == row.id)
+                    .is_some_and(|last| last.gone_at.is_some() && last.stopping.is_none())
             };
             let real =
                 if (row.state, row.token) == (RowState::Starting, 0) { restarts() } else { instance == Some(&row.id) };
@@ -135,7 +137,7 @@ impl Oracle for OwnRows {
                 }
                 _ => {}
             },
-            Seen::Row { host, id, lookup: Some(row), .. } if !truth.in_all_names || truth.insider.is_none() => {
+            Seen::Row { host, id, lookup: Some(row), .. } if !truth.insider_impersonates || truth.insider.is_none() => {
                 for placement in row.placements.iter().filter(|place| truth.is_honest(&place.pid)) {
                     let pid = &placement.pid;
                     let instance = truth.pids.get(pid).and_then(|key| truth.instances.get(key));
@@ -166,7 +168,7 @@ impl Oracle for NoPhantom {
         let view = &truth.hosts[host].view;
         for placement in row.placements.iter().filter(|place| truth.is_honest(&place.pid)) {
             let pid = &placement.pid;
-            let inside = view.contains(&pid.member()) || raised(truth, host, pid);
+            let inside = view.contains(&pid.member()) || is_process_in_view(truth, host, pid);
             verdict.check(inside, host, id, || format!("{pid} is shown, and its member is not in the view {view:?}"));
         }
     }
@@ -174,9 +176,9 @@ impl Oracle for NoPhantom {
 
 /// Whether the process that runs `pid` is in the view of `host`, under any boot number. A running node raises its boot
 /// number if its peers know a higher one for its name, so the number in `pid` may be outdated.
-fn raised(truth: &Truth, host: HostId, pid: &Pid) -> bool {
-    let Some((there, life, _)) = truth.pids.get(pid) else { return false };
-    truth.hosts[host].view.iter().any(|member| truth.members.get(member) == Some(&(*there, *life)))
+fn is_process_in_view(truth: &Truth, host: HostId, pid: &Pid) -> bool {
+    let Some((there, incarnation, _)) = truth.pids.get(pid) else { return false };
+    truth.hosts[host].view.iter().any(|member| truth.members.get(member) == Some(&(*there, *incarnation)))
 }
 
 /// MIR: a copy of the registry that is updated only from the changes that the node reports equals the real registry.
@@ -226,9 +228,9 @@ impl Oracle for Mirror {
 /// CFG: once a node is settled (has no work left), every member of its view uses, or has used, the same shared settings
 /// as the node. All members of a view use the same wire encoding.
 #[derive(Debug)]
-pub(super) struct Alike;
+pub(super) struct SameSettings;
 
-impl Oracle for Alike {
+impl Oracle for SameSettings {
     fn id(&self) -> &'static str {
         "CFG"
     }
@@ -239,12 +241,12 @@ impl Oracle for Alike {
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         for (host, here) in truth.hosts.iter().enumerate().filter(|(_, here)| here.is_settled) {
-            let (Seen::Probe, Some(settings)) = (seen, here.settings.last()) else { continue };
-            let lacks = |there: HostId| {
-                let had = &truth.hosts[there].settings;
+            let (Seen::Probe, Some(settings)) = (seen, here.settings_digests.last()) else { continue };
+            let problem = |there: HostId| {
+                let had = &truth.hosts[there].settings_digests;
                 !had.is_empty() && !had.contains(settings)
             };
-            if let Some(member) = here.view.iter().find(|member| truth.host_of(member).is_some_and(lacks)) {
+            if let Some(member) = here.view.iter().find(|member| truth.host_of(member).is_some_and(problem)) {
                 verdict.fails(Some(host), None, format!("its view is complete, and {member} has other settings"));
             }
         }

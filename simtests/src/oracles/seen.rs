@@ -20,7 +20,7 @@ pub(crate) enum Seen<'a> {
     /// A node started.
     Booted { host: HostId, member: &'a Member },
     /// A host uses this wire encoding from its next start on. Hosts with different encodings cannot communicate.
-    Speaks { host: HostId, encoding: i8 },
+    EncodingSet { host: HostId, encoding: i8 },
     /// A node died, with all its instances.
     Died { host: HostId },
     /// A host stalls (`on`) or resumes. A stalled host handles nothing.
@@ -34,7 +34,7 @@ pub(crate) enum Seen<'a> {
     Input { host: HostId, input: &'a Input },
     /// A node is about to carry out a stop request. `starts` lists each start of the requested children that the node
     /// knows of, as child id and version.
-    Observed { host: HostId, id: RequestId, starts: &'a [(ChildId, u64)] },
+    StopObserved { host: HostId, id: RequestId, starts: &'a [(ChildId, u64)] },
     /// A node begins to save its declared children.
     Saving { host: HostId },
     /// The save is complete: the disk holds the children that were declared when the save began.
@@ -44,7 +44,7 @@ pub(crate) enum Seen<'a> {
     /// The host's disk is its backup again.
     BackupRestored { host: HostId },
     /// A write of the host's state file is complete. The file now has this quorum state and these holders of leases.
-    Promised { host: HostId, promises: Option<(Known, &'a [Member])> },
+    StatePersisted { host: HostId, promises: Option<(Known, &'a [Member])> },
     /// A hub's effective settings and highest protocol version, and by how many millionths its clock is fast. Precedes
     /// each `View`.
     Configured { host: HostId, config: &'a HubConfig, protocol: u16, ppm: i64 },
@@ -57,7 +57,7 @@ pub(crate) enum Seen<'a> {
     /// An instance is frozen for a handover: it handles no messages until it is ordered to serve again.
     Frozen { host: HostId, sequence: u64 },
     /// An instance has taken over this state, or merged it into its own.
-    Took { host: HostId, sequence: u64, state: SimState, operations: &'a [u64], merge: bool },
+    StateAdopted { host: HostId, sequence: u64, state: SimState, operations: &'a [u64], merge: bool },
     /// An instance begins to serve: after its start, after standing by, or after being frozen.
     Serving { host: HostId, sequence: u64 },
     /// An instance has ended, although its node may not know that yet.
@@ -72,12 +72,12 @@ pub(crate) enum Seen<'a> {
     Row { host: HostId, id: &'a ChildId, lookup: Option<&'a Lookup>, owners: &'a [NodeId] },
     /// A node has finished a step, which is the handling of one input.
     Step { host: HostId, size: StepSize },
-    /// A hub has recomputed its registry's running counters. `wrong` describes any mismatch.
-    Audited { host: HostId, wrong: Option<&'a str> },
+    /// A hub has recomputed its registry's running counters. `mismatch` describes any mismatch.
+    Audited { host: HostId, mismatch: Option<&'a str> },
     /// A periodic event that lets oracles check their time limits.
     Probe,
-    /// The faults are over. The hosts in `core` stay healthy and connected; the others are gone for good.
-    Healed { core: &'a [HostId] },
+    /// The faults are over. The hosts in `survivors` stay healthy and connected; the others are gone for good.
+    Healed { survivors: &'a [HostId] },
     /// A snapshot of the state of a surviving host.
     Census { host: HostId, census: &'a Census },
     /// The time allowed for the cluster to converge has passed. A `Census` event for every surviving host precedes this
@@ -86,10 +86,10 @@ pub(crate) enum Seen<'a> {
     /// Three times the time allowed for convergence has passed.
     Finished,
     /// At the end of the run, a new host joined and a child was started. If either did not finish within the time
-    /// allowed for convergence, `lacks` describes the problem.
-    Joined { host: HostId, lacks: Option<&'a str> },
-    /// A request was made on a healthy cluster. `lacks` gives the reason if it was not carried out at once.
-    Asked { host: HostId, what: &'a str, lacks: Option<&'a str> },
+    /// allowed for convergence, `problem` describes the problem.
+    Joined { host: HostId, problem: Option<&'a str> },
+    /// A request was made on a healthy cluster. `problem` gives the reason if it was not carried out at once.
+    TrialRequest { host: HostId, description: &'a str, problem: Option<&'a str> },
 }
 
 /// The kinds of [`Seen`] as bits, so that an oracle can subscribe to only some events.
@@ -155,15 +155,15 @@ impl Seen<'_> {
         match self {
             Seen::Booted { .. } | Seen::Saving { .. } | Seen::Saved { .. } => kind::BOOTED,
             Seen::BackedUp { .. } | Seen::BackupRestored { .. } => kind::BOOTED,
-            Seen::Promised { .. } | Seen::Leased { .. } | Seen::Confirmed { .. } => kind::LEASE,
+            Seen::StatePersisted { .. } | Seen::Leased { .. } | Seen::Confirmed { .. } => kind::LEASE,
             Seen::Configured { .. } => kind::LEASE,
             Seen::Died { .. } => kind::DIED,
-            Seen::Stalled { .. } | Seen::Cut { .. } | Seen::Disturbed { .. } | Seen::Speaks { .. } => kind::FAULT,
+            Seen::Stalled { .. } | Seen::Cut { .. } | Seen::Disturbed { .. } | Seen::EncodingSet { .. } => kind::FAULT,
             Seen::Input { input, .. } => kind::of_input(input),
-            Seen::Observed { .. } => kind::REQUEST,
+            Seen::StopObserved { .. } => kind::REQUEST,
             Seen::Effect { effect, .. } => kind::of_effect(effect),
             Seen::Serving { .. } => kind::SERVING,
-            Seen::Frozen { .. } | Seen::Took { .. } => kind::MOVE,
+            Seen::Frozen { .. } | Seen::StateAdopted { .. } => kind::MOVE,
             Seen::Ended { .. } => kind::ENDED,
             Seen::Applied { .. } => kind::APPLIED,
             Seen::View { .. } | Seen::Size { .. } => kind::VIEW,
@@ -172,9 +172,11 @@ impl Seen<'_> {
             Seen::Probe => kind::PROBE,
             Seen::Audited { .. } => kind::AUDITED,
             Seen::Census { .. } => kind::CENSUS,
-            Seen::Healed { .. } | Seen::Converged | Seen::Finished | Seen::Joined { .. } | Seen::Asked { .. } => {
-                kind::PHASE
-            }
+            Seen::Healed { .. }
+            | Seen::Converged
+            | Seen::Finished
+            | Seen::Joined { .. }
+            | Seen::TrialRequest { .. } => kind::PHASE,
         }
     }
 }
@@ -188,13 +190,13 @@ pub(crate) struct StepSize {
     /// The number of effects emitted.
     pub(crate) effects: usize,
     /// The number of children named in replies and outgoing messages.
-    pub(crate) tells: usize,
+    pub(crate) output: usize,
     /// Records and instances that the step looked at.
-    pub(crate) looked: usize,
+    pub(crate) visited: usize,
     /// The number of requests that are still unanswered after the step.
-    pub(crate) open: usize,
+    pub(crate) open_requests: usize,
     /// The largest count of unacknowledged bytes for one member, and of queued messages for one child.
-    pub(crate) waiting: (usize, usize),
+    pub(crate) backlog: (usize, usize),
     /// The largest count of unacknowledged bytes for one member before the step.
     pub(crate) unacknowledged: usize,
     /// Ticks in a row without any time passing.
@@ -209,7 +211,7 @@ pub(crate) struct Census {
     /// The wanted number of copies of each child, given enough nodes.
     pub(crate) copies: usize,
     /// Children with too few owners, each with the actual and the expected number.
-    pub(crate) lacking: Vec<(ChildId, usize, usize)>,
+    pub(crate) under_replicated: Vec<(ChildId, usize, usize)>,
     /// The operators' settings: cordons, drains, weights, labels and the pause.
     pub(crate) steering: Steering,
     /// The digest of the declared children.
@@ -219,7 +221,7 @@ pub(crate) struct Census {
     /// Whether the hub lacks its quorum.
     pub(crate) locked: bool,
     /// The number of unanswered requests.
-    pub(crate) open: usize,
+    pub(crate) open_requests: usize,
     /// The number of child migrations in progress.
     pub(crate) moves: usize,
     /// The local instances that the hub lists.

@@ -10,12 +10,12 @@ use super::truth::Truth;
 
 /// PID: no pid and no token is ever used for two instances.
 #[derive(Debug, Default)]
-pub(super) struct Unique {
+pub(super) struct UniquePids {
     pids: BTreeSet<Pid>,
     tokens: BTreeMap<Token, Pid>,
 }
 
-impl Oracle for Unique {
+impl Oracle for UniquePids {
     fn id(&self) -> &'static str {
         "PID"
     }

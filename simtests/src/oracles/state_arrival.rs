@@ -18,23 +18,23 @@ use crate::base::HostId;
 /// A state may be lost if its node dies, or its child is stopped or declared again. Except under `Divergence`, it may
 /// also be dropped in favour of a copy that came up independently.
 #[derive(Debug, Default)]
-pub(super) struct Owed {
+pub(super) struct StateArrives {
     /// Copies that have ended and whose state has not been adopted.
     states: BTreeMap<Key, ChildId>,
-    taken: BTreeSet<Key>,
+    adopted: BTreeSet<Key>,
     /// Copies whose nodes have reported a failure since they last began to serve.
     reported: BTreeSet<Key>,
     /// Running copies that were asked for their states since they last began to serve.
-    asked: BTreeSet<Key>,
+    snapshot_requested: BTreeSet<Key>,
 }
 
-impl Owed {
+impl StateArrives {
     fn forget(&mut self, host: HostId, child: Option<&ChildId>) {
         self.states.retain(|key, id| key.0 != host || child.is_some_and(|child| child != id));
     }
 }
 
-impl Oracle for Owed {
+impl Oracle for StateArrives {
     fn id(&self) -> &'static str {
         "S16"
     }
@@ -50,12 +50,12 @@ impl Oracle for Owed {
             return;
         }
         if let Seen::Serving { host, sequence } = *seen {
-            self.reported.remove(&(host, truth.hosts[host].lives, sequence));
-            self.asked.remove(&(host, truth.hosts[host].lives, sequence));
+            self.reported.remove(&(host, truth.hosts[host].incarnation, sequence));
+            self.snapshot_requested.remove(&(host, truth.hosts[host].incarnation, sequence));
         }
         match *seen {
             Seen::Effect { host, effect: Effect::TakeState { sequence, .. } } => {
-                self.asked.insert((host, truth.hosts[host].lives, *sequence));
+                self.snapshot_requested.insert((host, truth.hosts[host].incarnation, *sequence));
             }
             Seen::Effect { host, effect: Effect::Stop { id, sequence, why: StopReason::Moved, .. } } => {
                 let Some(instance) = truth.instance(host, *sequence) else { return };
@@ -64,26 +64,26 @@ impl Oracle for Owed {
                 verdict.check(!unasked, host, id, || format!("{} moves and was not asked for its state", instance.pid));
             }
             Seen::Effect { host, effect: Effect::Stop { id, sequence, why: StopReason::Locked, .. } } => {
-                let key = (host, truth.hosts[host].lives, *sequence);
+                let key = (host, truth.hosts[host].incarnation, *sequence);
                 let Some(instance) = truth.instances.get(&key) else { return };
                 // Exempt a copy that has only just started. A node checks its lease before it handles an input, so it
                 // may lose its quorum before it learns that the copy is up.
                 let has_state = instance.serves() && instance.known_up && truth.just_started != Some((host, *sequence));
-                let unasked = has_state && !self.reported.contains(&key) && !self.asked.contains(&key);
+                let unasked = has_state && !self.reported.contains(&key) && !self.snapshot_requested.contains(&key);
                 verdict.check(!unasked, host, id, || format!("{} ends in a lock without its state", instance.pid));
             }
             Seen::Ended { host, sequence } => {
-                let key = (host, truth.hosts[host].lives, sequence);
+                let key = (host, truth.hosts[host].incarnation, sequence);
                 let Some(instance) = truth.instances.get(&key) else { return };
                 let serves = |other: &Key| truth.instances[other].serves();
                 let outranked = !truth.bounds.merges && truth.live(&instance.id).iter().any(serves);
                 // A lock also owes a report for a copy that never answered.
-                let is_awaited = self.asked.remove(&key) && instance.stopping == Some(StopReason::Locked);
+                let is_awaited = self.snapshot_requested.remove(&key) && instance.stopping == Some(StopReason::Locked);
                 let given = is_awaited
                     || instance.frozen && matches!(instance.stopping, Some(StopReason::Moved | StopReason::Locked));
-                let declared = truth.ledger.shown(host, &instance.id) == Some(instance.version);
+                let declared = truth.ledger.listed_version(host, &instance.id) == Some(instance.version);
                 let keeps = declared && !self.reported.contains(&key);
-                if given && keeps && !outranked && !self.taken.contains(&key) {
+                if given && keeps && !outranked && !self.adopted.contains(&key) {
                     self.states.insert(key, instance.id.clone());
                 }
             }
@@ -92,9 +92,9 @@ impl Oracle for Owed {
                 let together = |key: &Key| truth.settled_together(host, key.0).is_some();
                 self.states.retain(|key, id| *id != instance.id || together(key));
             }
-            Seen::Took { state, .. } => {
-                self.taken.insert(state.of);
-                self.states.remove(&state.of);
+            Seen::StateAdopted { state, .. } => {
+                self.adopted.insert(state.source);
+                self.states.remove(&state.source);
             }
             Seen::Died { host } => self.forget(host, None),
             Seen::Effect { host, effect: Effect::Hook { event: HookEvent::MigrationFailed { id, .. }, .. } } => {
@@ -109,7 +109,7 @@ impl Oracle for Owed {
             }
             Seen::Converged => {
                 // Check only the surviving hosts: a host that is cut off for good keeps its states until they expire.
-                for (key, id) in self.states.iter().filter(|(key, _)| truth.core.contains(&key.0)) {
+                for (key, id) in self.states.iter().filter(|(key, _)| truth.survivors.contains(&key.0)) {
                     let text = format!("the state of {} was not taken, and nobody was told", truth.instances[key].pid);
                     verdict.fails(Some(key.0), Some(id), text);
                 }

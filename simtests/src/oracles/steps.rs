@@ -18,10 +18,10 @@ use crate::base::HostId;
 pub(super) struct BoundedQueues;
 
 /// The most effects that processing one child can cause: a start or stop, hooks, a change, a reply.
-const EFFECTS_A_CHILD: usize = 8;
+const MAX_EFFECTS_PER_CHILD: usize = 8;
 
 /// The minimum number of bytes that an unacknowledged batch counts for.
-const SMALLEST_BATCH: usize = 16;
+const MIN_BATCH_BYTES: usize = 16;
 
 fn longest(batch: &Batch) -> usize {
     let lists = [batch.starts.len(), batch.stops.len(), batch.rows.len(), batch.gone.len(), batch.failures.len()];
@@ -40,11 +40,11 @@ impl Oracle for BoundedQueues {
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         match *seen {
             Seen::Step { host, size } => {
-                let (bytes, messages) = size.waiting;
+                let (bytes, messages) = size.backlog;
                 // Allow one more effect for each unacknowledged batch, because a node resends these batches when a
                 // route to the member opens again.
-                let again = truth.hosts.len() * size.unacknowledged / SMALLEST_BATCH;
-                let bound = EFFECTS_A_CHILD * (truth.slices + size.input) + 64 * truth.hosts.len() + again;
+                let again = truth.hosts.len() * size.unacknowledged / MIN_BATCH_BYTES;
+                let bound = MAX_EFFECTS_PER_CHILD * (truth.max_slice + size.input) + 64 * truth.hosts.len() + again;
                 verdict.checked();
                 if size.effects > bound {
                     let text = format!("{} effects from one input of {} items", size.effects, size.input);
@@ -56,8 +56,8 @@ impl Oracle for BoundedQueues {
                 if messages > limits::WAITING_MESSAGES {
                     verdict.fails(Some(host), None, format!("{messages} messages wait for one child"));
                 }
-                if size.open > limits::OPEN_REQUESTS {
-                    verdict.fails(Some(host), None, format!("{} requests are open", size.open));
+                if size.open_requests > limits::OPEN_REQUESTS {
+                    verdict.fails(Some(host), None, format!("{} requests are open", size.open_requests));
                 }
             }
             Seen::Effect { host, effect: Effect::Send { message: Packet(message), .. } } => {
@@ -89,11 +89,11 @@ pub(super) struct NoLoop;
 
 /// The number of steps at one simulated instant that counts as an endless loop. Even a large batch needs only a few
 /// steps.
-const SPINS: u32 = 20_000;
+const MAX_SPINS: u32 = 20_000;
 
-/// How often a step may visit each child that it concerns, and (`LOOKS_BESIDE`) how many extra visits it may make.
-const LOOKS_A_CHILD: usize = 16;
-const LOOKS_BESIDE: usize = 300;
+/// How often a step may visit each child that it concerns, and (`MAX_EXTRA_VISITS`) how many extra visits it may make.
+const MAX_VISITS_PER_CHILD: usize = 16;
+const MAX_EXTRA_VISITS: usize = 300;
 
 impl Oracle for NoLoop {
     fn id(&self) -> &'static str {
@@ -107,12 +107,12 @@ impl Oracle for NoLoop {
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         let Seen::Step { host, size } = *seen else { return };
         verdict.checked();
-        if size.spins == SPINS {
-            verdict.fails(Some(host), None, format!("{SPINS} steps in one moment"));
+        if size.spins == MAX_SPINS {
+            verdict.fails(Some(host), None, format!("{MAX_SPINS} steps in one moment"));
         }
-        let told = size.input + size.effects + size.tells;
-        if size.looked > LOOKS_A_CHILD * (truth.slices + told) + LOOKS_BESIDE {
-            let text = format!("{} looks at children in one step, which is told and tells of {told}", size.looked);
+        let volume = size.input + size.effects + size.output;
+        if size.visited > MAX_VISITS_PER_CHILD * (truth.max_slice + volume) + MAX_EXTRA_VISITS {
+            let text = format!("{} looks at children in one step, which is told and tells of {volume}", size.visited);
             verdict.fails(Some(host), None, text);
         }
     }
@@ -133,7 +133,7 @@ impl Oracle for RegistryCounters {
     }
 
     fn see(&mut self, seen: &Seen<'_>, _: &Truth, verdict: &mut Verdict<'_>) {
-        let Seen::Audited { host, wrong } = *seen else { return };
+        let Seen::Audited { host, mismatch: wrong } = *seen else { return };
         verdict.checked();
         if let Some(wrong) = wrong {
             verdict.fails(Some(host), None, wrong);
@@ -150,7 +150,7 @@ const ACK_TIMEOUT: u64 = 499_000;
 pub(super) struct NoNeedlessResend {
     /// The last batch that each host has sent to each member: epoch, number, and when.
     last: BTreeMap<(HostId, NodeId, HubId), (u32, u64, u64)>,
-    over: bool,
+    is_disabled: bool,
 }
 
 impl Oracle for NoNeedlessResend {
@@ -163,10 +163,10 @@ impl Oracle for NoNeedlessResend {
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
-        // Even a run without faults (`calm`) ends by cutting off some nodes and adding a new one, so stop checking at
-        // that point.
-        self.over |= matches!(seen, Seen::Cut { .. } | Seen::Died { .. } | Seen::Converged);
-        if !truth.calm || self.over {
+        // Even a run without faults (`is_fault_free`) ends by cutting off some nodes and adding a new one, so stop
+        // checking at that point.
+        self.is_disabled |= matches!(seen, Seen::Cut { .. } | Seen::Died { .. } | Seen::Converged);
+        if !truth.is_fault_free || self.is_disabled {
             return;
         }
         if let Seen::Input { host, input: Input::Link(LinkEvent::Up { member, .. } | LinkEvent::Down { member }) } =

@@ -27,7 +27,7 @@ pub(crate) struct Instance {
     pub(crate) pid: Pid,
     /// Its fencing token.
     pub(crate) token: Token,
-    /// The version (a number unique within the run) of the start request that declared the child.
+    /// The version of the start request that declared the child.
     pub(crate) version: u64,
     /// Whether it is active or passive.
     pub(crate) role: Role,
@@ -36,40 +36,40 @@ pub(crate) struct Instance {
     /// Whether it was started as a standby, which waits for an order to serve.
     pub(crate) standby: bool,
     /// When its node ordered the start.
-    pub(crate) asked: u64,
+    pub(crate) ordered_at: u64,
     /// When it first served.
-    pub(crate) up: Option<u64>,
+    pub(crate) up_at: Option<u64>,
     /// Whether its node has learned that it is up.
     pub(crate) known_up: bool,
     /// Whether it is frozen: it handles no messages until it is ordered to serve.
     pub(crate) frozen: bool,
     /// When it really ended.
-    pub(crate) down: Option<u64>,
+    pub(crate) down_at: Option<u64>,
     /// When its node learned of its end, or died.
-    pub(crate) gone: Option<u64>,
+    pub(crate) gone_at: Option<u64>,
     /// The reason why it was ordered to stop, if it was.
     pub(crate) stopping: Option<StopReason>,
     /// Whether its hub has locked since it started. The order to stop then follows its last snapshot.
-    pub(crate) locked_out: bool,
+    pub(crate) was_locked: bool,
 }
 
 impl Instance {
     /// Whether the instance is up and handles messages.
     #[must_use]
     pub(crate) fn serves(&self) -> bool {
-        self.up.is_some() && !self.frozen && self.down.is_none() && self.gone.is_none()
+        self.up_at.is_some() && !self.frozen && self.down_at.is_none() && self.gone_at.is_none()
     }
 
     /// Whether its node has begun to end it, so that its exit does not fall under its restart rule.
     pub(crate) fn is_being_ended(&self) -> bool {
-        self.stopping.is_some() || self.locked_out
+        self.stopping.is_some() || self.was_locked
     }
 
     /// Whether an exit for `reason` ends the child for good under its restart rule.
     pub(crate) fn ends_its_child(&self, reason: &ExitReason) -> bool {
         match self.restart {
             // An instance that never served does not end the child: another copy serves, or its state is kept.
-            _ if self.up.is_none() => false,
+            _ if self.up_at.is_none() => false,
             Restart::Permanent => false,
             Restart::Transient => *reason == ExitReason::Normal,
             Restart::Temporary => true,
@@ -81,11 +81,11 @@ impl Instance {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HostTruth {
     /// How often the host has booted, which numbers its current incarnation.
-    pub(crate) lives: u32,
+    pub(crate) incarnation: u32,
     /// Digests of the shared settings that this incarnation has used, in order; empty while all hosts have the initial
     /// ones.
-    pub(crate) settings: Vec<u64>,
-    /// Whether its hub has a complete view and no work left. Updated only in runs that track `settings`.
+    pub(crate) settings_digests: Vec<u64>,
+    /// Whether its hub has a complete view and no work left. Updated only in runs that track `settings_digests`.
     pub(crate) is_settled: bool,
     /// The wire encoding that the host uses.
     pub(crate) encoding: i8,
@@ -104,11 +104,11 @@ pub(crate) struct HostTruth {
     /// Whether the host is stalled.
     pub(crate) stalled: bool,
     /// When a fault last affected the host, or its hub last changed phase.
-    pub(crate) disturbed: u64,
+    pub(crate) disturbed_at: u64,
     /// Since when all members of its view have been ready and connected, with that same view.
-    pub(crate) settled: Option<u64>,
+    pub(crate) settled_since: Option<u64>,
     /// The members that were in the view of this incarnation while its hub was joining.
-    pub(crate) met: BTreeSet<Member>,
+    pub(crate) met_while_joining: BTreeSet<Member>,
 }
 
 /// The real state of the simulated cluster, against which the oracles check the nodes.
@@ -119,13 +119,13 @@ pub(crate) struct Truth {
     /// The current simulated time, in microseconds.
     pub(crate) now: u64,
     /// Whether nodes restore their state from disk after a restart.
-    pub(crate) disks: bool,
+    pub(crate) has_disks: bool,
     /// Whether nodes write their durable state to a disk, reliable or not.
     pub(crate) saves_states: bool,
     /// The malicious member, which sends arbitrary messages, if there is one.
     pub(crate) insider: Option<HostId>,
     /// Whether the run has no faults.
-    pub(crate) calm: bool,
+    pub(crate) is_fault_free: bool,
     /// Until when faults other than cuts, stalls and crashes may have an effect, such as slow links or failing
     /// children.
     pub(crate) troubled_until: u64,
@@ -136,19 +136,19 @@ pub(crate) struct Truth {
     /// Whether all hubs were idle at the last `Seen::Probe`. Kept up to date only under a quorum.
     pub(crate) at_rest: bool,
     /// Whether relayed messages arrive in time.
-    pub(crate) relays: bool,
+    pub(crate) has_timely_relays: bool,
     /// Whether the malicious member also impersonates other members.
-    pub(crate) in_all_names: bool,
+    pub(crate) insider_impersonates: bool,
     /// How often the whole cluster has changed its settings.
-    pub(crate) settings: u32,
+    pub(crate) settings_generation: u32,
     /// Whether the nodes use different shared settings, or did so a moment ago.
-    pub(crate) mixed: bool,
+    pub(crate) has_mixed_settings: bool,
     /// Some node has changed its settings while it ran.
-    pub(crate) switched: bool,
+    pub(crate) has_switched_settings: bool,
     /// The send window per member in bytes, if the run uses a small one. Requests may then wait for room.
     pub(crate) window: Option<usize>,
     /// The maximum number of children with pending work that a node may process in one step.
-    pub(crate) slices: usize,
+    pub(crate) max_slice: usize,
     /// The name of each host's node.
     pub(crate) names: Vec<NodeId>,
     /// Every host.
@@ -161,13 +161,13 @@ pub(crate) struct Truth {
     /// raises its boot number if its peers know a higher one for its name.
     pub(crate) members: BTreeMap<Member, (HostId, u32)>,
     /// The child id of each instance whose spec was passed to the alter handlers, which may change it before the start.
-    pub(crate) claimed: BTreeMap<Key, ChildId>,
+    pub(crate) altering: BTreeMap<Key, ChildId>,
     /// Every pid there ever was.
     pub(crate) pids: BTreeMap<Pid, Key>,
     /// Starts and stops, and who knows of them.
     pub(crate) ledger: Ledger,
     /// The surviving hosts, which must converge once the faults are over.
-    pub(crate) core: Vec<HostId>,
+    pub(crate) survivors: Vec<HostId>,
     /// The state of each surviving host at the time when it should have converged.
     pub(crate) census: BTreeMap<HostId, Census>,
     cuts: Vec<bool>,
@@ -205,13 +205,14 @@ impl Truth {
     /// Whether the incarnation that this member belongs to has died.
     #[must_use]
     pub(crate) fn has_died(&self, member: &Member) -> bool {
-        let over =
-            |(host, life): &(HostId, u32)| self.hosts[*host].member.is_none() || self.hosts[*host].lives != *life;
+        let over = |(host, incarnation): &(HostId, u32)| {
+            self.hosts[*host].member.is_none() || self.hosts[*host].incarnation != *incarnation
+        };
         self.members.get(member).is_some_and(over)
     }
 
     /// Whether the host is down or still joining, and so does not know the declared children yet.
-    pub(crate) fn joins(&self, host: HostId) -> bool {
+    pub(crate) fn is_down_or_joining(&self, host: HostId) -> bool {
         self.hosts[host].phase.is_none_or(|phase| phase == Phase::Joining)
     }
 
@@ -230,7 +231,7 @@ impl Truth {
     /// The instance with this sequence number in the host's current incarnation.
     #[must_use]
     pub(crate) fn instance(&self, host: HostId, sequence: u64) -> Option<&Instance> {
-        self.instances.get(&(host, self.hosts[host].lives, sequence))
+        self.instances.get(&(host, self.hosts[host].incarnation, sequence))
     }
 
     /// Whether frames from one host to another are held, or would not be understood there.
@@ -242,7 +243,7 @@ impl Truth {
     /// How long two copies of a child may both run after the sides of a partition agree on one view again. The time is
     /// longer if a step processes few children, because each small batch needs an exchange with another node.
     pub(crate) fn overlap(&self) -> u64 {
-        let words = (self.live.len() / self.slices.max(1)) as u64 * self.bounds.delay;
+        let words = (self.live.len() / self.max_slice.max(1)) as u64 * self.bounds.delay;
         // If a child was started twice, a node may learn which start wins only from the last member that it compares
         // registries with. Each message of a comparison lists `slices / 2` children, and takes a round trip.
         let comparisons = 4 * words * (self.hosts.len() as u64).saturating_sub(1);
@@ -256,7 +257,7 @@ impl Truth {
         if one.view_hash != other.view_hash || one.view != other.view {
             return None;
         }
-        Some(one.settled?.max(other.settled?)).filter(|since| *since <= self.now)
+        Some(one.settled_since?.max(other.settled_since?)).filter(|since| *since <= self.now)
     }
 
     pub(crate) fn see(&mut self, seen: &Seen<'_>) {
@@ -270,36 +271,41 @@ impl Truth {
         }
         match *seen {
             Seen::Booted { host, member } => {
-                let lives = self.hosts[host].lives + 1;
+                let incarnation = self.hosts[host].incarnation + 1;
                 let encoding = self.hosts[host].encoding;
-                self.members.insert(member.clone(), (host, lives));
-                self.hosts[host] =
-                    HostTruth { lives, encoding, member: Some(member.clone()), disturbed: now, ..HostTruth::default() };
+                self.members.insert(member.clone(), (host, incarnation));
+                self.hosts[host] = HostTruth {
+                    incarnation,
+                    encoding,
+                    member: Some(member.clone()),
+                    disturbed_at: now,
+                    ..HostTruth::default()
+                };
                 self.settle();
             }
-            Seen::Speaks { host, encoding } => self.hosts[host].encoding = encoding,
+            Seen::EncodingSet { host, encoding } => self.hosts[host].encoding = encoding,
             Seen::Died { host } => self.died(host),
             Seen::Stalled { host, on } => {
                 self.hosts[host].stalled = on;
-                self.hosts[host].disturbed = now;
+                self.hosts[host].disturbed_at = now;
                 self.settle();
             }
             Seen::Cut { from, to, on } => {
                 let hosts = self.hosts.len();
                 self.cuts[from * hosts + to] = on;
-                self.hosts[from].disturbed = now;
-                self.hosts[to].disturbed = now;
+                self.hosts[from].disturbed_at = now;
+                self.hosts[to].disturbed_at = now;
                 self.settle();
             }
             Seen::Disturbed { host } => {
-                self.hosts[host].disturbed = now;
+                self.hosts[host].disturbed_at = now;
                 self.settle();
             }
-            Seen::View { host, member, view, hash, phase } => self.viewed(host, member, view, hash, phase),
+            Seen::View { host, member, view, hash, phase } => self.on_view(host, member, view, hash, phase),
             Seen::Effect { host, effect } => self.effect(host, effect),
             Seen::Input { host, input: Input::Child { sequence, event, .. } } => {
                 if matches!(event, ChildEvent::Exited { .. } | ChildEvent::StartFailed { .. }) {
-                    self.gone((host, self.hosts[host].lives, *sequence));
+                    self.record_gone((host, self.hosts[host].incarnation, *sequence));
                 } else if matches!(event, ChildEvent::Started)
                     && let Some(instance) = self.instance_mut(host, *sequence)
                 {
@@ -308,7 +314,7 @@ impl Truth {
             }
             Seen::Serving { host, sequence } => {
                 if let Some(instance) = self.instance_mut(host, sequence) {
-                    instance.up.get_or_insert(now);
+                    instance.up_at.get_or_insert(now);
                     instance.frozen = false;
                 }
             }
@@ -319,11 +325,11 @@ impl Truth {
             }
             Seen::Ended { host, sequence } => {
                 if let Some(instance) = self.instance_mut(host, sequence) {
-                    instance.down = Some(now);
+                    instance.down_at = Some(now);
                 }
             }
-            Seen::Healed { core } => {
-                self.core = core.to_vec();
+            Seen::Healed { survivors } => {
+                self.survivors = survivors.to_vec();
                 // Discard the earlier snapshots: a script may heal several times, and their hosts may be gone by now.
                 self.census.clear();
             }
@@ -335,15 +341,15 @@ impl Truth {
     }
 
     fn instance_mut(&mut self, host: HostId, sequence: u64) -> Option<&mut Instance> {
-        let key = (host, self.hosts[host].lives, sequence);
+        let key = (host, self.hosts[host].incarnation, sequence);
         self.instances.get_mut(&key)
     }
 
     fn effect(&mut self, host: HostId, effect: &Effect) {
-        let life = self.hosts[host].lives;
+        let incarnation = self.hosts[host].incarnation;
         match effect {
             Effect::Start { spec, pid, token, role, standby, .. } => {
-                let key = (host, life, pid.sequence);
+                let key = (host, incarnation, pid.sequence);
                 let instance = Instance {
                     id: spec.id.clone(),
                     pid: pid.clone(),
@@ -351,22 +357,24 @@ impl Truth {
                     version: ledger::version(spec),
                     role: *role,
                     restart: spec.restart,
-                    asked: self.now,
+                    ordered_at: self.now,
                     standby: *standby,
-                    up: None,
+                    up_at: None,
                     known_up: false,
                     frozen: false,
-                    down: None,
-                    gone: None,
+                    down_at: None,
+                    gone_at: None,
                     stopping: None,
-                    locked_out: false,
+                    was_locked: false,
                 };
                 self.instances.insert(key, instance);
                 self.pids.insert(pid.clone(), key);
                 self.live.entry(spec.id.clone()).or_default().push(key);
             }
             // From here on the node lists the child in its registry as its own, although no instance runs yet.
-            Effect::Alter { pid, spec, .. } => drop(self.claimed.insert((host, life, pid.sequence), spec.id.clone())),
+            Effect::Alter { pid, spec, .. } => {
+                drop(self.altering.insert((host, incarnation, pid.sequence), spec.id.clone()))
+            }
             Effect::Stop { sequence, why, .. } => {
                 if let Some(instance) = self.instance_mut(host, *sequence) {
                     instance.stopping = Some(*why);
@@ -374,7 +382,7 @@ impl Truth {
             }
             Effect::Hook { event: HookEvent::QuorumLost { .. }, .. } => {
                 for key in self.live.values().flatten().filter(|key| key.0 == host) {
-                    self.instances.entry(*key).and_modify(|instance| instance.locked_out = true);
+                    self.instances.entry(*key).and_modify(|instance| instance.was_locked = true);
                 }
             }
             Effect::Serve { sequence, token, .. } => {
@@ -392,9 +400,9 @@ impl Truth {
         }
     }
 
-    fn gone(&mut self, key: Key) {
+    fn record_gone(&mut self, key: Key) {
         let Some(instance) = self.instances.get_mut(&key) else { return };
-        instance.gone.get_or_insert(self.now);
+        instance.gone_at.get_or_insert(self.now);
         let id = instance.id.clone();
         if let Some(live) = self.live.get_mut(&id) {
             live.retain(|other| *other != key);
@@ -406,23 +414,23 @@ impl Truth {
 
     fn died(&mut self, host: HostId) {
         let keys: Vec<Key> = self.live.values().flatten().filter(|key| key.0 == host).copied().collect();
-        keys.into_iter().for_each(|key| self.gone(key));
+        keys.into_iter().for_each(|key| self.record_gone(key));
         let host = &mut self.hosts[host];
         host.member = None;
         host.view.clear();
         host.view_hash = 0;
         host.phase = None;
         host.stalled = false;
-        host.disturbed = self.now;
+        host.disturbed_at = self.now;
         self.settle();
     }
 
-    fn viewed(&mut self, host: HostId, member: &Member, view: &[Member], hash: u64, phase: Phase) {
+    fn on_view(&mut self, host: HostId, member: &Member, view: &[Member], hash: u64, phase: Phase) {
         if phase == Phase::Joining {
-            self.hosts[host].met.extend(view.iter().cloned());
+            self.hosts[host].met_while_joining.extend(view.iter().cloned());
         }
         let truth = &mut self.hosts[host];
-        self.members.insert(member.clone(), (host, truth.lives));
+        self.members.insert(member.clone(), (host, truth.incarnation));
         truth.member = Some(member.clone());
         if truth.view_hash != hash || truth.view != view {
             truth.view = view.to_vec();
@@ -431,7 +439,7 @@ impl Truth {
         }
         if truth.phase != Some(phase) {
             truth.phase = Some(phase);
-            truth.disturbed = self.now;
+            truth.disturbed_at = self.now;
         }
         self.settle();
     }
@@ -443,7 +451,7 @@ impl Truth {
 
     /// Whether one of the hosts in `by` can relay between `one` and `other`.
     fn is_relayed(&self, one: HostId, other: HostId, by: &[HostId]) -> bool {
-        self.relays && by.iter().any(|relay| self.is_linked(one, *relay) && self.is_linked(*relay, other))
+        self.has_timely_relays && by.iter().any(|relay| self.is_linked(one, *relay) && self.is_linked(*relay, other))
     }
 
     /// Computes for each host since when its view has been settled: all members are connected both ways, share the view
@@ -452,7 +460,7 @@ impl Truth {
     fn settle(&mut self) {
         let settled: Vec<Option<u64>> = (0..self.hosts.len()).map(|host| self.settled_since(host)).collect();
         for (host, since) in self.hosts.iter_mut().zip(settled) {
-            host.settled = since;
+            host.settled_since = since;
         }
     }
 
@@ -475,7 +483,7 @@ impl Truth {
                 }
                 relays = self.bounds.relays;
             }
-            since = since.max(truth.view_since).max(truth.disturbed);
+            since = since.max(truth.view_since).max(truth.disturbed_at);
         }
         let outside = (0..self.hosts.len()).filter(|other| !inside.contains(other));
         for other in outside.filter(|other| self.hosts[*other].member.is_some()) {
@@ -484,7 +492,7 @@ impl Truth {
             if inside.iter().any(|one| !self.is_cut(*one, other) || !self.is_cut(other, *one)) {
                 return None;
             }
-            since = since.max(self.hosts[other].disturbed);
+            since = since.max(self.hosts[other].disturbed_at);
         }
         inside.contains(&host).then_some(since + relays)
     }

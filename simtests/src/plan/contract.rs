@@ -11,7 +11,8 @@ impl Plan {
         let mut random = Random::new(self.world.seed, Stream::Contract);
         let has = |family| self.families.contains_key(&family) || self.steps.iter().any(|step| step.1 == Some(family));
         // These runs are about the loss of several nodes' memory.
-        let loses_memory = self.permanent || self.hub_before.is_some() || self.focus == Some(Focus::Majorities);
+        let loses_memory =
+            self.has_permanent_losses || self.initial_hub.is_some() || self.focus == Some(Focus::Majorities);
         let faults = match profile {
             Profile::Planned => Faults::Planned,
             Profile::Crashes => Faults::Crashes,
@@ -20,14 +21,14 @@ impl Plan {
             _ if loses_memory || random.chance(400_000) => Faults::Unforgotten,
             _ => Faults::Remembered,
         };
-        let quorum = self.world.bounds.quorum > 0 && self.hub_before.is_none();
+        let quorum = self.world.bounds.quorum > 0 && self.initial_hub.is_none();
         self.contract = Contract { faults, quorum: quorum && (faults <= Faults::Crashes || random.chance(850_000)) };
 
         // A branch repeats a small run up to a certain time, so a small run is quiet only at its end.
         let (midway, at_end) = (random.chance(400_000) && self.steps.is_empty(), random.chance(400_000));
         if self.converges && self.insider.is_none() {
             let times = [midway.then(|| random.between(0, self.faults_until)), at_end.then_some(self.faults_until)];
-            self.quiet = times.into_iter().flatten().collect();
+            self.quiet_phases = times.into_iter().flatten().collect();
         }
     }
 }

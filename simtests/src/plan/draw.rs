@@ -7,9 +7,9 @@ use std::time::Duration;
 use process_hub_core::config::{Distribution, HubConfig, MembershipConfig, Synchronization};
 
 use super::focus::Focus;
+use super::presets::Preset;
 use super::profile::Profile;
-use super::strategies::{self, Frame, Names, Wanted};
-use super::usual::Usual;
+use super::strategies::{self, Names, RunFacts, Wanted};
 use super::{ClientPlan, Conditions, Family, Options, Plan, node_configs};
 use crate::base::SECOND;
 use crate::base::names::hub_id;
@@ -21,7 +21,7 @@ use crate::world::host::Clock;
 use crate::world::{NetFaults, WorldConfig};
 
 /// The share of faults that are timed to hit a protocol step, such as a handover, in millionths.
-const AIMED: u32 = 200_000;
+const TIMED_SHARE: u32 = 200_000;
 
 /// In profiles that save time by sampling, only one seed in this many waits for the whole time allowed for convergence
 /// and then checks that the cluster stays idle. The others move on once the nodes have agreed for an eighth of that
@@ -59,10 +59,10 @@ impl Plan {
             // operator resets the size.
             strategies::want(&mut options.wanted, "divergence").unwrap_or_default();
         }
-        let is_fixed = options.fixed().next().is_some();
+        let is_fixed = options.fixed_strategies().next().is_some();
         let focus = Focus::draw(&mut options);
-        let is_free = !is_fixed && focus.as_ref().is_none_or(|(focus, _)| !focus.needs_own_timeouts());
-        let usual = is_free.then(|| Usual::draw(&mut options)).flatten();
+        let is_free = !is_fixed && focus.as_ref().is_none_or(|(focus, _)| !focus.needs_custom_timeouts());
+        let usual = is_free.then(|| Preset::draw(&mut options)).flatten();
         let mut plan = Plan::draw_with(&options, focus, usual);
         if options.profile.draws_strategies() && !is_fixed {
             plan.draw_settings();
@@ -73,7 +73,7 @@ impl Plan {
         plan
     }
 
-    pub(super) fn draw_with(options: &Options, mut focus: Option<(Focus, Random)>, usual: Option<Usual>) -> Plan {
+    pub(super) fn draw_with(options: &Options, mut focus: Option<(Focus, Random)>, usual: Option<Preset>) -> Plan {
         let mut random = Random::new(options.seed, Stream::Cluster);
         let nodes = random.between(3, 7) as usize;
         let children = random.log_between(1, 60) as usize;
@@ -102,20 +102,21 @@ impl Plan {
         let bounds = bounds(&hub, &membership, nodes, delay + delay * jitter / SECOND, dial_timeout);
         let drifts = random.coin();
         let clocks = (0..nodes).map(|_| Clock {
-            began: 0,
+            began_at: 0,
             offset: random.log_between(1, 1 << 40),
             ppm: if drifts { i64::try_from(random.between(0, 400)).unwrap_or(0) - 200 } else { 0 },
         });
         let clocks = clocks.collect();
         let nodes = node_configs(nodes, &membership);
         let calm = random.chance(80_000) || options.profile == Profile::Calm;
-        let world = WorldConfig { seed: options.seed, nodes, clocks, hub, delay, dial_timeout, bounds, later: None };
+        let world =
+            WorldConfig { seed: options.seed, nodes, clocks, hub, delay, dial_timeout, bounds, reconfigured: None };
         let mut plan = Plan {
             world,
             strategies,
             focus: None,
             contract: Contract { faults: Faults::Any, quorum: false },
-            quiet: Vec::new(),
+            quiet_phases: Vec::new(),
             children,
             faults_until: seconds * SECOND,
             net: NetFaults { jitter, codec: random.chance(300_000), ..NetFaults::default() },
@@ -125,27 +126,27 @@ impl Plan {
             script: Vec::new(),
             lost: Vec::new(),
             branch: options.branch,
-            aim: 0,
-            target: None,
-            sequels: 0,
+            timed_share: 0,
+            target_moment: None,
+            follow_up_share: 0,
             drill: None,
             restarts: true,
             heals: true,
-            calm,
-            permanent: options.profile == Profile::Permanent,
+            is_fault_free: calm,
+            has_permanent_losses: options.profile == Profile::Permanent,
             converges: options.profile != Profile::Hell,
             long_quiet: !options.profile.samples_quiet() || options.seed.is_multiple_of(QUIET_SAMPLE),
-            brief: options.profile.samples_quiet() && !options.seed.is_multiple_of(QUIET_SAMPLE),
+            ends_early: options.profile.samples_quiet() && !options.seed.is_multiple_of(QUIET_SAMPLE),
             aliases: Vec::new(),
             lower_boots: 0,
-            disks: false,
+            has_disks: false,
             disks_lag: false,
             mailbox: None,
-            neighbour: false,
+            has_second_hub: false,
             insider: None,
-            late: 0,
+            late_nodes: 0,
             conditions: Conditions::default(),
-            hub_before: None,
+            initial_hub: None,
             client: draw_client(&mut random, &bounds),
         };
         let mut steering = Random::new(options.seed, Stream::Steering);
@@ -163,19 +164,19 @@ impl Plan {
             focus.shape(&mut plan, options, random);
         }
         match usual {
-            Some(Usual::Chart) => {
-                plan.disks = true;
+            Some(Preset::Chart) => {
+                plan.has_disks = true;
                 plan.families.entry(Family::Save).or_insert(SECOND);
             }
-            Some(Usual::Defaults) => {}
-            None => plan.draw_hub_before(options.profile),
+            Some(Preset::Defaults) => {}
+            None => plan.draw_initial_hub(options.profile),
         }
         if options.profile.draws_strategies() {
-            plan.draw_overlong(options.seconds);
+            plan.draw_overlong_stalls(options.seconds);
             plan.draw_lasting_steering();
         }
         plan.draw_releases();
-        plan.draw_receipts();
+        plan.draw_lost_acks();
         plan.draw_outages();
         plan
     }
@@ -185,9 +186,9 @@ impl Plan {
     fn production(options: &Options) -> Plan {
         let (nodes, children) = (options.nodes.or(Some(5)), options.children.or(Some(100)));
         let fixed = Options { nodes, children, seconds: options.seconds.or(Some(60)), ..*options };
-        let wanted = strategies::usual(&options.wanted);
+        let wanted = strategies::with_defaults(&options.wanted);
         let mut plan = Plan::draw_with(&Options { profile: Profile::Swarm, wanted, ..fixed }, None, None);
-        plan.calm = false;
+        plan.is_fault_free = false;
         let usual = HubConfig::new(hub_id());
         let hub = &mut plan.world.hub;
         (hub.stop_timeout, hub.barrier_timeout) = (usual.stop_timeout, usual.barrier_timeout);
@@ -197,7 +198,8 @@ impl Plan {
         if matches!(hub.synchronization, Synchronization::PubSub { .. }) {
             hub.synchronization = usual.synchronization;
         }
-        (plan.mailbox, plan.late, plan.neighbour, plan.disks, plan.disks_lag) = (None, 0, false, false, false);
+        (plan.mailbox, plan.late_nodes, plan.has_second_hub, plan.has_disks, plan.disks_lag) =
+            (None, 0, false, false, false);
         (plan.world.delay, plan.net) = (1_000, NetFaults { jitter: 500_000, ..NetFaults::default() });
         plan.child_faults = ChildFaults { ends_in_error: 10_000, start_slow: 10_000, ..ChildFaults::default() };
         let monthly = [
@@ -208,10 +210,10 @@ impl Plan {
             (Family::Rolling, 40),
         ];
         plan.families = monthly.into_iter().map(|(family, seconds)| (family, seconds * SECOND)).collect();
-        (plan.restarts, plan.heals, plan.lower_boots, plan.aim) = (true, true, 0, AIMED);
-        plan.sequels = 0;
+        (plan.restarts, plan.heals, plan.lower_boots, plan.timed_share) = (true, true, 0, TIMED_SHARE);
+        plan.follow_up_share = 0;
         plan.client = ClientPlan {
-            every: SECOND / 10,
+            mean_interval: SECOND / 10,
             batch: 10,
             weights: [4, 2, 10, 2],
             steering: 0,
@@ -220,8 +222,8 @@ impl Plan {
             ..plan.client
         };
         plan.aliases.clear();
-        (plan.conditions, plan.hub_before) = (Conditions::default(), None);
-        (plan.long_quiet, plan.brief) = (true, false);
+        (plan.conditions, plan.initial_hub) = (Conditions::default(), None);
+        (plan.long_quiet, plan.ends_early) = (true, false);
         plan
     }
 
@@ -240,7 +242,7 @@ impl Plan {
         }
         // In some seeds, crashes and cuts last until the faults are over.
         (self.restarts, self.heals) = (!random.chance(100_000), !random.chance(100_000));
-        self.aim = AIMED;
+        self.timed_share = TIMED_SHARE;
         let mut rate = |most: u32| {
             let (on, rate) = (random.coin(), random.log_between(1_000, u64::from(most)));
             if on || hell { u32::try_from(rate).unwrap_or(most) } else { 0 }
@@ -250,7 +252,7 @@ impl Plan {
         self.child_faults.start_fails = rate(300_000);
         self.child_faults.start_slow = rate(300_000);
         self.child_faults.ends_in_error = rate(300_000);
-        self.child_faults.ends_content = rate(100_000);
+        self.child_faults.ends_normally = rate(100_000);
         self.child_faults.hangs_on_stop = rate(300_000);
         self.child_faults.call_fails = rate(100_000);
         self.lower_boots = rate(500_000);
@@ -259,8 +261,8 @@ impl Plan {
             self.child_faults.state_hangs = rate(50_000);
             self.child_faults.state_slow = rate(200_000);
             self.child_faults.state_big = rate(200_000);
-            self.child_faults.take_refused = rate(100_000);
-            self.child_faults.take_hangs = rate(50_000);
+            self.child_faults.adopt_refused = rate(100_000);
+            self.child_faults.adopt_hangs = rate(50_000);
         }
         let (altered, lost) = (rate(500_000), rate(20_000));
         if altered > 0 {
@@ -274,31 +276,31 @@ impl Plan {
         };
         self.net.corrupted = rate(5_000);
         self.net.timer_twice = rate(100_000);
-        self.disks = random.coin();
+        self.has_disks = random.coin();
         let mut random = Random::new(self.world.seed, Stream::Hosts);
-        self.disks_lag = random.coin() && self.disks;
+        self.disks_lag = random.coin() && self.has_disks;
         self.mailbox = random.chance(300_000).then(|| random.log_between(1, 64) as usize);
         if self.world.bounds.hands_over && random.coin() {
-            self.child_faults.take_slow = u32::try_from(random.log_between(30_000, 500_000)).unwrap_or(0);
+            self.child_faults.adopt_slow = u32::try_from(random.log_between(30_000, 500_000)).unwrap_or(0);
         }
         // Some nodes join for the first time in the middle of the run.
         let late = if random.chance(250_000) { self.world.nodes.len() / 2 } else { 0 };
-        self.late = random.between(0, late as u64) as usize;
-        self.neighbour = random.chance(100_000) && self.insider.is_none();
+        self.late_nodes = random.between(0, late as u64) as usize;
+        self.has_second_hub = random.chance(100_000) && self.insider.is_none();
         for family in Family::COMPOUND {
             let (on, every) = (random.chance(200_000), random.log_between(SECOND, 30 * SECOND));
             if on || hell {
                 self.families.insert(family, every);
             }
         }
-        if self.disks {
+        if self.has_disks {
             self.families.insert(Family::Save, random.log_between(SECOND / 10, 5 * SECOND));
         }
         if random.chance(200_000) {
-            self.child_faults.sick = u32::try_from(random.log_between(30_000, 500_000)).unwrap_or(0);
+            self.child_faults.crash_looping = u32::try_from(random.log_between(30_000, 500_000)).unwrap_or(0);
         }
         self.draw_conditions(hell);
-        self.draw_parts(hell);
+        self.draw_part_sizes(hell);
     }
 
     /// In some seeds, nodes dial others at an alias instead of their advertised address.
@@ -325,15 +327,15 @@ impl Plan {
         let small = |rate| u32::try_from(rate).unwrap_or(0);
         self.net.misdelivered = small(rate(300_000, 1_000, 20_000));
         self.net.acknowledged_late = small(rate(200_000, 10_000, 900_000));
-        self.child_faults.hook_asks = small(rate(300_000, 1_000, 30_000));
-        self.conditions.apart = rate(200_000, 10, 2_000);
-        self.child_faults.told_late = small(rate(300_000, 3_000, 300_000));
+        self.child_faults.hook_requests = small(rate(300_000, 1_000, 30_000));
+        self.conditions.frame_gap = rate(200_000, 10, 2_000);
+        self.child_faults.event_delayed = small(rate(300_000, 3_000, 300_000));
         self.child_faults.state_stale = small(rate(500_000, 100_000, 1_000_000));
         self.child_faults.slow_states = small(rate(200_000, 30_000, 500_000));
         self.client.flurries = small(rate(500_000, 5_000, 300_000));
         self.conditions.window = random.chance(200_000).then(|| random.log_between(4 << 10, 64 << 10) as usize);
         if random.chance(250_000) && self.insider.is_none() {
-            self.conditions.seeds = random.between(1, 2) as usize;
+            self.conditions.seed_nodes = random.between(1, 2) as usize;
         }
         let mut random = Random::new(self.world.seed, Stream::Failures);
         let mut rate = |share: u32, low: u64, high: u64| {
@@ -356,8 +358,8 @@ impl Plan {
         }
         // In some seeds, a node examines only a few children in each step.
         let mut random = Random::new(self.world.seed, Stream::Slices);
-        self.conditions.slice = random.chance(200_000).then(|| random.log_between(1, 16) as usize);
-        if self.conditions.slice.is_some() && random.chance(100_000) {
+        self.conditions.max_slice = random.chance(200_000).then(|| random.log_between(1, 16) as usize);
+        if self.conditions.max_slice.is_some() && random.chance(100_000) {
             // Use many children, so that the limit per step is small in comparison.
             self.children = self.children.max(random.log_between(300, 600) as usize);
             self.client.batch = self.children / 2;
@@ -365,10 +367,10 @@ impl Plan {
     }
 
     /// In some seeds, processes stall for so long that other nodes take over their children.
-    fn draw_overlong(&mut self, seconds: Option<u64>) {
-        let mut random = Random::new(self.world.seed, Stream::Overlong);
-        if self.world.bounds.mutex && !self.calm && random.chance(100_000) {
-            self.conditions.overlong = true;
+    fn draw_overlong_stalls(&mut self, seconds: Option<u64>) {
+        let mut random = Random::new(self.world.seed, Stream::OverlongStalls);
+        if self.world.bounds.mutex && !self.is_fault_free && random.chance(100_000) {
+            self.conditions.has_overlong_stalls = true;
             // Drop all other faults: with them there would seldom be a quorum.
             self.families = [(Family::Pause, random.log_between(5 * SECOND, 15 * SECOND))].into();
             if seconds.is_none() {
@@ -382,9 +384,9 @@ impl Plan {
     fn draw_lasting_steering(&mut self) {
         let mut random = Random::new(self.world.seed, Stream::LastingSteering);
         let share = if self.client.steering > 0 { 300_000 } else { 60_000 };
-        self.conditions.steered = self.converges && self.insider.is_none() && random.chance(share);
+        self.conditions.has_lasting_steering = self.converges && self.insider.is_none() && random.chance(share);
         let is_balanced = matches!(self.world.hub.distribution, Distribution::CentralizedLoadBalancer(_));
-        if is_balanced && !self.calm && !self.conditions.overlong && random.coin() {
+        if is_balanced && !self.is_fault_free && !self.conditions.has_overlong_stalls && random.coin() {
             self.families.insert(Family::Leader, random.log_between(2 * SECOND, 20 * SECOND));
         }
     }
@@ -395,7 +397,7 @@ impl Plan {
     fn draw_releases(&mut self) {
         let mut random = Random::new(self.world.seed, Stream::Releases);
         self.conditions.two_releases = random.coin() && self.focus != Some(Focus::Outages);
-        let keeps_to_few = self.calm || self.conditions.overlong || self.families.len() < 3;
+        let keeps_to_few = self.is_fault_free || self.conditions.has_overlong_stalls || self.families.len() < 3;
         if !keeps_to_few && random.chance(700_000) {
             self.families.insert(Family::Types, random.log_between(3 * SECOND, 20 * SECOND));
         }
@@ -404,7 +406,7 @@ impl Plan {
     /// In half of the seeds the shared settings change while the hub runs.
     fn draw_settings(&mut self) {
         let mut random = Random::new(self.world.seed, Stream::SettingChanges);
-        let is_free = self.hub_before.is_none() && !self.neighbour && !self.calm;
+        let is_free = self.initial_hub.is_none() && !self.has_second_hub && !self.is_fault_free;
         let is_free = is_free && self.focus != Some(Focus::Outages);
         if is_free && random.chance(640_000) {
             self.families.insert(Family::Settings, random.log_between(SECOND, 15 * SECOND));
@@ -414,27 +416,27 @@ impl Plan {
     /// In a few seeds, all nodes restart with other strategies and read disks that were written under the old
     /// strategies. The distribution strategy never changes, because it determines whether callers must name the nodes
     /// for each child.
-    fn draw_hub_before(&mut self, profile: Profile) {
-        let mut random = Random::new(self.world.seed, Stream::HubBefore);
+    fn draw_initial_hub(&mut self, profile: Profile) {
+        let mut random = Random::new(self.world.seed, Stream::InitialHub);
         let share = if self.focus == Some(Focus::Disks) { RECONFIGURED_DISKS } else { RECONFIGURED };
-        if !self.disks || !profile.draws_strategies() || !random.chance(share) {
+        if !self.has_disks || !profile.draws_strategies() || !random.chance(share) {
             return;
         }
         let (hub, mut wanted) = (&self.world.hub, Wanted::default());
-        let frame = Frame { nodes: self.world.nodes.len(), sync_interval: hub.synchronization.sync_interval() };
+        let frame = RunFacts { nodes: self.world.nodes.len(), sync_interval: hub.synchronization.sync_interval() };
         let mut before = hub.clone();
         let placed = strategies::want(&mut wanted, self.strategies[0]);
-        if placed.and_then(|()| strategies::draw(&mut before, random.any(), &wanted, frame)).is_ok() {
-            self.hub_before = Some(before).filter(|_| hub.distribution != Distribution::Guided);
+        if placed.and_then(|()| strategies::draw(&mut before, random.next_u64(), &wanted, frame)).is_ok() {
+            self.initial_hub = Some(before).filter(|_| hub.distribution != Distribution::Guided);
         }
     }
 
     /// Enables lost handover answers in a third of the seeds with handover, unless the seed focuses on other faults.
-    fn draw_receipts(&mut self) {
-        let mut random = Random::new(self.world.seed, Stream::Receipts);
+    fn draw_lost_acks(&mut self) {
+        let mut random = Random::new(self.world.seed, Stream::HandoverAcks);
         let fits = matches!(self.focus, None | Some(Focus::Moves | Focus::Sides | Focus::Takeovers))
-            && !self.calm
-            && !self.conditions.overlong;
+            && !self.is_fault_free
+            && !self.conditions.has_overlong_stalls;
         // Under `Focus::Sides`, arm the fault very often. States are merged in one short burst after a partition heals,
         // and the fault must already be armed by then.
         if fits && self.focus == Some(Focus::Sides) && random.chance(700_000) {
@@ -444,18 +446,21 @@ impl Plan {
         }
     }
 
-    /// Draws outages that last about as long as a timeout, follow-up faults (sequels), and failing name servers. Does
+    /// Draws outages that last about as long as a timeout, follow-up faults, and failing name servers. Does
     /// nothing in seeds that deliberately have few faults.
     fn draw_outages(&mut self) {
         let mut random = Random::new(self.world.seed, Stream::Outages);
-        if self.calm || self.conditions.overlong || self.focus.is_some_and(Focus::keeps_to_its_faults) {
+        if self.is_fault_free
+            || self.conditions.has_overlong_stalls
+            || self.focus.is_some_and(Focus::excludes_other_faults)
+        {
             return;
         }
         if random.chance(250_000) {
             self.families.entry(Family::Timed).or_insert(random.log_between(2 * SECOND, 20 * SECOND));
         }
         if random.chance(333_333) {
-            self.sequels = u32::try_from(random.between(100_000, 400_000)).unwrap_or(0);
+            self.follow_up_share = u32::try_from(random.between(100_000, 400_000)).unwrap_or(0);
         }
         if random.chance(120_000) {
             self.families.insert(Family::LookUps, random.log_between(3 * SECOND, 20 * SECOND));
@@ -464,9 +469,9 @@ impl Plan {
 
     /// Draws the sizes of the parts in which large transfers and saves are split, and how often a node is lost between
     /// two parts.
-    fn draw_parts(&mut self, hell: bool) {
+    fn draw_part_sizes(&mut self, hell: bool) {
         let mut random = Random::new(self.world.seed, Stream::Parts);
-        self.conditions.part = random.chance(800_000).then(|| random.log_between(1, 4) as usize);
+        self.conditions.starts_per_part = random.chance(800_000).then(|| random.log_between(1, 4) as usize);
         let (on, every) = (random.chance(250_000), random.log_between(SECOND / 2, 5 * SECOND));
         if !on && !hell {
             return;
@@ -479,7 +484,7 @@ impl Plan {
             self.conditions.window.get_or_insert(window as usize);
         }
         if which != 1 {
-            self.conditions.slice.get_or_insert(slice as usize);
+            self.conditions.max_slice.get_or_insert(slice as usize);
         }
     }
 }
@@ -489,7 +494,7 @@ impl Plan {
 fn draw_hub(random: &mut Random, options: &Options, nodes: usize) -> (HubConfig, Names) {
     let mut span = |low: u64, high: u64| Duration::from_millis(random.log_between(low, high));
     let mut hub = HubConfig::new(hub_id());
-    let frame = Frame { nodes, sync_interval: sync_interval(options.seed, options.profile, span(300, 5_000)) };
+    let frame = RunFacts { nodes, sync_interval: sync_interval(options.seed, options.profile, span(300, 5_000)) };
     let names = match strategies::draw(&mut hub, options.seed, &options.wanted, frame) {
         Ok(names) => names,
         Err(error) => unreachable!("what is wanted was checked when it was asked for: {error}"),
@@ -507,17 +512,17 @@ fn draw_hub(random: &mut Random, options: &Options, nodes: usize) -> (HubConfig,
 
 fn draw_client(random: &mut Random, bounds: &Bounds) -> ClientPlan {
     ClientPlan {
-        opening: None,
-        every: random.log_between(SECOND / 100, 2 * SECOND),
+        start_all_at: None,
+        mean_interval: random.log_between(SECOND / 100, 2 * SECOND),
         batch: random.log_between(1, 20) as usize,
         weights: [random.between(1, 10), random.between(0, 10), random.between(0, 10), random.between(0, 3)],
         storms: u32::try_from(random.log_between(1, 20_000)).unwrap_or(0),
         steering: 0,
         moves: 0,
-        operators: false,
+        steers_nodes: false,
         flurries: 0,
-        shortest: 50_000,
-        timeout: (bounds.converge_with(0) / 2).min(20 * SECOND),
+        min_timeout: 50_000,
+        timeout: (bounds.convergence_time(0) / 2).min(20 * SECOND),
     }
 }
 
@@ -563,7 +568,9 @@ mod tests {
     #[test]
     fn lasting_steering_occurs_with_fast_disks() {
         let mut plans = (0..2_000).map(|seed| Plan::draw(&Options { seed, ..Options::default() }));
-        assert!(plans.any(|plan| !plan.calm && plan.conditions.steered && plan.conditions.part.is_none()));
+        assert!(plans.any(|plan| !plan.is_fault_free
+            && plan.conditions.has_lasting_steering
+            && plan.conditions.starts_per_part.is_none()));
     }
 
     #[test]

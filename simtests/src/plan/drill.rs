@@ -99,20 +99,22 @@ impl Plan {
     /// single hub, and in which any node can restart.
     pub(super) fn draw_drill(&mut self, options: &Options) {
         if let Some(drill) = options.drill {
-            (self.neighbour, self.hub_before, self.drill) = (false, None, Some(drill));
-            (self.conditions.two_releases, self.conditions.relays, self.conditions.seeds) = (false, false, 0);
-            self.disks |= matches!(drill, Drill::KillAndRestart | Drill::DrainAndReboot);
+            (self.has_second_hub, self.initial_hub, self.drill) = (false, None, Some(drill));
+            (self.conditions.two_releases, self.conditions.has_timely_relays, self.conditions.seed_nodes) =
+                (false, false, 0);
+            self.has_disks |= matches!(drill, Drill::KillAndRestart | Drill::DrainAndReboot);
             return;
         }
-        let is_plain = !self.neighbour && !self.conditions.two_releases && self.conditions.seeds == 0;
+        let is_plain = !self.has_second_hub && !self.conditions.two_releases && self.conditions.seed_nodes == 0;
         // Every fourth seed has no drill, so that its run can end with a trial (one more operation or fault on the
         // converged cluster).
-        let is_free = !options.seed.is_multiple_of(4) && self.hub_before.is_none() && !self.conditions.relays;
+        let is_free =
+            !options.seed.is_multiple_of(4) && self.initial_hub.is_none() && !self.conditions.has_timely_relays;
         if options.profile != Profile::Swarm || !is_plain || !is_free {
             return;
         }
         let (hub, bounds) = (&self.world.hub, &self.world.bounds);
-        let fitting = Drill::WEIGHTS.into_iter().filter(|(drill, _)| drill.fits(hub, bounds, self.disks));
+        let fitting = Drill::WEIGHTS.into_iter().filter(|(drill, _)| drill.fits(hub, bounds, self.has_disks));
         let mut lots: Vec<_> = fitting.flat_map(|(drill, weight)| vec![drill; weight]).collect();
         if bounds.quorum > 0 && bounds.all_hand_over {
             lots.extend([Drill::Outage; 8]);

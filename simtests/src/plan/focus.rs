@@ -110,7 +110,7 @@ impl Focus {
             ][random.below(if focus == Focus::Outages { 5 } else { 4 })],
             Focus::Restarts | Focus::Names | Focus::Disks | Focus::Age | Focus::Relays | Focus::Crowds => &[],
         };
-        if options.fixed().next().is_none() {
+        if options.fixed_strategies().next().is_none() {
             let divergence = (focus == Focus::Sides).then_some("divergence");
             for strategy in needs.iter().copied().chain(divergence) {
                 strategies::want(&mut options.wanted, strategy).unwrap_or_default();
@@ -121,13 +121,13 @@ impl Focus {
 
     /// Whether runs with this focus get no further kinds of faults, because those would keep them from reaching the
     /// cases that the focus is about.
-    pub(crate) fn keeps_to_its_faults(self) -> bool {
+    pub(crate) fn excludes_other_faults(self) -> bool {
         use Focus::{Age, Leavers, Majorities, Margins, Outages, Relays, Upgrades};
         matches!(self, Age | Leavers | Majorities | Margins | Outages | Relays | Upgrades)
     }
 
     /// Whether this focus misses its cases under the default timeouts.
-    pub(super) fn needs_own_timeouts(self) -> bool {
+    pub(super) fn needs_custom_timeouts(self) -> bool {
         matches!(self, Focus::Leases | Focus::Margins)
     }
 
@@ -187,9 +187,9 @@ impl Focus {
                     &mut faults.state_refused,
                     &mut faults.state_hangs,
                     &mut faults.state_slow,
-                    &mut faults.take_refused,
-                    &mut faults.take_hangs,
-                    &mut faults.take_slow,
+                    &mut faults.adopt_refused,
+                    &mut faults.adopt_hangs,
+                    &mut faults.adopt_slow,
                     &mut faults.start_fails,
                     &mut faults.ends_in_error,
                 ] {
@@ -203,19 +203,19 @@ impl Focus {
             Focus::Sides => {
                 client.weights = [2, 1, 10, 1];
                 plan.families.insert(Family::Partition, 3 * SECOND);
-                for rate in [&mut faults.take_refused, &mut faults.take_hangs, &mut faults.take_slow] {
+                for rate in [&mut faults.adopt_refused, &mut faults.adopt_hangs, &mut faults.adopt_slow] {
                     *rate = often(400_000);
                 }
             }
             Focus::Restarts => {
                 client.weights = [4, 1, 2, 0];
-                (faults.sick, faults.ends_in_error) = (300_000 + often(600_000), often(800_000));
-                (faults.start_fails, faults.ends_content) = (often(500_000), often(300_000));
+                (faults.crash_looping, faults.ends_in_error) = (300_000 + often(600_000), often(800_000));
+                (faults.start_fails, faults.ends_normally) = (often(500_000), often(300_000));
             }
             Focus::Names => client.weights = [5, 5, 1, 0],
             Focus::Disks => {
                 client.weights = [3, 3, 1, 0];
-                (plan.disks, plan.disks_lag) = (true, random.coin());
+                (plan.has_disks, plan.disks_lag) = (true, random.coin());
                 plan.families.insert(Family::Save, random.log_between(SECOND / 10, 2 * SECOND));
                 plan.families.insert(Family::Blackout, random.log_between(2 * SECOND, 10 * SECOND));
             }
@@ -246,7 +246,7 @@ impl Focus {
                 // The new version's encoding may be incompatible with the old one.
                 let apart = random.chance(300_000);
                 plan.families.insert(if apart { Family::Version } else { Family::Rolling }, 4 * SECOND);
-                plan.conditions.seeds = random.below(3);
+                plan.conditions.seed_nodes = random.below(3);
                 if random.coin() {
                     // Without child faults, any failure comes from the upgrade itself.
                     *faults = ChildFaults::default();
@@ -258,14 +258,14 @@ impl Focus {
                 plan.families.insert(Family::Hinge, 4 * SECOND);
             }
             Focus::Operators => {
-                (client.weights, client.steering, client.operators) = ([3, 1, 2, 0], 300_000 + often(600_000), true);
+                (client.weights, client.steering, client.steers_nodes) = ([3, 1, 2, 0], 300_000 + often(600_000), true);
                 plan.families.insert(Family::Crash, random.log_between(SECOND, 10 * SECOND));
             }
             Focus::Margins => {
                 client.weights = [4, 1, 1, 0];
                 *faults = ChildFaults { hangs_on_stop: 900_000, ..ChildFaults::default() };
                 plan.families = [(Family::Lease, 2 * SECOND)].into();
-                (plan.world.delay, plan.conditions.apart) = (random.log_between(100, 1_000), 0);
+                (plan.world.delay, plan.conditions.frame_gap) = (random.log_between(100, 1_000), 0);
                 // One clock runs as slow as the drift bound allows, and all others run as fast as it allows.
                 let drift = i64::from(plan.world.hub.clock_drift_ppm);
                 let slow = random.below(plan.world.clocks.len());
@@ -281,36 +281,36 @@ impl Focus {
                     let loss = if random.coin() { Family::Crash } else { Family::Silence };
                     plan.families.insert(loss, 15 * SECOND);
                 }
-                (plan.net.relayed_late, plan.conditions.seeds, plan.conditions.relays) = (0, 0, true);
+                (plan.net.relayed_late, plan.conditions.seed_nodes, plan.conditions.has_timely_relays) = (0, 0, true);
             }
             Focus::Outages => {
                 (client.weights, client.steering, client.flurries) = ([3, 1, 6, 1], 0, 0);
                 *faults = ChildFaults::default();
                 plan.net = NetFaults { jitter: plan.net.jitter, codec: plan.net.codec, ..NetFaults::default() };
-                (plan.families, plan.aim, plan.late) = ([(Family::Timed, 2 * SECOND)].into(), 0, 0);
+                (plan.families, plan.timed_share, plan.late_nodes) = ([(Family::Timed, 2 * SECOND)].into(), 0, 0);
             }
             Focus::Takeovers => {
                 (client.weights, client.steering, client.moves) = ([2, 1, 10, 3], 300_000 + often(600_000), 800_000);
-                (faults.take_slow, faults.state_slow, faults.start_slow) =
+                (faults.adopt_slow, faults.state_slow, faults.start_slow) =
                     (often(400_000), often(400_000), often(400_000));
                 // Keep the other faults rare, so that the quorum lasts until the next move.
                 plan.families.values_mut().for_each(|every| *every = (*every).max(10 * SECOND));
                 plan.families.extend([(Family::Timed, 8 * SECOND), (Family::Successor, 2 * SECOND)]);
-                plan.target = Some(Moment::Move);
+                plan.target_moment = Some(Moment::Move);
             }
             Focus::Crowds => {
                 // Use operator commands: they change the view without waiting for a node's loss to be detected.
                 (client.weights, client.batch) = ([5, 3, 1, 0], 30);
-                (client.steering, client.operators) = (often(300_000), true);
+                (client.steering, client.steers_nodes) = (often(300_000), true);
                 (faults.start_slow, faults.start_hangs) = (400_000 + often(500_000), often(100_000));
-                plan.conditions.slice = Some(random.between(1, 3) as usize);
+                plan.conditions.max_slice = Some(random.between(1, 3) as usize);
                 for family in [Family::Crash, Family::Leave, Family::Timed] {
                     plan.families.insert(family, random.log_between(2 * SECOND, 10 * SECOND));
                 }
-                plan.target = Some(Moment::Start);
+                plan.target_moment = Some(Moment::Start);
             }
             Focus::Age => {
-                (plan.heals, plan.conditions.seeds) = (false, random.below(3));
+                (plan.heals, plan.conditions.seed_nodes) = (false, random.below(3));
                 plan.families.retain(|family, _| *family == Family::Crash);
                 plan.families.insert(Family::Partition, 20 * SECOND);
             }
@@ -320,11 +320,11 @@ impl Focus {
             if options.seconds.is_none() {
                 plan.faults_until = random.between(60, 240) * SECOND;
             }
-            plan.client.every = random.log_between(SECOND, 10 * SECOND);
+            plan.client.mean_interval = random.log_between(SECOND, 10 * SECOND);
             return;
         }
         // Focused runs are short and have many requests.
-        plan.client.every = random.log_between(SECOND / 50, SECOND / 4);
+        plan.client.mean_interval = random.log_between(SECOND / 50, SECOND / 4);
         let longest = match self {
             Focus::Majorities | Focus::Upgrades | Focus::Margins | Focus::Relays => 80,
             Focus::Outages => 60,
@@ -333,7 +333,7 @@ impl Focus {
         };
         let seconds = random.between(if self == Focus::Outages { 25 } else { 5 }, longest);
         if longest > 25 || self == Focus::Crowds {
-            plan.client.every *= 4;
+            plan.client.mean_interval *= 4;
         }
         let most = match self {
             // Enough children for a save to need several parts.

@@ -11,15 +11,15 @@ pub(crate) mod expected;
 mod family;
 pub(crate) mod faults;
 pub(crate) mod focus;
-mod getters;
+mod get_or_start;
 mod metadata;
 mod options;
 mod planned;
+mod presets;
 pub(crate) mod profile;
 mod requests;
 pub(crate) mod small;
 pub(crate) mod strategies;
-mod usual;
 
 use std::collections::BTreeMap;
 
@@ -45,24 +45,24 @@ pub(crate) struct Conditions {
     /// A small send window per member, in bytes; `None` for the default.
     pub(crate) window: Option<usize>,
     /// A small limit on the children that one step examines; `None` for the default.
-    pub(crate) slice: Option<usize>,
+    pub(crate) max_slice: Option<usize>,
     /// How many child starts each part of a save holds, if disks are slow and write a save part by part.
-    pub(crate) part: Option<usize>,
+    pub(crate) starts_per_part: Option<usize>,
     /// The gap between two frames on the same link, in microseconds.
-    pub(crate) apart: u64,
+    pub(crate) frame_gap: u64,
     /// How many nodes, counted from the first, are seed nodes that the others join through; 0 means all.
-    pub(crate) seeds: usize,
+    pub(crate) seed_nodes: usize,
     /// How often a disk is unreadable when its process starts, in millionths.
     pub(crate) disk_fails: u32,
     /// Whether wall clocks are far ahead now and then.
     pub(crate) clocks_jump: bool,
     /// Whether processes stall for longer than the hub's `pause_bound`. Two copies of a child may then serve despite a
-    /// quorum, and their fencing tokens (numbers that grow with each takeover) decide which copy is valid.
-    pub(crate) overlong: bool,
+    /// quorum, and their fencing tokens decide which copy is valid.
+    pub(crate) has_overlong_stalls: bool,
     /// Whether operators' commands (drain, cordon, pause) stay in effect after the faults end.
-    pub(crate) steered: bool,
+    pub(crate) has_lasting_steering: bool,
     /// Whether relayed messages arrive on time, so that the oracles treat relayed peers like directly linked ones.
-    pub(crate) relays: bool,
+    pub(crate) has_timely_relays: bool,
     /// Whether some incarnations run the previous release.
     pub(crate) two_releases: bool,
 }
@@ -71,9 +71,9 @@ pub(crate) struct Conditions {
 #[derive(Clone, Debug)]
 pub(crate) struct ClientPlan {
     /// The time of a first request that starts all children, if there is one. With `u64::MAX` no request is drawn.
-    pub(crate) opening: Option<u64>,
+    pub(crate) start_all_at: Option<u64>,
     /// The mean wait between two requests, in microseconds.
-    pub(crate) every: u64,
+    pub(crate) mean_interval: u64,
     /// The most children in one start or stop.
     pub(crate) batch: usize,
     /// The relative frequencies of start, stop, call and cast requests, in that order.
@@ -84,13 +84,13 @@ pub(crate) struct ClientPlan {
     /// are drawn from the usual mix, which also includes migrations.
     pub(crate) moves: u32,
     /// Whether operators mostly act on nodes (cordon, drain, weight) instead of migrating children.
-    pub(crate) operators: bool,
+    pub(crate) steers_nodes: bool,
     /// How often a request starts a flurry, a quick series of requests for the same children, in millionths.
     pub(crate) flurries: u32,
     /// The probability, in millionths, that a burst of simultaneous requests is sent instead of a single request.
     pub(crate) storms: u32,
     /// The shortest and the longest deadline of a request, in microseconds.
-    pub(crate) shortest: u64,
+    pub(crate) min_timeout: u64,
     pub(crate) timeout: u64,
 }
 
@@ -104,7 +104,7 @@ pub(crate) struct Plan {
     pub(crate) focus: Option<Focus>,
     pub(crate) contract: Contract,
     /// The times of the quiet phases during the faults.
-    pub(crate) quiet: Vec<u64>,
+    pub(crate) quiet_phases: Vec<u64>,
     pub(crate) children: usize,
     /// How long the faults last, in microseconds.
     pub(crate) faults_until: u64,
@@ -121,60 +121,60 @@ pub(crate) struct Plan {
     pub(crate) lost: Vec<HostId>,
     pub(crate) branch: Option<Branch>,
     /// The share of faults that are timed to hit a protocol step, such as a handover, in millionths.
-    pub(crate) aim: u32,
+    pub(crate) timed_share: u32,
     /// The protocol step that all faults are timed to hit, if the run concentrates on a single step.
-    pub(crate) target: Option<Moment>,
+    pub(crate) target_moment: Option<Moment>,
     /// The share of faults that are followed by a second fault, in millionths.
-    pub(crate) sequels: u32,
-    /// The drill (a scripted procedure on the converged cluster) that the run ends with. It replaces the usual final
-    /// checks, in which a new node joins and one more operation or fault is tried.
+    pub(crate) follow_up_share: u32,
+    /// The drill that the run ends with. It replaces the usual final checks, in which a new node joins and one more
+    /// operation or fault is tried.
     pub(crate) drill: Option<Drill>,
     /// Whether crashed hosts restart before the faults are over.
     pub(crate) restarts: bool,
     /// Whether cuts are healed before the faults are over.
     pub(crate) heals: bool,
     /// Whether the run has no faults.
-    pub(crate) calm: bool,
+    pub(crate) is_fault_free: bool,
     /// Whether some nodes are lost for good.
-    pub(crate) permanent: bool,
+    pub(crate) has_permanent_losses: bool,
     /// Whether the run continues after the faults, until the cluster has converged.
     pub(crate) converges: bool,
     /// Whether a long quiet stage follows convergence, to check that nothing more happens.
     pub(crate) long_quiet: bool,
     /// Whether the convergence stage ends early once the nodes have agreed for an eighth of the time allowed for it.
-    pub(crate) brief: bool,
+    pub(crate) ends_early: bool,
     /// Pairs of nodes in which the first dials the second at an address other than its advertised one.
     pub(crate) aliases: Vec<(usize, usize)>,
     /// How often a node restarts with a lower boot number than before, in millionths.
     pub(crate) lower_boots: u32,
     /// Whether declared children are saved to disk and survive restarts.
-    pub(crate) disks: bool,
+    pub(crate) has_disks: bool,
     /// Whether saves happen only occasionally, so that a disk may be out of date.
     pub(crate) disks_lag: bool,
     /// The capacity of a child's mailbox, in messages; `None` for no limit.
     pub(crate) mailbox: Option<usize>,
     /// Whether each node has a second hub.
-    pub(crate) neighbour: bool,
+    pub(crate) has_second_hub: bool,
     /// The node that forges messages, if any.
     pub(crate) insider: Option<usize>,
     /// How many of the nodes come up some time later than the others.
-    pub(crate) late: usize,
+    pub(crate) late_nodes: usize,
     pub(crate) conditions: Conditions,
     /// The hub's initial settings, if all nodes later restart with those of `world.hub`.
-    pub(crate) hub_before: Option<HubConfig>,
+    pub(crate) initial_hub: Option<HubConfig>,
     pub(crate) client: ClientPlan,
 }
 
-/// How long a node waits for alter handlers (hooks that may rewrite a child's spec before it starts), in microseconds.
+/// How long a node waits for alter handlers, in microseconds.
 pub(crate) const ALTER_HANDLER_TIMEOUT: u64 = 5 * SECOND;
 
 impl Plan {
     /// The longest that a host may stall in this run, if the quorum's guarantees depend on such a bound.
     pub(crate) fn pause_bound(&self) -> Option<u64> {
-        let before = self.hub_before.as_ref().filter(|hub| hub.partition.is_leased());
+        let before = self.initial_hub.as_ref().filter(|hub| hub.partition.is_leased());
         let after = Some(&self.world.hub).filter(|_| self.world.bounds.mutex);
         let bound = before.into_iter().chain(after).map(|hub| micros(hub.pause_bound)).min();
-        bound.filter(|_| !self.conditions.overlong)
+        bound.filter(|_| !self.conditions.has_overlong_stalls)
     }
 
     /// Summarises the plan in one line, for the report of a failing seed.
@@ -197,21 +197,21 @@ impl Plan {
             self.world.hub.stop_timeout,
             self.world.hub.barrier_timeout,
             self.net.codec,
-            self.hub_before.as_ref().map(|hub| (&hub.redundancy, &hub.migration, &hub.partition)),
+            self.initial_hub.as_ref().map(|hub| (&hub.redundancy, &hub.migration, &hub.partition)),
             families.join(" "),
             self.child_faults,
             self.net.relayed_twice,
             self.net.relayed_late,
             self.net.corrupted,
             self.net.timer_twice,
-            self.aim,
+            self.timed_share,
             self.lower_boots,
             self.client.steering,
-            self.disks,
+            self.has_disks,
             self.disks_lag,
             self.mailbox,
-            self.late,
-            self.neighbour,
+            self.late_nodes,
+            self.has_second_hub,
             self.net.misdelivered,
             self.net.acknowledged_late,
             self.conditions,

@@ -8,7 +8,7 @@ use super::branch::Branch;
 use super::drill::Drill;
 use super::focus::Focus;
 use super::profile::Profile;
-use super::strategies::{self, Frame, Wanted};
+use super::strategies::{self, RunFacts, Wanted};
 use crate::base::names::hub_id;
 
 /// The options of a simulated run. Options that are not set are drawn from the seed.
@@ -26,8 +26,7 @@ pub struct Options {
     pub profile: Profile,
     /// The part of the protocol to exercise most. If `None`, ten of sixteen seeds draw a focus.
     pub focus: Option<Focus>,
-    /// The drill (a scripted procedure) that the run ends with, if it fits the cluster. If `None`, one seed in five
-    /// draws a drill.
+    /// The drill that the run ends with, if it fits the cluster. If `None`, one seed in five draws a drill.
     pub drill: Option<Drill>,
     /// One more fault at an exact time.
     pub branch: Option<Branch>,
@@ -46,13 +45,13 @@ impl Options {
     /// If there is no such strategy, or it is incompatible with those already fixed. Nothing is changed then.
     pub fn with(mut self, strategy: &str) -> Result<Options, String> {
         strategies::want(&mut self.wanted, strategy)?;
-        let frame = Frame { nodes: 3, sync_interval: Duration::from_secs(1) };
+        let frame = RunFacts { nodes: 3, sync_interval: Duration::from_secs(1) };
         strategies::draw(&mut HubConfig::new(hub_id()), 0, &self.wanted, frame)?;
         Ok(self)
     }
 
     /// Whether everything about the cluster and its faults is left to the seed.
-    pub(crate) fn are_free(&self) -> bool {
+    pub(crate) fn are_all_drawn(&self) -> bool {
         let free = Options {
             seed: self.seed,
             #[cfg(feature = "sabotage")]
@@ -63,7 +62,7 @@ impl Options {
     }
 
     /// The names of the strategies that the caller has chosen, and that are therefore not drawn.
-    pub(crate) fn fixed(&self) -> impl Iterator<Item = &'static str> {
+    pub(crate) fn fixed_strategies(&self) -> impl Iterator<Item = &'static str> {
         self.wanted.into_iter().flatten()
     }
 }
@@ -93,7 +92,7 @@ pub fn repeat(options: &Options) -> String {
     if let Some(branch) = options.branch {
         line += &format!(" --branch {branch}");
     }
-    options.fixed().for_each(|strategy| line += &format!(" --with {strategy}"));
+    options.fixed_strategies().for_each(|strategy| line += &format!(" --with {strategy}"));
     #[cfg(feature = "sabotage")]
     if let Some(defect) = options.sabotage {
         line += &format!(" --sabotage {defect:?}");

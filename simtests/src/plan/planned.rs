@@ -2,15 +2,15 @@
 
 use process_hub_core::config::{HubConfig, Migration};
 
+use super::presets::Preset;
 use super::profile::Profile;
-use super::usual::Usual;
 use super::{ClientPlan, Conditions, Family, Options, Plan, strategies};
 use crate::base::SECOND;
 use crate::base::names::hub_id;
 use crate::base::random::{Random, Stream};
 use crate::world::NetFaults;
 use crate::world::child::ChildFaults;
-use crate::world::contract::AMPLE;
+use crate::world::contract::MIN_PLANNED_TIMEOUT;
 
 /// The strategies that a run may have, of the kinds of which some promise less. Repeated names are more likely.
 const STRATEGIES: [&[&str]; 3] = [
@@ -25,7 +25,7 @@ const CRASHES: [(Family, u64); 5] =
     [(Family::Crash, 4), (Family::Silence, 15), (Family::Successor, 4), (Family::Disconnect, 2), (Family::Receipts, 1)];
 
 /// When all children are started. The cluster has formed by then.
-const OPENING: u64 = 4 * SECOND;
+const START_ALL_AT: u64 = 4 * SECOND;
 
 /// Gives the hub its default timeouts, and its quorum the cluster's true size.
 pub(super) fn shape_hub(hub: &mut HubConfig, nodes: usize) {
@@ -48,11 +48,11 @@ impl Plan {
         let (nodes, children) = (random.log_between(3, 5) as usize, random.between(4, 12) as usize);
         let nodes = options.nodes.unwrap_or(nodes);
         let mut options = Options { nodes: Some(nodes), ..*options };
-        let is_free = options.fixed().next().is_none();
+        let is_free = options.fixed_strategies().next().is_none();
         if is_free && random.chance(800_000) {
             strategies::want(&mut options.wanted, "cold-handover").unwrap_or_default();
         }
-        let usual = (is_free && random.chance(700_000)).then(|| Usual::draw(&mut options)).flatten();
+        let usual = (is_free && random.chance(700_000)).then(|| Preset::draw(&mut options)).flatten();
         for names in STRATEGIES.iter().filter(|_| is_free && usual.is_none()) {
             strategies::want(&mut options.wanted, names[random.below(names.len())]).unwrap_or_default();
         }
@@ -61,25 +61,26 @@ impl Plan {
         plan.families.retain(|family, _| *family == Family::Save);
         plan.families.extend(ACTS.iter().chain(faults).map(|(family, seconds)| (*family, seconds * SECOND)));
         plan.net = NetFaults { jitter: plan.net.jitter, ..NetFaults::default() };
-        let Conditions { slice, part, .. } = plan.conditions;
+        let Conditions { max_slice: slice, starts_per_part: part, .. } = plan.conditions;
         (plan.child_faults, plan.conditions) =
-            (ChildFaults::default(), Conditions { slice, part, ..Conditions::default() });
-        (plan.calm, plan.restarts, plan.heals, plan.neighbour) = (false, true, true, false);
-        (plan.hub_before, plan.mailbox, plan.lower_boots, plan.sequels, plan.aim) = (None, None, 0, 0, 300_000);
-        (plan.long_quiet, plan.brief, plan.children) = (false, true, options.children.unwrap_or(children));
-        plan.late = random.below(nodes.saturating_sub(3) + 1);
+            (ChildFaults::default(), Conditions { max_slice: slice, starts_per_part: part, ..Conditions::default() });
+        (plan.is_fault_free, plan.restarts, plan.heals, plan.has_second_hub) = (false, true, true, false);
+        (plan.initial_hub, plan.mailbox, plan.lower_boots, plan.follow_up_share, plan.timed_share) =
+            (None, None, 0, 0, 300_000);
+        (plan.long_quiet, plan.ends_early, plan.children) = (false, true, options.children.unwrap_or(children));
+        plan.late_nodes = random.below(nodes.saturating_sub(3) + 1);
         plan.faults_until = options.seconds.unwrap_or(random.between(10, 25)) * SECOND;
         plan.client = ClientPlan {
-            opening: Some(OPENING),
-            every: random.log_between(SECOND / 50, SECOND / 4),
+            start_all_at: Some(START_ALL_AT),
+            mean_interval: random.log_between(SECOND / 50, SECOND / 4),
             batch: 3,
             weights: [3, 1, 24, 6],
             steering: 150_000,
             moves: 600_000,
             flurries: 30_000,
             storms: 0,
-            shortest: AMPLE,
-            timeout: 2 * AMPLE,
+            min_timeout: MIN_PLANNED_TIMEOUT,
+            timeout: 2 * MIN_PLANNED_TIMEOUT,
             ..plan.client
         };
         plan

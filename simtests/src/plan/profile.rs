@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::expected::{EXPECTED, EXPECTED_IN_LONG_SWEEPS, EXPECTED_OF_INSIDERS, EXPECTED_OF_STRATEGIES};
-use crate::oracles::{DESPITE_INSIDER, OF_OTHERS};
+use crate::oracles::{DESPITE_INSIDER, WITHOUT_IMPERSONATION};
 
 /// Selects which faults a run has, and how severe they are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
@@ -76,18 +76,18 @@ impl Profile {
 
     /// Whether a large sweep of this profile must exercise the given oracle or fault.
     #[must_use]
-    pub(crate) fn must_see(self, oracle_or_fault: &str) -> bool {
+    pub(crate) fn must_cover(self, oracle_or_fault: &str) -> bool {
         /// The oracles and faults that a cluster with the default strategies exercises.
         const USUAL: &str = "CALLS LOCAL STARTED UNDONE LISTED AGREE TRUTH REST S9 S10 S11 S20 S21 S22 S23 S24 S25 S26 \
             S27 S28 L1 L2 L6 L8 L9 L10 crash restart pause partition leave left roll_out aimed";
         /// The checks that run only after convergence.
-        const AFTERWARDS: &str = "AGREE TRUTH REST SURVIVES L1 L2 L6 L8 L9 L10 MIR PROMPT rests_steered";
+        const AFTER_CONVERGENCE: &str = "AGREE TRUTH REST SURVIVES L1 L2 L6 L8 L9 L10 MIR PROMPT rests_steered";
         let is_in = |list: &str| list.split(' ').any(|name| name == oracle_or_fault);
         if EXPECTED_OF_INSIDERS.contains(&oracle_or_fault) {
             return self == Profile::Insider;
         }
-        // These oracles apply only to faults that strike an otherwise healthy cluster. Such faults come from
-        // drills (scripted procedures at the end of a run), and only `Swarm` draws drills.
+        // These oracles apply only to faults that strike an otherwise healthy cluster. Such faults come from drills,
+        // and only `Swarm` draws drills.
         if is_in("CUT KEPT") {
             return self == Profile::Swarm;
         }
@@ -105,7 +105,7 @@ impl Profile {
             // trials (further operations on the converged cluster).
             Profile::Hell => {
                 let later = oracle_or_fault == "reset_size" || oracle_or_fault.starts_with("trial_");
-                !is_in(AFTERWARDS) && !later
+                !is_in(AFTER_CONVERGENCE) && !later
             }
             // A calm run has no faults. So the oracle `S25` has no child restart to check, and the oracle `READY` has
             // no rejected node to check. Monitors are drawn with the faults.
@@ -114,7 +114,9 @@ impl Profile {
                 !faults.concat().contains(&oracle_or_fault) && !["S25", "READY", "MONITORS"].contains(&oracle_or_fault)
             }
             // With a member that forges messages, only the oracles in these two lists apply.
-            Profile::Insider => DESPITE_INSIDER.iter().chain(&OF_OTHERS).any(|oracle| *oracle == oracle_or_fault),
+            Profile::Insider => {
+                DESPITE_INSIDER.iter().chain(&WITHOUT_IMPERSONATION).any(|oracle| *oracle == oracle_or_fault)
+            }
             // The steps of a small run are there for the oracles of quorums and handovers.
             Profile::Small | Profile::Chain | Profile::LongChain | Profile::Script => {
                 ["SINGLE", "TOKENS", "S6", "S16", "request_forget"].contains(&oracle_or_fault)

@@ -11,35 +11,35 @@ const TIMEOUT: u64 = 5 * SECOND;
 /// A source of requests. Its starts and calls have numbers that no other source uses.
 #[derive(Debug)]
 pub(super) struct Requests {
-    last: u64,
+    last_number: u64,
     /// The number of nodes that a caller names for each child under guided distribution; otherwise 0.
-    mapped: usize,
+    nodes_per_child: usize,
 }
 
 impl Requests {
     /// The first numbers of the two sources. The random callers stay far below both.
-    pub(super) const OF_CHAINS: u64 = 1 << 30;
-    pub(super) const OF_HAZARDS: u64 = 2 << 30;
+    pub(super) const FIRST_CHAIN_NUMBER: u64 = 1 << 30;
+    pub(super) const FIRST_HAZARD_NUMBER: u64 = 2 << 30;
 
     pub(super) fn new(plan: &Plan, first: u64) -> Self {
         let (hub, nodes) = (&plan.world.hub, plan.world.nodes.len());
         Self {
-            last: first,
-            mapped: if hub.distribution == Distribution::Guided { hub.redundancy.copies(nodes) } else { 0 },
+            last_number: first,
+            nodes_per_child: if hub.distribution == Distribution::Guided { hub.redundancy.copies(nodes) } else { 0 },
         }
     }
 
-    fn number(&mut self) -> u64 {
-        self.last += 1;
-        self.last
+    fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
     }
 
     fn declared(&mut self, child: usize) -> Declared {
-        Declared { child, version: self.number(), restart: Restarts::Permanent, tagged: false }
+        Declared { child, version: self.next_number(), restart: Restarts::Permanent, tagged: false }
     }
 
     pub(super) fn start(&mut self, host: HostId, children: impl Iterator<Item = usize>) -> Act {
-        let (children, mapped) = (children.map(|child| self.declared(child)).collect(), self.mapped);
+        let (children, mapped) = (children.map(|child| self.declared(child)).collect(), self.nodes_per_child);
         Act::Start { host, children, wait: true, timeout: TIMEOUT, check_existing: false, rollback: false, mapped }
     }
 
@@ -48,7 +48,7 @@ impl Requests {
     }
 
     pub(super) fn call(&mut self, host: HostId, child: usize) -> Act {
-        Act::Call { host, child, operation: self.number(), timeout: TIMEOUT }
+        Act::Call { host, child, operation: self.next_number(), timeout: TIMEOUT }
     }
 
     pub(super) fn stop(host: HostId, children: impl Iterator<Item = usize>) -> Act {
@@ -56,7 +56,7 @@ impl Requests {
     }
 
     /// Asks `to` to take a child.
-    pub(super) fn fetch(to: HostId, child: usize) -> Act {
+    pub(super) fn migrate(to: HostId, child: usize) -> Act {
         Act::Migrate { host: to, child, to, timeout: TIMEOUT }
     }
 }

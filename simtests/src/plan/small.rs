@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use process_hub_core::config::{HubConfig, Partition};
 
-use super::usual::Usual;
+use super::presets::Preset;
 use super::{ClientPlan, Conditions, Family, Options, Plan, strategies};
 use crate::base::SECOND;
 use crate::base::random::{Random, Stream};
@@ -17,7 +17,7 @@ pub(super) const CHILDREN: usize = 6;
 const STEPS: usize = 12;
 
 /// When all children are started. Every node has booted by then.
-pub(super) const OPENING: u64 = 2_100_000;
+pub(super) const START_ALL_AT: u64 = 2_100_000;
 
 /// The faults that a step can begin, with their weights.
 const FAULTS: [(Family, usize); 18] = [
@@ -61,9 +61,9 @@ impl Plan {
             Options { nodes: options.nodes.or(Some(NODES)), children: options.children.or(Some(CHILDREN)), ..*options };
         let partition = ["majority-quorum", "majority-quorum", "static-quorum", "divergence"][random.below(4)];
         let mut usual = None;
-        if options.fixed().next().is_none() {
+        if options.fixed_strategies().next().is_none() {
             strategies::want(&mut options.wanted, partition).unwrap_or_default();
-            usual = Usual::draw(&mut options);
+            usual = Preset::draw(&mut options);
         }
         let mut plan = Plan::draw_with(&options, None, usual);
         plan.families.retain(|family, _| *family == Family::Save);
@@ -71,15 +71,20 @@ impl Plan {
         if random.coin() {
             plan.child_faults = ChildFaults::default();
         }
-        let Conditions { window, slice, part, two_releases, .. } = plan.conditions;
-        plan.conditions =
-            Conditions { window, slice, part, two_releases: two_releases && random.coin(), ..Conditions::default() };
-        (plan.calm, plan.restarts, plan.heals, plan.neighbour) = (false, true, true, false);
-        (plan.hub_before, plan.late, plan.sequels, plan.aim) = (None, 0, 0, 300_000);
-        (plan.long_quiet, plan.brief, plan.children) = (false, true, options.children.unwrap_or(CHILDREN));
+        let Conditions { window, max_slice: slice, starts_per_part: part, two_releases, .. } = plan.conditions;
+        plan.conditions = Conditions {
+            window,
+            max_slice: slice,
+            starts_per_part: part,
+            two_releases: two_releases && random.coin(),
+            ..Conditions::default()
+        };
+        (plan.is_fault_free, plan.restarts, plan.heals, plan.has_second_hub) = (false, true, true, false);
+        (plan.initial_hub, plan.late_nodes, plan.follow_up_share, plan.timed_share) = (None, 0, 0, 300_000);
+        (plan.long_quiet, plan.ends_early, plan.children) = (false, true, options.children.unwrap_or(CHILDREN));
         plan.client = ClientPlan {
-            opening: Some(OPENING),
-            every: random.log_between(SECOND / 5, 2 * SECOND),
+            start_all_at: Some(START_ALL_AT),
+            mean_interval: random.log_between(SECOND / 5, 2 * SECOND),
             batch: 3,
             weights: [3, 1, 4, 1],
             steering: 300_000,
@@ -103,7 +108,7 @@ impl Plan {
     fn draw_steps(&mut self, random: &mut Random) {
         let faults = self.small_faults();
         let takeover = self.world.bounds.fence.max(4 * SECOND);
-        let mut at = OPENING;
+        let mut at = START_ALL_AT;
         for _ in 0..STEPS {
             at += match random.below(6) {
                 0..=2 => random.log_between(200, 50_000),

@@ -11,17 +11,16 @@ use process_hub_core::config::{
 };
 use process_hub_core::quorum::majority;
 
-use crate::base::custom::{ByParity, EverySecond, InLine, MoreThanLost, Rendezvous};
+use crate::base::custom::{ByParity, CopyPerTwoMembers, ForwardToNext, MoreThanLost, Rendezvous};
 use crate::base::names::hub_id;
 use crate::base::random::{Purpose, Random};
 
 /// The facts about a run that a strategy's options may depend on.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Frame {
+pub(crate) struct RunFacts {
     /// The maximum number of nodes in the cluster.
     pub(crate) nodes: usize,
-    /// The interval of anti-entropy (the periodic comparison of registries), whichever synchronization strategy is
-    /// drawn.
+    /// The interval of anti-entropy, whichever synchronization strategy is drawn.
     pub(crate) sync_interval: Duration,
 }
 
@@ -33,7 +32,7 @@ struct Choice {
     /// How often it is drawn, relative to the others of its axis.
     weight: u64,
     /// Writes the strategy into a configuration, and draws its options.
-    set: fn(&mut HubConfig, &mut Random, Frame),
+    set: fn(&mut HubConfig, &mut Random, RunFacts),
 }
 
 /// One kind of strategy, such as distribution or migration.
@@ -42,17 +41,17 @@ struct Axis {
     choices: &'static [Choice],
     /// Choices that occasionally replace the one drawn from `choices`. They use a separate random stream, so they do
     /// not shift the other draws.
-    later: &'static [Choice],
+    extra_choices: &'static [Choice],
 }
 
 impl Axis {
     fn all(&self) -> impl Iterator<Item = &'static Choice> {
-        self.choices.iter().chain(self.later)
+        self.choices.iter().chain(self.extra_choices)
     }
 }
 
-/// How often a choice from [`Axis::later`] is drawn, in millionths.
-const LATER: u32 = 150_000;
+/// How often a choice from [`Axis::extra_choices`] is drawn, in millionths.
+const EXTRA_CHOICE_SHARE: u32 = 150_000;
 
 /// All kinds of strategy, with their choices. The first choice of each kind is its default.
 const AXES: [Axis; 5] = [
@@ -74,7 +73,7 @@ const AXES: [Axis; 5] = [
                 },
             },
         ],
-        later: &[Choice {
+        extra_choices: &[Choice {
             name: "own-distribution",
             weight: 1,
             set: |hub, _, _| hub.distribution = Distribution::Custom(Arc::new(Rendezvous)),
@@ -94,11 +93,11 @@ const AXES: [Axis; 5] = [
                 set: |hub, random, _| hub.redundancy = replication(random, Model::ActivePassive),
             },
         ],
-        later: &[Choice {
+        extra_choices: &[Choice {
             name: "own-redundancy",
             weight: 1,
             set: |hub, random, _| {
-                let own = EverySecond { model: draw_model(random), signal: draw_signal(random) };
+                let own = CopyPerTwoMembers { model: draw_model(random), signal: draw_signal(random) };
                 hub.redundancy = Redundancy::Custom(Arc::new(own));
             },
         }],
@@ -111,11 +110,11 @@ const AXES: [Axis; 5] = [
             Choice { name: "hot-handover", weight: 4, set: |hub, random, _| hub.migration = hot(random, true) },
             Choice { name: "autonomous", weight: 1, set: |hub, _, _| hub.migration = Migration::Autonomous },
         ],
-        later: &[Choice {
+        extra_choices: &[Choice {
             name: "own-migration",
             weight: 1,
             set: |hub, random, _| {
-                let own = ByParity::numbered(random.below(ByParity::ALL)).map(Arc::new);
+                let own = ByParity::numbered(random.below(ByParity::COUNT)).map(Arc::new);
                 hub.migration = own.map_or_else(Migration::cold_swap, |own| Migration::Custom(own));
             },
         }],
@@ -142,12 +141,12 @@ const AXES: [Axis; 5] = [
                 weight: 1,
                 set: |hub, random, frame| {
                     let most = random.between(0, 3) as usize;
-                    let own = InLine { sync_interval: frame.sync_interval, most };
+                    let own = ForwardToNext { sync_interval: frame.sync_interval, fanout: most };
                     hub.synchronization = Synchronization::Custom(Arc::new(own));
                 },
             },
         ],
-        later: &[],
+        extra_choices: &[],
     },
     Axis {
         choices: &[
@@ -182,7 +181,7 @@ const AXES: [Axis; 5] = [
                 },
             },
         ],
-        later: &[Choice {
+        extra_choices: &[Choice {
             name: "own-rule",
             weight: 1,
             set: |hub, _, _| hub.partition = Partition::Custom(Arc::new(MoreThanLost)),
@@ -212,8 +211,7 @@ fn draw_model(random: &mut Random) -> Model {
     if random.coin() { Model::ActivePassive } else { Model::ActiveActive }
 }
 
-/// Draws a cold swap (the old copy ends before the new copy starts) with handover. Its timeouts are short enough to
-/// expire within a run.
+/// Draws a cold swap with handover. Its timeouts are short enough to expire within a run.
 fn cold(random: &mut Random) -> Migration {
     Migration::ColdSwap {
         handover: true,
@@ -222,8 +220,7 @@ fn cold(random: &mut Random) -> Migration {
     }
 }
 
-/// Draws a hot swap (the new copy starts before the old copy ends). Its timeouts are short enough to expire within a
-/// run.
+/// Draws a hot swap. Its timeouts are short enough to expire within a run.
 fn hot(random: &mut Random, handover: bool) -> Migration {
     Migration::HotSwap {
         handover,
@@ -240,7 +237,7 @@ fn draw_lease(hub: &mut HubConfig, random: &mut Random) {
 }
 
 /// Draws further options of the chosen strategies. They use a separate random stream.
-fn draw_later_options(hub: &mut HubConfig, random: &mut Random, frame: Frame) {
+fn draw_extra_options(hub: &mut HubConfig, random: &mut Random, frame: RunFacts) {
     if let Distribution::CentralizedLoadBalancer(options) = &mut hub.distribution {
         options.max_history_size = u32::try_from(random.log_between(1, 60)).unwrap_or(30);
         options.weight_decay_permille = u32::try_from(random.between(1, 1_000)).unwrap_or(900);
@@ -260,7 +257,7 @@ fn draw_later_options(hub: &mut HubConfig, random: &mut Random, frame: Frame) {
 }
 
 /// The maximum number of attempts to draw a combination of strategies that the core accepts.
-const TRIES: u64 = 1_000;
+const MAX_TRIES: u64 = 1_000;
 
 /// For each kind of strategy, the name of the strategy that the caller requires, or `None` to draw one.
 pub(crate) type Wanted = [Option<&'static str>; AXES.len()];
@@ -273,9 +270,9 @@ pub(crate) type Names = [&'static str; AXES.len()];
 ///
 /// # Errors
 /// If the core rejects the `wanted` strategies in every combination that was tried.
-pub(crate) fn draw(hub: &mut HubConfig, seed: u64, wanted: &Wanted, frame: Frame) -> Result<Names, String> {
+pub(crate) fn draw(hub: &mut HubConfig, seed: u64, wanted: &Wanted, frame: RunFacts) -> Result<Names, String> {
     let mut refused = String::new();
-    for attempt in 0..TRIES {
+    for attempt in 0..MAX_TRIES {
         let mut random = Random::keyed(seed, Purpose::Strategies, [attempt]);
         let mut drawn = hub.clone();
         let mut names = [""; AXES.len()];
@@ -289,9 +286,9 @@ pub(crate) fn draw(hub: &mut HubConfig, seed: u64, wanted: &Wanted, frame: Frame
             (choice.set)(&mut drawn, &mut random, frame);
             let mut random = Random::keyed(seed, Purpose::Strategies, [attempt, at as u64]);
             let later = match wanted {
-                Some(_) => find(axis.later),
-                None if axis.later.is_empty() || !random.chance(LATER) => None,
-                None => Some(pick(axis.later, &mut random)),
+                Some(_) => find(axis.extra_choices),
+                None if axis.extra_choices.is_empty() || !random.chance(EXTRA_CHOICE_SHARE) => None,
+                None => Some(pick(axis.extra_choices, &mut random)),
             };
             if let Some(choice) = later {
                 *name = choice.name;
@@ -299,7 +296,7 @@ pub(crate) fn draw(hub: &mut HubConfig, seed: u64, wanted: &Wanted, frame: Frame
             }
         }
         let mut random = Random::keyed(seed, Purpose::Strategies, [attempt, AXES.len() as u64]);
-        draw_later_options(&mut drawn, &mut random, frame);
+        draw_extra_options(&mut drawn, &mut random, frame);
         match drawn.check() {
             Ok(()) => {
                 *hub = drawn;
@@ -339,7 +336,7 @@ pub(crate) fn want(wanted: &mut Wanted, name: &str) -> Result<(), String> {
 }
 
 /// Returns `wanted` with the default strategy filled in wherever it names none.
-pub(crate) fn usual(wanted: &Wanted) -> Wanted {
+pub(crate) fn with_defaults(wanted: &Wanted) -> Wanted {
     let mut usual = *wanted;
     for (axis, name) in AXES.iter().zip(&mut usual) {
         *name = name.or(Some(axis.choices[0].name));
@@ -355,7 +352,7 @@ pub(crate) fn pairs_of(names: &[&'static str]) -> impl Iterator<Item = String> {
 
 /// Returns every pair of strategies of different kinds that a hub can have together, formatted as `one+other`.
 pub(crate) fn all_pairs() -> Vec<String> {
-    let frame = Frame { nodes: 5, sync_interval: Duration::from_secs(1) };
+    let frame = RunFacts { nodes: 5, sync_interval: Duration::from_secs(1) };
     let mut pairs = Vec::new();
     for (at, one) in AXES.iter().enumerate() {
         for (offset, other) in AXES[at + 1..].iter().enumerate() {
@@ -378,7 +375,7 @@ mod tests {
 
     use super::*;
 
-    const FRAME: Frame = Frame { nodes: 5, sync_interval: Duration::from_secs(1) };
+    const FACTS: RunFacts = RunFacts { nodes: 5, sync_interval: Duration::from_secs(1) };
 
     #[test]
     fn strategy_names_are_unique() {
@@ -392,7 +389,7 @@ mod tests {
         for choice in AXES.iter().flat_map(Axis::all) {
             let mut wanted = Wanted::default();
             want(&mut wanted, choice.name).expect("the strategy exists");
-            let names = draw(&mut HubConfig::new(hub_id()), 7, &wanted, FRAME).expect("a single strategy is valid");
+            let names = draw(&mut HubConfig::new(hub_id()), 7, &wanted, FACTS).expect("a single strategy is valid");
             assert!(names.contains(&choice.name));
         }
         assert!(want(&mut Wanted::default(), "hope").is_err());
@@ -402,19 +399,19 @@ mod tests {
     fn a_few_hundred_seeds_see_every_pair() {
         let all: BTreeSet<String> = all_pairs().into_iter().collect();
         let seen: BTreeSet<String> = (0..400)
-            .filter_map(|seed| draw(&mut HubConfig::new(hub_id()), seed, &Wanted::default(), FRAME).ok())
+            .filter_map(|seed| draw(&mut HubConfig::new(hub_id()), seed, &Wanted::default(), FACTS).ok())
             .flat_map(|names| pairs_of(&names).collect::<Vec<_>>())
             .collect();
         assert_eq!(all, seen);
     }
 
-    /// The options of `draw_later_options` vary between seeds.
+    /// The options of `draw_extra_options` vary between seeds.
     #[test]
-    fn later_options_are_drawn_too() {
+    fn extra_options_are_drawn_too() {
         let hubs: Vec<HubConfig> = (0..400)
             .map(|seed| {
                 let mut hub = HubConfig::new(hub_id());
-                draw(&mut hub, seed, &Wanted::default(), FRAME).expect("some combination is valid");
+                draw(&mut hub, seed, &Wanted::default(), FACTS).expect("some combination is valid");
                 hub
             })
             .collect();

@@ -7,12 +7,12 @@ use process_hub_core::id::{Member, RequestId};
 use process_hub_core::internals::{CallReport, HubMessage};
 use process_hub_core::request::CallError;
 
-use super::{At, Event};
+use super::{CheckContext, Event};
 use crate::base::SECOND;
 use crate::oracles::payload::operation_of;
 
 /// A host keeps a small reply for at least this long.
-const KEPT: u64 = 20 * SECOND;
+const REPLY_RETENTION: u64 = 20 * SECOND;
 
 #[derive(Debug, Default)]
 pub(super) struct Checks {
@@ -25,7 +25,7 @@ struct Caller {
     open: BTreeMap<RequestId, (u64, Option<(Member, u64)>)>,
     numbers: BTreeSet<u64>,
     /// Whether this step handles a new call.
-    is_asked: bool,
+    is_new_call: bool,
     /// The call whose reply has arrived in this step.
     due: Option<(RequestId, Member)>,
 }
@@ -39,25 +39,25 @@ struct Host {
     /// The call among these whose frame arrives again in this step.
     repeated: Option<CallKey>,
     /// The instance that has each unanswered call.
-    owed: BTreeMap<CallKey, u64>,
+    unanswered: BTreeMap<CallKey, u64>,
     /// The calls that this step must answer.
     due: Vec<CallKey>,
 }
 
 impl Checks {
-    pub(super) fn see(&mut self, at: &At<'_>, event: Event<'_>) {
-        let (caller, host) = at.own(&mut self.nodes);
+    pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
+        let (caller, host) = at.node_entry(&mut self.nodes);
         caller.see(at, event);
         host.see(at, event);
     }
 }
 
 impl Caller {
-    fn see(&mut self, at: &At<'_>, event: Event<'_>) {
+    fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
         match event {
             Event::Input(Input::Request { id, request: Request::Call { payload, .. } }) => {
                 self.open.insert(*id, (operation_of(payload), None));
-                self.is_asked = true;
+                self.is_new_call = true;
             }
             Event::Effect(Effect::Reply { id, .. }) => drop(self.open.remove(id)),
             // RESEND: no number is used twice, and a call is sent again only after "not here" or "missed". A
@@ -65,7 +65,7 @@ impl Caller {
             Event::Sent(to, HubMessage::Call { number, payload, .. }) => {
                 let call = self.open.values_mut().find(|(operation, _)| *operation == operation_of(payload));
                 let before = call.and_then(|(_, sent)| sent.replace((to.clone(), *number)));
-                let is_new = self.numbers.insert(*number) && (self.is_asked || self.numbers.last() == Some(number));
+                let is_new = self.numbers.insert(*number) && (self.is_new_call || self.numbers.last() == Some(number));
                 at.check("RESEND", is_new, || format!("the node sends the old number {number} to {to}"));
                 at.check("RESEND", before.is_none(), || {
                     format!("the node sends number {number} to {to}, and that call is still with {before:?}")
@@ -79,8 +79,8 @@ impl Caller {
                 report.missed.iter().for_each(|number| _ = self.returned(from, *number));
             }
             // REPLY: a member's reply reaches its caller in the same step.
-            Event::Done => {
-                self.is_asked = false;
+            Event::StepEnded => {
+                self.is_new_call = false;
                 if let Some((id, from)) = self.due.take().filter(|(_, from)| at.has_member(from)) {
                     at.check("REPLY", !self.open.contains_key(&id), || format!("the node drops a reply of {from}"));
                 }
@@ -97,13 +97,13 @@ impl Caller {
 
 impl Host {
     /// REPEAT: the frame of a delivered call has no effect when it arrives again, even after its caller was down.
-    fn see_repeats(&mut self, at: &At<'_>, event: Event<'_>) {
+    fn see_repeats(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
         let call = match event {
             Event::Received(from, &HubMessage::Call { number, .. }) => {
                 self.repeated = self.delivered.get(&CallKey { caller: from.clone(), number }).cloned();
                 return self.repeated.iter().for_each(|_| at.check("REPEAT", true, String::new));
             }
-            Event::Done => return self.repeated = None,
+            Event::StepEnded => return self.repeated = None,
             Event::Effect(Effect::Deliver { call: Some(call), .. }) => call.clone(),
             // The caller would take "not here" as a reason to send the call to another instance.
             Event::Sent(to, &HubMessage::CallReply { number, reply: Err(CallError::NotFound(_)) }) => {
@@ -117,32 +117,33 @@ impl Host {
         self.delivered.insert(call);
     }
 
-    fn see(&mut self, at: &At<'_>, event: Event<'_>) {
+    fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
         self.see_repeats(at, event);
         match event {
             Event::Effect(Effect::Deliver { sequence, call: Some(call), .. }) if at.has_member(&call.caller) => {
                 let is_missed = self.calls.entry(call.clone()).or_insert(Some(at.truth.now)).is_none();
                 at.check("MISSED", !is_missed, || format!("the node delivers {call:?} after reporting it as missed"));
-                self.owed.insert(call.clone(), *sequence);
+                self.unanswered.insert(call.clone(), *sequence);
             }
             Event::Sent(to, HubMessage::CallReport(report)) => self.check_report(at, to, report),
             Event::Sent(to, &HubMessage::CallReply { number, .. }) => {
-                self.owed.remove(&CallKey { caller: to.clone(), number });
+                self.unanswered.remove(&CallKey { caller: to.clone(), number });
             }
             // The handover takes over the mailbox.
-            Event::Effect(Effect::TakeState { sequence, .. }) => self.owed.retain(|_, of| of != sequence),
+            Event::Effect(Effect::TakeState { sequence, .. }) => self.unanswered.retain(|_, of| of != sequence),
             Event::Input(Input::Child { event: ChildEvent::Replied { call, .. }, .. }) => self.due.push(call.clone()),
             Event::Input(Input::Child { sequence, event: ChildEvent::Exited { .. }, .. }) => {
-                self.due.extend(self.owed.iter().filter(|(_, of)| *of == sequence).map(|(call, _)| call.clone()));
+                self.due.extend(self.unanswered.iter().filter(|(_, of)| *of == sequence).map(|(call, _)| call.clone()));
             }
             Event::Input(Input::Child { event: ChildEvent::Refused { call }, .. }) => self.due.push(call.clone()),
             Event::Input(Input::Child { event: ChildEvent::Unhandled { queued }, .. }) => {
                 self.due.extend(queued.iter().filter_map(|message| message.call.clone()));
             }
-            // REPLY: a host answers a member's call in the step in which the instance replies, returns the call or ends.
-            Event::Done => {
+            // REPLY: a host answers a member's call in the step in which the instance replies, returns the call or
+            // ends.
+            Event::StepEnded => {
                 while let Some(call) = self.due.pop() {
-                    let is_owed = self.owed.remove(&call).is_some() && at.has_member(&call.caller);
+                    let is_owed = self.unanswered.remove(&call).is_some() && at.has_member(&call.caller);
                     at.check("REPLY", !is_owed, || format!("the node leaves {call:?} unanswered"));
                 }
             }
@@ -151,14 +152,15 @@ impl Host {
     }
 
     /// MISSED: no call is both delivered and reported as missed, and a host knows the outcome of its recent calls.
-    fn check_report(&mut self, at: &At<'_>, to: &Member, report: &CallReport) {
+    fn check_report(&mut self, at: &CheckContext<'_>, to: &Member, report: &CallReport) {
         let key = |number: &u64| CallKey { caller: to.clone(), number: *number };
         for call in report.missed.iter().map(key) {
             let is_missed = self.calls.entry(call.clone()).or_default().is_none();
             at.check("MISSED", is_missed, || format!("the node reports {call:?} as missed after delivering it"));
         }
         for call in report.unknown.iter().map(key) {
-            let is_old = self.calls.get(&call).copied().flatten().is_none_or(|since| since + KEPT < at.truth.now);
+            let is_old =
+                self.calls.get(&call).copied().flatten().is_none_or(|since| since + REPLY_RETENTION < at.truth.now);
             at.check("MISSED", is_old, || format!("the node has already forgotten {call:?}"));
         }
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use process_hub_core::id::{ChildId, Member};
 use process_hub_core::internals::{HubMessage, WireAssign, WireEntry};
 
-use super::{At, Event};
+use super::{CheckContext, Event};
 use crate::oracles::ledger::version;
 use crate::oracles::seen::Seen;
 
@@ -15,30 +15,30 @@ pub(super) struct Checks {
     /// The counter in the dot of each start that a node has sent.
     counters: BTreeMap<u64, u64>,
     /// The starts that their nodes declared before any hello had arrived.
-    lone: BTreeSet<u64>,
+    declared_alone: BTreeSet<u64>,
 }
 
 #[derive(Debug, Default)]
 struct Replica {
-    has_met: bool,
+    has_met_peer: bool,
     listed: BTreeMap<ChildId, u64>,
     /// The highest version that the node has sent of each dot's pin.
     pins: BTreeMap<(Member, u64), u64>,
 }
 
 impl Checks {
-    pub(super) fn see(&mut self, at: &At<'_>, event: Event<'_>) {
+    pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
         match event {
-            Event::Received(_, HubMessage::Hello(_)) => at.own(&mut self.nodes).has_met = true,
+            Event::Received(_, HubMessage::Hello(_)) => at.node_entry(&mut self.nodes).has_met_peer = true,
             Event::Other(&Seen::Row { id, lookup, .. }) => match lookup.and_then(|row| row.spec.as_deref()) {
                 Some(spec) => self.listed(at, id, version(spec)),
-                None => _ = at.own(&mut self.nodes).listed.remove(id),
+                None => _ = at.node_entry(&mut self.nodes).listed.remove(id),
             },
             // PIN: a node lists no pin below one that it has sent before.
             Event::Sent(_, HubMessage::Listing { origins, entries, assigns, .. }) => {
                 self.sent(at, entries);
                 for pin in &assigns.pins {
-                    let highest = at.own(&mut self.nodes).raise(origins, pin);
+                    let highest = at.node_entry(&mut self.nodes).raise(origins, pin);
                     at.check("PIN", pin.assignment.version == highest, || {
                         format!("the node lists {pin:?} after version {highest}")
                     });
@@ -47,27 +47,27 @@ impl Checks {
             Event::Sent(_, body) => {
                 let Some(batch) = at.record.own_batch(at.node.id, body) else { return };
                 self.sent(at, &batch.starts);
-                batch.assigns.iter().for_each(|pin| _ = at.own(&mut self.nodes).raise(&batch.origins, pin));
+                batch.assigns.iter().for_each(|pin| _ = at.node_entry(&mut self.nodes).raise(&batch.origins, pin));
             }
             _ => {}
         }
     }
 
     /// LONE: a start that a node declared alone has a counter of at least 2^47.
-    fn sent(&mut self, at: &At<'_>, starts: &[WireEntry]) {
+    fn sent(&mut self, at: &CheckContext<'_>, starts: &[WireEntry]) {
         for WireEntry { dot, spec } in starts {
             self.counters.insert(version(spec), dot.counter);
-            if self.lone.remove(&version(spec)) {
+            if self.declared_alone.remove(&version(spec)) {
                 at.check("LONE", dot.counter >= 1 << 47, || format!("{} was started alone, and has {dot:?}", spec.id));
             }
         }
     }
 
     /// WINNER: a start that nobody has stopped yields only to a start with a lower dot.
-    fn listed(&mut self, at: &At<'_>, id: &ChildId, start: u64) {
-        let (own, starts, host) = (at.own(&mut self.nodes), &at.truth.ledger.starts, at.node.host);
-        if !own.has_met && starts.get(&start).is_some_and(|it| it.by == (host, at.truth.hosts[host].lives)) {
-            self.lone.insert(start);
+    fn listed(&mut self, at: &CheckContext<'_>, id: &ChildId, start: u64) {
+        let (own, starts, host) = (at.node_entry(&mut self.nodes), &at.truth.ledger.starts, at.node.host);
+        if !own.has_met_peer && starts.get(&start).is_some_and(|it| it.by == (host, at.truth.hosts[host].incarnation)) {
+            self.declared_alone.insert(start);
         }
         if let Some(before) = own.listed.insert(id.clone(), start).filter(|before| *before != start)
             && starts.get(&before).is_some_and(|it| it.has_succeeded && it.is_wanted())

@@ -8,7 +8,7 @@ use process_hub_core::internals::{HubMessage, WireContext, WireDot, WireSeen};
 use process_hub_core::steering::Steer;
 
 use super::record::batch_of;
-use super::{At, Event};
+use super::{CheckContext, Event};
 use crate::base::HostId;
 use crate::oracles::seen::Seen;
 
@@ -16,16 +16,16 @@ use crate::oracles::seen::Seen;
 const CLOSED: u64 = u64::MAX;
 
 /// The highest counter of each incarnation's dots.
-type Highest = BTreeMap<Member, u64>;
+type VersionVector = BTreeMap<Member, u64>;
 
-fn raise(highest: &mut Highest, origin: &Member, counter: u64) {
+fn raise(highest: &mut VersionVector, origin: &Member, counter: u64) {
     match highest.get_mut(origin) {
         Some(last) => *last = counter.max(*last),
         None => drop(highest.insert(origin.clone(), counter)),
     }
 }
 
-fn join(highest: &mut Highest, seen: &[WireSeen]) {
+fn join(highest: &mut VersionVector, seen: &[WireSeen]) {
     seen.iter().for_each(|it| raise(highest, &it.origin, it.beyond.last().map_or(it.upto, |last| it.upto.max(*last))));
 }
 
@@ -42,19 +42,19 @@ struct Replica {
     /// The last context that the node has sent; `None` until it has sent one since it read its disk.
     context: Option<Vec<WireSeen>>,
     /// The dots that the node has restored or received, or that the context of an earlier comparison covered.
-    learned: Highest,
+    learned: VersionVector,
     /// The round and the context of the last comparison with each member in which ranges differed.
     comparing: BTreeMap<Member, (u32, Vec<WireSeen>)>,
     /// The question that this step handles: its sender, its round and its digest of incarnations.
-    asked: Option<(Member, u32, u64)>,
+    current_pull: Option<(Member, u32, u64)>,
     /// The dots that each name has acknowledged. The other members of all views so far have an entry.
-    acknowledged: BTreeMap<NodeId, Highest>,
+    acknowledged: BTreeMap<NodeId, VersionVector>,
     /// The names that had an entry when the node sent `context`.
-    met: BTreeSet<NodeId>,
+    known_names: BTreeSet<NodeId>,
     /// The last closed boot of each name in any context that the node has sent or received.
     closed: BTreeMap<NodeId, Boot>,
     /// The highest token that the host had issued when its restored disk was saved.
-    restored: Option<(u32, u64)>,
+    restored_token: Option<(u32, u64)>,
 }
 
 /// The highest token that a host's incarnation has issued: by now, and when a save, the last whole save, and the
@@ -78,16 +78,16 @@ fn context_of(body: &HubMessage) -> Option<&WireContext> {
 }
 
 impl Checks {
-    pub(super) fn see(&mut self, at: &At<'_>, event: Event<'_>) {
-        let (own, host) = (at.own(&mut self.nodes), at.node.host);
+    pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
+        let (own, host) = (at.node_entry(&mut self.nodes), at.node.host);
         match event {
             Event::Received(from, body) => {
-                if let HubMessage::Pull { round, lives, .. } = *body {
-                    own.asked = Some((from.clone(), round, lives));
+                if let HubMessage::Pull { round, lives: incarnations, .. } = *body {
+                    own.current_pull = Some((from.clone(), round, incarnations));
                 }
                 own.received(from, body);
             }
-            Event::Done => own.asked = None,
+            Event::StepEnded => own.current_pull = None,
             Event::Sent(to, body) => {
                 if let Some(context) = context_of(body) {
                     own.check_names(at, to, body);
@@ -106,11 +106,11 @@ impl Checks {
                 self.forgotten.insert(node.clone());
             }
             Event::Input(Input::Request { request: Request::Restore { .. }, .. }) => {
-                (own.context, own.restored) = (None, self.tokens.entry(host).or_default().saved);
+                (own.context, own.restored_token) = (None, self.tokens.entry(host).or_default().saved);
             }
             // TOKEN: a restored node continues its tokens 2^20 higher, and keeps their lineage.
             Event::Effect(Effect::Start { token, .. }) => {
-                if let Some((lineage, counter)) = own.restored.take() {
+                if let Some((lineage, counter)) = own.restored_token.take() {
                     at.check("TOKEN", token.lineage >= lineage && token.counter > counter + (1 << 20), || {
                         format!("it issues {token} after it has saved {lineage}.{counter}")
                     });
@@ -140,9 +140,9 @@ impl Checks {
 
 impl Replica {
     /// NAMES: the answer to a question with another digest of incarnations lists incarnations.
-    fn check_names(&self, at: &At<'_>, to: &Member, body: &HubMessage) {
+    fn check_names(&self, at: &CheckContext<'_>, to: &Member, body: &HubMessage) {
         let (HubMessage::Same { round, context } | HubMessage::Digests { round, context, .. }) = body else { return };
-        let Some((from, asked, digest)) = &self.asked else { return };
+        let Some((from, asked, digest)) = &self.current_pull else { return };
         if (from, asked) == (to, round) && *digest != context.lives {
             at.check("NAMES", !context.names.is_empty(), || format!("it lists no names to {to}, which knows others"));
         }
@@ -184,7 +184,7 @@ impl Replica {
 
     /// JOIN: while a node still asks a member for ranges, its context covers nothing that only that member's context
     /// has shown it.
-    fn check_join(&self, at: &At<'_>, to: &Member, body: &HubMessage) {
+    fn check_join(&self, at: &CheckContext<'_>, to: &Member, body: &HubMessage) {
         let HubMessage::PullRange { round, context, .. } = body else { return };
         if self.context.is_none() || self.comparing.get(to).is_none_or(|(last, _)| last != round) {
             return;
@@ -199,7 +199,7 @@ impl Replica {
 
     /// CLOSE: a node is the first to close incarnations only once every name that it has met, and that no operator has
     /// forgotten, has acknowledged all their dots that it had seen.
-    fn check_closing(&mut self, at: &At<'_>, seen: &[WireSeen], forgotten: &BTreeSet<NodeId>) {
+    fn check_closing(&mut self, at: &CheckContext<'_>, seen: &[WireSeen], forgotten: &BTreeSet<NodeId>) {
         let Some(before) = self.context.take() else {
             join(&mut self.learned, seen);
             self.note_closed(seen);
@@ -208,20 +208,20 @@ impl Replica {
         let is_first = |it: &&WireSeen| it.upto == CLOSED && self.closed.get(&it.origin.node) < Some(&it.origin.boot);
         for closed in seen.iter().filter(is_first).map(|it| &it.origin) {
             let is_closed = |it: &&WireSeen| it.origin.node == closed.node && it.origin.boot <= closed.boot;
-            let lacks = |dots: &Highest| {
+            let problem = |dots: &VersionVector| {
                 let mut open = before.iter().filter(is_closed).filter(|it| it.upto != CLOSED);
                 open.any(|it| dots.get(&it.origin).copied().unwrap_or(0) < it.upto)
             };
             let silent = self
                 .acknowledged
                 .iter()
-                .filter(|(name, _)| self.met.contains(*name))
-                .find(|(name, dots)| !forgotten.contains(*name) && lacks(dots));
+                .filter(|(name, _)| self.known_names.contains(*name))
+                .find(|(name, dots)| !forgotten.contains(*name) && problem(dots));
             at.check("CLOSE", silent.is_none(), || format!("it closes {closed} after {before:?}, despite {silent:?}"));
         }
         self.note_closed(seen);
-        if self.met.len() < self.acknowledged.len() {
-            self.met = self.acknowledged.keys().cloned().collect();
+        if self.known_names.len() < self.acknowledged.len() {
+            self.known_names = self.acknowledged.keys().cloned().collect();
         }
         self.context = Some(if before == seen { before } else { seen.to_vec() });
     }

@@ -6,13 +6,13 @@ use process_hub_core::id::{ChildId, Member};
 use process_hub_core::internals::HubMessage;
 use process_hub_core::spec::ChildSpec;
 
-use super::{At, Event};
+use super::{CheckContext, Event};
 use crate::oracles::ledger::version;
 use crate::oracles::seen::Seen;
 
 #[derive(Debug, Default)]
 pub(super) struct Checks {
-    nodes: Vec<Asker>,
+    nodes: Vec<NodeState>,
     registries: Vec<Registry>,
 }
 
@@ -24,7 +24,7 @@ struct Registry {
 }
 
 #[derive(Debug, Default)]
-struct Asker {
+struct NodeState {
     gaps: BTreeMap<Member, Gap>,
     /// The members of the last confirmed view, and the tick of that confirmation.
     confirmed: (Vec<Member>, u64),
@@ -33,72 +33,72 @@ struct Asker {
 /// The newest stream from one member.
 #[derive(Debug, Default)]
 struct Gap {
-    epoch: u32,
+    stream_epoch: u32,
     /// The tick after which a comparison must begin.
     since: u64,
     /// The comparisons that have begun since, each with its tick, and the tick of the last answered one.
-    asked: BTreeMap<u32, u64>,
+    comparisons: BTreeMap<u32, u64>,
     answered: u64,
     /// A node may drop a first batch. So a violation counts only once the node has acknowledged the stream.
     is_acknowledged: bool,
-    suspicion: Option<(&'static str, String)>,
+    pending_violation: Option<(&'static str, String)>,
 }
 
 impl Gap {
-    fn check(&mut self, at: &At<'_>, step: &'static str, holds: bool, text: impl FnOnce() -> String) {
+    fn check(&mut self, at: &CheckContext<'_>, step: &'static str, holds: bool, text: impl FnOnce() -> String) {
         if holds || self.is_acknowledged {
             at.check(step, holds, text);
         } else {
-            self.suspicion = Some((step, text()));
+            self.pending_violation = Some((step, text()));
         }
     }
 }
 
 impl Checks {
-    pub(super) fn see(&mut self, at: &At<'_>, event: Event<'_>) {
-        let (own, tick) = (at.own(&mut self.nodes), at.record.tick);
+    pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
+        let (own, tick) = (at.node_entry(&mut self.nodes), at.record.tick);
         match event {
             Event::Received(from, &HubMessage::Batch { epoch, number: 0, .. }) => {
                 let gap = own.gaps.entry(from.clone()).or_default();
-                gap.suspicion = None;
-                if gap.epoch < epoch {
-                    *gap = Gap { epoch, since: tick, ..Gap::default() };
+                gap.pending_violation = None;
+                if gap.stream_epoch < epoch {
+                    *gap = Gap { stream_epoch: epoch, since: tick, ..Gap::default() };
                 }
             }
             Event::Sent(to, HubMessage::BatchAck { epoch, .. }) => {
-                let Some(gap) = own.gaps.get_mut(to).filter(|gap| gap.epoch == *epoch) else { return };
+                let Some(gap) = own.gaps.get_mut(to).filter(|gap| gap.stream_epoch == *epoch) else { return };
                 gap.is_acknowledged = true;
-                gap.suspicion.take().into_iter().for_each(|(step, text)| at.check(step, false, || text));
+                gap.pending_violation.take().into_iter().for_each(|(step, text)| at.check(step, false, || text));
             }
             Event::Sent(to, HubMessage::Pull { round, .. }) => {
-                own.gaps.get_mut(to).into_iter().for_each(|gap| _ = gap.asked.entry(*round).or_insert(tick));
+                own.gaps.get_mut(to).into_iter().for_each(|gap| _ = gap.comparisons.entry(*round).or_insert(tick));
             }
             Event::Received(from, HubMessage::Same { round, .. } | HubMessage::Digests { round, .. }) => {
                 let Some(gap) = own.gaps.get_mut(from) else { return };
-                gap.answered = gap.answered.max(gap.asked.remove(round).unwrap_or(0));
+                gap.answered = gap.answered.max(gap.comparisons.remove(round).unwrap_or(0));
             }
             Event::Other(Seen::View { view, .. }) => {
                 own.gaps.retain(|member, _| view.contains(member) || !at.node.view_before().contains(member));
             }
             Event::Other(Seen::Confirmed { .. }) => own.confirmed(at),
             Event::Other(&Seen::Row { id, lookup, .. }) => {
-                let Registry { listed, removed } = at.own(&mut self.registries);
+                let Registry { listed, removed } = at.node_entry(&mut self.registries);
                 match lookup.and_then(|row| row.spec.as_deref()) {
                     Some(spec) => _ = listed.insert(id.clone(), version(spec)),
                     None => removed.extend(listed.remove(id).map(|start| (start, tick))),
                 }
             }
-            _ => at.begins(event).into_iter().for_each(|spec| own.begins(at, spec, &self.registries)),
+            _ => at.starting_child(event).into_iter().for_each(|spec| own.check_start(at, spec, &self.registries)),
         }
     }
 }
 
-impl Asker {
+impl NodeState {
     /// With leases, the comparison with a member that the node has just met must begin after all marks.
-    fn confirmed(&mut self, at: &At<'_>) {
+    fn confirmed(&mut self, at: &CheckContext<'_>) {
         let node = at.node;
         let (before, then) = std::mem::replace(&mut self.confirmed, (node.view.clone(), at.record.tick));
-        let marked = node.others(at.record).filter_map(|(_, other)| other.first_marked(node.hash)).max();
+        let marked = node.others(at.record).filter_map(|(_, other)| other.first_marked_at(node.hash)).max();
         let Some(marked) = marked.filter(|_| node.is_guarded() && node.rules.len() == 1) else { return };
         for (member, gap) in &mut self.gaps {
             if node.view.contains(member) && !before.contains(member) && gap.since > then {
@@ -109,7 +109,7 @@ impl Asker {
 
     /// GAP: a node begins an instance only once each member has answered a comparison that began after the gap. MET:
     /// the instance is of no start that a member had removed by then.
-    fn begins(&mut self, at: &At<'_>, spec: &ChildSpec, registries: &[Registry]) {
+    fn check_start(&mut self, at: &CheckContext<'_>, spec: &ChildSpec, registries: &[Registry]) {
         for (member, other) in at.node.others(at.record) {
             let (Some(gap), id) = (self.gaps.get_mut(member), &spec.id) else { continue };
             let has_compared = gap.answered > gap.since;

@@ -10,49 +10,53 @@ use process_hub_core::internals::{Batch, WireGrant};
 use process_hub_core::spec::ChildSpec;
 
 use super::record::{Node, Process, batch_of};
-use super::{At, Event};
+use super::{CheckContext, Event};
 use crate::oracles::ledger::version;
 
 #[derive(Debug, Default)]
 pub(super) struct Checks {
-    nodes: Vec<Party>,
+    nodes: Vec<NodeState>,
     /// The process that has acted as the home of a child, by the hash of the view.
     homes: BTreeMap<(u64, ChildId), Process>,
 }
 
 #[derive(Debug, Default)]
-struct Party {
+struct NodeState {
     /// The numbers of the grants that have arrived for each view and child, and how many instances began on them.
     received: BTreeMap<(u64, ChildId), (BTreeSet<u64>, usize)>,
     /// The sequence number of each child's last instance.
-    last: BTreeMap<ChildId, u64>,
+    last_sequences: BTreeMap<ChildId, u64>,
     /// The highest sequence number of each child's rows that the node has sent, and of those that it has removed.
     rows: BTreeMap<ChildId, (u64, u64)>,
     /// The tick at which the node last sent a change of its claim on each child.
-    claimed: BTreeMap<ChildId, u64>,
+    claimed_at: BTreeMap<ChildId, u64>,
     /// The number of the last grant that the node has sent, and its withdrawals that have not arrived yet.
     issued: u64,
     withdrawals: Vec<WireGrant>,
 }
 
 /// Whether the step needs grants, and has one view from beginning to end.
-fn is_directed(node: &Node) -> bool {
+fn needs_grants(node: &Node) -> bool {
     node.hash == node.hash_before && node.config.as_ref().is_some_and(|it| it.migration != Migration::Autonomous)
 }
 
 impl Checks {
-    pub(super) fn see(&mut self, at: &At<'_>, event: Event<'_>) {
-        if let Some(spec) = at.begins(event).filter(|_| is_directed(at.node)) {
-            self.begins(at, spec);
+    pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
+        if let Some(spec) = at.starting_child(event).filter(|_| needs_grants(at.node)) {
+            self.check_start(at, spec);
         }
         match event {
             Event::Effect(Effect::Start { spec, pid, .. } | Effect::Alter { spec, pid, .. }) => {
-                at.own(&mut self.nodes).last.insert(spec.id.clone(), pid.sequence);
+                at.node_entry(&mut self.nodes).last_sequences.insert(spec.id.clone(), pid.sequence);
             }
             // GRANTED: without a handover, only a grant ends a copy for a move.
             Event::Effect(Effect::Stop { id, why: StopReason::Moved, .. }) => {
-                let is_granted = at.own(&mut self.nodes).received.contains_key(&(at.node.hash, id.clone()));
-                if !is_granted && is_directed(at.node) && !at.truth.bounds.hands_over && !at.truth.switched {
+                let is_granted = at.node_entry(&mut self.nodes).received.contains_key(&(at.node.hash, id.clone()));
+                if !is_granted
+                    && needs_grants(at.node)
+                    && !at.truth.bounds.hands_over
+                    && !at.truth.has_switched_settings
+                {
                     self.acts_as_home(at, at.node.hash, id);
                 }
             }
@@ -61,7 +65,7 @@ impl Checks {
                 let Some((batch, origin)) = batch_of(body) else { return };
                 for grant in batch.grants.iter().filter(|grant| grant.to == at.truth.names[at.node.host]) {
                     if grant.act.is_some() {
-                        let received = &mut at.own(&mut self.nodes).received;
+                        let received = &mut at.node_entry(&mut self.nodes).received;
                         received.entry((grant.view.0, grant.id.clone())).or_default().0.insert(grant.number);
                     } else if let Some(home) =
                         at.record.node(origin.unwrap_or(from)).and_then(|it| self.nodes.get_mut(it.id))
@@ -75,7 +79,7 @@ impl Checks {
     }
 
     /// GRANTED: in a view, only one node grants for a child or acts on the child without a grant.
-    fn acts_as_home(&mut self, at: &At<'_>, view: u64, id: &ChildId) {
+    fn acts_as_home(&mut self, at: &CheckContext<'_>, view: u64, id: &ChildId) {
         let home = *self.homes.entry((view, id.clone())).or_insert(at.node.id);
         at.check("GRANTED", home == at.node.id, || {
             format!("the node decides for {id} in the same view as n{}", at.record.nodes[home].host + 1)
@@ -83,12 +87,12 @@ impl Checks {
     }
 
     /// GRANTED: a grant begins one instance. A restart needs no grant, if its claim has lasted.
-    fn begins(&mut self, at: &At<'_>, spec: &ChildSpec) {
-        let (own, id) = (at.own(&mut self.nodes), &spec.id);
+    fn check_start(&mut self, at: &CheckContext<'_>, spec: &ChildSpec) {
+        let (own, id) = (at.node_entry(&mut self.nodes), &spec.id);
         let restarts =
-            |last: &u64| at.instance(*last).is_none_or(|it| it.stopping.is_none() || it.standby && it.up.is_none());
+            |last: &u64| at.instance(*last).is_none_or(|it| it.stopping.is_none() || it.standby && it.up_at.is_none());
         let has_lapsed = |last: &u64| own.rows.get(id).is_some_and(|(sent, gone)| gone >= sent.max(last));
-        if own.last.get(id).is_some_and(|last| restarts(last) && !has_lapsed(last)) {
+        if own.last_sequences.get(id).is_some_and(|last| restarts(last) && !has_lapsed(last)) {
             return;
         }
         match own.received.get_mut(&(at.node.hash, id.clone())) {
@@ -98,16 +102,16 @@ impl Checks {
         check_copies(at, spec);
     }
 
-    fn sent(&mut self, at: &At<'_>, batch: &Batch) {
+    fn sent(&mut self, at: &CheckContext<'_>, batch: &Batch) {
         let changed = batch.rows.iter().map(|row| &row.id).chain(batch.gone.iter().map(|gone| &gone.id));
-        at.own(&mut self.nodes).claimed.extend(changed.map(|id| (id.clone(), at.record.tick)));
+        at.node_entry(&mut self.nodes).claimed_at.extend(changed.map(|id| (id.clone(), at.record.tick)));
         let rows = batch.rows.iter().map(|row| (&row.id, row.sequence, 0));
         for (id, sent, gone) in rows.chain(batch.gone.iter().map(|gone| (&gone.id, 0, gone.sequence))) {
-            let highest = at.own(&mut self.nodes).rows.entry(id.clone()).or_default();
+            let highest = at.node_entry(&mut self.nodes).rows.entry(id.clone()).or_default();
             *highest = (highest.0.max(sent), highest.1.max(gone));
         }
         for grant in &batch.grants {
-            let own = at.own(&mut self.nodes);
+            let own = at.node_entry(&mut self.nodes);
             if grant.number <= own.issued {
                 continue;
             }
@@ -122,12 +126,13 @@ impl Checks {
         }
     }
 
-    /// WITHDRAWN: a home grants nothing for a child while a withdrawal is on its way to a member whose claim is unchanged.
-    fn check_withdrawals(&self, at: &At<'_>, WireGrant { id, view: (hash, epoch), .. }: &WireGrant) {
+    /// WITHDRAWN: a home grants nothing for a child while a withdrawal is on its way to a member whose claim is
+    /// unchanged.
+    fn check_withdrawals(&self, at: &CheckContext<'_>, WireGrant { id, view: (hash, epoch), .. }: &WireGrant) {
         let is_unchanged = |name: &NodeId| {
             let member = at.node.views.get(hash)?.0.iter().find(|member| member.node == *name)?;
             let other = at.record.node(member)?;
-            Some(self.nodes.get(other.id)?.claimed.get(id).copied() <= other.marked(*hash, *epoch))
+            Some(self.nodes.get(other.id)?.claimed_at.get(id).copied() <= other.marked_at(*hash, *epoch))
         };
         let open =
             self.nodes[at.node.id].withdrawals.iter().find(|it| it.id == *id && is_unchanged(&it.to) == Some(true));
@@ -137,18 +142,19 @@ impl Checks {
 
 /// COPIES: among members whose last marks are of one view, a new instance finds a place free. Under cold swap a copy
 /// holds its place until it has ended. Hot swap adds one place for each copy.
-fn check_copies(at: &At<'_>, spec: &ChildSpec) {
+fn check_copies(at: &CheckContext<'_>, spec: &ChildSpec) {
     let (node, truth) = (at.node, at.truth);
     let epoch =
         |of: &Node| Some(*of.marks.last_key_value().filter(|(_, (mark, _))| [mark.view, of.hash] == [node.hash; 2])?.0);
     let agree = epoch(node).is_some() && node.others(at.record).all(|(_, other)| epoch(other) == epoch(node));
-    let Some(config) = node.config.as_ref().filter(|_| agree && !truth.mixed) else { return };
-    let is_member =
-        |host, life| host != node.host && node.view.iter().any(|it| truth.members.get(it) == Some(&(host, life)));
+    let Some(config) = node.config.as_ref().filter(|_| agree && !truth.has_mixed_settings) else { return };
+    let is_member = |host, incarnation| {
+        host != node.host && node.view.iter().any(|it| truth.members.get(it) == Some(&(host, incarnation)))
+    };
     let others = truth.live(&spec.id).iter().filter(|key| is_member(key.0, key.1)).map(|key| &truth.instances[key]);
     let is_cold = matches!(config.migration, Migration::ColdSwap { .. });
     let others =
-        others.filter(|it| it.version == version(spec) && it.down.is_none() && (is_cold || it.stopping.is_none()));
+        others.filter(|it| it.version == version(spec) && it.down_at.is_none() && (is_cold || it.stopping.is_none()));
     let others: Vec<_> = others.map(|it| &it.pid).collect();
     let places = config.redundancy.copies(node.view.len()) * if is_cold { 1 } else { 2 };
     at.check("COPIES", others.len() < places, || format!("the node starts {} beside {others:?}", spec.id));

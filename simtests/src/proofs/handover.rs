@@ -8,64 +8,64 @@ use process_hub_core::hashing::stable_hash;
 use process_hub_core::id::{ChildId, Member, Token};
 use process_hub_core::internals::{HandoverStep, HubMessage, StateUse};
 
-use super::record::CURRENT;
-use super::{At, Event};
+use super::record::MIN_PROTOCOL;
+use super::{CheckContext, Event};
 use crate::base::micros;
 use crate::oracles::truth::Instance;
 
 /// How many of the states that went into a state it remembers.
-const REMEMBERED: usize = 64;
+const MAX_ANCESTORS: usize = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct Checks {
     nodes: Vec<BTreeMap<u64, Copy>>,
     /// For each snapshot, by its hash, the states that went into it under `divergence`.
-    includes: BTreeMap<u64, BTreeSet<u64>>,
+    ancestors: BTreeMap<u64, BTreeSet<u64>>,
 }
 
 #[derive(Debug, Default)]
 struct Copy {
     /// The standbys that have reported that they have this copy's state, each with the attempt.
-    taken: BTreeSet<(Member, u64, u32)>,
+    adopted_by: BTreeSet<(Member, u64, u32)>,
     /// The standby that was sent `Commit`, and this copy's token at that time.
     committed: Option<(Member, u64, Token)>,
     /// The state that the copy is being given, and those that went into the copy.
-    given: Option<u64>,
-    includes: BTreeSet<u64>,
+    incoming_state: Option<u64>,
+    ancestors: BTreeSet<u64>,
     was_handed: bool,
-    /// When the node stops waiting for the copy to take `given`.
+    /// When the node stops waiting for the copy to take `incoming_state`.
     deadline: u64,
 }
 
 impl Copy {
     /// MERGE: while a copy takes a state, it gets no other state and gives no snapshot.
-    fn check_idle(&self, at: &At<'_>, id: &ChildId) {
-        let is_idle = self.given.is_none() || self.deadline <= at.truth.now;
+    fn check_idle(&self, at: &CheckContext<'_>, id: &ChildId) {
+        let is_idle = self.incoming_state.is_none() || self.deadline <= at.truth.now;
         at.check("MERGE", is_idle, || format!("the node interrupts {id}, which is taking a state"));
     }
 }
 
 /// A member's instance.
-pub(super) fn instance_of<'a>(at: &At<'a>, member: &Member, sequence: u64) -> Option<&'a Instance> {
-    let (host, life) = at.truth.members.get(member)?;
-    at.truth.instances.get(&(*host, *life, sequence))
+pub(super) fn instance_of<'a>(at: &CheckContext<'a>, member: &Member, sequence: u64) -> Option<&'a Instance> {
+    let (host, incarnation) = at.truth.members.get(member)?;
+    at.truth.instances.get(&(*host, *incarnation, sequence))
 }
 
 impl Checks {
-    pub(super) fn see(&mut self, at: &At<'_>, event: Event<'_>) {
-        let copies = at.own(&mut self.nodes);
+    pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
+        let copies = at.node_entry(&mut self.nodes);
         match event {
             Event::Received(
                 from,
                 HubMessage::Handover { source, to, attempt, step: HandoverStep::Taken(Ok(())), .. },
             ) => {
-                copies.entry(*source).or_default().taken.insert((from.clone(), *to, *attempt));
+                copies.entry(*source).or_default().adopted_by.insert((from.clone(), *to, *attempt));
             }
             // COMMIT: a node sends `Commit` only for a copy that handles no messages, to a standby that has its state.
             Event::Sent(target, HubMessage::Handover { id, source, to, attempt, step: HandoverStep::Commit }) => {
                 let Some(instance) = at.instance(*source) else { return };
                 let copy = copies.entry(*source).or_default();
-                let is_taken = copy.taken.contains(&(target.clone(), *to, *attempt));
+                let is_taken = copy.adopted_by.contains(&(target.clone(), *to, *attempt));
                 at.check("COMMIT", is_taken && !instance.serves(), || format!("it commits {id}; taken: {is_taken}"));
                 copy.committed = Some((target.clone(), *to, instance.token.clone()));
             }
@@ -75,20 +75,20 @@ impl Checks {
                 }
             }
             Event::Input(Input::Child { sequence, event: ChildEvent::State { state: Ok(state), .. }, .. }) => {
-                let includes = copies.get(sequence).map(|copy| copy.includes.clone()).unwrap_or_default();
-                self.includes.entry(stable_hash(state)).or_insert(includes);
+                let includes = copies.get(sequence).map(|copy| copy.ancestors.clone()).unwrap_or_default();
+                self.ancestors.entry(stable_hash(state)).or_insert(includes);
             }
             // MERGE: a standby is given one state, and no copy merges a state that went into it.
             Event::Effect(Effect::GiveState { id, sequence, state, why, deadline, .. }) => {
                 let (copy, state) = (copies.entry(*sequence).or_default(), stable_hash(state));
                 let is_new = match why {
                     StateUse::Handover => !std::mem::replace(&mut copy.was_handed, true),
-                    StateUse::Merge { .. } => !copy.includes.contains(&state) || copy.includes.len() > REMEMBERED,
+                    StateUse::Merge { .. } => !copy.ancestors.contains(&state) || copy.ancestors.len() > MAX_ANCESTORS,
                 };
                 at.check("MERGE", is_new, || format!("{id} is given a state too many: {why:?}"));
                 copy.check_idle(at, id);
-                copy.given = Some(state);
-                copy.deadline = at.truth.now + at.node.lasts(micros(*deadline)).saturating_sub(3);
+                copy.incoming_state = Some(state);
+                copy.deadline = at.truth.now + at.node.true_duration(micros(*deadline)).saturating_sub(3);
             }
             Event::Effect(Effect::TakeState { id, sequence, .. }) => {
                 copies.get(sequence).into_iter().for_each(|copy| copy.check_idle(at, id));
@@ -96,9 +96,9 @@ impl Checks {
             Event::Input(Input::Child { sequence, event: ChildEvent::StateTaken { result }, .. }) => {
                 let copy = copies.entry(*sequence).or_default();
                 let merges = at.node.config.as_ref().is_some_and(|config| config.partition == Partition::Divergence);
-                let has_ids = merges && at.record.nodes.iter().all(|node| node.protocol >= CURRENT);
-                if let Some(state) = copy.given.take().filter(|_| result.is_ok() && has_ids) {
-                    copy.includes.extend(self.includes.get(&state).into_iter().flatten().chain([&state]));
+                let has_ids = merges && at.record.nodes.iter().all(|node| node.protocol >= MIN_PROTOCOL);
+                if let Some(state) = copy.incoming_state.take().filter(|_| result.is_ok() && has_ids) {
+                    copy.ancestors.extend(self.ancestors.get(&state).into_iter().flatten().chain([&state]));
                 }
             }
             _ => {}
@@ -108,9 +108,9 @@ impl Checks {
 
 /// RESUME: after `Commit` a copy resumes only with a new token, and once the standby has ended or its node has left the
 /// view. If only one side may serve, the standby does not serve in the second case either.
-fn check_resume(at: &At<'_>, (member, sequence, former): &(Member, u64, Token), token: &Token) {
+fn check_resume(at: &CheckContext<'_>, (member, sequence, former): &(Member, u64, Token), token: &Token) {
     let Some(standby) = instance_of(at, member, *sequence) else { return };
     let is_member = at.has_member(member);
-    let is_gone = if is_member { standby.gone.is_some() } else { !(at.truth.bounds.mutex && standby.serves()) };
+    let is_gone = if is_member { standby.gone_at.is_some() } else { !(at.truth.bounds.mutex && standby.serves()) };
     at.check("RESUME", is_gone && token > former, || format!("it resumes with {token} beside {standby:?}"));
 }

@@ -7,7 +7,7 @@ use process_hub_core::driver::{Effect, Input, Reply, Request};
 use process_hub_core::id::Member;
 use process_hub_core::internals::{HubMessage, Mark};
 
-use super::{At, Event};
+use super::{CheckContext, Event};
 use crate::base::SECOND;
 use crate::oracles::seen::Seen;
 
@@ -21,7 +21,7 @@ struct Joiner {
     /// Whether the node has been ready, or has restored or fetched a child.
     has_list: bool,
     /// When the node was first asked to leave, or has since got a new acknowledgement, batch or view.
-    progress: Option<u64>,
+    progress_at: Option<u64>,
     peers: BTreeMap<Member, Peer>,
 }
 
@@ -36,23 +36,23 @@ struct Peer {
 }
 
 impl Checks {
-    pub(super) fn see(&mut self, at: &At<'_>, event: Event<'_>) {
-        let own = at.own(&mut self.nodes);
+    pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
+        let own = at.node_entry(&mut self.nodes);
         if !own.has_list && own.see(at, event) {
-            own.progress = own.progress.map(|_| at.truth.now);
+            own.progress_at = own.progress_at.map(|_| at.truth.now);
         }
     }
 }
 
 impl Joiner {
     /// Returns whether the event is progress.
-    fn see(&mut self, at: &At<'_>, event: Event<'_>) -> bool {
+    fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) -> bool {
         let raise = |last: &mut (u32, u64), next: (u32, u64)| std::mem::replace(last, next.max(*last)) < next;
         match event {
             Event::Input(Input::Request { request, .. }) => match request {
                 Request::Restore { .. } => self.has_list = true,
                 Request::Leave { .. } | Request::LeaveHub { .. } | Request::TryLeave { .. } => {
-                    self.progress.get_or_insert(at.truth.now);
+                    self.progress_at.get_or_insert(at.truth.now);
                 }
                 _ => {}
             },
@@ -63,8 +63,8 @@ impl Joiner {
             Event::Sent(to, &HubMessage::Batch { epoch, number, .. }) => {
                 raise(&mut self.peer(to).sent, (epoch, number + 1));
             }
-            Event::Received(from, &HubMessage::BatchAck { epoch, number, told }) => {
-                raise(&mut self.peer(from).announced, told);
+            Event::Received(from, &HubMessage::BatchAck { epoch, number, told: sender_position }) => {
+                raise(&mut self.peer(from).announced, sender_position);
                 return raise(&mut self.peer(from).acknowledged, (epoch, number + 1));
             }
             Event::Received(from, HubMessage::Batch { epoch, number, batch }) => {
@@ -85,9 +85,9 @@ impl Joiner {
     }
 
     /// EMPTY: such a joiner waits only for acknowledgements, for marks and, with leases, for a confirming round.
-    fn check(&self, at: &At<'_>) {
+    fn check(&self, at: &CheckContext<'_>) {
         let (node, host) = (at.node, &at.truth.hosts[at.node.host]);
-        let Some(progress) = self.progress else { return };
+        let Some(progress) = self.progress_at else { return };
         let own = node.marks.values().next_back().map(|(mark, _)| (mark.view, mark.number));
         let has_marked = |member| {
             self.peers
@@ -98,7 +98,7 @@ impl Joiner {
         let has_answers = self.peers.values().all(|it| it.acknowledged >= it.sent && it.arrived >= it.announced)
             && node.others(at.record).all(|(member, _)| has_marked(member));
         if has_answers && (node.rule().is_none() || host.locked) {
-            let idle = at.truth.now - progress.max(host.disturbed);
+            let idle = at.truth.now - progress.max(host.disturbed_at);
             at.check("EMPTY", idle <= SECOND, || {
                 format!("the empty joiner waits {idle} us for nothing, and then leaves")
             });

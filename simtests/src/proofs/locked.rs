@@ -9,24 +9,24 @@ use process_hub_core::id::{ChildId, Member};
 use process_hub_core::internals::{HandoverStep, HubMessage, WireHistory};
 
 use super::handover::instance_of;
-use super::record::{CURRENT, Process};
-use super::{At, Event};
+use super::record::{MIN_PROTOCOL, Process};
+use super::{CheckContext, Event};
 use crate::oracles::seen::Seen;
 
 #[derive(Debug, Default)]
 pub(super) struct Checks {
-    nodes: Vec<Witness>,
+    nodes: Vec<NodeState>,
 }
 
 #[derive(Debug, Default)]
-struct Witness {
-    confirmed: Vec<Confirmed>,
+struct NodeState {
+    confirmed: Vec<ConfirmedView>,
     /// Whether this step has confirmed a view. The step's starts may belong to the view before.
     is_confirming: bool,
     /// The smallest quorum since the first confirmed view.
-    fewest: Option<usize>,
+    min_quorum: Option<usize>,
     /// The ballot after which each member has asked, and the standbys that were reported as not having served.
-    asked: BTreeMap<Member, u64>,
+    asked_ballots: BTreeMap<Member, u64>,
     unserved: BTreeSet<u64>,
     /// The instance of each snapshot, by its hash, and the standby that each frozen instance was committed to.
     snapshots: BTreeMap<u64, u64>,
@@ -38,7 +38,7 @@ struct Witness {
 }
 
 #[derive(Debug)]
-struct Confirmed {
+struct ConfirmedView {
     ballot: u64,
     tick: u64,
     members: BTreeSet<Process>,
@@ -50,33 +50,37 @@ fn hash(id: &ChildId) -> u64 {
     stable_hash(id.as_str().as_bytes())
 }
 
-fn processes(at: &At<'_>) -> BTreeSet<Process> {
+fn processes(at: &CheckContext<'_>) -> BTreeSet<Process> {
     at.node.view.iter().filter_map(|member| Some(at.record.node(member)?.id)).collect()
 }
 
 impl Checks {
-    pub(super) fn see(&mut self, at: &At<'_>, event: Event<'_>) {
-        let (node, own) = (at.node, at.own(&mut self.nodes));
+    pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
+        let (node, own) = (at.node, at.node_entry(&mut self.nodes));
         match event {
             Event::Other(&Seen::Confirmed { ballot: (_, ballot), .. }) => {
-                own.confirmed.push(Confirmed {
+                own.confirmed.push(ConfirmedView {
                     ballot,
                     tick: at.record.tick,
                     members: processes(at),
                     started: Vec::new(),
                 });
-                (own.is_confirming, own.fewest) = (true, own.fewest.or(Some(usize::MAX)));
+                (own.is_confirming, own.min_quorum) = (true, own.min_quorum.or(Some(usize::MAX)));
             }
-            Event::Done => {
+            Event::StepEnded => {
                 own.is_confirming = false;
-                own.fewest = own.fewest.min(Some(node.quorum().0));
+                own.min_quorum = own.min_quorum.min(Some(node.quorum().0));
                 // New settings may clear the history.
                 own.confirmed.retain(|_| !node.has_switched);
             }
             // A start that waited for alter handlers may belong to an earlier view.
             Event::Effect(Effect::Start { pid, standby: false, .. })
                 if !own.is_confirming
-                    && !at.truth.claimed.contains_key(&(node.host, at.truth.hosts[node.host].lives, pid.sequence)) =>
+                    && !at.truth.altering.contains_key(&(
+                        node.host,
+                        at.truth.hosts[node.host].incarnation,
+                        pid.sequence,
+                    )) =>
             {
                 own.confirmed.last_mut().into_iter().for_each(|view| view.started.push(pid.sequence));
             }
@@ -104,7 +108,9 @@ impl Checks {
                 HandoverStep::Offer { .. } | HandoverStep::OfferWithId { .. } => own.check_use(at, *source),
                 _ => {}
             },
-            Event::Received(from, HubMessage::HistoryAsk { since, .. }) => drop(own.asked.insert(from.clone(), *since)),
+            Event::Received(from, HubMessage::HistoryAsk { since, .. }) => {
+                own.asked_ballots.insert(from.clone(), *since);
+            }
             Event::Received(from, HubMessage::History { view, history }) => {
                 own.reports.entry(view.0).or_default().push((from.clone(), history.clone()));
             }
@@ -119,10 +125,10 @@ impl Checks {
     /// REPORT: a report reaches back only if no earlier incarnation has confirmed a view since (1). It is whole only if
     /// the members of its views without the asker are present (2), and it lists each child that came up in those views
     /// (3). A standby that it lists has not served, and never does (4).
-    fn check_report(&self, at: &At<'_>, to: &Member, report: &WireHistory) {
+    fn check_report(&self, at: &CheckContext<'_>, to: &Member, report: &WireHistory) {
         let own = &self.nodes[at.node.id];
-        let Some((asker, since)) = at.record.node(to).zip(own.asked.get(to)) else { return };
-        let is_missed = |view: &&Confirmed| view.ballot > *since && !view.members.contains(&asker.id);
+        let Some((asker, since)) = at.record.node(to).zip(own.asked_ballots.get(to)) else { return };
+        let is_missed = |view: &&ConfirmedView| view.ballot > *since && !view.members.contains(&asker.id);
         let basis = self.nodes.get(asker.id).and_then(|it| it.confirmed.iter().find(|view| view.ballot == *since));
         let earlier = at.record.nodes[..at.node.id].iter().filter(|node| node.host == at.node.host);
         let mut forgotten = earlier.flat_map(|node| &self.nodes[node.id].confirmed).filter(is_missed);
@@ -132,7 +138,7 @@ impl Checks {
         let is_whole = missed().all(|view| view.members.is_subset(&present))
             && started.all(|it| !it.known_up || report.started.contains(&hash(&it.id)));
         let has_served =
-            report.unserved.iter().any(|sequence| at.instance(*sequence).is_some_and(|it| it.up.is_some()));
+            report.unserved.iter().any(|sequence| at.instance(*sequence).is_some_and(|it| it.up_at.is_some()));
         let is_true = !report.reaches_back || !has_gap && (is_whole || !report.is_whole);
         at.check("REPORT", is_true && !has_served, || {
             format!("it reports {report:?} to {to}; gap: {has_gap}, whole: {is_whole}, served: {has_served}")
@@ -140,10 +146,10 @@ impl Checks {
     }
 }
 
-impl Witness {
+impl NodeState {
     /// PROVEN: a node uses a state that it kept through a lock only once, in one view, all members have sent a whole
     /// report without the child (2, 3), a quorum's reports reach back (1), and no committed standby has served (4).
-    fn check_use(&self, at: &At<'_>, source: u64) {
+    fn check_use(&self, at: &CheckContext<'_>, source: u64) {
         let Some((committed, instance)) = self.kept.get(&source).zip(at.instance(source)) else { return };
         let is_clean = |report: &WireHistory| report.is_whole && !report.started.contains(&hash(&instance.id));
         let proves = |view: &u64| {
@@ -151,17 +157,17 @@ impl Witness {
             let can_report = |member: &&Member| {
                 at.record
                     .node(member)
-                    .is_some_and(|it| it.id != at.node.id && it.protocol.min(at.node.protocol) >= CURRENT)
+                    .is_some_and(|it| it.id != at.node.id && it.protocol.min(at.node.protocol) >= MIN_PROTOCOL)
             };
             let mut members = at.node.views.get(view).into_iter().flat_map(|(members, _)| members).filter(can_report);
             let witnesses: BTreeSet<_> =
                 reports.iter().filter(|(_, it)| it.reaches_back).map(|(from, _)| from).collect();
             members.all(|member| reports.iter().any(|(from, report)| from == member && is_clean(report)))
-                && Some(witnesses.len() + 1) >= self.fewest
+                && Some(witnesses.len() + 1) >= self.min_quorum
         };
         let standby = committed.as_ref().and_then(|(member, sequence)| instance_of(at, member, *sequence));
         let is_proven = at.node.views.keys().any(proves);
-        at.check("PROVEN", is_proven && standby.is_none_or(|it| it.up.is_none()), || {
+        at.check("PROVEN", is_proven && standby.is_none_or(|it| it.up_at.is_none()), || {
             format!("it uses the state of {} after {:?}, with the standby {standby:?}", instance.pid, self.reports)
         });
     }

@@ -5,7 +5,7 @@ use process_hub_core::driver::{Effect, Input, Reply, Request};
 use process_hub_core::id::Member;
 use process_hub_core::internals::HubMessage;
 
-use super::{At, Event, RECENT};
+use super::{CheckContext, Event, MIN_DETECTION_TIME};
 use crate::base::{SECOND, micros};
 use crate::oracles::seen::Seen;
 
@@ -27,18 +27,19 @@ struct Presence {
 }
 
 impl Checks {
-    pub(super) fn see(&mut self, at: &At<'_>, event: Event<'_>) {
-        let (own, node, now) = (at.own(&mut self.nodes), at.node, at.truth.now);
+    pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
+        let (own, node, now) = (at.node_entry(&mut self.nodes), at.node, at.truth.now);
         match event {
             Event::Input(Input::Request {
                 request:
                     Request::Leave { deadline } | Request::LeaveHub { deadline, .. } | Request::TryLeave { deadline, .. },
                 ..
             }) => {
-                let ends = now + node.lasts(micros(*deadline).min(86_400 * SECOND)).saturating_sub(3);
+                let ends = now + node.true_duration(micros(*deadline).min(86_400 * SECOND)).saturating_sub(3);
                 own.deadline = Some(own.deadline.map_or(ends, |earlier| earlier.min(ends)));
             }
-            // LEAVE: a leave ends beside a running instance only at its deadline, and its answer counts those instances.
+            // LEAVE: a leave ends beside a running instance only at its deadline, and its answer counts those
+            // instances.
             Event::Effect(Effect::Reply { reply: Reply::Left(left) | Reply::HubLeft(Ok(left)), .. }) => {
                 let running = at.truth.live.values().flatten().filter(|key| key.0 == node.host).count() as u64;
                 let may_end = running == 0 || own.deadline <= Some(now) && running <= *left;
@@ -54,11 +55,11 @@ impl Checks {
             Event::Other(&Seen::View { phase, .. }) => {
                 let before = own.phase.replace(phase);
                 if (before, phase) == (Some(Phase::Ready), Phase::Leaving) && own.deadline.is_some() {
-                    self.check_heir(at);
+                    self.check_last_leaver(at);
                 }
             }
             // STAYS: the list of names in a comparison removes no running member from the view.
-            Event::Done if own.is_comparing => {
+            Event::StepEnded if own.is_comparing => {
                 own.is_comparing = false;
                 let is_dropped = |it: &&Member| !node.view.contains(it) && at.truth.host_of(it).is_some();
                 let dropped = node.view_before().iter().find(is_dropped).filter(|_| own.phase == Some(Phase::Ready));
@@ -66,7 +67,7 @@ impl Checks {
             }
             // LEAVE: a leaving node begins no instance.
             Event::Effect(_) if own.phase == Some(Phase::Leaving) && node.hash == node.hash_before => {
-                if let Some(spec) = at.begins(event) {
+                if let Some(spec) = at.starting_child(event) {
                     at.check("LEAVE", false, || format!("the leaving node starts {}", spec.id));
                 }
             }
@@ -75,10 +76,10 @@ impl Checks {
     }
 
     /// LEAVE: the only ready node does not begin to leave while a joiner has yet to compare.
-    fn check_heir(&self, at: &At<'_>) {
+    fn check_last_leaver(&self, at: &CheckContext<'_>) {
         let Some((member, since)) = &self.nodes[at.node.id].acknowledged else { return };
-        let joins = at.truth.host_of(member).is_some_and(|host| at.truth.joins(host));
-        if joins && at.node.view.len() == 1 && at.truth.now < since + RECENT {
+        let joins = at.truth.host_of(member).is_some_and(|host| at.truth.is_down_or_joining(host));
+        if joins && at.node.view.len() == 1 && at.truth.now < since + MIN_DETECTION_TIME {
             let has_list =
                 at.record.node(member).and_then(|it| self.nodes.get(it.id)).is_some_and(|it| it.has_compared);
             at.check("LEAVE", has_list, || format!("the node leaves before {member} has the declared children"));

@@ -107,7 +107,7 @@ pub(crate) const RARE_STEPS: [(&str, u64); 10] = [
 ];
 
 /// No failure detector gives a peer up this soon after its message.
-const RECENT: u64 = SECOND / 10;
+const MIN_DETECTION_TIME: u64 = SECOND / 10;
 
 /// An event at one node. A relayed message counts as sent by its origin, and as received by its last receiver.
 #[derive(Clone, Copy, Debug)]
@@ -117,7 +117,7 @@ enum Event<'a> {
     Input(&'a Input),
     Effect(&'a Effect),
     /// The step is over.
-    Done,
+    StepEnded,
     Other(&'a Seen<'a>),
 }
 
@@ -137,7 +137,7 @@ impl<'a> Event<'a> {
             Seen::Effect { host, effect } => (host, Self::Effect(effect)),
             Seen::Input { input: Input::Tick, .. } => return None,
             Seen::Input { host, input } => (host, Self::Input(input)),
-            Seen::Step { host, .. } => (host, Self::Done),
+            Seen::Step { host, .. } => (host, Self::StepEnded),
             // Before its first lease a node may change its lineage without any round.
             Seen::Confirmed { ballot: (_, 0), .. } => return None,
             Seen::Booted { host, .. }
@@ -146,7 +146,7 @@ impl<'a> Event<'a> {
             | Seen::Saved { host }
             | Seen::BackedUp { host }
             | Seen::BackupRestored { host }
-            | Seen::Promised { host, .. }
+            | Seen::StatePersisted { host, .. }
             | Seen::Configured { host, .. }
             | Seen::Leased { host, .. }
             | Seen::Confirmed { host, .. }
@@ -166,14 +166,14 @@ struct Findings {
 }
 
 /// The node at which an event happens, and the facts that all checks share. The record already reflects the event.
-struct At<'a> {
+struct CheckContext<'a> {
     node: &'a Node,
     record: &'a Record,
     truth: &'a Truth,
     findings: &'a RefCell<Findings>,
 }
 
-impl At<'_> {
+impl CheckContext<'_> {
     /// Counts one judged case of a step, and records a violation unless the step `holds`.
     fn check(&self, step: &'static str, holds: bool, text: impl FnOnce() -> String) {
         let mut findings = self.findings.borrow_mut();
@@ -189,9 +189,10 @@ impl At<'_> {
     }
 
     /// The child of which the node decides to begin an instance. Alter handlers run after that decision.
-    fn begins<'e>(&self, event: Event<'e>) -> Option<&'e ChildSpec> {
+    fn starting_child<'e>(&self, event: Event<'e>) -> Option<&'e ChildSpec> {
         let host = self.node.host;
-        let is_altered = |sequence| self.truth.claimed.contains_key(&(host, self.truth.hosts[host].lives, sequence));
+        let is_altered =
+            |sequence| self.truth.altering.contains_key(&(host, self.truth.hosts[host].incarnation, sequence));
         match event {
             Event::Effect(Effect::Alter { spec, .. }) => Some(spec),
             Event::Effect(Effect::Start { spec, pid, .. }) if !is_altered(pid.sequence) => Some(spec),
@@ -205,7 +206,7 @@ impl At<'_> {
     }
 
     /// This node's entry in a table that has one for each process.
-    fn own<'t, T: Default>(&self, table: &'t mut Vec<T>) -> &'t mut T {
+    fn node_entry<'t, T: Default>(&self, table: &'t mut Vec<T>) -> &'t mut T {
         if table.len() <= self.node.id {
             table.resize_with(self.node.id + 1, T::default);
         }
@@ -241,7 +242,7 @@ impl Proofs {
     pub(crate) fn see(&mut self, seen: &Seen<'_>, truth: &Truth, violations: &mut Vec<Violation>) {
         let Some((host, event)) = Event::of(seen).filter(|_| truth.insider.is_none()) else { return };
         let Some(id) = self.record.see(host, event, truth) else { return };
-        let at = &At { node: &self.record.nodes[id], record: &self.record, truth, findings: &self.findings };
+        let at = &CheckContext { node: &self.record.nodes[id], record: &self.record, truth, findings: &self.findings };
         self.conflicts.see(at, event);
         self.gaps.see(at, event);
         self.declared.see(at, event);
@@ -258,7 +259,7 @@ impl Proofs {
         self.handover.see(at, event);
         self.locked.see(at, event);
         self.placement.see(at, event);
-        if matches!(event, Event::Done) {
+        if matches!(event, Event::StepEnded) {
             self.record.nodes[id].end_step();
         }
         violations.append(&mut self.findings.get_mut().violations);

@@ -8,15 +8,15 @@ use process_hub_core::internals::{Batch, HubMessage, Snapshot};
 use process_hub_core::spec::Role;
 
 use super::record::{Process, batch_of};
-use super::{At, Event};
+use super::{CheckContext, Event};
 
 #[derive(Debug, Default)]
 pub(super) struct Checks {
-    nodes: Vec<Claimer>,
+    nodes: Vec<NodeState>,
 }
 
 #[derive(Debug, Default)]
-struct Claimer {
+struct NodeState {
     /// The tick at which each instance began, or `u64::MAX` once the node has sent its row to any member.
     unclaimed: BTreeMap<u64, u64>,
     /// For each receiver and epoch, how many batches were sent without a gap, whether they end the listing, and the
@@ -25,19 +25,19 @@ struct Claimer {
     /// The sequence numbers of the passive instances.
     passive: BTreeSet<u64>,
     /// The highest epoch of the marks that have arrived, by their author and the hash of their view.
-    arrived: BTreeMap<(Process, u64), u64>,
+    arrived_marks: BTreeMap<(Process, u64), u64>,
 }
 
 impl Checks {
-    pub(super) fn see(&mut self, at: &At<'_>, event: Event<'_>) {
+    pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
         match event {
             Event::Effect(Effect::Start { pid, role, .. }) => {
-                let own = at.own(&mut self.nodes);
+                let own = at.node_entry(&mut self.nodes);
                 own.unclaimed.entry(pid.sequence).or_insert(at.record.tick);
                 own.passive.extend((*role == Role::Passive).then_some(pid.sequence));
             }
             Event::Effect(&Effect::SetRole { sequence, role, .. }) => {
-                let own = at.own(&mut self.nodes);
+                let own = at.node_entry(&mut self.nodes);
                 if role == Role::Passive {
                     own.passive.insert(sequence);
                 } else if own.passive.remove(&sequence) && at.node.hash == at.node.hash_before {
@@ -48,12 +48,12 @@ impl Checks {
                 let Some((batch, origin)) = batch_of(body) else { return };
                 let Some(mark) = batch.installed else { return };
                 let Some(author) = at.record.node(origin.unwrap_or(from)) else { return };
-                let highest = at.own(&mut self.nodes).arrived.entry((author.id, mark.view)).or_default();
+                let highest = at.node_entry(&mut self.nodes).arrived_marks.entry((author.id, mark.view)).or_default();
                 *highest = mark.number.max(*highest);
             }
             Event::Sent(to, body) => {
                 let Some(batch) = at.record.own_batch(at.node.id, body) else { return };
-                at.own(&mut self.nodes).sent(at, to, body, batch);
+                at.node_entry(&mut self.nodes).sent(at, to, body, batch);
                 check_grants(at, batch);
             }
             _ => {}
@@ -62,30 +62,30 @@ impl Checks {
 }
 
 /// HOME: a home grants only in a view that all members have marked. No member marks two views under one epoch.
-fn check_grants(at: &At<'_>, batch: &Batch) {
+fn check_grants(at: &CheckContext<'_>, batch: &Batch) {
     let node = at.node;
     if let Some(mark) = batch.installed {
-        let is_only = node.marked(mark.view, mark.number).is_some();
+        let is_only = node.marked_at(mark.view, mark.number).is_some();
         at.check("HOME", is_only, || format!("it marks a second view under epoch {}", mark.number));
     }
     let views: BTreeSet<_> = batch.grants.iter().filter(|grant| grant.act.is_some()).map(|grant| grant.view).collect();
     for (hash, epoch) in views {
         let members = node.views.get(&hash).into_iter().flat_map(|(members, _)| members);
         let is_silent = |member: &&Member| {
-            at.record.node(member).is_some_and(|other| other.id != node.id && other.marked(hash, epoch).is_none())
+            at.record.node(member).is_some_and(|other| other.id != node.id && other.marked_at(hash, epoch).is_none())
         };
         let silent: Vec<_> = members.filter(is_silent).collect();
         at.check("HOME", silent.is_empty(), || format!("it grants in epoch {epoch} without the marks of {silent:?}"));
     }
 }
 
-impl Claimer {
+impl NodeState {
     /// HOME: a node promotes a copy only once each member's mark of its view has arrived, under no earlier epoch than
     /// that of its own last mark.
-    fn check_promotion(&self, at: &At<'_>, sequence: u64) {
+    fn check_promotion(&self, at: &CheckContext<'_>, sequence: u64) {
         let node = at.node;
         let epoch = node.marks.keys().next_back().copied().unwrap_or(0);
-        let has_marked = |other: Process| self.arrived.get(&(other, node.hash)).is_some_and(|it| *it >= epoch);
+        let has_marked = |other: Process| self.arrived_marks.get(&(other, node.hash)).is_some_and(|it| *it >= epoch);
         let silent: Vec<_> = node.others(at.record).filter(|(_, it)| !has_marked(it.id)).map(|it| it.0).collect();
         at.check("HOME", silent.is_empty(), || {
             format!("it promotes instance {sequence} without the marks of {silent:?}")
@@ -93,7 +93,7 @@ impl Claimer {
     }
 
     /// CLAIMS: behind a stream's listing, a mark follows the rows of all instances that began before its view.
-    fn sent(&mut self, at: &At<'_>, to: &Member, body: &HubMessage, batch: &Batch) {
+    fn sent(&mut self, at: &CheckContext<'_>, to: &Member, body: &HubMessage, batch: &Batch) {
         batch.rows.iter().for_each(|row| _ = self.unclaimed.insert(row.sequence, u64::MAX));
         let HubMessage::Batch { epoch, number, .. } = *body else { return };
         let (sent, is_listed, marked) = self.streams.entry((to.clone(), epoch)).or_default();
@@ -111,7 +111,7 @@ impl Claimer {
         }
         let Some((_, installed)) = batch.installed.and_then(|mark| at.node.views.get(&mark.view)) else { return };
         if *is_listed {
-            self.unclaimed.retain(|sequence, _| at.instance(*sequence).is_none_or(|it| it.gone.is_none()));
+            self.unclaimed.retain(|sequence, _| at.instance(*sequence).is_none_or(|it| it.gone_at.is_none()));
             let late = self.unclaimed.iter().find(|(_, began)| *began < installed);
             at.check("CLAIMS", late.is_none(), || format!("its mark overtakes the row of {late:?}"));
         }

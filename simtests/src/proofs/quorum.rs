@@ -7,14 +7,14 @@ use process_hub_core::driver::Effect;
 use process_hub_core::id::Member;
 use process_hub_core::internals::{HubMessage, Known, Mark, Standing};
 
-use super::record::{Answer, CURRENT, Process, Rule};
-use super::{At, Event};
+use super::record::{Answer, LeaseRule, MIN_PROTOCOL, Process};
+use super::{CheckContext, Event};
 use crate::base::{HostId, micros};
 use crate::oracles::seen::Seen;
 
 #[derive(Debug, Default)]
 pub(super) struct Checks {
-    nodes: Vec<Holder>,
+    nodes: Vec<LeaseHolder>,
     /// Each host's last vote for each member, in any of the host's incarnations.
     votes: BTreeMap<HostId, BTreeMap<Member, Vote>>,
     /// For each lineage and ballot, the view that was confirmed under them, and the tick at which that first happened.
@@ -22,9 +22,9 @@ pub(super) struct Checks {
 }
 
 #[derive(Debug, Default)]
-struct Holder {
+struct LeaseHolder {
     /// When the lease ends.
-    until: u64,
+    lease_until: u64,
     /// The tick at which the node got each lease, and the time by which the instances under that lease have ended.
     leases: Vec<(u64, u64)>,
     /// The ballot that the node's rounds ask for, and the tick at which the first of those rounds began.
@@ -34,7 +34,7 @@ struct Holder {
     /// The promises that this incarnation has on its disk.
     disk: Option<(Known, Vec<Member>)>,
     /// The lease request that this step handles: its sender, its round and its quorum state.
-    asked: Option<(Member, u64, Known)>,
+    current_request: Option<(Member, u64, Known)>,
 }
 
 #[derive(Debug)]
@@ -42,27 +42,27 @@ struct Vote {
     by: Process,
     round: u64,
     /// When the vote was given, and when F has passed since, under the settings of that time.
-    given: u64,
-    ends: u64,
+    given_at: u64,
+    fence_ends_at: u64,
 }
 
-fn runs_none(at: &At<'_>, host: HostId) -> bool {
+fn runs_none(at: &CheckContext<'_>, host: HostId) -> bool {
     at.truth.live.values().flatten().all(|key| key.0 != host)
 }
 
 impl Checks {
-    pub(super) fn see(&mut self, at: &At<'_>, event: Event<'_>) {
-        let (node, own) = (at.node, at.own(&mut self.nodes));
+    pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
+        let (node, own) = (at.node, at.node_entry(&mut self.nodes));
         match event {
-            Event::Other(&Seen::Promised { promises, .. }) => {
+            Event::Other(&Seen::StatePersisted { promises, .. }) => {
                 own.disk = promises.map(|(known, grantees)| (known, grantees.to_vec()));
             }
             Event::Other(&Seen::Leased { until, .. }) => own.leased(at, until),
             Event::Other(&Seen::Confirmed { ballot, .. }) => self.confirmed(at, ballot),
             Event::Other(Seen::Died { .. }) => {
-                *own = Holder::default();
+                *own = LeaseHolder::default();
                 let remembered = self.nodes.iter().filter_map(|node| node.lineage).max();
-                self.ballots.retain(|(lineage, _), _| at.truth.disks || Some(*lineage) <= remembered);
+                self.ballots.retain(|(lineage, _), _| at.truth.has_disks || Some(*lineage) <= remembered);
             }
             // Only a rule that guards restarts keeps the promises of earlier incarnations.
             Event::Other(Seen::Configured { .. }) if !node.is_guarded() => {
@@ -75,9 +75,9 @@ impl Checks {
                 own.confirming = Some((ballot, at.record.tick));
             }
             Event::Received(from, &HubMessage::LeaseAsk { round, known, .. }) => {
-                own.asked = Some((from.clone(), round, known));
+                own.current_request = Some((from.clone(), round, known));
             }
-            Event::Done => own.asked = None,
+            Event::StepEnded => own.current_request = None,
             Event::Sent(to, &HubMessage::LeaseGrant { round, granted: true, mark, standing, known }) => {
                 own.check_size(at, to, round, known);
                 own.granted(at, to, standing, known);
@@ -89,14 +89,14 @@ impl Checks {
                 if at.truth.hosts[node.host].phase == Some(Phase::Leaving) =>
             {
                 at.check("RELEASE", runs_none(at, node.host), || "it releases its lease while an instance runs".into());
-                own.until = 0;
+                own.lease_until = 0;
             }
             Event::Received(from, &HubMessage::LeaseRelease { round }) => {
                 let is_released = |vote: &Vote| vote.round <= round || vote.by != node.id;
                 self.votes.entry(node.host).or_default().retain(|to, vote| to != from || !is_released(vote));
             }
             Event::Effect(Effect::Start { pid, .. }) if node.is_guarded() && !node.has_switched => {
-                at.check("LEASE", at.truth.now <= own.until, || format!("it starts {pid} without a lease"));
+                at.check("LEASE", at.truth.now <= own.lease_until, || format!("it starts {pid} without a lease"));
             }
             _ => {}
         }
@@ -104,7 +104,7 @@ impl Checks {
 
     /// FENCE: a node answers from within a view only F after its last vote for any outsider. RESTART: its vote confirms
     /// the view only its present F after such votes of its earlier incarnations.
-    fn voted(&mut self, at: &At<'_>, to: &Member, round: u64, mark: u64, ballot: u64) {
+    fn voted(&mut self, at: &CheckContext<'_>, to: &Member, round: u64, mark: u64, ballot: u64) {
         let (node, now) = (at.node, at.truth.now);
         let votes = self.votes.entry(node.host).or_default();
         if mark != 0 && node.hash == node.hash_before {
@@ -112,29 +112,35 @@ impl Checks {
             let counts = |vote: &Vote| vote.by == node.id || confirms && at.record.nodes[vote.by].is_guarded();
             for (member, vote) in votes.iter().filter(|(member, vote)| !node.view.contains(member) && counts(vote)) {
                 let (step, ends) = if vote.by == node.id {
-                    ("FENCE", vote.ends)
+                    ("FENCE", vote.fence_ends_at)
                 } else {
-                    ("RESTART", vote.ends.min(vote.given + node.fence()))
+                    ("RESTART", vote.fence_ends_at.min(vote.given_at + node.fence()))
                 };
                 at.check(step, ends <= now, || {
                     format!("it votes in a view without {member}, {} us too early", ends - now)
                 });
             }
-            votes.retain(|_, vote| vote.ends > now);
+            votes.retain(|_, vote| vote.fence_ends_at > now);
         }
-        let last = votes.get(to).filter(|last| last.by == node.id).map_or((0, 0), |last| (last.round, last.ends));
-        let vote = Vote { by: node.id, round: round.max(last.0), given: now, ends: (now + node.fence()).max(last.1) };
+        let last =
+            votes.get(to).filter(|last| last.by == node.id).map_or((0, 0), |last| (last.round, last.fence_ends_at));
+        let vote = Vote {
+            by: node.id,
+            round: round.max(last.0),
+            given_at: now,
+            fence_ends_at: (now + node.fence()).max(last.1),
+        };
         votes.insert(to.clone(), vote);
     }
 
-    fn confirmed(&mut self, at: &At<'_>, ballot: (u32, u64)) {
-        let own = at.own(&mut self.nodes);
+    fn confirmed(&mut self, at: &CheckContext<'_>, ballot: (u32, u64)) {
+        let own = at.node_entry(&mut self.nodes);
         let began = own.confirming.filter(|(asked, _)| *asked == ballot.1).map_or(at.record.tick, |(_, tick)| tick);
         own.lineage = Some(ballot.0);
         // The other two arguments assume that any two quorums share a member.
         if !at.truth.bounds.tokens {
             self.ballots.clear();
-        } else if !at.record.drifts {
+        } else if !at.record.has_excess_drift {
             self.check_outsiders(at, began);
         }
         // New settings replace the view in the very step that confirms it.
@@ -149,7 +155,7 @@ impl Checks {
     /// FENCE: a view is confirmed only once each running node outside it has had time to end its instances after its
     /// last lease, even if it stalled for `pause_bound`. Leases that it got after the confirming rounds began do not
     /// count: it starts nothing on them until it confirms a later view.
-    fn check_outsiders(&self, at: &At<'_>, began: u64) {
+    fn check_outsiders(&self, at: &CheckContext<'_>, began: u64) {
         for (holder, other) in self.nodes.iter().zip(&at.record.nodes) {
             let Some((_, ended)) = holder.leases.iter().rfind(|(got, _)| *got < began) else { continue };
             let is_other = |member| at.record.node(member).is_some_and(|node| node.id == other.id);
@@ -165,7 +171,7 @@ impl Checks {
 
     /// BALLOT: while a node or disk remembers a lineage, no two views have one ballot in it, and a view's ballot
     /// exceeds that of each other view that was confirmed before its rounds began.
-    fn check_ballot(&mut self, at: &At<'_>, ballot: (u32, u64), began: u64) {
+    fn check_ballot(&mut self, at: &CheckContext<'_>, ballot: (u32, u64), began: u64) {
         let is_rival = |(other, (view, tick)): &(&(u32, u64), &(u64, u64))| {
             *view != at.node.hash && (**other == ballot || *tick < began)
         };
@@ -177,7 +183,7 @@ impl Checks {
 
 /// ROUND: a node confirms a view only once each member has answered from within it, in a round that began after all
 /// marks and asked for a ballot above theirs, and a quorum has reported that ballot.
-fn check_round(at: &At<'_>, ballot: u64) {
+fn check_round(at: &CheckContext<'_>, ballot: u64) {
     let (node, record) = (at.node, at.record);
     let others = || node.view.iter().filter_map(|member| record.node(member)).filter(|other| other.id != node.id);
     let follows_marks = |answer: &Answer| {
@@ -189,45 +195,45 @@ fn check_round(at: &At<'_>, ballot: u64) {
     let good: Vec<&Answer> = node.answers.iter().filter(is_good).collect();
     let all: BTreeSet<_> = good.iter().map(|answer| &answer.from).collect();
     let votes: BTreeSet<_> =
-        good.iter().filter(|it| it.is_vote() && it.known.ballot >= ballot).map(|it| &it.from).collect();
+        good.iter().filter(|it| it.is_vote() && it.quorum_state.ballot >= ballot).map(|it| &it.from).collect();
     at.check("ROUND", all.len() == others().count() && votes.len() + 1 >= node.quorum().0, || {
         format!("it confirms ballot {ballot} for {:?} with answers of {all:?} and votes of {votes:?}", node.view)
     });
 }
 
-impl Holder {
+impl LeaseHolder {
     /// LEASE: a lease ends at most one `lease` after the node asked for each vote of a quorum, and none of those votes
     /// is from an epoch that the node has left. Its own vote needs its disk like any other.
-    fn leased(&mut self, at: &At<'_>, until: u64) {
+    fn leased(&mut self, at: &CheckContext<'_>, until: u64) {
         let (node, now) = (at.node, at.truth.now);
         let after_lease = node.rule().map_or(0, |rule| micros(rule.after_lease));
         self.leases.push((at.record.tick, until + after_lease));
-        if until <= std::mem::replace(&mut self.until, until) {
+        if until <= std::mem::replace(&mut self.lease_until, until) {
             return;
         }
         let is_in_epoch = |answer: &Answer| {
             let protocol = || at.record.node(&answer.from).map_or(0, |voter| voter.protocol.min(node.protocol));
-            answer.known.epoch >= node.known.epoch || protocol() < CURRENT
+            answer.quorum_state.epoch >= node.quorum_state.epoch || protocol() < MIN_PROTOCOL
         };
         // The step that switches to a shorter lease may first have got a lease of the former length.
         let former = node.rules.iter().nth_back(1).and_then(Option::as_ref);
-        let before = former.filter(|_| node.has_switched).map_or(0, |rule| node.lasts(micros(rule.lease)));
+        let before = former.filter(|_| node.has_switched).map_or(0, |rule| node.true_duration(micros(rule.lease)));
         let asked = until.saturating_sub(node.lease().max(before));
-        let votes = node.answers.iter().filter(|it| it.round.began >= asked && it.is_vote() && is_in_epoch(it));
+        let votes = node.answers.iter().filter(|it| it.round.began_at >= asked && it.is_vote() && is_in_epoch(it));
         let voters: BTreeSet<_> = votes.map(|answer| &answer.from.node).collect();
         let is_me = |member| at.record.node(member).is_some_and(|it| it.id == node.id);
         let is_saved = self.disk.as_ref().is_some_and(|(_, grantees)| grantees.iter().any(is_me));
         let own = is_saved || !(at.truth.saves_states && node.is_guarded()) || node.has_switched;
         // A node that served without a lease takes its first one unasked.
-        let needed = if node.has_switched && !former.is_some_and(Rule::is_guarded) { 1 } else { node.quorum().0 };
+        let needed = if node.has_switched && !former.is_some_and(LeaseRule::is_guarded) { 1 } else { node.quorum().0 };
         at.check("LEASE", asked <= now && voters.len() + usize::from(own) >= needed, || {
             format!("its lease lasts until {until} on the votes of {voters:?} (its own: {own}), and needs {needed}")
         });
     }
 
     /// GRANT: a node that grants a request of its own epoch has adopted the asker's size, if that is larger.
-    fn check_size(&self, at: &At<'_>, to: &Member, round: u64, known: Known) {
-        let Some((from, asked, theirs)) = &self.asked else { return };
+    fn check_size(&self, at: &CheckContext<'_>, to: &Member, round: u64, known: Known) {
+        let Some((from, asked, theirs)) = &self.current_request else { return };
         if (from, *asked, theirs.epoch) == (to, round, known.epoch) && !at.node.has_switched {
             at.check("GRANT", known.size >= theirs.size, || {
                 format!("it grants a lease with size {} to {to}, which has size {}", known.size, theirs.size)
@@ -237,7 +243,7 @@ impl Holder {
 
     /// GRANT: a node grants a lease only within its view, and to a node that has had its rule. VOTE: with a disk, it
     /// votes only if the disk names the asker and the epoch, and reports no ballot that the disk lacks.
-    fn granted(&self, at: &At<'_>, to: &Member, standing: Standing, known: Known) {
+    fn granted(&self, at: &CheckContext<'_>, to: &Member, standing: Standing, known: Known) {
         let node = at.node;
         let is_member = node.view.contains(to) || node.view_before().contains(to);
         at.check("GRANT", is_member, || format!("it grants a lease to {to}, which is not in its view"));

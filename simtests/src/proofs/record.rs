@@ -16,11 +16,11 @@ use crate::oracles::truth::Truth;
 pub(super) type Process = usize;
 
 /// The first protocol version with epochs, tickets, histories and ids of states.
-pub(super) const CURRENT: u16 = 4;
+pub(super) const MIN_PROTOCOL: u16 = 4;
 
 /// A partition strategy with leases, and its times.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Rule {
+pub(super) struct LeaseRule {
     pub(super) partition: Partition,
     pub(super) lease: Duration,
     /// How long instances may outlast their node's lease.
@@ -36,7 +36,7 @@ pub(super) struct Answer {
     pub(super) granted: bool,
     pub(super) mark: u64,
     pub(super) standing: Standing,
-    pub(super) known: Known,
+    pub(super) quorum_state: Known,
 }
 
 impl Answer {
@@ -50,7 +50,7 @@ impl Answer {
 pub(super) struct Round {
     pub(super) number: u64,
     pub(super) ballot: u64,
-    pub(super) began: u64,
+    pub(super) began_at: u64,
     pub(super) tick: u64,
 }
 
@@ -59,14 +59,14 @@ pub(super) struct Round {
 pub(super) struct Node {
     pub(super) id: Process,
     pub(super) host: HostId,
-    pub(super) booted: u64,
+    pub(super) booted_at: u64,
     pub(super) protocol: u16,
     ppm: i64,
     pub(super) config: Option<HubConfig>,
     /// Whether this step has changed the shared settings.
     pub(super) has_switched: bool,
     /// The rules so far, the present one last. `None` stands for a strategy without leases.
-    pub(super) rules: Vec<Option<Rule>>,
+    pub(super) rules: Vec<Option<LeaseRule>>,
     pub(super) view: Vec<Member>,
     pub(super) hash: u64,
     pub(super) hash_before: u64,
@@ -74,11 +74,11 @@ pub(super) struct Node {
     pub(super) views: BTreeMap<u64, (Vec<Member>, u64)>,
     pub(super) size: u32,
     pub(super) size_before: u32,
-    least_size: u32,
+    min_size: u32,
     /// The marks that the node has sent, by epoch, each with the tick at which it was first sent.
     pub(super) marks: BTreeMap<u64, (Mark, u64)>,
     /// The last quorum state that the node has sent before this step.
-    pub(super) known: Known,
+    pub(super) quorum_state: Known,
     sending: Known,
     /// The rounds of the last two leases, and their answers.
     pub(super) rounds: VecDeque<Round>,
@@ -86,13 +86,13 @@ pub(super) struct Node {
 }
 
 impl Node {
-    pub(super) fn rule(&self) -> Option<&Rule> {
+    pub(super) fn rule(&self) -> Option<&LeaseRule> {
         self.rules.last()?.as_ref()
     }
 
     /// Whether the rule demands a lease from the start, and a wait after a restart.
     pub(super) fn is_guarded(&self) -> bool {
-        self.rule().is_some_and(Rule::is_guarded)
+        self.rule().is_some_and(LeaseRule::is_guarded)
     }
 
     pub(super) fn grows(&self) -> bool {
@@ -103,26 +103,26 @@ impl Node {
     pub(super) fn quorum(&self) -> (usize, usize) {
         match self.rule().map(|rule| &rule.partition) {
             Some(Partition::StaticQuorum { quorum_size, .. }) => (*quorum_size as usize, 2 * *quorum_size as usize - 1),
-            Some(_) => (self.least_size as usize / 2 + 1, self.least_size as usize),
+            Some(_) => (self.min_size as usize / 2 + 1, self.min_size as usize),
             None => (0, 0),
         }
     }
 
     /// The true time, in microseconds, in which the node's clock advances by this many.
-    pub(super) fn lasts(&self, span: u64) -> u64 {
+    pub(super) fn true_duration(&self, span: u64) -> u64 {
         span * 1_000_000 / 1_000_000_u64.saturating_add_signed(self.ppm)
     }
 
     /// How long a lease really lasts on this node's clock, rounded up.
     pub(super) fn lease(&self) -> u64 {
-        self.rule().map_or(0, |rule| self.lasts(micros(rule.lease)) + 3)
+        self.rule().map_or(0, |rule| self.true_duration(micros(rule.lease)) + 3)
     }
 
     /// How long F really lasts on this node's clock, rounded down.
     pub(super) fn fence(&self) -> u64 {
-        let Some(Rule { lease, after_lease, drift, .. }) = self.rule() else { return 0 };
+        let Some(LeaseRule { lease, after_lease, drift, .. }) = self.rule() else { return 0 };
         let drift = u64::from(*drift);
-        self.lasts(micros(*lease + *after_lease) * (1_000_000 + drift) / (1_000_000 - drift)).saturating_sub(3)
+        self.true_duration(micros(*lease + *after_lease) * (1_000_000 + drift) / (1_000_000 - drift)).saturating_sub(3)
     }
 
     pub(super) fn view_before(&self) -> &[Member] {
@@ -136,23 +136,23 @@ impl Node {
     }
 
     /// The tick at which the node first sent this mark of a view.
-    pub(super) fn marked(&self, hash: u64, epoch: u64) -> Option<u64> {
+    pub(super) fn marked_at(&self, hash: u64, epoch: u64) -> Option<u64> {
         self.marks.get(&epoch).filter(|(mark, _)| mark.view == hash).map(|(_, tick)| *tick)
     }
 
     /// The tick at which the node first marked a view, under any epoch.
-    pub(super) fn first_marked(&self, hash: u64) -> Option<u64> {
+    pub(super) fn first_marked_at(&self, hash: u64) -> Option<u64> {
         self.marks.values().filter(|(mark, _)| mark.view == hash).map(|(_, tick)| *tick).min()
     }
 
     pub(super) fn end_step(&mut self) {
-        (self.hash_before, self.size_before, self.least_size) = (self.hash, self.size, self.size);
-        (self.known, self.has_switched) = (self.sending, false);
+        (self.hash_before, self.size_before, self.min_size) = (self.hash, self.size, self.size);
+        (self.quorum_state, self.has_switched) = (self.sending, false);
     }
 
     fn configure(&mut self, config: &HubConfig) {
         self.has_switched = self.config.as_ref().is_some_and(|last| last.shared_fields() != config.shared_fields());
-        let rule = config.partition.is_leased().then(|| Rule {
+        let rule = config.partition.is_leased().then(|| LeaseRule {
             partition: config.partition.clone(),
             lease: config.lease,
             after_lease: config.stop_timeout + config.pause_bound,
@@ -163,28 +163,28 @@ impl Node {
     }
 
     fn sent(&mut self, body: &HubMessage, now: u64, tick: u64) {
-        if let Some(known) = known_of(body) {
-            (self.sending, self.least_size) = (known, self.least_size.min(known.size));
+        if let Some(known) = quorum_state_of(body) {
+            (self.sending, self.min_size) = (known, self.min_size.min(known.size));
         }
         if let HubMessage::LeaseAsk { round: number, ballot, .. } = *body
             && self.rounds.back().is_none_or(|last| last.number < number)
         {
             let oldest = now.saturating_sub(2 * self.lease());
-            self.rounds.retain(|round| round.began >= oldest);
-            self.answers.retain(|answer| answer.round.began >= oldest);
-            self.rounds.push_back(Round { number, ballot, began: now, tick });
+            self.rounds.retain(|round| round.began_at >= oldest);
+            self.answers.retain(|answer| answer.round.began_at >= oldest);
+            self.rounds.push_back(Round { number, ballot, began_at: now, tick });
         }
     }
 }
 
-impl Rule {
+impl LeaseRule {
     pub(super) fn is_guarded(&self) -> bool {
         !matches!(self.partition, Partition::StaticQuorum { startup_confirm: false, .. })
     }
 }
 
 /// The sender's quorum state in a message.
-pub(super) fn known_of(body: &HubMessage) -> Option<Known> {
+pub(super) fn quorum_state_of(body: &HubMessage) -> Option<Known> {
     match body {
         HubMessage::LeaseAsk { known, .. } | HubMessage::LeaseGrant { known, .. } => Some(*known),
         HubMessage::Memory(memory) | HubMessage::Reset(memory) => Some(memory.known),
@@ -211,7 +211,7 @@ pub(super) struct Record {
     /// Counts the events, and so orders those of one instant.
     pub(super) tick: u64,
     /// Whether some clock drifts by more than the settings assume.
-    pub(super) drifts: bool,
+    pub(super) has_excess_drift: bool,
 }
 
 impl Record {
@@ -230,7 +230,7 @@ impl Record {
         self.tick += 1;
         if let Event::Other(Seen::Booted { .. }) = event {
             self.running.insert(host, self.nodes.len());
-            self.nodes.push(Node { id: self.nodes.len(), host, booted: truth.now, ..Node::default() });
+            self.nodes.push(Node { id: self.nodes.len(), host, booted_at: truth.now, ..Node::default() });
         }
         let (id, tick) = (*self.running.get(&host)?, self.tick);
         match event {
@@ -243,7 +243,14 @@ impl Record {
             Event::Received(from, &HubMessage::LeaseGrant { round, granted, mark, standing, known }) => {
                 let Node { rounds, answers, .. } = &mut self.nodes[id];
                 let round = rounds.iter().rfind(|asked| asked.number == round).copied();
-                answers.extend(round.map(|round| Answer { from: from.clone(), round, granted, mark, standing, known }));
+                answers.extend(round.map(|round| Answer {
+                    from: from.clone(),
+                    round,
+                    granted,
+                    mark,
+                    standing,
+                    quorum_state: known,
+                }));
             }
             Event::Other(&Seen::Booted { member, .. }) => drop(self.members.insert(member.clone(), id)),
             Event::Other(&Seen::View { member, view, hash, .. }) => {
@@ -254,10 +261,10 @@ impl Record {
             }
             Event::Other(&Seen::Size { size, .. }) => {
                 let node = &mut self.nodes[id];
-                (node.size, node.least_size) = (size, node.least_size.min(size));
+                (node.size, node.min_size) = (size, node.min_size.min(size));
             }
             Event::Other(&Seen::Configured { config, protocol, ppm, .. }) => {
-                self.drifts |= ppm.unsigned_abs() > config.clock_drift_ppm.into();
+                self.has_excess_drift |= ppm.unsigned_abs() > config.clock_drift_ppm.into();
                 let node = &mut self.nodes[id];
                 (node.protocol, node.ppm) = (protocol, ppm);
                 if node.config.as_ref() != Some(config) {

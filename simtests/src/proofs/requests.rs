@@ -9,7 +9,7 @@ use process_hub_core::internals::{HubMessage, Snapshot};
 use process_hub_core::request::{StartOutcome, StopOutcome};
 
 use super::record::{Process, batch_of};
-use super::{At, Event};
+use super::{CheckContext, Event};
 
 /// An epoch of a stream, and the number of its next batch.
 type Position = (u32, u64);
@@ -22,9 +22,9 @@ pub(super) struct Checks {
 #[derive(Debug, Default)]
 struct Sender {
     peers: BTreeMap<Process, Peer>,
-    open: BTreeMap<RequestId, Open>,
+    open: BTreeMap<RequestId, OpenRequest>,
     /// The members that have received a goodbye since the node's last instance ended.
-    parted: BTreeSet<Process>,
+    goodbye_receivers: BTreeSet<Process>,
     has_left: bool,
     /// Whether the node has closed its hub without waiting for the members.
     has_closed: bool,
@@ -36,28 +36,31 @@ struct Peer {
     arrived: Position,
     /// The tick of the last acknowledgement that counts, and the later ones with the position for which each waits.
     acknowledged: u64,
-    early: Vec<(u64, Position)>,
+    early_acks: Vec<(u64, Position)>,
 }
 
 /// An open start or stop, with the tick at which each member first received its change of each child. A new stream
 /// omits a start that is removed by then, so its beginning stands for all starts (`None`).
 #[derive(Debug, Default)]
-struct Open {
+struct OpenRequest {
     is_stop: bool,
     received: BTreeMap<(Process, Option<ChildId>), u64>,
 }
 
 impl Checks {
-    pub(super) fn see(&mut self, at: &At<'_>, event: Event<'_>) {
-        let own = at.own(&mut self.nodes);
+    pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
+        let own = at.node_entry(&mut self.nodes);
         match event {
             Event::Input(Input::Request { id, request: request @ (Request::Start { .. } | Request::Stop { .. }) }) => {
-                own.open.insert(*id, Open { is_stop: matches!(request, Request::Stop { .. }), ..Open::default() });
+                own.open.insert(
+                    *id,
+                    OpenRequest { is_stop: matches!(request, Request::Stop { .. }), ..OpenRequest::default() },
+                );
             }
             Event::Input(Input::Child { sequence, event: ChildEvent::Exited { .. }, .. })
-                if at.instance(*sequence).is_some_and(|it| it.gone == Some(at.truth.now)) =>
+                if at.instance(*sequence).is_some_and(|it| it.gone_at == Some(at.truth.now)) =>
             {
-                own.parted.clear();
+                own.goodbye_receivers.clear();
             }
             Event::Sent(to, body) => own.sent(at, to, body),
             Event::Received(from, body) => {
@@ -65,9 +68,10 @@ impl Checks {
                 self.deliver(at, from, body);
             }
             Event::Effect(Effect::Reply { id, reply }) => own.replied(at, *id, reply),
-            // GOODBYE: a leave ends in time only once all members have received a goodbye after the last instance ended.
-            Event::Done if own.has_left && !own.has_closed && !at.truth.hosts[at.node.host].locked => {
-                let all_know = at.node.others(at.record).all(|(_, other)| own.parted.contains(&other.id));
+            // GOODBYE: a leave ends in time only once all members have received a goodbye after the last instance
+            // ended.
+            Event::StepEnded if own.has_left && !own.has_closed && !at.truth.hosts[at.node.host].locked => {
+                let all_know = at.node.others(at.record).all(|(_, other)| own.goodbye_receivers.contains(&other.id));
                 at.check("GOODBYE", all_know, || {
                     format!("it leaves before all of {:?} have its goodbye", at.node.view)
                 });
@@ -77,13 +81,13 @@ impl Checks {
     }
 
     /// Notes at its author that a batch has arrived.
-    fn deliver(&mut self, at: &At<'_>, from: &Member, body: &HubMessage) {
+    fn deliver(&mut self, at: &CheckContext<'_>, from: &Member, body: &HubMessage) {
         let Some((batch, origin)) = batch_of(body) else { return };
         let Some(author) = at.record.node(origin.unwrap_or(from)).and_then(|it| self.nodes.get_mut(it.id)) else {
             return;
         };
-        author.parted.extend((batch.phase == Some(Phase::Leaving)).then_some(at.node.id));
-        for Open { is_stop, received } in author.open.values_mut() {
+        author.goodbye_receivers.extend((batch.phase == Some(Phase::Leaving)).then_some(at.node.id));
+        for OpenRequest { is_stop, received } in author.open.values_mut() {
             let mut note =
                 |id: Option<&ChildId>| _ = received.entry((at.node.id, id.cloned())).or_insert(at.record.tick);
             if *is_stop {
@@ -98,46 +102,48 @@ impl Checks {
 }
 
 impl Sender {
-    fn peer(&mut self, at: &At<'_>, member: &Member) -> Option<&mut Peer> {
+    fn peer(&mut self, at: &CheckContext<'_>, member: &Member) -> Option<&mut Peer> {
         Some(self.peers.entry(at.record.node(member)?.id).or_default())
     }
 
     /// ACK: an acknowledgement says how far its sender's own stream is.
-    fn sent(&mut self, at: &At<'_>, to: &Member, body: &HubMessage) {
+    fn sent(&mut self, at: &CheckContext<'_>, to: &Member, body: &HubMessage) {
         match *body {
             HubMessage::Batch { epoch, number, .. } => {
                 self.peer(at, to).into_iter().for_each(|peer| peer.sent = peer.sent.max((epoch, number + 1)));
             }
-            HubMessage::BatchAck { told, .. } => {
+            HubMessage::BatchAck { told: sender_position, .. } => {
                 let sent = self.peer(at, to).map(|peer| peer.sent).unwrap_or_default();
-                at.check("ACK", told >= sent, || format!("it gives {told:?} for its stream to {to}, not {sent:?}"));
+                at.check("ACK", sender_position >= sent, || {
+                    format!("it gives {sender_position:?} for its stream to {to}, not {sent:?}")
+                });
             }
             HubMessage::Bye => self.has_closed = true,
             _ => {}
         }
     }
 
-    fn received(&mut self, at: &At<'_>, from: &Member, body: &HubMessage) {
-        let (from, arrived, told) = match body {
+    fn received(&mut self, at: &CheckContext<'_>, from: &Member, body: &HubMessage) {
+        let (from, arrived, sender_position) = match body {
             HubMessage::Batch { epoch, number, batch } => {
                 (from, (*epoch, number + 1), (!batch.acks.is_empty()).then_some((0, 0)))
             }
             // A rumor does not show its position in the stream.
             HubMessage::Rumor { origin, .. } => (origin, (u32::MAX, 0), None),
-            HubMessage::BatchAck { told, .. } => (from, (0, 0), Some(*told)),
+            HubMessage::BatchAck { told: sender_position, .. } => (from, (0, 0), Some(*sender_position)),
             HubMessage::Hello(hello) => (from, (0, 0), hello.position.map(|_| hello.told)),
             _ => return,
         };
-        let Some(Peer { arrived: upto, acknowledged, early, .. }) = self.peer(at, from) else { return };
+        let Some(Peer { arrived: upto, acknowledged, early_acks: early, .. }) = self.peer(at, from) else { return };
         *upto = arrived.max(*upto);
-        early.extend(told.map(|told| (at.record.tick, told)));
-        let counting = early.extract_if(.., |(_, told)| *told <= *upto);
+        early.extend(sender_position.map(|sender_position| (at.record.tick, sender_position)));
+        let counting = early.extract_if(.., |(_, sender_position)| *sender_position <= *upto);
         *acknowledged = counting.map(|(tick, _)| tick).fold(*acknowledged, u64::max);
     }
 
     /// REMOVED: a stop succeeds only once all members have received and acknowledged it. RECORDED: a start, only once
     /// one other member has, or with leases a quorum. An acknowledgement counts only behind the batches that it names.
-    fn replied(&mut self, at: &At<'_>, id: RequestId, reply: &Reply) {
+    fn replied(&mut self, at: &CheckContext<'_>, id: RequestId, reply: &Reply) {
         let (node, open) = (at.node, self.open.remove(&id).unwrap_or_default());
         let others: Vec<Process> = node.others(at.record).map(|(_, other)| other.id).collect();
         let has = |other: Process, child: &ChildId| {
@@ -149,7 +155,7 @@ impl Sender {
                 for (child, _) in &result.stopped {
                     if node.is_guarded() && node.hash == node.hash_before {
                         let is_complete =
-                            node.others(at.record).all(|(_, other)| other.first_marked(node.hash).is_some());
+                            node.others(at.record).all(|(_, other)| other.first_marked_at(node.hash).is_some());
                         at.check("REMOVED", is_complete, || {
                             format!("the stop of {child} succeeds in an incomplete view")
                         });

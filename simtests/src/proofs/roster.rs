@@ -8,8 +8,8 @@ use process_hub_core::driver::{Input, LinkEvent, Request};
 use process_hub_core::id::{Member, NodeId};
 use process_hub_core::internals::{HubMessage, Standing, WireMemory};
 
-use super::record::{Answer, CURRENT, Process, known_of};
-use super::{At, Event};
+use super::record::{Answer, MIN_PROTOCOL, Process, quorum_state_of};
+use super::{CheckContext, Event};
 use crate::base::{HostId, micros};
 use crate::oracles::seen::Seen;
 
@@ -21,14 +21,14 @@ pub(super) struct Checks {
 #[derive(Debug, Default)]
 struct Entry {
     /// The incarnation whose promises the node found on its disk.
-    inherits: Option<Member>,
+    inherited_from: Option<Member>,
     /// Whether a peer has shown a later incarnation than that one.
     is_stale: bool,
     /// Whether the node has ever had a rule under which a restarted node counts at once.
     is_unguarded: bool,
     has_joined: bool,
     /// The size of the quorum from which the node has read.
-    read_from: Option<usize>,
+    read_quorum: Option<usize>,
     /// Whether the node may begin a lineage: all possible names have answered, or an operator has reset the size.
     may_found: bool,
     /// Whether this step handles an operator's reset.
@@ -39,18 +39,18 @@ struct Entry {
     witnesses: BTreeSet<Process>,
     has_voted: bool,
     /// The epoch on the node's disk, until the node first asks for a lease.
-    saved_epoch: Option<u32>,
+    saved_quorum_epoch: Option<u32>,
     /// The last list of names that the node has sent, and the highest epoch that it has sent or received.
     memory: WireMemory,
-    highest_epoch: u32,
+    highest_quorum_epoch: u32,
     /// The places that the node has promised in this epoch.
     promised: BTreeSet<Member>,
     /// Whether this step handles an answer to a lease request. Only such a step takes a step of shrinking.
-    is_tallying: bool,
+    handles_lease_answer: bool,
     /// The view and the new epoch of the node's last step of shrinking.
-    stepped: Option<(u64, u32)>,
+    last_shrink_step: Option<(u64, u32)>,
     /// The number of old and new names together, while the node handles another node's step.
-    following: Option<usize>,
+    joint_size: Option<usize>,
     departure: Departure,
 }
 
@@ -61,7 +61,7 @@ struct Departure {
     /// Until when the node waits for its turn to leave, at least. Zero once it was ordered to leave in any case.
     waits_until: Option<u64>,
     /// The members that have seen the ticket and have no earlier one, and those that have a ticket.
-    behind: BTreeSet<Member>,
+    queued_behind: BTreeSet<Member>,
     leaving: BTreeSet<Member>,
 }
 
@@ -78,7 +78,7 @@ fn count<'a>(answers: impl Iterator<Item = &'a Answer>) -> usize {
 }
 
 /// RESET: a reset names each ready member of the view in which the operator ordered it.
-fn check_reset(at: &At<'_>, to: &Member, memory: &WireMemory) {
+fn check_reset(at: &CheckContext<'_>, to: &Member, memory: &WireMemory) {
     let is_ready = at.truth.host_of(to).is_some_and(|host| at.truth.hosts[host].phase == Some(Phase::Ready));
     if is_ready && at.node.view_before().contains(to) {
         at.check("RESET", memory.names.contains(&to.node), || format!("its reset omits {to}: {:?}", memory.names));
@@ -89,22 +89,22 @@ impl Checks {
     /// Stands for a disk with promises, which only a real node can write.
     #[cfg(test)]
     pub(super) fn inherit(&mut self, process: Process) {
-        self.nodes[process].saved_epoch = Some(0);
+        self.nodes[process].saved_quorum_epoch = Some(0);
     }
 
-    pub(super) fn see(&mut self, at: &At<'_>, event: Event<'_>) {
-        let (node, own) = (at.node, at.own(&mut self.nodes));
+    pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
+        let (node, own) = (at.node, at.node_entry(&mut self.nodes));
         own.departure.see(at, event);
         match event {
             Event::Input(Input::Disk { last: Some(state), .. }) => {
-                own.inherits = state.promised_by();
-                own.saved_epoch = state.promised().map(|(known, _)| known.epoch);
+                own.inherited_from = state.promised_by();
+                own.saved_quorum_epoch = state.promised().map(|(known, _)| known.epoch);
             }
             Event::Input(Input::Request { request: Request::ResetClusterSize { .. }, .. }) => {
                 (own.may_found, own.is_resetting) = (true, true);
             }
             Event::Input(&Input::Link(LinkEvent::Up { known: Some(boot), .. })) if !own.has_joined => {
-                let Some(disk) = &own.inherits else { return };
+                let Some(disk) = &own.inherited_from else { return };
                 let shown = at.record.node(&Member { node: disk.node.clone(), boot });
                 own.is_stale |= boot.0 > disk.boot.0 + 1 && shown.is_some_and(|it| it.id < node.id);
             }
@@ -131,13 +131,13 @@ impl Checks {
                 }
                 own.sent(at, body);
             }
-            Event::Done => {
-                if let Some(names) = own.following.take().filter(|_| node.grows() && !node.has_switched) {
+            Event::StepEnded => {
+                if let Some(names) = own.joint_size.take().filter(|_| node.grows() && !node.has_switched) {
                     at.check("SHRINK", node.size as usize >= names.min(node.size_before as usize), || {
                         format!("it follows a step to size {}, with {names} old and new names", node.size)
                     });
                 }
-                (own.is_tallying, own.is_resetting) = (false, false);
+                (own.handles_lease_answer, own.is_resetting) = (false, false);
                 own.note_reading(at);
                 own.has_joined = at.truth.hosts[node.host].phase.is_some_and(|phase| phase != Phase::Joining);
             }
@@ -147,10 +147,10 @@ impl Checks {
 }
 
 impl Entry {
-    fn received(&mut self, at: &At<'_>, from: &Member, body: &HubMessage) {
+    fn received(&mut self, at: &CheckContext<'_>, from: &Member, body: &HubMessage) {
         match body {
             HubMessage::LeaseGrant { granted, .. } => {
-                self.is_tallying = true;
+                self.handles_lease_answer = true;
                 self.witnesses.extend(at.record.node(from).filter(|_| *granted).map(|node| node.id));
                 self.note_reading(at);
             }
@@ -161,28 +161,29 @@ impl Entry {
         if let Some(WireMemory { known, names, .. }) = memory_of(body) {
             self.listed.extend(names.iter().cloned());
             let mine = self.memory.known;
-            if known.epoch == mine.epoch + 1 && self.highest_epoch == mine.epoch && known.lineage <= mine.lineage {
-                self.following = Some(names.iter().chain(&self.memory.names).collect::<BTreeSet<_>>().len());
+            if known.epoch == mine.epoch + 1 && self.highest_quorum_epoch == mine.epoch && known.lineage <= mine.lineage
+            {
+                self.joint_size = Some(names.iter().chain(&self.memory.names).collect::<BTreeSet<_>>().len());
             }
         }
-        self.highest_epoch = self.highest_epoch.max(known_of(body).map_or(0, |known| known.epoch));
+        self.highest_quorum_epoch = self.highest_quorum_epoch.max(quorum_state_of(body).map_or(0, |known| known.epoch));
     }
 
-    fn sent(&mut self, at: &At<'_>, body: &HubMessage) {
-        let Some(known) = known_of(body) else { return };
+    fn sent(&mut self, at: &CheckContext<'_>, body: &HubMessage) {
+        let Some(known) = quorum_state_of(body) else { return };
         if let Some(memory) = memory_of(body) {
-            if known.epoch > self.highest_epoch && self.is_tallying && !at.node.has_switched {
-                self.check_step(at, memory);
+            if known.epoch > self.highest_quorum_epoch && self.handles_lease_answer && !at.node.has_switched {
+                self.check_shrink_step(at, memory);
             }
             self.memory.clone_from(memory);
         }
-        if known.epoch != at.node.known.epoch {
+        if known.epoch != at.node.quorum_state.epoch {
             self.promised.clear();
         }
-        self.highest_epoch = self.highest_epoch.max(known.epoch);
+        self.highest_quorum_epoch = self.highest_quorum_epoch.max(known.epoch);
     }
 
-    fn note_reading(&mut self, at: &At<'_>) {
+    fn note_reading(&mut self, at: &CheckContext<'_>) {
         if self.has_joined || !at.node.is_guarded() {
             return;
         }
@@ -190,8 +191,8 @@ impl Entry {
         let last = node.rounds.back().map(|round| round.number);
         let answers = || node.answers.iter().filter(|answer| Some(answer.round.number) == last);
         if count(answers().filter(|answer| answer.standing == Standing::Counted)) >= needed {
-            self.read_from.get_or_insert(needed);
-        } else if at.truth.now >= node.booted + node.fence() {
+            self.read_quorum.get_or_insert(needed);
+        } else if at.truth.now >= node.booted_at + node.fence() {
             self.may_found |= count(answers().filter(|answer| answer.standing != Standing::Waiting)) + 1 >= most;
         }
     }
@@ -199,17 +200,17 @@ impl Entry {
     /// RESTART: a restarted node without promises on its disk votes only after F, and once it has read from a quorum or
     /// may begin a lineage. The same holds if a peer has shown a later incarnation than the disk's. GROW: a
     /// newcomer votes only once as many members have voted for it as it has read from.
-    fn check_first_vote(&self, at: &At<'_>, to: &Member) {
+    fn check_first_vote(&self, at: &CheckContext<'_>, to: &Member) {
         let (node, host) = (at.node, &at.truth.hosts[at.node.host]);
-        if host.lives == 1 || self.is_unguarded || self.inherits.is_some() && !self.is_stale {
+        if host.incarnation == 1 || self.is_unguarded || self.inherited_from.is_some() && !self.is_stale {
             return;
         }
-        let has_waited = at.truth.now >= node.booted + node.fence() || node.rules.len() > 1;
-        at.check("RESTART", has_waited && (self.read_from.is_some() || self.may_found), || {
-            format!("it votes for {to} with the disk of {:?}; it has waited: {has_waited}", self.inherits)
+        let has_waited = at.truth.now >= node.booted_at + node.fence() || node.rules.len() > 1;
+        at.check("RESTART", has_waited && (self.read_quorum.is_some() || self.may_found), || {
+            format!("it votes for {to} with the disk of {:?}; it has waited: {has_waited}", self.inherited_from)
         });
         let is_new = host.member.as_ref().is_some_and(|me| !self.listed.contains(&me.node));
-        if let Some(needed) = self.read_from.filter(|_| is_new && node.grows() && !self.may_found) {
+        if let Some(needed) = self.read_quorum.filter(|_| is_new && node.grows() && !self.may_found) {
             at.check("GROW", self.witnesses.len() >= needed || node.rules.len() > 1, || {
                 format!("it votes for {to}, and {} of {needed} members know its name", self.witnesses.len())
             });
@@ -218,18 +219,19 @@ impl Entry {
 
     /// FIRST: a node that has its promises from its disk asks for its first lease in a confirming round. A node that
     /// finds its name dropped in a later epoch, or its disk stale after F, reads from a quorum instead.
-    fn check_first_round(&mut self, at: &At<'_>, ballot: u64, epoch: u32) {
-        let counts = self.saved_epoch.take() == Some(epoch) && at.truth.now < at.node.booted + at.node.fence();
+    fn check_first_round(&mut self, at: &CheckContext<'_>, ballot: u64, epoch: u32) {
+        let counts =
+            self.saved_quorum_epoch.take() == Some(epoch) && at.truth.now < at.node.booted_at + at.node.fence();
         if counts && at.node.is_guarded() && at.node.rules.len() == 1 {
             at.check("FIRST", ballot > 0, || "the restarted node asks for a lease before a confirming round".into());
         }
     }
 
     /// PLACE: where the number of names is fixed, a node promises a newcomer only a place that it has not given away.
-    fn check_place(&mut self, at: &At<'_>, to: &Member) {
+    fn check_place(&mut self, at: &CheckContext<'_>, to: &Member) {
         let (node, is_new) = (at.node, |member: &Member| !self.listed.contains(&member.node));
-        let is_current = self.memory.known.epoch == self.highest_epoch && !node.has_switched;
-        if !node.is_guarded() || node.grows() || self.inherits.is_some() || !is_current || !is_new(to) {
+        let is_current = self.memory.known.epoch == self.highest_quorum_epoch && !node.has_switched;
+        if !node.is_guarded() || node.grows() || self.inherited_from.is_some() || !is_current || !is_new(to) {
             return;
         }
         self.promised.retain(|member| is_new(member) && !at.truth.has_died(member));
@@ -243,32 +245,32 @@ impl Entry {
     /// SHRINK: a step waits until all members have answered from within the view, and a quorum has voted in the last
     /// epoch. It drops no member. It lowers the size at most by one, and only if it drops no name and follows the
     /// author's own step in this view.
-    fn check_step(&mut self, at: &At<'_>, next: &WireMemory) {
+    fn check_shrink_step(&mut self, at: &CheckContext<'_>, next: &WireMemory) {
         let (node, last) = (at.node, next.known.epoch - 1);
         let within = |hash| {
             let has_marked =
-                move |it: &Answer| at.record.node(&it.from).is_some_and(|by| by.marked(hash, it.mark).is_some());
+                move |it: &Answer| at.record.node(&it.from).is_some_and(|by| by.marked_at(hash, it.mark).is_some());
             node.answers.iter().filter(move |answer| answer.granted && has_marked(answer))
         };
         // The input that completes a round can also change the view, after the quorum's step.
         let is_before = count(within(node.hash_before)) + 1 == node.view_before().len();
         let (hash, view) = if is_before { (node.hash_before, node.view_before()) } else { (node.hash, &node.view[..]) };
-        let votes = count(within(hash).filter(|answer| answer.is_vote() && answer.known.epoch == last));
+        let votes = count(within(hash).filter(|answer| answer.is_vote() && answer.quorum_state.epoch == last));
         let has_waited = count(within(hash)) + 1 == view.len() && votes + 1 >= node.quorum().0;
         let keeps_names = self.memory.known.epoch != last || self.memory.names.iter().all(|it| next.names.contains(it));
-        let may_lower = keeps_names && self.stepped == Some((hash, last));
+        let may_lower = keeps_names && self.last_shrink_step == Some((hash, last));
         let is_small = next.known.size + u32::from(may_lower) >= node.size_before;
         at.check("SHRINK", has_waited && is_small, || {
-            format!("it steps from {:?} to {next:?} with {votes} votes, after {:?}", self.memory, self.stepped)
+            format!("it steps from {:?} to {next:?} with {votes} votes, after {:?}", self.memory, self.last_shrink_step)
         });
-        self.stepped = Some((hash, next.known.epoch));
+        self.last_shrink_step = Some((hash, next.known.epoch));
     }
 }
 
 impl Departure {
     /// TICKET: a new ticket is above all that the node has seen. A node that waits for its turn leaves a quorum only if
     /// the members behind it are a quorum, or all members wish to leave.
-    fn see(&mut self, at: &At<'_>, event: Event<'_>) {
+    fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
         let node = at.node;
         match event {
             Event::Input(Input::Request { request: Request::TryLeave { deadline, .. }, .. }) => {
@@ -281,7 +283,7 @@ impl Departure {
             Event::Sent(_, &HubMessage::Departure { ticket, clock, .. }) => {
                 let ticket = ticket.filter(|ticket| *ticket > 0);
                 if std::mem::replace(&mut self.ticket, ticket) != ticket {
-                    (self.behind, self.leaving) = Default::default();
+                    (self.queued_behind, self.leaving) = Default::default();
                     let is_above = ticket.is_none_or(|ticket| ticket > self.clock);
                     at.check("TICKET", is_above, || format!("it takes ticket {ticket:?} after {}", self.clock));
                 }
@@ -291,7 +293,7 @@ impl Departure {
                 let Some((mine, me)) = self.ticket.zip(at.truth.hosts[node.host].member.as_ref()) else { return };
                 self.leaving.extend(ticket.map(|_| from.clone()));
                 let is_behind = ticket.map_or(clock >= mine, |ticket| (ticket, &from.node) > (mine, &me.node));
-                self.behind.extend(is_behind.then(|| from.clone()));
+                self.queued_behind.extend(is_behind.then(|| from.clone()));
             }
             Event::Other(Seen::View { phase: Phase::Leaving, .. }) => {
                 let waits = self.waits_until.take().is_some_and(|until| at.truth.now < until);
@@ -303,10 +305,10 @@ impl Departure {
                 let all_leave =
                     node.others(at.record).all(|(member, it)| self.leaving.contains(member) || !is_ready(it.host));
                 let is_old =
-                    |member| at.record.node(member).is_some_and(|it| it.id != node.id && it.protocol < CURRENT);
-                let behind = node.view.iter().filter(|member| self.behind.contains(member) || is_old(member));
+                    |member| at.record.node(member).is_some_and(|it| it.id != node.id && it.protocol < MIN_PROTOCOL);
+                let behind = node.view.iter().filter(|member| self.queued_behind.contains(member) || is_old(member));
                 at.check("TICKET", all_leave || behind.count() >= node.quorum().0, || {
-                    format!("it leaves {:?} with only {:?} behind it", node.view, self.behind)
+                    format!("it leaves {:?} with only {:?} behind it", node.view, self.queued_behind)
                 });
             }
             _ => {}

@@ -10,17 +10,17 @@ use process_hub_core::id::Member;
 use process_hub_core::internals::{HubMessage, WireTerms};
 use process_hub_core::steering::Steer;
 
-use super::{At, Event};
+use super::{CheckContext, Event};
 
 #[derive(Debug, Default)]
 pub(super) struct Checks {
-    nodes: Vec<Register>,
+    nodes: Vec<NodeState>,
     /// Whether an operator has forgotten a node or reset the size, after which a lost node need not count.
-    has_written_off: bool,
+    has_forgotten_or_reset: bool,
 }
 
 #[derive(Debug, Default)]
-struct Register {
+struct NodeState {
     /// Each wish that the node has received from a member, as a digest.
     wishes: BTreeSet<(Member, u64)>,
     /// Whether this step handles a hello or an operator's order, which may bring other settings.
@@ -47,8 +47,8 @@ fn digest(fields: &[(impl AsRef<str>, impl AsRef<str>)]) -> u64 {
 impl Checks {
     /// WISH: a node changes the settings by itself only to values that all members have wished for, and only if
     /// the members outnumber the nodes that the node has lost.
-    pub(super) fn see(&mut self, at: &At<'_>, event: Event<'_>) {
-        let (node, own) = (at.node, at.own(&mut self.nodes));
+    pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
+        let (node, own) = (at.node, at.node_entry(&mut self.nodes));
         match event {
             Event::Received(from, HubMessage::Hello(hello)) => {
                 let terms = &hello.terms;
@@ -61,10 +61,10 @@ impl Checks {
             }
             Event::Input(Input::Request { request: Request::Steer { act, .. }, .. }) => {
                 own.may_adopt = true;
-                self.has_written_off |= matches!(act, Steer::Forget { .. });
+                self.has_forgotten_or_reset |= matches!(act, Steer::Forget { .. });
             }
             Event::Input(Input::Request { request: Request::ResetClusterSize { .. }, .. }) => {
-                self.has_written_off = true
+                self.has_forgotten_or_reset = true
             }
             // GENERATION: a node's hellos have no lower rank than its earlier ones, or than those of its members.
             Event::Sent(_, HubMessage::Hello(hello)) => {
@@ -79,7 +79,7 @@ impl Checks {
                     format!("the node rejects the settings of {other}, which stays in its view")
                 });
             }
-            Event::Done => {
+            Event::StepEnded => {
                 if let Some((_, rank)) = own.offered.take().filter(|(from, _)| at.has_member(from)) {
                     own.rank = own.rank.map(|own| own.max(rank.unwrap_or(own)));
                 }
@@ -94,7 +94,7 @@ impl Checks {
                     return;
                 };
                 let lost = own.met.iter().filter(is_ready).filter(|member| !node.view.contains(member)).count();
-                at.check("WISH", lost < node.view.len() || self.has_written_off, || {
+                at.check("WISH", lost < node.view.len() || self.has_forgotten_or_reset, || {
                     format!("the node changes the settings in {:?}, without {lost} nodes", node.view)
                 });
                 for (member, _) in node.others(at.record) {

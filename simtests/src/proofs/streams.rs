@@ -6,7 +6,7 @@ use process_hub_core::id::Member;
 use process_hub_core::internals::{Batch, Hello, HubMessage, Prompt, Snapshot};
 
 use super::record::Process;
-use super::{At, Event, RECENT};
+use super::{CheckContext, Event, MIN_DETECTION_TIME};
 use crate::oracles::seen::Seen;
 
 #[derive(Debug, Default)]
@@ -14,21 +14,21 @@ pub(super) struct Checks {
     nodes: Vec<BTreeMap<Process, Inbound>>,
     outbound: Vec<BTreeMap<Member, Outbound>>,
     /// The sender of the hello without a position that this step handles, and the epoch of the stream to that sender.
-    greeted: Option<(Member, Greeted)>,
+    current_hello: Option<(Member, HelloOutcome)>,
     /// Whether the node has reacted to that hello. A node drops the frames of a relay that is down.
     has_reacted: bool,
 }
 
 #[derive(Debug)]
-enum Greeted {
-    Keeps(u32),
-    Ends(u32),
+enum HelloOutcome {
+    KeepsStream(u32),
+    EndsStream(u32),
 }
 
 /// The newest stream to one member.
 #[derive(Debug, Default)]
 struct Outbound {
-    epoch: u32,
+    stream_epoch: u32,
     began: u64,
     /// The highest epoch that the member has acknowledged in any way, and in a message of its own.
     answered: u32,
@@ -48,12 +48,12 @@ struct Inbound {
 }
 
 impl Checks {
-    fn inbound(&mut self, at: &At<'_>, member: &Member) -> Option<&mut Inbound> {
-        Some(at.own(&mut self.nodes).entry(at.record.node(member)?.id).or_default())
+    fn inbound(&mut self, at: &CheckContext<'_>, member: &Member) -> Option<&mut Inbound> {
+        Some(at.node_entry(&mut self.nodes).entry(at.record.node(member)?.id).or_default())
     }
 
-    pub(super) fn see(&mut self, at: &At<'_>, event: Event<'_>) {
-        self.see_beginnings(at, event);
+    pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
+        self.check_stream_starts(at, event);
         match event {
             Event::Received(from, &HubMessage::Batch { epoch, number, .. }) => {
                 let Some(inbound) = self.inbound(at, from) else { return };
@@ -74,9 +74,9 @@ impl Checks {
 
     /// STREAM: a stream begins with a listing. A stream ends when its receiver has acknowledged a part, and then shows
     /// no position. CROSSED: a hello that has only crossed the beginning of a stream ends nothing.
-    fn see_beginnings(&mut self, at: &At<'_>, event: Event<'_>) {
-        let streams = at.own(&mut self.outbound);
-        self.has_reacted |= matches!((event, &self.greeted), (Event::Sent(to, _), Some((from, _))) if to == from);
+    fn check_stream_starts(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
+        let streams = at.node_entry(&mut self.outbound);
+        self.has_reacted |= matches!((event, &self.current_hello), (Event::Sent(to, _), Some((from, _))) if to == from);
         match event {
             Event::Sent(to, HubMessage::Batch { epoch, number, batch }) => {
                 let out = streams.entry(to.clone()).or_default();
@@ -84,17 +84,20 @@ impl Checks {
                 at.check("STREAM", is_listing, || format!("the stream to {to} begins without a listing"));
                 at.check("STREAM", *epoch > out.ended, || format!("the node continues a stream that {to} has dropped"));
                 out.has_grants |= !batch.grants.is_empty();
-                if out.epoch < *epoch {
-                    (out.epoch, out.began) = (*epoch, at.truth.now);
+                if out.stream_epoch < *epoch {
+                    (out.stream_epoch, out.began) = (*epoch, at.truth.now);
                 }
             }
             // The node has dropped the member itself, and with the member its stream.
             Event::Sent(to, HubMessage::Hello(hello)) if hello.told == (0, 0) => {
-                streams.get_mut(to).into_iter().for_each(|out| out.answered = out.epoch);
+                streams.get_mut(to).into_iter().for_each(|out| out.answered = out.stream_epoch);
             }
             Event::Other(Seen::View { view, .. }) => {
                 let is_dropped = |member: &Member| !view.contains(member) && at.node.view_before().contains(member);
-                streams.iter_mut().filter(|(to, _)| is_dropped(to)).for_each(|(_, out)| out.answered = out.epoch);
+                streams
+                    .iter_mut()
+                    .filter(|(to, _)| is_dropped(to))
+                    .for_each(|(_, out)| out.answered = out.stream_epoch);
             }
             Event::Received(from, body) => {
                 let Some(out) = streams.get_mut(from) else { return };
@@ -102,34 +105,38 @@ impl Checks {
                     &HubMessage::BatchAck { epoch, .. } => out.acknowledged = out.acknowledged.max(epoch),
                     HubMessage::Batch { batch, .. } => {
                         out.has_grants |= !batch.grants.is_empty();
-                        out.answered = if batch.acks.is_empty() { out.answered } else { out.epoch };
+                        out.answered = if batch.acks.is_empty() { out.answered } else { out.stream_epoch };
                     }
                     HubMessage::Hello(hello) => match **hello {
                         Hello { position: Some((epoch, _)), .. } => out.answered = out.answered.max(epoch),
                         Hello { known: Some(_), .. } => {}
-                        _ if out.acknowledged == out.epoch => {
-                            self.greeted = Some((from.clone(), Greeted::Ends(out.epoch)))
+                        _ if out.acknowledged == out.stream_epoch => {
+                            self.current_hello = Some((from.clone(), HelloOutcome::EndsStream(out.stream_epoch)))
                         }
-                        Hello { told: (told, _), .. } => {
-                            let epoch = out.epoch;
-                            let is_fresh = out.answered < epoch && !out.has_grants && at.truth.now < out.began + RECENT;
-                            let has_own =
-                                self.inbound(at, from).is_some_and(|it| it.streams.keys().all(|it| *it == told));
-                            self.greeted = (is_fresh && has_own).then(|| (from.clone(), Greeted::Keeps(epoch)));
+                        Hello { told: (sender_epoch, _), .. } => {
+                            let epoch = out.stream_epoch;
+                            let is_fresh = out.answered < epoch
+                                && !out.has_grants
+                                && at.truth.now < out.began + MIN_DETECTION_TIME;
+                            let has_own = self
+                                .inbound(at, from)
+                                .is_some_and(|it| it.streams.keys().all(|it| *it == sender_epoch));
+                            self.current_hello =
+                                (is_fresh && has_own).then(|| (from.clone(), HelloOutcome::KeepsStream(epoch)));
                         }
                     },
                     _ => {}
                 }
             }
-            Event::Done => {
+            Event::StepEnded => {
                 let has_reacted = std::mem::take(&mut self.has_reacted);
-                let Some((member, greeted)) = self.greeted.take() else { return };
+                let Some((member, greeted)) = self.current_hello.take() else { return };
                 let Some(out) = streams.get_mut(&member) else { return };
                 match greeted {
-                    Greeted::Ends(_) if !has_reacted => {}
-                    Greeted::Ends(epoch) => out.ended = epoch,
-                    Greeted::Keeps(_) if at.node.has_switched => {}
-                    Greeted::Keeps(epoch) => at.check("CROSSED", out.epoch == epoch, || {
+                    HelloOutcome::EndsStream(_) if !has_reacted => {}
+                    HelloOutcome::EndsStream(epoch) => out.ended = epoch,
+                    HelloOutcome::KeepsStream(_) if at.node.has_switched => {}
+                    HelloOutcome::KeepsStream(epoch) => at.check("CROSSED", out.stream_epoch == epoch, || {
                         format!("a crossed hello of {member} begins a new stream")
                     }),
                 }
@@ -139,7 +146,7 @@ impl Checks {
     }
 
     /// ORDER: a node acknowledges a batch only once that batch and all before it have arrived.
-    fn check_order(&mut self, at: &At<'_>, to: &Member, epoch: u32, number: u64) {
+    fn check_order(&mut self, at: &CheckContext<'_>, to: &Member, epoch: u32, number: u64) {
         let Some(Inbound { streams, rumors }) = self.inbound(at, to) else { return };
         let (next, beyond) = streams.entry(epoch).or_default();
         let arrived = *next + (beyond.range(..=number).count() + rumors.len()) as u64;
@@ -148,7 +155,7 @@ impl Checks {
 }
 
 /// DEFER: no member may defer the acknowledgement of a stop, a pin, a grant, a mark or a new phase.
-fn check_deferral(at: &At<'_>, batch: &Batch) {
+fn check_deferral(at: &CheckContext<'_>, batch: &Batch) {
     let Batch { stops, assigns, grants, installed, phase, .. } = batch;
     let may_wait =
         stops.is_empty() && assigns.is_empty() && grants.is_empty() && installed.is_none() && phase.is_none();

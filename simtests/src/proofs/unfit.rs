@@ -7,7 +7,7 @@ use process_hub_core::id::{ChildId, Member};
 use process_hub_core::internals::{HubMessage, Snapshot};
 use process_hub_core::steering::Steer;
 
-use super::{At, Event};
+use super::{CheckContext, Event};
 use crate::oracles::seen::Seen;
 
 #[derive(Debug, Default)]
@@ -25,9 +25,9 @@ struct Reporter {
 
 impl Checks {
     /// UNFIT: a stream's listing repeats the reports of the stream before, unless the start or the labels have changed.
-    pub(super) fn see(&mut self, at: &At<'_>, event: Event<'_>) {
-        let Reporter { reports, streams } = at.own(&mut self.nodes);
-        let listed = |id| at.truth.ledger.shown(at.node.host, id);
+    pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
+        let Reporter { reports, streams } = at.node_entry(&mut self.nodes);
+        let listed = |id| at.truth.ledger.listed_version(at.node.host, id);
         match event {
             Event::Input(Input::Unreadable { id, .. }) => {
                 reports.extend(listed(id).map(|start| (id.clone(), (start, BTreeMap::new()))));

@@ -4,15 +4,15 @@ use process_hub_core::Phase;
 use process_hub_core::config::Partition;
 use process_hub_core::quorum::{grants, most_names};
 
-use super::quiet::UNDER_WAY;
-use super::{PROBE, Run, Source, Stage};
+use super::quiet::MAX_ONGOING_FAULT;
+use super::{PROBE_INTERVAL, Run, Source, Stage};
 use crate::base::HostId;
 use crate::plan::faults::serving_part;
 use crate::world::act::{Act, Decision, Operation};
 use crate::world::contract::Faults;
 
 /// In one seed in this many, two nodes stay cut off from each other after the faults end.
-const PARTED: u64 = 17;
+const PERMANENT_CUT_SAMPLE: u64 = 17;
 
 impl Run {
     /// Ends the faults. Returns the hosts that must converge, or `None` if they cannot.
@@ -27,7 +27,7 @@ impl Run {
                 let act = chaos.heal(&self.world);
                 self.decide(end, act);
                 self.restart_nodes();
-                if self.world.terms.contract.faults > Faults::Crashes {
+                if self.world.contract_state.contract.faults > Faults::Crashes {
                     self.reset_size(self.world.now, serves);
                     self.cut_links_permanently();
                 }
@@ -36,52 +36,52 @@ impl Run {
             }
             // In a replay, first carry out the remaining recorded decisions. If the next one then resets the cluster
             // size, the time allowed for convergence starts after that reset.
-            Source::Noted(_) => {
+            Source::Recorded(_) => {
                 self.run_until(end);
                 self.restart_nodes();
-                if let Source::Noted(decisions) = &self.source
+                if let Source::Recorded(decisions) = &self.source
                     && let Some(Decision { at, act: Act::ResetSize { .. }, .. }) = decisions.front()
                 {
                     self.run_until(*at);
                 }
             }
         }
-        self.core().filter(|_| self.can_meet && !self.is_over()).cloned()
+        self.survivors().filter(|_| self.can_meet && !self.is_over()).cloned()
     }
 
     /// Starts each leaver again once it has left by itself. Then restarts the nodes with a wrong configuration or a
     /// forgotten name, but only after a quiet phase has shown that none is stuck.
     fn restart_nodes(&mut self) -> Option<()> {
-        let core = self.core()?.clone();
-        if !core.iter().any(|host| self.world.is_leaving(*host) || self.world.is_odd(*host)) {
+        let survivors = self.survivors()?.clone();
+        if !survivors.iter().any(|host| self.world.is_leaving(*host) || self.world.needs_restart(*host)) {
             return Some(());
         }
-        self.pass_until(UNDER_WAY, |run| !core.iter().any(|host| run.world.is_leaving(*host)))?;
-        core.iter().for_each(|host| self.world.boot(*host, false));
-        if core.iter().any(|host| self.world.is_odd(*host)) && self.world.insider.is_none() {
+        self.advance_until(MAX_ONGOING_FAULT, |run| !survivors.iter().any(|host| run.world.is_leaving(*host)))?;
+        survivors.iter().for_each(|host| self.world.boot(*host, false));
+        if survivors.iter().any(|host| self.world.needs_restart(*host)) && self.world.insider.is_none() {
             self.quiet_phase();
-            self.goes_on()?;
+            self.ok_so_far()?;
         }
-        for host in &core {
-            if self.world.is_odd(*host) {
+        for host in &survivors {
+            if self.world.needs_restart(*host) {
                 self.world.crash(*host, false);
                 self.world.boot(*host, false);
             }
         }
-        self.world.resume_work(&core);
+        self.world.resume_work(&survivors);
         Some(())
     }
 
-    /// Whether the hosts in `core` can regain a quorum. In a shrunk run they may be unable to, because shrinking has
-    /// removed nodes or an operator's reset of the cluster size.
-    pub(super) fn can_recover(&self, core: &[HostId]) -> bool {
-        let Source::Noted(next) = &self.source else { return true };
+    /// Whether the hosts in `survivors` can regain a quorum. In a shrunk run they may be unable to, because shrinking
+    /// has removed nodes or an operator's reset of the cluster size.
+    pub(super) fn can_recover(&self, survivors: &[HostId]) -> bool {
+        let Source::Recorded(next) = &self.source else { return true };
         if let Some((part, needed)) = serving_part(&self.world)
-            && part.iter().filter(|host| core.contains(host)).count() >= needed
+            && part.iter().filter(|host| survivors.contains(host)).count() >= needed
         {
             return true;
         }
-        if self.world.may_have_other_settings() && self.bounds().lease > 0 && core.len() < self.world.hosts.len() {
+        if self.world.may_have_other_settings() && self.bounds().lease > 0 && survivors.len() < self.world.hosts.len() {
             return false;
         }
         let (nodes, partition) = (self.world.hosts.len(), &self.world.config.hub.partition);
@@ -94,24 +94,25 @@ impl Run {
         let (needed, most) = (needed as usize, most as usize);
         // Recovery needs all possible nodes, or a quorum of nodes that never restarted, or an operator's size reset.
         // The end of the faults restarts the nodes that are leaving.
-        let stays = |host: HostId| self.world.hosts[host].life.as_ref().is_some_and(|life| life.leaving.is_none());
+        let stays =
+            |host: HostId| self.world.hosts[host].process.as_ref().is_some_and(|process| process.leaving.is_none());
         let remembers = |host: &&HostId| stays(**host) && self.world.hosts[**host].boots.len() == 1;
         let boots = |act: &Act| matches!(act, Act::Boot { .. });
         let resets = |act: &Act| matches!(act, Act::ResetSize { .. });
-        let since = self.done.iter().rev().map(|done| &done.act).take_while(|act| !boots(act));
+        let since = self.applied.iter().rev().map(|done| &done.act).take_while(|act| !boots(act));
         let has_size_reset = || since.chain(next.front().map(|next| &next.act)).any(resets);
         let has_no_leases = self.world.insider.is_some() || self.bounds().lease == 0;
-        core.len() >= needed
+        survivors.len() >= needed
             && (has_no_leases
-                || core.len() >= most
-                || core.iter().filter(remembers).count() >= needed
+                || survivors.len() >= most
+                || survivors.iter().filter(remembers).count() >= needed
                 || has_size_reset())
     }
 
     /// The hosts that must converge, once the faults have ended.
-    fn core(&self) -> Option<&Vec<HostId>> {
-        self.done.iter().rev().find_map(|decision| match &decision.act {
-            Act::Heal { core, .. } => Some(core),
+    fn survivors(&self) -> Option<&Vec<HostId>> {
+        self.applied.iter().rev().find_map(|decision| match &decision.act {
+            Act::Heal { core: survivors, .. } => Some(survivors),
             _ => None,
         })
     }
@@ -120,18 +121,19 @@ impl Run {
     /// one link, or all but one if the run focuses on relays. Runs that end by checking the traffic of an idle cluster
     /// are exempt.
     fn cut_links_permanently(&mut self) {
-        let Some(core) = self
-            .core()
-            .filter(|core| core.len() > 2 && self.until != Stage::Quiet)
-            .filter(|_| self.setup.relays || self.setup.seed.is_multiple_of(PARTED))
+        let Some(survivors) = self
+            .survivors()
+            .filter(|survivors| survivors.len() > 2 && self.last_stage != Stage::Quiet)
+            .filter(|_| self.setup.relays || self.setup.seed.is_multiple_of(PERMANENT_CUT_SAMPLE))
             // Do not cut if only some nodes are seed nodes: the cut could separate a node from its only seed node.
             .filter(|_| self.setup.seeds == 0 && self.setup.drill.is_none())
         else {
             return;
         };
-        let at = usize::try_from(self.setup.seed / PARTED).unwrap_or(0) % core.len();
-        let cuts = if self.setup.relays { core.len() - 2 } else { 1 };
-        let pairs: Vec<_> = (1..=cuts).map(|after| (core[at], core[(at + after) % core.len()])).collect();
+        let at = usize::try_from(self.setup.seed / PERMANENT_CUT_SAMPLE).unwrap_or(0) % survivors.len();
+        let cuts = if self.setup.relays { survivors.len() - 2 } else { 1 };
+        let pairs: Vec<_> =
+            (1..=cuts).map(|after| (survivors[at], survivors[(at + after) % survivors.len()])).collect();
         for (from, to) in pairs.into_iter().flat_map(|(one, other)| [(one, other), (other, one)]) {
             self.decide(self.world.now, Act::Cut { from, to });
         }
@@ -146,23 +148,24 @@ impl Run {
         if self.bounds().lease == 0 || needless && !self.setup.seed.is_multiple_of(4) {
             return;
         }
-        let Some(Decision { act: Act::Heal { core, .. }, .. }) = self.done.last() else { return };
-        if core.len() < nodes {
+        let Some(Decision { act: Act::Heal { core: survivors, .. }, .. }) = self.applied.last() else { return };
+        if survivors.len() < nodes {
             return;
         }
-        let Some(host) = core.first().copied() else { return };
+        let Some(host) = survivors.first().copied() else { return };
         let size = u32::try_from(nodes).unwrap_or(u32::MAX);
         self.decide(healed + self.bounds().converge / 4, Act::ResetSize { host, size });
     }
 
-    /// Resumes rebalancing again at time `at` if all of `core` is still paused. A concurrent pause on another node may
-    /// have overridden the operator's first resume.
-    pub(super) fn resume(&mut self, core: &[HostId], at: u64) {
-        let due = (at..at + PROBE).contains(&self.world.now) && !self.world.steered;
+    /// Resumes rebalancing again at time `at` if all of `survivors` is still paused. A concurrent pause on another node
+    /// may have overridden the operator's first resume.
+    pub(super) fn resume(&mut self, survivors: &[HostId], at: u64) {
+        let due = (at..at + PROBE_INTERVAL).contains(&self.world.now) && !self.world.has_lasting_steering;
         let paused = |host: &HostId| self.world.hub(*host).is_some_and(|hub| hub.steering().paused);
         // A node that is still joining refuses the command.
         let is_ready = |host: &HostId| self.world.hub(*host).is_some_and(|hub| hub.phase() == Phase::Ready);
-        if let Some(host) = core.iter().copied().find(|host| due && is_ready(host) && core.iter().all(paused)) {
+        if let Some(host) = survivors.iter().copied().find(|host| due && is_ready(host) && survivors.iter().all(paused))
+        {
             // Not recorded as a decision, so that a shrunk run resumes in the same way.
             Act::Operate { host, what: Operation::Resume }.carry_out(&mut self.world);
         }

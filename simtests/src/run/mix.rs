@@ -5,30 +5,30 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::sweep::one;
+use super::sweep::run_seed;
 use super::{Report, run_unhashed};
 use crate::plan::branch::Branch;
 use crate::plan::profile::Profile;
 use crate::plan::{Options, small};
 
 /// One seed in this many branches from its small run. All branches together take as long as four `Swarm` runs.
-const BRANCHES: u64 = 47;
+const BRANCH_SAMPLE: u64 = 47;
 
 /// The reports of a seed's runs, up to the first that fails. If `options` fix anything, there is only that one run.
 pub(super) fn runs_of(options: &Options) -> Vec<Report> {
-    let mut reports = vec![one(options)];
-    if !options.are_free() {
+    let mut reports = vec![run_seed(options)];
+    if !options.are_all_drawn() {
         return reports;
     }
     let passes = |reports: &[Report]| reports.iter().all(|report| report.violations.is_empty());
     let small = Options { profile: Profile::Small, ..*options };
     if passes(&reports) {
-        reports.push(one(&small));
+        reports.push(run_seed(&small));
     }
-    let rarest = rarest_state(&reports).filter(|_| options.seed.is_multiple_of(BRANCHES));
-    for (profile, seed) in in_turn(options.seed) {
+    let rarest = rarest_state(&reports).filter(|_| options.seed.is_multiple_of(BRANCH_SAMPLE));
+    for (profile, seed) in rotating_profiles(options.seed) {
         if passes(&reports) {
-            reports.push(one(&Options { seed, profile, ..*options }));
+            reports.push(run_seed(&Options { seed, profile, ..*options }));
         }
     }
     let Some((seed, at)) = rarest else { return reports };
@@ -41,7 +41,7 @@ pub(super) fn runs_of(options: &Options) -> Vec<Report> {
 }
 
 /// The profiles that take turns, each with its own seed. Consecutive seeds of a sweep leave out no seed of a chain.
-fn in_turn(seed: u64) -> Vec<(Profile, u64)> {
+fn rotating_profiles(seed: u64) -> Vec<(Profile, u64)> {
     match seed % 4 {
         1 => vec![(Profile::LongChain, seed / 4), (Profile::Crashes, seed)],
         3 => vec![(Profile::Script, seed / 4)],

@@ -6,19 +6,19 @@ use process_hub_core::{Hub, Phase};
 use process_hub_viewer::{About, History};
 
 use crate::base::HostId;
-use crate::oracles::Watch;
+use crate::oracles::Observer;
 use crate::oracles::bounds::Bounds;
 use crate::oracles::census::{state_size, take_census};
 use crate::oracles::seen::{Census, Seen, Violation};
 use crate::plan::client::Client;
 use crate::plan::decisions::{Decisions, Setup};
-use crate::plan::faults::{Chaos, meetings};
+use crate::plan::faults::{Chaos, overlaps};
 use crate::plan::{Options, Plan, repeat};
-use crate::world::act::{Act, Decision, PARTED_FOR_GOOD};
+use crate::world::act::{Act, Decision, PERMANENT_CUT_COUNTER};
 use crate::world::contract::Faults;
-use crate::world::dice::Dice;
-use crate::world::history::Tap;
+use crate::world::history::HistoryTap;
 use crate::world::moment::Reached;
+use crate::world::quirks::Dice;
 use crate::world::story::Story;
 use crate::world::{World, WorldConfig};
 
@@ -35,7 +35,7 @@ pub mod scenario;
 mod script;
 pub(crate) mod sweep;
 mod trial;
-mod trial_getters;
+mod trial_get_or_start;
 mod trial_relays;
 mod trial_settings;
 mod trial_shards;
@@ -44,10 +44,10 @@ mod trial_steering;
 pub use nearest_pass::beside;
 
 /// How often the time-based oracles are polled, in microseconds.
-const PROBE: u64 = 100_000;
+const PROBE_INTERVAL: u64 = 100_000;
 
 /// How long the nodes must have agreed before a brief run judges them, in microseconds.
-const AGREED: u64 = 4_000_000;
+const MIN_AGREEMENT_TIME: u64 = 4_000_000;
 
 /// The result of one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
@@ -72,7 +72,7 @@ pub struct Report {
     pub bound: u64,
     /// The time from the last fault to convergence, in microseconds; `None` if the cluster never converged.
     pub converged_after: Option<u64>,
-    /// For each oracle (invariant check), how often a case arose that it applies to.
+    /// For each oracle, how often a case arose that it applies to.
     pub checked: BTreeMap<&'static str, u64>,
     /// How often each fault really happened.
     pub faults: BTreeMap<&'static str, u64>,
@@ -103,7 +103,7 @@ enum Source {
     /// Drawn from the seed during the run.
     Drawn { chaos: Box<Chaos>, client: Box<Client> },
     /// Replayed from a recording.
-    Noted(VecDeque<Decision>),
+    Recorded(VecDeque<Decision>),
 }
 
 /// The state of one run.
@@ -113,23 +113,23 @@ struct Run {
     about: String,
     strategies: Vec<&'static str>,
     /// How far the run goes: `Faults` stops after the faults, `Convergence` skips the quiet stage, `Quiet` runs all.
-    until: Stage,
+    last_stage: Stage,
     /// The current stage.
     stage: Stage,
     /// The time at which the run is cut short.
-    ends: u64,
+    ends_at: u64,
     world: World,
     source: Source,
     /// The decisions carried out so far.
-    done: Vec<Decision>,
-    probed: u64,
+    applied: Vec<Decision>,
+    probed_at: u64,
     /// Whether the hosts that must converge can find each other. In a shrunk run they may not.
     can_meet: bool,
     converged_after: Option<u64>,
     /// The time allowed for the cluster to converge after the faults, in microseconds.
-    bound: u64,
+    convergence_bound: u64,
     /// How many children were started in trials, the operations that test the cluster after it has converged.
-    asked: usize,
+    trial_starts: usize,
 }
 
 /// Runs a seed. With `print` every step is printed as it happens.
@@ -137,15 +137,15 @@ struct Run {
 pub fn run(options: &Options, print: bool) -> Report {
     let mut run = Run::draw(options);
     run.world.trace.print = print;
-    run.through();
+    run.execute();
     run.report(options.seed, repeat(options)).0
 }
 
 /// Runs a seed without computing the trace hash, which is empty in the report.
 pub(crate) fn run_unhashed(options: &Options) -> Report {
     let mut run = Run::draw(options);
-    run.world.trace.hashes = false;
-    run.through();
+    run.world.trace.is_hashing = false;
+    run.execute();
     Report { trace_hash: String::new(), ..run.report(options.seed, repeat(options)).0 }
 }
 
@@ -153,8 +153,8 @@ pub(crate) fn run_unhashed(options: &Options) -> Report {
 #[must_use]
 pub fn run_with_history(options: &Options, most_steps: usize) -> (Report, History) {
     let mut run = Run::draw(options);
-    let about = run.about(format!("seed {}", options.seed), options.seed.to_string(), repeat(options));
-    let history = run.watched(About { most_steps, ..about });
+    let about = run.history_metadata(format!("seed {}", options.seed), options.seed.to_string(), repeat(options));
+    let history = run.execute_with_history(About { most_steps, ..about });
     (run.report(options.seed, repeat(options)).0, history)
 }
 
@@ -162,7 +162,7 @@ pub fn run_with_history(options: &Options, most_steps: usize) -> (Report, Histor
 #[must_use]
 pub fn record(options: &Options) -> (Report, Decisions) {
     let mut run = Run::draw(options);
-    run.through();
+    run.execute();
     run.report(options.seed, repeat(options))
 }
 
@@ -173,7 +173,7 @@ pub fn record(options: &Options) -> (Report, Decisions) {
 pub fn replay(decisions: &Decisions, print: bool) -> Result<Report, String> {
     let mut run = Run::repeat(decisions)?;
     run.world.trace.print = print;
-    run.through();
+    run.execute();
     Ok(run.report(decisions.setup.seed, "process-hub-sim replay FILE".to_owned()).0)
 }
 
@@ -188,8 +188,8 @@ pub fn replay_with_history(
 ) -> Result<(Report, History), String> {
     let mut run = Run::repeat(decisions)?;
     let seed = decisions.setup.seed;
-    let about = run.about(format!("decisions of seed {seed}"), seed.to_string(), repeat.to_owned());
-    let history = run.watched(About { about: decisions.prose(), most_steps, ..about });
+    let about = run.history_metadata(format!("decisions of seed {seed}"), seed.to_string(), repeat.to_owned());
+    let history = run.execute_with_history(About { about: decisions.prose(), most_steps, ..about });
     Ok((run.report(seed, repeat.to_owned()).0, history))
 }
 
@@ -198,12 +198,12 @@ pub fn replay_with_history(
 ///
 /// # Errors
 /// If the setup cannot be simulated. The error gives the reason.
-pub(crate) fn try_out(decisions: &Decisions, until: Stage) -> Result<(Stage, Option<Violation>, u64), String> {
+pub(crate) fn replay_until(decisions: &Decisions, until: Stage) -> Result<(Stage, Option<Violation>, u64), String> {
     let mut run = Run::repeat(decisions)?;
-    run.until = run.until.min(until);
-    run.world.trace.hashes = false;
-    run.through();
-    Ok((run.stage, run.world.watch.violations.into_iter().next(), run.world.inputs))
+    run.last_stage = run.last_stage.min(until);
+    run.world.trace.is_hashing = false;
+    run.execute();
+    Ok((run.stage, run.world.observer.violations.into_iter().next(), run.world.inputs))
 }
 
 /// Runs the seed again and returns the last lines of its trace that concern the violation.
@@ -211,7 +211,7 @@ pub(crate) fn try_out(decisions: &Decisions, until: Stage) -> Result<(Stage, Opt
 pub fn story(options: &Options, violation: &Violation) -> Vec<String> {
     let mut run = Run::draw(options);
     run.world.trace.story = Some(Story::new(violation));
-    run.through();
+    run.execute();
     run.world.trace.story.unwrap_or_default().into_lines()
 }
 
@@ -230,9 +230,9 @@ impl Run {
         run.world.disk_fails = plan.conditions.disk_fails;
         (run.about, run.strategies) = (plan.describe(), plan.strategies.to_vec());
         if !plan.converges {
-            run.until = Stage::Faults;
+            run.last_stage = Stage::Faults;
         } else if !plan.long_quiet {
-            run.until = Stage::Convergence;
+            run.last_stage = Stage::Convergence;
         }
         run
     }
@@ -240,20 +240,20 @@ impl Run {
     fn repeat(decisions: &Decisions) -> Result<Self, String> {
         let setup = decisions.setup.clone();
         let config = setup.world_config()?;
-        let dice = Dice::noted(setup.seed, &decisions.quirks, setup.prompt);
-        let mut run = Self::new(setup, config, Source::Noted(decisions.decisions.iter().cloned().collect()));
+        let dice = Dice::replaying(setup.seed, &decisions.quirks, setup.prompt);
+        let mut run = Self::new(setup, config, Source::Recorded(decisions.decisions.iter().cloned().collect()));
         run.world.dice = dice;
         run.about = format!("{} decisions and {} quirks", decisions.decisions.len(), decisions.quirks.len());
         if !decisions.heals() {
-            run.until = Stage::Faults;
+            run.last_stage = Stage::Faults;
         } else if !run.setup.long_quiet {
-            run.until = Stage::Convergence;
+            run.last_stage = Stage::Convergence;
         }
         Ok(run)
     }
 
     fn new(setup: Setup, config: WorldConfig, source: Source) -> Self {
-        let watch = Watch::new(config.nodes.len(), config.bounds);
+        let watch = Observer::new(config.nodes.len(), config.bounds);
         let mut world = World::new(config, watch);
         setup.prepare(&mut world);
         let (about, strategies, done) = (String::new(), Vec::new(), Vec::new());
@@ -263,37 +263,37 @@ impl Run {
             setup,
             about,
             strategies,
-            until,
+            last_stage: until,
             stage,
-            ends,
+            ends_at: ends,
             world,
             source,
-            done,
-            probed: 0,
+            applied: done,
+            probed_at: 0,
             can_meet: true,
             converged_after: None,
-            bound,
-            asked: 0,
+            convergence_bound: bound,
+            trial_starts: 0,
         }
     }
 
     /// Executes the whole run. A node's panic counts as a violation of invariant `S27` (`simtests/README.md`).
-    fn through(&mut self) {
-        if let Err(panic) = panics::caught(|| self.all()) {
-            self.world.watch.fail("S27", self.world.now, panic);
+    fn execute(&mut self) {
+        if let Err(panic) = panics::catch_panic(|| self.run_stages()) {
+            self.world.observer.fail("S27", self.world.now, panic);
         }
     }
 
-    /// Like [`Run::through`], but records and returns the history.
-    fn watched(&mut self, about: About) -> History {
-        self.world.history = Some(Box::new(Tap::new(about)));
-        self.through();
+    /// Like [`Run::execute`], but records and returns the history.
+    fn execute_with_history(&mut self, about: About) -> History {
+        self.world.history = Some(Box::new(HistoryTap::new(about)));
+        self.execute();
         let (now, tap) = (self.world.now, self.world.history.take());
-        tap.map(|tap| tap.finish(now, &self.world.watch.violations)).unwrap_or_default()
+        tap.map(|tap| tap.finish(now, &self.world.observer.violations)).unwrap_or_default()
     }
 
     /// Builds the metadata of the run's history.
-    fn about(&self, title: String, key: String, repeat: String) -> About {
+    fn history_metadata(&self, title: String, key: String, repeat: String) -> About {
         let lanes = self.world.hosts.iter().map(|host| (host.config.name.as_str().to_owned(), false)).collect();
         let (about, late_after) = (self.about.clone(), self.bounds().delay);
         About { title, key, repeat, about, late_after, lanes, most_steps: About::MOST_STEPS }
@@ -301,96 +301,97 @@ impl Run {
 
     /// Whether the run has found a violation or reached its time limit.
     fn is_over(&self) -> bool {
-        !self.world.watch.violations.is_empty() || self.world.now >= self.ends
+        !self.world.observer.violations.is_empty() || self.world.now >= self.ends_at
     }
 
     fn bounds(&self) -> Bounds {
         self.world.config.bounds
     }
 
-    fn all(&mut self) {
-        self.faults();
-        if self.is_over() || self.until == Stage::Faults {
+    fn run_stages(&mut self) {
+        self.run_faults();
+        if self.is_over() || self.last_stage == Stage::Faults {
             return;
         }
         self.stage = Stage::Convergence;
-        let Some(core) = self.heal() else { return };
+        let Some(survivors) = self.heal() else { return };
         let healed = self.world.now;
-        let bound = self.converges_within(&core) + self.search_after_loss(&core);
-        self.bound = bound;
-        self.converged_after = self.converge(&core, bound);
+        let bound = self.converges_within(&survivors) + self.search_after_loss(&survivors);
+        self.convergence_bound = bound;
+        self.converged_after = self.converge(&survivors, bound);
         if self.is_over() {
             return;
         }
-        if self.until != Stage::Convergence {
+        if self.last_stage != Stage::Convergence {
             self.stage = Stage::Quiet;
             while self.world.now < healed + 3 * bound && !self.is_over() {
-                self.run_until(self.world.now + 10 * PROBE);
-                self.world.tell(&Seen::Probe);
+                self.run_until(self.world.now + 10 * PROBE_INTERVAL);
+                self.world.notify_oracles(&Seen::Probe);
             }
             if self.is_over() {
                 return;
             }
-            self.world.tell(&Seen::Finished);
+            self.world.notify_oracles(&Seen::Finished);
         }
         // The drills and trials have faults of their own.
         if self.setup.contract.is_some_and(|contract| contract.faults <= Faults::Crashes) {
             return;
         }
         self.stage = Stage::Join;
-        self.align_wishes(&core);
-        self.check_lasting_steering(&core);
-        if let Some(drill) = self.fitting_drill(&core) {
-            return self.drill(drill, &core);
+        self.align_wishes(&survivors);
+        self.check_lasting_steering(&survivors);
+        if let Some(drill) = self.fitting_drill(&survivors) {
+            return self.drill(drill, &survivors);
         }
-        let core = self.join(core);
-        self.trial(&core);
+        let survivors = self.join(survivors);
+        self.trial(&survivors);
     }
 
     /// Joiners that lose a link search for another 20 s, and finish their round of 3 s, before they found a cluster.
-    fn search_after_loss(&self, core: &[HostId]) -> u64 {
-        let are_joining = core.iter().all(|host| self.world.watch.truth.joins(*host));
-        if are_joining && core.len() < self.world.hosts.len() { 23 * crate::base::SECOND } else { 0 }
+    fn search_after_loss(&self, survivors: &[HostId]) -> u64 {
+        let are_joining = survivors.iter().all(|host| self.world.observer.truth.is_down_or_joining(*host));
+        if are_joining && survivors.len() < self.world.hosts.len() { 23 * crate::base::SECOND } else { 0 }
     }
 
-    /// Waits up to `bound` for `core` to agree, then runs the convergence checks. Returns the time that convergence
-    /// took, or `None` if it failed.
-    fn converge(&mut self, core: &[HostId], bound: u64) -> Option<u64> {
+    /// Waits up to `bound` for `survivors` to agree, then runs the convergence checks. Returns the time that
+    /// convergence took, or `None` if it failed.
+    fn converge(&mut self, survivors: &[HostId], bound: u64) -> Option<u64> {
         let healed = self.world.now;
         let mut last_bad = None;
         while self.world.now < healed + bound && !self.is_over() {
-            let until = (self.world.now + PROBE).min(healed + bound);
+            let until = (self.world.now + PROBE_INTERVAL).min(healed + bound);
             self.run_until(until);
-            self.resume(core, healed + bound / 4);
-            self.world.tell(&Seen::Probe);
-            if !self.has_converged(core) {
+            self.resume(survivors, healed + bound / 4);
+            self.world.notify_oracles(&Seen::Probe);
+            if !self.has_converged(survivors) {
                 last_bad = Some(self.world.now);
             }
             let agreed_for = self.world.now - last_bad.unwrap_or(healed);
             // If a link is cut for good, require agreement for longer, because nodes take a while to detect the cut.
-            let enough = if self.world.counts.contains_key(PARTED_FOR_GOOD) { bound / 3 } else { AGREED };
+            let enough =
+                if self.world.counts.contains_key(PERMANENT_CUT_COUNTER) { bound / 3 } else { MIN_AGREEMENT_TIME };
             let is_done = self.setup.brief && agreed_for >= enough && !self.has_more_to_do();
             // Also wait for the nodes to agree on the shared settings. Until its death is detected, a dead node's
             // settings still count, even if the node is in no hub's view.
-            if is_done && self.world.settings_lack(core).is_none() && self.world.is_at_rest(core) {
+            if is_done && self.world.settings_problem(survivors).is_none() && self.world.is_at_rest(survivors) {
                 break;
             }
         }
-        if core.iter().any(|host| self.world.awaits_lost_member(*host, core)) {
-            self.ends = self.world.now;
+        if survivors.iter().any(|host| self.world.awaits_lost_member(*host, survivors)) {
+            self.ends_at = self.world.now;
         }
         if self.is_over() {
             return None;
         }
-        self.census(core, healed + bound);
-        self.world.judge_converged(core);
-        self.world.tell(&Seen::Converged);
+        self.census(survivors, healed + bound);
+        self.world.judge_converged(survivors);
+        self.world.notify_oracles(&Seen::Converged);
         (last_bad != Some(self.world.now)).then(|| last_bad.map_or(0, |time| time - healed))
     }
 
     /// Advances time to `until`, and carries out the recorded decisions that fall due.
     fn run_until(&mut self, until: u64) {
-        while let Some(decision) = self.noted(until) {
+        while let Some(decision) = self.next_recorded(until) {
             self.world.run_until(decision.at);
             self.carry_out(decision);
         }
@@ -398,24 +399,26 @@ impl Run {
     }
 
     /// Takes the next recorded decision, if it is due by `until`.
-    fn noted(&mut self, until: u64) -> Option<Decision> {
-        let Source::Noted(decisions) = &mut self.source else { return None };
+    fn next_recorded(&mut self, until: u64) -> Option<Decision> {
+        let Source::Recorded(decisions) = &mut self.source else { return None };
         decisions.pop_front_if(|decision| decision.at <= until && !self.world.dice.is_quiet)
     }
 
     fn has_more_to_do(&self) -> bool {
-        matches!(&self.source, Source::Noted(decisions) if !decisions.is_empty())
+        matches!(&self.source, Source::Recorded(decisions) if !decisions.is_empty())
     }
 
     fn carry_out(&mut self, decision: Decision) {
         match &decision.act {
             act if !self.world.admits(act) => return,
-            Act::Heal { core, .. } => self.can_meet = self.world.can_meet(core) && self.can_recover(core),
+            Act::Heal { core: survivors, .. } => {
+                self.can_meet = self.world.can_meet(survivors) && self.can_recover(survivors)
+            }
             Act::Quiet => self.quiet_phase(),
             _ => {}
         }
         decision.act.carry_out(&mut self.world);
-        self.done.push(decision);
+        self.applied.push(decision);
     }
 
     /// Advances time to `at`, then carries out and records an unplanned action.
@@ -425,10 +428,10 @@ impl Run {
     }
 
     /// Runs the fault stage, interleaving faults, requests and the nodes' steps.
-    fn faults(&mut self) {
+    fn run_faults(&mut self) {
         while !self.is_over() {
             let world = self.world.next_time().unwrap_or(u64::MAX);
-            let (act, probe) = (self.next_act(), self.probed + PROBE);
+            let (act, probe) = (self.next_act(), self.probed_at + PROBE_INTERVAL);
             let next = world.min(act).min(probe);
             if next > self.setup.faults_until {
                 break;
@@ -437,16 +440,16 @@ impl Run {
                 self.world.run_one();
                 if let Source::Drawn { chaos, client } = &mut self.source {
                     let moments = std::mem::take(&mut self.world.moments);
-                    chaos.aim(self.world.now, &moments);
-                    client.aim(self.world.now, &moments);
-                    self.world.want_moments = chaos.waits() || client.waits();
+                    chaos.on_moments(self.world.now, &moments);
+                    client.on_moments(self.world.now, &moments);
+                    self.world.want_moments = chaos.awaits_moment() || client.awaits_moment();
                 }
             } else if next == act {
                 self.act();
             } else {
                 self.world.run_until(probe);
-                self.probed = probe;
-                self.world.tell(&Seen::Probe);
+                self.probed_at = probe;
+                self.world.notify_oracles(&Seen::Probe);
             }
         }
     }
@@ -457,7 +460,7 @@ impl Run {
             Source::Drawn { chaos, client } => {
                 chaos.next_time().map_or(client.next_time(), |at| at.min(client.next_time()))
             }
-            Source::Noted(decisions) => match decisions.front() {
+            Source::Recorded(decisions) => match decisions.front() {
                 Some(Decision { act: Act::Heal { .. }, .. }) | None => u64::MAX,
                 Some(decision) => decision.at,
             },
@@ -479,7 +482,7 @@ impl Run {
                     acts.into_iter().map(|act| Decision { at, fault: 0, act }).collect()
                 }
             },
-            Source::Noted(decisions) => {
+            Source::Recorded(decisions) => {
                 let next = decisions.pop_front();
                 self.world.run_until(next.as_ref().map_or(0, |decision| decision.at));
                 Vec::from_iter(next)
@@ -488,9 +491,9 @@ impl Run {
         decisions.into_iter().for_each(|decision| self.carry_out(decision));
     }
 
-    /// Whether all hosts of `core` seem to agree. This is a cheap test; the oracles check thoroughly later.
-    fn has_converged(&self, core: &[HostId]) -> bool {
-        let hubs: Option<Vec<&Hub>> = core.iter().map(|host| self.world.hub(*host)).collect();
+    /// Whether all hosts of `survivors` seem to agree. This is a cheap test; the oracles check thoroughly later.
+    fn has_converged(&self, survivors: &[HostId]) -> bool {
+        let hubs: Option<Vec<&Hub>> = survivors.iter().map(|host| self.world.hub(*host)).collect();
         let Some(hubs) = hubs else { return false };
         let Some(first) = hubs.first() else { return false };
         let same = |hub: &&Hub| {
@@ -500,65 +503,64 @@ impl Run {
                 // Rule out nodes that are still joining. A lone node that waits for its peers after restoring from disk
                 // owns no children yet, and so would seem converged.
                 && hub.phase() != Phase::Joining
-                // Wait for the hub to unlock. Some hubs take time to forget lost members, and stay locked (not serving)
-                // until then.
+                // Wait for the hub to unlock. Some hubs take time to forget lost members, and stay locked until then.
                 && !hub.is_locked()
-                && (!hub.steering().paused || self.world.steered)
+                && (!hub.steering().paused || self.world.has_lasting_steering)
         };
         // If a link is cut for good, also compare the registries entry by entry. Relayed messages may be late, so a
         // node may not know of a running copy yet although all nodes agree on the owners.
-        let is_parted = self.world.counts.contains_key(PARTED_FOR_GOOD);
+        let is_parted = self.world.counts.contains_key(PERMANENT_CUT_COUNTER);
         if is_parted && !hubs.iter().all(|hub| hub.registry().iter().eq(first.registry().iter())) {
             return false;
         }
-        if self.world.steered {
+        if self.world.has_lasting_steering {
             // Skip the count of running copies: under cordons, drains or a pause, children may wait, or run on nodes
             // other than their owners.
-            return hubs.iter().all(|hub| same(hub) && hub.is_settled()) && first.view().len() == core.len();
+            return hubs.iter().all(|hub| same(hub) && hub.is_settled()) && first.view().len() == survivors.len();
         }
-        let truth = &self.world.watch.truth;
-        let live = truth.live.values().flatten().filter(|key| core.contains(&key.0));
+        let truth = &self.world.observer.truth;
+        let live = truth.live.values().flatten().filter(|key| survivors.contains(&key.0));
         // Do not count stopping instances: they may take long to end.
         let live = live.map(|key| &truth.instances[key]);
         let live = live.filter(|instance| instance.serves() && instance.stopping.is_none()).count();
-        hubs.iter().all(same) && first.view().len() == core.len() && live == wanted(first)
+        hubs.iter().all(same) && first.view().len() == survivors.len() && live == wanted_copies(first)
     }
 
     /// Waits for the hubs to settle, at most until the time `bound` or slightly later. Then passes each hub's state to
     /// the oracles.
-    fn census(&mut self, core: &[HostId], bound: u64) {
-        let patience = (self.world.now + 20 * self.bounds().delay + PROBE).max(bound);
-        while self.world.now < patience && self.world.neighbour_lacks(core).is_some() {
+    fn census(&mut self, survivors: &[HostId], bound: u64) {
+        let deadline = (self.world.now + 20 * self.bounds().delay + PROBE_INTERVAL).max(bound);
+        while self.world.now < deadline && self.world.second_hub_problem(survivors).is_some() {
             self.world.run_until(self.world.now + 1_000);
         }
-        if let Some(lacks) = self.world.neighbour_lacks(core) {
-            self.world.watch.fail("L1", self.world.now, format!("the second hub: {lacks}"));
+        if let Some(problem) = self.world.second_hub_problem(survivors) {
+            self.world.observer.fail("L1", self.world.now, format!("the second hub: {problem}"));
         }
         // Wait in a loop, because settled hubs can become busy again. A restarted node may have to wait before it
         // counts towards a quorum, and its admission then causes more work for the other nodes.
-        let settled = |world: &World| core.iter().all(|host| world.hub(*host).is_some_and(Hub::is_settled));
-        while self.world.now < patience && !settled(&self.world) {
-            while self.world.now < patience && !settled(&self.world) {
+        let settled = |world: &World| survivors.iter().all(|host| world.hub(*host).is_some_and(Hub::is_settled));
+        while self.world.now < deadline && !settled(&self.world) {
+            while self.world.now < deadline && !settled(&self.world) {
                 self.world.run_until(self.world.now + 1_000);
             }
             // Let the last changes reach all nodes.
-            self.world.run_until(self.world.now + 20 * self.bounds().delay + PROBE);
+            self.world.run_until(self.world.now + 20 * self.bounds().delay + PROBE_INTERVAL);
         }
-        if let Some(lacks) = self.world.settings_lack(core) {
-            self.world.watch.fail("CFG", self.world.now, lacks);
+        if let Some(problem) = self.world.settings_problem(survivors) {
+            self.world.observer.fail("CFG", self.world.now, problem);
         }
-        for host in core {
+        for host in survivors {
             let Some(hub) = self.world.hub(*host) else { continue };
             let size = (!self.setup.brief).then(|| state_size(hub));
             let census = Census { size, ..take_census(hub) };
-            self.world.tell(&Seen::Census { host: *host, census: &census });
+            self.world.notify_oracles(&Seen::Census { host: *host, census: &census });
             self.world.audit(*host);
         }
     }
 
     fn report(self, seed: u64, repeat: String) -> (Report, Decisions) {
-        let mut decisions = Decisions::new(self.setup, self.done, self.world.dice.notes());
-        decisions.violates = self.world.watch.violations.first().map(|violation| violation.oracle.to_owned());
+        let mut decisions = Decisions::new(self.setup, self.applied, self.world.dice.recorded());
+        decisions.violates = self.world.observer.violations.first().map(|violation| violation.oracle.to_owned());
         let report = Report {
             seed,
             repeat,
@@ -568,13 +570,13 @@ impl Run {
             inputs: self.world.inputs,
             sent: self.world.sent.iter().sum(),
             simulated: self.world.now,
-            bound: self.bound,
+            bound: self.convergence_bound,
             converged_after: self.converged_after,
-            checked: self.world.watch.checked().into_iter().collect(),
+            checked: self.world.observer.checked().into_iter().collect(),
             faults: self.world.counts.clone().into_iter().collect(),
-            meetings: meetings(&decisions.decisions),
-            branches: self.world.reached,
-            violations: self.world.watch.violations,
+            meetings: overlaps(&decisions.decisions),
+            branches: self.world.reached_branches,
+            violations: self.world.observer.violations,
         };
         (report, decisions)
     }
@@ -582,6 +584,6 @@ impl Run {
 
 /// How many copies of children should run in total. A child counts as zero while it waits for the nodes that its caller
 /// assigned to it.
-fn wanted(hub: &Hub) -> usize {
+fn wanted_copies(hub: &Hub) -> usize {
     hub.registry().iter().filter(|(_, row)| row.spec.is_some()).map(|(id, _)| hub.owners(id).len()).sum()
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use process_hub_viewer::{About, Beside, History};
 
-use super::{PROBE, Run, Stage};
+use super::{PROBE_INTERVAL, Run, Stage};
 use crate::plan::decisions::Decisions;
 use crate::world::act::Act;
 
@@ -21,7 +21,7 @@ const BUDGET: u64 = 4_000_000;
 pub fn beside(decisions: &Decisions, history: &History, most_steps: usize) -> Result<Option<Beside>, String> {
     let mut failing = Run::repeat(decisions)?;
     let log = failing.log();
-    let Some(time) = failing.world.watch.violations.first().map(|violation| violation.time) else { return Ok(None) };
+    let Some(time) = failing.world.observer.violations.first().map(|violation| violation.time) else { return Ok(None) };
     let mut run = decisions.clone();
     if failing.stage == Stage::Faults {
         // Drop the decisions after the violation, which cannot have caused it. Then run for the whole time allowed for
@@ -29,16 +29,20 @@ pub fn beside(decisions: &Decisions, history: &History, most_steps: usize) -> Re
         run.decisions.retain(|decision| decision.at <= time && !is_heal(&decision.act));
         run.setup.faults_until = time + failing.bounds().converge;
     }
-    let mut search = Search { run, log, left: 0 };
+    let mut search = Search { run, log, inputs_left: 0 };
     let Some((same, out)) = search.nearest() else { return Ok(None) };
-    let (without, rest) = (search.words(&out), search.without(&out));
+    let (without, rest) = (search.describe(&out), search.without(&out));
     let parted = search.log.get(same).map_or(time, |(at, _)| *at);
     let mut run = Run::repeat(&rest)?;
     // Let the passing run continue past the time of the violation, by as much time as passed between the divergence of
     // the two runs and the violation.
-    run.ends = time + PROBE.max(time.saturating_sub(parted));
-    let about = run.about(format!("without {}", without.join(", ")), format!("{}-beside", history.key), String::new());
-    let other = run.watched(About { most_steps, ..about });
+    run.ends_at = time + PROBE_INTERVAL.max(time.saturating_sub(parted));
+    let about = run.history_metadata(
+        format!("without {}", without.join(", ")),
+        format!("{}-beside", history.key),
+        String::new(),
+    );
+    let other = run.execute_with_history(About { most_steps, ..about });
     Ok(Some(Beside { without, parts: history.parts_from(&other), history: other }))
 }
 
@@ -47,16 +51,16 @@ fn is_heal(act: &Act) -> bool {
 }
 
 impl Run {
-    /// Like [`Run::through`], but returns the time of each trace entry and the trace hash up to it.
+    /// Like [`Run::execute`], but returns the time of each trace entry and the trace hash up to it.
     fn log(&mut self) -> Vec<(u64, u64)> {
         self.world.trace.log = Some(Vec::new());
-        self.through();
+        self.execute();
         self.world.trace.log.take().unwrap_or_default()
     }
 }
 
 /// The indices of events that are omitted together. The decisions (planned faults and requests) are numbered first,
-/// then the quirks (single random mishaps, such as a failed start).
+/// then the quirks.
 type Piece = Vec<usize>;
 
 struct Search {
@@ -64,7 +68,7 @@ struct Search {
     run: Decisions,
     log: Vec<(u64, u64)>,
     /// How many more inputs the simulated nodes may handle before the search gives up.
-    left: u64,
+    inputs_left: u64,
 }
 
 impl Search {
@@ -72,7 +76,7 @@ impl Search {
     /// omits.
     fn nearest(&mut self) -> Option<(usize, Piece)> {
         let pieces = self.pieces();
-        self.left = BUDGET;
+        self.inputs_left = BUDGET;
         let mut best: Option<(usize, Piece)> = None;
         for piece in pieces.iter().rev() {
             let same = self.try_without(piece);
@@ -80,13 +84,13 @@ impl Search {
                 best = same.map(|same| (same, piece.clone()));
             }
         }
-        best.or_else(|| self.several(&pieces))
+        best.or_else(|| self.omit_several(&pieces))
     }
 
     /// The fallback if omitting one piece is not enough. Omits ever more of the last pieces until the run passes, then
     /// restores those that make no difference.
-    fn several(&mut self, pieces: &[Piece]) -> Option<(usize, Piece)> {
-        self.left = BUDGET;
+    fn omit_several(&mut self, pieces: &[Piece]) -> Option<(usize, Piece)> {
+        self.inputs_left = BUDGET;
         let mut count = 1;
         let (mut same, mut out) = loop {
             if count >= pieces.len() {
@@ -147,18 +151,18 @@ impl Search {
     /// Replays the run without the events in `out`. If it passes, returns how many leading trace entries it shares with
     /// the failing run.
     fn try_without(&mut self, out: &[usize]) -> Option<usize> {
-        if self.left == 0 {
+        if self.inputs_left == 0 {
             return None;
         }
         let mut run = Run::repeat(&self.without(out)).ok()?;
         let log = run.log();
         // Charge a fixed 200 inputs on top, because even a run that fails at once takes some time to set up.
-        self.left = self.left.saturating_sub(run.world.inputs + 200);
+        self.inputs_left = self.inputs_left.saturating_sub(run.world.inputs + 200);
         let same = || log.iter().zip(&self.log).take_while(|(one, other)| one == other).count();
-        run.world.watch.violations.is_empty().then(same)
+        run.world.observer.violations.is_empty().then(same)
     }
 
-    fn words(&self, out: &[usize]) -> Vec<String> {
+    fn describe(&self, out: &[usize]) -> Vec<String> {
         let word = |at: &usize| match self.run.decisions.get(*at) {
             Some(decision) => {
                 format!("{} ({}.{:06} s)", decision.act, decision.at / 1_000_000, decision.at % 1_000_000)

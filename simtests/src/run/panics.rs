@@ -24,7 +24,7 @@ pub fn remember_panics() {
 }
 
 /// Calls `run`. If it panics, returns the panic's location and message.
-pub(crate) fn caught(run: impl FnOnce()) -> Result<(), String> {
+pub(crate) fn catch_panic(run: impl FnOnce()) -> Result<(), String> {
     let before = IS_EXPECTED.replace(true);
     let outcome = catch_unwind(AssertUnwindSafe(run));
     IS_EXPECTED.set(before);
@@ -37,13 +37,13 @@ pub(crate) fn caught(run: impl FnOnce()) -> Result<(), String> {
 }
 
 /// The source location of the panic that caused this violation, or `None` if it is not a panic.
-fn place(violation: &Violation) -> Option<&str> {
+fn panic_location(violation: &Violation) -> Option<&str> {
     violation.text.strip_prefix("panic at ")?.split(' ').next()
 }
 
 /// Whether two violations appear to be the same defect: the same oracle and, for panics, the same location.
 pub(crate) fn is_same(one: &Violation, other: &Violation) -> bool {
-    one.oracle == other.oracle && place(one) == place(other)
+    one.oracle == other.oracle && panic_location(one) == panic_location(other)
 }
 
 #[cfg(test)]
@@ -54,10 +54,10 @@ mod tests {
     fn panics_are_distinguished_by_location() {
         remember_panics();
         let found = |text| Violation { oracle: "S27", time: 0, host: None, child: None, text };
-        let [one, other] = [|| panic!("one"), || panic!("other")].map(|run: fn()| found(caught(run).unwrap_err()));
+        let [one, other] = [|| panic!("one"), || panic!("other")].map(|run: fn()| found(catch_panic(run).unwrap_err()));
         assert!(one.text.starts_with("panic at ") && one.text.ends_with(": one"), "{}", one.text);
         assert!(one.text.contains("panics.rs:") && is_same(&one, &one) && !is_same(&one, &other));
         assert!(is_same(&found("20000 steps".into()), &found("20001 steps".into())));
-        assert_eq!(caught(|| ()), Ok(()));
+        assert_eq!(catch_panic(|| ()), Ok(()));
     }
 }

@@ -9,14 +9,14 @@ use process_hub_core::config::{HubConfig, Partition};
 use super::scenario::Cluster;
 
 /// How long a partition lasts.
-const CUT: Duration = Duration::from_secs(30);
+const CUT_DURATION: Duration = Duration::from_secs(30);
 /// How often the running instances are sampled.
-const LOOK: Duration = Duration::from_millis(10);
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 const CHILDREN: usize = 24;
-/// How many clusters are simulated for one row of the table. The time of the cut advances by `LATER` from one cluster
-/// to the next, because its position in the probe schedule determines which node notices the cut first.
+/// How many clusters are simulated for one row of the table. The time of the cut advances by `CUT_TIME_STEP` from one
+/// cluster to the next, because its position in the probe schedule determines which node notices the cut first.
 const CUTS: u32 = 12;
-const LATER: Duration = Duration::from_millis(130);
+const CUT_TIME_STEP: Duration = Duration::from_millis(130);
 
 /// One shape of a partition.
 struct Shape {
@@ -68,16 +68,20 @@ struct Outcome {
     serving: BTreeSet<String>,
     locked: BTreeSet<String>,
     /// The longest time for which two copies of one child served simultaneously.
-    twice: Duration,
+    longest_overlap: Duration,
     healed: Duration,
 }
 
 /// Simulates all `CUTS` partitions and returns the worst times.
 fn worst(shape: &Shape, partition: &Partition) -> Outcome {
-    let cut = |number| simulate(shape, partition.clone(), LATER * number);
+    let cut = |number| simulate(shape, partition.clone(), CUT_TIME_STEP * number);
     (1..CUTS).map(cut).fold(cut(0), |worst, next| {
         assert!(worst.serving == next.serving && worst.locked == next.locked, "{}: who serves is chance", shape.name);
-        Outcome { twice: worst.twice.max(next.twice), healed: worst.healed.max(next.healed), ..next }
+        Outcome {
+            longest_overlap: worst.longest_overlap.max(next.longest_overlap),
+            healed: worst.healed.max(next.healed),
+            ..next
+        }
     })
 }
 
@@ -93,39 +97,39 @@ fn simulate(shape: &Shape, partition: Partition, later: Duration) -> Outcome {
             cluster.cut_one_way(&format!("n{from}"), &format!("n{to}"));
         }
     }
-    let mut twice = Twice::default();
-    twice.watch(&mut cluster, CUT);
+    let mut twice = OverlapTracker::default();
+    twice.watch(&mut cluster, CUT_DURATION);
     let serving = cluster.placed().into_values().flatten().map(|pid| pid.node.as_str().to_owned()).collect();
     let locked = cluster.up().into_iter().filter(|node| cluster.is_locked(node)).collect();
     cluster.heal();
     let before = cluster.now();
-    let bound = cluster.bound();
+    let bound = cluster.convergence_bound();
     while !cluster.has_settled() && cluster.now() - before < bound {
-        twice.watch(&mut cluster, LOOK);
+        twice.watch(&mut cluster, SAMPLE_INTERVAL);
     }
     assert!(cluster.has_settled(), "{} does not heal", shape.name);
     let healed = cluster.now() - before;
     cluster.assert_converged();
-    Outcome { serving, locked, twice: twice.longest, healed }
+    Outcome { serving, locked, longest_overlap: twice.longest, healed }
 }
 
 /// Tracks how long two copies of a child serve at the same time.
 #[derive(Default)]
-struct Twice {
+struct OverlapTracker {
     since: BTreeMap<String, Duration>,
     longest: Duration,
 }
 
-impl Twice {
+impl OverlapTracker {
     fn watch(&mut self, cluster: &mut Cluster, span: Duration) {
         let end = cluster.now() + span;
         while cluster.now() < end {
-            cluster.run_for(LOOK);
+            cluster.run_for(SAMPLE_INTERVAL);
             let now = cluster.now();
             for (child, pids) in cluster.placed() {
                 if pids.len() > 1 {
                     let since = *self.since.entry(child).or_insert(now);
-                    self.longest = self.longest.max(now - since + LOOK);
+                    self.longest = self.longest.max(now - since + SAMPLE_INTERVAL);
                 } else {
                     self.since.remove(&child);
                 }
@@ -155,7 +159,7 @@ pub fn partition_table() -> String {
         for (name, partition) in strategies(shape.nodes) {
             let outcome = worst(&shape, &partition);
             let (serving, locked) = (list(&outcome.serving, shape.nodes), list(&outcome.locked, shape.nodes));
-            let (twice, healed) = (time(outcome.twice, "never"), time(outcome.healed, "at once"));
+            let (twice, healed) = (time(outcome.longest_overlap, "never"), time(outcome.healed, "at once"));
             // Writing to a String cannot fail.
             let _ = writeln!(text, "| {} | {name} | {serving} | {locked} | {twice} | {healed} |", shape.name);
         }

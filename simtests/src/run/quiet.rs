@@ -7,30 +7,30 @@ use process_hub_core::driver::{Reply, Request};
 use process_hub_core::request::Target;
 use process_hub_core::spec::Role;
 
-use super::{PROBE, Run, Source};
+use super::{PROBE_INTERVAL, Run, Source};
 use crate::base::{HostId, SECOND, micros};
 
 /// How often the parts are judged, in microseconds, and how many times in a row they must be at rest.
-const POLL: u64 = 5 * PROBE;
-const AT_REST: u32 = 3;
+const POLL_INTERVAL: u64 = 5 * PROBE_INTERVAL;
+const IDLE_POLLS: u32 = 3;
 
 /// The longest stall, leave or loss of a name server that may be under way when the phase begins, in microseconds.
-pub(super) const UNDER_WAY: u64 = 30 * SECOND;
+pub(super) const MAX_ONGOING_FAULT: u64 = 30 * SECOND;
 
 /// The calls of quiet phases are numbered from here on, by their time.
-const OPERATION: u64 = u64::MAX / 4;
+const FIRST_OPERATION: u64 = u64::MAX / 4;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Run {
     /// Runs a quiet phase, and postpones the remaining faults and requests by its length.
     pub(super) fn quiet_phase(&mut self) {
         let began = self.world.now;
-        let rollout = self.world.freeze();
+        let rollout = self.world.begin_quiet_phase();
         for hosts in self.await_rest() {
             self.call_a_child(&hosts);
         }
-        self.world.thaw(rollout);
-        self.probed = self.world.now;
+        self.world.end_quiet_phase(rollout);
+        self.probed_at = self.world.now;
         if let Source::Drawn { chaos, client } = &mut self.source
             && !self.world.healed
         {
@@ -43,16 +43,16 @@ impl Run {
 
     /// Returns the hosts that serve in each part.
     fn await_rest(&mut self) -> Vec<Vec<HostId>> {
-        let until = self.world.now + UNDER_WAY + self.converges_within(&self.world.up());
+        let until = self.world.now + MAX_ONGOING_FAULT + self.converges_within(&self.world.up());
         // A slow link has recovered only once its slow frames have arrived, because later frames wait behind them.
         let recovered = self.world.net.last_arrival();
         let mut at_rest = 0;
-        while !self.world.parts().is_empty() && self.pass(POLL).is_some() {
+        while !self.world.parts().is_empty() && self.advance(POLL_INTERVAL).is_some() {
             let parts = self.world.parts();
             match parts.iter().map(|part| self.world.judge_part(part)).collect() {
-                Ok(serving) if at_rest + 1 >= AT_REST && self.world.now >= recovered => return serving,
+                Ok(serving) if at_rest + 1 >= IDLE_POLLS && self.world.now >= recovered => return serving,
                 Ok(_) => at_rest += 1,
-                Err(violation) if self.world.now >= until => self.world.watch.report(violation),
+                Err(violation) if self.world.now >= until => self.world.observer.report(violation),
                 Err(_) => at_rest = 0,
             }
             if self.world.now >= until && at_rest == 0 {
@@ -68,16 +68,16 @@ impl Run {
         let rows = self.world.hub(host)?.registry().iter();
         let running = rows.filter(|(_, row)| row.placements.iter().any(|copy| copy.role == Role::Active));
         let running: Vec<_> = running.map(|(id, _)| id.clone()).collect();
-        let to = Target::Child(running.get((now / PROBE) as usize % running.len().max(1))?.clone());
-        let payload = bytes::Bytes::copy_from_slice(&(OPERATION + now).to_le_bytes());
+        let to = Target::Child(running.get((now / PROBE_INTERVAL) as usize % running.len().max(1))?.clone());
+        let payload = bytes::Bytes::copy_from_slice(&(FIRST_OPERATION + now).to_le_bytes());
         let kept = std::mem::replace(&mut self.world.keep_replies, true);
         let id =
             self.world.request(host, Request::Call { hub: self.world.hub_id().clone(), to, payload, timeout: TIMEOUT });
-        self.pass(PROBE)?;
-        self.pass_until(micros(TIMEOUT), |run| run.world.replies.contains_key(&(host, id)))?;
+        self.advance(PROBE_INTERVAL)?;
+        self.advance_until(micros(TIMEOUT), |run| run.world.replies.contains_key(&(host, id)))?;
         self.world.keep_replies = kept;
         let reply = self.world.replies.remove(&(host, id));
-        let lacks = (!matches!(reply, Some(Reply::Call(Ok(_))))).then(|| format!("answered with {reply:?}"));
-        self.expect(host, "a call in a quiet phase", lacks)
+        let problem = (!matches!(reply, Some(Reply::Call(Ok(_))))).then(|| format!("answered with {reply:?}"));
+        self.expect(host, "a call in a quiet phase", problem)
     }
 }

@@ -9,26 +9,26 @@ use process_hub_core::internals::RARE_BRANCHES;
 
 use super::mix::runs_of;
 use super::{Report, run, run_unhashed};
-use crate::oracles::Watch;
+use crate::oracles::Observer;
 use crate::plan::expected::{
     EXPECTED, EXPECTED_IN_LONG_SWEEPS, EXPECTED_OF_INSIDERS, EXPECTED_OF_STRATEGIES, expected_drills,
 };
-use crate::plan::faults::all_meetings;
+use crate::plan::faults::all_overlaps;
 use crate::plan::profile::Profile;
 use crate::plan::{Options, strategies};
 
 /// A sweep of at least this many seeds must produce every common fault and exercise every common oracle.
-const MUST_SEE_ALL: u64 = 200;
+const MIN_SEEDS_FOR_COMMON: u64 = 200;
 
 /// A sweep of the `swarm` profile with at least this many seeds must reach the core's rarely taken code branches.
-const MUST_SEE_BRANCHES: u64 = 1_000;
+const MIN_SEEDS_FOR_BRANCHES: u64 = 1_000;
 
 /// A sweep of at least this many seeds must draw every pair of strategies, and with the `swarm` profile must run every
-/// drill (scripted final procedure). The rarest come up about five times in a thousand seeds.
-const MUST_SEE_PAIRS: u64 = 3_000;
+/// drill. The rarest come up about five times in a thousand seeds.
+const MIN_SEEDS_FOR_PAIRS: u64 = 3_000;
 
 /// A sweep of at least this many seeds must also produce the rare faults, which occur once in several hundred seeds.
-const MUST_SEE_RARE: u64 = 5_000;
+const MIN_SEEDS_FOR_RARE: u64 = 5_000;
 
 /// Oracles that seldom have anything to check, each with the smallest sweep (in seeds) that must exercise it.
 const RARELY_CHECKED: [(&str, u64); 2] = [("CUT", 1_000), ("KEPT", 1_000)];
@@ -44,7 +44,7 @@ const RARELY_TAKEN: [(&str, u64); 5] = [
 ];
 
 /// One seed in this many is run twice, and the two traces are compared.
-const TWICE: u64 = 64;
+const RERUN_SAMPLE: u64 = 64;
 
 /// The combined results of a sweep.
 #[derive(Debug, Default, serde::Serialize)]
@@ -57,7 +57,7 @@ pub struct Summary {
     pub inputs: u64,
     /// The total simulated time, in microseconds.
     pub simulated: u64,
-    /// For each oracle (invariant check), how often a case arose that it applies to.
+    /// For each oracle, how often a case arose that it applies to.
     pub checked: BTreeMap<&'static str, u64>,
     /// For each oracle, how many runs it has judged.
     pub judged: BTreeMap<&'static str, u64>,
@@ -83,7 +83,7 @@ pub struct Summary {
 /// The ids of all oracles, sorted.
 #[must_use]
 pub fn oracles() -> Vec<&'static str> {
-    let mut oracles = Watch::ids();
+    let mut oracles = Observer::ids();
     oracles.push("S28");
     oracles.extend(crate::proofs::STEPS);
     oracles.sort_unstable();
@@ -119,8 +119,8 @@ pub fn sweep(seeds: Range<u64>, options: &Options, jobs: usize, done: impl Fn(&R
 }
 
 /// Runs one seed, and for some seeds checks that a second run gives the same trace.
-pub(super) fn one(options: &Options) -> Report {
-    if !options.seed.is_multiple_of(TWICE) {
+pub(super) fn run_seed(options: &Options) -> Report {
+    if !options.seed.is_multiple_of(RERUN_SAMPLE) {
         return run_unhashed(options);
     }
     let mut report = run(options, false);
@@ -172,31 +172,31 @@ impl Summary {
 
     fn finish(&mut self, options: &Options) {
         self.failed.sort_by_key(|report| report.seed);
-        if self.seeds >= MUST_SEE_ALL && options.focus.is_none() && options.drill.is_none() {
+        if self.seeds >= MIN_SEEDS_FOR_COMMON && options.focus.is_none() && options.drill.is_none() {
             let oracles = oracles().into_iter();
             let rare = || RARELY_CHECKED.iter().chain(&crate::proofs::RARE_STEPS);
             let too_few = |oracle: &str| rare().any(|(rare, seeds)| *rare == oracle && self.seeds < *seeds);
             let oracles = oracles.filter(|oracle| !too_few(oracle));
             let unchecked = oracles.filter(|oracle| self.checked.get(oracle).is_none_or(|checked| *checked == 0));
-            let drawn = options.profile.draws_strategies() && options.fixed().next().is_none();
+            let drawn = options.profile.draws_strategies() && options.fixed_strategies().next().is_none();
             let of_strategies = EXPECTED_OF_STRATEGIES.into_iter().filter(|_| drawn);
-            let rare = EXPECTED_IN_LONG_SWEEPS.into_iter().filter(|_| drawn && self.seeds >= MUST_SEE_RARE);
+            let rare = EXPECTED_IN_LONG_SWEEPS.into_iter().filter(|_| drawn && self.seeds >= MIN_SEEDS_FOR_RARE);
             let expected = EXPECTED.into_iter().chain(of_strategies).chain(rare).chain(EXPECTED_OF_INSIDERS);
             let unseen = expected.filter(|fault| !self.faults.contains_key(fault));
-            let never = unchecked.chain(unseen).filter(|never| options.profile.must_see(never));
+            let never = unchecked.chain(unseen).filter(|never| options.profile.must_cover(never));
             self.never.extend(never.map(str::to_owned));
-            if self.seeds >= MUST_SEE_PAIRS && drawn {
+            if self.seeds >= MIN_SEEDS_FOR_PAIRS && drawn {
                 let pairs = strategies::all_pairs();
                 self.never.extend(pairs.into_iter().filter(|pair| !self.pairs.contains_key(pair)));
             }
-            if self.seeds >= MUST_SEE_BRANCHES && drawn && options.profile == Profile::Swarm {
+            if self.seeds >= MIN_SEEDS_FOR_BRANCHES && drawn && options.profile == Profile::Swarm {
                 let may_miss =
                     |branch: &str| RARELY_TAKEN.iter().any(|(rare, seeds)| *rare == branch && self.seeds < *seeds);
                 let unreached = self.branches.iter().filter(|(branch, count)| **count == 0 && !may_miss(branch));
                 self.never.extend(unreached.map(|(branch, _)| format!("branch {branch}")));
                 self.never
-                    .extend(all_meetings().filter(|pair| options.are_free() && !self.meetings.contains_key(pair)));
-                let drills = expected_drills().filter(|_| self.seeds >= MUST_SEE_PAIRS);
+                    .extend(all_overlaps().filter(|pair| options.are_all_drawn() && !self.meetings.contains_key(pair)));
+                let drills = expected_drills().filter(|_| self.seeds >= MIN_SEEDS_FOR_PAIRS);
                 self.never.extend(drills.filter(|drill| !self.faults.contains_key(drill)).map(str::to_owned));
             }
         }

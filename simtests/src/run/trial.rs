@@ -11,35 +11,35 @@ use process_hub_core::spec::Role;
 use process_hub_core::steering::Steer;
 
 use super::join::NEW_CHILD;
-use super::{PROBE, Run};
+use super::{PROBE_INTERVAL, Run};
 use crate::base::names::{child_id, node_name};
 use crate::base::random::{Random, Stream};
 use crate::base::{HostId, SECOND};
 use crate::oracles::seen::Seen;
 use crate::world::World;
-use crate::world::act::PARTED_FOR_GOOD;
+use crate::world::act::PERMANENT_CUT_COUNTER;
 
 /// A trial numbers its calls from this value on. The random callers' numbers never get this high.
-const OPERATION: u64 = u64::MAX / 2;
+const FIRST_OPERATION: u64 = u64::MAX / 2;
 /// How often a child refuses to snapshot or adopt a state, in millionths. It applies in a quarter of the trials.
-const REFUSED: u32 = 300_000;
+const STATE_REFUSAL_RATE: u32 = 300_000;
 /// One seed in this many has a trial, because a trial takes a third as long as a run.
 const SAMPLE: u64 = 4;
 /// One further seed in this many has the trial with shards.
 const SHARDS_SAMPLE: u64 = 4 * SAMPLE;
 /// How long the last node without a disk dials absent nodes that do not answer, before it leaves.
-const HEIR_SEARCH: u64 = 3 * SECOND;
+const SUCCESSOR_SEARCH_TIME: u64 = 3 * SECOND;
 /// The timeout of a trial's requests, and the deadline of its leaves.
 pub(super) const TRIAL_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Run {
     /// Runs one trial, drawn from the seed, on a converged cluster.
-    pub(super) fn trial(&mut self, core: &[HostId]) {
-        if self.world.counts.contains_key(PARTED_FOR_GOOD) {
-            return self.pass_on(core);
+    pub(super) fn trial(&mut self, survivors: &[HostId]) {
+        if self.world.counts.contains_key(PERMANENT_CUT_COUNTER) {
+            return self.check_relayed_requests(survivors);
         }
         if self.setup.seed % SAMPLE == 1 && self.world.may_have_other_settings() {
-            return self.change_setting(core);
+            return self.change_setting(survivors);
         }
         let is_balanced = matches!(self.world.hub_in_effect().distribution, Distribution::CentralizedLoadBalancer(_));
         let drawn = self.setup.seed.is_multiple_of(if is_balanced { SAMPLE / 2 } else { SAMPLE });
@@ -47,93 +47,95 @@ impl Run {
         let has_shards = is_by_ring && self.setup.seed % SHARDS_SAMPLE == SHARDS_SAMPLE - 1;
         // Under a quorum, run a trial only if all nodes are present: after losing nodes for good, the quorum may not
         // survive another loss.
-        let spare = self.bounds().lease == 0 || (0..self.setup.nodes).all(|host| core.contains(&host));
-        if !(drawn || has_shards) || !spare || core.len() < 2 || self.is_over() {
+        let spare = self.bounds().lease == 0 || (0..self.setup.nodes).all(|host| survivors.contains(&host));
+        if !(drawn || has_shards) || !spare || survivors.len() < 2 || self.is_over() {
             return;
         }
-        if self.world.steered {
+        if self.world.has_lasting_steering {
             // Undo any drain or cordon that is left from when the cluster had a single node. The trial may remove the
             // only other node.
-            self.end_steering(core);
+            self.end_steering(survivors);
         }
-        self.wait_until_idle(core);
+        self.wait_until_idle(survivors);
         let mut random = Random::new(self.setup.seed, Stream::Trial);
-        self.world.tell(&Seen::Healed { core });
+        self.world.notify_oracles(&Seen::Healed { survivors });
         if has_shards {
-            return self.spread_shards(core, &mut random);
+            return self.spread_shards(survivors, &mut random);
         }
-        self.ask(core, &mut random);
-        self.move_some(core, &mut random);
+        self.check_requests(survivors, &mut random);
+        self.move_some(survivors, &mut random);
         if random.chance(250_000) {
-            (self.world.child_faults.state_refused, self.world.child_faults.take_refused) = (REFUSED, REFUSED);
+            (self.world.child_faults.state_refused, self.world.child_faults.adopt_refused) =
+                (STATE_REFUSAL_RATE, STATE_REFUSAL_RATE);
         }
         match random.below(6) {
             _ if self.is_over() => {}
-            _ if is_balanced && random.coin() => self.lose_leader(core, &mut random),
-            _ if !self.has_room() && random.chance(250_000) => self.reject_newcomer(core, &mut random),
-            0 => _ = self.shut_down(core, &mut random),
-            1 => self.lose_target(core, &mut random),
-            2 => self.operate(core, &mut random),
-            3 => self.lose_while_paused(core, &mut random),
-            4 => self.roll_out(core, &mut random),
-            _ => self.restart_all(core, &mut random),
+            _ if is_balanced && random.coin() => self.lose_leader(survivors, &mut random),
+            _ if !self.has_room() && random.chance(250_000) => self.reject_newcomer(survivors, &mut random),
+            0 => _ = self.shut_down(survivors, &mut random),
+            1 => self.lose_target(survivors, &mut random),
+            2 => self.operate(survivors, &mut random),
+            3 => self.lose_while_paused(survivors, &mut random),
+            4 => self.roll_out(survivors, &mut random),
+            _ => self.restart_all(survivors, &mut random),
         }
     }
 
     /// Waits until the cluster is idle, as a trial requires. A node that has just joined may not have a complete view
     /// of the members yet. Also, a node that was switched off while joining is in no hub's view, so its loss may not
     /// have been detected yet.
-    pub(super) fn wait_until_idle(&mut self, core: &[HostId]) {
-        let until = self.world.now + self.converges_within(core);
-        let is_busy = |world: &World| core.iter().any(|host| world.hub(*host).is_some_and(|hub| !hub.is_settled()));
-        while (self.world.counts_departed_member(core) || is_busy(&self.world))
+    pub(super) fn wait_until_idle(&mut self, survivors: &[HostId]) {
+        let until = self.world.now + self.converges_within(survivors);
+        let is_busy =
+            |world: &World| survivors.iter().any(|host| world.hub(*host).is_some_and(|hub| !hub.is_settled()));
+        while (self.world.counts_departed_member(survivors) || is_busy(&self.world))
             && self.world.now < until
             && !self.is_over()
         {
-            self.run_until(self.world.now + PROBE);
+            self.run_until(self.world.now + PROBE_INTERVAL);
         }
     }
 
     /// Checks that the cluster converges again and then answers requests promptly.
-    pub(super) fn recovers(&mut self, core: &[HostId], random: &mut Random) {
-        self.agree(core);
+    pub(super) fn check_recovery(&mut self, survivors: &[HostId], random: &mut Random) {
+        self.agree(survivors);
         if !self.is_over() {
-            self.world.tell(&Seen::Healed { core });
-            self.ask(core, random);
+            self.world.notify_oracles(&Seen::Healed { survivors });
+            self.check_requests(survivors, random);
         }
     }
 
-    pub(super) fn agree(&mut self, core: &[HostId]) {
-        self.world.tell(&Seen::Healed { core });
-        let bound = self.converges_within(core);
-        self.converge(core, bound);
+    pub(super) fn agree(&mut self, survivors: &[HostId]) {
+        self.world.notify_oracles(&Seen::Healed { survivors });
+        let bound = self.converges_within(survivors);
+        self.converge(survivors, bound);
     }
 
     /// Starts, calls and stops a child through a random host, then has all hosts get or start it. Each request must
     /// succeed promptly.
-    pub(super) fn ask(&mut self, core: &[HostId], random: &mut Random) {
-        let Some(host) = random.pick(core) else { return };
-        self.asked += 1;
-        let (hub, child, timeout) = (self.world.hub_id().clone(), NEW_CHILD + self.asked, TRIAL_TIMEOUT);
-        let (id, start) = (child_id(child), self.start_of(child, host, core, timeout));
-        self.answered(
+    pub(super) fn check_requests(&mut self, survivors: &[HostId], random: &mut Random) {
+        let Some(host) = random.pick(survivors) else { return };
+        self.trial_starts += 1;
+        let (hub, child, timeout) = (self.world.hub_id().clone(), NEW_CHILD + self.trial_starts, TRIAL_TIMEOUT);
+        let (id, start) = (child_id(child), self.start_request(child, host, survivors, timeout));
+        self.expect_reply(
             host,
             "a start",
             start,
             |reply| matches!(reply, Reply::Start(Ok(StartOutcome::Done(result))) if result.status == Status::Ok),
         );
-        let payload = bytes::Bytes::copy_from_slice(&(OPERATION + self.asked as u64).to_le_bytes());
+        let payload = bytes::Bytes::copy_from_slice(&(FIRST_OPERATION + self.trial_starts as u64).to_le_bytes());
         let call = Request::Call { hub, to: Target::Child(id.clone()), payload, timeout };
-        self.answered(host, "a call", call, |reply| matches!(reply, Reply::Call(Ok(_))));
+        self.expect_reply(host, "a call", call, |reply| matches!(reply, Reply::Call(Ok(_))));
         self.stop_promptly(host, id);
-        self.race_getters(core, host, child);
+        self.race_get_or_starts(survivors, host, child);
     }
 
     /// Stops a child through `host`. The request must succeed promptly.
     pub(super) fn stop_promptly(&mut self, host: HostId, id: ChildId) {
         let options = StopOptions { timeout: TRIAL_TIMEOUT, ..StopOptions::default() };
         let stop = Request::Stop { hub: self.world.hub_id().clone(), ids: vec![id], options };
-        self.answered(
+        self.expect_reply(
             host,
             "a stop",
             stop,
@@ -143,10 +145,10 @@ impl Run {
 
     /// Sends a request to `host`. The reply must satisfy `good`, and arrive within the time that a request may take in
     /// an idle cluster.
-    pub(super) fn answered(
+    pub(super) fn expect_reply(
         &mut self,
         host: HostId,
-        what: &'static str,
+        description: &'static str,
         request: Request,
         good: impl Fn(&Reply) -> bool,
     ) {
@@ -157,104 +159,113 @@ impl Run {
         let within = self.bounds().answers + if is_custom && is_move { SECOND } else { 0 };
         self.world.keep_replies = true;
         let id = self.world.request(host, request);
-        self.expect_within(host, what, within, |run| {
+        self.expect_within(host, description, within, |run| {
             (!run.world.replies.contains_key(&(host, id))).then(|| "it is not answered".to_owned())
         });
         if let Some(reply) = self.world.replies.remove(&(host, id)).filter(|reply| !good(reply)) {
-            self.world.tell(&Seen::Asked { host, what, lacks: Some(&format!("answered with {reply:?}")) });
+            self.world.notify_oracles(&Seen::TrialRequest {
+                host,
+                description,
+                problem: Some(&format!("answered with {reply:?}")),
+            });
         }
     }
 
-    /// Waits up to `within` microseconds for `lacks` to return `None`, and reports the outcome to the oracles.
+    /// Waits up to `within` microseconds for `problem` to return `None`, and reports the outcome to the oracles.
     pub(super) fn expect_within(
         &mut self,
         host: HostId,
-        what: &'static str,
+        description: &'static str,
         within: u64,
-        lacks: impl Fn(&Run) -> Option<String>,
+        problem: impl Fn(&Run) -> Option<String>,
     ) {
         let until = self.world.now + within;
-        while lacks(self).is_some() && self.world.now < until && !self.is_over() {
+        while problem(self).is_some() && self.world.now < until && !self.is_over() {
             self.run_until((self.world.now + 1_000).min(until));
         }
         if !self.is_over() {
-            let lacks = lacks(self).map(|lacks| format!("{lacks} after {within} us"));
-            self.world.tell(&Seen::Asked { host, what, lacks: lacks.as_deref() });
+            let problem = problem(self).map(|problem| format!("{problem} after {within} us"));
+            self.world.notify_oracles(&Seen::TrialRequest { host, description, problem: problem.as_deref() });
         }
     }
 
     /// Has all nodes leave almost at once, some of them cordoned. No node remains to take over children, so none should
     /// wait for a handover. Returns whether all were cordoned.
-    fn shut_down(&mut self, core: &[HostId], random: &mut Random) -> bool {
+    fn shut_down(&mut self, survivors: &[HostId], random: &mut Random) -> bool {
         self.world.count("trial_shutdown");
-        let cordoned: Vec<_> = core.iter().copied().filter(|_| random.chance(250_000)).collect();
+        let cordoned: Vec<_> = survivors.iter().copied().filter(|_| random.chance(250_000)).collect();
         cordoned.iter().for_each(|host| self.world.steer(*host, Steer::Cordon));
-        let mut order = core.to_vec();
+        let mut order = survivors.to_vec();
         random.shuffle(&mut order);
         let gap = random.log_between(1, 10_000);
         for host in order {
             self.world.request(host, Request::Leave { deadline: TRIAL_TIMEOUT });
             self.run_until(self.world.now + random.between(0, gap));
         }
-        let seeks_heir = !self.setup.disks && core.len() < self.world.hosts.len();
-        let within = self.bounds().leaves * core.len() as u64 / 2 + if seeks_heir { HEIR_SEARCH } else { 0 };
-        self.expect_within(core[0], "a shutdown of all", within, |run| {
-            let left = core.iter().filter(|host| run.world.is_up(**host)).count();
+        let seeks_heir = !self.setup.disks && survivors.len() < self.world.hosts.len();
+        let within =
+            self.bounds().leaves * survivors.len() as u64 / 2 + if seeks_heir { SUCCESSOR_SEARCH_TIME } else { 0 };
+        self.expect_within(survivors[0], "a shutdown of all", within, |run| {
+            let left = survivors.iter().filter(|host| run.world.is_up(**host)).count();
             (left > 0).then(|| format!("{left} are still there"))
         });
-        cordoned == core
+        cordoned == survivors
     }
 
     /// Shuts all nodes down and starts them again, as an orchestrator does.
-    fn restart_all(&mut self, core: &[HostId], random: &mut Random) {
-        let all_are_cordoned = self.shut_down(core, random);
+    fn restart_all(&mut self, survivors: &[HostId], random: &mut Random) {
+        let all_are_cordoned = self.shut_down(survivors, random);
         if self.is_over() {
             return;
         }
         self.world.count("trial_restart_of_all");
-        for host in core {
+        for host in survivors {
             self.run_until(self.world.now + random.log_between(1, SECOND));
             self.world.boot(*host, false);
         }
         // Cordons are saved on disk and survive the restart, and a new child cannot start while all nodes are cordoned.
         if all_are_cordoned {
-            self.world.steer(core[0], Steer::Uncordon);
+            self.world.steer(survivors[0], Steer::Uncordon);
         }
-        if self.world.can_meet(core) {
-            self.recovers(core, random);
+        if self.world.can_meet(survivors) {
+            self.check_recovery(survivors, random);
         }
     }
 
     /// Restarts the nodes one by one, each as soon as the previous one reports ready. No declared child may be lost,
     /// however few nodes there are.
-    fn roll_out(&mut self, core: &[HostId], random: &mut Random) {
-        if !self.world.can_rejoin(core) {
+    fn roll_out(&mut self, survivors: &[HostId], random: &mut Random) {
+        if !self.world.can_rejoin(survivors) {
             return;
         }
         self.world.count("trial_roll_out");
         let declared = |run: &Run| -> BTreeSet<ChildId> {
-            let hub = core.first().and_then(|host| run.world.hub(*host));
+            let hub = survivors.first().and_then(|host| run.world.hub(*host));
             let rows = hub.into_iter().flat_map(|hub| hub.registry().iter());
             rows.filter(|(_, row)| row.spec.is_some()).map(|(id, _)| id.clone()).collect()
         };
         let before = declared(self);
-        let mut order = core.to_vec();
+        let mut order = survivors.to_vec();
         random.shuffle(&mut order);
         let setting = random.coin().then(|| random.below(5) as u8);
         let deadline = u64::try_from(TRIAL_TIMEOUT.as_micros()).unwrap_or(u64::MAX);
         self.world.roll_out(&order, deadline, setting);
-        let within = (self.bounds().leaves + self.converges_within(core)) * core.len() as u64;
-        self.expect_within(core[0], "a rolling restart", within, |run| {
+        let within = (self.bounds().leaves + self.converges_within(survivors)) * survivors.len() as u64;
+        self.expect_within(survivors[0], "a rolling restart", within, |run| {
             run.world.rollout.is_some().then(|| "not all are back".to_owned())
         });
         if self.is_over() {
             return;
         }
-        self.recovers(core, random);
+        self.check_recovery(survivors, random);
         let lost: Vec<_> = before.difference(&declared(self)).map(ToString::to_string).collect();
-        let lacks = (!lost.is_empty()).then(|| format!("{} are no longer declared", lost.join(", ")));
+        let problem = (!lost.is_empty()).then(|| format!("{} are no longer declared", lost.join(", ")));
         if !self.is_over() {
-            self.world.tell(&Seen::Asked { host: core[0], what: "a rolling restart", lacks: lacks.as_deref() });
+            self.world.notify_oracles(&Seen::TrialRequest {
+                host: survivors[0],
+                description: "a rolling restart",
+                problem: problem.as_deref(),
+            });
         }
     }
 
@@ -275,24 +286,24 @@ impl Run {
     }
 
     /// Migrates children to a node that crashes at that moment and later restarts.
-    fn lose_target(&mut self, core: &[HostId], random: &mut Random) {
+    fn lose_target(&mut self, survivors: &[HostId], random: &mut Random) {
         self.world.count("trial_lost_target");
-        let (Some(target), Some(by)) = (random.pick(core), random.pick(core)) else { return };
+        let (Some(target), Some(by)) = (random.pick(survivors), random.pick(survivors)) else { return };
         let ids = self.some_children(by, 4, random);
         self.migrate(by, ids, target);
         self.run_until(self.world.now + random.log_between(1, SECOND));
         self.world.crash(target, random.coin());
         self.run_until(self.world.now + random.log_between(1, 20 * SECOND));
         self.world.boot(target, false);
-        self.recovers(core, random);
+        self.check_recovery(survivors, random);
     }
 
     /// Crashes the load balancer's leader while children wait for a node. The next leader must assign them without a
     /// further membership change.
-    fn lose_leader(&mut self, core: &[HostId], random: &mut Random) {
-        let leader = self.world.hub(core[0]).and_then(|hub| self.world.host_named(hub.leader()?));
+    fn lose_leader(&mut self, survivors: &[HostId], random: &mut Random) {
+        let leader = self.world.hub(survivors[0]).and_then(|hub| self.world.host_named(hub.leader()?));
         let Some(leader) = leader else { return };
-        let stay: Vec<_> = core.iter().copied().filter(|host| *host != leader).collect();
+        let stay: Vec<_> = survivors.iter().copied().filter(|host| *host != leader).collect();
         // The remaining nodes must still have a quorum, if one is needed.
         let serves = match self.world.hub_in_effect().partition {
             Partition::Divergence => true,
@@ -304,8 +315,8 @@ impl Run {
         self.world.count("trial_lost_leader");
         for _ in 0..random.between(1, 4) {
             let Some(by) = random.pick(&stay) else { return };
-            self.asked += 1;
-            let start = self.start_of(NEW_CHILD + self.asked, by, core, TRIAL_TIMEOUT);
+            self.trial_starts += 1;
+            let start = self.start_request(NEW_CHILD + self.trial_starts, by, survivors, TRIAL_TIMEOUT);
             self.world.request(by, start);
             self.run_until(self.world.now + random.log_between(1, 2_000));
         }
@@ -315,15 +326,15 @@ impl Run {
             return;
         }
         self.world.boot(leader, false);
-        self.recovers(core, random);
+        self.check_recovery(survivors, random);
     }
 
     /// Cordons nodes, drains them and changes their weights in quick succession. The cluster must converge while these
     /// commands are still in effect.
-    fn operate(&mut self, core: &[HostId], random: &mut Random) {
+    fn operate(&mut self, survivors: &[HostId], random: &mut Random) {
         self.world.count("trial_operators");
         for _ in 0..random.between(2, 8) {
-            let Some(host) = random.pick(core) else { return };
+            let Some(host) = random.pick(survivors) else { return };
             let act = match random.below(6) {
                 0 | 1 => Steer::Cordon,
                 2 | 3 => Steer::Drain { deadline: Duration::from_secs(5) },
@@ -333,42 +344,42 @@ impl Run {
             self.world.steer(host, act);
             self.run_until(self.world.now + random.log_between(1, SECOND));
         }
-        self.agree(core);
+        self.agree(survivors);
     }
 
     /// Migrates children and crashes a node while rebalancing is paused. Every child must still run.
-    fn lose_while_paused(&mut self, core: &[HostId], random: &mut Random) {
+    fn lose_while_paused(&mut self, survivors: &[HostId], random: &mut Random) {
         self.world.count("trial_paused");
-        let Some(lost) = random.pick(core) else { return };
-        let stay: Vec<_> = core.iter().copied().filter(|host| *host != lost).collect();
+        let Some(lost) = random.pick(survivors) else { return };
+        let stay: Vec<_> = survivors.iter().copied().filter(|host| *host != lost).collect();
         let Some(by) = random.pick(&stay) else { return };
         self.world.steer(by, Steer::Pause);
         for _ in 0..random.between(0, 3) {
             self.run_until(self.world.now + random.log_between(1, SECOND));
-            let (ids, to) = (self.some_children(by, 4, random), random.pick(core).unwrap_or(by));
+            let (ids, to) = (self.some_children(by, 4, random), random.pick(survivors).unwrap_or(by));
             self.migrate(by, ids, to);
         }
         self.run_until(self.world.now + random.log_between(1, 2 * SECOND));
         self.world.crash(lost, random.coin());
-        self.world.tell(&Seen::Healed { core: &stay });
+        self.world.notify_oracles(&Seen::Healed { survivors: &stay });
         let within = self.converges_within(&stay);
         self.expect_within(by, "a rescue in a pause", within, |run| {
             run.unserved(&stay).filter(|_| !run.is_locked(&stay))
         });
         self.world.steer(by, Steer::Resume);
         self.world.boot(lost, false);
-        self.recovers(core, random);
+        self.check_recovery(survivors, random);
     }
 
-    fn is_locked(&self, core: &[HostId]) -> bool {
-        core.iter().any(|host| self.world.hub(*host).is_some_and(process_hub_core::Hub::is_locked))
+    fn is_locked(&self, survivors: &[HostId]) -> bool {
+        survivors.iter().any(|host| self.world.hub(*host).is_some_and(process_hub_core::Hub::is_locked))
     }
 
     /// Describes a declared child that has an owner but no serving copy, or no active copy although the hub requires
     /// one. Returns `None` if there is no such child.
-    fn unserved(&self, core: &[HostId]) -> Option<String> {
-        let hub = core.first().and_then(|host| self.world.hub(*host))?;
-        let truth = &self.world.watch.truth;
+    fn unserved(&self, survivors: &[HostId]) -> Option<String> {
+        let hub = survivors.first().and_then(|host| self.world.hub(*host))?;
+        let truth = &self.world.observer.truth;
         let leads = |id: &ChildId| {
             let live = truth.live(id).iter().map(|key| &truth.instances[key]);
             live.filter(|copy| copy.serves()).any(|copy| copy.role == Role::Active || !truth.bounds.one_active)
@@ -378,16 +389,16 @@ impl Run {
     }
 
     /// Boots a new node although the quorum admits no more. Its rejection must not disturb the cluster.
-    fn reject_newcomer(&mut self, core: &[HostId], random: &mut Random) {
+    fn reject_newcomer(&mut self, survivors: &[HostId], random: &mut Random) {
         self.world.count("trial_refused_newcomer");
-        let newcomer = self.world.add_host(core);
+        let newcomer = self.world.add_host(survivors);
         self.world.boot(newcomer, false);
         for _ in 0..random.between(1, 3) {
             self.run_until(self.world.now + random.log_between(1, 2 * SECOND));
-            self.ask(core, random);
+            self.check_requests(survivors, random);
         }
-        self.run_until(self.world.now + PROBE);
+        self.run_until(self.world.now + PROBE_INTERVAL);
         self.world.crash(newcomer, random.coin());
-        self.recovers(core, random);
+        self.check_recovery(survivors, random);
     }
 }

@@ -7,19 +7,19 @@ use crate::base::random::{Random, Stream};
 use crate::oracles::seen::Seen;
 
 /// How many children the trial starts, calls and stops.
-const ASKED: usize = 8;
+const CHILDREN: usize = 8;
 
 impl Run {
     /// Starts, calls, stops and moves children through random hosts, and checks the answers.
-    pub(super) fn pass_on(&mut self, core: &[HostId]) {
-        if core.len() < 3 || self.is_over() {
+    pub(super) fn check_relayed_requests(&mut self, survivors: &[HostId]) {
+        if survivors.len() < 3 || self.is_over() {
             return;
         }
         self.world.count("trial_relayed");
-        self.wait_until_idle(core);
-        self.world.tell(&Seen::Healed { core });
+        self.wait_until_idle(survivors);
+        self.world.notify_oracles(&Seen::Healed { survivors });
         let mut random = Random::new(self.setup.seed, Stream::RelayedTrial);
-        (0..ASKED).for_each(|_| self.ask(core, &mut random));
-        self.move_some(core, &mut random);
+        (0..CHILDREN).for_each(|_| self.check_requests(survivors, &mut random));
+        self.move_some(survivors, &mut random);
     }
 }

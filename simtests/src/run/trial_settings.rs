@@ -12,30 +12,30 @@ use crate::plan::faults::other_settings;
 impl Run {
     /// Changes one shared setting. Checks that all children end up where the new value places them, and that no copy is
     /// stopped on a node that still owns it.
-    pub(super) fn change_setting(&mut self, core: &[HostId]) {
+    pub(super) fn change_setting(&mut self, survivors: &[HostId]) {
         let mut random = Random::new(self.setup.seed, Stream::Trial);
-        self.wait_until_idle(core);
-        let Some(by) = random.pick(core).filter(|_| !self.is_over()) else { return };
+        self.wait_until_idle(survivors);
+        let Some(by) = random.pick(survivors).filter(|_| !self.is_over()) else { return };
         let before = self.world.hub_in_effect().shared_fields();
         // Change the partition strategy only if all nodes are present, because a randomly drawn quorum size assumes
         // that they are.
-        let is_whole = core.len() == self.world.hosts.len();
+        let is_whole = survivors.len() == self.world.hosts.len();
         let mut changes = other_settings(&self.world, &mut random);
         changes.retain(|(field, value)| {
             (is_whole || field != "partition") && !before.contains(&(field.into(), value.into()))
         });
         random.shuffle(&mut changes);
         let Some((field, value)) = changes.pop() else { return };
-        self.agree(core);
-        let truth = &self.world.watch.truth;
-        let serves = |key: &Key| core.contains(&key.0) && truth.instances[key].serves();
+        self.agree(survivors);
+        let truth = &self.world.observer.truth;
+        let serves = |key: &Key| survivors.contains(&key.0) && truth.instances[key].serves();
         let serving: Vec<_> = truth.live.values().flatten().copied().filter(serves).collect();
 
-        self.world.tell(&Seen::Healed { core });
+        self.world.notify_oracles(&Seen::Healed { survivors });
         self.world.set(by, &field, &value);
-        self.agree(core);
+        self.agree(survivors);
         let Some(hub) = self.world.hub(by).filter(|_| !self.is_over()) else { return };
-        let truth = &self.world.watch.truth;
+        let truth = &self.world.observer.truth;
         // As an exception, a change of `redundancy` may stop a copy on a node that still owns the child. If children
         // hand over their state, the member that places a child cannot distinguish two replicas from the source and
         // target of a move. It assumes that the active or newer copy has the state, so it replaces the owner's copy
@@ -57,7 +57,7 @@ impl Run {
             self.world.count("trial_setting");
         }
         if let Some(text) = restarted {
-            self.world.watch.fail("CFG", self.world.now, text);
+            self.world.observer.fail("CFG", self.world.now, text);
         }
     }
 }

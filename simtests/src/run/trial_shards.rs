@@ -18,15 +18,15 @@ use crate::base::{HostId, SECOND};
 use crate::oracles::seen::Seen;
 
 /// The weight of one node. The others then have small shares, which the ring often exceeds.
-const HEAVY: u32 = 8;
+const HEAVY_WEIGHT: u32 = 8;
 /// How many kinds a trial searches for one with diverted shards.
 const KINDS: usize = 64;
 /// The most shards that a trial starts.
-const STARTED: usize = 4;
+const MAX_SHARDS_STARTED: usize = 4;
 
 /// The label of a kind with diverted shards, and some of these shards with their owners.
-fn diverted_shards(hub: &Hub, core: &[HostId]) -> Option<(Labels, Vec<(ChildId, NodeId)>)> {
-    let is_host = |name: &NodeId| core.iter().any(|host| node_name(*host) == *name);
+fn diverted_shards(hub: &Hub, survivors: &[HostId]) -> Option<(Labels, Vec<(ChildId, NodeId)>)> {
+    let is_host = |name: &NodeId| survivors.iter().any(|host| node_name(*host) == *name);
     let hosts = hub.steering().nodes.into_iter().filter(|(name, node)| is_host(name) && !node.draining);
     let ring = Ring::new(hosts.map(|(name, node)| (name, node.weight)));
     (0..KINDS).find_map(|number| {
@@ -37,7 +37,7 @@ fn diverted_shards(hub: &Hub, core: &[HostId]) -> Option<(Labels, Vec<(ChildId, 
             let owner = spread.diverted_to(stable_hash(id.as_str().as_bytes()))?.clone();
             Some((id, owner))
         });
-        let shards: Vec<(ChildId, NodeId)> = diverted.take(STARTED).collect();
+        let shards: Vec<(ChildId, NodeId)> = diverted.take(MAX_SHARDS_STARTED).collect();
         let label = format!("store:00000000000000a7:{kind}");
         let labels: Labels = [label.as_str()].into_iter().collect();
         (!shards.is_empty()).then_some((labels, shards))
@@ -46,18 +46,20 @@ fn diverted_shards(hub: &Hub, core: &[HostId]) -> Option<(Labels, Vec<(ChildId, 
 
 impl Run {
     /// Starts diverted shards. Then a node crashes and returns, which changes the spread twice.
-    pub(super) fn spread_shards(&mut self, core: &[HostId], random: &mut Random) {
-        let (Some(heavy), Some(by), Some(victim)) = (random.pick(core), random.pick(core), random.pick(core)) else {
+    pub(super) fn spread_shards(&mut self, survivors: &[HostId], random: &mut Random) {
+        let (Some(heavy), Some(by), Some(victim)) =
+            (random.pick(survivors), random.pick(survivors), random.pick(survivors))
+        else {
             return;
         };
-        self.world.steer(heavy, Steer::Weight(HEAVY));
-        self.agree(core);
+        self.world.steer(heavy, Steer::Weight(HEAVY_WEIGHT));
+        self.agree(survivors);
         let hub = self.world.hub(by).filter(|hub| hub.protocol() >= Spread::SINCE && !self.is_over());
-        let Some((labels, shards)) = hub.and_then(|hub| diverted_shards(hub, core)) else { return };
+        let Some((labels, shards)) = hub.and_then(|hub| diverted_shards(hub, survivors)) else { return };
         self.world.count("trial_shards");
-        self.offer_shards(core, &labels);
+        self.offer_shards(survivors, &labels);
         for (id, owner) in &shards {
-            self.start_shard(core, by, id, &labels);
+            self.start_shard(survivors, by, id, &labels);
             self.expect_within(by, "a shard", self.bounds().answers, |run| {
                 let found = run.world.hub(by).and_then(|hub| hub.owner(id));
                 (found != Some(owner)).then(|| format!("{id} belongs to {found:?} instead of {owner}"))
@@ -69,29 +71,29 @@ impl Run {
         self.world.crash(victim, random.coin());
         self.run_until(self.world.now + random.log_between(1, 20 * SECOND));
         self.world.boot(victim, false);
-        self.agree(core);
-        self.offer_shards(core, &labels);
+        self.agree(survivors);
+        self.offer_shards(survivors, &labels);
     }
 
-    fn offer_shards(&mut self, core: &[HostId], labels: &Labels) {
+    fn offer_shards(&mut self, survivors: &[HostId], labels: &Labels) {
         if !self.is_over() {
-            self.world.tell(&Seen::Healed { core });
-            core.iter().for_each(|host| self.world.steer(*host, Steer::Labels(labels.clone())));
-            self.agree(core);
+            self.world.notify_oracles(&Seen::Healed { survivors });
+            survivors.iter().for_each(|host| self.world.steer(*host, Steer::Labels(labels.clone())));
+            self.agree(survivors);
         }
     }
 
-    fn start_shard(&mut self, core: &[HostId], by: HostId, id: &ChildId, labels: &Labels) {
+    fn start_shard(&mut self, survivors: &[HostId], by: HostId, id: &ChildId, labels: &Labels) {
         if self.is_over() {
             return;
         }
-        self.world.tell(&Seen::Healed { core });
-        self.asked += 1;
-        let mut start = self.start_of(NEW_CHILD + self.asked, by, core, TRIAL_TIMEOUT);
+        self.world.notify_oracles(&Seen::Healed { survivors });
+        self.trial_starts += 1;
+        let mut start = self.start_request(NEW_CHILD + self.trial_starts, by, survivors, TRIAL_TIMEOUT);
         if let Request::Start { children, .. } = &mut start {
             (children[0].id, children[0].requires) = (id.clone(), labels.clone());
         }
-        self.answered(
+        self.expect_reply(
             by,
             "the start of a shard",
             start,

@@ -14,28 +14,28 @@ use crate::base::names::child_id;
 use crate::oracles::seen::Violation;
 use crate::plan::decisions::Decisions;
 use crate::run::panics::is_same;
-use crate::run::{Stage, try_out};
+use crate::run::{Stage, replay_until};
 use crate::world::act::{Act, Decision};
-use pieces::Together;
-use search::Likely;
+use pieces::Grouping;
+use search::UndecidedPieces;
 
 /// The total number of node inputs that all tries may use: about a minute on one core. Counting inputs instead of time
 /// makes the result the same on every machine.
 const BUDGET: u64 = 8_000_000;
 
 /// The fixed cost of each try, in inputs: even a run that fails at once takes some time to set up.
-const SETUP: u64 = 200;
+const SETUP_COST: u64 = 200;
 
 /// How much later than in the current run the violation may occur in a smaller run, in microseconds.
-const LATER: u64 = 1_000_000;
+const MAX_VIOLATION_DELAY: u64 = 1_000_000;
 
-/// If more than `MANY` events remain, the shrinker retries with other random message delays, at most `OTHER_DELAYS`
-/// times.
-const MANY: usize = 12;
-const OTHER_DELAYS: u64 = 12;
+/// If more than `RESEED_THRESHOLD` events remain, the shrinker retries with other random message delays, at most
+/// `MAX_RESEEDS` times.
+const RESEED_THRESHOLD: usize = 12;
+const MAX_RESEEDS: u64 = 12;
 
 /// With at most this many decisions left, the shrinker also tries to remove them in pairs.
-const FEW: usize = 30;
+const MAX_PAIRWISE_DECISIONS: usize = 30;
 
 /// The result of shrinking a run.
 #[derive(Clone, Debug)]
@@ -55,18 +55,18 @@ pub struct Shrunk {
 /// # Errors
 /// If the run has no violation, or its decisions cannot be simulated.
 pub fn shrink(decisions: &Decisions) -> Result<Shrunk, String> {
-    let (stage, violation, _) = try_out(decisions, Stage::Join)?;
+    let (stage, violation, _) = replay_until(decisions, Stage::Join)?;
     let violation = violation.ok_or("the run violates nothing: there is nothing to shrink")?;
     let mut best = decisions.clone();
     best.violates = Some(violation.oracle.to_owned());
     let before = best.len();
     let (failed, seed) = (BTreeSet::new(), best.setup.seed);
-    let mut shrinker = Shrinker { best, violation, stage, failed, tries: 0, inputs: 0, seed, others: 0 };
+    let mut shrinker = Shrinker { best, violation, stage, tried: failed, tries: 0, inputs: 0, seed, reseeds: 0 };
     shrinker.truncate();
     loop {
         let size = shrinker.size();
         shrinker.round();
-        if shrinker.is_spent() || shrinker.size() == size && !shrinker.with_other_delays() {
+        if shrinker.is_budget_spent() || shrinker.size() == size && !shrinker.with_other_delays() {
             break;
         }
     }
@@ -88,23 +88,23 @@ struct Shrinker {
     /// How far a run has to go to show the violation.
     stage: Stage,
     /// Hashes of the runs that were already tried.
-    failed: BTreeSet<u64>,
+    tried: BTreeSet<u64>,
     tries: u64,
     inputs: u64,
-    /// The original seed. `others` counts the alternative seeds tried.
+    /// The original seed. `reseeds` counts the alternative seeds tried.
     seed: u64,
-    others: u64,
+    reseeds: u64,
 }
 
 impl Shrinker {
-    fn is_spent(&self) -> bool {
+    fn is_budget_spent(&self) -> bool {
         self.inputs >= BUDGET
     }
 
     /// The size that each round must reduce: events, references to children, nodes, and seconds of faults.
     fn size(&self) -> (usize, usize, usize, u64) {
         let named = |decision: &Decision| match &decision.act {
-            Act::Heal { core, .. } => core.len(),
+            Act::Heal { core: survivors, .. } => survivors.len(),
             act => pieces::children(act).len(),
         };
         let named = self.best.decisions.iter().map(named).sum();
@@ -112,18 +112,18 @@ impl Shrinker {
     }
 
     /// Runs `smaller` and keeps it as the best run if it causes the same violation. Returns whether it was kept.
-    fn take(&mut self, smaller: Decisions) -> bool {
+    fn try_candidate(&mut self, smaller: Decisions) -> bool {
         // Skip runs that fail `check`: they could not be loaded from a file again.
-        if self.is_spent() || smaller == self.best || smaller.check().is_err() {
+        if self.is_budget_spent() || smaller == self.best || smaller.check().is_err() {
             return false;
         }
         let print = stable_hash(format!("{smaller:?}").as_bytes());
-        if !self.failed.insert(print) {
+        if !self.tried.insert(print) {
             return false;
         }
         self.tries += 1;
-        let Ok((stage, violation, inputs)) = try_out(&smaller, self.stage) else { return false };
-        self.inputs += inputs + SETUP;
+        let Ok((stage, violation, inputs)) = replay_until(&smaller, self.stage) else { return false };
+        self.inputs += inputs + SETUP_COST;
         match violation.filter(|violation| is_same(violation, &self.violation)) {
             Some(violation) => {
                 (self.best, self.violation, self.stage) = (smaller, violation, stage);
@@ -137,7 +137,7 @@ impl Shrinker {
     fn change(&mut self, change: impl FnOnce(&mut Decisions)) -> bool {
         let mut smaller = self.best.clone();
         change(&mut smaller);
-        self.take(smaller)
+        self.try_candidate(smaller)
     }
 
     /// Drops the decisions after the violation, which cannot have caused it.
@@ -148,39 +148,39 @@ impl Shrinker {
     }
 
     fn round(&mut self) {
-        self.alone();
+        self.keep_one_child();
         self.without_heal();
-        self.cheaper();
-        self.without_events(Together::OfASort);
-        self.without_events(Together::OfATime);
+        self.without_slow_features();
+        self.without_events(Grouping::ByType);
+        self.without_events(Grouping::ByTime);
         self.without_hosts();
         self.without_children();
-        self.without_events(Together::OfASortThere);
+        self.without_events(Grouping::ByTypeAndHosts);
         self.plainer_setup();
         self.fewer_nodes();
         self.cap_all_waits();
-        self.without_events(Together::OfAFault);
-        self.without_events(Together::Nothing);
+        self.without_events(Grouping::ByFault);
+        self.without_events(Grouping::Ungrouped);
         self.without_names();
-        self.joined();
+        self.merge_decisions();
         self.at_one_host();
         self.without_hosts();
         self.fewer_nodes();
         self.smaller_quorum();
         self.earlier_quirks();
         self.plainer_setup();
-        self.without_two();
-        self.sooner();
+        self.without_pairs();
+        self.shorten_waits();
     }
 
     /// Looks for another seed, and so other delays, with which the same events still fail. Removing an event shifts
     /// later messages and can hide the violation, so other delays may allow further shrinking.
     fn with_other_delays(&mut self) -> bool {
-        while self.best.len() > MANY && self.others < OTHER_DELAYS && !self.is_spent() {
-            self.others += 1;
+        while self.best.len() > RESEED_THRESHOLD && self.reseeds < MAX_RESEEDS && !self.is_budget_spent() {
+            self.reseeds += 1;
             // Keep the seed's low bits, because some choices in a run are made directly from them, such as whether it
             // ends with a trial.
-            let seed = self.seed.wrapping_add(self.others << 20);
+            let seed = self.seed.wrapping_add(self.reseeds << 20);
             if self.change(|run| run.setup.seed = seed) {
                 return true;
             }
@@ -189,7 +189,7 @@ impl Shrinker {
     }
 
     /// Tries to remove all children except the one in the violation. Most violations involve only one child.
-    fn alone(&mut self) {
+    fn keep_one_child(&mut self) {
         let Some(child) = self.violation.child.clone() else { return };
         self.change(|run| {
             let named = run.decisions.iter().flat_map(|decision| pieces::children(&decision.act));
@@ -214,8 +214,8 @@ impl Shrinker {
         leave_out: impl Fn(&mut Decisions, &BTreeSet<usize>),
     ) {
         let (whole, mut gone) = (self.best.clone(), BTreeSet::new());
-        let mut likely = Likely::new(pieces, stands_out);
-        while !self.is_spent() {
+        let mut likely = UndecidedPieces::new(pieces, stands_out);
+        while !self.is_budget_spent() {
             let next = likely.next();
             if next.is_empty() {
                 return;
@@ -226,29 +226,28 @@ impl Shrinker {
             if self.stage == Stage::Faults {
                 end_at(&mut smaller, self.violation.time);
             }
-            if smaller == self.best || self.take(smaller) {
+            if smaller == self.best || self.try_candidate(smaller) {
                 gone = out;
-                likely.are_not_needed(next.len());
+                likely.record_removable(next.len());
             } else {
-                likely.are_needed(next.len());
+                likely.record_needed(next.len());
             }
         }
     }
 
-    /// Tries to remove decisions (planned faults and requests) and quirks (single random mishaps), in the groups that
-    /// `together` defines.
-    fn without_events(&mut self, together: Together) {
+    /// Tries to remove decisions (planned faults and requests) and quirks, in the groups that `together` defines.
+    fn without_events(&mut self, together: Grouping) {
         let mut pieces: BTreeMap<_, (BTreeSet<usize>, bool)> = BTreeMap::new();
         let run = &self.best;
         let decisions = run.decisions.len();
         for (at, decision) in run.decisions.iter().enumerate() {
-            let Some(key) = together.decision(run, at) else { continue };
+            let Some(key) = together.decision_key(run, at) else { continue };
             let piece = pieces.entry(key).or_default();
             piece.0.insert(at);
             piece.1 |= self.is_named_in_violation(&decision.act);
         }
         for at in 0..run.quirks.len() {
-            pieces.entry(together.quirk(run, at)).or_default().0.insert(decisions + at);
+            pieces.entry(together.quirk_key(run, at)).or_default().0.insert(decisions + at);
         }
         let pieces: Vec<_> = pieces.into_values().collect();
         self.without(
@@ -313,12 +312,12 @@ impl Shrinker {
 
     /// Tries to remove pairs of decisions that can only be removed together: a cut and its end, a crash and the
     /// restart, a start and its stop.
-    fn without_two(&mut self) {
+    fn without_pairs(&mut self) {
         let mut one = 0;
-        while one < self.best.decisions.len() && self.best.decisions.len() <= FEW {
+        while one < self.best.decisions.len() && self.best.decisions.len() <= MAX_PAIRWISE_DECISIONS {
             let mut other = one + 1;
             while other < self.best.decisions.len() {
-                let belong = pieces::belong(&self.best.decisions[one].act, &self.best.decisions[other].act);
+                let belong = pieces::may_cancel_out(&self.best.decisions[one].act, &self.best.decisions[other].act);
                 let neither = |run: &mut Decisions| {
                     run.decisions.remove(other);
                     run.decisions.remove(one);
@@ -332,8 +331,8 @@ impl Shrinker {
     }
 }
 
-/// Drops the decisions after `time`, and ends the fault phase at most [`LATER`] after it.
+/// Drops the decisions after `time`, and ends the fault phase at most [`MAX_VIOLATION_DELAY`] after it.
 fn end_at(run: &mut Decisions, time: u64) {
     run.decisions.retain(|decision| decision.at <= time);
-    run.setup.faults_until = run.setup.faults_until.min(time + LATER);
+    run.setup.faults_until = run.setup.faults_until.min(time + MAX_VIOLATION_DELAY);
 }

@@ -11,46 +11,46 @@ use crate::world::act::{Act, Decision, Declared};
 
 /// How events are grouped for removal.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Together {
+pub(super) enum Grouping {
     /// By type: all cuts, all pauses, all starts.
-    OfASort,
+    ByType,
     /// By time: all events in one sixteenth of the run.
-    OfATime,
+    ByTime,
     /// By type and by the hosts involved.
-    OfASortThere,
+    ByTypeAndHosts,
     /// By the fault that caused them.
-    OfAFault,
+    ByFault,
     /// No grouping: each event alone.
-    Nothing,
+    Ungrouped,
 }
 
-impl Together {
+impl Grouping {
     /// The group key of the decision at index `at`, or `None` if this grouping never removes it.
-    pub(super) fn decision(self, run: &Decisions, at: usize) -> Option<(u8, u64, u64)> {
+    pub(super) fn decision_key(self, run: &Decisions, at: usize) -> Option<(u8, u64, u64)> {
         let Decision { fault, act, .. } = &run.decisions[at];
         let there = || act.hosts().iter().fold(0, |place, host| place * 100 + *host as u64 + 1);
         match self {
             _ if is_heal(act) => None,
-            Together::OfASort => Some((sort(run, at)?, 0, 0)),
-            Together::OfATime => {
+            Grouping::ByType => Some((type_key(run, at)?, 0, 0)),
+            Grouping::ByTime => {
                 let length = run.setup.faults_until.max(run.decisions.last().map_or(0, |last| last.at));
-                sort(run, at).map(|_| (0, run.decisions[at].at * 16 / (length + 1), 0))
+                type_key(run, at).map(|_| (0, run.decisions[at].at * 16 / (length + 1), 0))
             }
-            Together::OfASortThere => Some((sort(run, at)?, there(), 0)),
-            Together::OfAFault => Some((0, u64::from(*fault), 0)),
-            Together::Nothing => Some((0, at as u64, 0)),
+            Grouping::ByTypeAndHosts => Some((type_key(run, at)?, there(), 0)),
+            Grouping::ByFault => Some((0, u64::from(*fault), 0)),
+            Grouping::Ungrouped => Some((0, at as u64, 0)),
         }
     }
 
-    /// The key of the group that the quirk (a single random mishap) at index `at` belongs to.
-    pub(super) fn quirk(self, run: &Decisions, at: usize) -> (u8, u64, u64) {
+    /// The key of the group that the quirk at index `at` belongs to.
+    pub(super) fn quirk_key(self, run: &Decisions, at: usize) -> (u8, u64, u64) {
         let quirk = &run.quirks[at];
-        let (what, host) = (100 + quirk.what as u8, quirk.host as u64);
+        let (kind, host) = (100 + quirk.what as u8, quirk.host as u64);
         match self {
-            Together::OfASort | Together::OfATime => (what, 0, 0),
-            Together::OfASortThere => (what, host, 0),
-            Together::OfAFault => (what, host, stable_hash(quirk.of.as_bytes())),
-            Together::Nothing => (what, at as u64, 0),
+            Grouping::ByType | Grouping::ByTime => (kind, 0, 0),
+            Grouping::ByTypeAndHosts => (kind, host, 0),
+            Grouping::ByFault => (kind, host, stable_hash(quirk.of.as_bytes())),
+            Grouping::Ungrouped => (kind, at as u64, 0),
         }
     }
 }
@@ -104,8 +104,8 @@ pub(super) fn without_children(run: &mut Decisions, out: &BTreeSet<usize>) {
 pub(super) fn without_host(run: &mut Decisions, host: HostId) {
     for decision in &mut run.decisions {
         match &mut decision.act {
-            Act::Heal { core, crashed, silenced } => {
-                [core, crashed, silenced].into_iter().for_each(|hosts| hosts.retain(|other| *other != host));
+            Act::Heal { core: survivors, crashed, silenced } => {
+                [survivors, crashed, silenced].into_iter().for_each(|hosts| hosts.retain(|other| *other != host));
             }
             Act::RollOut { order, .. } => order.retain(|other| *other != host),
             _ => {}
@@ -116,7 +116,7 @@ pub(super) fn without_host(run: &mut Decisions, host: HostId) {
 }
 
 /// The type of a decision, for grouping. `None` for a node's first boot.
-fn sort(run: &Decisions, at: usize) -> Option<u8> {
+fn type_key(run: &Decisions, at: usize) -> Option<u8> {
     let act = &run.decisions[at].act;
     let boots = |other: &Decision, of| matches!(other.act, Act::Boot { host, .. } if host == of);
     Some(match *act {
@@ -150,7 +150,7 @@ fn sort(run: &Decisions, at: usize) -> Option<u8> {
 }
 
 /// Whether two decisions may undo each other: they are about the same hosts, or the same child.
-pub(super) fn belong(one: &Act, other: &Act) -> bool {
+pub(super) fn may_cancel_out(one: &Act, other: &Act) -> bool {
     let (named, hosts) = (children(one), one.hosts());
     !is_heal(one)
         && !is_heal(other)

@@ -3,30 +3,30 @@
 //! updates the probabilities. Follows Wang et al., *Probabilistic Delta Debugging* (2021), in integer arithmetic.
 
 /// Probability 1 in fixed point.
-const SURE: u64 = 1 << 30;
+const PROBABILITY_ONE: u64 = 1 << 30;
 
 /// The pieces of a run that are not yet known to be either needed for the failure or removable.
 #[derive(Debug)]
-pub(super) struct Likely {
+pub(super) struct UndecidedPieces {
     /// Each piece's index and its probability of being needed.
     open: Vec<(usize, u64)>,
 }
 
-impl Likely {
+impl UndecidedPieces {
     /// Assumes that about five pieces are needed. Those for which `stands_out` is true get a higher probability.
     pub(super) fn new(pieces: usize, stands_out: impl Fn(usize) -> bool) -> Self {
-        let few = (5 * SURE / (pieces as u64).max(1)).clamp(1 << 10, SURE / 3);
-        let likelihood = |piece| if stands_out(piece) { (4 * few).min(SURE / 2) } else { few };
+        let few = (5 * PROBABILITY_ONE / (pieces as u64).max(1)).clamp(1 << 10, PROBABILITY_ONE / 3);
+        let likelihood = |piece| if stands_out(piece) { (4 * few).min(PROBABILITY_ONE / 2) } else { few };
         Self { open: (0..pieces).map(|piece| (piece, likelihood(piece))).collect() }
     }
 
     /// The pieces to remove in the next try. Empty once all are decided.
     pub(super) fn next(&mut self) -> Vec<usize> {
-        self.open.retain(|(_, likelihood)| *likelihood < SURE);
+        self.open.retain(|(_, likelihood)| *likelihood < PROBABILITY_ONE);
         self.open.sort_by_key(|(_, likelihood)| *likelihood);
-        let (mut best, mut most, mut none_is) = (0, 0, SURE);
+        let (mut best, mut most, mut none_is) = (0, 0, PROBABILITY_ONE);
         for (at, (_, likelihood)) in self.open.iter().enumerate() {
-            none_is = none_is * (SURE - likelihood) / SURE;
+            none_is = none_is * (PROBABILITY_ONE - likelihood) / PROBABILITY_ONE;
             let gain = (at as u64 + 1) * none_is;
             if gain > most {
                 (best, most) = (at + 1, gain);
@@ -37,16 +37,22 @@ impl Likely {
     }
 
     /// Records that the run still fails without the first `count` open pieces.
-    pub(super) fn are_not_needed(&mut self, count: usize) {
+    pub(super) fn record_removable(&mut self, count: usize) {
         self.open.drain(..count);
     }
 
     /// Records that at least one of the first `count` open pieces is needed.
-    pub(super) fn are_needed(&mut self, count: usize) {
-        let none_is = self.open[..count].iter().fold(SURE, |none_is, (_, one)| none_is * (SURE - one) / SURE);
+    pub(super) fn record_needed(&mut self, count: usize) {
+        let none_is = self.open[..count]
+            .iter()
+            .fold(PROBABILITY_ONE, |none_is, (_, one)| none_is * (PROBABILITY_ONE - one) / PROBABILITY_ONE);
         for (_, likelihood) in &mut self.open[..count] {
-            let now = if count == 1 { SURE } else { *likelihood * SURE / (SURE - none_is).max(1) };
-            *likelihood = now.clamp(*likelihood + 1, SURE);
+            let now = if count == 1 {
+                PROBABILITY_ONE
+            } else {
+                *likelihood * PROBABILITY_ONE / (PROBABILITY_ONE - none_is).max(1)
+            };
+            *likelihood = now.clamp(*likelihood + 1, PROBABILITY_ONE);
         }
     }
 }
@@ -59,7 +65,7 @@ mod tests {
     /// and the number of tries.
     fn reduce(pieces: usize, needed: &[usize]) -> (Vec<usize>, usize) {
         let mut left: Vec<usize> = (0..pieces).collect();
-        let (mut likely, mut tries) = (Likely::new(pieces, |_| false), 0);
+        let (mut likely, mut tries) = (UndecidedPieces::new(pieces, |_| false), 0);
         loop {
             let out = likely.next();
             if out.is_empty() {
@@ -67,9 +73,9 @@ mod tests {
             }
             tries += 1;
             if out.iter().any(|piece| needed.contains(piece)) {
-                likely.are_needed(out.len());
+                likely.record_needed(out.len());
             } else {
-                likely.are_not_needed(out.len());
+                likely.record_removable(out.len());
                 left.retain(|piece| !out.contains(piece));
             }
         }

@@ -12,7 +12,7 @@ use crate::run::Stage;
 use crate::world::act::Act;
 
 /// The maximum number of decisions that a pass handles if it tries each decision separately.
-const FEW: usize = 60;
+const MAX_DECISIONS: usize = 60;
 
 impl Shrinker {
     /// If the violation occurs after the faults have ended, tries to remove that fault-free phase of the run, or else
@@ -32,7 +32,7 @@ impl Shrinker {
     }
 
     /// Turns off features that slow the simulation down and seldom matter.
-    pub(super) fn cheaper(&mut self) {
+    pub(super) fn without_slow_features(&mut self) {
         self.change(|run| run.setup.drill = None);
         self.change(|run| run.setup.neighbour = false);
         self.change(|run| run.setup.seeds = 0);
@@ -82,7 +82,7 @@ impl Shrinker {
     /// removing nodes one by one.
     pub(super) fn smaller_quorum(&mut self) {
         let (nodes, mut hub) = (self.best.setup.nodes, HubConfig::new(hub_id()));
-        let rule = self.best.setup.hub.get("partition").filter(|_| nodes > 3 && self.best.len() <= FEW);
+        let rule = self.best.setup.hub.get("partition").filter(|_| nodes > 3 && self.best.len() <= MAX_DECISIONS);
         if rule.is_none_or(|rule| hub.set("partition", rule).is_err()) {
             return;
         }
@@ -110,12 +110,11 @@ impl Shrinker {
         }
     }
 
-    /// Tries to move each quirk (a single mishap, such as a failed start) to the first occasion on which it can occur,
-    /// and to drop earlier requests. Otherwise a quirk that hits a child's third stop would force the run to keep the
-    /// two earlier stops.
+    /// Tries to move each quirk to the first occasion on which it can occur, and to drop earlier requests. Otherwise a
+    /// quirk that hits a child's third stop would force the run to keep the two earlier stops.
     pub(super) fn earlier_quirks(&mut self) {
-        for quirk in 0..self.best.quirks.len().min(FEW) {
-            for from in (1..self.best.decisions.len().min(FEW)).rev() {
+        for quirk in 0..self.best.quirks.len().min(MAX_DECISIONS) {
+            for from in (1..self.best.decisions.len().min(MAX_DECISIONS)).rev() {
                 if self.best.quirks.get(quirk).is_none_or(|quirk| quirk.nth == 0) {
                     break;
                 }
@@ -141,9 +140,9 @@ impl Shrinker {
     }
 
     /// Tries to merge two pauses, starts or stops on the same host.
-    pub(super) fn joined(&mut self) {
+    pub(super) fn merge_decisions(&mut self) {
         let mut at = 0;
-        while at < self.best.decisions.len() && self.best.decisions.len() <= FEW && !self.is_spent() {
+        while at < self.best.decisions.len() && self.best.decisions.len() <= MAX_DECISIONS && !self.is_budget_spent() {
             let decisions = &self.best.decisions;
             let (Act::Pause { host, .. } | Act::Start { host, .. } | Act::Stop { host, .. }) = decisions[at].act else {
                 at += 1;
@@ -179,8 +178,8 @@ impl Shrinker {
     }
 
     /// Tries to shorten each wait between two decisions, to a whole number of milliseconds.
-    pub(super) fn sooner(&mut self) {
-        for at in 0..self.best.decisions.len().min(FEW) {
+    pub(super) fn shorten_waits(&mut self) {
+        for at in 0..self.best.decisions.len().min(MAX_DECISIONS) {
             let Some(decision) = self.best.decisions.get(at) else { return };
             let before = at.checked_sub(1).map_or(0, |before| self.best.decisions[before].at);
             let wait = decision.at - before;

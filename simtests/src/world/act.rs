@@ -12,14 +12,14 @@ use serde::{Deserialize, Serialize};
 
 use super::World;
 use super::heal::heal;
-use super::observe::AFTERMATH;
+use super::observe::MAX_EFFECT_DELAY;
 use crate::base::names::{child_id, counter, node_name};
 use crate::base::{HostId, host_name};
 use crate::oracles::ledger;
 use crate::oracles::seen::Seen;
 
 /// The name of the counter for cuts that are made after the faults and never heal.
-pub(crate) const PARTED_FOR_GOOD: &str = "parted_for_good";
+pub(crate) const PERMANENT_CUT_COUNTER: &str = "parted_for_good";
 
 /// The labels that operators can give a node.
 const LABELS: [&str; 2] = ["fast", "near"];
@@ -405,9 +405,9 @@ impl Act {
             world.note_stall();
         }
         match self {
-            Act::SlowLink { .. } | Act::SlowNode { .. } => world.trouble(u64::MAX),
-            Act::Disconnect { .. } | Act::Congest { .. } => world.trouble(AFTERMATH),
-            Act::StallDisk { span, .. } => world.trouble(span.saturating_add(AFTERMATH)),
+            Act::SlowLink { .. } | Act::SlowNode { .. } => world.note_trouble(u64::MAX),
+            Act::Disconnect { .. } | Act::Congest { .. } => world.note_trouble(MAX_EFFECT_DELAY),
+            Act::StallDisk { span, .. } => world.note_trouble(span.saturating_add(MAX_EFFECT_DELAY)),
             _ => {}
         }
         match *self {
@@ -423,7 +423,7 @@ impl Act {
                 if encoding != world.common_encoding() {
                     world.count("other_encoding");
                 }
-                world.speak(host, encoding);
+                world.set_encoding(host, encoding);
                 world.boot(host, false);
             }
             Act::RollOut { ref order, deadline, setting } => world.roll_out(order, deadline, setting),
@@ -432,29 +432,29 @@ impl Act {
             Act::Reconfigure => world.reconfigure(),
             Act::Save { host } => world.save(host),
             Act::KillLeaver { host } => {
-                if world.hosts[host].life.as_ref().is_some_and(|life| life.leaving.is_some()) {
+                if world.hosts[host].process.as_ref().is_some_and(|process| process.leaving.is_some()) {
                     world.count("leave_killed_midway");
                     world.crash(host, false);
                 }
             }
             Act::Pause { host, span } => world.pause(host, world.now + span),
             // After the faults have ended, ignore a cut unless a third node remains to relay between the two hosts.
-            Act::Cut { .. } if world.healed && world.watch.truth.core.len() < 3 => {}
+            Act::Cut { .. } if world.healed && world.observer.truth.survivors.len() < 3 => {}
             Act::Cut { from, to } => {
                 if world.healed {
-                    world.count(PARTED_FOR_GOOD);
+                    world.count(PERMANENT_CUT_COUNTER);
                 }
                 world.cut(from, to);
             }
             Act::Uncut { from, to } => world.uncut(from, to),
             Act::SlowLink { from, to, factor } => {
                 world.net.set_slow(from, to, factor);
-                world.tell(&Seen::Disturbed { host: from });
-                world.tell(&Seen::Disturbed { host: to });
+                world.notify_oracles(&Seen::Disturbed { host: from });
+                world.notify_oracles(&Seen::Disturbed { host: to });
             }
             Act::SlowNode { host, service } => {
-                world.hosts[host].service = service;
-                world.tell(&Seen::Disturbed { host });
+                world.hosts[host].service_time = service;
+                world.notify_oracles(&Seen::Disturbed { host });
             }
             Act::Disconnect { from, to } => {
                 if world.disconnect(from, to) {
@@ -464,19 +464,19 @@ impl Act {
             Act::StallDisk { host, span } => world.hosts[host].state.stalled_until = world.now.saturating_add(span),
             Act::DeferMoves { host, limit } => world.defer_moves(host, Duration::from_micros(limit)),
             Act::Congest { from, to, span } => world.congest(from, to, world.now + span),
-            Act::Heal { ref core, ref crashed, ref silenced } => heal(world, core, crashed, silenced),
+            Act::Heal { core: ref survivors, ref crashed, ref silenced } => heal(world, survivors, crashed, silenced),
             Act::LoseNameServer { host, span } => world.lose_name_server(host, span),
             Act::Forget { host, gone } => world.forget(host, gone),
             Act::ResetSize { host, size } => world.reset_size(host, size),
             Act::BackUp { host } => world.back_up(host),
             Act::RestoreBackup { host } => world.restore_backup(host),
-            Act::Cancel { host, child } => world.cancel_getter(host, &child_id(child)),
-            _ => self.ask(world),
+            Act::Cancel { host, child } => world.cancel_get_or_start(host, &child_id(child)),
+            _ => self.send_request(world),
         }
     }
 
     /// Sends this action's request to its node, if that node is up.
-    fn ask(&self, world: &mut World) {
+    fn send_request(&self, world: &mut World) {
         let Some((host, request)) = self.request(world) else { return };
         if !world.is_up(host) {
             return;
@@ -518,7 +518,7 @@ impl Act {
             }
             Act::GetOrStart { host, declared, other_kind, timeout } => {
                 let mut spec = declared.spec();
-                spec.args = ledger::getter_args(declared.version).into();
+                spec.args = ledger::get_or_start_args(declared.version).into();
                 if other_kind {
                     spec.kind = crate::base::names::other_kind();
                 }
@@ -547,7 +547,7 @@ impl Act {
             Act::Labels { host, labels } => {
                 return steer(host, Steer::Labels(LABELS.iter().take(labels).collect()));
             }
-            Act::Operate { host, what } => return steer(host, what.steer()),
+            Act::Operate { host, what: command } => return steer(host, command.steer()),
             Act::Explain { host, child } => (host, Request::Explain { hub, id: child_id(child) }),
             Act::Plan { host, leaves } => (host, Request::Plan { hub, change: Change::Leave(node_name(leaves)) }),
             _ => return None,
@@ -571,7 +571,7 @@ fn boot(world: &mut World, host: HostId, lower: bool) {
     if world.is_up(host) {
         return;
     }
-    let again = world.hosts[host].lives > 0;
+    let again = world.hosts[host].incarnation > 0;
     if again {
         world.count("restart");
     }

@@ -8,7 +8,7 @@ use crate::oracles::seen::Seen;
 #[derive(Debug)]
 pub(crate) struct Backup {
     /// The incarnation that ran, or had last run, when the copy was made.
-    life: u32,
+    incarnation: u32,
     disk: Vec<Vec<u8>>,
     state: Option<Vec<u8>>,
 }
@@ -16,8 +16,9 @@ pub(crate) struct Backup {
 impl World {
     pub(super) fn back_up(&mut self, host: HostId) {
         let this = &mut self.hosts[host];
-        this.backup = Some(Backup { life: this.lives, disk: this.disk.clone(), state: this.state.stored.clone() });
-        self.tell(&Seen::BackedUp { host });
+        this.backup =
+            Some(Backup { incarnation: this.incarnation, disk: this.disk.clone(), state: this.state.stored.clone() });
+        self.notify_oracles(&Seen::BackedUp { host });
     }
 
     /// Crashes a host, and restarts it from its backup. The state file is deleted, as the manual demands, unless the
@@ -26,14 +27,14 @@ impl World {
         let Some(backup) = self.hosts[host].backup.take() else { return };
         let member = self.member(host);
         let knows_it =
-            |other: HostId| member.as_ref().is_some_and(|it| self.watch.truth.hosts[other].view.contains(it));
-        let is_noticed = backup.life < self.hosts[host].lives && (0..self.hosts.len()).all(knows_it);
+            |other: HostId| member.as_ref().is_some_and(|it| self.observer.truth.hosts[other].view.contains(it));
+        let is_noticed = backup.incarnation < self.hosts[host].incarnation && (0..self.hosts.len()).all(knows_it);
         self.count(if is_noticed { "backup_with_state" } else { "backup_restored" });
         self.end_process(host, false);
         let this = &mut self.hosts[host];
         (this.disk, this.saved, this.state.stored) = (backup.disk, None, backup.state.filter(|_| is_noticed));
-        self.watch.truth.disks = false;
-        self.tell(&Seen::BackupRestored { host });
+        self.observer.truth.has_disks = false;
+        self.notify_oracles(&Seen::BackupRestored { host });
         self.boot(host, false);
     }
 }

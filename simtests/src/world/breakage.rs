@@ -24,32 +24,32 @@ pub(crate) enum Breakage {
 #[derive(Debug, Default)]
 pub(crate) struct Breakages {
     /// The failures in a row after which the hubs move a child, if they do.
-    pub(crate) limit: Option<u32>,
-    pub(crate) of: BTreeMap<(HostId, ChildId), Breakage>,
+    pub(crate) max_failures: Option<u32>,
+    pub(crate) broken: BTreeMap<(HostId, ChildId), Breakage>,
     /// The failed preconditions that each incarnation has reported.
     reported: BTreeSet<(HostId, u32, ChildId)>,
 }
 
 impl Breakages {
     pub(super) fn configure(&self, options: &mut HubOptions) {
-        options.move_after_failures.extend(self.limit.map(|limit| (counter(), limit)));
+        options.move_after_failures.extend(self.max_failures.map(|limit| (counter(), limit)));
     }
 
     pub(super) fn fails_start(&self, host: HostId, child: &ChildId) -> bool {
-        self.of.get(&(host, child.clone())).is_some_and(|breakage| *breakage != Breakage::Exit)
+        self.broken.get(&(host, child.clone())).is_some_and(|breakage| *breakage != Breakage::Exit)
     }
 
     pub(super) fn exits(&self, host: HostId, child: &ChildId) -> bool {
-        self.of.get(&(host, child.clone())) == Some(&Breakage::Exit)
+        self.broken.get(&(host, child.clone())) == Some(&Breakage::Exit)
     }
 }
 
 impl World {
     /// Simulates the driver's check of a precondition after a child's registry entry has changed.
     pub(super) fn check_precondition(&mut self, host: HostId, child: &ChildId) {
-        if self.breakages.of.get(&(host, child.clone())) == Some(&Breakage::Precondition)
+        if self.breakages.broken.get(&(host, child.clone())) == Some(&Breakage::Precondition)
             && self.hub(host).is_some_and(|hub| hub.registry().lookup(child).is_some_and(|row| row.spec.is_some()))
-            && self.breakages.reported.insert((host, self.hosts[host].lives, child.clone()))
+            && self.breakages.reported.insert((host, self.hosts[host].incarnation, child.clone()))
         {
             self.defer(host, Arrival::CannotRun { id: child.clone() });
         }
@@ -57,8 +57,8 @@ impl World {
 
     /// Breaks a child on a host. An instance that is up there fails now.
     pub(crate) fn break_child(&mut self, host: HostId, child: &ChildId, breakage: Breakage) {
-        self.breakages.of.insert((host, child.clone()), breakage);
-        if let Some((.., sequence)) = self.watch.truth.live(child).iter().copied().find(|key| key.0 == host) {
+        self.breakages.broken.insert((host, child.clone()), breakage);
+        if let Some((.., sequence)) = self.observer.truth.live(child).iter().copied().find(|key| key.0 == host) {
             self.fail_child(host, sequence);
         }
     }

@@ -8,9 +8,9 @@ use process_hub_core::driver::ChildEvent;
 use process_hub_core::spec::ChildSpec;
 
 use super::World;
-use super::dice::{Occasion, Oddity, Roll};
 use super::event::{ChildStep, Event};
 use super::host::{Arrival, Running, Stage};
+use super::quirks::{Occasion, QuirkKind, Roll};
 use crate::base::HostId;
 use crate::base::names::{child_id, hub_id};
 use crate::oracles::seen::Seen;
@@ -27,15 +27,15 @@ pub(crate) struct ChildFaults {
     pub(crate) start_hangs: u32,
     pub(crate) ends_in_error: u32,
     /// The share of children that nearly always fail soon after each start.
-    pub(crate) sick: u32,
-    pub(crate) ends_content: u32,
+    pub(crate) crash_looping: u32,
+    pub(crate) ends_normally: u32,
     pub(crate) hangs_on_stop: u32,
     pub(crate) call_fails: u32,
-    /// An alter handler (a user's hook that runs before a child starts) changes the child's spec.
+    /// An alter handler changes the child's spec.
     pub(crate) altered: u32,
-    /// An alter handler (a hook that may change a starting child's spec) returns a spec with another child's id.
+    /// An alter handler returns a spec with another child's id.
     pub(crate) altered_badly: u32,
-    /// An alter handler (a hook that may change a starting child's spec) never returns.
+    /// An alter handler never returns.
     pub(crate) alter_lost: u32,
     /// A copy refuses to snapshot its state. With the next three faults it instead never answers, answers slowly, or
     /// returns a large state.
@@ -47,15 +47,15 @@ pub(crate) struct ChildFaults {
     pub(crate) slow_states: u32,
     /// A copy that was frozen for a handover delivers its snapshot although it has been resumed in the meantime.
     pub(crate) state_stale: u32,
-    /// A copy refuses a state that is handed over to it. With `take_hangs` it never answers instead.
-    pub(crate) take_refused: u32,
-    pub(crate) take_hangs: u32,
+    /// A copy refuses a state that is handed over to it. With `adopt_hangs` it never answers instead.
+    pub(crate) adopt_refused: u32,
+    pub(crate) adopt_hangs: u32,
     /// A copy is slow to adopt a state.
-    pub(crate) take_slow: u32,
+    pub(crate) adopt_slow: u32,
     /// A hook handler sends a request while it handles the event.
-    pub(crate) hook_asks: u32,
+    pub(crate) hook_requests: u32,
     /// The driver delays an instance's event, and all later child events on that host.
-    pub(crate) told_late: u32,
+    pub(crate) event_delayed: u32,
     /// Callers watch an instance.
     pub(crate) watched: u32,
     /// An instance has an idle time.
@@ -63,13 +63,13 @@ pub(crate) struct ChildFaults {
 }
 
 impl World {
-    pub(crate) fn start_child(&mut self, host: HostId, life: u32, running: Running, sequence: u64) {
+    pub(crate) fn start_child(&mut self, host: HostId, incarnation: u32, running: Running, sequence: u64) {
         let mut roll = self.dice.roll(Occasion::Start, host, running.id.as_str());
-        let slow = self.dice.is_odd(&roll, Oddity::StartSlow, self.child_faults.start_slow);
-        let fails = self.dice.is_odd(&roll, Oddity::StartFails, self.child_faults.start_fails);
+        let slow = self.dice.occurs(&roll, QuirkKind::StartSlow, self.child_faults.start_slow);
+        let fails = self.dice.occurs(&roll, QuirkKind::StartFails, self.child_faults.start_fails);
         let fails = fails || self.hosts[host].starts_fail || self.cannot_read(host, &running.id);
         let fails = fails || self.breakages.fails_start(host, &running.id);
-        let hangs = self.dice.is_odd(&roll, Oddity::StartHangs, self.child_faults.start_hangs);
+        let hangs = self.dice.occurs(&roll, QuirkKind::StartHangs, self.child_faults.start_hangs);
         let takes = match (hangs, slow) {
             (true, _) => roll.span(1_000_000, 10_000_000),
             (_, true) => roll.span(10_000, 400_000),
@@ -83,10 +83,10 @@ impl World {
         }
         let step = if fails { ChildStep::Fail } else { ChildStep::Up };
         let running = Running { hangs, ..running };
-        let Some(this) = &mut self.hosts[host].life else { return };
+        let Some(this) = &mut self.hosts[host].process else { return };
         this.instances.insert(sequence, running);
         self.draw_monitors(host, sequence);
-        self.queue.push(self.now + takes, Event::Child { host, life, sequence, step });
+        self.queue.push(self.now + takes, Event::Child { host, incarnation, sequence, step });
     }
 
     /// Lets the children on `host` that hang while starting finish their start. They fail instead if the host's
@@ -94,19 +94,20 @@ impl World {
     pub(crate) fn end_hangs(&mut self, host: HostId) {
         self.defer_moves(host, Duration::ZERO);
         let fails = self.hosts[host].starts_fail;
-        let Some(life) = &self.hosts[host].life else { return };
-        let hanging = life.instances.iter().filter(|(_, running)| running.hangs && running.stage == Stage::Starting);
+        let Some(process) = &self.hosts[host].process else { return };
+        let hanging = process.instances.iter().filter(|(_, running)| running.hangs && running.stage == Stage::Starting);
         for (sequence, _) in hanging {
             let step = if fails { ChildStep::Fail } else { ChildStep::Up };
-            self.queue.push(self.now + 1, Event::Child { host, life: life.number, sequence: *sequence, step });
+            self.queue
+                .push(self.now + 1, Event::Child { host, incarnation: process.number, sequence: *sequence, step });
         }
     }
 
     /// Lets the instances that are up on `host` defer their moves for up to `limit`. Zero ends their deferrals.
     pub(crate) fn defer_moves(&mut self, host: HostId, limit: Duration) {
-        let Some(life) = &mut self.hosts[host].life else { return };
+        let Some(process) = &mut self.hosts[host].process else { return };
         let mut asking = Vec::new();
-        for (sequence, running) in &mut life.instances {
+        for (sequence, running) in &mut process.instances {
             if running.hub == hub_id() && (running.defers || running.stage == Stage::Up && !limit.is_zero()) {
                 running.defers = !limit.is_zero();
                 asking.push(*sequence);
@@ -119,14 +120,14 @@ impl World {
     }
 
     /// Simulates the user's alter handlers, which may change the spec before an instance starts.
-    pub(crate) fn alter_child(&mut self, host: HostId, life: u32, sequence: u64, spec: Arc<ChildSpec>) {
+    pub(crate) fn alter_child(&mut self, host: HostId, incarnation: u32, sequence: u64, spec: Arc<ChildSpec>) {
         let mut roll = self.dice.roll(Occasion::Alter, host, spec.id.as_str());
-        if self.dice.is_odd(&roll, Oddity::AlterHangs, self.child_faults.alter_lost) {
+        if self.dice.occurs(&roll, QuirkKind::AlterHangs, self.child_faults.alter_lost) {
             return self.count("alter_handler_hangs");
         }
-        let alters = self.dice.is_odd(&roll, Oddity::Altered, self.child_faults.altered);
+        let alters = self.dice.occurs(&roll, QuirkKind::Altered, self.child_faults.altered);
         let takes = roll.span(20, 100_000);
-        let badly = alters && self.dice.is_odd(&roll, Oddity::AlteredBadly, self.child_faults.altered_badly);
+        let badly = alters && self.dice.occurs(&roll, QuirkKind::AlteredBadly, self.child_faults.altered_badly);
         let spec = if badly {
             self.count("child_altered_badly");
             Arc::new(ChildSpec { id: child_id(usize::MAX), ..ChildSpec::clone(&spec) })
@@ -137,25 +138,25 @@ impl World {
         } else {
             spec
         };
-        let Some(this) = &mut self.hosts[host].life else { return };
+        let Some(this) = &mut self.hosts[host].process else { return };
         this.altering.insert(sequence, spec);
-        self.queue.push(self.now + takes, Event::Child { host, life, sequence, step: ChildStep::Altered });
+        self.queue.push(self.now + takes, Event::Child { host, incarnation, sequence, step: ChildStep::Altered });
     }
 
-    pub(crate) fn stop_child(&mut self, host: HostId, life: u32, sequence: u64, deadline: Duration) {
+    pub(crate) fn stop_child(&mut self, host: HostId, incarnation: u32, sequence: u64, deadline: Duration) {
         let Some(mut roll) = self.roll(Occasion::Stop, host, sequence) else { return };
-        let hangs = self.dice.is_odd(&roll, Oddity::HangsOnStop, self.child_faults.hangs_on_stop);
+        let hangs = self.dice.occurs(&roll, QuirkKind::HangsOnStop, self.child_faults.hangs_on_stop);
         let (gives_up, takes) = (roll.coin(), roll.span(20, 5_000));
-        let deadline = self.hosts[host].clock.lasts(deadline);
-        let Some(this) = &mut self.hosts[host].life else { return };
+        let deadline = self.hosts[host].clock.true_duration(deadline);
+        let Some(this) = &mut self.hosts[host].process else { return };
         let Some(running) = this.instances.get_mut(&sequence) else { return };
         let (step, after) = match running.stage {
             Stage::Stopping => return,
             Stage::Starting if gives_up => (ChildStep::GiveUp, takes.min(deadline)),
             Stage::Starting => {
-                running.doomed = true;
+                running.is_stop_requested = true;
                 // Like the real driver, kill an instance that is still starting at the deadline.
-                let killed = Event::Child { host, life, sequence, step: ChildStep::Killed };
+                let killed = Event::Child { host, incarnation, sequence, step: ChildStep::Killed };
                 return self.queue.push(self.now + deadline, killed);
             }
             Stage::Up if hangs => (ChildStep::Killed, deadline),
@@ -165,26 +166,26 @@ impl World {
         if hangs {
             self.count("child_hangs_on_stop");
         }
-        self.queue.push(self.now + after, Event::Child { host, life, sequence, step });
+        self.queue.push(self.now + after, Event::Child { host, incarnation, sequence, step });
     }
 
-    pub(crate) fn child_step(&mut self, host: HostId, life: u32, sequence: u64, step: ChildStep) {
-        let may_fail = self.has_mishaps();
-        let Some(this) = self.hosts[host].life.as_mut().filter(|this| this.number == life) else { return };
+    pub(crate) fn child_step(&mut self, host: HostId, incarnation: u32, sequence: u64, step: ChildStep) {
+        let may_fail = self.has_random_faults();
+        let Some(this) = self.hosts[host].process.as_mut().filter(|this| this.number == incarnation) else { return };
         // While the host is stalled, postpone the step: a stall freezes the host's children as well as its node.
-        if self.watch.truth.hosts[host].stalled {
+        if self.observer.truth.hosts[host].stalled {
             // Check again within 10 ms, because the pause may end early.
             let until = self.hosts[host].busy_until.clamp(self.now + 1, self.now + 10_000);
-            return self.queue.push(until, Event::Child { host, life, sequence, step });
+            return self.queue.push(until, Event::Child { host, incarnation, sequence, step });
         }
         if step == ChildStep::Altered {
             let Some(spec) = this.altering.remove(&sequence) else { return };
             let event = ChildEvent::Altered { spec };
-            return self.say(host, Arrival::Child { hub: hub_id(), sequence, event });
+            return self.send_child_event(host, Arrival::Child { hub: hub_id(), sequence, event });
         }
         let Some(running) = this.instances.get_mut(&sequence) else { return };
         match (step, running.stage) {
-            (ChildStep::Up, Stage::Starting) => self.child_up(host, life, sequence),
+            (ChildStep::Up, Stage::Starting) => self.child_up(host, incarnation, sequence),
             (ChildStep::Fail, Stage::Starting) => {
                 self.count("child_start_fails");
                 self.child_gone(host, sequence, ChildEvent::StartFailed { reason: "told to fail".into() });
@@ -197,8 +198,8 @@ impl World {
                 self.child_gone(host, sequence, event);
             }
             // Like the real driver, let an instance finish its current message.
-            (ChildStep::Stopped, Stage::Stopping) if running.in_hand => {
-                self.queue.push(self.now + 100, Event::Child { host, life, sequence, step });
+            (ChildStep::Stopped, Stage::Stopping) if running.is_handling => {
+                self.queue.push(self.now + 100, Event::Child { host, incarnation, sequence, step });
             }
             (ChildStep::Stopped, Stage::Stopping) => self.child_exits(host, sequence, ExitReason::Shutdown),
             (ChildStep::Killed, Stage::Stopping) => self.child_exits(host, sequence, ExitReason::Killed),
@@ -206,53 +207,55 @@ impl World {
             (ChildStep::Done, Stage::Up) if may_fail => {
                 let (hub, event) = (running.hub.clone(), ChildEvent::Ending { reason: ExitReason::Normal });
                 self.count("child_ends_content");
-                self.say(host, Arrival::Child { hub, sequence, event });
+                self.send_child_event(host, Arrival::Child { hub, sequence, event });
                 self.child_exits(host, sequence, ExitReason::Normal);
             }
             (ChildStep::Error, Stage::Up) if may_fail || self.breakages.exits(host, &running.id) => {
                 self.count("child_ends_in_error");
                 self.child_exits(host, sequence, ExitReason::Error("told to fail".into()));
             }
-            (ChildStep::Handle, Stage::Up | Stage::Stopping) => self.handle_message(host, life, sequence),
-            (ChildStep::Prepared { attempt }, Stage::Up) => self.prepared(host, life, sequence, attempt),
-            (ChildStep::Took, Stage::Up) => self.took(host, life, sequence),
+            (ChildStep::Handle, Stage::Up | Stage::Stopping) => self.handle_message(host, incarnation, sequence),
+            (ChildStep::SnapshotReady { attempt }, Stage::Up) => {
+                self.finish_snapshot(host, incarnation, sequence, attempt)
+            }
+            (ChildStep::StateAdopted, Stage::Up) => self.finish_adoption(host, incarnation, sequence),
             (ChildStep::Idle, Stage::Up) if may_fail && running.mailbox.is_empty() => self.report_idle(host, sequence),
             _ => {}
         }
     }
 
-    fn child_up(&mut self, host: HostId, life: u32, sequence: u64) {
+    fn child_up(&mut self, host: HostId, incarnation: u32, sequence: u64) {
         let Some(mut roll) = self.roll(Occasion::Up, host, sequence) else { return };
-        let sick = self.dice.is_marked(&roll.of, self.child_faults.sick);
+        let sick = self.dice.is_always_faulty(&roll.subject, self.child_faults.crash_looping);
         let fails = if sick { NEARLY_ALWAYS } else { self.child_faults.ends_in_error };
-        let error = self.dice.is_odd(&roll, Oddity::EndsInError, fails);
-        let content = self.dice.is_odd(&roll, Oddity::EndsContent, self.child_faults.ends_content);
+        let error = self.dice.occurs(&roll, QuirkKind::EndsInError, fails);
+        let content = self.dice.occurs(&roll, QuirkKind::EndsContent, self.child_faults.ends_normally);
         let (after, takes) = (roll.span(1_000, 20_000_000), roll.span(20, 5_000));
-        let Some(this) = &mut self.hosts[host].life else { return };
+        let Some(this) = &mut self.hosts[host].process else { return };
         let Some(running) = this.instances.get_mut(&sequence) else { return };
-        let doomed = running.doomed;
+        let doomed = running.is_stop_requested;
         running.stage = if doomed { Stage::Stopping } else { Stage::Up };
         let (hub, standby) = (running.hub.clone(), running.standby);
         if doomed {
-            self.queue.push(self.now + takes, Event::Child { host, life, sequence, step: ChildStep::Stopped });
+            self.queue.push(self.now + takes, Event::Child { host, incarnation, sequence, step: ChildStep::Stopped });
         } else if self.breakages.exits(host, &running.id) {
-            self.queue.push(self.now + takes, Event::Child { host, life, sequence, step: ChildStep::Error });
+            self.queue.push(self.now + takes, Event::Child { host, incarnation, sequence, step: ChildStep::Error });
         } else if error || content {
             let step = if error { ChildStep::Error } else { ChildStep::Done };
-            self.queue.push(self.now + after, Event::Child { host, life, sequence, step });
+            self.queue.push(self.now + after, Event::Child { host, incarnation, sequence, step });
         }
         if !standby {
-            self.tell(&Seen::Serving { host, sequence });
+            self.notify_oracles(&Seen::Serving { host, sequence });
         }
-        self.say(host, Arrival::Child { hub, sequence, event: ChildEvent::Started });
+        self.send_child_event(host, Arrival::Child { hub, sequence, event: ChildEvent::Started });
         self.draw_monitors(host, sequence);
-        self.draw_idle_time(host, life, sequence);
+        self.draw_idle_time(host, incarnation, sequence);
     }
 
     /// Returns the random draw (`Roll`) that decides the faults at an instance's next `occasion`, or `None` if the
     /// instance does not exist.
     pub(crate) fn roll(&mut self, occasion: Occasion, host: HostId, sequence: u64) -> Option<Roll> {
-        let running = self.hosts[host].life.as_ref()?.instances.get(&sequence)?;
+        let running = self.hosts[host].process.as_ref()?.instances.get(&sequence)?;
         Some(self.dice.roll(occasion, host, running.id.as_str()))
     }
 
@@ -261,23 +264,23 @@ impl World {
     }
 
     fn child_gone(&mut self, host: HostId, sequence: u64, event: ChildEvent) {
-        let Some(this) = &mut self.hosts[host].life else { return };
+        let Some(this) = &mut self.hosts[host].process else { return };
         let Some(running) = this.instances.remove(&sequence) else { return };
         self.draw_monitors(host, sequence);
-        self.tell(&Seen::Ended { host, sequence });
+        self.notify_oracles(&Seen::Ended { host, sequence });
         // Report the queued messages as unhandled, except for the one in progress: a real instance may have begun to
         // handle it.
-        let queued: Vec<_> = running.mailbox.into_iter().skip(usize::from(running.in_hand)).collect();
+        let queued: Vec<_> = running.mailbox.into_iter().skip(usize::from(running.is_handling)).collect();
         if !queued.is_empty() {
             let event = ChildEvent::Unhandled { queued };
-            self.say(host, Arrival::Child { hub: running.hub.clone(), sequence, event });
+            self.send_child_event(host, Arrival::Child { hub: running.hub.clone(), sequence, event });
         }
-        self.say(host, Arrival::Child { hub: running.hub, sequence, event });
+        self.send_child_event(host, Arrival::Child { hub: running.hub, sequence, event });
     }
 
     /// Makes an instance exit with an error now. Returns false if it is not up.
     pub(crate) fn fail_child(&mut self, host: HostId, sequence: u64) -> bool {
-        let Some(this) = &self.hosts[host].life else { return false };
+        let Some(this) = &self.hosts[host].process else { return false };
         if this.instances.get(&sequence).is_none_or(|running| running.stage != Stage::Up) {
             return false;
         }

@@ -10,7 +10,7 @@ pub(crate) fn round_trip(message: &Message) -> Result<Message, String> {
 }
 
 /// Encodes `message`, applies `change` to the bytes, and decodes the result.
-pub(crate) fn changed(message: &Message, change: impl FnOnce(&mut Vec<u8>)) -> Result<Message, String> {
+pub(crate) fn round_trip_mutated(message: &Message, change: impl FnOnce(&mut Vec<u8>)) -> Result<Message, String> {
     let mut bytes = Vec::new();
     encode(message, &mut bytes).map_err(|error| error.to_string())?;
     change(&mut bytes);

@@ -18,7 +18,7 @@ use crate::oracles::bounds::Bounds;
 use crate::oracles::history::History;
 
 /// The shortest timeout of a call, and the shortest deadline of a leave, that counts as planned, in microseconds.
-pub(crate) const AMPLE: u64 = 5 * SECOND;
+pub(crate) const MIN_PLANNED_TIMEOUT: u64 = 5 * SECOND;
 
 /// The faults that a run may have. Each level allows those of the levels before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -75,9 +75,9 @@ impl Contract {
 
 /// The contract, and the facts that decide whether an act keeps it.
 #[derive(Debug)]
-pub(crate) struct Terms {
+pub(crate) struct ContractState {
     pub(crate) contract: Contract,
-    is_signed: bool,
+    is_enforced: bool,
     /// The checks that the contract turns on.
     pub(super) checks: Vec<Check>,
     /// The run's first settings, and its first number of nodes.
@@ -87,7 +87,7 @@ pub(crate) struct Terms {
     pub(super) is_whole: bool,
     has_formed: bool,
     /// The host that left or crashed while the cluster was whole. The others know all that it knew.
-    spare: Option<HostId>,
+    expendable: Option<HostId>,
     /// The hosts that counted when the cluster was last whole, each with its rule. A host is removed when it loses the
     /// quorum's state, is forgotten or follows another rule.
     pub(super) voters: BTreeMap<HostId, Partition>,
@@ -95,20 +95,20 @@ pub(crate) struct Terms {
     pub(super) quorum: usize,
 }
 
-impl Terms {
+impl ContractState {
     pub(super) fn new(signed: Option<Contract>, bounds: Bounds, nodes: usize) -> Self {
         let contract = signed.unwrap_or(Contract { faults: Faults::Remembered, quorum: true });
         let (checks, voters) = (contract.checks(&bounds, nodes), BTreeMap::new());
-        let is_signed = signed.is_some();
+        let is_enforced = signed.is_some();
         Self {
             contract,
-            is_signed,
+            is_enforced,
             checks,
             bounds,
             nodes,
             is_whole: false,
             has_formed: false,
-            spare: None,
+            expendable: None,
             voters,
             quorum: 0,
         }
@@ -117,65 +117,70 @@ impl Terms {
 
 impl World {
     /// Sets the contract, before the first act. Without one the run is a script.
-    pub(crate) fn sign(&mut self, contract: Option<Contract>) {
-        self.terms = Terms::new(contract, self.config.bounds, self.hosts.len());
-        self.watch.history = History::new(self.terms.checks.clone());
+    pub(crate) fn set_contract(&mut self, contract: Option<Contract>) {
+        self.contract_state = ContractState::new(contract, self.config.bounds, self.hosts.len());
+        self.observer.history = History::new(self.contract_state.checks.clone());
     }
 
     /// Whether the act may happen now. After the heal every run is a script.
     pub(crate) fn admits(&self, act: &Act) -> bool {
-        !self.terms.is_signed || matches!(act, Act::Heal { .. }) || self.after(act) == self.terms.contract
+        !self.contract_state.is_enforced
+            || matches!(act, Act::Heal { .. })
+            || self.contract_after(act) == self.contract_state.contract
     }
 
     /// Takes note of an act that is about to happen.
     pub(super) fn note_act(&mut self, act: &Act) {
-        self.terms.is_signed &= !matches!(act, Act::Heal { .. });
-        let contract = if self.terms.is_signed { self.terms.contract } else { self.after(act) };
+        self.contract_state.is_enforced &= !matches!(act, Act::Heal { .. });
+        let contract =
+            if self.contract_state.is_enforced { self.contract_state.contract } else { self.contract_after(act) };
         self.keep(contract);
         match *act {
             Act::Crash { host, .. } | Act::Leave { host, .. } | Act::RestoreBackup { host } if self.is_up(host) => {
-                if std::mem::take(&mut self.terms.is_whole) {
-                    self.terms.spare = Some(host);
+                if std::mem::take(&mut self.contract_state.is_whole) {
+                    self.contract_state.expendable = Some(host);
                 }
-                let truth = &self.watch.truth;
+                let truth = &self.observer.truth;
                 // A disk that its last incarnation has not written is taken for a backup.
-                let is_written = self.hosts[host].state.written_in == self.hosts[host].lives && !truth.joins(host);
-                if !is_written || !truth.disks || truth.older_release {
-                    self.terms.voters.remove(&host);
+                let is_written = self.hosts[host].state.written_in == self.hosts[host].incarnation
+                    && !truth.is_down_or_joining(host);
+                if !is_written || !truth.has_disks || truth.older_release {
+                    self.contract_state.voters.remove(&host);
                 }
             }
             _ => {}
         }
         if let Act::RestoreBackup { host } | Act::Forget { gone: host, .. } = act {
-            self.terms.voters.remove(host);
+            self.contract_state.voters.remove(host);
         }
     }
 
     fn keep(&mut self, contract: Contract) {
-        if std::mem::replace(&mut self.terms.contract, contract) != contract {
-            self.terms.checks = contract.checks(&self.terms.bounds, self.terms.nodes);
-            self.watch.history.checker.keep_only(&self.terms.checks);
+        if std::mem::replace(&mut self.contract_state.contract, contract) != contract {
+            self.contract_state.checks = contract.checks(&self.contract_state.bounds, self.contract_state.nodes);
+            self.observer.history.checker.keep_only(&self.contract_state.checks);
         }
     }
 
-    /// Lowers the contract if a leaver may take a start or stop with it that `host` has just answered. Guarantee 8 needs
-    /// a second member, and guarantee 3 a disk that knows the stop if the leaver returns to the nodes that were away.
+    /// Lowers the contract if a leaver may take a start or stop with it that `host` has just answered. Guarantee 8
+    /// needs a second member, and guarantee 3 a disk that knows the stop if the leaver returns to the nodes that were
+    /// away.
     pub(super) fn note_answer(&mut self, host: HostId, is_stop: bool) {
-        let truth = &self.watch.truth;
+        let truth = &self.observer.truth;
         let members = truth.hosts[host].view.len();
-        let is_unsaved = is_stop && truth.saves_states && !truth.disks && members < self.hosts.len();
+        let is_unsaved = is_stop && truth.saves_states && !truth.has_disks && members < self.hosts.len();
         let is_at_risk = self.is_leaving(host) && members < 2 || self.has_leaver() && is_unsaved;
-        if is_at_risk && self.terms.contract.faults == Faults::Remembered {
-            self.keep(self.terms.contract.with(Faults::Unforgotten));
+        if is_at_risk && self.contract_state.contract.faults == Faults::Remembered {
+            self.keep(self.contract_state.contract.with(Faults::Unforgotten));
         }
     }
 
     /// Notices that the cluster is whole.
-    pub(super) fn look_at_wholeness(&mut self) {
-        if self.terms.is_whole {
+    pub(super) fn observe_whole_cluster(&mut self) {
+        if self.contract_state.is_whole {
             return;
         }
-        let booted: Vec<HostId> = (0..self.hosts.len()).filter(|host| self.hosts[*host].lives > 0).collect();
+        let booted: Vec<HostId> = (0..self.hosts.len()).filter(|host| self.hosts[*host].incarnation > 0).collect();
         let Some(first) = booted.first().and_then(|host| self.hub(*host)) else { return };
         let with_metadata = self.share_metadata(&booted);
         let agrees = |hub: &Hub| {
@@ -186,13 +191,14 @@ impl World {
         if booted.len() > 1 && booted.iter().all(is_in) && first.view().len() == booted.len() {
             let voters = booted.into_iter().filter(|host| !self.is_forgotten(*host));
             let voters = voters.map(|host| (host, first.config().partition.clone())).collect();
-            (self.terms.voters, self.terms.quorum) = (voters, self.bounds_of(first.config()).quorum);
-            (self.terms.is_whole, self.terms.has_formed, self.terms.spare) = (true, true, None);
+            (self.contract_state.voters, self.contract_state.quorum) = (voters, self.bounds_of(first.config()).quorum);
+            (self.contract_state.is_whole, self.contract_state.has_formed, self.contract_state.expendable) =
+                (true, true, None);
         }
     }
 
     pub(crate) fn is_leaving(&self, host: HostId) -> bool {
-        self.hosts[host].life.as_ref().is_some_and(|life| life.leaving.is_some())
+        self.hosts[host].process.as_ref().is_some_and(|process| process.leaving.is_some())
     }
 
     fn takes_requests(&self, host: HostId) -> bool {
@@ -203,22 +209,28 @@ impl World {
         self.rollout.is_some() || (0..self.hosts.len()).any(|host| self.is_leaving(host))
     }
 
-    fn is_spare(&self, host: HostId) -> bool {
-        self.terms.spare == Some(host) && (!self.is_up(host) || self.is_leaving(host))
+    fn is_expendable(&self, host: HostId) -> bool {
+        self.contract_state.expendable == Some(host) && (!self.is_up(host) || self.is_leaving(host))
     }
 
     /// The strongest contract that holds after this act.
-    fn after(&self, act: &Act) -> Contract {
-        let contract = self.terms.contract;
+    fn contract_after(&self, act: &Act) -> Contract {
+        let contract = self.contract_state.contract;
         let planned_if = |is_planned: bool| {
-            contract.with(if is_planned && self.terms.has_formed { Faults::Planned } else { Faults::Remembered })
+            contract.with(if is_planned && self.contract_state.has_formed {
+                Faults::Planned
+            } else {
+                Faults::Remembered
+            })
         };
         let hosts = 0..self.hosts.len();
         match *act {
             Act::Boot { lower: false, .. } | Act::Save { .. } | Act::Quiet | Act::Uncut { .. } => contract,
-            Act::Heal { ref core, .. } if core.len() < hosts.len() => contract.with(Faults::Unforgotten),
+            Act::Heal { core: ref survivors, .. } if survivors.len() < hosts.len() => {
+                contract.with(Faults::Unforgotten)
+            }
             Act::Heal { .. } | Act::Cancel { .. } | Act::Explain { .. } | Act::Plan { .. } => contract,
-            Act::Call { host, timeout, .. } => planned_if(self.takes_requests(host) && timeout >= AMPLE),
+            Act::Call { host, timeout, .. } => planned_if(self.takes_requests(host) && timeout >= MIN_PLANNED_TIMEOUT),
             Act::Start { host, .. }
             | Act::GetOrStart { host, .. }
             | Act::Stop { host, .. }
@@ -243,12 +255,14 @@ impl World {
             Act::RestoreBackup { host } if self.is_up(host) => self.after_loss(host, false).with(Faults::Remembered),
             Act::RestoreBackup { .. } => Contract { quorum: false, ..contract.with(Faults::Unforgotten) },
             Act::Reconfigure => Contract { quorum: false, ..contract.with(Faults::Unforgotten) },
-            Act::Forget { gone, .. } if self.is_spare(gone) && !self.is_up(gone) => planned_if(false),
+            Act::Forget { gone, .. } if self.is_expendable(gone) && !self.is_up(gone) => planned_if(false),
             Act::Forget { .. } => contract.with(Faults::Any),
             Act::Wish { ref field, ref value, .. } | Act::Set { ref field, ref value, .. } => {
                 let mut hub = self.config.hub.clone();
-                let checks = hub.set(field, value).map(|()| contract.checks(&self.bounds_of(&hub), self.terms.nodes));
-                let keeps_all = checks.is_ok_and(|checks| self.terms.checks.iter().all(|it| checks.contains(it)));
+                let checks =
+                    hub.set(field, value).map(|()| contract.checks(&self.bounds_of(&hub), self.contract_state.nodes));
+                let keeps_all =
+                    checks.is_ok_and(|checks| self.contract_state.checks.iter().all(|it| checks.contains(it)));
                 let is_planned = ["distribution", "synchronization"].contains(&field.as_str());
                 Contract { quorum: contract.quorum && keeps_all, ..planned_if(is_planned) }
             }
@@ -260,29 +274,29 @@ impl World {
     }
 
     fn has_cut(&self) -> bool {
-        let (truth, hosts) = (&self.watch.truth, 0..self.hosts.len());
+        let (truth, hosts) = (&self.observer.truth, 0..self.hosts.len());
         hosts.clone().any(|one| truth.hosts[one].stalled || hosts.clone().any(|other| truth.is_cut(one, other)))
     }
 
     fn after_leave(&self, host: HostId, deadline: u64) -> Contract {
-        let faults = if deadline < AMPLE { Faults::Remembered } else { Faults::Planned };
+        let faults = if deadline < MIN_PLANNED_TIMEOUT { Faults::Remembered } else { Faults::Planned };
         self.after_loss(host, false).with(faults)
     }
 
     /// The contract after the end of a host's process. With `saves`, the process writes its disk to the last.
     fn after_loss(&self, host: HostId, saves: bool) -> Contract {
-        let contract = self.terms.contract;
+        let contract = self.contract_state.contract;
         if !self.is_up(host) {
             return contract;
         }
         let stays = |other: &HostId| {
-            *other != host && !self.is_leaving(*other) && self.watch.truth.hosts[*other].phase == Some(Phase::Ready)
+            *other != host && !self.is_leaving(*other) && self.observer.truth.hosts[*other].phase == Some(Phase::Ready)
         };
         let staying = self.up().into_iter().filter(stays).count();
-        let is_spare = self.is_spare(host) || self.terms.is_whole && self.rollout.is_none();
-        let is_saved = saves && self.watch.truth.disks;
+        let is_spare = self.is_expendable(host) || self.contract_state.is_whole && self.rollout.is_none();
+        let is_saved = saves && self.observer.truth.has_disks;
         let faults = match is_spare {
-            true if staying >= self.terms.bounds.quorum.max(2) => Faults::Planned,
+            true if staying >= self.contract_state.bounds.quorum.max(2) => Faults::Planned,
             _ if is_spare || is_saved && self.rollout.is_none() => Faults::Remembered,
             _ => Faults::Unforgotten,
         };

@@ -4,18 +4,18 @@
 use process_hub_core::internals::{HandoverStep, HubMessage, Message};
 
 use super::World;
-use super::dice::{Occasion, Oddity};
 use super::event::Event;
 use super::host::Arrival;
-use super::net::Letter;
+use super::net::InFlight;
+use super::quirks::{Occasion, QuirkKind};
 use crate::base::HostId;
 use crate::base::names::node_name;
 
 /// The longest delay of an acknowledgement, in microseconds. It is long enough that the peer has discarded its record
 /// of the acknowledged message by then.
-const LONGEST: u64 = 20_000_000;
+const MAX_ACK_DELAY: u64 = 20_000_000;
 /// The longest delay of a child event in the driver, in microseconds.
-const LATE: u64 = 300_000;
+const MAX_EVENT_DELAY: u64 = 300_000;
 
 fn acknowledges(body: &HubMessage) -> bool {
     match body {
@@ -28,53 +28,55 @@ fn acknowledges(body: &HubMessage) -> bool {
 impl World {
     /// Occasionally delays an acknowledgement, and returns true if so. It then arrives as a relayed message, so later
     /// messages overtake it.
-    pub(super) fn is_acknowledged_late(&mut self, host: HostId, peer: HostId, letter: &Letter) -> bool {
+    pub(super) fn is_acknowledged_late(&mut self, host: HostId, peer: HostId, letter: &InFlight) -> bool {
         let Message::Hub { hub, body } = &letter.message else { return false };
         if self.healed || !acknowledges(body) {
             return false;
         }
         let (rate, of) = (self.net_faults.acknowledged_late, node_name(peer));
         let Some(mut roll) =
-            self.dice.roll_for(Oddity::AcknowledgedLate, rate, Occasion::Acknowledge, host, of.as_str())
+            self.dice.roll_for(QuirkKind::AcknowledgedLate, rate, Occasion::Acknowledge, host, of.as_str())
         else {
             return false;
         };
         let Some(origin) = self.member(host) else { return false };
         self.count("acknowledged_late");
         let message = Message::Relayed { origin, hub: hub.clone(), body: body.clone() };
-        self.arrives_after(roll.span(100_000, LONGEST), peer, host, Letter { message, ..*letter });
+        self.arrives_after(roll.span(100_000, MAX_ACK_DELAY), peer, host, InFlight { message, ..*letter });
         true
     }
 
     /// Delivers a child event to its node. Events keep their order, so a delayed one also holds back those behind it.
-    pub(super) fn say(&mut self, host: HostId, said: Arrival) {
-        let rate = if self.healed { 0 } else { self.child_faults.told_late };
-        let odd =
-            self.dice.roll_for(Oddity::ToldLate, rate, Occasion::Tell, host, "").map(|mut roll| roll.span(10, LATE));
+    pub(super) fn send_child_event(&mut self, host: HostId, arrival: Arrival) {
+        let rate = if self.healed { 0 } else { self.child_faults.event_delayed };
+        let quirk = self
+            .dice
+            .roll_for(QuirkKind::ToldLate, rate, Occasion::ChildEvent, host, "")
+            .map(|mut roll| roll.span(10, MAX_EVENT_DELAY));
         let now = self.now;
-        let Some(life) = self.hosts[host].life.as_mut() else { return };
-        if odd.is_none() && life.told.is_empty() {
-            return self.arrive(host, said);
+        let Some(process) = self.hosts[host].process.as_mut() else { return };
+        if quirk.is_none() && process.delayed_events.is_empty() {
+            return self.arrive(host, arrival);
         }
-        life.told_until = life.told_until.max(now + odd.unwrap_or(0));
-        life.told.push_back(said);
-        let (at, life) = (life.told_until, life.number);
-        if odd.is_some() {
+        process.delayed_until = process.delayed_until.max(now + quirk.unwrap_or(0));
+        process.delayed_events.push_back(arrival);
+        let (at, incarnation) = (process.delayed_until, process.number);
+        if quirk.is_some() {
             self.count("told_late");
         }
-        self.queue.push(at, Event::Told { host, life });
+        self.queue.push(at, Event::DelayedChildReport { host, incarnation });
     }
 
-    pub(super) fn deliver_delayed_event(&mut self, host: HostId, life: u32) {
-        let this = self.hosts[host].life.as_mut().filter(|this| this.number == life);
-        if let Some(said) = this.and_then(|this| this.told.pop_front()) {
-            self.arrive(host, said);
+    pub(super) fn deliver_delayed_event(&mut self, host: HostId, incarnation: u32) {
+        let this = self.hosts[host].process.as_mut().filter(|this| this.number == incarnation);
+        if let Some(arrival) = this.and_then(|this| this.delayed_events.pop_front()) {
+            self.arrive(host, arrival);
         }
     }
 
-    /// The latest time to which the minimum gap between frames (`apart`) may postpone a frame's arrival. This limit
+    /// The latest time to which the minimum gap between frames (`frame_gap`) may postpone a frame's arrival. This limit
     /// keeps the frame within the maximum network delay that the checks assume.
-    pub(super) fn latest(&self) -> u64 {
-        if self.apart == 0 { 0 } else { self.now + self.config.bounds.delay / 2 }
+    pub(super) fn latest_arrival(&self) -> u64 {
+        if self.frame_gap == 0 { 0 } else { self.now + self.config.bounds.delay / 2 }
     }
 }

@@ -8,35 +8,37 @@ use process_hub_core::{Lane, LoadSample};
 use super::World;
 use super::host::{Arrival, Running};
 use super::moment::Moment;
-use super::net::{Frame, Letter};
-use super::traffic::Sort;
+use super::net::{Frame, InFlight};
+use super::traffic::MessageClass;
 use crate::base::HostId;
 use crate::base::random::{Purpose, Random};
 use crate::oracles::seen::Seen;
 
 impl World {
     /// Carries out one effect of the current step.
-    pub(crate) fn carry(&mut self, host: HostId, life: u32, effect: Effect, changed: &mut Vec<ChildId>) {
+    pub(crate) fn apply_effect(&mut self, host: HostId, incarnation: u32, effect: Effect, changed: &mut Vec<ChildId>) {
         if self.want_moments {
             self.note_moment(host, &effect);
         }
-        self.count_getter(host, &effect);
+        self.count_get_or_start(host, &effect);
         match effect {
             Effect::Send { to, lane, message: Packet(message) } => self.send(host, &to, lane, message),
-            Effect::Dial { addr } => self.dial(host, life, &addr),
+            Effect::Dial { addr } => self.dial(host, incarnation, &addr),
             Effect::Hangup { member, .. } => self.hangup(host, &member),
             Effect::Start { hub, pid, spec, standby, .. } => {
-                self.start_child(host, life, Running::starting(hub, spec.id.clone(), standby), pid.sequence);
+                self.start_child(host, incarnation, Running::starting(hub, spec.id.clone(), standby), pid.sequence);
             }
-            Effect::Alter { pid, spec, .. } => self.alter_child(host, life, pid.sequence, spec),
-            Effect::Stop { sequence, deadline, .. } => self.stop_child(host, life, sequence, deadline),
+            Effect::Alter { pid, spec, .. } => self.alter_child(host, incarnation, pid.sequence, spec),
+            Effect::Stop { sequence, deadline, .. } => self.stop_child(host, incarnation, sequence, deadline),
             // Simulated children ignore roles. The oracles see the effect itself.
             Effect::SetRole { .. } => {}
-            Effect::TakeState { sequence, attempt, .. } => self.take_state(host, life, sequence, attempt),
-            Effect::GiveState { sequence, state, why, .. } => self.give_state(host, life, sequence, state, &why),
-            Effect::Serve { sequence, .. } => self.serve_child(host, life, sequence),
+            Effect::TakeState { sequence, attempt, .. } => self.request_snapshot(host, incarnation, sequence, attempt),
+            Effect::GiveState { sequence, state, why, .. } => {
+                self.offer_state(host, incarnation, sequence, state, &why)
+            }
+            Effect::Serve { sequence, .. } => self.serve_child(host, incarnation, sequence),
             Effect::Deliver { hub, sequence, call, payload, .. } => {
-                self.deliver(host, life, hub, sequence, call, payload);
+                self.deliver(host, incarnation, hub, sequence, call, payload);
             }
             Effect::Reply { id, reply } => self.replied(host, id, reply),
             Effect::Hook { event, .. } => {
@@ -67,7 +69,7 @@ impl World {
         if random.chance(250_000) {
             return;
         }
-        let children = self.hosts[host].life.as_ref().map_or(0, |life| life.instances.len());
+        let children = self.hosts[host].process.as_ref().map_or(0, |process| process.instances.len());
         let sample = LoadSample {
             cpu_permille: u32::try_from(random.between(0, 1_000)).unwrap_or(0),
             run_queue: u32::try_from(random.log_between(1, 200)).unwrap_or(0),
@@ -85,8 +87,8 @@ impl World {
         if matches!(reply, Reply::Left(_) | Reply::HubLeft(Ok(_))) {
             self.left.push(host);
         }
-        if let (Reply::Stayed(_), Some(life)) = (&reply, &mut self.hosts[host].life) {
-            life.leaving.take_if(|leave| *leave == id);
+        if let (Reply::Stayed(_), Some(process)) = (&reply, &mut self.hosts[host].process) {
+            process.leaving.take_if(|leave| *leave == id);
             self.count("stayed_for_quorum");
         }
         if self.keep_replies {
@@ -109,10 +111,10 @@ impl World {
             let dir = usize::from(link.ends[0].host != host);
             (link.ends[1 - dir].member == *to).then_some((number, dir))
         });
-        let Some((link, dir)) = way else { return self.lose(number, "there was no link") };
+        let Some((link, dir)) = way else { return self.record_lost(number, "there was no link") };
         self.sent[host] += 1;
         if let Some(traffic) = &mut self.traffic {
-            *traffic.entry(Sort::of(&message)).or_default() += 1;
+            *traffic.entry(MessageClass::of(&message)).or_default() += 1;
         }
         if let Message::Hub { body: HubMessage::Batch { batch, .. }, .. } = &message
             && !(batch.starts.is_empty() && batch.stops.is_empty() && batch.rows.is_empty() && batch.gone.is_empty())
@@ -120,24 +122,26 @@ impl World {
             self.batches += 1;
         }
         let message = self.forge(host, peer, message);
-        let Some(message) = self.code(message).and_then(|message| self.in_version_of(link, message)) else { return };
-        let letter = Letter { number, message, encoding: self.hosts[host].encoding };
+        let Some(message) = self.through_codec(message).and_then(|message| self.in_version_of(link, message)) else {
+            return;
+        };
+        let letter = InFlight { number, message, encoding: self.hosts[host].encoding };
         if !self.is_acknowledged_late(host, peer, &letter) {
             self.enqueue(link, dir, lane, Frame::Message(letter));
         }
     }
 
     /// Records a lost message in the history, if one is kept.
-    pub(crate) fn lose(&mut self, number: u64, why: &str) {
+    pub(crate) fn record_lost(&mut self, number: u64, why: &str) {
         if let Some(history) = &mut self.history {
             history.lost(self.now, number, why);
         }
     }
 
     /// Delivers a message to a node.
-    fn hand_over(&mut self, host: HostId, from: Member, letter: Letter) {
-        if !self.reads(host, &letter) {
-            return self.lose(letter.number, "it was in another encoding");
+    fn deliver_to_node(&mut self, host: HostId, from: Member, letter: InFlight) {
+        if !self.can_decode(host, &letter) {
+            return self.record_lost(letter.number, "it was in another encoding");
         }
         // Sometimes deliver a misaddressed copy first. That runs an extra step, so it must happen before the history
         // records the real message's arrival.
@@ -145,12 +149,12 @@ impl World {
         if let Some(history) = &mut self.history {
             history.arriving(letter.number);
         }
-        self.overhear(host, &letter.message);
+        self.capture(host, &letter.message);
         self.step(host, Input::Message { from, message: Packet(letter.message) });
     }
 
     /// Encodes and decodes a message, in runs that have `codec` enabled.
-    fn code(&mut self, message: Message) -> Option<Message> {
+    fn through_codec(&mut self, message: Message) -> Option<Message> {
         if !self.net_faults.codec {
             return Some(message);
         }
@@ -158,12 +162,12 @@ impl World {
         match super::codec::round_trip(&message) {
             Ok(decoded) => {
                 if decoded != message {
-                    self.watch.fail("S27", self.now, "a message does not survive its encoding".to_owned());
+                    self.observer.fail("S27", self.now, "a message does not survive its encoding".to_owned());
                 }
                 Some(decoded)
             }
             Err(error) => {
-                self.watch.fail("S27", self.now, format!("a message that was sent does not decode: {error}"));
+                self.observer.fail("S27", self.now, format!("a message that was sent does not decode: {error}"));
                 None
             }
         }
@@ -171,19 +175,19 @@ impl World {
 
     /// Passes an incoming event to the host's node, unless the event is stale, such as a frame on a link that has been
     /// replaced.
-    pub(crate) fn take(&mut self, host: HostId, arrival: Arrival) {
+    pub(crate) fn handle_arrival(&mut self, host: HostId, arrival: Arrival) {
         match arrival {
             Arrival::Frame { link, dir, letter } => {
                 let Some(from) = self.peer_of(host, link, dir) else {
-                    return self.lose(letter.number, "its link was replaced");
+                    return self.record_lost(letter.number, "its link was replaced");
                 };
-                self.hand_over(host, from, letter);
+                self.deliver_to_node(host, from, letter);
             }
             Arrival::Accept { link, dial } => self.accept(host, link, dial),
-            Arrival::Syn { dial } => self.answer(host, dial),
+            Arrival::Syn { dial } => self.answer_dial(host, dial),
             Arrival::Fin { link, dir } => self.end_of_link(host, link, dir),
             Arrival::DialFailed { dial, reason } => self.dial_failed(host, dial, reason),
-            Arrival::Late { from, letter } => {
+            Arrival::LateFrame { from, letter } => {
                 // Deliver a delayed relayed message over the current link to the node that relayed it (`from`).
                 let Some(link) = self.net.slot(host, from) else { return };
                 let Some(member) = self.net.links.get(&link).map(|link| {
@@ -195,9 +199,9 @@ impl World {
                 self.count("relayed_frame_astray");
                 // A frame that crosses a cut makes the link look alive, so the relays take over that much later.
                 if self.net.is_cut(from, host) {
-                    self.tell(&Seen::Disturbed { host });
+                    self.notify_oracles(&Seen::Disturbed { host });
                 }
-                self.hand_over(host, member, letter);
+                self.deliver_to_node(host, member, letter);
             }
             Arrival::Child { hub, sequence, event } => self.step(host, Input::Child { hub, sequence, event }),
             Arrival::Load { hub, sample } => self.step(host, Input::Load { hub, sample }),

@@ -4,17 +4,17 @@
 use process_hub_core::wire::{ENCODING, VERSIONS};
 
 use super::World;
-use super::net::Letter;
+use super::net::InFlight;
 use crate::base::HostId;
 use crate::oracles::seen::Seen;
 
 impl World {
     /// Sets a host's encoding. If that is a change, its running process crashes.
-    pub(crate) fn speak(&mut self, host: HostId, encoding: i8) {
+    pub(crate) fn set_encoding(&mut self, host: HostId, encoding: i8) {
         if self.hosts[host].encoding != encoding {
             self.crash(host, false);
             self.hosts[host].encoding = encoding;
-            self.tell(&Seen::Speaks { host, encoding });
+            self.notify_oracles(&Seen::EncodingSet { host, encoding });
         }
     }
 
@@ -25,18 +25,18 @@ impl World {
         encodings.max_by_key(|encoding| (speakers(*encoding), *encoding)).unwrap_or_default()
     }
 
-    /// Whether the operator restarts a host after the faults, because it was forgotten, or its settings, release, child types or
-    /// encoding differ.
-    pub(crate) fn is_odd(&self, host: HostId) -> bool {
-        self.hosts[host].skewed
+    /// Whether the operator restarts a host after the faults, because it was forgotten, or its settings, release, child
+    /// types or encoding differ.
+    pub(crate) fn needs_restart(&self, host: HostId) -> bool {
+        self.hosts[host].has_skewed_settings
             || self.is_forgotten(host)
-            || self.is_held_back(host)
+            || self.cannot_change_settings(host)
             || self.is_retyped(host)
             || self.hosts[host].encoding != self.common_encoding()
     }
 
     /// Whether a host uses the message's encoding. If not, checks that its decoder rejects the message.
-    pub(super) fn reads(&mut self, host: HostId, letter: &Letter) -> bool {
+    pub(super) fn can_decode(&mut self, host: HostId, letter: &InFlight) -> bool {
         let newer = letter.encoding.wrapping_sub(self.hosts[host].encoding);
         if newer == 0 {
             return true;
@@ -46,9 +46,9 @@ impl World {
         // build supports.
         let apart = i8::try_from(VERSIONS.len()).unwrap_or(i8::MAX);
         let first = ENCODING.wrapping_add_signed(newer.saturating_mul(apart));
-        if super::codec::changed(&letter.message, |bytes| bytes[0] = first).is_ok() {
+        if super::codec::round_trip_mutated(&letter.message, |bytes| bytes[0] = first).is_ok() {
             let text = format!("n{} takes a message in another encoding for one in its own", host + 1);
-            self.watch.fail("CFG", self.now, text);
+            self.observer.fail("CFG", self.now, text);
         }
         false
     }

@@ -25,19 +25,19 @@ pub(crate) enum Event {
     /// The dialler gives up.
     DialTimeout { dial: u32 },
     /// An instance makes its next scheduled step.
-    Child { host: HostId, life: u32, sequence: u64, step: ChildStep },
+    Child { host: HostId, incarnation: u32, sequence: u64, step: ChildStep },
     /// The driver delivers a delayed child event to its node.
-    Told { host: HostId, life: u32 },
+    DelayedChildReport { host: HostId, incarnation: u32 },
     /// A delayed or duplicated relayed frame arrives.
-    Late { index: usize },
+    LateFrame { index: usize },
     /// A congested queue has drained.
     Drain { link: u32, dir: usize },
     /// A host's disk writes the next part of a save.
-    Save { host: HostId, life: u32 },
+    Save { host: HostId, incarnation: u32 },
     /// A host's disk reads the next part of a restore.
-    Restore { host: HostId, life: u32 },
+    Restore { host: HostId, incarnation: u32 },
     /// A host's disk finishes a write of the durable state.
-    Persist { host: HostId, life: u32 },
+    Persist { host: HostId, incarnation: u32 },
 }
 
 /// A scheduled step of an instance.
@@ -60,10 +60,10 @@ pub(crate) enum ChildStep {
     /// The instance finishes handling its current message.
     Handle,
     /// The instance's snapshot is ready.
-    Prepared { attempt: u32 },
+    SnapshotReady { attempt: u32 },
     /// The instance has adopted a handed-over state.
-    Took,
-    /// The alter handlers (hooks that may change a spec before the start) have returned the instance's spec.
+    StateAdopted,
+    /// The alter handlers have returned the instance's spec.
     Altered,
     /// The instance's idle time is over.
     Idle,

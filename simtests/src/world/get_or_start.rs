@@ -12,8 +12,8 @@ use crate::base::HostId;
 
 impl World {
     /// Cancels the host's latest unanswered get-or-start request for `child`, if there is one.
-    pub(super) fn cancel_getter(&mut self, host: HostId, child: &ChildId) {
-        if let Some(id) = self.watch.truth.ledger.last_getter(host, child) {
+    pub(super) fn cancel_get_or_start(&mut self, host: HostId, child: &ChildId) {
+        if let Some(id) = self.observer.truth.ledger.last_get_or_start(host, child) {
             self.count("getter_cancelled");
             self.arrive(host, Arrival::Cancel { id });
         }
@@ -22,9 +22,9 @@ impl World {
     /// Counts a race: `host` receives a get-or-start request for a child that it does not know, while another host has
     /// an unanswered one for the same child.
     pub(super) fn count_race(&mut self, host: HostId, id: &ChildId) {
-        let ledger = &self.watch.truth.ledger;
-        let races = (0..self.hosts.len()).any(|other| other != host && ledger.has_getter(other, id));
-        if !races || ledger.shown(host, id).is_some() {
+        let ledger = &self.observer.truth.ledger;
+        let races = (0..self.hosts.len()).any(|other| other != host && ledger.has_get_or_start(other, id));
+        if !races || ledger.listed_version(host, id).is_some() {
             return;
         }
         let was_stopped = ledger.starts.values().any(|start| start.id.as_ref() == Some(id) && start.stopped);
@@ -33,7 +33,7 @@ impl World {
 
     /// Counts the replies to get-or-start requests by outcome, and the starts that these requests forward to another
     /// node.
-    pub(super) fn count_getter(&mut self, host: HostId, effect: &Effect) {
+    pub(super) fn count_get_or_start(&mut self, host: HostId, effect: &Effect) {
         let name = match effect {
             Effect::Reply { reply: Reply::GetOrStart(outcome), .. } => match outcome {
                 Ok(GetOrStartOutcome::Started) => "getter_started",

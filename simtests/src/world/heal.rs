@@ -5,43 +5,43 @@ use super::{NetFaults, World};
 use crate::base::HostId;
 use crate::oracles::seen::Seen;
 
-/// Ends all faults. The `core` hosts are up and connected from now on; the others stay dead or cut off. No running
+/// Ends all faults. The `survivors` are up and connected from now on; the others stay dead or cut off. No running
 /// node of the core is restarted, unless its encoding differs.
-pub(super) fn heal(world: &mut World, core: &[HostId], crashed: &[HostId], silenced: &[HostId]) {
+pub(super) fn heal(world: &mut World, survivors: &[HostId], crashed: &[HostId], silenced: &[HostId]) {
     world.healed = true;
-    world.note_mishap();
-    world.watch.truth.troubled_until = world.watch.truth.troubled_until.min(world.now);
+    world.note_quirk();
+    world.observer.truth.troubled_until = world.observer.truth.troubled_until.min(world.now);
     world.rollout = None;
     world.two_releases &= !world.may_have_other_settings();
     world.want_moments = false;
     world.child_faults = ChildFaults::default();
     world.net_faults =
         NetFaults { jitter: world.net_faults.jitter, codec: world.net_faults.codec, ..NetFaults::default() };
-    let astray: Vec<_> = world.late.iter_mut().filter_map(Option::take).collect();
-    astray.iter().for_each(|(.., letter)| world.lose(letter.number, "it went astray"));
+    let astray: Vec<_> = world.late_frames.iter_mut().filter_map(Option::take).collect();
+    astray.iter().for_each(|(.., letter)| world.record_lost(letter.number, "it went astray"));
     let (hosts, encoding) = (world.hosts.len(), world.common_encoding());
     for host in 0..hosts {
-        world.hosts[host].service = 0;
+        world.hosts[host].service_time = 0;
         world.hosts[host].busy_until = world.hosts[host].busy_until.min(world.now);
         world.wake_at(host, world.now);
         world.end_hangs(host);
-        world.speak(host, encoding);
+        world.set_encoding(host, encoding);
         if crashed.contains(&host) || silenced.contains(&host) {
             world.crash(host, silenced.contains(&host));
         }
-        if core.contains(&host) && !world.is_up(host) {
+        if survivors.contains(&host) && !world.is_up(host) {
             world.boot(host, false);
         }
     }
     // The final checks need a single set of settings, so crash the hosts outside the core.
     if world.settings_differ() {
-        (0..hosts).filter(|host| !core.contains(host)).for_each(|host| world.crash(host, false));
+        (0..hosts).filter(|host| !survivors.contains(host)).for_each(|host| world.crash(host, false));
     }
     for from in 0..hosts {
         for to in 0..hosts {
             world.net.set_slow(from, to, 1);
-            if core.contains(&from) && core.contains(&to) {
-                world.mend(from, to);
+            if survivors.contains(&from) && survivors.contains(&to) {
+                world.uncut_all(from, to);
             } else if from != to {
                 world.cut(from, to);
             }
@@ -51,16 +51,16 @@ pub(super) fn heal(world: &mut World, core: &[HostId], crashed: &[HostId], silen
     for link in links {
         (0..2).for_each(|dir| world.drain(link, dir));
     }
-    world.resume_work(core);
+    world.resume_work(survivors);
 }
 
 impl World {
     /// Undoes the operators' commands unless they are to last, and gives the second hub its children.
-    pub(crate) fn resume_work(&mut self, core: &[HostId]) {
-        if !self.steered {
-            self.undo_steering(core);
+    pub(crate) fn resume_work(&mut self, survivors: &[HostId]) {
+        if !self.has_lasting_steering {
+            self.undo_steering(survivors);
         }
-        core.iter().for_each(|host| self.start_neighbours_children(*host));
-        self.tell(&Seen::Healed { core });
+        survivors.iter().for_each(|host| self.start_second_hub_children(*host));
+        self.notify_oracles(&Seen::Healed { survivors });
     }
 }

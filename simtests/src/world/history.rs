@@ -10,14 +10,14 @@ use crate::oracles::seen::{Seen, Violation};
 
 /// Turns the simulator's observations into a history.
 #[derive(Debug)]
-pub(crate) struct Tap(Recorder);
+pub(crate) struct HistoryTap(Recorder);
 
 /// The number of the lane (a node's timeline in the viewer) that shows a host. It equals the host's index.
 fn lane(host: HostId) -> u32 {
     u32::try_from(host).unwrap_or(u32::MAX)
 }
 
-impl Tap {
+impl HistoryTap {
     pub(crate) fn new(about: About) -> Self {
         Self(Recorder::new(about))
     }
@@ -39,7 +39,7 @@ impl Tap {
             Seen::Ended { host, sequence } => {
                 tap.happens(now, lane(host), What::Down, &format!("instance {sequence} has ended"), Some(sequence));
             }
-            Seen::Took { host, sequence, state, merge, .. } => {
+            Seen::StateAdopted { host, sequence, state, merge, .. } => {
                 let way = if merge { "merged" } else { "taken over" };
                 let text = format!("instance {sequence} has {way} version {} of the state", state.value);
                 tap.happens(now, lane(host), What::Child, &text, Some(sequence));

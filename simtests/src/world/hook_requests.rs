@@ -7,13 +7,12 @@ use process_hub_core::id::ChildId;
 
 use super::World;
 use super::act::{Act, Declared, Restarts};
-use super::dice::{Occasion, Oddity};
 use super::host::Arrival;
+use super::quirks::{Occasion, QuirkKind};
 use crate::base::HostId;
 
-/// The lowest version (the number that identifies a start) that hook handlers give their starts. The versions of
-/// ordinary callers stay below it.
-const VERSIONS: u64 = 1 << 48;
+/// The lowest version that hook handlers give their starts. The versions of ordinary callers stay below it.
+const FIRST_VERSION: u64 = 1 << 48;
 
 /// The timeout of a hook handler's request, in microseconds.
 const TIMEOUT: u64 = 5_000_000;
@@ -39,20 +38,20 @@ impl World {
     /// Simulates a hook handler that sometimes sends a start, stop or explain request. The request names either the
     /// event's child or a child with an adjacent number, such as `c5` for `c4`.
     pub(super) fn ask_in_hook(&mut self, host: HostId, event: &HookEvent) {
-        let rate = self.child_faults.hook_asks;
+        let rate = self.child_faults.hook_requests;
         let Some(id) = child(event) else { return };
         let Some(number) = id.as_str().strip_prefix('c').and_then(|digits| digits.parse::<usize>().ok()) else {
             return;
         };
-        let Some(mut roll) = self.dice.roll_for(Oddity::HookAsks, rate, Occasion::Hook, host, id.as_str()) else {
+        let Some(mut roll) = self.dice.roll_for(QuirkKind::HookAsks, rate, Occasion::Hook, host, id.as_str()) else {
             return;
         };
         let child = if roll.coin() { number } else { number ^ 1 };
         let id = self.next_request_id();
-        let act = match roll.some(3) {
+        let act = match roll.below(3) {
             0 => {
                 let declared =
-                    Declared { child, version: VERSIONS + id.0, restart: Restarts::Permanent, tagged: false };
+                    Declared { child, version: FIRST_VERSION + id.0, restart: Restarts::Permanent, tagged: false };
                 let hub = &self.config.hub;
                 let guided = hub.distribution == Distribution::Guided;
                 let mapped = if guided { hub.redundancy.copies(self.config.nodes.len()) } else { 0 };

@@ -10,8 +10,8 @@ use process_hub_core::driver::{ChildEvent, Request, SearchEvent};
 use process_hub_core::id::{Boot, ChildId, HubId, Member, RequestId};
 use process_hub_core::{DialFailure, LoadSample, Node, Queued, Time};
 
-use super::disk::Unfinished;
-use super::net::Letter;
+use super::disk::PendingSave;
+use super::net::InFlight;
 use super::state_file::StateFile;
 use crate::base::HostId;
 
@@ -20,8 +20,8 @@ use crate::base::HostId;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Clock {
     /// The true time at which the clock started.
-    pub(crate) began: u64,
-    /// The clock's reading at `began`, in microseconds.
+    pub(crate) began_at: u64,
+    /// The clock's reading at `began_at`, in microseconds.
     pub(crate) offset: u64,
     /// The clock's drift, in parts per million. Positive is fast.
     pub(crate) ppm: i64,
@@ -32,21 +32,21 @@ const MILLION: i128 = 1_000_000;
 impl Clock {
     /// The clock's reading at the true time `now`.
     pub(crate) fn at(self, now: u64) -> Time {
-        let run = i128::from(now.saturating_sub(self.began)) * (MILLION + i128::from(self.ppm)) / MILLION;
+        let run = i128::from(now.saturating_sub(self.began_at)) * (MILLION + i128::from(self.ppm)) / MILLION;
         Time(self.offset.saturating_add(u64::try_from(run).unwrap_or(0)))
     }
 
     /// The true time, in microseconds, that the clock takes to advance by `span`.
-    pub(crate) fn lasts(self, span: Duration) -> u64 {
+    pub(crate) fn true_duration(self, span: Duration) -> u64 {
         let span = i128::try_from(span.as_micros()).unwrap_or(i128::MAX >> 32);
         u64::try_from(span * MILLION / (MILLION + i128::from(self.ppm))).unwrap_or(u64::MAX)
     }
 
     /// The first true time at which the clock shows `time` or more.
-    pub(crate) fn when(self, time: Time) -> u64 {
+    pub(crate) fn true_time_of(self, time: Time) -> u64 {
         let run = i128::from(time.0.saturating_sub(self.offset));
         let rate = MILLION + i128::from(self.ppm);
-        self.began.saturating_add(u64::try_from((run * MILLION + rate - 1) / rate).unwrap_or(u64::MAX))
+        self.began_at.saturating_add(u64::try_from((run * MILLION + rate - 1) / rate).unwrap_or(u64::MAX))
     }
 }
 
@@ -56,7 +56,7 @@ pub(crate) enum Arrival {
     Frame {
         link: u32,
         dir: usize,
-        letter: Letter,
+        letter: InFlight,
     },
     /// The dialler learns that its link is open.
     Accept {
@@ -74,9 +74,9 @@ pub(crate) enum Arrival {
         dial: u32,
         reason: DialFailure,
     },
-    Late {
+    LateFrame {
         from: HostId,
-        letter: Letter,
+        letter: InFlight,
     },
     Child {
         hub: HubId,
@@ -147,22 +147,22 @@ pub(crate) struct Running {
     /// The instance has asked to defer its move.
     pub(crate) defers: bool,
     /// The instance was asked to stop while it was still starting.
-    pub(crate) doomed: bool,
+    pub(crate) is_stop_requested: bool,
     /// The child's state: a counter of handled messages.
     pub(crate) value: u64,
     /// The operations that went into the state.
     pub(crate) operations: Vec<u64>,
     pub(crate) mailbox: VecDeque<Queued>,
     /// The instance is handling the first message of its mailbox.
-    pub(crate) in_hand: bool,
+    pub(crate) is_handling: bool,
     /// The instance is a standby and does not serve yet.
     pub(crate) standby: bool,
     /// The instance has delivered a snapshot and handles no messages.
     pub(crate) frozen: bool,
     /// The attempt number of a pending snapshot request.
-    pub(crate) taking: Option<u32>,
+    pub(crate) snapshot_attempt: Option<u32>,
     /// A received state that is not yet adopted, and whether to merge it.
-    pub(crate) given: Option<(bytes::Bytes, bool)>,
+    pub(crate) incoming_state: Option<(bytes::Bytes, bool)>,
 }
 
 impl Running {
@@ -173,22 +173,22 @@ impl Running {
             hangs: false,
             defers: false,
             stage: Stage::Starting,
-            doomed: false,
+            is_stop_requested: false,
             value: 0,
             operations: Vec::new(),
             mailbox: VecDeque::new(),
-            in_hand: false,
+            is_handling: false,
             standby,
             frozen: false,
-            taking: None,
-            given: None,
+            snapshot_attempt: None,
+            incoming_state: None,
         }
     }
 }
 
 /// One incarnation of a node.
 #[derive(Debug)]
-pub(crate) struct Life {
+pub(crate) struct Process {
     pub(crate) number: u32,
     pub(crate) node: Node,
     pub(crate) shortcuts: super::shortcuts::Shortcuts,
@@ -198,16 +198,15 @@ pub(crate) struct Life {
     /// The end of the lease, and the lineage and ballot, that the hub last reported.
     pub(crate) lease: Option<Time>,
     pub(crate) ballot: Option<(u32, u64)>,
-    /// For each instance whose alter handler (user code that may change a spec before the start) is still running, the
-    /// spec that the handler will return.
+    /// For each instance whose alter handler is still running, the spec that the handler will return.
     pub(crate) altering: BTreeMap<u64, std::sync::Arc<process_hub_core::spec::ChildSpec>>,
     /// The view hash that was last seen, so that a change is noticed cheaply.
     pub(crate) view_hash: u64,
     pub(crate) phase: Option<process_hub_core::Phase>,
     pub(crate) leaving: Option<RequestId>,
-    /// Delayed child events. The last one is delivered at `told_until`.
-    pub(crate) told: VecDeque<Arrival>,
-    pub(crate) told_until: u64,
+    /// Delayed child events. The last one is delivered at `delayed_until`.
+    pub(crate) delayed_events: VecDeque<Arrival>,
+    pub(crate) delayed_until: u64,
     /// The parts of an earlier incarnation's saved data that this incarnation has yet to restore.
     pub(crate) to_restore: VecDeque<Vec<u8>>,
 }
@@ -217,8 +216,8 @@ pub(crate) struct Life {
 pub(crate) struct Host {
     pub(crate) config: NodeConfig,
     pub(crate) clock: Clock,
-    pub(crate) life: Option<Life>,
-    pub(crate) lives: u32,
+    pub(crate) process: Option<Process>,
+    pub(crate) incarnation: u32,
     /// Whether the last incarnation left gracefully.
     pub(crate) has_left: bool,
     /// Whether the incarnation before this one left gracefully. Its leave message may arrive late.
@@ -227,7 +226,7 @@ pub(crate) struct Host {
     /// not answer at all.
     pub(crate) powered: bool,
     /// Whether this host's hub has different settings from the other hosts.
-    pub(crate) skewed: bool,
+    pub(crate) has_skewed_settings: bool,
     /// Which per-node setting is changed on this host, if any.
     pub(crate) setting: Option<u8>,
     /// The version of the wire encoding that this host uses, relative to the version that all hosts start with.
@@ -248,7 +247,7 @@ pub(crate) struct Host {
     /// The incarnation that saved last, and the fingerprint of that save.
     pub(crate) saved: Option<(u32, u64)>,
     /// The save in progress.
-    pub(crate) unfinished: Option<Unfinished>,
+    pub(crate) pending_save: Option<PendingSave>,
     pub(crate) state: StateFile,
     pub(crate) backup: Option<super::backup::Backup>,
     /// The last incarnation that an operator has tried to forget.
@@ -257,7 +256,7 @@ pub(crate) struct Host {
     /// The host handles nothing until this time, because it is paused or slow.
     pub(crate) busy_until: u64,
     /// The time that the host takes for one input, in microseconds. A step that does much costs a multiple of it.
-    pub(crate) service: u64,
+    pub(crate) service_time: u64,
     /// When a slow host finished its last tick.
     pub(crate) ticked_at: u64,
     pub(crate) wake_at: Option<u64>,
@@ -271,12 +270,12 @@ impl Host {
         Self {
             config,
             clock,
-            life: None,
-            lives: 0,
+            process: None,
+            incarnation: 0,
             has_left: false,
             left_before: false,
             powered: true,
-            skewed: false,
+            has_skewed_settings: false,
             setting: None,
             encoding: 0,
             protocols: Vec::new(),
@@ -288,11 +287,11 @@ impl Host {
             boots: Vec::new(),
             disk: Vec::new(),
             saved: None,
-            unfinished: None,
+            pending_save: None,
             state: StateFile::default(),
             inbox: VecDeque::new(),
             busy_until: 0,
-            service: 0,
+            service_time: 0,
             ticked_at: 0,
             wake_at: None,
             tick_at: None,
@@ -350,15 +349,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn when_returns_earliest_matching_time() {
+    fn true_time_is_the_earliest_match() {
         for ppm in [-200, -1, 0, 1, 200] {
-            let clock = Clock { began: 55_555, offset: 12_345_678, ppm };
+            let clock = Clock { began_at: 55_555, offset: 12_345_678, ppm };
             for wait in [0, 1, 999, 1_000_000, 77_777_777] {
                 let wanted = Time(clock.offset + wait);
-                let when = clock.when(wanted);
+                let when = clock.true_time_of(wanted);
                 assert!(clock.at(when) >= wanted, "{ppm} {wait}");
                 assert!(
-                    when == clock.began || clock.at(when - 1) < wanted,
+                    when == clock.began_at || clock.at(when - 1) < wanted,
                     "{ppm} {wait}: not a moment later than needed"
                 );
             }

@@ -5,28 +5,28 @@
 use process_hub_core::internals::{HubMessage, Message, WireContext};
 
 use super::World;
-use super::dice::{Occasion, Oddity, Roll};
+use super::quirks::{Occasion, QuirkKind, Roll};
 use crate::base::HostId;
 use crate::base::names::node_name;
 
 /// The share of the insider's messages that are forged, in millionths.
-const FORGED: u32 = 200_000;
+const FORGED_SHARE: u32 = 200_000;
 /// How many received messages the insider keeps for replay.
-const REMEMBERED: usize = 64;
+const MAX_CAPTURED: usize = 64;
 
 impl World {
     /// Keeps a message that the insider received, for later replay.
-    pub(super) fn overhear(&mut self, host: HostId, message: &Message) {
+    pub(super) fn capture(&mut self, host: HostId, message: &Message) {
         let (Message::Hub { body, .. } | Message::Relayed { body, .. } | Message::Relay { body, .. }) = message else {
             return;
         };
         if self.insider != Some(host) || !self.may_forge(body) {
             return;
         }
-        if self.overheard.len() == REMEMBERED {
-            self.overheard.pop_front();
+        if self.captured.len() == MAX_CAPTURED {
+            self.captured.pop_front();
         }
-        self.overheard.push_back(body.clone());
+        self.captured.push_back(body.clone());
     }
 
     /// The message that a host really sends: `message`, or sometimes a forgery if the host is the insider.
@@ -39,16 +39,17 @@ impl World {
             return message;
         }
         let of = node_name(peer);
-        let Some(mut roll) = self.dice.roll_for(Oddity::Forged, FORGED, Occasion::Send, host, of.as_str()) else {
+        let Some(mut roll) = self.dice.roll_for(QuirkKind::Forged, FORGED_SHARE, Occasion::Send, host, of.as_str())
+        else {
             return message;
         };
         let hub = hub.clone();
-        let ways = if self.watch.truth.in_all_names { 4 } else { 3 };
-        let forged = match roll.some(ways) {
-            0 | 1 => changed(&message, &mut roll),
+        let ways = if self.observer.truth.insider_impersonates { 4 } else { 3 };
+        let forged = match roll.below(ways) {
+            0 | 1 => flip_bits(&message, &mut roll),
             2 => self.pick_received_message(&mut roll).map(|body| Message::Hub { hub, body }),
             _ => {
-                let other = roll.some(self.hosts.len());
+                let other = roll.below(self.hosts.len());
                 let origin = self.member(other).filter(|_| other != host && other != peer);
                 let body = self.pick_received_message(&mut roll);
                 origin.zip(body).map(|(origin, body)| Message::Relayed { origin, hub, body })
@@ -61,30 +62,30 @@ impl World {
     }
 
     /// Whether the insider may forge this message. Receivers cannot verify data that is forwarded for other members, so
-    /// such data is forged only in runs where the insider impersonates others (`in_all_names`). Those runs check fewer
+    /// such data is forged only in runs where the insider impersonates others (`insider_impersonates`). Those runs check fewer
     /// guarantees.
     fn may_forge(&self, body: &HubMessage) -> bool {
-        self.watch.truth.in_all_names || !speaks_for_others(body)
+        self.observer.truth.insider_impersonates || !carries_third_party_data(body)
     }
 
     fn pick_received_message(&self, roll: &mut Roll) -> Option<HubMessage> {
-        let at = roll.some(self.overheard.len().max(1));
-        self.overheard.get(at).cloned()
+        let at = roll.below(self.captured.len().max(1));
+        self.captured.get(at).cloned()
     }
 }
 
 /// Flips a few bits of a message. Returns `None` unless the result decodes to a different hub message. Also returns
 /// `None` if the result carries data on behalf of other members and the original did not.
-fn changed(message: &Message, roll: &mut Roll) -> Option<Message> {
-    let changed = super::codec::changed(message, |bytes| {
-        for _ in 0..=roll.some(3) {
-            let at = roll.some(bytes.len());
-            bytes[at] ^= 1 << roll.some(8);
+fn flip_bits(message: &Message, roll: &mut Roll) -> Option<Message> {
+    let changed = super::codec::round_trip_mutated(message, |bytes| {
+        for _ in 0..=roll.below(3) {
+            let at = roll.below(bytes.len());
+            bytes[at] ^= 1 << roll.below(8);
         }
     });
     let same = |changed: &Message| match (changed, message) {
         (Message::Hub { body: new, .. }, Message::Hub { body: old, .. }) => {
-            speaks_for_others(new) <= speaks_for_others(old)
+            carries_third_party_data(new) <= carries_third_party_data(old)
         }
         _ => false,
     };
@@ -93,8 +94,8 @@ fn changed(message: &Message, roll: &mut Roll) -> Option<Message> {
 
 /// Whether a message carries data on behalf of others: their changes, their specs, or an operator's order to forget a
 /// node's name. Only a restart of the forgotten node undoes that order.
-fn speaks_for_others(body: &HubMessage) -> bool {
-    let forgets = |context: &WireContext| context.names.iter().any(|life| life.forgotten);
+fn carries_third_party_data(body: &HubMessage) -> bool {
+    let forgets = |context: &WireContext| context.names.iter().any(|incarnation| incarnation.forgotten);
     match body {
         HubMessage::Rumor { .. } => true,
         HubMessage::Batch { batch, .. } => !batch.starts.is_empty(),
@@ -102,7 +103,7 @@ fn speaks_for_others(body: &HubMessage) -> bool {
         HubMessage::Same { context, .. }
         | HubMessage::Digests { context, .. }
         | HubMessage::PullRange { context, .. } => forgets(context),
-        HubMessage::Hello(hello) => hello.known.as_ref().is_some_and(|life| life.forgotten),
+        HubMessage::Hello(hello) => hello.known.as_ref().is_some_and(|incarnation| incarnation.forgotten),
         _ => false,
     }
 }

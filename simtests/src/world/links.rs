@@ -6,10 +6,10 @@ use process_hub_core::internals::{HubMessage, Message};
 use process_hub_core::{DialFailure, Lane};
 
 use super::World;
-use super::dice::{Occasion, Oddity, Roll};
 use super::event::Event;
 use super::host::Arrival;
-use super::net::{Dial, End, Frame, Letter, Link, lane_index};
+use super::net::{Dial, End, Frame, InFlight, Link, lane_index};
+use super::quirks::{Occasion, QuirkKind, Roll};
 use crate::base::HostId;
 use crate::base::names::{address, alias, node_name};
 use crate::base::random::{Purpose, Random};
@@ -18,22 +18,22 @@ use crate::base::random::{Purpose, Random};
 const RETRANSMIT: u64 = 200_000;
 
 /// How often closing a link loses some of the frames in flight, in millionths.
-const TAILS_LOST: u32 = 800_000;
+const TAIL_LOSS_RATE: u32 = 800_000;
 
 impl World {
     /// Draws the latency of a frame that is sent now, including jitter.
-    fn way(&mut self, from: HostId, to: HostId) -> u64 {
+    fn draw_latency(&mut self, from: HostId, to: HostId) -> u64 {
         let delay = self.net.delay(from, to);
         let jitter = delay.saturating_mul(self.net_faults.jitter) / 1_000_000;
-        let nth = self.net.count_way(from, to);
+        let nth = self.net.count_latency_draw(from, to);
         let key = [from as u64, to as u64, nth];
         delay + Random::keyed(self.config.seed, Purpose::Network, key).between(0, jitter)
     }
 
     pub(crate) fn enqueue(&mut self, link: u32, dir: usize, lane: Lane, frame: Frame) {
         let Some((from, to)) = self.net.direction(link, dir) else { return };
-        let at = self.now + self.way(from, to);
-        let latest = self.latest();
+        let at = self.now + self.draw_latency(from, to);
+        let latest = self.latest_arrival();
         let Some(this) = self.net.links.get_mut(&link) else { return };
         let direction = &mut this.dirs[dir];
         if direction.fin {
@@ -44,11 +44,11 @@ impl World {
             return self.count("frame_dropped_by_congestion");
         }
         let index = lane_index(lane);
-        let last = direction.last[index];
-        let at = at.max(last).max((last + self.apart).min(latest));
-        direction.last[index] = at;
+        let last = direction.last_arrivals[index];
+        let at = at.max(last).max((last + self.frame_gap).min(latest));
+        direction.last_arrivals[index] = at;
         if matches!(frame, Frame::Accept(_)) {
-            direction.last = [at; 2];
+            direction.last_arrivals = [at; 2];
         }
         direction.lanes[index].push_back(frame);
         self.queue.push(at, Event::Frame { link, dir, lane });
@@ -65,14 +65,14 @@ impl World {
             return;
         }
         let end = &this.ends[1 - dir];
-        let gone = self.hosts[to].life.as_ref().is_none_or(|life| life.number != end.life);
-        if gone && this.dirs[1 - dir].told {
+        let gone = self.hosts[to].process.as_ref().is_none_or(|process| process.number != end.incarnation);
+        if gone && this.dirs[1 - dir].is_close_visible {
             // The receiver has closed the connection and its FIN is sent, so later frames are dropped.
             let frame = this.dirs[dir].lanes[index].pop_front();
             if let Some(Frame::Message(letter)) = &frame {
-                // The frame is dropped anyway. If the receiving host now uses another wire encoding, `reads` checks
-                // that its decoder would have rejected the frame.
-                self.reads(to, letter);
+                // The frame is dropped anyway. If the receiving host now uses another wire encoding, `can_decode`
+                // checks that its decoder would have rejected the frame.
+                self.can_decode(to, letter);
             }
             return self.lose_frames(Vec::from_iter(frame), "its link was closed");
         }
@@ -92,12 +92,12 @@ impl World {
             Frame::Accept(dial) => self.arrive(to, Arrival::Accept { link, dial }),
             Frame::Message(letter) => {
                 if let Message::Relayed { .. } = &letter.message
-                    && self.goes_astray(from, to, &letter)
+                    && self.delay_or_duplicate(from, to, &letter)
                 {
                     return;
                 }
                 if self.is_corrupted(from, to, &letter) {
-                    return self.break_off(to, from, link);
+                    return self.close_corrupted(to, from, link);
                 }
                 self.arrive(to, Arrival::Frame { link, dir, letter });
             }
@@ -107,19 +107,19 @@ impl World {
     /// Decides at random whether a frame is corrupted: bits flipped, truncated or reordered. If so, checks that
     /// decoding it either succeeds or returns a proper error. The frame is dropped in both cases, as the real
     /// transport's checksums would catch the corruption.
-    fn is_corrupted(&mut self, from: HostId, to: HostId, letter: &Letter) -> bool {
+    fn is_corrupted(&mut self, from: HostId, to: HostId, letter: &InFlight) -> bool {
         let rate = if self.healed { 0 } else { self.net_faults.corrupted };
         let of = node_name(from);
-        let Some(mut roll) = self.dice.roll_for(Oddity::Corrupted, rate, Occasion::Frame, to, of.as_str()) else {
+        let Some(mut roll) = self.dice.roll_for(QuirkKind::Corrupted, rate, Occasion::Frame, to, of.as_str()) else {
             return false;
         };
         self.count("frame_corrupted");
-        self.lose(letter.number, "it was corrupted");
-        let flip = |byte: &mut u8, roll: &mut Roll| *byte ^= 1 << roll.some(8);
-        match super::codec::changed(&letter.message, |bytes| {
-            let at = roll.some(bytes.len());
+        self.record_lost(letter.number, "it was corrupted");
+        let flip = |byte: &mut u8, roll: &mut Roll| *byte ^= 1 << roll.below(8);
+        match super::codec::round_trip_mutated(&letter.message, |bytes| {
+            let at = roll.below(bytes.len());
             flip(&mut bytes[at], &mut roll);
-            match roll.some(4) {
+            match roll.below(4) {
                 0 | 1 => bytes.truncate(at + 1),
                 // Reorder the bytes.
                 2 => bytes.rotate_left(at),
@@ -127,14 +127,14 @@ impl World {
             }
         }) {
             Ok(_) => self.count("corruption_that_decodes"),
-            Err(error) if error.is_empty() => self.watch.fail("S27", self.now, "an error without words".to_owned()),
+            Err(error) if error.is_empty() => self.observer.fail("S27", self.now, "an error without words".to_owned()),
             Err(_) => {}
         }
         true
     }
 
     /// The driver closes its end of a link after a corrupt frame.
-    fn break_off(&mut self, host: HostId, peer: HostId, link: u32) {
+    fn close_corrupted(&mut self, host: HostId, peer: HostId, link: u32) {
         if self.net.slot(host, peer) != Some(link) {
             return self.close_end(link, host, false);
         }
@@ -152,7 +152,7 @@ impl World {
         }
         for frame in frames {
             if let Frame::Message(letter) = frame {
-                self.lose(letter.number, why);
+                self.record_lost(letter.number, why);
             }
         }
     }
@@ -164,14 +164,14 @@ impl World {
     }
 
     /// Draws whether a relayed frame is duplicated or delayed. Returns true if it is delayed.
-    fn goes_astray(&mut self, from: HostId, to: HostId, letter: &Letter) -> bool {
+    fn delay_or_duplicate(&mut self, from: HostId, to: HostId, letter: &InFlight) -> bool {
         self.count("relayed_frame");
         if let Message::Relayed { origin, body: HubMessage::Call { .. }, .. } = &letter.message {
-            self.relayed_calls.insert((to, self.hosts[to].lives, origin.clone()), (from, letter.clone()));
+            self.relayed_calls.insert((to, self.hosts[to].incarnation, origin.clone()), (from, letter.clone()));
         }
         let mut roll = self.dice.roll(Occasion::Relay, to, node_name(from).as_str());
-        let late = self.dice.is_odd(&roll, Oddity::RelayedLate, self.net_faults.relayed_late);
-        if !late && !self.dice.is_odd(&roll, Oddity::RelayedTwice, self.net_faults.relayed_twice) {
+        let late = self.dice.occurs(&roll, QuirkKind::RelayedLate, self.net_faults.relayed_late);
+        if !late && !self.dice.occurs(&roll, QuirkKind::RelayedTwice, self.net_faults.relayed_twice) {
             return false;
         }
         self.count(if late { "relayed_frame_late" } else { "relayed_frame_twice" });
@@ -182,9 +182,9 @@ impl World {
     /// Repeats the last relayed call of each caller that has returned to a host's view. Drawn repeats seldom come then.
     pub(super) fn repeat_calls(&mut self, host: HostId, view: &[Member]) {
         for caller in view {
-            if !self.watch.truth.hosts[host].view.contains(caller)
+            if !self.observer.truth.hosts[host].view.contains(caller)
                 && let Some((relay, letter)) =
-                    self.relayed_calls.remove(&(host, self.hosts[host].lives, caller.clone()))
+                    self.relayed_calls.remove(&(host, self.hosts[host].incarnation, caller.clone()))
             {
                 self.count("relayed_call_after_return");
                 self.arrives_after(1_000, host, relay, letter);
@@ -194,33 +194,34 @@ impl World {
 
     /// Delivers a message after `wait`, outside the link's order. Only the receiver's current incarnation gets it,
     /// because a relay knows which incarnation it is linked to.
-    pub(super) fn arrives_after(&mut self, wait: u64, to: HostId, from: HostId, letter: Letter) {
-        let index = self.late.len();
-        self.late.push(Some((to, self.hosts[to].lives, from, letter)));
-        self.queue.push(self.now + wait, Event::Late { index });
+    pub(super) fn arrives_after(&mut self, wait: u64, to: HostId, from: HostId, letter: InFlight) {
+        let index = self.late_frames.len();
+        self.late_frames.push(Some((to, self.hosts[to].incarnation, from, letter)));
+        self.queue.push(self.now + wait, Event::LateFrame { index });
     }
 
-    pub(crate) fn late_due(&mut self, index: usize) {
-        let Some((to, life, from, letter)) = self.late[index].take() else { return };
-        if self.hosts[to].lives != life {
-            return self.lose(letter.number, "its receiver is no more");
+    pub(crate) fn late_frame_due(&mut self, index: usize) {
+        let Some((to, incarnation, from, letter)) = self.late_frames[index].take() else { return };
+        if self.hosts[to].incarnation != incarnation {
+            return self.record_lost(letter.number, "its receiver is no more");
         }
-        self.arrive(to, Arrival::Late { from, letter });
+        self.arrive(to, Arrival::LateFrame { from, letter });
     }
 
-    pub(crate) fn dial(&mut self, host: HostId, life: u32, addr: &str) {
-        let Some(node) = self.hosts[host].life.as_ref() else { return };
+    pub(crate) fn dial(&mut self, host: HostId, incarnation: u32, addr: &str) {
+        let Some(node) = self.hosts[host].process.as_ref() else { return };
         let member = node.node.member().clone();
         let to = (0..self.hosts.len()).find(|other| address(*other) == addr || alias(&address(*other)) == addr);
         let to = to.filter(|_| self.look_up(host, addr));
         let dial = u32::try_from(self.net.dials.len()).unwrap_or(u32::MAX);
-        self.net.dials.push(Dial { from: host, life, to, addr: addr.into(), member, done: false });
+        self.net.dials.push(Dial { from: host, incarnation, to, addr: addr.into(), member, done: false });
         match to {
             Some(to) if to == host => self.defer(host, Arrival::DialFailed { dial, reason: DialFailure::Myself }),
             Some(to) => {
                 // The handshake takes three one-way trips: the dialler's hello, the peer's hello, and the dialler's
                 // proof that it knows the cluster's secret.
-                let at = self.now + self.way(host, to) + self.way(to, host) + self.way(host, to);
+                let at =
+                    self.now + self.draw_latency(host, to) + self.draw_latency(to, host) + self.draw_latency(host, to);
                 self.queue.push(at, Event::Syn { dial });
             }
             None => {}
@@ -235,7 +236,7 @@ impl World {
         }
         if !self.is_up(to) {
             self.count("dial_refused");
-            let at = self.now + self.way(to, from);
+            let at = self.now + self.draw_latency(to, from);
             return self.queue.push(at, Event::Refuse { dial });
         }
         self.arrive(to, Arrival::Syn { dial });
@@ -256,7 +257,7 @@ impl World {
 
     pub(crate) fn dial_failed(&mut self, host: HostId, dial: u32, reason: DialFailure) {
         let this = &mut self.net.dials[dial as usize];
-        let current = self.hosts[host].life.as_ref().is_some_and(|life| life.number == this.life);
+        let current = self.hosts[host].process.as_ref().is_some_and(|process| process.number == this.incarnation);
         if std::mem::replace(&mut this.done, true) || !current {
             return;
         }
@@ -272,10 +273,10 @@ impl World {
     }
 
     /// The dialled host accepts the connection, or rejects it as incompatible or as a duplicate.
-    pub(crate) fn answer(&mut self, host: HostId, dial: u32) {
-        let Dial { from, life, done, ref member, .. } = self.net.dials[dial as usize];
+    pub(crate) fn answer_dial(&mut self, host: HostId, dial: u32) {
+        let Dial { from, incarnation, done, ref member, .. } = self.net.dials[dial as usize];
         let member = member.clone();
-        let current = self.hosts[from].life.as_ref().is_some_and(|there| there.number == life);
+        let current = self.hosts[from].process.as_ref().is_some_and(|there| there.number == incarnation);
         if done || !current {
             return;
         }
@@ -286,7 +287,8 @@ impl World {
         let Some(own) = self.member(host) else { return };
         let preferred = member.node < own.node;
         let again = self.dialled_by(host, from);
-        if self.keeps_older(from, host, &own, preferred) || (!again && self.keeps_older(host, from, &member, preferred))
+        if self.keeps_older_link(from, host, &own, preferred)
+            || (!again && self.keeps_older_link(host, from, &member, preferred))
         {
             self.count("dial_duplicate");
             return self.arrive(from, Arrival::DialFailed { dial, reason: DialFailure::Duplicate });
@@ -294,17 +296,17 @@ impl World {
         let (Some(here), Some(there)) = (self.node(host), self.node(from)) else { return };
         let known_here = there.known_boot(&own.node);
         let known_there = here.known_boot(&member.node);
-        let number = self.hosts[host].lives;
-        let dialler = End { host: from, life, member: member.clone(), known: known_there, open: false };
-        let responder = End { host, life: number, member: own, known: known_here, open: true };
+        let number = self.hosts[host].incarnation;
+        let dialler = End { host: from, incarnation, member: member.clone(), known_boot: known_there, open: false };
+        let responder = End { host, incarnation: number, member: own, known_boot: known_here, open: true };
         let link = self.net.add_link([dialler, responder]);
         self.enqueue(link, 1, Lane::Bulk, Frame::Accept(dial));
-        self.install(host, from, link, member, known_here, None);
+        self.install_link(host, from, link, member, known_here, None);
     }
 
     /// Whether the driver of `host` keeps its existing link to `peer`, and rejects a new link to `member`, an
     /// incarnation of that peer.
-    fn keeps_older(&self, host: HostId, peer: HostId, member: &Member, preferred: bool) -> bool {
+    fn keeps_older_link(&self, host: HostId, peer: HostId, member: &Member, preferred: bool) -> bool {
         let Some(link) = self.net.slot(host, peer).and_then(|link| self.net.links.get(&link)) else { return false };
         let end = usize::from(link.ends[0].host != peer);
         link.ends[end].member == *member && (link.is_preferred() || !preferred)
@@ -321,14 +323,14 @@ impl World {
     pub(crate) fn accept(&mut self, host: HostId, link: u32, dial: u32) {
         let Some(this) = self.net.links.get(&link) else { return };
         let (peer, member) = (this.ends[1].host, this.ends[1].member.clone());
-        let (known, preferred) = (this.ends[0].known, this.is_preferred());
+        let (known, preferred) = (this.ends[0].known_boot, this.is_preferred());
         let state = &mut self.net.dials[dial as usize];
-        let current = self.hosts[host].life.as_ref().is_some_and(|life| life.number == state.life);
+        let current = self.hosts[host].process.as_ref().is_some_and(|process| process.number == state.incarnation);
         let addr = state.addr.clone();
         if std::mem::replace(&mut state.done, true) || !current {
             return self.close_end(link, host, false);
         }
-        if self.keeps_older(host, peer, &member, preferred) {
+        if self.keeps_older_link(host, peer, &member, preferred) {
             self.close_end(link, host, false);
             self.count("dial_duplicate");
             let failed = LinkEvent::Failed { addr, reason: DialFailure::Duplicate, node: Some(member.node) };
@@ -337,11 +339,11 @@ impl World {
         if let Some(this) = self.net.links.get_mut(&link) {
             this.ends[0].open = true;
         }
-        self.install(host, peer, link, member, known, Some(addr));
+        self.install_link(host, peer, link, member, known, Some(addr));
     }
 
     /// Installs a new link in the host's driver, replacing any older link to the same peer.
-    fn install(
+    fn install_link(
         &mut self,
         host: HostId,
         peer: HostId,
@@ -385,28 +387,28 @@ impl World {
         this.ends[dir].open = false;
         let (from, to) = (host, this.ends[1 - dir].host);
         let mut lost: Vec<Frame> = std::mem::take(&mut this.dirs[1 - dir].lanes).into_iter().flatten().collect();
-        if this.dirs[dir].told || silent && this.dirs[dir].fin {
+        if this.dirs[dir].is_close_visible || silent && this.dirs[dir].fin {
             return self.lose_frames(lost, "its link was closed");
         }
         let unread = lost.len();
         if lossy && this.dirs[dir].lanes.iter().any(|lane| !lane.is_empty()) {
             let mut roll = self.dice.roll(Occasion::Close, from, node_name(to).as_str());
-            let loses = self.dice.is_odd(&roll, Oddity::TailLost, TAILS_LOST);
+            let loses = self.dice.occurs(&roll, QuirkKind::TailLost, TAIL_LOSS_RATE);
             for lane in this.dirs[dir].lanes.iter_mut().filter(|lane| loses && !lane.is_empty()) {
                 // Once the faults are over, never lose a pending `Accept`: a connection reset loses data only if the
                 // other end has sent data too, and a dialler sends none before it is accepted.
                 let arrives = usize::from(self.healed && matches!(lane.front(), Some(Frame::Accept(_))));
-                lost.extend(lane.split_off(roll.some(lane.len()).max(arrives)));
+                lost.extend(lane.split_off(roll.below(lane.len()).max(arrives)));
             }
         }
         this.dirs[dir].fin = true;
-        this.dirs[dir].told |= !silent;
-        let last = this.dirs[dir].last[0].max(this.dirs[dir].last[1]);
+        this.dirs[dir].is_close_visible |= !silent;
+        let last = this.dirs[dir].last_arrivals[0].max(this.dirs[dir].last_arrivals[1]);
         if lost.len() > unread {
             self.count("tail_lost");
         }
         if !silent {
-            let at = (self.now + self.way(from, to)).max(last);
+            let at = (self.now + self.draw_latency(from, to)).max(last);
             self.queue.push(at, Event::Fin { link, dir });
         }
         self.lose_frames(lost, "its link was closed");
@@ -421,7 +423,7 @@ impl World {
             return;
         }
         if this.dirs[dir].lanes.iter().any(|lane| !lane.is_empty()) {
-            let at = this.dirs[dir].last[0].max(this.dirs[dir].last[1]).max(self.now + 100);
+            let at = this.dirs[dir].last_arrivals[0].max(this.dirs[dir].last_arrivals[1]).max(self.now + 100);
             return self.queue.push(at, Event::Fin { link, dir });
         }
         if self.is_up(to) {
@@ -483,29 +485,29 @@ impl World {
     pub(crate) fn cut(&mut self, from: HostId, to: HostId) {
         self.note_act(&super::act::Act::Cut { from, to });
         if self.net.cut(from, to) {
-            self.tell(&crate::oracles::seen::Seen::Cut { from, to, on: true });
-            self.trace.mark(self.now, from, "cut", to as u64);
+            self.notify_oracles(&crate::oracles::seen::Seen::Cut { from, to, on: true });
+            self.trace.record(self.now, from, "cut", to as u64);
         }
     }
 
     /// Ends one cut of the traffic from `from` to `to`. Cuts may overlap, and frames flow again only once none remains.
     pub(crate) fn uncut(&mut self, from: HostId, to: HostId) {
         if self.net.uncut(from, to) {
-            self.flow(from, to);
+            self.release_held_frames(from, to);
         }
     }
 
     /// Ends all cuts of the traffic from `from` to `to`.
-    pub(crate) fn mend(&mut self, from: HostId, to: HostId) {
-        if self.net.open(from, to) {
-            self.flow(from, to);
+    pub(crate) fn uncut_all(&mut self, from: HostId, to: HostId) {
+        if self.net.uncut_all(from, to) {
+            self.release_held_frames(from, to);
         }
     }
 
-    fn flow(&mut self, from: HostId, to: HostId) {
-        self.tell(&crate::oracles::seen::Seen::Cut { from, to, on: false });
-        self.trace.mark(self.now, from, "heal", to as u64);
-        let way = self.way(from, to);
+    fn release_held_frames(&mut self, from: HostId, to: HostId) {
+        self.notify_oracles(&crate::oracles::seen::Seen::Cut { from, to, on: false });
+        self.trace.record(self.now, from, "heal", to as u64);
+        let way = self.draw_latency(from, to);
         for (number, link) in self.net.links.iter_mut() {
             let Some(dir) = (0..2).find(|dir| link.ends[*dir].host == from && link.ends[1 - dir].host == to) else {
                 continue;
@@ -513,14 +515,14 @@ impl World {
             let direction = &mut link.dirs[dir];
             for lane in [Lane::Probe, Lane::Bulk] {
                 let index = lane_index(lane);
-                let at = (self.now + way).max(direction.last[index]);
-                direction.last[index] = at;
+                let at = (self.now + way).max(direction.last_arrivals[index]);
+                direction.last_arrivals[index] = at;
                 for _ in 0..std::mem::take(&mut direction.stalled[index]) {
                     self.queue.push(at, Event::Frame { link: *number, dir, lane });
                 }
             }
             if std::mem::take(&mut direction.fin_stalled) {
-                let at = direction.last[0].max(direction.last[1]);
+                let at = direction.last_arrivals[0].max(direction.last_arrivals[1]);
                 self.queue.push(at, Event::Fin { link: *number, dir });
             }
         }
@@ -534,7 +536,7 @@ impl World {
         if std::mem::replace(&mut this.dirs[dir].congested, true) {
             return;
         }
-        self.tell(&crate::oracles::seen::Seen::Disturbed { host: from });
+        self.notify_oracles(&crate::oracles::seen::Seen::Disturbed { host: from });
         self.arrive(from, Arrival::Congested { link, dir });
         self.queue.push(until, Event::Drain { link, dir });
     }
@@ -545,7 +547,7 @@ impl World {
             return;
         }
         let host = this.ends[dir].host;
-        self.tell(&crate::oracles::seen::Seen::Disturbed { host });
+        self.notify_oracles(&crate::oracles::seen::Seen::Disturbed { host });
         self.arrive(host, Arrival::Drained { link, dir });
     }
 }

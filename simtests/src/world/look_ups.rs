@@ -10,7 +10,7 @@ impl World {
     /// Makes all name look-ups of a host fail for `span` microseconds. Its peers can still dial it.
     pub(super) fn lose_name_server(&mut self, host: HostId, span: u64) {
         self.count("name_server_lost");
-        self.trouble(span + self.config.dial_timeout);
+        self.note_trouble(span + self.config.dial_timeout);
         self.hosts[host].resolves_from = Some(self.now + span);
     }
 

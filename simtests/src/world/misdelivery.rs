@@ -8,11 +8,11 @@ use process_hub_core::id::{Boot, HubId, Member};
 use process_hub_core::internals::Message;
 
 use super::World;
-use super::dice::{Occasion, Oddity};
+use super::quirks::{Occasion, QuirkKind};
 use crate::base::HostId;
 
 /// The id of a hub that no node has opened.
-fn nowhere() -> HubId {
+fn unknown_hub() -> HubId {
     match HubId::new("nowhere") {
         Ok(id) => id,
         Err(error) => unreachable!("a short name: {error}"),
@@ -25,25 +25,25 @@ impl World {
         let Message::Hub { hub, body } = message else { return };
         let rate = if self.healed { 0 } else { self.net_faults.misdelivered };
         let of = from.node.as_str();
-        let Some(mut roll) = self.dice.roll_for(Oddity::Misdelivered, rate, Occasion::Envelope, host, of) else {
+        let Some(mut roll) = self.dice.roll_for(QuirkKind::Misdelivered, rate, Occasion::Envelope, host, of) else {
             return;
         };
         let Some(me) = self.member(host) else { return };
         let (hub, body) = (hub.clone(), body.clone());
-        let wrong = match roll.some(3) {
-            0 => Message::Hub { hub: nowhere(), body },
+        let wrong = match roll.below(3) {
+            0 => Message::Hub { hub: unknown_hub(), body },
             1 => Message::Relay { to: Member { boot: Boot(me.boot.0 - 1), ..me }, hub, body },
             _ => Message::Relayed { origin: me, hub, body },
         };
         self.count("misdelivered");
         let hubs = |world: &Self| world.node(host).map(|node| node.hubs().cloned().collect::<Vec<Hub>>());
         let before = hubs(self);
-        self.astray = true;
+        self.is_misdelivering = true;
         self.step(host, Input::Message { from: from.clone(), message: Packet(wrong) });
-        self.astray = false;
+        self.is_misdelivering = false;
         if self.is_up(host) && hubs(self) != before {
             let text = format!("n{} takes a message for somebody else for its own", host + 1);
-            self.watch.fail("S27", self.now, text);
+            self.observer.fail("S27", self.now, text);
         }
     }
 }

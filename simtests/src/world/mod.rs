@@ -7,7 +7,6 @@ pub(crate) mod child;
 mod codec;
 pub(crate) mod contract;
 mod delays;
-pub(crate) mod dice;
 mod disk;
 mod driver;
 mod encodings;
@@ -30,8 +29,9 @@ pub(crate) mod net;
 mod newcomer;
 mod observe;
 mod process;
+mod quiet_phase;
+pub(crate) mod quirks;
 mod release;
-mod rest;
 mod rollout;
 mod roster;
 mod second_hub;
@@ -57,18 +57,18 @@ use process_hub_core::{Hub, Node};
 
 use self::act::Act;
 use self::child::ChildFaults;
-use self::contract::Terms;
-use self::dice::{Dice, Occasion, Oddity};
+use self::contract::ContractState;
 use self::event::{Event, Queue};
-use self::history::Tap;
-use self::host::{Arrival, Clock, Host, Life};
+use self::history::HistoryTap;
+use self::host::{Arrival, Clock, Host, Process};
 use self::moment::{Moment, Reached};
-use self::net::{Letter, Net};
+use self::net::{InFlight, Net};
+use self::quirks::{Dice, Occasion, QuirkKind};
 use self::rollout::Rollout;
 use self::settings::Settings;
 use self::trace::Trace;
 use crate::base::HostId;
-use crate::oracles::Watch;
+use crate::oracles::Observer;
 use crate::oracles::bounds::Bounds;
 use crate::oracles::seen::{Seen, StepSize};
 
@@ -93,7 +93,7 @@ pub(crate) struct NetFaults {
 }
 
 /// The number of steps between audits of a registry's counters.
-const AUDIT: u64 = 1_024;
+const AUDIT_INTERVAL: u64 = 1_024;
 
 /// The configuration of a world.
 #[derive(Clone, Debug)]
@@ -106,9 +106,9 @@ pub(crate) struct WorldConfig {
     pub(crate) delay: u64,
     pub(crate) dial_timeout: u64,
     pub(crate) bounds: Bounds,
-    /// The hub settings that apply after `World::reconfigure`, and the limits that the oracles (the simulator's checks)
-    /// then enforce. `None` if no reconfiguration is pending.
-    pub(crate) later: Option<Box<(HubConfig, Bounds)>>,
+    /// The hub settings that apply after `World::reconfigure`, and the limits that the oracles then enforce. `None` if
+    /// no reconfiguration is pending.
+    pub(crate) reconfigured: Option<Box<(HubConfig, Bounds)>>,
 }
 
 /// The simulated world.
@@ -126,9 +126,9 @@ pub(crate) struct World {
     /// Whether the faults are over.
     pub(crate) healed: bool,
     /// Whether nodes have alter handlers, which may change a spec before its start.
-    pub(crate) altering: bool,
+    pub(crate) has_alter_handlers: bool,
     /// Whether hosts save and restore their declared children.
-    pub(crate) disks: bool,
+    pub(crate) has_disks: bool,
     /// Whether hosts save only now and then. Otherwise they also save just before a crash.
     pub(crate) disks_lag: bool,
     /// Whether writing and reading each saved part takes time.
@@ -142,28 +142,28 @@ pub(crate) struct World {
     pub(crate) mailbox: usize,
     /// The minimum time between the arrivals of two frames in the same lane (a link's probe queue or bulk queue), in
     /// microseconds.
-    pub(crate) apart: u64,
+    pub(crate) frame_gap: u64,
     /// Whether operators' drains, cordons and pauses stay in effect after the faults have ended.
-    pub(crate) steered: bool,
+    pub(crate) has_lasting_steering: bool,
     /// Whether the current step handles a misaddressed message. The oracles do not count it as received.
-    pub(crate) astray: bool,
-    /// The malicious member, if any. `overheard` holds the last messages that it received.
+    pub(crate) is_misdelivering: bool,
+    /// The malicious member, if any. `captured` holds the last messages that it received.
     pub(crate) insider: Option<HostId>,
-    pub(crate) overheard: VecDeque<HubMessage>,
-    /// Whether each node has a second hub. `of_neighbour` holds the requests sent to that hub.
-    pub(crate) has_neighbour: bool,
-    pub(crate) of_neighbour: BTreeSet<RequestId>,
+    pub(crate) captured: VecDeque<HubMessage>,
+    /// Whether each node has a second hub. `second_hub_requests` holds the requests sent to that hub.
+    pub(crate) has_second_hub: bool,
+    pub(crate) second_hub_requests: BTreeSet<RequestId>,
     /// Whether the second hub has accepted a start of its children since the faults ended, and has kept running.
-    pub(crate) neighbour_refilled: bool,
-    pub(crate) watch: Watch,
-    pub(crate) terms: Terms,
+    pub(crate) is_second_hub_refilled: bool,
+    pub(crate) observer: Observer,
+    pub(crate) contract_state: ContractState,
     pub(crate) trace: Trace,
     /// Records the history for the viewer, if requested.
-    pub(crate) history: Option<Box<Tap>>,
+    pub(crate) history: Option<Box<HistoryTap>>,
     /// Delayed relayed frames: receiver, its incarnation, sender and message.
-    pub(crate) late: Vec<Option<(HostId, u32, HostId, Letter)>>,
+    pub(crate) late_frames: Vec<Option<(HostId, u32, HostId, InFlight)>>,
     /// The last relayed call of each caller to each host and incarnation, with its relay.
-    relayed_calls: BTreeMap<(HostId, u32, Member), (HostId, Letter)>,
+    relayed_calls: BTreeMap<(HostId, u32, Member), (HostId, InFlight)>,
     pub(crate) replies: BTreeMap<(HostId, RequestId), Reply>,
     pub(crate) keep_replies: bool,
     pub(crate) hooks: Vec<(u64, HostId, HookEvent)>,
@@ -171,7 +171,7 @@ pub(crate) struct World {
     pub(crate) moments: Vec<(HostId, Moment)>,
     pub(crate) want_moments: bool,
     /// The rare branches that the nodes have taken.
-    pub(crate) reached: BTreeMap<&'static str, Reached>,
+    pub(crate) reached_branches: BTreeMap<&'static str, Reached>,
     pub(crate) counts: BTreeMap<&'static str, u64>,
     pub(crate) sent: Vec<u64>,
     pub(crate) batches: u64,
@@ -188,18 +188,18 @@ pub(crate) struct World {
 }
 
 impl World {
-    pub(crate) fn new(config: WorldConfig, mut watch: Watch) -> Self {
-        watch.truth.slices = config.hub.slice.map_or(limits::SLICE + limits::PASS, |slice| 2 * slice);
+    pub(crate) fn new(config: WorldConfig, mut watch: Observer) -> Self {
+        watch.truth.max_slice = config.hub.slice.map_or(limits::SLICE + limits::PASS, |slice| 2 * slice);
         // An earlier run on this thread may have ended in a panic.
         take_rare_branches().for_each(drop);
         let seed = config.seed;
         let count = config.nodes.len();
         let hosts = config.nodes.iter().zip(&config.clocks).map(|(node, clock)| Host::new(node.clone(), *clock));
-        let terms = Terms::new(None, config.bounds, count);
+        let terms = ContractState::new(None, config.bounds, count);
         watch.history = crate::oracles::history::History::new(terms.checks.clone());
         Self {
             now: 0,
-            terms,
+            contract_state: terms,
             hosts: hosts.collect(),
             net: Net::new(count, config.delay),
             net_faults: NetFaults::default(),
@@ -208,33 +208,33 @@ impl World {
             queue: Queue::default(),
             dice: Dice::drawn(seed),
             healed: false,
-            altering: false,
-            disks: false,
+            has_alter_handlers: false,
+            has_disks: false,
             disks_lag: false,
             slow_disks: false,
             disk_fails: 0,
             clocks_jump: false,
             two_releases: false,
             mailbox: usize::MAX,
-            apart: 0,
-            steered: false,
-            astray: false,
+            frame_gap: 0,
+            has_lasting_steering: false,
+            is_misdelivering: false,
             insider: None,
-            has_neighbour: false,
-            of_neighbour: BTreeSet::new(),
-            neighbour_refilled: false,
-            overheard: VecDeque::new(),
-            watch,
+            has_second_hub: false,
+            second_hub_requests: BTreeSet::new(),
+            is_second_hub_refilled: false,
+            captured: VecDeque::new(),
+            observer: watch,
             trace: Trace::new(seed),
             history: None,
-            late: Vec::new(),
+            late_frames: Vec::new(),
             relayed_calls: BTreeMap::new(),
             replies: BTreeMap::new(),
             keep_replies: false,
             hooks: Vec::new(),
             moments: Vec::new(),
             want_moments: false,
-            reached: BTreeMap::new(),
+            reached_branches: BTreeMap::new(),
             counts: BTreeMap::new(),
             sent: vec![0; count],
             batches: 0,
@@ -255,11 +255,11 @@ impl World {
 
     /// The node of a host, while one runs.
     pub(crate) fn node(&self, host: HostId) -> Option<&Node> {
-        self.hosts[host].life.as_ref().map(|life| &life.node)
+        self.hosts[host].process.as_ref().map(|process| &process.node)
     }
 
     pub(crate) fn is_up(&self, host: HostId) -> bool {
-        self.hosts[host].life.is_some()
+        self.hosts[host].process.is_some()
     }
 
     /// The hosts with a running node.
@@ -268,20 +268,20 @@ impl World {
     }
 
     /// Counts one occurrence of a fault or event.
-    pub(crate) fn count(&mut self, what: &'static str) {
-        *self.counts.entry(what).or_default() += 1;
+    pub(crate) fn count(&mut self, counter: &'static str) {
+        *self.counts.entry(counter).or_default() += 1;
     }
 
-    pub(crate) fn tell(&mut self, seen: &Seen<'_>) {
+    pub(crate) fn notify_oracles(&mut self, seen: &Seen<'_>) {
         if matches!(seen, Seen::Probe | Seen::Census { .. }) {
-            self.narrow_promises(!matches!(seen, Seen::Probe));
-            self.look_at_rest();
-            self.look_at_wholeness();
+            self.restore_guarantees(!matches!(seen, Seen::Probe));
+            self.observe_rest();
+            self.observe_whole_cluster();
         }
         if let Some(history) = &mut self.history {
             history.see(self.now, seen);
         }
-        self.watch.see(self.now, seen);
+        self.observer.see(self.now, seen);
     }
 
     /// Pauses a host until `until`. Arrivals queue up meanwhile.
@@ -290,8 +290,8 @@ impl World {
             return;
         }
         self.hosts[host].busy_until = until;
-        self.tell(&Seen::Stalled { host, on: true });
-        self.trace.mark(self.now, host, "pause", until - self.now);
+        self.notify_oracles(&Seen::Stalled { host, on: true });
+        self.trace.record(self.now, host, "pause", until - self.now);
         self.wake_at(host, until);
     }
 
@@ -316,8 +316,8 @@ impl World {
         if leaves && let Some(joining) = self.joining(host) {
             self.count(joining.counter());
         }
-        if let Some(life) = self.hosts[host].life.as_mut().filter(|_| leaves) {
-            life.leaving = Some(id);
+        if let Some(process) = self.hosts[host].process.as_mut().filter(|_| leaves) {
+            process.leaving = Some(id);
             if self.want_moments {
                 self.moments.push((host, Moment::Leave));
             }
@@ -351,13 +351,13 @@ impl World {
             Event::Syn { dial } => self.syn_due(dial),
             Event::Refuse { dial } => self.refuse_due(dial),
             Event::DialTimeout { dial } => self.dial_timeout(dial),
-            Event::Child { host, life, sequence, step } => self.child_step(host, life, sequence, step),
-            Event::Late { index } => self.late_due(index),
+            Event::Child { host, incarnation, sequence, step } => self.child_step(host, incarnation, sequence, step),
+            Event::LateFrame { index } => self.late_frame_due(index),
             Event::Drain { link, dir } => self.drain(link, dir),
-            Event::Told { host, life } => self.deliver_delayed_event(host, life),
-            Event::Save { host, life } => self.save_due(host, life),
-            Event::Restore { host, life } => self.restore_due(host, life),
-            Event::Persist { host, life } => self.persist_due(host, life),
+            Event::DelayedChildReport { host, incarnation } => self.deliver_delayed_event(host, incarnation),
+            Event::Save { host, incarnation } => self.save_due(host, incarnation),
+            Event::Restore { host, incarnation } => self.restore_due(host, incarnation),
+            Event::Persist { host, incarnation } => self.persist_due(host, incarnation),
         }
         self.advance_rollout();
     }
@@ -367,7 +367,7 @@ impl World {
         if !self.is_up(host) {
             return;
         }
-        let restores = self.restores(host);
+        let restores = self.is_restoring(host);
         let this = &self.hosts[host];
         let is_urgent = matches!(&arrival, Arrival::Frame { letter, .. } if letter.message.is_urgent());
         let waits = if restores { !is_urgent } else { !this.inbox.is_empty() };
@@ -376,7 +376,7 @@ impl World {
             self.queue_up(host, arrival);
             return self.wake_at(host, at);
         }
-        self.take(host, arrival);
+        self.handle_arrival(host, arrival);
     }
 
     pub(crate) fn wake_at(&mut self, host: HostId, at: u64) {
@@ -396,11 +396,11 @@ impl World {
             let until = self.hosts[host].busy_until;
             return self.wake_at(host, until);
         }
-        if self.watch.truth.hosts[host].stalled {
-            self.tell(&Seen::Stalled { host, on: false });
+        if self.observer.truth.hosts[host].stalled {
+            self.notify_oracles(&Seen::Stalled { host, on: false });
             self.plan_tick(host);
         }
-        if self.restores(host) {
+        if self.is_restoring(host) {
             return;
         }
         while self.hosts[host].busy_until <= self.now {
@@ -408,7 +408,7 @@ impl World {
                 self.step(host, Input::Tick);
             } else {
                 let Some(arrival) = self.hosts[host].inbox.pop_front() else { return };
-                self.take(host, arrival);
+                self.handle_arrival(host, arrival);
             }
         }
         let until = self.hosts[host].busy_until;
@@ -426,13 +426,13 @@ impl World {
             self.hosts[host].tick_at = Some(until);
             return self.queue.push(until, Event::Tick { host });
         }
-        let Some(wanted) = this.life.as_ref().and_then(Life::next_timeout) else { return };
+        let Some(wanted) = this.process.as_ref().and_then(Process::next_timeout) else { return };
         if this.clock.at(self.now) < wanted {
             return self.plan_tick(host);
         }
         self.step(host, Input::Tick);
         let rate = self.net_faults.timer_twice;
-        if self.dice.roll_for(Oddity::TimerTwice, rate, Occasion::Timer, host, "").is_some() {
+        if self.dice.roll_for(QuirkKind::TimerTwice, rate, Occasion::Timer, host, "").is_some() {
             self.count("timer_twice");
             self.step(host, Input::Tick);
         }
@@ -441,9 +441,9 @@ impl World {
     /// Schedules a tick for the node's next timeout.
     pub(crate) fn plan_tick(&mut self, host: HostId) {
         let this = &self.hosts[host];
-        let Some(wanted) = this.life.as_ref().and_then(Life::next_timeout) else { return };
+        let Some(wanted) = this.process.as_ref().and_then(Process::next_timeout) else { return };
         // An expired timeout fires a microsecond later, because real drivers also take time.
-        let at = this.clock.when(wanted).max(self.now + 1);
+        let at = this.clock.true_time_of(wanted).max(self.now + 1);
         if this.tick_at.is_none_or(|planned| planned > at) {
             self.hosts[host].tick_at = Some(at);
             self.queue.push(at, Event::Tick { host });
@@ -453,16 +453,16 @@ impl World {
     /// Runs one step of a node: feeds it the input, carries out the effects, and notifies the oracles.
     pub(crate) fn step(&mut self, host: HostId, input: Input) {
         let time = self.hosts[host].clock.at(self.now);
-        let Some(number) = self.hosts[host].life.as_ref().map(|life| life.number) else { return };
+        let Some(number) = self.hosts[host].process.as_ref().map(|process| process.number) else { return };
         self.inputs += 1;
-        self.note_mishap();
-        if !self.astray && !self.is_for_neighbour(&input) {
-            self.watch.see(self.now, &Seen::Input { host, input: &input });
+        self.note_quirk();
+        if !self.is_misdelivering && !self.is_second_hub_input(&input) {
+            self.observer.see(self.now, &Seen::Input { host, input: &input });
             if let Input::Request { id, request: Request::Stop { ids, .. } } = &input {
-                self.look_at_starts(host, *id, ids);
+                self.observe_starts(host, *id, ids);
             }
         }
-        let told = step_size::of_input(&input);
+        let input_size = step_size::of_input(&input);
         self.trace.input(self.now, host, &input);
         if let Some(history) = &mut self.history {
             history.begin(self.now, host, &input);
@@ -470,51 +470,60 @@ impl World {
         let mut effects = std::mem::take(&mut self.effects);
         let of_hub = |hub: &Hub| (hub.looked(), hub.held_changes(), hub.waiting().0);
         let (before, held, unacknowledged) = self.hub(host).map_or((0, 0, 0), of_hub);
-        let lister = multipart::lister(&input).filter(|_| self.want_moments);
+        let lister = multipart::listing_sender(&input).filter(|_| self.want_moments);
         let is_tick = matches!(input, Input::Tick);
         self.handle(host, time, input, &mut effects);
         for branch in take_rare_branches() {
-            let now = self.has_mishaps().then_some(self.now);
-            self.reached.entry(branch).or_default().add(now);
+            let now = self.has_random_faults().then_some(self.now);
+            self.reached_branches.entry(branch).or_default().add(now);
         }
         if self.want_moments {
-            self.look_for_parts(host, lister.as_ref(), &effects);
+            self.note_partial_transfers(host, lister.as_ref(), &effects);
         }
         let looked = self.hub(host).map_or(0, Hub::looked).saturating_sub(before);
-        let mut tells = 0;
+        let mut output = 0;
         let count = effects.len();
         self.charge(host, (count + looked) as u64, is_tick);
-        let viewed = self.look_at_view(host);
-        self.look_at_lease(host);
+        let viewed = self.observe_view(host);
+        self.observe_lease(host);
         let mut changed = Vec::new();
         for effect in effects.drain() {
             self.trace.effect(host, &effect);
-            tells += step_size::of_effect(&effect);
+            output += step_size::of_effect(&effect);
             if let Some(history) = &mut self.history {
                 history.effect(&effect);
             }
-            if self.is_by_neighbour(&effect) {
-                self.carry_for_neighbour(host, number, effect);
+            if self.is_second_hub_effect(&effect) {
+                self.apply_second_hub_effect(host, number, effect);
                 continue;
             }
-            self.watch.see(self.now, &Seen::Effect { host, effect: &effect });
-            self.carry(host, number, effect, &mut changed);
+            self.observer.see(self.now, &Seen::Effect { host, effect: &effect });
+            self.apply_effect(host, number, effect, &mut changed);
         }
         self.effects = effects;
         if let Some(history) = &mut self.history {
-            history.end(self.hosts[host].life.as_ref().map(|life| &life.node));
+            history.end(self.hosts[host].process.as_ref().map(|process| &process.node));
         }
-        if self.hosts[host].life.as_ref().is_none_or(|life| life.number != number) {
+        if self.hosts[host].process.as_ref().is_none_or(|process| process.number != number) {
             return;
         }
-        self.look_at_rows(host, viewed, changed);
-        let spins = self.spin(host);
+        self.observe_rows(host, viewed, changed);
+        let spins = self.count_spin(host);
         let hub = self.hub(host);
         let open = hub.map_or(0, Hub::open_requests);
         let waiting = hub.map_or((0, 0), Hub::waiting);
-        let size = StepSize { input: told + held, effects: count, tells, looked, open, waiting, unacknowledged, spins };
-        self.tell(&Seen::Step { host, size });
-        if self.inputs.is_multiple_of(AUDIT) {
+        let size = StepSize {
+            input: input_size + held,
+            effects: count,
+            output,
+            visited: looked,
+            open_requests: open,
+            backlog: waiting,
+            unacknowledged,
+            spins,
+        };
+        self.notify_oracles(&Seen::Step { host, size });
+        if self.inputs.is_multiple_of(AUDIT_INTERVAL) {
             self.audit(host);
         }
         self.plan_tick(host);

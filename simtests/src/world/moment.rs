@@ -48,7 +48,7 @@ impl Joining {
     pub(crate) const ALL: [Self; 5] =
         [Self::LookingUp, Self::Searching, Self::Founding, Self::Comparing, Self::AwaitingQuorum];
 
-    /// The phase of a hub that joins. `has_met` is whether its node has a link.
+    /// The phase of a hub that joins. `has_met_peer` is whether its node has a link.
     pub(super) fn of(hub: &Hub, has_met: bool) -> Option<Self> {
         Some(match hub.readiness().err().filter(|_| hub.phase() == Phase::Joining)? {
             NotReady::LookingUp | NotReady::LookUpFailed => Self::LookingUp,
@@ -120,7 +120,7 @@ impl Moment {
     }
 
     /// How long after this step a fault may strike, in microseconds.
-    pub(crate) fn lasts(self) -> u64 {
+    pub(crate) fn fault_window(self) -> u64 {
         match self {
             Moment::Boot | Moment::Leave => 2_000_000,
             Moment::Joining(Joining::Comparing) => 1_000,

@@ -4,44 +4,44 @@ use process_hub_core::driver::{ChildEvent, Reply, Request};
 use process_hub_core::monitor::EndReason;
 
 use super::World;
-use super::dice::{Occasion, Oddity};
 use super::event::{ChildStep, Event};
 use super::host::Arrival;
+use super::quirks::{Occasion, QuirkKind};
 use crate::base::HostId;
 
 impl World {
     /// Sometimes lets callers on any hosts watch an instance that begins, comes up or ends just now. So a watch may be
     /// ahead of the instance's row, or race with the end.
     pub(super) fn draw_monitors(&mut self, host: HostId, sequence: u64) {
-        let Some(instance) = self.watch.truth.instance(host, sequence).filter(|_| !self.healed) else { return };
+        let Some(instance) = self.observer.truth.instance(host, sequence).filter(|_| !self.healed) else { return };
         let (child, rate) = (&instance.id, self.child_faults.watched);
-        let Some(mut roll) = self.dice.roll_for(Oddity::Watched, rate, Occasion::Watch, host, child.as_str()) else {
+        let Some(mut roll) = self.dice.roll_for(QuirkKind::Watched, rate, Occasion::Watch, host, child.as_str()) else {
             return;
         };
         let request = Request::Monitor { hub: self.hub_id().clone(), id: child.clone(), pid: instance.pid.clone() };
         let up = self.up();
-        for _ in 0..up.len().min(1 + roll.some(3)) {
-            let (watcher, id) = (up[roll.some(up.len())], self.next_request_id());
+        for _ in 0..up.len().min(1 + roll.below(3)) {
+            let (watcher, id) = (up[roll.below(up.len())], self.next_request_id());
             self.defer(watcher, Arrival::Request { id, request: request.clone() });
-            if roll.some(10) == 0 {
+            if roll.below(10) == 0 {
                 self.defer(watcher, Arrival::Cancel { id });
             }
         }
     }
 
     /// Sometimes gives an instance that has come up an idle time.
-    pub(super) fn draw_idle_time(&mut self, host: HostId, life: u32, sequence: u64) {
-        let Some(instance) = self.watch.truth.instance(host, sequence) else { return };
+    pub(super) fn draw_idle_time(&mut self, host: HostId, incarnation: u32, sequence: u64) {
+        let Some(instance) = self.observer.truth.instance(host, sequence) else { return };
         let (child, rate) = (instance.id.as_str(), self.child_faults.idles);
-        if let Some(mut roll) = self.dice.roll_for(Oddity::Idles, rate, Occasion::Idle, host, child) {
-            let event = Event::Child { host, life, sequence, step: ChildStep::Idle };
+        if let Some(mut roll) = self.dice.roll_for(QuirkKind::Idles, rate, Occasion::Idle, host, child) {
+            let event = Event::Child { host, incarnation, sequence, step: ChildStep::Idle };
             self.queue.push(self.now + roll.span(1_000, 20_000_000), event);
         }
     }
 
     pub(super) fn report_idle(&mut self, host: HostId, sequence: u64) {
         self.count("child_idle");
-        self.say(host, Arrival::Child { hub: self.hub_id().clone(), sequence, event: ChildEvent::Idle });
+        self.send_child_event(host, Arrival::Child { hub: self.hub_id().clone(), sequence, event: ChildEvent::Idle });
     }
 
     pub(super) fn count_monitor(&mut self, reply: &Reply) {

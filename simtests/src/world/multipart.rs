@@ -11,7 +11,7 @@ use super::moment::Moment;
 use crate::base::HostId;
 
 /// The sender, if the input is part of a listing: the registry entries that a member sends in several messages.
-pub(super) fn lister(input: &Input) -> Option<Member> {
+pub(super) fn listing_sender(input: &Input) -> Option<Member> {
     match input {
         Input::Message { from, message: Packet(Message::Hub { body: HubMessage::Listing { .. }, .. }) } => {
             Some(from.clone())
@@ -24,18 +24,18 @@ impl World {
     /// After a step, records a [`Moment::Part`] for each host that is midway through a transfer. That applies to `host`
     /// if it has sent one of several parts, and to `lister` (a member that is sending its registry entries) if `host`
     /// has asked it for the next part.
-    pub(super) fn look_for_parts(&mut self, host: HostId, lister: Option<&Member>, effects: &Effects) {
-        let mut told: Vec<&Member> = Vec::new();
-        let (mut says, mut asks) = (false, false);
+    pub(super) fn note_partial_transfers(&mut self, host: HostId, lister: Option<&Member>, effects: &Effects) {
+        let mut receivers: Vec<&Member> = Vec::new();
+        let (mut sends_part, mut asks) = (false, false);
         for effect in effects.iter() {
             let Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } = effect else { continue };
             match body {
                 HubMessage::Batch { batch, .. } => {
-                    says |= told.contains(&to) || batch.snapshot == Snapshot::Part;
-                    told.push(to);
+                    sends_part |= receivers.contains(&to) || batch.snapshot == Snapshot::Part;
+                    receivers.push(to);
                 }
                 HubMessage::Handover { step: HandoverStep::Chunk { bytes, .. }, .. } => {
-                    says |= bytes.len() == limits::CHUNK;
+                    sends_part |= bytes.len() == limits::CHUNK;
                 }
                 HubMessage::PullRange { .. } => asks |= lister == Some(to),
                 _ => {}
@@ -43,7 +43,7 @@ impl World {
         }
         // A node that has sent a batch and has a timer due at once also counts as midway through a transfer.
         let goes_on = |node: &Node| node.next_timeout().is_some_and(|at| at <= self.hosts[host].clock.at(self.now));
-        if says || !told.is_empty() && self.node(host).is_some_and(goes_on) {
+        if sends_part || !receivers.is_empty() && self.node(host).is_some_and(goes_on) {
             self.moments.push((host, Moment::Part));
         }
         if let Some(lister) = lister.filter(|_| asks).and_then(|lister| self.host_named(&lister.node)) {

@@ -13,12 +13,12 @@ use crate::base::{HostId, widened};
 pub(crate) enum Frame {
     /// The responder's last handshake message; always the first frame to the dialler.
     Accept(u32),
-    Message(Letter),
+    Message(InFlight),
 }
 
 /// A message in flight.
 #[derive(Clone, Debug)]
-pub(crate) struct Letter {
+pub(crate) struct InFlight {
     /// The message's number in the run's history, if one is kept.
     pub(crate) number: u64,
     pub(crate) message: Message,
@@ -30,11 +30,11 @@ pub(crate) struct Letter {
 #[derive(Clone, Debug)]
 pub(crate) struct End {
     pub(crate) host: HostId,
-    pub(crate) life: u32,
+    pub(crate) incarnation: u32,
     /// The identity that this end announced in the handshake.
     pub(crate) member: Member,
     /// The highest boot number that the *other* end had seen for this end's node.
-    pub(crate) known: Option<Boot>,
+    pub(crate) known_boot: Option<Boot>,
     pub(crate) open: bool,
 }
 
@@ -44,13 +44,13 @@ pub(crate) struct Direction {
     pub(crate) lanes: [VecDeque<Frame>; 2],
     /// For each lane (the probe queue and the bulk queue), the arrival time of its last frame. Later frames cannot
     /// arrive before that time.
-    pub(crate) last: [u64; 2],
+    pub(crate) last_arrivals: [u64; 2],
     /// For each lane (probe and bulk), how many frames should already have arrived but are held back by a cut.
     pub(crate) stalled: [u32; 2],
     /// The sender has closed this direction.
     pub(crate) fin: bool,
     /// The other end will be notified of the close.
-    pub(crate) told: bool,
+    pub(crate) is_close_visible: bool,
     pub(crate) fin_stalled: bool,
     /// The queue is full: bulk frames are dropped.
     pub(crate) congested: bool,
@@ -74,7 +74,7 @@ impl Link {
 #[derive(Clone, Debug)]
 pub(crate) struct Dial {
     pub(crate) from: HostId,
-    pub(crate) life: u32,
+    pub(crate) incarnation: u32,
     pub(crate) to: Option<HostId>,
     /// The dialled address. It may be an alias of the address that `to` advertises.
     pub(crate) addr: Addr,
@@ -91,9 +91,9 @@ pub(crate) struct Net {
     /// One-way delay of each direction, in microseconds.
     delay: Vec<u64>,
     /// How many times slower each direction is at present.
-    slow: Vec<u64>,
+    slowdown: Vec<u64>,
     /// How many latencies were drawn for each direction. The count is the key of the next random draw.
-    ways: Vec<u64>,
+    latency_draws: Vec<u64>,
     pub(crate) links: BTreeMap<u32, Link>,
     next_link: u32,
     /// For each host and peer: the link that the host's driver holds open.
@@ -115,8 +115,8 @@ impl Net {
             hosts,
             cuts: vec![0; pairs],
             delay: vec![delay; pairs],
-            slow: vec![1; pairs],
-            ways: vec![0; pairs],
+            slowdown: vec![1; pairs],
+            latency_draws: vec![0; pairs],
             links: BTreeMap::new(),
             next_link: 0,
             slots: vec![None; pairs],
@@ -133,8 +133,8 @@ impl Net {
         let hosts = self.hosts;
         self.cuts = widened(&self.cuts, hosts, &0);
         self.delay = widened(&self.delay, hosts, &delay);
-        self.slow = widened(&self.slow, hosts, &1);
-        self.ways = widened(&self.ways, hosts, &0);
+        self.slowdown = widened(&self.slowdown, hosts, &1);
+        self.latency_draws = widened(&self.latency_draws, hosts, &0);
         self.slots = widened(&self.slots, hosts, &None);
         self.hosts += 1;
     }
@@ -159,7 +159,7 @@ impl Net {
     }
 
     /// Removes all cuts from the direction. Returns true if there were any.
-    pub(crate) fn open(&mut self, from: HostId, to: HostId) -> bool {
+    pub(crate) fn uncut_all(&mut self, from: HostId, to: HostId) -> bool {
         let at = self.at(from, to);
         std::mem::take(&mut self.cuts[at]) > 0
     }
@@ -171,25 +171,25 @@ impl Net {
 
     pub(crate) fn set_slow(&mut self, from: HostId, to: HostId, factor: u64) {
         let at = self.at(from, to);
-        self.slow[at] = factor.max(1);
+        self.slowdown[at] = factor.max(1);
     }
 
     /// The direction's current latency before jitter, in microseconds.
     pub(crate) fn delay(&self, from: HostId, to: HostId) -> u64 {
         let at = self.at(from, to);
-        self.delay[at].saturating_mul(self.slow[at])
+        self.delay[at].saturating_mul(self.slowdown[at])
     }
 
     /// When the last of the frames that were sent so far arrives, unless a cut holds it back.
     pub(crate) fn last_arrival(&self) -> u64 {
-        self.links.values().flat_map(|link| &link.dirs).flat_map(|dir| dir.last).max().unwrap_or(0)
+        self.links.values().flat_map(|link| &link.dirs).flat_map(|dir| dir.last_arrivals).max().unwrap_or(0)
     }
 
     /// Increments the number of random latencies drawn for frames from `from` to `to`, and returns the previous number.
-    pub(crate) fn count_way(&mut self, from: HostId, to: HostId) -> u64 {
+    pub(crate) fn count_latency_draw(&mut self, from: HostId, to: HostId) -> u64 {
         let at = self.at(from, to);
-        self.ways[at] += 1;
-        self.ways[at] - 1
+        self.latency_draws[at] += 1;
+        self.latency_draws[at] - 1
     }
 
     pub(crate) fn slot(&self, host: HostId, peer: HostId) -> Option<u32> {

@@ -11,30 +11,30 @@ use crate::oracles::seen::Seen;
 
 /// How long a mishap, such as a late message or a child that is going to fail, may take to have a visible effect, in
 /// microseconds.
-pub(super) const AFTERMATH: u64 = 20_000_000;
+pub(super) const MAX_EFFECT_DELAY: u64 = 20_000_000;
 
 impl World {
     /// Notifies the oracles that something other than a cut, a stall or a crash is wrong for `span` microseconds.
-    pub(super) fn trouble(&mut self, span: u64) {
-        let until = &mut self.watch.truth.troubled_until;
+    pub(super) fn note_trouble(&mut self, span: u64) {
+        let until = &mut self.observer.truth.troubled_until;
         *until = (*until).max(self.now.saturating_add(span));
     }
 
     /// Notifies the oracles if a random fault has been drawn since the last call.
-    pub(super) fn note_mishap(&mut self) {
-        if self.dice.take_mishap() {
-            self.trouble(AFTERMATH);
+    pub(super) fn note_quirk(&mut self) {
+        if self.dice.take_new_quirk() {
+            self.note_trouble(MAX_EFFECT_DELAY);
         }
     }
 
     /// Shows the oracles whether all hubs have settled. Only the quorum checks need this.
-    pub(super) fn look_at_rest(&mut self) {
+    pub(super) fn observe_rest(&mut self) {
         let rests = |host: HostId| self.hub(host).is_none_or(process_hub_core::Hub::is_settled);
-        self.watch.truth.at_rest = self.config.bounds.quorum > 0 && (0..self.hosts.len()).all(rests);
+        self.observer.truth.at_rest = self.config.bounds.quorum > 0 && (0..self.hosts.len()).all(rests);
     }
 
     /// Counts a host's consecutive steps at the same time, to detect busy loops.
-    pub(super) fn spin(&mut self, host: HostId) -> u32 {
+    pub(super) fn count_spin(&mut self, host: HostId) -> u32 {
         let this = &mut self.hosts[host];
         let (time, spins) = this.spins;
         // Steps within a microsecond of each other count as one moment.
@@ -44,33 +44,33 @@ impl World {
 
     /// If a host's view has changed, passes it to the oracles, since the step's effects are based on it. Returns
     /// whether it has changed.
-    pub(super) fn look_at_view(&mut self, host: HostId) -> bool {
-        let Some(life) = self.hosts[host].life.as_mut() else { return false };
-        let Some(hub) = life.node.hub(&self.config.hub.id) else { return false };
+    pub(super) fn observe_view(&mut self, host: HostId) -> bool {
+        let Some(process) = self.hosts[host].process.as_mut() else { return false };
+        let Some(hub) = process.node.hub(&self.config.hub.id) else { return false };
         let (hash, phase) = (hub.view_hash(), hub.phase());
-        let known = self.watch.truth.hosts[host].member.as_ref();
-        let viewed = hash != life.view_hash || life.phase != Some(phase) || known != Some(life.node.member());
-        (life.view_hash, life.phase) = (hash, Some(phase));
+        let known = self.observer.truth.hosts[host].member.as_ref();
+        let viewed = hash != process.view_hash || process.phase != Some(phase) || known != Some(process.node.member());
+        (process.view_hash, process.phase) = (hash, Some(phase));
         let (size, locked) = (hub.cluster_size(), hub.is_locked());
-        self.watch.truth.hosts[host].locked = locked;
-        let is_resized = std::mem::replace(&mut life.size, size) != size;
-        self.look_at_settings(host, viewed);
+        self.observer.truth.hosts[host].locked = locked;
+        let is_resized = std::mem::replace(&mut process.size, size) != size;
+        self.observe_settings(host, viewed);
         if self.want_moments && phase == Phase::Joining {
             self.moments.extend(self.joining(host).map(|joining| (host, Moment::Joining(joining))));
         }
         if is_resized {
-            self.watch.see(self.now, &Seen::Size { host, size });
+            self.observer.see(self.now, &Seen::Size { host, size });
         }
-        let Some(life) = self.hosts[host].life.as_ref() else { return false };
-        if let Some(hub) = life.node.hub(&self.config.hub.id).filter(|_| viewed) {
+        let Some(process) = self.hosts[host].process.as_ref() else { return false };
+        if let Some(hub) = process.node.hub(&self.config.hub.id).filter(|_| viewed) {
             let (config, protocol, ppm) = (hub.config(), hub.max_protocol(), self.hosts[host].clock.ppm);
-            self.watch.see(self.now, &Seen::Configured { host, config, protocol, ppm });
+            self.observer.see(self.now, &Seen::Configured { host, config, protocol, ppm });
             let view = hub.view();
-            self.terms.is_whole &= view == self.watch.truth.hosts[host].view;
-            let member = &life.node.member().clone();
+            self.contract_state.is_whole &= view == self.observer.truth.hosts[host].view;
+            let member = &process.node.member().clone();
             self.repeat_calls(host, &view);
             let seen = Seen::View { host, member, view: &view, hash, phase };
-            self.watch.see(self.now, &seen);
+            self.observer.see(self.now, &seen);
             if self.want_moments {
                 self.moments.push((host, Moment::View));
             }
@@ -85,46 +85,46 @@ impl World {
     }
 
     /// Shows the oracles a lease that a step has renewed, and a view that it has confirmed.
-    pub(super) fn look_at_lease(&mut self, host: HostId) {
+    pub(super) fn observe_lease(&mut self, host: HostId) {
         let Some((lease, ballot)) = self.hub(host).map(|hub| (hub.leased_until(), hub.epoch())) else { return };
         let this = &mut self.hosts[host];
-        let Some(life) = this.life.as_mut() else { return };
-        if let Some(until) = lease.filter(|_| std::mem::replace(&mut life.lease, lease) != lease) {
-            self.watch.see(self.now, &Seen::Leased { host, until: this.clock.when(until) });
+        let Some(process) = this.process.as_mut() else { return };
+        if let Some(until) = lease.filter(|_| std::mem::replace(&mut process.lease, lease) != lease) {
+            self.observer.see(self.now, &Seen::Leased { host, until: this.clock.true_time_of(until) });
         }
-        let before = std::mem::replace(&mut life.ballot, ballot);
+        let before = std::mem::replace(&mut process.ballot, ballot);
         if let Some(ballot) = ballot.filter(|now| before.is_some_and(|before| before != *now)) {
-            self.watch.see(self.now, &Seen::Confirmed { host, ballot });
+            self.observer.see(self.now, &Seen::Confirmed { host, ballot });
         }
     }
 
     /// Shows the oracles which starts of these children a node knows when it receives a stop request.
-    pub(super) fn look_at_starts(&mut self, host: HostId, id: RequestId, ids: &[ChildId]) {
+    pub(super) fn observe_starts(&mut self, host: HostId, id: RequestId, ids: &[ChildId]) {
         let Some(hub) = self.hub(host) else { return };
         let of = |id: &ChildId| -> Vec<_> {
             hub.registry().declared(id).map(|spec| (id.clone(), ledger::version(spec))).collect()
         };
         let starts: Vec<_> = ids.iter().flat_map(of).collect();
-        self.watch.see(self.now, &Seen::Observed { host, id, starts: &starts });
+        self.observer.see(self.now, &Seen::StopObserved { host, id, starts: &starts });
     }
 
     /// Has the hub's registry check its counters, and reports the result to the oracles.
     pub(crate) fn audit(&mut self, host: HostId) {
         let Some(audited) = self.hub(host).map(|hub| hub.registry().audit()) else { return };
-        let seen = Seen::Audited { host, wrong: audited.as_ref().err().map(String::as_str) };
-        self.watch.see(self.now, &seen);
+        let seen = Seen::Audited { host, mismatch: audited.as_ref().err().map(String::as_str) };
+        self.observer.see(self.now, &seen);
     }
 
     /// Shows the oracles the registry rows that a step changed, or all rows if the view changed.
-    pub(super) fn look_at_rows(&mut self, host: HostId, viewed: bool, mut changed: Vec<ChildId>) {
-        let Some(life) = self.hosts[host].life.as_ref() else { return };
-        let Some(hub) = life.node.hub(&self.config.hub.id) else { return };
+    pub(super) fn observe_rows(&mut self, host: HostId, viewed: bool, mut changed: Vec<ChildId>) {
+        let Some(process) = self.hosts[host].process.as_ref() else { return };
+        let Some(hub) = process.node.hub(&self.config.hub.id) else { return };
         if viewed {
             let rows: Vec<_> = hub.registry().iter().map(|(id, row)| (id.clone(), row)).collect();
             for (id, row) in &rows {
                 let owners: Vec<NodeId> = hub.owners(id).into_iter().cloned().collect();
                 let seen = Seen::Row { host, id, lookup: Some(row), owners: &owners };
-                self.watch.see(self.now, &seen);
+                self.observer.see(self.now, &seen);
             }
         }
         changed.sort_unstable();
@@ -133,7 +133,7 @@ impl World {
             let row = hub.registry().lookup(id);
             let owners: Vec<NodeId> = hub.owners(id).into_iter().cloned().collect();
             let seen = Seen::Row { host, id, lookup: row.as_ref(), owners: &owners };
-            self.watch.see(self.now, &seen);
+            self.observer.see(self.now, &seen);
         }
     }
 }

@@ -8,9 +8,9 @@ use process_hub_core::id::Boot;
 
 use super::World;
 use super::act::Act;
-use super::host::{Arrival, Life};
+use super::host::{Arrival, Process};
 use super::moment::Moment;
-use super::rollout::change_own_setting;
+use super::rollout::change_local_setting;
 use crate::base::HostId;
 use crate::base::random::{Purpose, Random};
 use crate::oracles::seen::Seen;
@@ -27,7 +27,7 @@ impl World {
             return;
         }
         let former = self.hosts[host].boots.last().copied();
-        let key = [host as u64, u64::from(self.hosts[host].lives)];
+        let key = [host as u64, u64::from(self.hosts[host].incarnation)];
         let mut random = Random::keyed(self.config.seed, Purpose::Nodes, key);
         let mut boot = Boot(1_000_000_000 + self.now / 1_000 * 1_000 + random.between(0, 999));
         if let (true, Some(former)) = (lower, former) {
@@ -42,27 +42,27 @@ impl World {
         while self.hosts[host].boots.contains(&boot) {
             boot.0 += 1;
         }
-        let seed = random.any();
+        let seed = random.next_u64();
         let this = &mut self.hosts[host];
         let Ok(node) = Node::new(this.config.clone(), boot, seed) else {
             unreachable!("the configuration was checked")
         };
         this.boots.push(boot);
-        if this.lives > 0 {
+        if this.incarnation > 0 {
             // A real driver's clock starts near zero with its process, so reset the clock on a restart.
-            (this.clock.began, this.clock.offset) = (self.now, 1);
+            (this.clock.began_at, this.clock.offset) = (self.now, 1);
         }
-        this.lives += 1;
-        self.terms.is_whole = false;
+        this.incarnation += 1;
+        self.contract_state.is_whole = false;
         this.left_before = std::mem::take(&mut this.has_left);
-        this.skewed = skewed;
+        this.has_skewed_settings = skewed;
         this.powered = true;
         this.tick_at = None;
         this.busy_until = 0;
         this.inbox.clear();
         let member = node.member().clone();
-        let (number, instances, altering) = (this.lives, BTreeMap::new(), BTreeMap::new());
-        this.life = Some(Life {
+        let (number, instances, altering) = (this.incarnation, BTreeMap::new(), BTreeMap::new());
+        this.process = Some(Process {
             number,
             node,
             shortcuts: Default::default(),
@@ -74,24 +74,24 @@ impl World {
             view_hash: 0,
             phase: None,
             leaving: None,
-            told: VecDeque::new(),
-            told_until: 0,
+            delayed_events: VecDeque::new(),
+            delayed_until: 0,
             to_restore: VecDeque::new(),
         });
-        self.tell(&Seen::Booted { host, member: &member });
-        self.trace.mark(self.now, host, "boot", boot.0);
+        self.notify_oracles(&Seen::Booted { host, member: &member });
+        self.trace.record(self.now, host, "boot", boot.0);
         let options = self.install_release(host);
         // A driver opens its hub before it restores it, however slow its host is.
-        let service = std::mem::take(&mut self.hosts[host].service);
+        let service = std::mem::take(&mut self.hosts[host].service_time);
         self.begin_look_ups(host);
         let mut hub = self.config.hub.clone();
-        hub.first_start = self.hosts[host].lives == 1;
+        hub.first_start = self.hosts[host].incarnation == 1;
         if let Some(setting) = self.hosts[host].setting {
-            change_own_setting(&mut hub, setting);
+            change_local_setting(&mut hub, setting);
         }
         let second = hub.clone();
         if skewed {
-            super::host::change_shared_settings(&mut hub, random.any(), host);
+            super::host::change_shared_settings(&mut hub, random.next_u64(), host);
         } else {
             self.apply_flags(host, &mut hub);
         }
@@ -99,12 +99,12 @@ impl World {
         self.check_disk(host);
         self.mount(host);
         self.request(host, Request::OpenHub(hub.into(), options.clone()));
-        if self.altering {
+        if self.has_alter_handlers {
             self.arrive(host, Arrival::Altering);
         }
-        self.open_neighbour(host, second, options);
+        self.open_second_hub(host, second, options);
         self.restore(host);
-        self.hosts[host].service = service;
+        self.hosts[host].service_time = service;
         if self.want_moments {
             self.moments.push((host, Moment::Boot));
         }
@@ -120,15 +120,15 @@ impl World {
         if !self.is_up(host) {
             return;
         }
-        if self.disks && !self.disks_lag {
+        if self.has_disks && !self.disks_lag {
             self.save_last(host);
         }
-        self.cut_short(host);
+        self.abort_save(host);
         self.interrupt_write(host);
-        self.tell(&Seen::Died { host });
-        self.trace.mark(self.now, host, "crash", u64::from(silent));
+        self.notify_oracles(&Seen::Died { host });
+        self.trace.record(self.now, host, "crash", u64::from(silent));
         let this = &mut self.hosts[host];
-        this.life = None;
+        this.process = None;
         this.powered = !silent;
         let unread = std::mem::take(&mut this.inbox);
         this.tick_at = None;
@@ -139,8 +139,8 @@ impl World {
         }
         self.abandon_dials(host);
         for arrival in unread {
-            if let Arrival::Frame { letter, .. } | Arrival::Late { letter, .. } = arrival {
-                self.lose(letter.number, "its receiver is no more");
+            if let Arrival::Frame { letter, .. } | Arrival::LateFrame { letter, .. } = arrival {
+                self.record_lost(letter.number, "its receiver is no more");
             }
         }
     }

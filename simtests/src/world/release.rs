@@ -15,7 +15,7 @@ use crate::oracles::ledger;
 
 /// The length of a period in which all restarted nodes get the same release, in microseconds. It is about as long as a
 /// rolling restart takes.
-const DEPLOYMENT: u64 = 12_000_000;
+const RELEASE_PERIOD: u64 = 12_000_000;
 
 impl World {
     /// Chooses the protocol version of a node that has just booted, and returns the options for its hubs. On its first
@@ -23,7 +23,7 @@ impl World {
     /// may be newer or older than its previous one.
     pub(super) fn install_release(&mut self, host: HostId) -> HubOptions {
         let former = self.hosts[host].protocols.last().copied();
-        let key = if former.is_some() { [u64::MAX, self.now / DEPLOYMENT] } else { [u64::MAX - 1, host as u64] };
+        let key = if former.is_some() { [u64::MAX, self.now / RELEASE_PERIOD] } else { [u64::MAX - 1, host as u64] };
         let mut random = Random::keyed(self.config.seed, Purpose::Nodes, key);
         let protocol = match self.two_releases.then(|| (random.coin(), random.coin() && random.coin())) {
             Some((true, _)) => *VERSIONS.start(),
@@ -48,7 +48,7 @@ impl World {
     /// that version.
     pub(super) fn in_version_of(&mut self, link: u32, message: Message) -> Option<Message> {
         let ends = &self.net.links.get(&link)?.ends;
-        let version = ends.iter().map(|end| self.hosts[end.host].protocols[end.life as usize - 1]).min()?;
+        let version = ends.iter().map(|end| self.hosts[end.host].protocols[end.incarnation as usize - 1]).min()?;
         if version == PROTOCOL {
             return Some(message);
         }
@@ -59,7 +59,7 @@ impl World {
         // The error is a violation only if the run has no malicious member, because such a member may claim to support
         // any version.
         if let (Err(error), None) = (&read, self.insider) {
-            self.watch.fail("CFG", self.now, format!("a link of version {version} is given {message:?}: {error}"));
+            self.observer.fail("CFG", self.now, format!("a link of version {version} is given {message:?}: {error}"));
         }
         read.ok()
     }
@@ -75,7 +75,7 @@ impl World {
         });
         if is_wrong || known.values().min() != Some(&used) {
             let text = format!("n{} uses protocol {used}, and takes its members to speak {known:?}", host + 1);
-            self.watch.fail("CFG", self.now, text);
+            self.observer.fail("CFG", self.now, text);
         }
     }
 
@@ -83,14 +83,14 @@ impl World {
     pub(crate) fn retype(&mut self, host: HostId) {
         self.count("other_types");
         self.crash(host, false);
-        let next = self.hosts[host].lives + 1;
+        let next = self.hosts[host].incarnation + 1;
         self.hosts[host].retyped = Some((next, Default::default()));
         self.boot(host, false);
     }
 
     /// Whether a host's current incarnation was started by [`Self::retype`].
     pub(crate) fn is_retyped(&self, host: HostId) -> bool {
-        self.hosts[host].retyped.as_ref().is_some_and(|(life, _)| *life == self.hosts[host].lives)
+        self.hosts[host].retyped.as_ref().is_some_and(|(incarnation, _)| *incarnation == self.hosts[host].incarnation)
     }
 
     pub(super) fn cannot_read(&self, host: HostId, child: &ChildId) -> bool {

@@ -36,15 +36,15 @@ enum Step {
 }
 
 impl World {
-    /// Ends all processes, and switches to the `later` hub settings for all future incarnations.
+    /// Ends all processes, and switches to the `reconfigured` hub settings for all future incarnations.
     pub(crate) fn reconfigure(&mut self) {
-        let Some(later) = self.config.later.take() else { return };
+        let Some(later) = self.config.reconfigured.take() else { return };
         self.count("reconfigured");
         self.up().into_iter().for_each(|host| self.crash(host, false));
         (self.config.hub, self.config.bounds) = *later;
-        self.watch.truth.bounds = self.config.bounds;
-        self.watch.truth.settings += 1;
-        (self.settings, self.watch.truth.mixed) = (super::settings::Settings::default(), false);
+        self.observer.truth.bounds = self.config.bounds;
+        self.observer.truth.settings_generation += 1;
+        (self.settings, self.observer.truth.has_mixed_settings) = (super::settings::Settings::default(), false);
     }
 
     /// Begins to restart these hosts one after the other.
@@ -100,7 +100,7 @@ impl World {
 }
 
 /// Changes one per-node setting, by so little that nothing takes noticeably longer.
-pub(crate) fn change_own_setting(hub: &mut HubConfig, which: u8) {
+pub(crate) fn change_local_setting(hub: &mut HubConfig, which: u8) {
     let tick = Duration::from_micros(1);
     match which % 5 {
         0 => hub.barrier_timeout += tick,

@@ -15,7 +15,7 @@ impl World {
             return;
         }
         self.count("request_forget");
-        self.hosts[gone].forgotten = Some(self.hosts[gone].lives);
+        self.hosts[gone].forgotten = Some(self.hosts[gone].incarnation);
         if self.config.bounds.majority {
             let names = self.hosts.iter().filter(|host| host.forgotten.is_none()).count();
             self.lower_quorum(names / 2 + 1);
@@ -25,7 +25,7 @@ impl World {
 
     /// Whether an operator has tried to forget the host's running incarnation, which may then need a restart to rejoin.
     pub(super) fn is_forgotten(&self, host: HostId) -> bool {
-        self.hosts[host].forgotten == Some(self.hosts[host].lives)
+        self.hosts[host].forgotten == Some(self.hosts[host].incarnation)
     }
 
     /// Asks `host` to reset the cluster's size.

@@ -37,57 +37,57 @@ fn children() -> Vec<ChildSpec> {
 
 impl World {
     /// Opens the second hub on a node that has just booted, and starts its children.
-    pub(super) fn open_neighbour(&mut self, host: HostId, config: HubConfig, options: HubOptions) {
-        if !self.has_neighbour {
+    pub(super) fn open_second_hub(&mut self, host: HostId, config: HubConfig, options: HubOptions) {
+        if !self.has_second_hub {
             return;
         }
         // A drill may restart all nodes at once, which loses the children again.
         let has_all = |hub: &Hub| hub.registry().iter().count() == CHILDREN;
-        self.neighbour_refilled &= (0..self.hosts.len()).any(|other| self.neighbour(other).is_some_and(has_all));
-        self.ask_neighbour(host, Request::OpenHub(HubConfig { id: name(), ..config }.into(), options));
-        self.start_neighbours_children(host);
+        self.is_second_hub_refilled &= (0..self.hosts.len()).any(|other| self.second_hub(other).is_some_and(has_all));
+        self.ask_second_hub(host, Request::OpenHub(HubConfig { id: name(), ..config }.into(), options));
+        self.start_second_hub_children(host);
     }
 
-    /// Starts the second hub's children. The hub rejects the request if it is locked (it has no quorum), or if it uses
-    /// the guided distribution, where a start must name its nodes.
-    pub(crate) fn start_neighbours_children(&mut self, host: HostId) {
-        if !self.has_neighbour {
+    /// Starts the second hub's children. The hub rejects the request if it is locked, or if it uses the guided
+    /// distribution, where a start must name its nodes.
+    pub(crate) fn start_second_hub_children(&mut self, host: HostId) {
+        if !self.has_second_hub {
             return;
         }
         // Start all children even if some exist already: a node that was lost during an earlier start may have
         // announced only some of them.
         let options = StartOptions { wait: false, check_existing: false, ..StartOptions::default() };
-        self.ask_neighbour(host, Request::Start { hub: name(), children: children(), options });
+        self.ask_second_hub(host, Request::Start { hub: name(), children: children(), options });
     }
 
-    fn ask_neighbour(&mut self, host: HostId, request: Request) {
+    fn ask_second_hub(&mut self, host: HostId, request: Request) {
         let id = self.next_request_id();
-        self.of_neighbour.insert(id);
+        self.second_hub_requests.insert(id);
         self.arrive(host, Arrival::Request { id, request });
     }
 
     /// The second hub of a node, if there is one.
-    pub(crate) fn neighbour(&self, host: HostId) -> Option<&Hub> {
+    pub(crate) fn second_hub(&self, host: HostId) -> Option<&Hub> {
         self.node(host)?.hub(&name())
     }
 
     /// Whether an input belongs to the second hub. The oracles ignore such inputs.
-    pub(super) fn is_for_neighbour(&self, input: &Input) -> bool {
-        self.has_neighbour
+    pub(super) fn is_second_hub_input(&self, input: &Input) -> bool {
+        self.has_second_hub
             && match input {
-                Input::Message { message: Packet(message), .. } => is_of_neighbour(message),
-                Input::Request { id, .. } => self.of_neighbour.contains(id),
+                Input::Message { message: Packet(message), .. } => is_of_second_hub(message),
+                Input::Request { id, .. } => self.second_hub_requests.contains(id),
                 Input::Child { hub, .. } | Input::Altering { hub, .. } | Input::Load { hub, .. } => *hub == name(),
                 _ => false,
             }
     }
 
     /// Whether an effect belongs to the second hub.
-    pub(super) fn is_by_neighbour(&self, effect: &Effect) -> bool {
-        self.has_neighbour
+    pub(super) fn is_second_hub_effect(&self, effect: &Effect) -> bool {
+        self.has_second_hub
             && match effect {
-                Effect::Send { message: Packet(message), .. } => is_of_neighbour(message),
-                Effect::Reply { id, .. } => self.of_neighbour.contains(id),
+                Effect::Send { message: Packet(message), .. } => is_of_second_hub(message),
+                Effect::Reply { id, .. } => self.second_hub_requests.contains(id),
                 Effect::ViewChanged { hub } => hub.as_ref().is_some_and(|hub| *hub == name()),
                 Effect::Dial { .. } | Effect::Hangup { .. } => false,
                 Effect::Start { hub, .. }
@@ -107,7 +107,7 @@ impl World {
     }
 
     /// Carries out an effect of the second hub, at once and without a fault.
-    pub(super) fn carry_for_neighbour(&mut self, host: HostId, life: u32, effect: Effect) {
+    pub(super) fn apply_second_hub_effect(&mut self, host: HostId, incarnation: u32, effect: Effect) {
         let (sequence, event) = match effect {
             Effect::Start { pid, .. } => (pid.sequence, ChildEvent::Started),
             Effect::Stop { sequence, .. } => (sequence, ChildEvent::Exited { reason: ExitReason::Shutdown }),
@@ -116,9 +116,9 @@ impl World {
             }
             Effect::GiveState { sequence, .. } => (sequence, ChildEvent::StateTaken { result: Ok(()) }),
             effect @ (Effect::Send { .. } | Effect::SampleLoad { .. }) => {
-                return self.carry(host, life, effect, &mut Vec::new());
+                return self.apply_effect(host, incarnation, effect, &mut Vec::new());
             }
-            Effect::Reply { reply: Reply::Start(Ok(_)), .. } => return self.neighbour_refilled = self.healed,
+            Effect::Reply { reply: Reply::Start(Ok(_)), .. } => return self.is_second_hub_refilled = self.healed,
             // Ignore all other effects: the second hub's children have no mailboxes and receive no calls.
             _ => return,
         };
@@ -126,16 +126,16 @@ impl World {
         self.defer(host, Arrival::Child { hub: name(), sequence, event });
     }
 
-    /// Describes why the second hub has not converged on the `core` hosts. `None` if it has, or does not exist.
-    pub(crate) fn neighbour_lacks(&self, core: &[HostId]) -> Option<String> {
-        if !self.has_neighbour {
+    /// Describes why the second hub has not converged on the `survivors`. `None` if it has, or does not exist.
+    pub(crate) fn second_hub_problem(&self, survivors: &[HostId]) -> Option<String> {
+        if !self.has_second_hub {
             return None;
         }
-        let hubs: Option<Vec<&Hub>> = core.iter().map(|host| self.neighbour(*host)).collect();
+        let hubs: Option<Vec<&Hub>> = survivors.iter().map(|host| self.second_hub(*host)).collect();
         let Some(hubs) = hubs else { return Some("some node does not have it".to_owned()) };
         let first = hubs.first()?;
-        // Accept a second hub that stays locked (without a quorum): if its nodes lose their saved quorum state, no
-        // operator resets its cluster size.
+        // Accept a second hub that stays locked: if its nodes lose their saved quorum state, no operator resets its
+        // cluster size.
         if hubs.iter().any(|hub| hub.is_locked()) {
             return None;
         }
@@ -154,7 +154,7 @@ impl World {
         // Faults may lose any number of children, since this hub has no disk. A later start declares them all again,
         // but the hub rejects it while it has no quorum or uses the guided distribution.
         let declared = first.registry().iter().count();
-        if self.neighbour_refilled && declared != CHILDREN {
+        if self.is_second_hub_refilled && declared != CHILDREN {
             return Some(format!("{declared} of {CHILDREN} children are declared"));
         }
         if runs != wanted {
@@ -164,7 +164,7 @@ impl World {
     }
 }
 
-fn is_of_neighbour(message: &Message) -> bool {
+fn is_of_second_hub(message: &Message) -> bool {
     match message {
         Message::Hub { hub, .. } | Message::Relay { hub, .. } | Message::Relayed { hub, .. } => *hub == name(),
         _ => false,

@@ -19,7 +19,7 @@ use crate::oracles::bounds::{Bounds, bounds};
 pub(crate) struct Settings {
     /// The oracles' limits under the initial settings. `None` until some node may have other settings, and until then
     /// settings are not tracked.
-    base: Option<Bounds>,
+    initial_bounds: Option<Bounds>,
     /// For each host, the settings that its next process starts with, as if given by command-line flags.
     flags: BTreeMap<HostId, BTreeMap<String, String>>,
     /// The effective configuration of each host when it was last looked at.
@@ -38,20 +38,20 @@ impl World {
     /// Configures a host with this value of a setting from its next start on.
     pub(crate) fn wish(&mut self, host: HostId, field: &str, value: &str) {
         self.settings.flags.entry(host).or_default().insert(field.to_owned(), value.to_owned());
-        self.expect(field, value);
+        self.expect_setting(field, value);
     }
 
     /// Changes a setting for the whole cluster, by an operator's request to this host.
     pub(crate) fn set(&mut self, host: HostId, field: &str, value: &str) {
         self.count("setting_ordered");
         self.note_act(&Act::Set { host, field: field.to_owned(), value: value.to_owned() });
-        self.expect(field, value);
+        self.expect_setting(field, value);
         self.steer(host, Steer::Set { name: field.into(), value: value.into() });
     }
 
     /// Prepares the oracles for a setting's new value, which may take effect later, even after the faults have ended.
     /// If the value enables leases, enough nodes for a quorum must remain when the faults end.
-    fn expect(&mut self, field: &str, value: &str) {
+    fn expect_setting(&mut self, field: &str, value: &str) {
         self.watch_settings();
         let mut config = self.config.hub.clone();
         if field == "partition" && config.set(field, value).is_ok() {
@@ -97,7 +97,7 @@ impl World {
     /// configuration, widens the oracles' time limits to cover it.
     pub(super) fn note_wish(&mut self, host: HostId, wish: &HubConfig) {
         self.settings.last.remove(&host);
-        let may_differ = self.hosts[host].skewed || self.settings.flags.contains_key(&host);
+        let may_differ = self.hosts[host].has_skewed_settings || self.settings.flags.contains_key(&host);
         if may_differ && digest(wish) != digest(&self.config.hub) {
             self.count("other_wish");
             self.watch_settings();
@@ -109,58 +109,59 @@ impl World {
     /// initial settings use leases.
     pub(crate) fn note_stall(&mut self) {
         self.settings.stalled = true;
-        if self.settings.base.is_some_and(|base| !base.mutex) {
+        if self.settings.initial_bounds.is_some_and(|base| !base.mutex) {
             self.set_bounds(Bounds { mutex: false, ..self.config.bounds });
         }
     }
 
     fn watch_settings(&mut self) {
-        if self.settings.base.is_none() {
-            self.settings.base = Some(self.config.bounds);
+        if self.settings.initial_bounds.is_none() {
+            self.settings.initial_bounds = Some(self.config.bounds);
             self.settings.covered.insert(digest(&self.config.hub));
-            self.up().into_iter().for_each(|host| self.look_at_settings(host, true));
+            self.up().into_iter().for_each(|host| self.observe_settings(host, true));
         }
     }
 
     /// Updates the oracles' record of a host's settings after a step. The settings can change only together with the
     /// view, so they are read only if `viewed` is set.
-    pub(super) fn look_at_settings(&mut self, host: HostId, viewed: bool) {
-        let Some(hub) = self.settings.base.and_then(|_| self.hub(host)) else { return };
+    pub(super) fn observe_settings(&mut self, host: HostId, viewed: bool) {
+        let Some(hub) = self.settings.initial_bounds.and_then(|_| self.hub(host)) else { return };
         let (is_settled, takes_part) = (hub.is_settled(), hub.phase() != Phase::Joining);
         let config = viewed.then(|| hub.config().clone());
-        self.watch.truth.hosts[host].is_settled = is_settled;
+        self.observer.truth.hosts[host].is_settled = is_settled;
         let Some(config) = config else { return };
-        self.terms.voters.retain(|voter, rule| *voter != host || *rule == config.partition);
+        self.contract_state.voters.retain(|voter, rule| *voter != host || *rule == config.partition);
         if self.settings.last.get(&host) != Some(&config) {
-            let history = &mut self.watch.truth.hosts[host].settings;
+            let history = &mut self.observer.truth.hosts[host].settings_digests;
             let has_switched = history.last().is_some_and(|last| *last != digest(&config));
             history.push(digest(&config));
             if has_switched {
-                self.watch.truth.switched = true;
+                self.observer.truth.has_switched_settings = true;
                 self.count(if takes_part { "settings_switched" } else { "settings_adopted" });
             }
             self.set_bounds(self.config.bounds.with_times_of(&self.bounds_of(&config)));
             self.settings.last.insert(host, config.clone());
         }
-        let now = self.watch.truth.hosts[host].settings.last().copied();
+        let now = self.observer.truth.hosts[host].settings_digests.last().copied();
         if takes_part && now.is_some_and(|now| self.settings.covered.insert(now)) {
-            self.set_bounds(self.config.bounds.either(&self.bounds_of(&config)));
-            self.watch.truth.mixed = true;
+            self.set_bounds(self.config.bounds.mixed_with(&self.bounds_of(&config)));
+            self.observer.truth.has_mixed_settings = true;
         }
     }
 
     /// Once all hosts have settled on the same settings, has the oracles check all guarantees of those settings again.
-    pub(super) fn narrow_promises(&mut self, should_rest: bool) {
-        if !self.watch.truth.mixed {
+    pub(super) fn restore_guarantees(&mut self, should_rest: bool) {
+        if !self.observer.truth.has_mixed_settings {
             return;
         }
-        let (truth, up) = (&self.watch.truth, self.up());
+        let (truth, up) = (&self.observer.truth, self.up());
         let hubs: Vec<&Hub> = up.iter().filter_map(|host| self.hub(*host)).collect();
         let rests =
             |hub: &&Hub| hub.is_settled() && hub.view().len() == up.len() && hub.view_hash() == hubs[0].view_hash();
         let serves = |key| truth.instances[key].serves() && truth.instances[key].stopping.is_none();
         let is_calm = hubs.iter().all(rests) && truth.live.values().flatten().all(serves);
-        let digests: BTreeSet<_> = up.iter().filter_map(|host| truth.hosts[*host].settings.last().copied()).collect();
+        let digests: BTreeSet<_> =
+            up.iter().filter_map(|host| truth.hosts[*host].settings_digests.last().copied()).collect();
         // Wait a while after the last view change, because placement orders (grants) and registry updates may still be
         // in flight.
         let is_old = up.iter().all(|host| truth.hosts[*host].view_since + truth.overlap() < self.now);
@@ -168,11 +169,11 @@ impl World {
             return;
         }
         let all = hubs.iter().map(|hub| self.bounds_of(hub.config()));
-        let Some(one) = all.reduce(|one, other| one.either(&other)) else { return };
+        let Some(one) = all.reduce(|one, other| one.mixed_with(&other)) else { return };
         self.set_bounds(one.with_times_of(&self.config.bounds));
         self.settings.covered = digests;
-        self.watch.truth.mixed = false;
-        self.watch.truth.settings += 1;
+        self.observer.truth.has_mixed_settings = false;
+        self.observer.truth.settings_generation += 1;
     }
 
     /// Lets the oracles accept a quorum of `needed` nodes from now on, before an operator makes the cluster smaller.
@@ -181,11 +182,11 @@ impl World {
     }
 
     fn set_bounds(&mut self, bounds: Bounds) {
-        (self.config.bounds, self.watch.truth.bounds) = (bounds, bounds);
+        (self.config.bounds, self.observer.truth.bounds) = (bounds, bounds);
     }
 
     pub(super) fn bounds_of(&self, config: &HubConfig) -> Bounds {
-        let base = self.settings.base.unwrap_or(self.config.bounds);
+        let base = self.settings.initial_bounds.unwrap_or(self.config.bounds);
         let (nodes, membership) = (self.config.nodes.len(), MembershipConfig::default());
         let plain = |config| bounds(config, &membership, nodes, base.delay / 2, self.config.dial_timeout);
         let mut bounds = plain(config);
@@ -202,7 +203,7 @@ impl World {
     }
 
     /// Whether a host runs protocol version 2, which cannot change settings, in a run where settings may differ.
-    pub(crate) fn is_held_back(&self, host: HostId) -> bool {
+    pub(crate) fn cannot_change_settings(&self, host: HostId) -> bool {
         self.may_have_other_settings() && self.hosts[host].protocols.last().is_some_and(|version| *version == 2)
     }
 
@@ -210,11 +211,12 @@ impl World {
     pub(super) fn lacks_custom_strategy(&self, host: HostId) -> bool {
         let own = self.hub(host).map(|hub| hub.wish().shared_fields()).unwrap_or_default();
         let mut fields = self.config.hub.shared_fields().into_iter();
-        self.hosts[host].skewed && fields.any(|field| field.1.starts_with("custom ") && !own.contains(&field))
+        self.hosts[host].has_skewed_settings
+            && fields.any(|field| field.1.starts_with("custom ") && !own.contains(&field))
     }
 
     pub(crate) fn may_have_other_settings(&self) -> bool {
-        self.settings.base.is_some()
+        self.settings.initial_bounds.is_some()
     }
 
     /// Whether the same partition rule is in effect on all running hosts.
@@ -226,15 +228,15 @@ impl World {
     /// Whether the running hosts disagree about the shared settings, counting both the settings in effect and those in
     /// each node's own configuration.
     pub(crate) fn settings_differ(&self) -> bool {
-        let hubs = self.settings.base.iter().flat_map(|_| self.up()).filter_map(|host| self.hub(host));
+        let hubs = self.settings.initial_bounds.iter().flat_map(|_| self.up()).filter_map(|host| self.hub(host));
         hubs.flat_map(|hub| [digest(hub.config()), digest(hub.wish())]).collect::<BTreeSet<_>>().len() > 1
     }
 
     /// Describes a settings error on hosts that have converged, if there is one: their settings differ, or a node's
     /// configured settings have not taken effect although no valid reason prevents it.
-    pub(crate) fn settings_lack(&self, core: &[HostId]) -> Option<String> {
-        let hubs: Vec<&Hub> = core.iter().filter_map(|host| self.hub(*host)).collect();
-        let first = self.settings.base.and(hubs.first())?;
+    pub(crate) fn settings_problem(&self, survivors: &[HostId]) -> Option<String> {
+        let hubs: Vec<&Hub> = survivors.iter().filter_map(|host| self.hub(*host)).collect();
+        let first = self.settings.initial_bounds.and(hubs.first())?;
         let one_wish = hubs.iter().all(|hub| digest(hub.wish()) == digest(first.wish()));
         let is_wrong = |hub: &&&Hub| {
             let settings = hub.settings();

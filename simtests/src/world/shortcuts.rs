@@ -10,11 +10,11 @@ use process_hub_core::shortcut::{Concern, Outgoing, PERIOD, RemoteCopy, Shortcut
 use process_hub_core::{Node, Time};
 
 use super::World;
-use super::host::{Life, Stage};
+use super::host::{Process, Stage};
 use crate::base::HostId;
 
 /// In one seed in this many all calls go through the core, as on an embedded node or with a flight recorder.
-const WITHOUT: u64 = 5;
+const DISABLED_SAMPLE: u64 = 5;
 
 /// The shortcuts of one node's first hub.
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ pub(crate) struct Shortcuts {
     recall_at: Option<Time>,
 }
 
-impl Life {
+impl Process {
     /// When the node or its shortcuts need a tick.
     pub(super) fn next_timeout(&self) -> Option<Time> {
         self.node.next_timeout().into_iter().chain(self.shortcuts.recall_at).min()
@@ -38,11 +38,11 @@ impl Life {
 impl World {
     /// Passes an input to a shortcut, or else to the core.
     pub(super) fn handle(&mut self, host: HostId, now: Time, input: Input, effects: &mut Effects) {
-        let has_shortcuts = !self.astray && !self.config.seed.is_multiple_of(WITHOUT);
+        let has_shortcuts = !self.is_misdelivering && !self.config.seed.is_multiple_of(DISABLED_SAMPLE);
         if has_shortcuts && let Some(taken) = self.offer(host, now, &input, effects) {
             return self.count(taken);
         }
-        let (Some(Life { node, shortcuts, .. }), hub) = (&mut self.hosts[host].life, &self.config.hub.id) else {
+        let (Some(Process { node, shortcuts, .. }), hub) = (&mut self.hosts[host].process, &self.config.hub.id) else {
             return;
         };
         if !has_shortcuts {
@@ -54,7 +54,7 @@ impl World {
         if !is_periodic || node.next_timeout().is_some_and(|at| at <= now) {
             node.step(now, input, effects);
         }
-        effects.iter().for_each(|effect| shortcuts.follow(node, hub, effect));
+        effects.iter().for_each(|effect| shortcuts.update_routes(node, hub, effect));
         shortcuts.lend(node, hub, now, effects);
         if recalled > 0 {
             self.count("shortcut_recalled");
@@ -63,14 +63,14 @@ impl World {
 
     /// Offers an input to its shortcut. Returns the name under which a taken input is counted.
     fn offer(&mut self, host: HostId, now: Time, input: &Input, effects: &mut Effects) -> Option<&'static str> {
-        let Life { node, shortcuts, instances, .. } = self.hosts[host].life.as_mut()?;
+        let Process { node, shortcuts, instances, .. } = self.hosts[host].process.as_mut()?;
         let (Shortcuts { open, routes, mailboxes, recall_at, .. }, ours) = (shortcuts, &self.config.hub.id);
         let serves = || {
             let hub = node.hub(ours).filter(|hub| !hub.is_locked());
             hub.is_some_and(|hub| !hub.config().partition.is_leased() || hub.leased_until() > Some(now))
         };
         let mut send = |to: &Member, message| {
-            let link = self.watch.truth.members.get(to).and_then(|(peer, _)| self.net.slot(host, *peer));
+            let link = self.observer.truth.members.get(to).and_then(|(peer, _)| self.net.slot(host, *peer));
             let link = link.and_then(|link| self.net.links.get(&link));
             let has_room = link.is_some_and(|link| !link.dirs[usize::from(link.ends[0].host != host)].congested);
             if has_room {
@@ -143,7 +143,7 @@ impl Shortcuts {
     }
 
     /// Opens and closes routes as an effect of the core demands.
-    fn follow(&mut self, node: &Node, ours: &HubId, effect: &Effect) {
+    fn update_routes(&mut self, node: &Node, ours: &HubId, effect: &Effect) {
         match effect {
             Effect::Send { to, message, .. } => {
                 let traffic = message.traffic();

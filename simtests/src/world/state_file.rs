@@ -5,21 +5,21 @@ use process_hub_core::driver::Input;
 use process_hub_core::saved::SavedState;
 
 use super::World;
-use super::dice::{Occasion, Oddity};
 use super::event::Event;
 use super::host::Arrival;
 use super::moment::Moment;
+use super::quirks::{Occasion, QuirkKind};
 use crate::base::HostId;
 use crate::oracles::seen::Seen;
 
 /// The range of times for a write, in microseconds, on a normal and on a slow disk.
-const WRITES: (u64, u64) = (200, 10_000);
-const SLOW_WRITES: (u64, u64) = (1_000, 300_000);
+const WRITE_TIMES: (u64, u64) = (200, 10_000);
+const SLOW_WRITE_TIMES: (u64, u64) = (1_000, 300_000);
 /// The delay before a failed write is repeated, as in the real driver.
 const RETRY_DELAY: u64 = 200_000;
 /// The key of the random draws for writes of the state file. It keeps them independent of the draws for saves of the
 /// declared children.
-const ROLLS: &str = "state";
+const RANDOM_KEY: &str = "state";
 
 /// A host's state file, and the writes that have not reached it.
 #[derive(Debug, Default)]
@@ -44,8 +44,8 @@ impl World {
     /// Passes the state that is stored on the host's disk, if any, to a node that is about to open its hub. Does
     /// nothing in runs without disks.
     pub(super) fn mount(&mut self, host: HostId) {
-        self.watch.truth.saves_states = self.disks;
-        if !self.disks {
+        self.observer.truth.saves_states = self.has_disks;
+        if !self.has_disks {
             return;
         }
         let last = self.hosts[host].state.stored.as_deref().map(|bytes| Box::new(decoded(bytes)));
@@ -55,7 +55,7 @@ impl World {
     pub(super) fn persist(&mut self, host: HostId, number: u64, state: &SavedState) {
         let mut bytes = Vec::new();
         if let Err(error) = state.encode(&mut bytes) {
-            return self.watch.fail("S27", self.now, format!("a durable state has no encoding: {error}"));
+            return self.observer.fail("S27", self.now, format!("a durable state has no encoding: {error}"));
         }
         self.hosts[host].state.next = Some((number, bytes));
         if self.hosts[host].state.writing.is_none() {
@@ -73,29 +73,29 @@ impl World {
         if self.want_moments {
             self.moments.push((host, Moment::Part));
         }
-        let (low, high) = if self.slow_disks && !self.healed { SLOW_WRITES } else { WRITES };
-        let takes = self.dice.roll(Occasion::Part, host, ROLLS).span(low, high);
-        self.queue.push(self.now + delay + takes, Event::Persist { host, life: self.hosts[host].lives });
+        let (low, high) = if self.slow_disks && !self.healed { SLOW_WRITE_TIMES } else { WRITE_TIMES };
+        let takes = self.dice.roll(Occasion::Part, host, RANDOM_KEY).span(low, high);
+        self.queue.push(self.now + delay + takes, Event::Persist { host, incarnation: self.hosts[host].incarnation });
     }
 
-    pub(super) fn persist_due(&mut self, host: HostId, life: u32) {
-        if !self.is_up(host) || self.hosts[host].lives != life {
+    pub(super) fn persist_due(&mut self, host: HostId, incarnation: u32) {
+        if !self.is_up(host) || self.hosts[host].incarnation != incarnation {
             return;
         }
         if !self.healed && self.now < self.hosts[host].state.stalled_until {
             self.count("state_write_stalled");
-            return self.queue.push(self.now + RETRY_DELAY / 4, Event::Persist { host, life });
+            return self.queue.push(self.now + RETRY_DELAY / 4, Event::Persist { host, incarnation });
         }
         let rate = self.disk_fails / 2;
-        if !self.healed && self.dice.roll_for(Oddity::SaveFails, rate, Occasion::Save, host, ROLLS).is_some() {
+        if !self.healed && self.dice.roll_for(QuirkKind::SaveFails, rate, Occasion::Save, host, RANDOM_KEY).is_some() {
             self.count("state_write_failed");
             return self.begin_write(host, RETRY_DELAY);
         }
         let Some((number, bytes)) = self.hosts[host].state.writing.take() else { return };
         let state = decoded(&bytes);
-        self.tell(&Seen::Promised { host, promises: state.promised() });
+        self.notify_oracles(&Seen::StatePersisted { host, promises: state.promised() });
         self.hosts[host].state.stored = Some(bytes);
-        self.hosts[host].state.written_in = life;
+        self.hosts[host].state.written_in = incarnation;
         self.count("state_written");
         self.begin_write(host, 0);
         self.arrive(host, Arrival::Persisted { number });
@@ -114,7 +114,7 @@ impl World {
         self.hosts[host].state.next = None;
         let Some((_, bytes)) = self.hosts[host].state.writing.take() else { return };
         self.count("state_write_interrupted");
-        if self.dice.roll(Occasion::Part, host, ROLLS).coin() {
+        if self.dice.roll(Occasion::Part, host, RANDOM_KEY).coin() {
             self.hosts[host].state.stored = Some(bytes);
         }
     }

@@ -7,7 +7,7 @@ use process_hub_core::request::{StartOutcome, StopOutcome};
 
 /// The number of children that a plan request (which lists the moves that a change would cause) counts as. It exceeds
 /// the number of segments on any simulated cluster's hash ring.
-const PLAN: usize = 10_000;
+const PLAN_REQUEST_SIZE: usize = 10_000;
 
 /// The number of children that an input concerns.
 pub(super) fn of_input(input: &Input) -> usize {
@@ -17,7 +17,7 @@ pub(super) fn of_input(input: &Input) -> usize {
             Request::Stop { ids, .. } => ids.len(),
             Request::Restore { part, .. } => part.children().count(),
             // A plan is answered in one step, at a cost that grows with the children that would move.
-            Request::Plan { .. } => PLAN,
+            Request::Plan { .. } => PLAN_REQUEST_SIZE,
             _ => 1,
         },
         Input::Message { message: Packet(Message::Hub { body, .. } | Message::Relayed { body, .. }), .. } => match body

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use crate::oracles::seen::Violation;
 
 /// How many trace lines are kept for the report of a violation.
-const LINES: usize = 60;
+const MAX_LINES: usize = 60;
 
 /// Keeps the last trace lines that mention the violation's child or, if the violation names no child, its host.
 #[derive(Debug, Default)]
@@ -26,14 +26,14 @@ impl Story {
     }
 
     /// Adds a line if it concerns the violation or if `always` is set.
-    pub(crate) fn tell(&mut self, line: String, always: bool) {
+    pub(crate) fn add_line(&mut self, line: String, always: bool) {
         let concerns = match (&self.child, &self.host) {
             (Some(child), _) => mentions(&line, child),
             (None, Some(host)) => line.contains(host),
             (None, None) => true,
         };
         if always || concerns {
-            if self.lines.len() == LINES {
+            if self.lines.len() == MAX_LINES {
                 self.lines.pop_front();
             }
             self.lines.push_back(line.chars().take(600).collect());

@@ -6,7 +6,7 @@ use process_hub_core::internals::{HubMessage, Message, Snapshot};
 
 /// The sort of a message, in the order of the rows of `process-hub-sim traffic`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Sort {
+pub(crate) enum MessageClass {
     /// Probes, keep-alives and membership gossip.
     Membership,
     Hello,
@@ -25,9 +25,9 @@ pub(crate) enum Sort {
 }
 
 /// The number of messages of each sort.
-pub(crate) type Traffic = BTreeMap<Sort, u64>;
+pub(crate) type Traffic = BTreeMap<MessageClass, u64>;
 
-impl Sort {
+impl MessageClass {
     pub(crate) fn of(message: &Message) -> Self {
         let (Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. }) = message else {
             return Self::Membership;

@@ -23,13 +23,13 @@ fn names(prefix: &str, count: usize) -> Vec<String> {
 type Answer = fn(&ChildSpec, &[Candidate], usize) -> Vec<NodeId>;
 
 /// A distribution that counts how often it is asked.
-struct Own {
+struct CountingDistribution {
     name: &'static str,
     answer: Answer,
     asked: Arc<AtomicUsize>,
 }
 
-impl Distribute for Own {
+impl Distribute for CountingDistribution {
     fn name(&self) -> &str {
         self.name
     }
@@ -43,7 +43,7 @@ impl Distribute for Own {
 /// Returns a five-node cluster that places children by `answer`, and a counter of the calls to `answer`.
 fn placed_by(name: &'static str, answer: Answer, redundancy: Redundancy) -> (Cluster, Arc<AtomicUsize>) {
     let asked = Arc::new(AtomicUsize::new(0));
-    let own = Own { name, answer, asked: asked.clone() };
+    let own = CountingDistribution { name, answer, asked: asked.clone() };
     let settings = move |hub: &mut HubConfig| {
         hub.distribution = Distribution::Custom(Arc::new(own));
         hub.redundancy = redundancy;
@@ -52,21 +52,21 @@ fn placed_by(name: &'static str, answer: Answer, redundancy: Redundancy) -> (Clu
 }
 
 /// The members, rotated by the hash of the child's id.
-fn turned(child: &ChildSpec, members: &[Candidate]) -> Vec<NodeId> {
+fn rotated(child: &ChildSpec, members: &[Candidate]) -> Vec<NodeId> {
     let nodes: Vec<NodeId> = members.iter().map(|member| member.node.clone()).collect();
     let at = stable_hash(child.id.as_str().as_bytes()) as usize % nodes.len().max(1);
     [&nodes[at..], &nodes[..at]].concat()
 }
 
-/// The first `copies` members of the list that `turned` returns.
+/// The first `copies` members of the list that `rotated` returns.
 fn in_turn(child: &ChildSpec, members: &[Candidate], copies: usize) -> Vec<NodeId> {
-    turned(child, members).into_iter().take(copies).collect()
+    rotated(child, members).into_iter().take(copies).collect()
 }
 
 /// Returns an invalid list of owners: two unknown nodes, then each member twice.
-fn nonsense(child: &ChildSpec, members: &[Candidate], _: usize) -> Vec<NodeId> {
+fn invalid_owners(child: &ChildSpec, members: &[Candidate], _: usize) -> Vec<NodeId> {
     let strangers = ["nobody", "n99"].into_iter().filter_map(|name| NodeId::new(name).ok());
-    let twice = turned(child, members).into_iter().flat_map(|node| [node.clone(), node]);
+    let twice = rotated(child, members).into_iter().flat_map(|node| [node.clone(), node]);
     strangers.chain(twice).collect()
 }
 
@@ -114,7 +114,7 @@ fn custom_distribution_places_children() {
 #[ignore = "long"]
 fn unknown_and_duplicate_owners_are_ignored() {
     for copies in [Redundancy::Singularity, Redundancy::replication(3)] {
-        let (mut c, _) = placed_by("nonsense", nonsense, copies.clone());
+        let (mut c, _) = placed_by("nonsense", invalid_owners, copies.clone());
         converges_under_faults(&mut c);
         for (child, pids) in c.placed() {
             let nodes: BTreeSet<_> = pids.iter().map(|pid| &pid.node).collect();
@@ -173,7 +173,7 @@ impl Replicate for Copies {
     }
 }
 
-fn copied(name: &'static str, copies: fn(usize) -> usize, model: Model) -> Cluster {
+fn with_redundancy(name: &'static str, copies: fn(usize) -> usize, model: Model) -> Cluster {
     let own = Copies { name, copies, model };
     Cluster::with(5, |hub: &mut HubConfig| hub.redundancy = Redundancy::Custom(Arc::new(own)))
 }
@@ -185,7 +185,7 @@ fn active(c: &Cluster, child: &str) -> usize {
 /// A majority of the members has a copy, so the number of copies follows the cluster size. One copy is active.
 #[test]
 fn custom_redundancy_sets_the_copy_count() {
-    let mut c = copied("majority", |members| members / 2 + 1, Model::ActivePassive);
+    let mut c = with_redundancy("majority", |members| members / 2 + 1, Model::ActivePassive);
     converges_under_faults(&mut c);
     for (child, pids) in c.placed() {
         assert_eq!((pids.len(), active(&c, &child)), (3, 1), "{child}");
@@ -205,7 +205,7 @@ fn custom_redundancy_sets_the_copy_count() {
 #[ignore = "long"]
 fn custom_copy_count_is_clamped() {
     for (name, copies, wanted) in [("none", (|_| 0) as fn(usize) -> usize, 1), ("all", |_| usize::MAX, 5)] {
-        let mut c = copied(name, copies, Model::ActiveActive);
+        let mut c = with_redundancy(name, copies, Model::ActiveActive);
         converges_under_faults(&mut c);
         assert!(c.placed().values().all(|pids| pids.len() == wanted), "{name}");
     }
@@ -224,7 +224,7 @@ impl Tolerate for Always {
     }
 }
 
-fn ruled(holds: bool) -> Cluster {
+fn with_rule(holds: bool) -> Cluster {
     Cluster::with(5, move |hub: &mut HubConfig| hub.partition = Partition::Custom(Arc::new(Always(holds))))
 }
 
@@ -232,7 +232,7 @@ fn ruled(holds: bool) -> Cluster {
 /// once.
 #[test]
 fn never_holding_rule_locks_all_nodes() {
-    let mut c = ruled(false);
+    let mut c = with_rule(false);
     let spec = c.spec("a");
     assert!(matches!(c.start_specs("n1", vec![spec], StartOptions::default()), Err(StartError::Locked(_))));
     c.crash("n2");
@@ -251,7 +251,7 @@ fn never_holding_rule_locks_all_nodes() {
 
 #[test]
 fn always_holding_rule_never_locks() {
-    let mut c = ruled(true);
+    let mut c = with_rule(true);
     converges_under_faults(&mut c);
     assert!(c.up().iter().all(|node| !c.is_locked(node)));
     let locked = |node: &String| c.hooks(node).any(|event| matches!(event, HookEvent::QuorumLost { .. }));

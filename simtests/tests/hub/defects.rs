@@ -51,12 +51,13 @@ fn d2_child_survives_two_owner_crashes() {
     let twice = &taken_over(&c) - &on(&c, "n3");
     assert!(twice.len() > 5, "n3 was to have been starting some of them: {twice:?}");
     c.crash("n3");
-    let told = |node: &str, child: &str| {
+    let has_registered = |node: &str, child: &str| {
         c.hooks(node).any(|event| {
             matches!(event, HookEvent::ChildRegistered { id, pid } if id.as_str() == child && pid.node.as_str() == "n3")
         })
     };
-    let unheard: Vec<_> = twice.iter().filter(|child| !told("n1", child) && !told("n4", child)).cloned().collect();
+    let unheard: Vec<_> =
+        twice.iter().filter(|child| !has_registered("n1", child) && !has_registered("n4", child)).cloned().collect();
     assert!(unheard.len() > 5, "{unheard:?}");
     c.children_start_slowly(false);
     c.settle();

@@ -45,16 +45,16 @@ fn f1_f2_f3_large_registries_converge_cheaply() {
     println!("idle: {idle} messages a second");
     assert!(idle < 60, "{idle} messages a second between three idle nodes");
 
-    let mut moves = |what: &str, change: fn(&mut Cluster), most: u64| {
+    let mut moves = |label: &str, change: fn(&mut Cluster), most: u64| {
         let (inputs, messages, runs) = (c.inputs(), c.messages(), c.started());
         change(&mut c);
         let took = c.settle();
         c.assert_converged();
         let moved = c.started() - runs;
-        assert!((MANY / 6..MANY / 3).contains(&moved), "{what}: {moved} moved");
+        assert!((MANY / 6..MANY / 3).contains(&moved), "{label}: {moved} moved");
         let (inputs, messages) = (per_mille(c.inputs(), inputs, moved), per_mille(c.messages(), messages, moved));
-        println!("{what}: {took:?}, {moved} moved, {inputs} inputs and {messages} messages a thousand of them");
-        assert!(inputs < most && messages < 1_000, "{what}: {inputs} inputs, {messages} messages");
+        println!("{label}: {took:?}, {moved} moved, {inputs} inputs and {messages} messages a thousand of them");
+        assert!(inputs < most && messages < 1_000, "{label}: {inputs} inputs, {messages} messages");
     };
     moves("join", |c| c.boot("n4"), 4_000);
     moves("loss", |c| c.crash("n2"), 3_000);

@@ -17,7 +17,7 @@ fn raised_boot_numbers_do_not_collide() {
     script.assert_holds();
 }
 
-/// After restoring from disk, a node waits for the other nodes and runs no child yet. A `brief` simulation, which ends
+/// After restoring from disk, a node waits for the other nodes and runs no child yet. A brief simulation, which ends
 /// early once the nodes agree, must not mistake this wait for convergence.
 #[test]
 fn a_brief_run_waits_for_a_lone_restored_node() {

@@ -45,7 +45,7 @@ fn survivor_serves_after_a_reset_to_one() {
 }
 
 /// Invariant S3 in `simtests/README.md`: two nodes that each ran the child meet again. A third node that does not
-/// answer must not keep them from comparing their pins (the nodes that each has assigned the child to).
+/// answer must not keep them from comparing their pins.
 #[test]
 fn silent_member_does_not_block_comparisons() {
     let mut script = Script::new(2105, 4);

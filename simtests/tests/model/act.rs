@@ -13,7 +13,7 @@ use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::{ExitReason, Hub};
 
 use crate::cluster::{Ask, Cluster, node};
-use crate::state::{Instance, Knows, Letter, Life, NODES, State};
+use crate::state::{InFlight, Instance, InstancePhase, NODES, PeerStatus, State};
 
 /// One transition of the model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -68,28 +68,28 @@ impl Cluster {
                 }
             }
             Action::Delay => {
-                state.left.delays -= 1;
+                state.budget.delays -= 1;
                 state.agenda.rotate_left(1);
             }
             Action::Lose { from, to } => {
-                state.left.losses -= 1;
+                state.budget.losses -= 1;
                 take(state, (from, to), 0);
             }
             Action::Repeat { from, to } => {
-                state.left.repeats -= 1;
+                state.budget.repeats -= 1;
                 if let Some(letter) = state.wires.get(&(from, to)).and_then(|letters| letters.front()).cloned() {
                     self.deliver(state, from, to, &letter);
                 }
             }
             Action::Overtake { from, to } => {
-                state.left.overtakes -= 1;
+                state.budget.overtakes -= 1;
                 if let Some(letter) = take(state, (from, to), 1) {
                     self.deliver(state, from, to, &letter);
                 }
             }
             Action::Wake { at } => {
-                state.left.wakes = state.left.wakes.saturating_sub(1);
-                if let Some(side) = &mut state.sides[at] {
+                state.budget.wakes = state.budget.wakes.saturating_sub(1);
+                if let Some(side) = &mut state.nodes[at] {
                     side.now = side.hub.next_timeout().map_or(side.now, |due| due.max(side.now));
                 }
                 self.feed(state, at, HubInput::Tick);
@@ -100,43 +100,45 @@ impl Cluster {
             Action::Ended { at, sequence } => self.ended(state, at, sequence),
             Action::Ask => self.ask(state),
             Action::Crash { at } => {
-                state.left.crashes -= 1;
-                state.sides[at] = None;
-                part(state, at, false);
+                state.budget.crashes -= 1;
+                state.nodes[at] = None;
+                break_links(state, at, false);
             }
             Action::Boot { at } => self.begin_incarnation(state, at),
             Action::Cut { at } => {
-                state.left.cuts -= 1;
-                part(state, at, true);
+                state.budget.cuts -= 1;
+                break_links(state, at, true);
             }
             Action::Heal => state.linked = [[true; NODES]; NODES],
             Action::Down { at, of } => {
-                state.knows[at][of] = Knows::Down;
+                state.peer_status[at][of] = PeerStatus::Down;
                 state.wires.remove(&(of, at));
                 self.feed(state, at, HubInput::MemberDown(member(state, of)));
             }
             Action::Meet { at, with } => {
-                let before = std::mem::replace(&mut state.knows[at][with], Knows::Up);
+                let before = std::mem::replace(&mut state.peer_status[at][with], PeerStatus::Up);
                 let other = member(state, with);
                 let input =
-                    if before == Knows::Broken { HubInput::Reachable(other) } else { HubInput::MemberUp(other) };
+                    if before == PeerStatus::Broken { HubInput::Reachable(other) } else { HubInput::MemberUp(other) };
                 self.feed(state, at, input);
             }
         }
-        self.look(state);
+        self.prune_shared_views(state);
     }
 
-    fn deliver(&self, state: &mut State, from: usize, to: usize, letter: &Letter) {
+    fn deliver(&self, state: &mut State, from: usize, to: usize, letter: &InFlight) {
         // A message reaches only the incarnation that it was sent to.
-        if state.sides[to].is_some() && letter.boots.0 == state.boots[to] {
+        if state.nodes[to].is_some() && letter.boots.0 == state.boots[to] {
             let from = Member { node: node(from % NODES), boot: letter.boots.1 };
             self.feed(state, to, HubInput::Message { from, body: letter.body.clone() });
         }
     }
 
     fn ended(&self, state: &mut State, at: usize, sequence: u64) {
-        let event = match instance(state, at, sequence).map(|instance| instance.life) {
-            Some(Life::Ending { was_up: false }) => ChildEvent::StartFailed { reason: "was told to end".into() },
+        let event = match instance(state, at, sequence).map(|instance| instance.phase) {
+            Some(InstancePhase::Ending { was_up: false }) => {
+                ChildEvent::StartFailed { reason: "was told to end".into() }
+            }
             _ => ChildEvent::Exited { reason: ExitReason::Shutdown },
         };
         self.feed(state, at, HubInput::Child { sequence, event });
@@ -166,16 +168,16 @@ impl Cluster {
     }
 
     fn begin_incarnation(&self, state: &mut State, at: usize) {
-        state.left.restarts -= 1;
+        state.budget.restarts -= 1;
         state.boots[at] = Boot(state.boots[at].0 + 1);
         let boot = state.boots[at];
-        state.sides[at] = Some(self.boot(at, boot, false));
+        state.nodes[at] = Some(self.boot(at, boot, false));
         for other in (0..NODES).filter(|other| *other != at) {
             (state.linked[at][other], state.linked[other][at]) = (true, true);
-            state.knows[at][other] = Knows::Down;
+            state.peer_status[at][other] = PeerStatus::Down;
             // Set the node to `Down` at each peer, so that peers that still know its previous incarnation will meet the
             // new one.
-            state.knows[other][at] = Knows::Down;
+            state.peer_status[other][at] = PeerStatus::Down;
             state.wires.remove(&(other, at));
             // The previous incarnation's last messages get a separate queue, so they may arrive at any time.
             if let Some(late) = state.wires.remove(&(at, other)) {
@@ -186,7 +188,7 @@ impl Cluster {
 
     /// Feeds one input to a hub, fires the timers that are due within [`SOON`], and carries out the effects.
     fn feed(&self, state: &mut State, at: usize, input: HubInput) {
-        let Some(side) = &state.sides[at] else { return };
+        let Some(side) = &state.nodes[at] else { return };
         let (mut hub, mut host, mut now) = (Hub::clone(&side.hub), Instances::clone(&side.host), side.now);
         let (soon, mut next) = (now + SOON, Some((now, input)));
         while let Some((due, input)) = next {
@@ -200,14 +202,14 @@ impl Cluster {
             }
             self.carry_out(state, at, &hub, outputs);
             // Acknowledgements stay deferred only while a row may come to carry them, or no state would be at rest.
-            let mut instances = state.sides[at].iter().flat_map(|side| side.instances.values());
-            if instances.all(|instance| instance.life != Life::Starting) {
+            let mut instances = state.nodes[at].iter().flat_map(|side| side.instances.values());
+            if instances.all(|instance| instance.phase != InstancePhase::Starting) {
                 hub.hurry_acks();
             }
             next = hub.next_timeout().filter(|due| *due <= soon).map(|due| (due, HubInput::Tick));
         }
         self.note_removed(state, at, &hub);
-        if let Some(side) = &mut state.sides[at] {
+        if let Some(side) = &mut state.nodes[at] {
             side.advance(hub, host, now);
         }
     }
@@ -216,15 +218,15 @@ impl Cluster {
         let members = hub.view();
         let sees = (0..NODES).filter(|&other| members.contains(&member(state, other)));
         let sees = sees.fold(0, |sees, other| sees | 1 << other);
-        if let Some(side) = &mut state.sides[at] {
+        if let Some(side) = &mut state.nodes[at] {
             side.sees = sees;
         }
-        self.look(state);
+        self.prune_shared_views(state);
         let locked = hub.is_locked();
         for output in outputs {
             match output {
                 Output::Ended(ended) => {
-                    if let Some(side) = &mut state.sides[at] {
+                    if let Some(side) = &mut state.nodes[at] {
                         side.instances.remove(&ended.pid.sequence);
                     }
                 }
@@ -257,15 +259,15 @@ impl Cluster {
     }
 
     fn send(&self, state: &mut State, at: usize, to: &Member, body: HubMessage) {
-        let Some(side) = &state.sides[at] else { return };
+        let Some(side) = &state.nodes[at] else { return };
         if let HubMessage::Listing { entries, .. } = &body
             && entries.iter().any(|entry| side.removed.contains(&entry.spec.id))
         {
             state.broken.insert("UNDONE");
         }
         let Some(other) = (0..NODES).find(|&other| node(other) == to.node) else { return };
-        if state.linked[at][other] && state.sides[other].is_some() {
-            let letter = Letter::new(body, (to.boot, state.boots[at]));
+        if state.linked[at][other] && state.nodes[other].is_some() {
+            let letter = InFlight::new(body, (to.boot, state.boots[at]));
             state.wires.entry((at, other)).or_default().push_back(Arc::new(letter));
         }
     }
@@ -273,15 +275,21 @@ impl Cluster {
     fn begin_instance(&self, state: &mut State, at: usize, (sequence, child): (u64, &ChildId), role: Role) {
         let beside = mutual(state, at);
         let others = state.alive().filter(|(other, _)| *other != at).flat_map(|(_, side)| side.instances_of(child));
-        let elsewhere = others.filter(|instance| instance.beside & (1 << at) != 0).count();
+        let elsewhere = others.filter(|instance| instance.shared_view & (1 << at) != 0).count();
         if elsewhere >= self.copies() {
             state.broken.insert("COLD");
         }
-        let Some(side) = &mut state.sides[at] else { return };
+        let Some(side) = &mut state.nodes[at] else { return };
         if side.removed.contains(child) {
             state.broken.insert("UNDONE");
         }
-        let instance = Instance { child: child.clone(), life: Life::Starting, role, beside, active_beside: beside };
+        let instance = Instance {
+            child: child.clone(),
+            phase: InstancePhase::Starting,
+            role,
+            shared_view: beside,
+            active_shared_view: beside,
+        };
         side.instances.insert(sequence, instance);
         if role == Role::Active && self.has_one_active() {
             self.activate(state, at, sequence);
@@ -292,11 +300,11 @@ impl Cluster {
     fn activate(&self, state: &mut State, at: usize, sequence: u64) {
         let beside = mutual(state, at);
         let Some(mine) = instance(state, at, sequence) else { return };
-        mine.active_beside = beside;
+        mine.active_shared_view = beside;
         let child = mine.child.clone();
         let other_active = state.alive().filter(|(other, _)| *other != at).any(|(_, side)| {
             let mut copies = side.instances_of(&child);
-            copies.any(|copy| copy.role == Role::Active && copy.active_beside & (1 << at) != 0)
+            copies.any(|copy| copy.role == Role::Active && copy.active_shared_view & (1 << at) != 0)
         });
         if other_active {
             state.broken.insert("SINGLE");
@@ -306,7 +314,7 @@ impl Cluster {
     /// Records the stops that a node has learnt of in this step, and checks that no stopped child is
     /// declared again (UNDONE in `simtests/README.md`).
     fn note_removed(&self, state: &mut State, at: usize, hub: &Hub) {
-        let Some(side) = &mut state.sides[at] else { return };
+        let Some(side) = &mut state.nodes[at] else { return };
         let is_declared = |hub: &Hub, child| hub.registry().lookup(child).is_some_and(|found| found.spec.is_some());
         for child in &self.children {
             if is_declared(hub, child) {
@@ -319,14 +327,15 @@ impl Cluster {
         }
     }
 
-    /// Removes from each instance's `beside` and `active_beside` the nodes that no longer share a view with its node.
-    fn look(&self, state: &mut State) {
+    /// Removes from each instance's `shared_view` and `active_shared_view` the nodes that no longer share a view with
+    /// its node.
+    fn prune_shared_views(&self, state: &mut State) {
         for at in 0..NODES {
             let beside = mutual(state, at);
-            let Some(side) = &mut state.sides[at] else { continue };
+            let Some(side) = &mut state.nodes[at] else { continue };
             for instance in side.instances.values_mut() {
-                instance.beside &= beside;
-                instance.active_beside &= beside;
+                instance.shared_view &= beside;
+                instance.active_shared_view &= beside;
             }
         }
     }
@@ -338,14 +347,14 @@ fn mutual(state: &State, at: usize) -> u8 {
 }
 
 fn instance(state: &mut State, at: usize, sequence: u64) -> Option<&mut Instance> {
-    state.sides[at].as_mut()?.instances.get_mut(&sequence)
+    state.nodes[at].as_mut()?.instances.get_mut(&sequence)
 }
 
 fn member(state: &State, at: usize) -> Member {
     Member { node: node(at), boot: state.boots[at] }
 }
 
-fn take(state: &mut State, ends: (usize, usize), place: usize) -> Option<Arc<Letter>> {
+fn take(state: &mut State, ends: (usize, usize), place: usize) -> Option<Arc<InFlight>> {
     let letters = state.wires.get_mut(&ends)?;
     let letter = letters.remove(place);
     if letters.is_empty() {
@@ -355,7 +364,7 @@ fn take(state: &mut State, ends: (usize, usize), place: usize) -> Option<Arc<Let
 }
 
 /// Breaks the links of a node and drops the messages to it. With `both`, also drops the messages from it.
-fn part(state: &mut State, at: usize, both: bool) {
+fn break_links(state: &mut State, at: usize, both: bool) {
     for other in (0..NODES).filter(|other| *other != at) {
         (state.linked[at][other], state.linked[other][at]) = (false, false);
         state.wires.remove(&(other, at));
@@ -363,8 +372,8 @@ fn part(state: &mut State, at: usize, both: bool) {
             state.wires.remove(&(at, other));
         }
         for (a, b) in [(at, other), (other, at)] {
-            if state.knows[a][b] == Knows::Up {
-                state.knows[a][b] = Knows::Broken;
+            if state.peer_status[a][b] == PeerStatus::Up {
+                state.peer_status[a][b] = PeerStatus::Broken;
             }
         }
     }

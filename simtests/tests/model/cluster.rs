@@ -11,7 +11,7 @@ use stateright::{Model, Property};
 use crate::act::Action;
 use crate::print::HORIZON;
 use crate::properties;
-use crate::state::{Knows, Left, Life, NODES, Side, State};
+use crate::state::{Budget, InstancePhase, LiveNode, NODES, PeerStatus, State};
 
 /// A client's request, with the index of the node that receives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub(crate) struct Scenario {
     /// The client's requests, in order: `before` runs ahead of the exploration, `script` during it.
     pub(crate) before: Vec<Ask>,
     pub(crate) script: Vec<Ask>,
-    pub(crate) left: Left,
+    pub(crate) budget: Budget,
     /// How often the scheduler may depart from first come, first served by moving the first due action to the back
     /// (Emmi, Qadeer, Rakamarić: "Delay-bounded scheduling", 2011). `None` explores all orders.
     pub(crate) delays: Option<u8>,
@@ -68,7 +68,7 @@ impl Scenario {
             up: NODES,
             before: vec![],
             script: vec![],
-            left: Left::default(),
+            budget: Budget::default(),
             delays: None,
             crashable: vec![],
             cuttable: vec![],
@@ -82,7 +82,7 @@ impl Scenario {
 pub(crate) struct Cluster {
     pub(crate) scenario: Scenario,
     pub(crate) children: BTreeSet<ChildId>,
-    begin: State,
+    initial: State,
 }
 
 /// The name of a node.
@@ -99,50 +99,50 @@ impl Cluster {
             Ask::Leave(_) => None,
         });
         let state = State {
-            sides: [const { None }; NODES],
+            nodes: [const { None }; NODES],
             boots: [Boot(1); NODES],
             linked: [[true; NODES]; NODES],
-            knows: [[Knows::Down; NODES]; NODES],
+            peer_status: [[PeerStatus::Down; NODES]; NODES],
             wires: BTreeMap::new(),
-            left: Left::default(),
+            budget: Budget::default(),
             asked: 0,
             answers: BTreeMap::new(),
             agenda: VecDeque::new(),
             broken: BTreeSet::new(),
         };
-        let mut cluster = Self { children: named.collect(), begin: state.clone(), scenario };
+        let mut cluster = Self { children: named.collect(), initial: state.clone(), scenario };
         let mut state = state;
         for at in 0..cluster.scenario.up {
-            state.sides[at] = Some(cluster.boot(at, Boot(1), at == 0));
+            state.nodes[at] = Some(cluster.boot(at, Boot(1), at == 0));
         }
         for (a, b) in pairs() {
-            if state.sides[a].is_some() && state.sides[b].is_some() {
+            if state.nodes[a].is_some() && state.nodes[b].is_some() {
                 cluster.apply(&mut state, Action::Meet { at: a, with: b });
             }
         }
-        cluster.calm(&mut state);
+        cluster.run_to_rest(&mut state);
         let script = std::mem::take(&mut cluster.scenario.script);
         cluster.scenario.script.clone_from(&cluster.scenario.before);
         while state.asked < cluster.scenario.script.len() {
             cluster.apply(&mut state, Action::Ask);
-            cluster.calm(&mut state);
+            cluster.run_to_rest(&mut state);
         }
         cluster.scenario.script.extend(script);
         assert!(state.broken.is_empty(), "before anything has happened: {:?}", state.broken);
-        state.left = Left { delays: cluster.scenario.delays.unwrap_or(0), ..cluster.scenario.left };
-        cluster.keep_agenda(&mut state);
-        cluster.begin = state;
+        state.budget = Budget { delays: cluster.scenario.delays.unwrap_or(0), ..cluster.scenario.budget };
+        cluster.update_agenda(&mut state);
+        cluster.initial = state;
         cluster
     }
 
     /// Creates a new incarnation of a node.
-    pub(crate) fn boot(&self, at: usize, boot: Boot, alone: bool) -> Side {
+    pub(crate) fn boot(&self, at: usize, boot: Boot, alone: bool) -> LiveNode {
         let now = Time::from_millis(3_600_000);
-        Side::new(Hub::new(self.scenario.config.clone(), Member { node: node(at), boot }, alone, now).unwrap(), now)
+        LiveNode::new(Hub::new(self.scenario.config.clone(), Member { node: node(at), boot }, alone, now).unwrap(), now)
     }
 
     /// Applies pending actions in a fixed order until the cluster is at rest.
-    fn calm(&self, state: &mut State) {
+    fn run_to_rest(&self, state: &mut State) {
         for _ in 0..10_000 {
             if self.is_calm(state) {
                 return;
@@ -150,7 +150,7 @@ impl Cluster {
             let event = self.reports(state).into_iter().next();
             let message = state.wires.keys().next().map(|&(from, to)| Action::Deliver { from, to });
             let next = message.or(event).unwrap_or_else(|| {
-                let due = |at: usize| state.sides[at].as_ref().and_then(|side| Some((side.wait()?, at)));
+                let due = |at: usize| state.nodes[at].as_ref().and_then(|side| Some((side.wait()?, at)));
                 let (_, at) = (0..NODES).filter_map(due).min().expect("some node has a timer");
                 Action::Wake { at }
             });
@@ -160,13 +160,14 @@ impl Cluster {
     }
 
     fn is_calm(&self, state: &State) -> bool {
-        let joined = |side: &Side| side.hub.phase() != Phase::Joining && side.hub.is_settled() && !side.hub.is_locked();
-        let agree = |side: &Side| state.alive().all(|(_, other)| other.hub.view_hash() == side.hub.view_hash());
+        let joined =
+            |side: &LiveNode| side.hub.phase() != Phase::Joining && side.hub.is_settled() && !side.hub.is_locked();
+        let agree = |side: &LiveNode| state.alive().all(|(_, other)| other.hub.view_hash() == side.hub.view_hash());
         properties::is_quiet(state) && state.alive().all(|(_, side)| joined(side) && agree(side))
     }
 
     /// Updates the agenda: drops actions that are no longer due, and appends those that have become due.
-    pub(crate) fn keep_agenda(&self, state: &mut State) {
+    pub(crate) fn update_agenda(&self, state: &mut State) {
         if self.scenario.delays.is_none() {
             return;
         }
@@ -174,7 +175,7 @@ impl Cluster {
         due.extend(
             state.wires.keys().filter(|(from, _)| *from < NODES).map(|&(from, to)| Action::Deliver { from, to }),
         );
-        self.news(state, &mut due);
+        self.membership_events(state, &mut due);
         state.agenda.retain(|action| due.contains(action));
         for action in due {
             if !state.agenda.contains(&action) {
@@ -185,16 +186,16 @@ impl Cluster {
 
     /// Adds the enabled actions that are neither faults nor requests. If `scenario.delays` limits reordering, adds only
     /// the first action on the agenda, the deliveries from past incarnations, and `Delay` while its budget lasts.
-    fn course(&self, state: &State, actions: &mut Vec<Action>) {
+    fn progress_actions(&self, state: &State, actions: &mut Vec<Action>) {
         if self.scenario.delays.is_none() {
             actions.extend(state.wires.keys().map(|&(from, to)| Action::Deliver { from, to }));
             actions.extend(self.reports(state));
-            return self.news(state, actions);
+            return self.membership_events(state, actions);
         }
         actions.extend(state.agenda.front());
         let late = state.wires.keys().filter(|(from, _)| *from >= NODES);
         actions.extend(late.map(|&(from, to)| Action::Deliver { from, to }));
-        if state.left.delays > 0 && state.agenda.len() > 1 {
+        if state.budget.delays > 0 && state.agenda.len() > 1 {
             actions.push(Action::Delay);
         }
     }
@@ -204,32 +205,32 @@ impl Cluster {
         let mut reports = Vec::new();
         for (at, side) in state.alive() {
             for (&sequence, instance) in &side.instances {
-                match instance.life {
-                    Life::Starting => reports.push(Action::Up { at, sequence }),
-                    Life::Ending { .. } => reports.push(Action::Ended { at, sequence }),
-                    Life::Serving => {}
+                match instance.phase {
+                    InstancePhase::Starting => reports.push(Action::Up { at, sequence }),
+                    InstancePhase::Ending { .. } => reports.push(Action::Ended { at, sequence }),
+                    InstancePhase::Serving => {}
                 }
             }
         }
         reports
     }
 
-    fn mishaps(&self, state: &State, actions: &mut Vec<Action>) {
+    fn message_faults(&self, state: &State, actions: &mut Vec<Action>) {
         for (&(from, to), letters) in &state.wires {
-            if state.left.losses > 0 {
+            if state.budget.losses > 0 {
                 actions.push(Action::Lose { from, to });
             }
-            if state.left.repeats > 0 {
+            if state.budget.repeats > 0 {
                 actions.push(Action::Repeat { from, to });
             }
-            if state.left.overtakes > 0 && letters.len() > 1 {
+            if state.budget.overtakes > 0 && letters.len() > 1 {
                 actions.push(Action::Overtake { from, to });
             }
         }
     }
 
     fn faults(&self, state: &State, actions: &mut Vec<Action>) {
-        let left = &state.left;
+        let left = &state.budget;
         for (at, side) in state.alive() {
             if left.wakes > 0 && side.wait().is_some_and(|wait| wait < HORIZON) {
                 actions.push(Action::Wake { at });
@@ -237,13 +238,13 @@ impl Cluster {
             if left.crashes > 0 && self.scenario.crashable.contains(&at) {
                 actions.push(Action::Crash { at });
             }
-            let linked = (0..NODES).any(|other| other != at && state.sides[other].is_some() && state.linked[at][other]);
+            let linked = (0..NODES).any(|other| other != at && state.nodes[other].is_some() && state.linked[at][other]);
             if left.cuts > 0 && linked && self.scenario.cuttable.contains(&at) {
                 actions.push(Action::Cut { at });
             }
         }
         for at in 0..NODES {
-            if left.restarts > 0 && state.sides[at].is_none() {
+            if left.restarts > 0 && state.nodes[at].is_none() {
                 actions.push(Action::Boot { at });
             }
         }
@@ -253,17 +254,17 @@ impl Cluster {
     }
 
     /// Adds the events that the membership layers can report next.
-    fn news(&self, state: &State, actions: &mut Vec<Action>) {
+    fn membership_events(&self, state: &State, actions: &mut Vec<Action>) {
         for (at, with) in pairs() {
-            if state.sides[at].is_none() {
+            if state.nodes[at].is_none() {
                 continue;
             }
-            let reachable = state.sides[with].is_some() && state.linked[at][with];
-            match state.knows[at][with] {
-                Knows::Up => {}
-                Knows::Broken | Knows::Down if reachable => actions.push(Action::Meet { at, with }),
-                Knows::Broken => actions.push(Action::Down { at, of: with }),
-                Knows::Down => {}
+            let reachable = state.nodes[with].is_some() && state.linked[at][with];
+            match state.peer_status[at][with] {
+                PeerStatus::Up => {}
+                PeerStatus::Broken | PeerStatus::Down if reachable => actions.push(Action::Meet { at, with }),
+                PeerStatus::Broken => actions.push(Action::Down { at, of: with }),
+                PeerStatus::Down => {}
             }
         }
     }
@@ -274,7 +275,7 @@ pub(crate) fn pairs() -> impl Iterator<Item = (usize, usize)> {
     (0..NODES).flat_map(|a| (0..NODES).filter(move |b| *b != a).map(move |b| (a, b)))
 }
 
-impl Side {
+impl LiveNode {
     /// The time until this node's next timer.
     pub(crate) fn wait(&self) -> Option<Duration> {
         self.hub.next_timeout().map(|due| due.since(self.now))
@@ -286,7 +287,7 @@ impl Model for Cluster {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        vec![self.begin.clone()]
+        vec![self.initial.clone()]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
@@ -295,10 +296,10 @@ impl Model for Cluster {
         if !state.broken.is_empty() {
             return;
         }
-        self.course(state, actions);
-        self.mishaps(state, actions);
+        self.progress_actions(state, actions);
+        self.message_faults(state, actions);
         let next = self.scenario.script.get(state.asked);
-        if next.is_some_and(|ask| state.sides[ask.at()].is_some()) {
+        if next.is_some_and(|ask| state.nodes[ask.at()].is_some()) {
             actions.push(Action::Ask);
         }
         self.faults(state, actions);
@@ -307,7 +308,7 @@ impl Model for Cluster {
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
         let mut state = last.clone();
         self.apply(&mut state, action);
-        self.keep_agenda(&mut state);
+        self.update_agenda(&mut state);
         Some(state)
     }
 

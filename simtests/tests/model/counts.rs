@@ -31,7 +31,7 @@ pub(crate) fn size<T>(in_quick: T, in_long: T, in_large: T) -> T {
 }
 
 fn writes() -> bool {
-    std::env::var_os("MODEL_COUNTS").is_some_and(|what| what == "write")
+    std::env::var_os("MODEL_COUNTS").is_some_and(|value| value == "write")
 }
 
 fn file(target: &str) -> PathBuf {

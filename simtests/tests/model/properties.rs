@@ -8,7 +8,7 @@ use process_hub_core::spec::Role;
 use stateright::Property;
 
 use crate::cluster::{Cluster, pairs};
-use crate::state::{Knows, Life, Side, State};
+use crate::state::{InstancePhase, LiveNode, PeerStatus, State};
 
 /// The properties of all scenarios.
 pub(crate) fn always() -> Vec<Property<Cluster>> {
@@ -53,12 +53,13 @@ pub(crate) fn all_agree(state: &State) -> bool {
 
 /// Whether no message, request, start, stop or membership event is pending. Pending timers are ignored.
 pub(crate) fn is_quiet(state: &State) -> bool {
-    let told = pairs().all(|(a, b)| state.sides[a].is_none() || state.knows[a][b] != Knows::Broken);
-    let done = |side: &Side| {
-        let serving = side.instances.values().all(|instance| instance.life == Life::Serving);
+    let no_link_broken =
+        pairs().all(|(a, b)| state.nodes[a].is_none() || state.peer_status[a][b] != PeerStatus::Broken);
+    let done = |side: &LiveNode| {
+        let serving = side.instances.values().all(|instance| instance.phase == InstancePhase::Serving);
         serving && side.hub.in_flight() == 0 && side.hub.open_requests() == 0
     };
-    state.wires.is_empty() && told && state.alive().all(|(_, side)| done(side))
+    state.wires.is_empty() && no_link_broken && state.alive().all(|(_, side)| done(side))
 }
 
 /// Whether the registries agree with each other, and the running instances match the declared children.
@@ -68,7 +69,7 @@ fn is_right(cluster: &Cluster, state: &State) -> bool {
     if digests.len() > 1 {
         return true;
     }
-    let owners = |side: &Side, child| side.hub.owners(child).len();
+    let owners = |side: &LiveNode, child| side.hub.owners(child).len();
     state.alive().all(|(_, side)| {
         cluster.children.iter().all(|child| {
             let found = side.hub.registry().lookup(child);
@@ -83,15 +84,16 @@ fn is_right(cluster: &Cluster, state: &State) -> bool {
 
 /// How many instances of a child serve anywhere.
 pub(crate) fn serving(state: &State, child: &ChildId) -> usize {
-    let serves = |side: &Side| side.instances_of(child).filter(|instance| instance.life == Life::Serving).count();
+    let serves =
+        |side: &LiveNode| side.instances_of(child).filter(|instance| instance.phase == InstancePhase::Serving).count();
     state.alive().map(|(_, side)| serves(side)).sum()
 }
 
 /// How many serving instances of a child are active.
 fn active(state: &State, child: &ChildId) -> usize {
-    let active = |side: &Side| {
+    let active = |side: &LiveNode| {
         let copies = side.instances_of(child);
-        copies.filter(|copy| copy.life == Life::Serving && copy.role == Role::Active).count()
+        copies.filter(|copy| copy.phase == InstancePhase::Serving && copy.role == Role::Active).count()
     };
     state.alive().map(|(_, side)| active(side)).sum()
 }

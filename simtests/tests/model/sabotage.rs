@@ -4,7 +4,7 @@ use process_hub_core::config::Sabotage;
 use stateright::{Checker, HasDiscoveries, Model};
 
 use crate::cluster::{Ask, Cluster, Scenario};
-use crate::scenarios::{THEIRS, crash_and_restart, stopped_across_a_cut};
+use crate::scenarios::{CHILD_OF_N3, crash_and_restart, stopped_across_a_cut};
 
 /// Returns the property that the defect violates, and the length of the shortest counterexample.
 fn finds(defect: Sabotage, mut scenario: Scenario) -> (&'static str, usize) {
@@ -29,7 +29,7 @@ fn forgotten_removals_bring_a_stopped_child_back() {
 fn checker_finds_ring_in_join_order() {
     // The restart makes the nodes meet in different orders, which exposes the defect: the others meet the restarted
     // node last, while it meets them in the order of their names.
-    let scenario = Scenario { crashable: vec![0], before: vec![Ask::Start(1, THEIRS)], ..crash_and_restart() };
+    let scenario = Scenario { crashable: vec![0], before: vec![Ask::Start(1, CHILD_OF_N3)], ..crash_and_restart() };
     let (property, steps) = finds(Sabotage::RingInJoinOrder, scenario);
     assert!(property.starts_with("AGREE") && steps <= 120, "{property} {steps}");
 }
@@ -43,7 +43,7 @@ fn checker_finds_retracted_rows() {
 
 #[test]
 fn checker_finds_rows_of_old_incarnations() {
-    let script = vec![Ask::Start(0, THEIRS), Ask::Stop(1, THEIRS)];
+    let script = vec![Ask::Start(0, CHILD_OF_N3), Ask::Stop(1, CHILD_OF_N3)];
     let scenario = Scenario { before: vec![], script, delays: Some(0), ..crash_and_restart() };
     let (property, steps) = finds(Sabotage::AcceptOldBoot, scenario);
     assert!(property.starts_with("AGREE") && steps <= 140, "{property} {steps}");

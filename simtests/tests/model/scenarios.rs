@@ -13,11 +13,11 @@ use stateright::{Checker, Model};
 use crate::cluster::{Ask, Cluster, Scenario, Sometimes, pairs};
 use crate::counts::{self, large};
 use crate::properties::{all_agree, is_quiet, serving};
-use crate::state::{Knows, Left, Life, State};
+use crate::state::{Budget, InstancePhase, PeerStatus, State};
 
-/// The ids of two children. `THEIRS` belongs to n3 while n3 is a member, and `OURS` belongs to n1.
-pub(crate) const THEIRS: &str = "d";
-const OURS: &str = "a";
+/// The ids of two children. The first belongs to n3 only while n3 is a member.
+pub(crate) const CHILD_OF_N3: &str = "d";
+const CHILD_OF_N1: &str = "a";
 
 /// Explores a scenario, and compares its number of states with the recorded count.
 fn check(name: &str, scenario: Scenario) {
@@ -47,8 +47,8 @@ fn starts(child: &'static str) -> Scenario {
 /// A child that runs on n3 is stopped through n2, while n3 may be cut off.
 pub(crate) fn stopped_across_a_cut() -> Scenario {
     Scenario {
-        script: vec![Ask::Stop(1, THEIRS)],
-        left: Left { cuts: 1, ..Left::default() },
+        script: vec![Ask::Stop(1, CHILD_OF_N3)],
+        budget: Budget { cuts: 1, ..Budget::default() },
         cuttable: vec![2],
         delays: delays(1),
         sometimes: vec![
@@ -60,28 +60,28 @@ pub(crate) fn stopped_across_a_cut() -> Scenario {
                 state.is_parted(0, 2) && cluster.children.iter().any(|child| serving(state, child) == 2)
             }),
             ("healed and stopped everywhere", |cluster, state| {
-                state.left.cuts == 0
+                state.budget.cuts == 0
                     && at_rest(state)
                     && cluster.children.iter().all(|child| serving(state, child) == 0)
             }),
         ],
-        ..starts(THEIRS)
+        ..starts(CHILD_OF_N3)
     }
 }
 
 /// A child runs on n3, which crashes and restarts with no state.
 pub(crate) fn crash_and_restart() -> Scenario {
     Scenario {
-        left: Left { crashes: 1, restarts: 1, ..Left::default() },
+        budget: Budget { crashes: 1, restarts: 1, ..Budget::default() },
         crashable: vec![2],
         delays: delays(1),
         sometimes: vec![
             ("taken over", |cluster, state| {
-                state.sides[2].is_none() && cluster.children.iter().any(|child| serving(state, child) == 1)
+                state.nodes[2].is_none() && cluster.children.iter().any(|child| serving(state, child) == 1)
             }),
             ("back where it belongs", |_, state| state.boots[2].0 == 2 && at_rest(state) && serves(state, 2)),
         ],
-        ..starts(THEIRS)
+        ..starts(CHILD_OF_N3)
     }
 }
 
@@ -91,13 +91,15 @@ fn at_rest(state: &State) -> bool {
 }
 
 fn serves(state: &State, at: usize) -> bool {
-    let side = state.sides[at].as_ref();
-    side.is_some_and(|side| side.instances.values().any(|instance| instance.life == Life::Serving))
+    let side = state.nodes[at].as_ref();
+    side.is_some_and(|side| side.instances.values().any(|instance| instance.phase == InstancePhase::Serving))
 }
 
 fn is_active(state: &State, at: usize) -> bool {
-    let side = state.sides[at].as_ref();
-    side.is_some_and(|side| side.instances.values().any(|copy| copy.life == Life::Serving && copy.role == Role::Active))
+    let side = state.nodes[at].as_ref();
+    side.is_some_and(|side| {
+        side.instances.values().any(|copy| copy.phase == InstancePhase::Serving && copy.role == Role::Active)
+    })
 }
 
 const STARTED_AND_STOPPED: [Sometimes; 2] = [
@@ -112,43 +114,43 @@ const STARTED_AND_STOPPED: [Sometimes; 2] = [
 #[test]
 fn start_and_stop_survive_loss_and_duplication() {
     let name = "start, stop, a loss, a repetition, all orders";
-    let left = Left { losses: 1, repeats: 1, wakes: u8::from(large()), ..Left::default() };
-    let script = vec![Ask::Start(0, THEIRS), Ask::Stop(1, THEIRS)];
-    check(name, Scenario { script, left, sometimes: STARTED_AND_STOPPED.into(), ..Scenario::new() });
+    let left = Budget { losses: 1, repeats: 1, wakes: u8::from(large()), ..Budget::default() };
+    let script = vec![Ask::Start(0, CHILD_OF_N3), Ask::Stop(1, CHILD_OF_N3)];
+    check(name, Scenario { script, budget: left, sometimes: STARTED_AND_STOPPED.into(), ..Scenario::new() });
 }
 
 #[test]
 fn start_and_stop_survive_reordering() {
     let name = "start, stop, an overtaking, a timer";
-    let left = Left { overtakes: 1, wakes: 1, ..Left::default() };
-    let script = vec![Ask::Start(0, THEIRS), Ask::Stop(1, THEIRS)];
+    let left = Budget { overtakes: 1, wakes: 1, ..Budget::default() };
+    let script = vec![Ask::Start(0, CHILD_OF_N3), Ask::Stop(1, CHILD_OF_N3)];
     let sometimes = STARTED_AND_STOPPED.into();
-    check(name, Scenario { script, left, sometimes, delays: delays(2), ..Scenario::new() });
+    check(name, Scenario { script, budget: left, sometimes, delays: delays(2), ..Scenario::new() });
 }
 
 #[test]
 fn two_children_of_two_nodes() {
-    let script = vec![Ask::Start(0, THEIRS), Ask::Start(1, OURS), Ask::Stop(1, THEIRS)];
-    let left = Left { losses: 1, ..Left::default() };
+    let script = vec![Ask::Start(0, CHILD_OF_N3), Ask::Start(1, CHILD_OF_N1), Ask::Stop(1, CHILD_OF_N3)];
+    let left = Budget { losses: 1, ..Budget::default() };
     let sometimes: [Sometimes; 1] = [("each serves where it belongs", |_, state| serves(state, 0) && serves(state, 2))];
     check(
         "two children, a loss",
-        Scenario { script, left, delays: delays(1), sometimes: sometimes.into(), ..Scenario::new() },
+        Scenario { script, budget: left, delays: delays(1), sometimes: sometimes.into(), ..Scenario::new() },
     );
 }
 
 #[test]
 fn a_stop_while_the_owner_crashes() {
-    let left = Left { crashes: 1, losses: 1, wakes: u8::from(large()), ..Left::default() };
+    let left = Budget { crashes: 1, losses: 1, wakes: u8::from(large()), ..Budget::default() };
     let sometimes: [Sometimes; 1] = [("stopped without its node", |cluster, state| {
-        state.sides[2].is_none() && at_rest(state) && cluster.children.iter().all(|child| serving(state, child) == 0)
+        state.nodes[2].is_none() && at_rest(state) && cluster.children.iter().all(|child| serving(state, child) == 0)
     })];
     let scenario = Scenario {
-        script: vec![Ask::Stop(1, THEIRS)],
-        left,
+        script: vec![Ask::Stop(1, CHILD_OF_N3)],
+        budget: left,
         crashable: vec![2],
         sometimes: sometimes.into(),
-        ..starts(THEIRS)
+        ..starts(CHILD_OF_N3)
     };
     check("stop, crash of the owner, a loss, all orders", scenario);
 }
@@ -163,7 +165,8 @@ fn stop_survives_owner_restart() {
     let sometimes: [Sometimes; 1] = [("back, and it stays stopped", |cluster, state| {
         state.boots[2].0 == 2 && at_rest(state) && cluster.children.iter().all(|child| serving(state, child) == 0)
     })];
-    let scenario = Scenario { script: vec![Ask::Stop(1, THEIRS)], sometimes: sometimes.into(), ..crash_and_restart() };
+    let scenario =
+        Scenario { script: vec![Ask::Stop(1, CHILD_OF_N3)], sometimes: sometimes.into(), ..crash_and_restart() };
     check("stop, crash and restart", scenario);
 }
 
@@ -176,26 +179,26 @@ fn a_child_is_stopped_across_a_cut() {
 fn stop_survives_crash_and_partition() {
     let sometimes: [Sometimes; 2] = [
         ("nobody is left with it but who was cut off", |cluster, state| {
-            state.sides[2].is_none()
+            state.nodes[2].is_none()
                 && state.is_parted(0, 1)
                 && cluster.children.iter().any(|child| serving(state, child) == 2)
         }),
         ("healed, and stopped without its node", |cluster, state| {
-            let healed = state.left.cuts == 0 && !state.is_parted(0, 1);
-            let over = state.sides[2].is_none() && state.asked == cluster.scenario.script.len();
+            let healed = state.budget.cuts == 0 && !state.is_parted(0, 1);
+            let over = state.nodes[2].is_none() && state.asked == cluster.scenario.script.len();
             healed && over && at_rest(state) && cluster.children.iter().all(|child| serving(state, child) == 0)
         }),
     ];
-    let left = Left { crashes: 1, cuts: 1, losses: u8::from(large()), ..Left::default() };
+    let left = Budget { crashes: 1, cuts: 1, losses: u8::from(large()), ..Budget::default() };
     let (crashable, cuttable) = (vec![2], vec![0]);
     let scenario = Scenario {
-        script: vec![Ask::Stop(1, THEIRS)],
-        left,
+        script: vec![Ask::Stop(1, CHILD_OF_N3)],
+        budget: left,
         crashable,
         cuttable,
         delays: Some(0),
         sometimes: sometimes.into(),
-        ..starts(THEIRS)
+        ..starts(CHILD_OF_N3)
     };
     check("stop, crash of the owner, another cut off", scenario);
 }
@@ -205,12 +208,12 @@ fn a_child_is_started_behind_a_cut() {
     let sometimes: [Sometimes; 2] = [
         ("it serves behind the cut", |_, state| state.is_parted(0, 2) && serves(state, 2)),
         ("healed, it serves where it belongs", |_, state| {
-            state.left.cuts == 0 && at_rest(state) && serves(state, 0) && !serves(state, 2)
+            state.budget.cuts == 0 && at_rest(state) && serves(state, 0) && !serves(state, 2)
         }),
     ];
     let scenario = Scenario {
         before: vec![],
-        script: vec![Ask::Start(2, OURS)],
+        script: vec![Ask::Start(2, CHILD_OF_N1)],
         sometimes: sometimes.into(),
         ..stopped_across_a_cut()
     };
@@ -223,32 +226,32 @@ fn join_races_with_a_stop() {
         ("it has moved to the joiner", |_, state| at_rest(state) && serves(state, 2)),
         ("the former copy ends while the joiner waits", |_, state| {
             let ends = |at: usize| {
-                state.sides[at]
-                    .as_ref()
-                    .is_some_and(|side| side.instances.values().any(|copy| matches!(copy.life, Life::Ending { .. })))
+                state.nodes[at].as_ref().is_some_and(|side| {
+                    side.instances.values().any(|copy| matches!(copy.phase, InstancePhase::Ending { .. }))
+                })
             };
-            state.asked == 1 && (ends(0) || ends(1)) && state.sides[2].is_some()
+            state.asked == 1 && (ends(0) || ends(1)) && state.nodes[2].is_some()
         }),
     ];
-    let left = Left { restarts: 1, ..Left::default() };
-    let script = vec![Ask::Stop(1, THEIRS)];
+    let left = Budget { restarts: 1, ..Budget::default() };
+    let script = vec![Ask::Stop(1, CHILD_OF_N3)];
     check(
         "join, stop",
-        Scenario { up: 2, script, left, delays: delays(1), sometimes: sometimes.into(), ..starts(THEIRS) },
+        Scenario { up: 2, script, budget: left, delays: delays(1), sometimes: sometimes.into(), ..starts(CHILD_OF_N3) },
     );
 }
 
 #[test]
 fn a_node_leaves() {
     let sometimes: [Sometimes; 1] = [("another serves before it is gone", |_, state| {
-        let leaving = state.sides[2].as_ref().is_some_and(|side| side.hub.phase() == Phase::Leaving);
+        let leaving = state.nodes[2].as_ref().is_some_and(|side| side.hub.phase() == Phase::Leaving);
         leaving && (serves(state, 0) || serves(state, 1))
     })];
-    let left = Left { losses: 1, wakes: 1, ..Left::default() };
+    let left = Budget { losses: 1, wakes: 1, ..Budget::default() };
     let script = vec![Ask::Leave(2)];
     check(
         "leave, a loss, a timer",
-        Scenario { script, left, delays: delays(1), sometimes: sometimes.into(), ..starts(THEIRS) },
+        Scenario { script, budget: left, delays: delays(1), sometimes: sometimes.into(), ..starts(CHILD_OF_N3) },
     );
 }
 
@@ -256,12 +259,19 @@ fn a_node_leaves() {
 #[test]
 fn a_node_dies_as_it_leaves() {
     let sometimes: [Sometimes; 1] =
-        [("another serves", |_, state| state.sides[2].is_none() && (serves(state, 0) || serves(state, 1)))];
-    let left = Left { crashes: 1, wakes: 1, ..Left::default() };
+        [("another serves", |_, state| state.nodes[2].is_none() && (serves(state, 0) || serves(state, 1)))];
+    let left = Budget { crashes: 1, wakes: 1, ..Budget::default() };
     let script = vec![Ask::Leave(2)];
     check(
         "leave, crash, a timer",
-        Scenario { script, left, crashable: vec![2], delays: delays(1), sometimes: sometimes.into(), ..starts(THEIRS) },
+        Scenario {
+            script,
+            budget: left,
+            crashable: vec![2],
+            delays: delays(1),
+            sometimes: sometimes.into(),
+            ..starts(CHILD_OF_N3)
+        },
     );
 }
 
@@ -274,11 +284,16 @@ fn pair(mut scenario: Scenario) -> Scenario {
 #[test]
 fn replica_is_promoted_after_a_crash() {
     let sometimes: [Sometimes; 1] = [("promoted", |_, state| {
-        state.sides[2].is_none() && at_rest(state) && (is_active(state, 0) || is_active(state, 1))
+        state.nodes[2].is_none() && at_rest(state) && (is_active(state, 0) || is_active(state, 1))
     })];
-    let left = Left { crashes: 1, losses: 1, wakes: 1, ..Left::default() };
-    let scenario =
-        Scenario { left, crashable: vec![2], delays: delays(2), sometimes: sometimes.into(), ..starts(THEIRS) };
+    let left = Budget { crashes: 1, losses: 1, wakes: 1, ..Budget::default() };
+    let scenario = Scenario {
+        budget: left,
+        crashable: vec![2],
+        delays: delays(2),
+        sometimes: sometimes.into(),
+        ..starts(CHILD_OF_N3)
+    };
     check("active and passive, crash, a loss, a timer", pair(scenario));
 }
 
@@ -289,33 +304,38 @@ fn one_copy_stays_active_after_heal() {
             state.is_parted(0, 2) && is_active(state, 2) && (is_active(state, 0) || is_active(state, 1))
         }),
         ("one stepped back", |_, state| {
-            let met = pairs().all(|(a, b)| state.knows[a][b] == Knows::Up);
-            state.left.cuts == 0 && met && at_rest(state)
+            let met = pairs().all(|(a, b)| state.peer_status[a][b] == PeerStatus::Up);
+            state.budget.cuts == 0 && met && at_rest(state)
         }),
     ];
-    let left = Left { cuts: 1, ..Left::default() };
-    let scenario =
-        Scenario { left, cuttable: vec![2], delays: delays(2), sometimes: sometimes.into(), ..starts(THEIRS) };
+    let left = Budget { cuts: 1, ..Budget::default() };
+    let scenario = Scenario {
+        budget: left,
+        cuttable: vec![2],
+        delays: delays(2),
+        sometimes: sometimes.into(),
+        ..starts(CHILD_OF_N3)
+    };
     check("active and passive, cut", pair(scenario));
 }
 
 #[test]
 fn nothing_starts_without_a_quorum() {
     let sometimes: [Sometimes; 2] = [
-        ("locked", |_, state| state.sides[2].as_ref().is_some_and(|side| side.hub.is_locked())),
+        ("locked", |_, state| state.nodes[2].as_ref().is_some_and(|side| side.hub.is_locked())),
         ("the others hold", |_, state| {
-            let holds = |at: usize| state.sides[at].as_ref().is_some_and(|side| !side.hub.is_locked());
-            state.sides[2].as_ref().is_some_and(|side| side.hub.is_locked()) && holds(0) && holds(1)
+            let holds = |at: usize| state.nodes[at].as_ref().is_some_and(|side| !side.hub.is_locked());
+            state.nodes[2].as_ref().is_some_and(|side| side.hub.is_locked()) && holds(0) && holds(1)
         }),
     ];
-    let left = Left { cuts: 1, wakes: 1, ..Left::default() };
+    let left = Budget { cuts: 1, wakes: 1, ..Budget::default() };
     let mut scenario = Scenario {
-        left,
+        budget: left,
         cuttable: vec![2],
         delays: delays(0),
         sometimes: sometimes.into(),
-        script: vec![Ask::Start(2, OURS)],
-        ..starts(THEIRS)
+        script: vec![Ask::Start(2, CHILD_OF_N1)],
+        ..starts(CHILD_OF_N3)
     };
     scenario.config.partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: true };
     check("static quorum, cut, start, a timer", scenario);

@@ -18,17 +18,17 @@ pub(crate) const NODES: usize = 3;
 
 /// A message in flight.
 #[derive(Clone, Debug)]
-pub(crate) struct Letter {
+pub(crate) struct InFlight {
     pub(crate) body: HubMessage,
     /// The incarnations of the receiver and of the sender.
     pub(crate) boots: (Boot, Boot),
-    print: u64,
+    fingerprint: u64,
 }
 
-impl Letter {
+impl InFlight {
     pub(crate) fn new(body: HubMessage, boots: (Boot, Boot)) -> Self {
         let print = print::of(&(&body, boots));
-        Self { body, boots, print }
+        Self { body, boots, fingerprint: print }
     }
 }
 
@@ -36,17 +36,17 @@ impl Letter {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Instance {
     pub(crate) child: ChildId,
-    pub(crate) life: Life,
+    pub(crate) phase: InstancePhase,
     pub(crate) role: Role,
     /// A bit mask of the nodes that have shared a view with this instance's node ever since the instance started.
-    pub(crate) beside: u8,
-    /// Like `beside`, but since the instance became active.
-    pub(crate) active_beside: u8,
+    pub(crate) shared_view: u8,
+    /// Like `shared_view`, but since the instance became active.
+    pub(crate) active_shared_view: u8,
 }
 
 /// The phase of an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Life {
+pub(crate) enum InstancePhase {
     Starting,
     Serving,
     /// The instance was asked to stop, and has not reported its exit yet.
@@ -58,12 +58,12 @@ pub(crate) enum Life {
 
 /// One node that is up.
 #[derive(Clone, Debug)]
-pub(crate) struct Side {
+pub(crate) struct LiveNode {
     pub(crate) hub: Arc<Hub>,
     /// Checks the hub's effects, and decides the phases of `instances`.
     pub(crate) host: Arc<Instances>,
     pub(crate) now: Time,
-    print: u64,
+    fingerprint: u64,
     /// A bit mask of the nodes whose current incarnation is in this node's view.
     pub(crate) sees: u8,
     pub(crate) instances: BTreeMap<u64, Instance>,
@@ -71,22 +71,22 @@ pub(crate) struct Side {
     pub(crate) removed: BTreeSet<ChildId>,
 }
 
-impl Side {
+impl LiveNode {
     pub(crate) fn new(hub: Hub, now: Time) -> Self {
         let print = print::of_hub(&hub, now);
         let (host, instances, removed) = Default::default();
-        Self { hub: Arc::new(hub), host, now, print, sees: 0, instances, removed }
+        Self { hub: Arc::new(hub), host, now, fingerprint: print, sees: 0, instances, removed }
     }
 
     pub(crate) fn advance(&mut self, hub: Hub, host: Instances, now: Time) {
         for (instance, hosted) in self.instances.values_mut().zip(host.iter()) {
-            instance.life = match (hosted.ending, hosted.up) {
-                (true, was_up) => Life::Ending { was_up },
-                (false, true) => Life::Serving,
-                (false, false) => Life::Starting,
+            instance.phase = match (hosted.ending, hosted.up) {
+                (true, was_up) => InstancePhase::Ending { was_up },
+                (false, true) => InstancePhase::Serving,
+                (false, false) => InstancePhase::Starting,
             };
         }
-        self.print = print::of_hub(&hub, now);
+        self.fingerprint = print::of_hub(&hub, now);
         (self.hub, self.host, self.now) = (Arc::new(hub), Arc::new(host), now);
     }
 
@@ -98,7 +98,7 @@ impl Side {
 
 /// The status of a peer, as a node's membership layer reports it to the hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Knows {
+pub(crate) enum PeerStatus {
     /// The peer is up and reachable.
     Up,
     /// The link broke, but the peer is not yet considered down.
@@ -109,7 +109,7 @@ pub(crate) enum Knows {
 
 /// The remaining budget of faults and timers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Left {
+pub(crate) struct Budget {
     /// Messages that are lost, although the link stays.
     pub(crate) losses: u8,
     /// Messages that are delivered twice.
@@ -131,14 +131,14 @@ pub(crate) struct Left {
 /// A state of the whole cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct State {
-    pub(crate) sides: [Option<Side>; NODES],
+    pub(crate) nodes: [Option<LiveNode>; NODES],
     pub(crate) boots: [Boot; NODES],
     /// Which pairs of nodes have a link.
     pub(crate) linked: [[bool; NODES]; NODES],
-    pub(crate) knows: [[Knows; NODES]; NODES],
+    pub(crate) peer_status: [[PeerStatus; NODES]; NODES],
     /// Messages in flight by sender and receiver, oldest first.
-    pub(crate) wires: BTreeMap<(usize, usize), VecDeque<Arc<Letter>>>,
-    pub(crate) left: Left,
+    pub(crate) wires: BTreeMap<(usize, usize), VecDeque<Arc<InFlight>>>,
+    pub(crate) budget: Budget,
     /// How many of the client's requests were made, and how often each was answered.
     pub(crate) asked: usize,
     pub(crate) answers: BTreeMap<u64, u8>,
@@ -150,33 +150,33 @@ pub(crate) struct State {
 
 impl State {
     /// The nodes that are up.
-    pub(crate) fn alive(&self) -> impl Iterator<Item = (usize, &Side)> {
-        self.sides.iter().enumerate().filter_map(|(at, side)| Some((at, side.as_ref()?)))
+    pub(crate) fn alive(&self) -> impl Iterator<Item = (usize, &LiveNode)> {
+        self.nodes.iter().enumerate().filter_map(|(at, side)| Some((at, side.as_ref()?)))
     }
 
     /// Whether two nodes that are up have each other in their views.
     pub(crate) fn is_mutual(&self, a: usize, b: usize) -> bool {
-        let sees = |from: usize, to: usize| self.sides[from].as_ref().is_some_and(|side| side.sees & (1 << to) != 0);
+        let sees = |from: usize, to: usize| self.nodes[from].as_ref().is_some_and(|side| side.sees & (1 << to) != 0);
         sees(a, b) && sees(b, a)
     }
 
     /// Whether both nodes are up and have no link between them.
     pub(crate) fn is_parted(&self, a: usize, b: usize) -> bool {
-        self.sides[a].is_some() && self.sides[b].is_some() && !self.linked[a][b]
+        self.nodes[a].is_some() && self.nodes[b].is_some() && !self.linked[a][b]
     }
 }
 
 // States are compared by fingerprint. With 64 bits and a few million states, collisions are unlikely.
 impl Hash for State {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        for side in &self.sides {
-            side.as_ref().map(|side| (side.print, &side.instances, &side.removed)).hash(hasher);
+        for side in &self.nodes {
+            side.as_ref().map(|side| (side.fingerprint, &side.instances, &side.removed)).hash(hasher);
         }
-        (self.boots, self.linked, self.knows, self.left).hash(hasher);
+        (self.boots, self.linked, self.peer_status, self.budget).hash(hasher);
         for (ends, letters) in &self.wires {
             ends.hash(hasher);
             letters.len().hash(hasher);
-            letters.iter().for_each(|letter| letter.print.hash(hasher));
+            letters.iter().for_each(|letter| letter.fingerprint.hash(hasher));
         }
         (self.asked, &self.answers, &self.agenda, &self.broken).hash(hasher);
     }

@@ -179,14 +179,14 @@ proptest! {
                 }
                 Act::Wait => {
                     c.heal();
-                    let wants = c.decides_at_rest();
+                    let wants = c.pending_grants_when_idle();
                     prop_assert!(wants.is_empty(), "{wants:#?}");
                 }
             }
             c.run_for(Duration::from_millis(300));
         }
         c.heal();
-        let wants = c.decides_at_rest();
+        let wants = c.pending_grants_when_idle();
         prop_assert!(wants.is_empty(), "{wants:#?}");
     }
 }

@@ -16,7 +16,7 @@ pub(crate) struct Cluster {
     pub(crate) wires: [[Vec<Message>; NODES]; NODES],
     /// Which directions of which links are cut, by sender and receiver.
     pub(crate) cut: [[bool; NODES]; NODES],
-    pub(crate) left: Left,
+    pub(crate) budget: Budget,
     /// Which requests of the script were made: one bit each.
     pub(crate) asked: u8,
     pub(crate) now: u8,
@@ -25,7 +25,7 @@ pub(crate) struct Cluster {
 
 /// The remaining budget of each fault.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Left {
+pub(crate) struct Budget {
     pub(crate) crashes: u8,
     pub(crate) restarts: u8,
     /// One direction of one link is cut.
@@ -102,8 +102,8 @@ impl Cluster {
     }
 
     /// Whether `node` needs anti-entropy with `other`. It does if `other` knows a change that neither `node` nor any
-    /// message on its way to `node` has. It also does if `node` is a child's home (the node that decides where the
-    /// child runs), and `other` reports an instance of a start that `node` has not seen.
+    /// message on its way to `node` has. It also does if `node` is a child's home, and `other` reports an instance of a
+    /// start that `node` has not seen.
     pub(crate) fn lags(&self, hub: &Hub, node: &Node, other: &Node) -> bool {
         (0..hub.children).filter(|child| node.declared[*child] != other.declared[*child]).any(|child| {
             let mut known = node.declared[child];
@@ -130,16 +130,16 @@ impl Cluster {
 
     pub(crate) fn lose_sight(&mut self, hub: &Hub, at: usize, of: usize) {
         self.wires[of][at].clear();
-        self.step(hub, at, Event::Lost { node: of });
+        self.step(hub, at, Event::MemberDown { node: of });
     }
 
     /// Drops the messages in flight on a stream, and restarts the stream.
     pub(crate) fn lose_tail(&mut self, hub: &Hub, from: usize, to: usize) {
         self.wires[from][to].clear();
-        self.begin_again(hub, from, to);
+        self.restart_stream(hub, from, to);
     }
 
-    fn begin_again(&mut self, hub: &Hub, from: usize, to: usize) {
+    fn restart_stream(&mut self, hub: &Hub, from: usize, to: usize) {
         if self.nodes[from].is_up() && self.nodes[from].streams.has(to) {
             self.step(hub, from, Event::Gap { to });
         }
@@ -166,7 +166,7 @@ impl Cluster {
     pub(crate) fn heal(&mut self, hub: &Hub) {
         let cut = std::mem::take(&mut self.cut);
         for (from, to) in pairs().filter(|(from, to)| cut[*from][*to]) {
-            self.begin_again(hub, from, to);
+            self.restart_stream(hub, from, to);
         }
     }
 

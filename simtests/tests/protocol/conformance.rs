@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::Left;
+use crate::cluster::Budget;
 use crate::counts;
 use crate::hub::Hub;
-use crate::real::Real;
+use crate::real::RealCluster;
 use crate::scenario::Scenario;
 use crate::scenarios::{PLAIN, calm, hot, hot_and_back, move_to, start, steer, stop, two_copies, two_pins};
 use crate::trace::Seen::{self, Ended, Promoted, Serves, Starts, Stops};
@@ -15,7 +15,7 @@ use crate::words::Steer;
 /// Runs the scenario on real hubs with several seeds. Asserts that the model allows every run, that the runs are not
 /// all alike, and that at least one contains the `expected` event.
 fn conforms(scenario: &Scenario, expected: (usize, Seen)) {
-    let beginning = Real::new(scenario);
+    let beginning = RealCluster::new(scenario);
     let seeds = 0..counts::size(10, 40, 1000);
     let traces: BTreeMap<Trace, u64> = seeds.map(|seed| (beginning.clone().run(seed), seed)).collect();
     println!("{} different traces", traces.len());
@@ -27,11 +27,10 @@ fn conforms(scenario: &Scenario, expected: (usize, Seen)) {
     assert!(traces.len() > 1 && traces.keys().any(|trace| trace.events.contains(&expected)), "{traces:?}");
 }
 
-/// Adds one move to the scenario, during which the move's target or the child's home (the node that decides where it
-/// runs) may crash.
+/// Adds one move to the scenario, during which the move's target or the child's home may crash.
 fn move_and_crash(scenario: Scenario) -> Scenario {
-    let left = Left { crashes: 1, ..Left::default() };
-    Scenario { runs: Some(PLAIN), script: vec![move_to(0, 1)], left, crashable: vec![1, 2], ..scenario }
+    let left = Budget { crashes: 1, ..Budget::default() };
+    Scenario { runs: Some(PLAIN), script: vec![move_to(0, 1)], budget: left, crashable: vec![1, 2], ..scenario }
 }
 
 #[test]
@@ -72,14 +71,14 @@ fn node_crashes_during_replica_move() {
 /// The first restart has no back-off, so it takes a second failure for the other copy to be promoted.
 #[test]
 fn one_of_two_copies_fails() {
-    let left = Left { failures: 2, ..Left::default() };
-    conforms(&Scenario { script: vec![start(1, PLAIN)], left, ..two_copies() }, (0, Promoted));
+    let left = Budget { failures: 2, ..Budget::default() };
+    conforms(&Scenario { script: vec![start(1, PLAIN)], budget: left, ..two_copies() }, (0, Promoted));
 }
 
 #[test]
 fn false_suspicion_during_a_move() {
-    let left = Left { suspicions: 1, ..Left::default() };
-    conforms(&Scenario { runs: Some(PLAIN), script: vec![move_to(2, 1)], left, ..calm() }, (1, Starts));
+    let left = Budget { suspicions: 1, ..Budget::default() };
+    conforms(&Scenario { runs: Some(PLAIN), script: vec![move_to(2, 1)], budget: left, ..calm() }, (1, Starts));
 }
 
 #[test]

@@ -24,8 +24,7 @@ pub(crate) fn decide(hub: &Hub, start: u8, claims: &[(usize, Claim)], targets: &
     decision.acts
 }
 
-/// Ranks a claim (a member's reported instance). If two instances are equally well placed, the one with the higher rank
-/// stays.
+/// Ranks a claim. If two instances are equally well placed, the one with the higher rank stays.
 pub(crate) fn rank((node, claim): &(usize, Claim)) -> (bool, u8, usize) {
     (claim.active, claim.token, *node)
 }
@@ -79,8 +78,7 @@ impl Decision<'_> {
         }
     }
 
-    /// Handles the case that no copy serves. Only in this case does the home (the node that decides about the child)
-    /// order a standby to serve.
+    /// Handles the case that no copy serves. Only in this case does the home order a standby to serve.
     fn start_without_state(&mut self, standbys: &[(usize, Claim)]) {
         match (standbys, self.all(Phase::Waiting).is_empty()) {
             ([], _) => self.fill(1, Act::Run),
@@ -119,8 +117,8 @@ impl Decision<'_> {
         }
     }
 
-    /// The claims (reported instances) that belong to the winning start and are in `phase`. Those on target nodes come
-    /// first, in the order of the targets; the others follow by rank.
+    /// The claims that belong to the winning start and are in `phase`. Those on target nodes come first, in the order
+    /// of the targets; the others follow by rank.
     fn all(&self, phase: Phase) -> Vec<(usize, Claim)> {
         let mut claims = self.claims.to_vec();
         claims.retain(|(_, claim)| claim.start == self.start && claim.phase == phase);

@@ -80,7 +80,7 @@ impl Node {
 
     /// Whether a copy on another node serves. The copy that handed over to this node is still reported as `Serving`,
     /// but it counts only if it has a new fencing token, which shows that it has resumed.
-    pub(crate) fn has_rival(&self, child: usize) -> bool {
+    pub(crate) fn has_other_serving_copy(&self, child: usize) -> bool {
         let is_frozen = |node: usize| {
             self.instances[child].predecessor.is_some_and(|(source, token)| {
                 source.node == node && self.partner(child, source).is_some_and(|claim| claim.token < token)
@@ -92,7 +92,7 @@ impl Node {
     /// Resolves a committed handover at the source. The source ends when it sees its heir (the standby that it
     /// committed to) serve, and serves again when the heir is gone. The commit stays in force even after the order for
     /// the handover has lapsed.
-    pub(crate) fn follow_heir(&mut self, hub: &Hub, child: usize, effects: &mut Vec<Effect>) {
+    pub(crate) fn resolve_commit(&mut self, hub: &Hub, child: usize, effects: &mut Vec<Effect>) {
         let (Some(heir), Some(mine)) = (self.instances[child].heir, self.own().claims[child]) else { return };
         let succeeds = |(_, claim): (usize, Claim)| {
             claim.phase == Phase::Serving && claim.start == mine.start && claim.token > mine.token

@@ -5,8 +5,7 @@ use crate::hub::{Hub, Rule};
 use crate::node::{Effect, Node};
 use crate::words::{Act, Body, CHILDREN, Claim, Grant, Nodes, Phase};
 
-/// A grant (an order to a member) that the member may still carry out, or has carried out without the issuing node
-/// knowing yet.
+/// A grant that the member may still carry out, or has carried out without the issuing node knowing yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Pending {
     grant: Grant,
@@ -21,7 +20,7 @@ impl Node {
     ///
     /// **H3.** The home carries out a grant to itself in the same step. It sends each other grant to its member only
     /// once.
-    pub(crate) fn govern(&mut self, hub: &Hub, child: usize, effects: &mut Vec<Effect>) {
+    pub(crate) fn act_as_home(&mut self, hub: &Hub, child: usize, effects: &mut Vec<Effect>) {
         if hub.home(child, &self.view) != Some(self.at) || self.lease.locked {
             return;
         }
@@ -47,7 +46,7 @@ impl Node {
                 }
             } else if self.pending.iter().all(|pending| pending.grant != grant) {
                 self.pending.push(Pending { grant, withdrawn: None });
-                self.parties.add(grant.to);
+                self.grant_peers.add(grant.to);
                 let body = Body::Grant { view: self.view, grant, token: self.token };
                 effects.push(Effect::Send { to: grant.to, body });
             }
@@ -57,7 +56,13 @@ impl Node {
     fn decision(&self, hub: &Hub, child: usize, claims: &[(usize, Claim)]) -> Vec<Grant> {
         let Some(wanted) = self.wanted(hub, child) else { return vec![] };
         let start = wanted.start;
-        let grant = |(to, act): (usize, Act)| Grant { child, start, to, claim: self.reports[to].stamp(child), act };
+        let grant = |(to, act): (usize, Act)| Grant {
+            child,
+            start,
+            to,
+            claim: self.reports[to].claim_without_token(child),
+            act,
+        };
         decide(hub, start, claims, &wanted.targets(claims)).into_iter().map(grant).collect()
     }
 
@@ -83,11 +88,12 @@ impl Node {
         self.pending.retain(|pending| pending.grant.to != by || !pending.withdrawn.is_some_and(is_meant));
     }
 
-    /// Drops the pending grants to member `of` that are outdated: the member's claim (its reported instance) is no
-    /// longer the one that the grant was based on. The member drops them by the same rule.
+    /// Drops the pending grants to member `of` that are outdated: the member's claim is no longer the one that the
+    /// grant was based on. The member drops them by the same rule.
     pub(crate) fn drop_outdated_grants(&mut self, of: usize) {
         let report = &self.reports[of];
-        self.pending.retain(|Pending { grant, .. }| grant.to != of || grant.claim == report.stamp(grant.child));
+        self.pending
+            .retain(|Pending { grant, .. }| grant.to != of || grant.claim == report.claim_without_token(grant.child));
     }
 
     /// **H4. Continuity.** Whether the child's home (the node that decides where it runs) may start the child on itself
@@ -105,21 +111,21 @@ impl Node {
     /// Stops this node from starting children until all members have confirmed its view again. Called when this node
     /// meets a peer that has acted without it or had dropped it, since another node may have started a child on that
     /// peer.
-    pub(crate) fn doubt(&mut self, hub: &Hub) {
+    pub(crate) fn lose_continuity(&mut self, hub: &Hub) {
         self.complete = false;
-        if hub.keeps(Rule::Doubt) {
+        if hub.keeps(Rule::MergeEndsContinuity) {
             self.continuity = [false; CHILDREN];
         }
     }
 
-    /// Ends all grants (orders to members) when their view ends. A pending grant may have started an instance that this
-    /// node will see only once all members have confirmed the new view, so its child is flagged as `unseen`. A grant
-    /// about an existing instance starts none, and sets no flag.
+    /// Ends all grants when their view ends. A pending grant may have started an instance that this node will see only
+    /// once all members have confirmed the new view, so its child is flagged as `unseen`. A grant about an existing
+    /// instance starts none, and sets no flag.
     pub(crate) fn end_grants(&mut self, hub: &Hub) {
         for Pending { grant, .. } in std::mem::take(&mut self.pending) {
             self.unseen[grant.child] |= grant.claim.is_none() && hub.keeps(Rule::PendingGrants);
         }
-        (self.withdrawals, self.parties) = (0, Nodes::default());
+        (self.withdrawals, self.grant_peers) = (0, Nodes::default());
         if hub.keeps(Rule::GrantViews) {
             self.received = [None; CHILDREN];
         }

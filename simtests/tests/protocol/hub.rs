@@ -3,13 +3,14 @@
 use crate::declared::STARTS;
 use crate::words::{CHILDREN, NODES, View};
 
-/// A rule that a test can leave out, to show that it is needed. Labels such as V1 are those of `docs/internals/placement.md`.
+/// A rule that a test can leave out, to show that it is needed. Labels such as V1 are those of
+/// `docs/internals/placement.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
     /// V1: a view has an epoch, a number that only grows. Without this rule, a view is identified by its members alone.
     Epochs,
-    /// V3: a child's home (the node that places it) decides only once all members have marked its view, that is,
-    /// announced that they have installed it.
+    /// V3: a child's home decides only once all members have marked its view, that is, announced that they have
+    /// installed it.
     Barrier,
     /// V1: drains, cordons and pauses are part of the view.
     SteeringInView,
@@ -24,18 +25,17 @@ pub(crate) enum Rule {
     /// H4: if a grant that may start an instance is pending when the view changes, the child's home loses continuity
     /// (the right to start the child before all members confirm the view).
     PendingGrants,
-    /// H4: until all members have confirmed the view, a node starts a child only if it has been the child's home (its
-    /// deciding node) ever since the last view that they all confirmed.
+    /// H4: until all members have confirmed the view, a node starts a child only if it has been the child's home ever
+    /// since the last view that they all confirmed.
     Continuity,
     /// H4: a node that meets a member that has acted without it starts no child until all members have confirmed the
     /// view.
-    Doubt,
+    MergeEndsContinuity,
     /// H4: until all members have confirmed the view, the node that decides about a child may start it only on itself.
     OnItself,
     /// M1: a grant is valid only in the view in which it was issued.
     GrantViews,
-    /// M1: a member drops a grant when its claim (the instance that it reports) is no longer the one that the grant was
-    /// based on.
+    /// M1: a member drops a grant when its claim is no longer the one that the grant was based on.
     NamedClaims,
     /// M1: a restarted instance has a new sequence number, so grants for the previous instance do not apply to it.
     Sequences,
@@ -57,8 +57,7 @@ pub(crate) enum Rule {
     LostHeirs,
     /// M2: a failed instance keeps its claim, and so still counts as a copy, during the back-off before its restart.
     LastingClaims,
-    /// V2, with leases: a node marks a view (announces that it has installed it) only after the leases that it granted
-    /// to non-members have expired.
+    /// V2, with leases: a node marks a view only after the leases that it granted to non-members have expired.
     Fence,
     /// V3, with leases: a view is complete, so that decisions may rely on it, only once all members have had it
     /// installed at the same moment.

@@ -25,10 +25,9 @@ pub(crate) struct Lease {
 pub(crate) struct Round {
     asked: u8,
     granted: Nodes,
-    /// The granting nodes that had installed this node's view, and marked (announced) it, when they granted the lease.
+    /// The granting nodes that had installed this node's view, and marked it, when they granted the lease.
     in_my_view: Nodes,
-    /// Whether all members had marked the view (announced that they had installed it) before this round began. Only
-    /// then can their answers confirm the view.
+    /// Whether all members had marked the view before this round began. Only then can their answers confirm the view.
     pub(crate) confirms: bool,
 }
 
@@ -48,7 +47,7 @@ impl Lease {
     }
 
     /// Whether a node outside the view may still serve under a lease that this node has granted.
-    pub(crate) fn binds_outside(&self, view: &View, now: u8) -> bool {
+    pub(crate) fn has_outside_lease(&self, view: &View, now: u8) -> bool {
         let lasts = |node: usize| self.granted[node] != 0 && now < self.granted[node] + LEASE;
         (0..NODES).any(|node| !view.has(node) && lasts(node))
     }
@@ -68,8 +67,7 @@ impl Node {
         self.lease.round = Round { asked: now, granted: me, in_my_view: me, confirms: self.is_marked(hub) };
     }
 
-    /// Grants another node a lease. Returns whether this node has installed the requester's view and marked (announced)
-    /// it.
+    /// Grants another node a lease. Returns whether this node has installed the requester's view and marked it.
     pub(crate) fn grant_lease(&mut self, to: usize, now: u8, theirs: &View) -> bool {
         self.lease.granted[to] = now;
         self.own().mark == *theirs && self.view == *theirs
@@ -103,7 +101,7 @@ impl Node {
 
     /// **H4**, with leases: flags the children of a lost member as `unseen`. Its instances may serve until its lease
     /// expires, so they must not be replaced yet.
-    pub(crate) fn doubt_claims_of(&mut self, hub: &Hub, lost: usize) {
+    pub(crate) fn flag_unseen_claims(&mut self, hub: &Hub, lost: usize) {
         let claims = self.reports[lost].claims;
         for (unseen, claim) in self.unseen.iter_mut().zip(claims) {
             *unseen |= hub.leases && claim.is_some() && hub.keeps(Rule::LostClaims);

@@ -13,7 +13,7 @@ impl Node {
     /// changes, or the home withdraws the grant. The member does not acknowledge it.
     pub(crate) fn accept(&mut self, hub: &Hub, from: usize, view: &View, grant: Grant) {
         if self.is_from_home(hub, from, view, grant.child) || !hub.keeps(Rule::GrantViews) {
-            self.parties.add(from);
+            self.grant_peers.add(from);
             self.received[grant.child] = Some(grant);
         }
     }
@@ -23,7 +23,7 @@ impl Node {
     pub(crate) fn withdraw(&mut self, hub: &Hub, from: usize, view: View, child: usize, number: u8) -> Effect {
         self.instances[child].published = None;
         if self.is_from_home(hub, from, &view, child) {
-            self.parties.add(from);
+            self.grant_peers.add(from);
             self.received[child] = None;
         }
         Effect::Send { to: from, body: Body::Withdrawn { view, number } }
@@ -48,7 +48,7 @@ impl Node {
         self.instances[grant.child].heir.is_none()
             && match grant.act {
                 Act::HandOver { to, sequence } => phase(to, sequence) == Some(Phase::Standby),
-                Act::Yield => self.has_rival(grant.child) || !hub.keeps(Rule::KeepSuccessor),
+                Act::Yield => self.has_other_serving_copy(grant.child) || !hub.keeps(Rule::KeepSuccessor),
                 _ => true,
             }
     }
@@ -66,8 +66,7 @@ impl Node {
             }
             (Act::Run | Act::Replace | Act::StandBy, Some(_)) | (_, None) => {}
             (Act::End | Act::Yield, Some(_)) => self.end(child),
-            // Return early to keep the grant pending, because a commit does not change the claim (the instance as this
-            // node reports it).
+            // Return early to keep the grant pending, because a commit does not change the claim.
             (Act::HandOver { to, sequence }, Some(_)) => return self.commit(child, to, sequence, effects),
             (Act::Serve, Some(_)) => self.succeed(child, effects),
             (Act::Demote, Some(claim)) => claim.active = false,
@@ -100,13 +99,12 @@ impl Node {
         {
             self.end(child);
         }
-        self.follow_heir(hub, child, effects);
-        let claim = self.own().stamp(child);
+        self.resolve_commit(hub, child, effects);
+        let claim = self.own().claim_without_token(child);
         self.received[child].take_if(|grant| grant.claim != claim && hub.keeps(Rule::NamedClaims));
     }
 
-    /// Asks the instance to stop. If it has failed and is only waiting to restart, removes its claim (the record of it)
-    /// at once.
+    /// Asks the instance to stop. If it has failed and is only waiting to restart, removes its claim at once.
     pub(crate) fn end(&mut self, child: usize) {
         let serves = self.may_serve(child);
         match self.own().claims[child] {

@@ -28,14 +28,14 @@ pub(crate) struct Node {
     pub(crate) reports: [Report; NODES],
     pub(crate) lease: Lease,
     /// The members that this node has sent a grant to, or accepted one from, in this view.
-    pub(crate) parties: Nodes,
+    pub(crate) grant_peers: Nodes,
     /// For each child, whether a copy might be running although no member has reported it to this node. Cleared once
     /// all members have confirmed the view.
     pub(crate) unseen: [bool; CHILDREN],
     /// The highest token that this node has seen or issued.
     pub(crate) token: u8,
 
-    // State for the role of a member, which carries out grants (orders about a child):
+    // State for the role of a member, which carries out grants:
     /// The accepted grant for each child, until it is carried out or dropped.
     pub(crate) received: [Option<Grant>; CHILDREN],
     /// The sequence number of this node's last instance of each child.
@@ -46,16 +46,16 @@ pub(crate) struct Node {
     pub(crate) pending: Vec<Pending>,
     /// The sequence number of the last withdrawal of a grant that this node has sent in this view.
     pub(crate) withdrawals: u8,
-    /// For each child, whether this node has been its home (its deciding node) ever since the last view that all
-    /// members confirmed. If so, no other node can have started the child.
+    /// For each child, whether this node has been its home ever since the last view that all members confirmed. If so,
+    /// no other node can have started the child.
     pub(crate) continuity: [bool; CHILDREN],
 }
 
 /// The state of an instance that is private to its node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Instance {
-    /// While the instance is ending, its claim (its published record) from before, which peers still see. Peers learn
-    /// of the `Ending` phase only when this node acknowledges a withdrawal or sends a full listing.
+    /// While the instance is ending, its claim from before, which peers still see. Peers learn of the `Ending` phase
+    /// only when this node acknowledges a withdrawal or sends a full listing.
     pub(crate) published: Option<Claim>,
     /// The standby to which this instance has committed a handover.
     pub(crate) heir: Option<Partner>,
@@ -77,7 +77,7 @@ pub(crate) enum Event {
     },
     /// A peer is considered down. **V4**: a peer that does not announce in time that it has installed the view is also
     /// considered down, until its next hello.
-    Lost {
+    MemberDown {
         node: usize,
     },
     /// Messages of the stream to a peer were lost.
@@ -183,7 +183,7 @@ impl Node {
         &mut self.reports[self.at]
     }
 
-    /// Each member's claim (its reported instance) for a child, as far as this node has received the reports.
+    /// Each member's claim for a child, as far as this node has received the reports.
     pub(crate) fn claims(&self, child: usize) -> impl Iterator<Item = (usize, Claim)> {
         (0..NODES).filter_map(move |node| Some((node, self.reports[node].claims[child]?)))
     }
@@ -222,7 +222,7 @@ impl Node {
     fn reconcile(&mut self, hub: &Hub, child: usize, effects: &mut Vec<Effect>) {
         loop {
             let before = (self.own().claims[child], self.instances[child]);
-            self.govern(hub, child, effects);
+            self.act_as_home(hub, child, effects);
             self.supervise(hub, child, effects);
             if before == (self.own().claims[child], self.instances[child]) {
                 return;
@@ -242,7 +242,7 @@ impl Node {
         match event {
             Event::Message { from, message } => return self.receive(hub, from, message, effects),
             Event::Gap { to } => return [to].into_iter().collect(),
-            Event::Lost { node } => self.lose(hub, node),
+            Event::MemberDown { node } => self.lose(hub, node),
             Event::Alone => self.joining = false,
             Event::Failed { child } => self.fail(hub, child),
             Event::Restarted { child } => self.restart(child, effects),
@@ -283,10 +283,9 @@ impl Node {
             Body::Hello { acted, .. } => {
                 let has_dropped_me = known && self.streams.has(from);
                 if has_dropped_me || !known && acted {
-                    // The peer has acted without this node or had dropped it, so its last mark (its confirmation of a
-                    // view) no longer counts.
+                    // The peer has acted without this node or had dropped it, so its last mark no longer counts.
                     self.reports[from].mark.members = [0; NODES];
-                    self.doubt(hub);
+                    self.lose_continuity(hub);
                 }
                 if !known {
                     self.reports[from] = Report::default();
@@ -298,7 +297,7 @@ impl Node {
                 // A second listing means that the sender has restarted its stream, so it may have dropped this node
                 // meanwhile.
                 if in_stream || !known && report.acted && !self.joining {
-                    self.doubt(hub);
+                    self.lose_continuity(hub);
                 }
                 self.joining = false;
                 self.peers[from] = message.boot;
@@ -334,7 +333,7 @@ impl Node {
     }
 
     fn lose(&mut self, hub: &Hub, node: usize) {
-        self.doubt_claims_of(hub, node);
+        self.flag_unseen_claims(hub, node);
         self.peers[node] = 0;
         self.streams.remove(node);
         self.reports[node] = Report::default();

@@ -2,7 +2,7 @@
 
 use stateright::Property;
 
-use crate::cluster::{Cluster, Left, pairs};
+use crate::cluster::{Budget, Cluster, pairs};
 use crate::node::Node;
 use crate::scenario::{Ask, Scenario};
 use crate::words::Phase;
@@ -24,7 +24,7 @@ pub(crate) fn all() -> Vec<Property<Scenario>> {
         }),
         Property::always(ALWAYS_THERE, |scenario: &Scenario, cluster: &Cluster| {
             let stops = scenario.script.iter().any(|ask| matches!(ask, Ask::Stop { .. }));
-            let is_calm = scenario.hub.hot && Left { losses: 0, ..scenario.left } == Left::default() && !stops;
+            let is_calm = scenario.hub.hot && Budget { losses: 0, ..scenario.budget } == Budget::default() && !stops;
             let keeps = |node: &Node| node.own().claims[0].is_some_and(|claim| claim.phase == Phase::Serving);
             !is_calm || cluster.nodes.iter().any(keeps)
         }),
@@ -62,7 +62,7 @@ pub(crate) fn all() -> Vec<Property<Scenario>> {
 
 pub(crate) fn is_at_rest(scenario: &Scenario, cluster: &Cluster) -> bool {
     let mut actions = Vec::new();
-    scenario.course(cluster, &mut actions);
+    scenario.progress_actions(cluster, &mut actions);
     actions.is_empty()
 }
 

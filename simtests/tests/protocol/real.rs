@@ -19,7 +19,7 @@ use process_hub_core::{ExitReason, Hub, Time};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-use crate::cluster::{Left, pairs};
+use crate::cluster::{Budget, pairs};
 use crate::scenario::{Action, Ask, Scenario};
 use crate::trace::{Seen, Trace};
 use crate::words::{NODES, Phase, Steer};
@@ -58,7 +58,7 @@ fn child(scenario: &Scenario) -> ChildId {
 }
 
 #[derive(Clone)]
-pub(crate) struct Real<'a> {
+pub(crate) struct RealCluster<'a> {
     scenario: &'a Scenario,
     child: ChildId,
     now: Time,
@@ -70,11 +70,11 @@ pub(crate) struct Real<'a> {
     instances: [Instances; NODES],
     /// The requests of the script that are still to come.
     open: Vec<usize>,
-    left: Left,
+    budget: Budget,
     seen: Vec<(usize, Seen)>,
 }
 
-impl<'a> Real<'a> {
+impl<'a> RealCluster<'a> {
     /// Three hubs at the beginning of a scenario.
     pub(crate) fn new(scenario: &'a Scenario) -> Self {
         let now = Time::from_millis(1);
@@ -86,7 +86,7 @@ impl<'a> Real<'a> {
             wires: Default::default(),
             instances: Default::default(),
             open: vec![],
-            left: Left::default(),
+            budget: Budget::default(),
             seen: vec![],
         };
         (0..NODES).for_each(|at| real.input(at, HubInput::Tick));
@@ -96,7 +96,7 @@ impl<'a> Real<'a> {
             real.ask(0, u64::MAX, Ask::Start { at: 0, child: 0, start });
             assert_eq!(real.run(0).owners, scenario.first_owners());
         }
-        Self { open: (0..scenario.script.len()).collect(), left: scenario.left, ..real }
+        Self { open: (0..scenario.script.len()).collect(), budget: scenario.budget, ..real }
     }
 
     /// Runs until the cluster is at rest.
@@ -149,13 +149,13 @@ impl<'a> Real<'a> {
             let Some(hub) = hub else { continue };
             match phase(&self.instances[at]) {
                 Some(Phase::Ending { .. }) => actions.push(Action::Ended(at, 0)),
-                Some(Phase::Serving) if self.left.failures > 0 => actions.push(Action::Fail(at, 0)),
+                Some(Phase::Serving) if self.budget.failures > 0 => actions.push(Action::Fail(at, 0)),
                 _ => {}
             }
-            if self.left.crashes > 0 && self.scenario.crashable.contains(&at) {
+            if self.budget.crashes > 0 && self.scenario.crashable.contains(&at) {
                 actions.push(Action::Crash(at));
             }
-            let suspects = (0..NODES).filter(|other| *other != at && self.left.suspicions > 0);
+            let suspects = (0..NODES).filter(|other| *other != at && self.budget.suspicions > 0);
             actions.extend(suspects.map(|other| Action::Suspect(at, other)));
             let can_ask = |which: &&usize| match self.scenario.script[**which] {
                 Ask::Start { at: node, .. } | Ask::Steer { at: node, .. } => node == at,
@@ -180,16 +180,16 @@ impl<'a> Real<'a> {
             }
             Action::Ended(at, _) => self.exit(at, ExitReason::Shutdown),
             Action::Fail(at, _) => {
-                self.left.failures -= 1;
+                self.budget.failures -= 1;
                 self.exit(at, ExitReason::Killed);
             }
             Action::Crash(at) => {
-                self.left.crashes -= 1;
+                self.budget.crashes -= 1;
                 self.hubs[at] = None;
                 self.wires[at].iter_mut().for_each(|wire| wire.push_back(HubInput::MemberDown(member(at))));
             }
             Action::Suspect(at, of) => {
-                self.left.suspicions -= 1;
+                self.budget.suspicions -= 1;
                 self.wires[of][at] = [HubInput::MemberUp(member(of))].into();
                 self.input(at, HubInput::MemberDown(member(of)));
             }

@@ -37,7 +37,7 @@ enum Rule {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Memory {
-    epoch: u8,
+    quorum_epoch: u8,
     size: u8,
     names: Set,
 }
@@ -84,13 +84,13 @@ struct Search {
 }
 
 impl Cluster {
-    fn those(&self, wanted: impl Fn(&Node) -> bool) -> Set {
+    fn nodes_where(&self, wanted: impl Fn(&Node) -> bool) -> Set {
         (0..NODES).filter(|at| wanted(&self.nodes[*at])).fold(0, |set, at| set | 1 << at)
     }
 
     /// The nodes whose votes count for a node with this memory, once they have exchanged memories with it.
     fn voters(&self, memory: Memory) -> Set {
-        self.those(|node| node.memory == memory && node.counts && node.witnesses == 0) & memory.names
+        self.nodes_where(|node| node.memory == memory && node.counts && node.witnesses == 0) & memory.names
     }
 
     fn is_split(&self) -> bool {
@@ -109,10 +109,10 @@ impl Search {
     /// Merges another node's memory (epoch, cluster size and names) into that of node `at`.
     fn learn(&self, node: &mut Node, at: usize, theirs: Memory) {
         let mine = &mut node.memory;
-        if theirs.epoch == mine.epoch {
+        if theirs.quorum_epoch == mine.quorum_epoch {
             (mine.size, mine.names) = (mine.size.max(theirs.size), mine.names | theirs.names);
-        } else if theirs.epoch > mine.epoch {
-            let is_next = theirs.epoch == mine.epoch + 1 && self.keeps(Rule::KeepGrowth);
+        } else if theirs.quorum_epoch > mine.quorum_epoch {
+            let is_next = theirs.quorum_epoch == mine.quorum_epoch + 1 && self.keeps(Rule::KeepGrowth);
             let both = (mine.names | theirs.names).count_ones() as u8;
             *mine = Memory { size: if is_next { theirs.size.max(both) } else { theirs.size }, ..theirs };
             (node.stepped, node.unaware) = (false, node.leads & !(1 << at));
@@ -137,8 +137,8 @@ impl Search {
             let (me, memory): (Set, _) = (1 << at, node.memory);
             for (other, peer) in cluster.nodes.iter().enumerate().filter(|(other, _)| *other != at) {
                 change(&|next| self.learn(&mut next.nodes[at], at, peer.memory));
-                let knows =
-                    peer.view == node.view && (peer.memory.epoch, peer.memory.size) == (memory.epoch, memory.size);
+                let knows = peer.view == node.view
+                    && (peer.memory.quorum_epoch, peer.memory.size) == (memory.quorum_epoch, memory.size);
                 if node.unaware >> other & 1 == 1 && knows {
                     change(&|next| next.nodes[at].unaware &= !(1 << other));
                 }
@@ -178,7 +178,7 @@ impl Search {
                 {
                     change(&|next| {
                         next.steps += 1;
-                        let memory = Memory { epoch: memory.epoch + 1, size, names };
+                        let memory = Memory { quorum_epoch: memory.quorum_epoch + 1, size, names };
                         next.nodes[at] = Node { memory, unaware: node.leads & !me, stepped: true, ..node };
                     });
                 }
@@ -187,7 +187,7 @@ impl Search {
     }
 
     fn first(&self) -> Cluster {
-        let memory = Memory { epoch: 0, size: self.founders, names: (1 << self.founders) - 1 };
+        let memory = Memory { quorum_epoch: 0, size: self.founders, names: (1 << self.founders) - 1 };
         let nodes = std::array::from_fn(|at| Node { memory, counts: at < self.founders.into(), ..Node::default() });
         Cluster { nodes, ..Cluster::default() }
     }
@@ -250,7 +250,7 @@ impl Roll {
 
     /// Whether the members would go from the present state to `next`.
     fn allows(&self, next: &Cluster) -> bool {
-        let (now, counting) = (&self.cluster, self.cluster.those(|node| node.counts));
+        let (now, counting) = (&self.cluster, self.cluster.nodes_where(|node| node.counts));
         let first = counting.trailing_zeros() as usize;
         let (leader, after) = (now.nodes[first], next.nodes[first].memory);
         let has_view = leader.leads == counting && members(counting).all(|at| now.nodes[at].view == now.views);
@@ -258,12 +258,12 @@ impl Roll {
             return !has_view && next.nodes[first].view == next.views && next.nodes[first].leads == counting;
         }
         if next.steps > now.steps {
-            let Memory { size, names, epoch } = leader.memory;
+            let Memory { size, names, quorum_epoch: epoch } = leader.memory;
             let surplus = names.count_ones().saturating_sub(CONFIGURED) as usize;
             let dropped = members(self.leavers & names).take(surplus).fold(0, |set, at| set | 1 << at);
             let is_large = u32::from(size) > names.count_ones().max(CONFIGURED);
             let size = size - u8::from(dropped == 0 && leader.stepped);
-            let wanted = Memory { epoch: epoch + 1, size, names: names & !dropped };
+            let wanted = Memory { quorum_epoch: epoch + 1, size, names: names & !dropped };
             return (dropped != 0 || is_large) && has_view && after == wanted;
         }
         // A join that overlaps a step must be repeated. Allow that once, or the search would not end.

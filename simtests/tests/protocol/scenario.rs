@@ -2,7 +2,7 @@
 
 use stateright::{Model, Property};
 
-use crate::cluster::{Cluster, Left, pairs};
+use crate::cluster::{Budget, Cluster, pairs};
 use crate::declared::Starts;
 use crate::hub::Hub;
 use crate::leases::Lease;
@@ -44,7 +44,7 @@ pub(crate) struct Scenario {
     /// Which nodes are up at the beginning. The others may join later, which counts as a restart.
     pub(crate) up: Vec<usize>,
     pub(crate) script: Vec<Ask>,
-    pub(crate) left: Left,
+    pub(crate) budget: Budget,
     /// Which nodes may crash, and which may be cut off.
     pub(crate) crashable: Vec<usize>,
     pub(crate) splittable: Vec<usize>,
@@ -101,7 +101,7 @@ impl Scenario {
     }
 
     /// Adds the actions that are neither faults nor requests. If there are none, the cluster is at rest.
-    pub(crate) fn course(&self, cluster: &Cluster, actions: &mut Vec<Action>) {
+    pub(crate) fn progress_actions(&self, cluster: &Cluster, actions: &mut Vec<Action>) {
         let is_busy = |from: usize, to: usize| !cluster.wires[from][to].is_empty();
         let deliveries = pairs().filter(|(from, to)| is_busy(*from, *to) && cluster.nodes[*to].is_up());
         actions.extend(deliveries.map(|(from, to)| Action::Deliver(from, to)));
@@ -159,7 +159,7 @@ impl Scenario {
     }
 
     fn faults(&self, cluster: &Cluster, actions: &mut Vec<Action>) {
-        let left = &cluster.left;
+        let left = &cluster.budget;
         for node in &cluster.nodes {
             let at = node.at;
             if !node.is_up() {
@@ -210,7 +210,7 @@ impl Scenario {
 
     fn leases(&self, cluster: &Cluster, actions: &mut Vec<Action>) {
         let now = cluster.now;
-        if cluster.left.ticks > 0 {
+        if cluster.budget.ticks > 0 {
             actions.push(Action::Tick);
         }
         actions.extend(cluster.up().filter(|node| node.lease.may_ask(now)).map(|node| Action::AskLease(node.at)));
@@ -245,42 +245,42 @@ impl Scenario {
                 cluster.step(hub, at, event);
             }
             Action::Fail(at, child) => {
-                cluster.left.failures -= 1;
+                cluster.budget.failures -= 1;
                 cluster.step(hub, at, Event::Failed { child });
             }
             Action::End(at, child) => {
-                cluster.left.ends -= 1;
+                cluster.budget.ends -= 1;
                 cluster.step(hub, at, Event::Ended { child });
             }
             Action::Suspect(at, of) => {
-                cluster.left.suspicions -= 1;
+                cluster.budget.suspicions -= 1;
                 cluster.lose_sight(hub, at, of);
             }
             Action::Lose(from, to) => {
-                cluster.left.losses -= 1;
+                cluster.budget.losses -= 1;
                 cluster.lose_tail(hub, from, to);
             }
             Action::Crash(at) => {
-                cluster.left.crashes -= 1;
+                cluster.budget.crashes -= 1;
                 cluster.crash(at);
             }
             Action::Boot(at) => {
-                cluster.left.restarts -= 1;
+                cluster.budget.restarts -= 1;
                 cluster.boot(hub, at);
             }
             Action::Cut(from, to) => {
-                cluster.left.cuts -= 1;
+                cluster.budget.cuts -= 1;
                 cluster.cut(from, to);
             }
             Action::Split(at) => {
-                cluster.left.splits -= 1;
+                cluster.budget.splits -= 1;
                 for (from, to) in pairs().filter(|(from, to)| *from == at || *to == at) {
                     cluster.cut(from, to);
                 }
             }
             Action::Heal => cluster.heal(hub),
             Action::Tick => {
-                cluster.left.ticks -= 1;
+                cluster.budget.ticks -= 1;
                 cluster.tick(hub);
             }
             Action::AskLease(at) => cluster.nodes[at].ask_lease(hub, cluster.now),
@@ -327,7 +327,7 @@ impl Scenario {
             boots: members,
             wires: Default::default(),
             cut: Default::default(),
-            left: self.left,
+            budget: self.budget,
             asked: 0,
             now: 1,
             truth,
@@ -347,7 +347,7 @@ impl Model for Scenario {
         if cluster.truth.too_many {
             return;
         }
-        self.course(cluster, actions);
+        self.progress_actions(cluster, actions);
         self.requests(cluster, actions);
         self.faults(cluster, actions);
         if self.hub.leases {

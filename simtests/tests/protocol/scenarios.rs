@@ -5,7 +5,7 @@
 
 use stateright::{Checker, Model};
 
-use crate::cluster::Left;
+use crate::cluster::Budget;
 use crate::counts::{self, large};
 use crate::hub::Hub;
 use crate::scenario::{Ask, Scenario};
@@ -33,7 +33,7 @@ pub(crate) fn calm() -> Scenario {
         up: vec![0, 1, 2],
         runs: None,
         script: vec![],
-        left: Left::default(),
+        budget: Budget::default(),
         crashable: vec![2],
         splittable: vec![2],
     }
@@ -87,27 +87,27 @@ fn explore(name: &str, scenario: Scenario) {
 #[test]
 fn two_starts_and_a_stop_cross() {
     let script = vec![start(0, ON_N2), start(1, ON_N1), stop(1)];
-    let left = Left { losses: more(), ..Left::default() };
-    explore("two starts, a stop", Scenario { script, left, ..calm() });
+    let left = Budget { losses: more(), ..Budget::default() };
+    explore("two starts, a stop", Scenario { script, budget: left, ..calm() });
 }
 
 #[test]
 fn home_restarts_during_a_start() {
-    let left = Left { crashes: 1, restarts: 1, ..Left::default() };
-    explore("start, crash, restart", Scenario { script: vec![start(0, ON_N2)], left, ..calm() });
+    let left = Budget { crashes: 1, restarts: 1, ..Budget::default() };
+    explore("start, crash, restart", Scenario { script: vec![start(0, ON_N2)], budget: left, ..calm() });
 }
 
 #[test]
 fn each_side_runs_a_copy_until_heal() {
     let script = if large() { vec![stop(0)] } else { vec![] };
-    let left = Left { splits: 1, ..Left::default() };
-    explore("partition", Scenario { runs: Some(ON_N2), script, left, ..calm() });
+    let left = Budget { splits: 1, ..Budget::default() };
+    explore("partition", Scenario { runs: Some(ON_N2), script, budget: left, ..calm() });
 }
 
 /// A start while one direction of a link may be cut.
 pub(crate) fn one_way_cut() -> Scenario {
-    let left = Left { cuts: 1, ..Left::default() };
-    Scenario { script: vec![start(0, ON_N2)], left, ..calm() }
+    let left = Budget { cuts: 1, ..Budget::default() };
+    Scenario { script: vec![start(0, ON_N2)], budget: left, ..calm() }
 }
 
 #[test]
@@ -117,20 +117,23 @@ fn one_way_cut_during_a_start() {
 
 #[test]
 fn false_suspicion_during_a_start() {
-    let left = Left { suspicions: 1 + more(), ..Left::default() };
-    explore("start, suspicion", Scenario { script: vec![start(0, ON_N2)], left, ..calm() });
+    let left = Budget { suspicions: 1 + more(), ..Budget::default() };
+    explore("start, suspicion", Scenario { script: vec![start(0, ON_N2)], budget: left, ..calm() });
 }
 
 #[test]
 fn move_races_with_exit_and_suspicion() {
-    let left = Left { suspicions: 1, ends: 1, losses: more(), ..Left::default() };
-    explore("move, suspicion, end", Scenario { runs: Some(PLAIN), script: vec![move_to(2, 1)], left, ..calm() });
+    let left = Budget { suspicions: 1, ends: 1, losses: more(), ..Budget::default() };
+    explore(
+        "move, suspicion, end",
+        Scenario { runs: Some(PLAIN), script: vec![move_to(2, 1)], budget: left, ..calm() },
+    );
 }
 
 #[test]
 fn the_home_crashes_during_a_move() {
-    let left = Left { crashes: 1, restarts: more(), ..Left::default() };
-    explore("move, crash", Scenario { runs: Some(PLAIN), script: vec![move_to(2, 1)], left, ..calm() });
+    let left = Budget { crashes: 1, restarts: more(), ..Budget::default() };
+    explore("move, crash", Scenario { runs: Some(PLAIN), script: vec![move_to(2, 1)], budget: left, ..calm() });
 }
 
 #[test]
@@ -140,24 +143,23 @@ fn a_child_that_moves_hot_is_always_there() {
 
 #[test]
 fn false_suspicion_during_a_hot_move() {
-    let left = Left { suspicions: 1, ends: more(), ..Left::default() };
-    explore("hot move, suspicion", Scenario { script: vec![move_to(2, 1)], left, ..hot() });
+    let left = Budget { suspicions: 1, ends: more(), ..Budget::default() };
+    explore("hot move, suspicion", Scenario { script: vec![move_to(2, 1)], budget: left, ..hot() });
 }
 
 #[test]
 fn a_node_is_lost_during_a_hot_move() {
-    let left = Left { crashes: 1 - more(), splits: more(), ..Left::default() };
+    let left = Budget { crashes: 1 - more(), splits: more(), ..Budget::default() };
     let either = vec![1, 2];
     let scenario =
-        Scenario { script: vec![move_to(2, 1)], left, crashable: either.clone(), splittable: either, ..hot() };
+        Scenario { script: vec![move_to(2, 1)], budget: left, crashable: either.clone(), splittable: either, ..hot() };
     explore("hot move, crash", scenario);
 }
 
-/// Only two nodes run, one of them the child's home (the node that decides about it). That keeps the model small enough
-/// for many faults at once.
+/// Only two nodes run, one of them the child's home. That keeps the model small enough for many faults at once.
 pub(crate) fn two_nodes() -> Scenario {
-    let left = Left { cuts: 1, losses: 1, failures: 1, ends: 1, ..Left::default() };
-    Scenario { up: vec![0, 2], runs: Some(PLAIN), script: vec![move_to(2, 0)], left, ..calm() }
+    let left = Budget { cuts: 1, losses: 1, failures: 1, ends: 1, ..Budget::default() };
+    Scenario { up: vec![0, 2], runs: Some(PLAIN), script: vec![move_to(2, 0)], budget: left, ..calm() }
 }
 
 #[test]
@@ -168,42 +170,42 @@ fn two_node_move_survives_combined_faults() {
 #[test]
 fn racing_starts_and_stop_survive_losses() {
     let script = vec![start(0, PLAIN), start(2, ON_N1), stop(2)];
-    let left = Left { suspicions: 1, losses: 1, ends: more(), cuts: more(), ..Left::default() };
-    let scenario = Scenario { runs: None, script, left, ..two_nodes() };
+    let left = Budget { suspicions: 1, losses: 1, ends: more(), cuts: more(), ..Budget::default() };
+    let scenario = Scenario { runs: None, script, budget: left, ..two_nodes() };
     explore("two nodes: two starts, a stop, suspicion, loss", scenario);
 }
 
 #[test]
 fn a_node_joins_and_is_given_a_child() {
-    let left = Left { restarts: 1, losses: 1, suspicions: more(), ..Left::default() };
-    explore("join, move to the joiner, loss", Scenario { script: vec![move_to(2, 1)], left, ..two_nodes() });
+    let left = Budget { restarts: 1, losses: 1, suspicions: more(), ..Budget::default() };
+    explore("join, move to the joiner, loss", Scenario { script: vec![move_to(2, 1)], budget: left, ..two_nodes() });
 }
 
 #[test]
 fn one_copy_is_active_despite_crash() {
-    let left = Left { crashes: 1, restarts: 1, ..Left::default() };
-    explore("two copies, crash, restart", Scenario { runs: Some(PLAIN), left, ..two_copies() });
+    let left = Budget { crashes: 1, restarts: 1, ..Budget::default() };
+    explore("two copies, crash, restart", Scenario { runs: Some(PLAIN), budget: left, ..two_copies() });
 }
 
 #[test]
 fn each_side_has_one_active_copy() {
-    let left = Left { splits: 1, ..Left::default() };
-    explore("two copies, partition", Scenario { runs: Some(PLAIN), left, ..two_copies() });
+    let left = Budget { splits: 1, ..Budget::default() };
+    explore("two copies, partition", Scenario { runs: Some(PLAIN), budget: left, ..two_copies() });
 }
 
 #[test]
 fn false_suspicion_during_replicated_start() {
-    let left = Left { suspicions: 1, ..Left::default() };
-    explore("two copies, start, suspicion", Scenario { script: vec![start(0, PLAIN)], left, ..two_copies() });
+    let left = Budget { suspicions: 1, ..Budget::default() };
+    explore("two copies, start, suspicion", Scenario { script: vec![start(0, PLAIN)], budget: left, ..two_copies() });
 }
 
 #[test]
 fn false_suspicion_during_replica_move() {
-    let left = Left { suspicions: 1, ..Left::default() };
+    let left = Budget { suspicions: 1, ..Budget::default() };
     for (name, hot) in [("two copies, move, suspicion", false), ("two copies, hot move, suspicion", true)] {
         let plain = two_copies();
         let (hub, script) = (Hub { hot, ..plain.hub }, vec![move_to(2, 1)]);
-        explore(name, Scenario { hub, runs: Some(PLAIN), script, left, ..plain });
+        explore(name, Scenario { hub, runs: Some(PLAIN), script, budget: left, ..plain });
     }
 }
 
@@ -212,22 +214,22 @@ fn two_children_have_two_homes() {
     let plain = calm();
     let hub = Hub { children: 2, ..plain.hub };
     let script = vec![start(0, ON_N2), Ask::Start { at: 1, child: 1, start: PLAIN }];
-    let left = Left { ends: 1, suspicions: more(), ..Left::default() };
-    explore("two children, end", Scenario { hub, script, left, ..plain });
+    let left = Budget { ends: 1, suspicions: more(), ..Budget::default() };
+    explore("two children, end", Scenario { hub, script, budget: left, ..plain });
 }
 
 #[test]
 fn a_child_starts_while_its_node_is_cordoned() {
     let script = vec![start(0, PLAIN), steer(2, Steer::Cordon(true)), steer(2, Steer::Cordon(false))];
-    let left = Left { ends: 1, suspicions: more(), ..Left::default() };
-    explore("cordon, uncordon, start, end", Scenario { script, left, ..calm() });
+    let left = Budget { ends: 1, suspicions: more(), ..Budget::default() };
+    explore("cordon, uncordon, start, end", Scenario { script, budget: left, ..calm() });
 }
 
 /// One operator moves a child to a node while another operator drains that node.
 pub(crate) fn move_and_drain() -> Scenario {
     let script = vec![steer(1, Steer::Drain(true)), move_to(2, 1)];
-    let left = Left { suspicions: more(), ..Left::default() };
-    Scenario { runs: Some(PLAIN), script, left, ..calm() }
+    let left = Budget { suspicions: more(), ..Budget::default() };
+    Scenario { runs: Some(PLAIN), script, budget: left, ..calm() }
 }
 
 #[test]
@@ -239,25 +241,28 @@ fn drained_node_gets_no_child() {
 fn child_stays_without_an_eligible_target() {
     let steers = [steer(2, Steer::Drain(true)), steer(0, Steer::Drain(true)), steer(0, Steer::Cordon(true))];
     let script = steers.into_iter().chain([move_to(2, 0)]).collect();
-    let left = Left { failures: 1, losses: 1, ..Left::default() };
+    let left = Budget { failures: 1, losses: 1, ..Budget::default() };
     let hub = Hub { hot: large(), ..calm().hub };
-    explore("two nodes: both drain, cordon, move, failure, loss", Scenario { hub, script, left, ..two_nodes() });
+    explore(
+        "two nodes: both drain, cordon, move, failure, loss",
+        Scenario { hub, script, budget: left, ..two_nodes() },
+    );
 }
 
 #[test]
 fn join_moves_nothing_while_paused() {
     let mut script = vec![steer(0, Steer::Pause(true))];
     script.extend(large().then_some(steer(1, Steer::Pause(false))));
-    let left = Left { restarts: 1, ..Left::default() };
-    explore("pause, join", Scenario { up: vec![0, 1], runs: Some(PLAIN), script, left, ..calm() });
+    let left = Budget { restarts: 1, ..Budget::default() };
+    explore("pause, join", Scenario { up: vec![0, 1], runs: Some(PLAIN), script, budget: left, ..calm() });
 }
 
 #[test]
 fn replicas_follow_drain_cordon_and_pause() {
     let (drain, cordon, pause) =
         (steer(2, Steer::Drain(true)), steer(1, Steer::Cordon(true)), steer(0, Steer::Pause(true)));
-    let left = Left { ends: more(), ..Left::default() };
-    let with = |script| Scenario { runs: Some(PLAIN), script, left, ..two_copies() };
+    let left = Budget { ends: more(), ..Budget::default() };
+    let with = |script| Scenario { runs: Some(PLAIN), script, budget: left, ..two_copies() };
     explore("two copies: drain, cordon", with(vec![drain, cordon]));
     explore("two copies: drain, pause, resume", with(vec![drain, pause, steer(0, Steer::Pause(false))]));
     if large() {
@@ -268,7 +273,7 @@ fn replicas_follow_drain_cordon_and_pause() {
 /// Repeated moves make the deciding node change its decision while its earlier orders (grants) are still in flight.
 pub(crate) fn back_and_forth() -> Scenario {
     let script = vec![move_to(2, 0), move_to(2, 2), move_to(2, 0), move_to(2, 2)];
-    Scenario { script, left: Left { ends: 1, losses: more(), ..Left::default() }, ..two_nodes() }
+    Scenario { script, budget: Budget { ends: 1, losses: more(), ..Budget::default() }, ..two_nodes() }
 }
 
 #[test]
@@ -276,11 +281,10 @@ fn reversed_moves_withdraw_grants() {
     explore("two nodes: four moves, end", back_and_forth());
 }
 
-/// The child moves away from its home (the node that decides about it) and back, so the home has a reason to start the
-/// child on itself.
+/// The child moves away from its home and back, so the home has a reason to start the child on itself.
 pub(crate) fn there_and_back() -> Scenario {
-    let left = Left { cuts: 1, failures: 1, ..Left::default() };
-    Scenario { script: vec![move_to(2, 0), move_to(2, 2)], left, ..two_nodes() }
+    let left = Budget { cuts: 1, failures: 1, ..Budget::default() };
+    Scenario { script: vec![move_to(2, 0), move_to(2, 2)], budget: left, ..two_nodes() }
 }
 
 #[test]
@@ -288,7 +292,7 @@ fn reversed_move_survives_a_failing_link() {
     explore("two nodes: two moves, one direction cut, failure", there_and_back());
 }
 
-/// Two nodes concurrently move the child to different nodes, so their pins (assignments) conflict.
+/// Two nodes concurrently move the child to different nodes, so their pins conflict.
 pub(crate) fn two_pins() -> Scenario {
     Scenario { runs: Some(PLAIN), script: vec![move_to(0, 1), move_to(1, 0)], ..calm() }
 }
@@ -298,10 +302,10 @@ fn of_two_concurrent_pins_one_wins() {
     explore("two moves", two_pins());
 }
 
-/// The copy that should become active may fail, and does not run on the child's home (the node that decides about it).
+/// The copy that should become active may fail, and does not run on the child's home.
 pub(crate) fn failing_copy() -> Scenario {
-    let left = Left { failures: 1, losses: 1, ..Left::default() };
-    Scenario { up: vec![0, 2], script: vec![start(2, ON_N1)], left, ..two_copies() }
+    let left = Budget { failures: 1, losses: 1, ..Budget::default() };
+    Scenario { up: vec![0, 2], script: vec![start(2, ON_N1)], budget: left, ..two_copies() }
 }
 
 #[test]
@@ -309,21 +313,20 @@ fn copy_fails_during_its_promotion() {
     explore("two nodes: two copies, start, failure, loss", failing_copy());
 }
 
-/// A hot move between two nodes, neither of which is the child's home (the node that decides about it).
+/// A hot move between two nodes, neither of which is the child's home.
 pub(crate) fn hot_between_others() -> Scenario {
-    let left = Left { losses: 1, failures: 1, ..Left::default() };
-    Scenario { runs: Some(ON_N2), script: vec![move_to(2, 0)], left, ..hot() }
+    let left = Budget { losses: 1, failures: 1, ..Budget::default() };
+    Scenario { runs: Some(ON_N2), script: vec![move_to(2, 0)], budget: left, ..hot() }
 }
 
 #[test]
 fn source_and_standby_commit_without_their_home() {
-    let with = |left| Scenario { left, ..hot_between_others() };
-    explore("hot move between others, loss", with(Left { losses: 1, failures: more(), ..Left::default() }));
-    explore("hot move between others, failure", with(Left { failures: 1, ends: more(), ..Left::default() }));
+    let with = |left| Scenario { budget: left, ..hot_between_others() };
+    explore("hot move between others, loss", with(Budget { losses: 1, failures: more(), ..Budget::default() }));
+    explore("hot move between others, failure", with(Budget { failures: 1, ends: more(), ..Budget::default() }));
 }
 
-/// A hot move away from the child's home (the node that decides about it), and a move back that may be requested at any
-/// point.
+/// A hot move away from the child's home, and a move back that may be requested at any point.
 pub(crate) fn hot_and_back() -> Scenario {
     Scenario { script: vec![move_to(2, 1), move_to(2, 2)], ..hot() }
 }
@@ -339,14 +342,14 @@ fn reversed_hot_move_stays_available() {
 #[test]
 fn reversed_hot_move_survives_stream_restart() {
     let script = vec![move_to(2, 0), move_to(2, 1)];
-    let left = Left { losses: 1, ..Left::default() };
-    explore("hot move between others and back, loss", Scenario { runs: Some(ON_N2), script, left, ..hot() });
+    let left = Budget { losses: 1, ..Budget::default() };
+    explore("hot move between others and back, loss", Scenario { runs: Some(ON_N2), script, budget: left, ..hot() });
 }
 
 /// A standby may outlive the instance whose state it has taken, and then be offered the state of a later instance.
 pub(crate) fn second_source() -> Scenario {
-    let left = Left { suspicions: 1, ends: 1, ..Left::default() };
-    Scenario { hub: hot().hub, left, ..two_nodes() }
+    let left = Budget { suspicions: 1, ends: 1, ..Budget::default() };
+    Scenario { hub: hot().hub, budget: left, ..two_nodes() }
 }
 
 #[test]

@@ -12,8 +12,7 @@ use crate::words::{Claim, Phase, View};
 /// the winner among the child's concurrent starts.
 pub(crate) struct Wanted {
     pub(crate) start: u8,
-    /// The nodes that should run the child, best first: those that it is pinned (assigned) to, then those of its hash
-    /// ring.
+    /// The nodes that should run the child, best first: those that it is pinned to, then those of its hash ring.
     pub(crate) owners: Vec<usize>,
     pinned: Vec<usize>,
     ring: Vec<usize>,
@@ -45,7 +44,7 @@ impl Wanted {
     }
 
     /// The owners that may have a copy. A cordoned owner qualifies only if it already has a copy or the child is pinned
-    /// (explicitly assigned) to it.
+    /// to it.
     fn open_owners(&self, claims: &[(usize, Claim)]) -> Vec<usize> {
         let has = |node: usize| claims.iter().any(|(at, claim)| *at == node && claim.start == self.start);
         let is_open = |node: &usize| !self.view.seats[*node].cordoned || has(*node) || self.pinned.contains(node);
@@ -75,8 +74,8 @@ impl Wanted {
         targets
     }
 
-    /// A new pin (list of assigned nodes) that replaces cordoned owners with other nodes: first nodes that already have
-    /// a copy, then the next ones on the hash ring. `None` if no owner needs to be or can be replaced.
+    /// A new pin that replaces cordoned owners with other nodes: first nodes that already have a copy, then the next
+    /// ones on the hash ring. `None` if no owner needs to be or can be replaced.
     pub(crate) fn past_cordons(&self, claims: &[(usize, Claim)]) -> Option<Vec<usize>> {
         let open = self.open_owners(claims);
         let takes = |node: &usize| !self.view.seats[*node].cordoned && !self.owners.contains(node);
@@ -86,8 +85,8 @@ impl Wanted {
         (!others.is_empty()).then(|| [open, others].concat())
     }
 
-    /// The nodes that the child is pinned (assigned) to after an operator moves it to `to`: that node first, then the
-    /// previous owners.
+    /// The nodes that the child is pinned to after an operator moves it to `to`: that node first, then the previous
+    /// owners.
     pub(crate) fn moved_to(&self, to: usize) -> Vec<usize> {
         distinct([to].iter().chain(&self.owners).chain(&self.pinned).copied(), self.copies)
     }

@@ -4,16 +4,16 @@ use crate::hub::Hub;
 use crate::node::Node;
 use crate::words::{CHILDREN, NODES, Nodes};
 
-/// Tracks, for each instance, the nodes that have shared a view (list of members) with the instance's node ever since
-/// the instance began to serve or became active. Those nodes must not run a surplus copy of the child. Parts of a
-/// cluster that do not see each other may each run their own copy.
+/// Tracks, for each instance, the nodes that have shared a view with the instance's node ever since the instance began
+/// to serve or became active. Those nodes must not run a surplus copy of the child. Parts of a cluster that do not see
+/// each other may each run their own copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Truth {
     serving: [[Nodes; CHILDREN]; NODES],
     active: [[Nodes; CHILDREN]; NODES],
     /// Too many copies served, or were active, at once.
     pub(crate) too_many: bool,
-    /// Draining nodes that have no claim (record of an instance) left.
+    /// Draining nodes that have no claim left.
     emptied: Nodes,
     /// Whether a node in `emptied` got a new claim, that is, a new instance.
     pub(crate) refilled: bool,

@@ -5,7 +5,7 @@ use crate::hub::{Hub, Rule};
 use crate::node::Node;
 use crate::words::{CHILDREN, Nodes, View, boot_of, member};
 
-/// Whether two views are equal apart from their epochs (sequence numbers).
+/// Whether two views are equal apart from their epochs.
 fn is_alike(hub: &Hub, a: &View, b: &View) -> bool {
     a.members == b.members && ((a.seats, a.pauses) == (b.seats, b.pauses) || !hub.keeps(Rule::SteeringInView))
 }
@@ -33,11 +33,11 @@ impl Node {
         }
     }
 
-    /// Raises the epoch, which ends all grants (orders to start or stop an instance), if this node begins a new stream
-    /// of updates to a node with which it has exchanged a grant. The old stream may have lost the grant or the report
-    /// of its result, and a new stream repeats no grants.
+    /// Raises the epoch, which ends all grants, if this node begins a new stream of updates to a node with which it has
+    /// exchanged a grant. The old stream may have lost the grant or the report of its result, and a new stream repeats
+    /// no grants.
     pub(crate) fn begin_streams(&mut self, hub: &Hub, mut to: Nodes) {
-        to.keep(self.parties);
+        to.keep(self.grant_peers);
         if to.len() > 0 && hub.keeps(Rule::NewStreams) {
             self.enter(hub, self.view.epoch + 1);
         }
@@ -59,7 +59,7 @@ impl Node {
     /// expired. This is because a child's home (the node that places it) may restart the non-members' children as soon
     /// as it has all marks.
     pub(crate) fn mark(&mut self, hub: &Hub, now: u8) {
-        if !hub.leases || !hub.keeps(Rule::Fence) || !self.lease.binds_outside(&self.view, now) {
+        if !hub.leases || !hub.keeps(Rule::Fence) || !self.lease.has_outside_lease(&self.view, now) {
             self.own_mut().mark = self.view;
         }
     }
@@ -69,7 +69,7 @@ impl Node {
     /// no more. With leases, a later round of lease renewals must also find all members still in the view, since a
     /// member may have moved to another view after marking this one.
     ///
-    /// The view stays complete until this node installs another or calls `doubt`, regardless of later marks.
+    /// The view stays complete until this node installs another or calls `lose_continuity`, regardless of later marks.
     pub(crate) fn complete_view(&mut self, hub: &Hub) {
         let is_confirmed = !hub.leases || self.lease.confirmed || !hub.keeps(Rule::Confirmation);
         if self.is_marked(hub) && is_confirmed || !hub.keeps(Rule::Barrier) {

@@ -2,7 +2,7 @@
 
 use stateright::{Checker, Expectation, HasDiscoveries, Model, UniformChooser};
 
-use crate::cluster::Left;
+use crate::cluster::Budget;
 use crate::counts;
 use crate::hub::Hub;
 use crate::scenario::{Action, Scenario};
@@ -39,7 +39,7 @@ pub(crate) fn everything(scenario: Scenario) -> Scenario {
     let steers = [steer(0, Steer::Cordon(true)), steer(1, Steer::Drain(true)), steer(2, Steer::Pause(true))];
     let requests = [start(0, ON_N2), start(1, ON_N1), stop(1), move_to(2, 0), start(2, PLAIN)];
     let script = requests.into_iter().chain(steers).collect();
-    let left = Left {
+    let left = Budget {
         crashes: 1,
         restarts: 1,
         cuts: 1,
@@ -48,21 +48,21 @@ pub(crate) fn everything(scenario: Scenario) -> Scenario {
         losses: 1,
         failures: 1,
         ends: 1,
-        ..Left::default()
+        ..Budget::default()
     };
-    Scenario { runs: None, script, left, crashable: vec![0, 1, 2], splittable: vec![0, 1, 2], ..scenario }
+    Scenario { runs: None, script, budget: left, crashable: vec![0, 1, 2], splittable: vec![0, 1, 2], ..scenario }
 }
 
 /// A scenario in which a child is moved twice while nodes lose contact with each other and lose their leases.
 pub(crate) fn leases() -> Scenario {
     let plain = calm();
     let hub = Hub { leases: true, ..plain.hub };
-    let left = Left { splits: 2, suspicions: 2, cuts: 1, ticks: 12, ..Left::default() };
+    let left = Budget { splits: 2, suspicions: 2, cuts: 1, ticks: 12, ..Budget::default() };
     Scenario {
         hub,
         runs: Some(ON_N2),
         script: vec![move_to(2, 0), move_to(0, 2)],
-        left,
+        budget: left,
         splittable: vec![0, 1, 2],
         ..plain
     }
@@ -92,7 +92,7 @@ fn leases_allow_one_serving_instance() {
 /// Like `leases`, and any node may restart with its disk.
 pub(crate) fn restarts_under_leases() -> Scenario {
     let plain = leases();
-    Scenario { left: Left { crashes: 2, restarts: 2, ..plain.left }, crashable: vec![0, 1, 2], ..plain }
+    Scenario { budget: Budget { crashes: 2, restarts: 2, ..plain.budget }, crashable: vec![0, 1, 2], ..plain }
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn restarts_with_disks_allow_one_serving_instance() {
 /// Like `leases`, with hot swap and one failing instance.
 fn hot_leases() -> Scenario {
     let cold = leases();
-    Scenario { hub: Hub { hot: true, ..cold.hub }, left: Left { failures: 1, ..cold.left }, ..cold }
+    Scenario { hub: Hub { hot: true, ..cold.hub }, budget: Budget { failures: 1, ..cold.budget }, ..cold }
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use stateright::{Checker, HasDiscoveries, Model};
 
-use crate::cluster::Left;
+use crate::cluster::Budget;
 use crate::hub::{Hub, Rule};
 use crate::properties::{ALWAYS_THERE, DRAINED, LEASED, ONE, REST, STOPPED};
 use crate::scenario::{Action, Scenario};
@@ -46,7 +46,7 @@ fn omitted_safety_rules_allow_two_instances() {
         (Rule::Barrier, there_and_back()),
         (Rule::PendingGrants, there_and_back()),
         (Rule::Continuity, there_and_back()),
-        (Rule::Doubt, there_and_back()),
+        (Rule::MergeEndsContinuity, there_and_back()),
         (Rule::GrantViews, there_and_back()),
         (Rule::LastingClaims, there_and_back()),
         (Rule::AwaitWithdrawals, back_and_forth()),
@@ -111,7 +111,7 @@ fn unsaved_grants_allow_two_instances() {
             while let Some(&action) = next.first() {
                 cluster = scenario.next_state(&cluster, action).unwrap();
                 next.clear();
-                scenario.course(&cluster, &mut next);
+                scenario.progress_actions(&cluster, &mut next);
             }
         }
         cluster.nodes.iter().filter(|node| node.may_serve(0)).count()
@@ -124,8 +124,8 @@ fn unsaved_grants_allow_two_instances() {
 /// model is small enough for such a search.
 #[test]
 fn early_resume_allows_two_instances() {
-    let (hub, left) = (Hub { leases: true, ..hot().hub }, Left { suspicions: 1, ..Left::default() });
-    let scenario = Scenario { hub, script: vec![move_to(2, 1)], left, ..hot() };
+    let (hub, left) = (Hub { leases: true, ..hot().hub }, Budget { suspicions: 1, ..Budget::default() });
+    let scenario = Scenario { hub, script: vec![move_to(2, 1)], budget: left, ..hot() };
     assert_eq!(steps_to(LEASED, scenario.clone()), None);
     assert_needed(LEASED, &[(Rule::LostHeirs, scenario)]);
 }

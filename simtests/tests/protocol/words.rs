@@ -6,7 +6,7 @@ use crate::declared::Starts;
 pub(crate) const NODES: usize = 3;
 pub(crate) const CHILDREN: usize = 2;
 
-/// The number of an incarnation (one run of a node, from boot to exit), starting at 1. 0 stands for none.
+/// The number of an incarnation, starting at 1. 0 stands for none.
 pub(crate) type Boot = u8;
 
 /// A node's incarnation and its lease term (how often it has lost its lease), as one number. 0 stands for none.
@@ -68,12 +68,12 @@ impl FromIterator<usize> for Nodes {
 }
 
 /// A set of members, numbered by an epoch. The same members may form a view twice, so a node's epoch only grows. Thus a
-/// mark (a member's announcement that it has installed a view) of an old view never counts for the current view.
+/// mark of an old view never counts for the current view.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct View {
     pub(crate) epoch: u8,
     pub(crate) members: [Member; NODES],
-    pub(crate) seats: [Seat; NODES],
+    pub(crate) seats: [MemberSteering; NODES],
     /// How often rebalancing was paused or resumed, as in [`Report`].
     pub(crate) pauses: u8,
 }
@@ -99,7 +99,7 @@ impl View {
 
 /// The cordon and drain status of one member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Seat {
+pub(crate) struct MemberSteering {
     /// Grows with each change.
     version: u8,
     pub(crate) cordoned: bool,
@@ -144,13 +144,12 @@ pub(crate) struct Report {
     /// The node's mark: it announces that the node has installed this view and has already published all its `claims`.
     /// Epoch 0 means that no mark was received.
     pub(crate) mark: View,
-    /// Whether the node has ever had a complete view (one that all members have installed), and so may have issued
-    /// grants (orders to start or stop instances).
+    /// Whether the node has ever had a complete view, and so may have issued grants.
     pub(crate) acted: bool,
     /// How often the node has lost its lease.
     pub(crate) term: u8,
     pub(crate) claims: [Option<Claim>; CHILDREN],
-    pub(crate) seat: Seat,
+    pub(crate) seat: MemberSteering,
     /// How often rebalancing was paused or resumed. The highest count among the members applies, and an odd count means
     /// paused.
     pub(crate) pauses: u8,
@@ -167,7 +166,7 @@ impl Report {
     }
 
     /// The claim for `child` with its token set to 0, which is the form in which a `Grant` refers to it.
-    pub(crate) fn stamp(&self, child: usize) -> Option<Claim> {
+    pub(crate) fn claim_without_token(&self, child: usize) -> Option<Claim> {
         self.claims[child].map(|claim| Claim { token: 0, ..claim })
     }
 
@@ -228,14 +227,13 @@ pub(crate) enum Act {
     Demote,
 }
 
-/// An order from a child's home (the node that decides where the child runs) to one member. It is valid in one view
-/// only.
+/// An order from a child's home to one member. It is valid in one view only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Grant {
     pub(crate) child: usize,
     pub(crate) start: u8,
     pub(crate) to: usize,
-    /// The member's claim (its record of an instance of the child) as the sender of this grant saw it.
+    /// The member's claim as the sender of this grant saw it.
     pub(crate) claim: Option<Claim>,
     pub(crate) act: Act,
 }

@@ -36,8 +36,7 @@ fn rejected_node_does_not_delay_stops() {
     }
 }
 
-/// One of three nodes is cut off and locked (it has no quorum), and two new nodes join it. It must not form a second
-/// quorum with them.
+/// One of three nodes is cut off and locked, and two new nodes join it. It must not form a second quorum with them.
 #[test]
 fn newcomers_form_no_second_quorum() {
     for wait in [0, 2, 60] {

@@ -14,13 +14,13 @@ use process_hub_simtests::scenario::Cluster;
 type Answer = fn(&Candidate, &[Candidate]) -> Vec<NodeId>;
 
 /// A strategy that counts how often it is asked.
-struct Own {
+struct CountingStrategy {
     name: &'static str,
     answer: Answer,
     asked: Arc<AtomicUsize>,
 }
 
-impl Synchronize for Own {
+impl Synchronize for CountingStrategy {
     fn name(&self) -> &str {
         self.name
     }
@@ -38,7 +38,7 @@ impl Synchronize for Own {
 /// Returns a six-node cluster that sends changes to the nodes from `answer`, and a counter of the calls to `answer`.
 fn cluster(name: &'static str, answer: Answer) -> (Cluster, Arc<AtomicUsize>) {
     let asked = Arc::new(AtomicUsize::new(0));
-    let own = Own { name, answer, asked: asked.clone() };
+    let own = CountingStrategy { name, answer, asked: asked.clone() };
     let settings = move |hub: &mut HubConfig| hub.synchronization = Synchronization::Custom(Arc::new(own));
     (Cluster::with(6, settings), asked)
 }
@@ -59,7 +59,7 @@ fn no_recipients(_: &Candidate, _: &[Candidate]) -> Vec<NodeId> {
 }
 
 /// An invalid answer: two unknown nodes, the sender itself, and each candidate twice.
-fn nonsense(sender: &Candidate, open: &[Candidate]) -> Vec<NodeId> {
+fn invalid_recipients(sender: &Candidate, open: &[Candidate]) -> Vec<NodeId> {
     let strangers = ["nobody", "n99"].into_iter().filter_map(|name| NodeId::new(name).ok());
     let twice = open.iter().chain(open).map(|other| other.node.clone());
     strangers.chain([sender.node.clone()]).chain(twice).collect()
@@ -93,8 +93,7 @@ fn custom_synchronization_spreads_changes() {
     converges_under_faults(c, &asked);
 }
 
-/// A member that the strategy skips still gets the change, either from the node that made it or by anti-entropy (the
-/// periodic comparison of state between nodes).
+/// A member that the strategy skips still gets the change, either from the node that made it or by anti-entropy.
 #[test]
 fn unforwarded_changes_are_repaired() {
     let (c, asked) = cluster("nobody", no_recipients);
@@ -103,6 +102,6 @@ fn unforwarded_changes_are_repaired() {
 
 #[test]
 fn unknown_and_duplicate_recipients_are_harmless() {
-    let (c, asked) = cluster("nonsense", nonsense);
+    let (c, asked) = cluster("nonsense", invalid_recipients);
     converges_under_faults(c, &asked);
 }

@@ -89,8 +89,8 @@ fn the_program_writes_both_runs() {
     std::fs::write(&made, two_sides_serve(&["c0"], 1).to_json()).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_process-hub-sim"));
     let output = command.arg("replay").arg(&made).arg("--history").arg(&kept).arg("--html").arg(&page).arg("--beside");
-    let said = String::from_utf8(output.output().unwrap().stdout).unwrap();
-    assert!(said.ends_with("beside it: the same run without c0 hangs at n1 in stop 1\nviolations: 1\n"), "{said}");
+    let stdout = String::from_utf8(output.output().unwrap().stdout).unwrap();
+    assert!(stdout.ends_with("beside it: the same run without c0 hangs at n1 in stop 1\nviolations: 1\n"), "{stdout}");
     let history = History::read(&std::fs::read_to_string(&kept).unwrap()).unwrap();
     assert_eq!(history.beside.as_ref().unwrap().without, ["c0 hangs at n1 in stop 1"]);
     assert_eq!(std::fs::read_to_string(&page).unwrap(), history.page().unwrap());

@@ -35,8 +35,8 @@ fn history_tracks_messages_without_changing_runs() {
     for fate in [Fate::Arrived, Fate::Late, Fate::Lost] {
         assert!(fates.contains(&fate), "{fate:?} never happened in {fates:?}");
     }
-    for what in [What::Boot, What::Crash, What::Pause, What::Resume, What::Cut, What::Heal, What::Up, What::Down] {
-        assert!(whats.contains(&what), "{what:?} never happened in {whats:?}");
+    for expected in [What::Boot, What::Crash, What::Pause, What::Resume, What::Cut, What::Heal, What::Up, What::Down] {
+        assert!(whats.contains(&expected), "{expected:?} never happened in {whats:?}");
     }
 }
 

@@ -17,8 +17,8 @@ proptest! {
     }
 }
 
-/// Runs that are generated from random bytes must exercise the oracles (invariant checks) and contain real faults, or
-/// fuzzing would prove little.
+/// Runs that are generated from random bytes must exercise the oracles and contain real faults, or fuzzing would prove
+/// little.
 #[test]
 #[ignore = "long"]
 fn random_decisions_exercise_oracles_and_faults() {

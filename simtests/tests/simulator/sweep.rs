@@ -12,8 +12,8 @@ fn range() -> std::ops::Range<u64> {
     ends.unwrap_or_else(|| panic!("PROCESS_HUB_SEEDS={text} is no range such as 0..200"))
 }
 
-/// No seed may violate an oracle (invariant check). With 200 seeds or more, each oracle must also have had a case to
-/// check, and each kind of fault must have happened.
+/// No seed may violate an oracle. With 200 seeds or more, each oracle must also have had a case to check, and each kind
+/// of fault must have happened.
 #[test]
 fn no_seed_fails() {
     let jobs = std::thread::available_parallelism().map_or(1, usize::from);

@@ -56,7 +56,7 @@ async fn moves_under_calls(cluster: Arc<Cluster>) {
     cluster.quiet().await;
     let child = |node| cluster.hub(node).child_ref::<Notes>("c").unwrap();
     let burst = async |number: u64| {
-        let [caller, to] = ["caller", "to"].map(|what| cluster.pick((what, number), &[0, 1, 2]));
+        let [caller, to] = ["caller", "to"].map(|purpose| cluster.pick((purpose, number), &[0, 1, 2]));
         let (hub, child, notes) = (cluster.hub(to), child(caller), number * 100..number * 100 + 30);
         if number.is_multiple_of(3) {
             // Ignore the result: the move fails if the child is already on that node, or if a later move supersedes it.

@@ -106,7 +106,7 @@ pub(crate) async fn busy_day(cluster: Arc<Cluster>) {
 }
 
 async fn operate<const SLEEPY: bool>(cluster: &Cluster, number: u64) {
-    let pick = |what: &str, items: &[&'static str]| cluster.pick((what, number), items);
+    let pick = |purpose: &str, items: &[&'static str]| cluster.pick((purpose, number), items);
     let (name, alarm) = (pick("account", &NAMES[..3]), pick("alarm", &["once", "often", "flaky"]).to_owned());
     let ask = match cluster.pick(("operation", number), &(0..16).collect::<Vec<_>>()) {
         0..4 => return drop(cluster.query_durable::<Account<SLEEPY>>(name, ()).await.unwrap()),

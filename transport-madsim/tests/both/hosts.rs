@@ -80,7 +80,7 @@ fn a_cut_stops_old_and_new_connections_until_the_heal() {
 }
 
 #[test]
-fn each_fault_of_a_host_is_felt_shrunk_and_told() {
+fn each_host_fault_is_detected_shrunk_and_reported() {
     let scenario = |cluster: Arc<Cluster>| async move {
         for _ in 0..100 {
             assert!(read(&cluster).await.is_some(), "a read fails");

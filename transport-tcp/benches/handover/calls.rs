@@ -9,7 +9,7 @@ use driver::{Child, ChildError, Context, Hub, NodeHandle, SpecExt, State};
 use process_hub_tcp::Node;
 use serde::{Deserialize, Serialize};
 
-use crate::{LIMIT, config, id, row, until};
+use crate::{TIMEOUT, config, id, row, until};
 
 /// The number of concurrent calls.
 const CALLERS: u64 = 16;
@@ -63,12 +63,12 @@ struct Sent {
 }
 
 #[derive(Default)]
-struct Book {
+struct CallLog {
     children: Vec<Sent>,
     /// The number of failed calls, by phase and error message.
     errors: BTreeMap<(&'static str, String), usize>,
     phase: &'static str,
-    over: bool,
+    is_finished: bool,
 }
 
 pub(crate) fn run(children: usize, rounds: usize) {
@@ -88,9 +88,9 @@ async fn cluster(children: usize, rounds: usize) {
     let (third, leaver) = start("n3", Some(&first)).await;
     until("three agree", || hub.members().len() == 3).await;
     let specs: Vec<_> = (0..children).map(|n| ChildSpec::of::<Counter>(id(n), ()).unwrap()).collect();
-    let started = hub.start_children(specs).timeout(LIMIT).await.unwrap();
+    let started = hub.start_children(specs).timeout(TIMEOUT).await.unwrap();
     assert_eq!(started.errors(), []);
-    let book = Book { children: (0..children).map(|_| Sent::default()).collect(), ..Book::default() };
+    let book = CallLog { children: (0..children).map(|_| Sent::default()).collect(), ..CallLog::default() };
     let book = Arc::new(Mutex::new(book));
     let callers: Vec<_> = (0..CALLERS).map(|n| tokio::spawn(call(hub.clone(), n, book.clone()))).collect();
 
@@ -107,7 +107,7 @@ async fn cluster(children: usize, rounds: usize) {
         took[0].push(began.elapsed());
         let (node, drained) = nodes.remove(0);
         book.lock().unwrap().phase = "drain";
-        took[1].push(timed(async { assert_eq!(drained.operator().drain(LIMIT).await.unwrap(), 0) }).await);
+        took[1].push(timed(async { assert_eq!(drained.operator().drain(TIMEOUT).await.unwrap(), 0) }).await);
         assert_eq!(drained.children().local().running().len(), 0);
         book.lock().unwrap().phase = "taking back";
         let back = async {
@@ -116,18 +116,18 @@ async fn cluster(children: usize, rounds: usize) {
         };
         took[2].push(timed(back).await);
         book.lock().unwrap().phase = "leave";
-        took[3].push(timed(async { assert_eq!(node.leave(LIMIT).await.unwrap(), 0) }).await);
+        took[3].push(timed(async { assert_eq!(node.leave(TIMEOUT).await.unwrap(), 0) }).await);
         settled(&hub, &nodes, children).await;
     }
-    let what = ["a node joins, until it has its share", "a node is drained", "it is taken back", "it leaves"];
-    for (what, took) in what.iter().zip(&took) {
+    let labels = ["a node joins, until it has its share", "a node is drained", "it is taken back", "it leaves"];
+    for (labels, took) in labels.iter().zip(&took) {
         row(
-            &format!("{what}: shortest / longest"),
+            &format!("{labels}: shortest / longest"),
             format!("{:.1?} / {:.1?}", took.iter().min().unwrap(), took.iter().max().unwrap()),
         );
     }
 
-    book.lock().unwrap().over = true;
+    book.lock().unwrap().is_finished = true;
     for caller in callers {
         caller.await.unwrap();
     }
@@ -139,11 +139,11 @@ async fn cluster(children: usize, rounds: usize) {
 }
 
 /// Increments the children in turn until `book.over` is set.
-async fn call(hub: Hub, caller: u64, book: Arc<Mutex<Book>>) {
+async fn call(hub: Hub, caller: u64, book: Arc<Mutex<CallLog>>) {
     for number in (caller..).step_by(usize::try_from(CALLERS).unwrap()) {
         let child = {
             let mut book = book.lock().unwrap();
-            if book.over {
+            if book.is_finished {
                 return;
             }
             let child = usize::try_from(number).unwrap() % book.children.len();
@@ -186,13 +186,13 @@ async fn timed(act: impl Future<Output = ()>) -> Duration {
     began.elapsed()
 }
 
-async fn check(hub: &Hub, book: &Mutex<Book>) {
+async fn check(hub: &Hub, book: &Mutex<CallLog>) {
     let book = std::mem::take(&mut *book.lock().unwrap());
     let (mut attempted, mut acknowledged, mut applied) = (0, 0, 0);
     for (n, sent) in book.children.iter().enumerate() {
-        let told = hub.child(&id(n)).typed::<Counter>().with_timeout(LIMIT).call(Ask::Applied).await.unwrap();
-        let once: BTreeSet<u64> = told.iter().copied().collect();
-        assert_eq!(once.len(), told.len(), "{}: an increment was applied twice", id(n));
+        let reply = hub.child(&id(n)).typed::<Counter>().with_timeout(TIMEOUT).call(Ask::Applied).await.unwrap();
+        let once: BTreeSet<u64> = reply.iter().copied().collect();
+        assert_eq!(once.len(), reply.len(), "{}: an increment was applied twice", id(n));
         let lost: Vec<_> = sent.acknowledged.difference(&once).collect();
         assert!(lost.is_empty(), "{}: acknowledged and lost: {lost:?}", id(n));
         assert!(once.is_subset(&sent.attempted), "{}: an increment was applied but never sent", id(n));

@@ -10,11 +10,11 @@ use driver::{Child, ChildError, Context, Hub, NodeHandle, SpecExt, State};
 use process_hub_tcp::Node;
 use serde::{Deserialize, Serialize};
 
-use crate::{LIMIT, config, id, row, until};
+use crate::{TIMEOUT, config, id, row, until};
 
 const MIB: u64 = 1 << 20;
 /// The memory that a process may use in addition to the states.
-const BESIDE: u64 = 16 * MIB;
+const MAX_OVERHEAD: u64 = 16 * MIB;
 
 /// A child with a large state, which is generated from a seed so that it can be verified.
 struct Blob {
@@ -68,22 +68,22 @@ impl Child for Blob {
 /// Runs the handover between two processes, and checks their reported memory against the bounds.
 pub(crate) fn run(count: usize, mib: usize) {
     let size = mib as u64 * MIB;
-    let mut source = End::start("source", count, mib, &[]);
-    let addr = source.told("listens");
+    let mut source = NodeProcess::start("source", count, mib, &[]);
+    let addr = source.expect_line("listens");
     let began = Instant::now();
-    let mut destination = End::start("destination", count, mib, &["--join".to_owned(), addr]);
-    destination.told("ready");
-    source.tell("go");
-    let given = bytes(&source.told("took"));
-    let taken = bytes(&destination.told("took"));
+    let mut destination = NodeProcess::start("destination", count, mib, &["--join".to_owned(), addr]);
+    destination.expect_line("ready");
+    source.send_line("go");
+    let given = bytes(&source.expect_line("took"));
+    let taken = bytes(&destination.expect_line("took"));
     println!("| {count} states of {mib} MiB from one process to another | |\n|---|---|");
     row("until all are there, and known to be whole", format!("{:.1?}", began.elapsed()));
     // The source's baseline already includes its states, so it may use one extra copy of a state.
-    let bound = size + BESIDE;
+    let bound = size + MAX_OVERHEAD;
     row("the old end took beside what it held, at most", format!("{:.1} MiB of {} MiB", mebi(given), bound / MIB));
     assert!(given <= bound);
     // The destination ends up with all `count` states, and may use one extra copy of a state.
-    let bound = (count as u64 + 1) * size + BESIDE;
+    let bound = (count as u64 + 1) * size + MAX_OVERHEAD;
     row("the new end took in all, at most", format!("{:.1} MiB of {} MiB", mebi(taken), bound / MIB));
     assert!(taken <= bound);
     for end in [source, destination] {
@@ -101,31 +101,31 @@ fn bytes(text: &str) -> u64 {
 }
 
 /// The source or destination process, controlled through its standard input and output.
-struct End {
+struct NodeProcess {
     process: Process,
     to: ChildStdin,
     from: BufReader<ChildStdout>,
 }
 
-impl End {
-    fn start(role: &str, count: usize, mib: usize, more: &[String]) -> End {
+impl NodeProcess {
+    fn start(role: &str, count: usize, mib: usize, more: &[String]) -> NodeProcess {
         let mut command = Command::new(std::env::current_exe().unwrap());
         command.args([role, "--count", &count.to_string(), "--mib", &mib.to_string()]).args(more);
         let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let (to, from) = (process.stdin.take().unwrap(), BufReader::new(process.stdout.take().unwrap()));
-        End { process, to, from }
+        NodeProcess { process, to, from }
     }
 
     /// Reads the next line, which must start with `what`, and returns the rest of it.
-    fn told(&mut self, what: &str) -> String {
+    fn expect_line(&mut self, word: &str) -> String {
         let mut line = String::new();
         self.from.read_line(&mut line).unwrap();
-        let told = line.trim().strip_prefix(what);
-        told.unwrap_or_else(|| panic!("`{what}` was to come, and not `{line}`")).trim().to_owned()
+        let rest = line.trim().strip_prefix(word);
+        rest.unwrap_or_else(|| panic!("`{word}` was to come, and not `{line}`")).trim().to_owned()
     }
 
-    fn tell(&mut self, what: &str) {
-        writeln!(self.to, "{what}").unwrap();
+    fn send_line(&mut self, word: &str) {
+        writeln!(self.to, "{word}").unwrap();
     }
 
     /// Closes the process's standard input, which makes it exit, and waits for it.
@@ -153,7 +153,7 @@ pub(crate) fn source(count: usize, mib: usize) {
         let (node, hub) = open("n1", None).await;
         let words = mib as u64 * MIB / 8;
         let specs: Vec<_> = (0..count).map(|n| ChildSpec::of::<Blob>(id(n), (n as u64, words)).unwrap()).collect();
-        assert_eq!(hub.start_children(specs).timeout(LIMIT).await.unwrap().errors(), []);
+        assert_eq!(hub.start_children(specs).timeout(TIMEOUT).await.unwrap().errors(), []);
         all_are(&hub, count, || Ask::Fill).await;
         let before = memory("VmRSS:");
         forget_peak();
@@ -162,7 +162,7 @@ pub(crate) fn source(count: usize, mib: usize) {
         wait_for_stdin().await;
         // Wait before draining, because this node may not see the destination as a member yet.
         until("it can take all", || hub.operator().steering().nodes.len() == 2).await;
-        assert_eq!(hub.operator().drain(LIMIT).await.unwrap(), 0);
+        assert_eq!(hub.operator().drain(TIMEOUT).await.unwrap(), 0);
         println!("took {}", memory("VmHWM:").saturating_sub(before));
         wait_for_stdin().await;
     });
@@ -186,7 +186,7 @@ pub(crate) fn destination(count: usize, _: usize) {
 
 async fn all_are(hub: &Hub, count: usize, ask: impl Fn() -> Ask) {
     for n in 0..count {
-        let whole = hub.child(&id(n)).typed::<Blob>().with_timeout(LIMIT).call(ask()).await.unwrap();
+        let whole = hub.child(&id(n)).typed::<Blob>().with_timeout(TIMEOUT).call(ask()).await.unwrap();
         assert!(whole, "the state of {} is corrupt", id(n));
     }
 }
@@ -194,7 +194,7 @@ async fn all_are(hub: &Hub, count: usize, ask: impl Fn() -> Ask) {
 /// Waits for a line or EOF on standard input.
 async fn wait_for_stdin() {
     let wait = tokio::task::spawn_blocking(|| std::io::stdin().lock().read_line(&mut String::new()));
-    tokio::time::timeout(LIMIT, wait).await.unwrap().unwrap().unwrap();
+    tokio::time::timeout(TIMEOUT, wait).await.unwrap().unwrap().unwrap();
 }
 
 /// Reads a memory figure from `/proc/self/status`, in bytes.

@@ -24,14 +24,14 @@ use self::states::States;
 use crate::private;
 
 /// The capacity of the writer thread's queue, counted in `SavedPart`s: pieces of a save, of about 200 KiB each.
-const WAITING: usize = 32;
-/// The extension of saved files. `UNFINISHED` is appended to it while a file is being written.
+const MAX_QUEUED_PARTS: usize = 32;
+/// The extension of saved files. `TEMP_SUFFIX` is appended to it while a file is being written.
 const EXTENSION: &str = files::CHILDREN;
-const UNFINISHED: &str = "new";
+const TEMP_SUFFIX: &str = "new";
 /// How long `drop` waits for queued writes to finish.
-const LAST_WRITES: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// The name of the lock file, which keeps other processes out of the directory.
-const LOCK: &str = "lock";
+const LOCK_FILE: &str = "lock";
 
 /// A directory with two files per hub: `NAME-HASH.phsaved` has the declared children (those that should be running),
 /// and `NAME-HASH.phstate` has the hub's own saved state, such as operators' decisions. The directory belongs to one
@@ -49,14 +49,14 @@ pub struct DataDir {
 }
 
 /// The writer thread's progress for each hub.
-type Progress = Arc<Mutex<LiteMap<HubId, Written>>>;
+type Progress = Arc<Mutex<LiteMap<HubId, HubProgress>>>;
 
 #[derive(Debug, Default)]
-struct Written {
+struct HubProgress {
     /// The number of parts that are queued but not written yet.
-    waiting: usize,
+    queued_parts: usize,
     /// Whether the most recent save failed.
-    lost: bool,
+    has_failed: bool,
 }
 
 /// A data directory cannot be used. Its contents are unchanged.
@@ -140,25 +140,25 @@ impl DataDir {
             |source| DataDirError::Io { path, source }
         };
         create_dir(&dir).map_err(at(&dir))?;
-        let path = dir.join(LOCK);
+        let path = dir.join(LOCK_FILE);
         let lock = private::create(&path).map_err(at(&path))?;
         lock.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => DataDirError::InUse { dir: dir.clone() },
             TryLockError::Error(source) => DataDirError::Io { path, source },
         })?;
         let lock = Arc::new(lock);
-        let Found { saved, states } = read(&dir, cluster)?;
+        let DirContents { saved, states } = read(&dir, cluster)?;
         let states = States::start(dir.clone(), cluster.to_owned(), states, lock.clone()).map_err(at(&dir))?;
         let progress = Progress::default();
-        let (to_writer, parts) = sync_channel(WAITING);
-        let (cluster, told) = (cluster.to_owned(), progress.clone());
+        let (to_writer, parts) = sync_channel(MAX_QUEUED_PARTS);
+        let (cluster, writer_progress) = (cluster.to_owned(), progress.clone());
         let writer = Writer {
             dir: dir.clone(),
             cluster,
-            progress: told,
+            progress: writer_progress,
             files: LiteMap::new(),
-            troubles: LiteMap::new(),
-            began: Instant::now(),
+            log_backoffs: LiteMap::new(),
+            started_at: Instant::now(),
             _lock: lock,
         };
         let writer =
@@ -171,42 +171,42 @@ impl DataDir {
 impl Drop for DataDir {
     fn drop(&mut self) {
         self.to_writer = None;
-        last_writes(self.writer.as_ref());
+        join_writer(self.writer.as_ref());
     }
 }
 
-/// Waits up to [`LAST_WRITES`] for a writer thread to exit. The caller must have closed the thread's channel.
-pub(crate) fn last_writes(writer: Option<&JoinHandle<()>>) {
-    let until = Instant::now() + LAST_WRITES;
+/// Waits up to [`FLUSH_TIMEOUT`] for a writer thread to exit. The caller must have closed the thread's channel.
+pub(crate) fn join_writer(writer: Option<&JoinHandle<()>>) {
+    let until = Instant::now() + FLUSH_TIMEOUT;
     while writer.is_some_and(|writer| !writer.is_finished()) && Instant::now() < until {
         thread::sleep(Duration::from_millis(1));
     }
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock_mutex<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl SavedStore for DataDir {
     fn load(&self, hub: &HubId) -> Vec<SavedPart> {
-        locked(&self.saved).remove(hub).unwrap_or_default()
+        lock_mutex(&self.saved).remove(hub).unwrap_or_default()
     }
 
     fn save(&self, part: Box<SavedPart>) -> Result<(), Box<SavedPart>> {
         let Some(to_writer) = &self.to_writer else { return Err(part) };
         let hub = part.hub().clone();
         // Count the part before sending it, because the writer may finish it and decrement the count at once.
-        locked(&self.progress).entry(hub.clone()).or_default().waiting += 1;
+        lock_mutex(&self.progress).entry(hub.clone()).or_default().queued_parts += 1;
         to_writer.try_send(part).map_err(|(TrySendError::Full(part) | TrySendError::Disconnected(part))| {
-            locked(&self.progress).entry(hub).or_default().waiting -= 1;
+            lock_mutex(&self.progress).entry(hub).or_default().queued_parts -= 1;
             part
         })
     }
 
     fn outcome(&self, hub: &HubId) -> Outcome {
-        match locked(&self.progress).get(hub) {
-            Some(Written { waiting: 1.., .. }) => Outcome::Pending,
-            Some(Written { lost: true, .. }) => Outcome::Lost,
+        match lock_mutex(&self.progress).get(hub) {
+            Some(HubProgress { queued_parts: 1.., .. }) => Outcome::Pending,
+            Some(HubProgress { has_failed: true, .. }) => Outcome::Lost,
             _ => Outcome::Written,
         }
     }
@@ -218,20 +218,20 @@ impl SavedStore for DataDir {
 
 /// The content of a data directory.
 #[derive(Default)]
-struct Found {
+struct DirContents {
     saved: LiteMap<HubId, Vec<SavedPart>>,
     states: LiteMap<HubId, SavedState>,
 }
 
 /// Reads all saved files in `dir`, then deletes the leftovers of unfinished saves.
-fn read(dir: &Path, cluster: &str) -> Result<Found, DataDirError> {
+fn read(dir: &Path, cluster: &str) -> Result<DirContents, DataDirError> {
     let io = |path: &Path, source| DataDirError::Io { path: path.to_owned(), source };
-    let (mut found, mut unfinished) = (Found::default(), Vec::new());
+    let (mut found, mut unfinished) = (DirContents::default(), Vec::new());
     for entry in fs::read_dir(dir).map_err(|source| io(dir, source))? {
         let entry = entry.map_err(|source| io(dir, source))?;
         let (path, file_name) = (entry.path(), entry.file_name());
         let Some(file_name) = file_name.to_str() else { continue };
-        if [EXTENSION, states::EXTENSION].iter().any(|it| file_name.ends_with(&format!(".{it}.{UNFINISHED}"))) {
+        if [EXTENSION, states::EXTENSION].iter().any(|it| file_name.ends_with(&format!(".{it}.{TEMP_SUFFIX}"))) {
             unfinished.push(path);
         } else if file_name.ends_with(&format!(".{}", states::EXTENSION)) {
             let state = states::read(&path, cluster)?;
@@ -240,7 +240,7 @@ fn read(dir: &Path, cluster: &str) -> Result<Found, DataDirError> {
             let bytes = fs::read(&path).map_err(|source| io(&path, source))?;
             let file = SavedFile::read(&bytes).map_err(|source| DataDirError::File { path: path.clone(), source })?;
             let Some(hub) = file.parts.first().map(|part| part.hub().clone()) else { continue };
-            check_place(&path, (&file.cluster, cluster), &hub, EXTENSION)?;
+            check_file_identity(&path, (&file.cluster, cluster), &hub, EXTENSION)?;
             found.saved.insert(hub, file.parts);
         }
     }
@@ -252,7 +252,12 @@ fn read(dir: &Path, cluster: &str) -> Result<Found, DataDirError> {
 
 /// Checks that the file at `path` belongs here. `of` and `hub` come from the file's contents: `of` must equal this
 /// node's `cluster`, and the file must have the name expected for `hub`.
-fn check_place(path: &Path, (of, cluster): (&str, &str), hub: &HubId, extension: &str) -> Result<(), DataDirError> {
+fn check_file_identity(
+    path: &Path,
+    (of, cluster): (&str, &str),
+    hub: &HubId,
+    extension: &str,
+) -> Result<(), DataDirError> {
     let (path, name) = (path.to_owned(), file_name(hub, extension));
     if of != cluster {
         return Err(DataDirError::OtherCluster { path, of: of.to_owned(), cluster: cluster.to_owned() });
@@ -269,9 +274,9 @@ struct Writer {
     progress: Progress,
     /// The files that are being written.
     files: LiteMap<HubId, SavedWriter<BufWriter<File>>>,
-    /// The save failures of each hub, for rate-limited logging. Their times are relative to `began`.
-    troubles: LiteMap<HubId, Trouble>,
-    began: Instant,
+    /// The save failures of each hub, for rate-limited logging. Their times are relative to `started_at`.
+    log_backoffs: LiteMap<HubId, Trouble>,
+    started_at: Instant,
     _lock: Arc<File>,
 }
 
@@ -283,14 +288,14 @@ impl Writer {
             if written.is_err() {
                 self.files.remove(&hub);
                 // Remove the partial file, if there is one, or it would keep a full disk full.
-                let _ = fs::remove_file(self.unfinished(&hub));
+                let _ = fs::remove_file(self.temp_path(&hub));
             }
             let is_lost = {
-                let mut progress = locked(&self.progress);
+                let mut progress = lock_mutex(&self.progress);
                 let progress = progress.entry(hub.clone()).or_default();
-                progress.waiting = progress.waiting.saturating_sub(1);
-                progress.lost = written.is_err() || progress.lost && !part.is_first();
-                progress.lost
+                progress.queued_parts = progress.queued_parts.saturating_sub(1);
+                progress.has_failed = written.is_err() || progress.has_failed && !part.is_first();
+                progress.has_failed
             };
             self.log(&hub, written.err(), part.is_last() && !is_lost);
         }
@@ -298,20 +303,20 @@ impl Writer {
 
     /// Logs a hub's save failures at growing intervals, and logs when saving works again.
     fn log(&mut self, hub: &HubId, error: Option<io::Error>, is_saved: bool) {
-        let now = Time(u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX));
+        let now = Time(u64::try_from(self.started_at.elapsed().as_micros()).unwrap_or(u64::MAX));
         let dir = &self.dir;
         if let Some(error) = error {
-            if let Some(times) = self.troubles.entry(hub.clone()).or_default().happened(now) {
+            if let Some(times) = self.log_backoffs.entry(hub.clone()).or_default().happened(now) {
                 tracing::error!(?dir, %hub, error = error.to_string(), times, "the hub is not saved; retrying");
             }
-        } else if is_saved && let Some(lasted) = self.troubles.get_mut(hub).and_then(|trouble| trouble.over(now)) {
+        } else if is_saved && let Some(lasted) = self.log_backoffs.get_mut(hub).and_then(|trouble| trouble.over(now)) {
             tracing::info!(?dir, %hub, seconds = lasted.as_secs(), "the hub is saved again");
         }
     }
 
     fn write(&mut self, part: &SavedPart) -> io::Result<()> {
         let hub = part.hub();
-        let unfinished = self.unfinished(hub);
+        let unfinished = self.temp_path(hub);
         if part.is_first() {
             let file = BufWriter::new(private::create(&unfinished)?);
             self.files.insert(hub.clone(), SavedWriter::begin(file, &self.cluster)?);
@@ -331,15 +336,15 @@ impl Writer {
     }
 
     /// The temporary path of a hub's file while it is being written.
-    fn unfinished(&self, hub: &HubId) -> PathBuf {
-        self.dir.join(name(hub)).with_added_extension(UNFINISHED)
+    fn temp_path(&self, hub: &HubId) -> PathBuf {
+        self.dir.join(name(hub)).with_added_extension(TEMP_SUFFIX)
     }
 }
 
 /// Creates `dir` and any missing parents, and syncs their directory entries. Otherwise a synced file could be
 /// unreachable after a crash.
 fn create_dir(dir: &Path) -> io::Result<()> {
-    let holders = holders(dir);
+    let holders = dirs_to_sync(dir);
     private::create_dir(dir)?;
     for holder in holders {
         match sync_dir(&holder) {
@@ -353,7 +358,7 @@ fn create_dir(dir: &Path) -> io::Result<()> {
 
 /// The directories to sync after creating `dir`, innermost first: its ancestors up to the first that exists. The parent
 /// is included even if `dir` exists, because a previous run may have crashed before syncing it.
-fn holders(dir: &Path) -> Vec<PathBuf> {
+fn dirs_to_sync(dir: &Path) -> Vec<PathBuf> {
     let mut holders = Vec::new();
     for dir in dir.ancestors() {
         let Some(holder) = dir.parent() else { break };
@@ -431,11 +436,11 @@ mod tests {
     fn parents_of_new_directories_are_synced() {
         let dir = tempfile::tempdir().unwrap();
         let at = |names: &str| dir.path().join(names);
-        assert_eq!(holders(&at("a/b/c")), [at("a/b"), at("a"), dir.path().to_owned()]);
+        assert_eq!(dirs_to_sync(&at("a/b/c")), [at("a/b"), at("a"), dir.path().to_owned()]);
         create_dir(&at("a/b/c")).unwrap();
-        assert_eq!(holders(&at("a/b/c")), [at("a/b")]);
-        assert_eq!(holders(Path::new("not-there/data")), [Path::new("not-there"), Path::new(".")]);
-        assert!(holders(Path::new("/")).is_empty());
+        assert_eq!(dirs_to_sync(&at("a/b/c")), [at("a/b")]);
+        assert_eq!(dirs_to_sync(Path::new("not-there/data")), [Path::new("not-there"), Path::new(".")]);
+        assert!(dirs_to_sync(Path::new("/")).is_empty());
     }
 
     #[test]
@@ -497,7 +502,7 @@ mod tests {
     #[test]
     fn full_disk_leaves_no_partial_file() {
         let dir = tempfile::tempdir().unwrap();
-        let unfinished = dir.path().join(name(&HubId::new("h").unwrap())).with_added_extension(UNFINISHED);
+        let unfinished = dir.path().join(name(&HubId::new("h").unwrap())).with_added_extension(TEMP_SUFFIX);
         let data = DataDir::open(dir.path(), "c").unwrap();
         std::os::unix::fs::symlink("/dev/full", &unfinished).unwrap();
         data.save(part("h")).unwrap();
@@ -514,7 +519,7 @@ mod tests {
         assert_eq!(data.outcome(&hub), Outcome::Written, "nothing was to be written");
         assert_eq!(save(&data, "h"), Outcome::Written);
         let before = fs::read(&path).unwrap();
-        let in_the_way = path.with_added_extension(UNFINISHED);
+        let in_the_way = path.with_added_extension(TEMP_SUFFIX);
         fs::create_dir(&in_the_way).unwrap();
         save(&data, "h");
         save(&data, "other");

@@ -13,14 +13,14 @@ use driver::saved::{SavedState, SavedStateStore, StateFile, StateFileError, Stat
 use litemap::LiteMap;
 use process_hub_core::id::HubId;
 
-use super::{DataDirError, UNFINISHED, check_place, file_name, last_writes, locked, sync_dir};
+use super::{DataDirError, TEMP_SUFFIX, check_file_identity, file_name, join_writer, lock_mutex, sync_dir};
 use crate::private;
 
 /// The extension of state files.
 pub(super) const EXTENSION: &str = super::files::STATE;
 
 /// The extension of the file that lists the addresses to join, while all other nodes have left a hub in order.
-const LAST: &str = "phlast";
+const LAST_NODE_EXTENSION: &str = "phlast";
 
 /// The next pending state write of each hub.
 type Queue = Arc<Mutex<LiteMap<HubId, StateWrite>>>;
@@ -28,10 +28,10 @@ type Queue = Arc<Mutex<LiteMap<HubId, StateWrite>>>;
 #[derive(Debug)]
 pub(super) struct States {
     /// The states that the directory held when it was opened.
-    found: LiteMap<HubId, SavedState>,
-    /// The `LAST` files that the directory held, and the pending changes to such files.
-    found_last: LiteMap<OsString, String>,
-    last: Arc<Mutex<LiteMap<HubId, Option<String>>>>,
+    loaded: LiteMap<HubId, SavedState>,
+    /// The `LAST_NODE_EXTENSION` files that the directory held, and the pending changes to such files.
+    loaded_last_node: LiteMap<OsString, String>,
+    pending_last_node: Arc<Mutex<LiteMap<HubId, Option<String>>>>,
     queue: Queue,
     wake: Option<SyncSender<()>>,
     writer: Option<JoinHandle<()>>,
@@ -48,7 +48,7 @@ impl States {
         let (queue, (wake, woken)) = (Queue::default(), sync_channel(1));
         let names = fs::read_dir(&dir)?.flatten().map(|entry| entry.file_name());
         let mut found_last = LiteMap::new_vec();
-        for name in names.filter(|name| Path::new(name).extension().is_some_and(|it| it == LAST)) {
+        for name in names.filter(|name| Path::new(name).extension().is_some_and(|it| it == LAST_NODE_EXTENSION)) {
             if let Ok(seeds) = fs::read_to_string(dir.join(&name)) {
                 found_last.insert(name, seeds);
             }
@@ -58,47 +58,54 @@ impl States {
         let writer = thread::Builder::new().name("state".to_owned()).spawn(move || {
             let _lock = lock;
             for () in woken {
-                let batch = std::mem::take(&mut *locked(&writes));
+                let batch = std::mem::take(&mut *lock_mutex(&writes));
                 for (_, write) in batch {
                     let result = replace(&dir, &cluster, write.state());
                     write.finish(result);
                 }
-                let batch = std::mem::take(&mut *locked(&marks));
-                batch.iter().for_each(|(hub, seeds)| mark_last(&dir, hub, seeds.as_deref()));
+                let batch = std::mem::take(&mut *lock_mutex(&marks));
+                batch.iter().for_each(|(hub, seeds)| write_last_node_file(&dir, hub, seeds.as_deref()));
             }
         })?;
-        Ok(Self { found, found_last, last, queue, wake: Some(wake), writer: Some(writer) })
+        Ok(Self {
+            loaded: found,
+            loaded_last_node: found_last,
+            pending_last_node: last,
+            queue,
+            wake: Some(wake),
+            writer: Some(writer),
+        })
     }
 }
 
 impl Drop for States {
     fn drop(&mut self) {
         self.wake = None;
-        last_writes(self.writer.as_ref());
+        join_writer(self.writer.as_ref());
     }
 }
 
 impl SavedStateStore for States {
     fn load_state(&self, hub: &HubId) -> Option<SavedState> {
-        self.found.get(hub).cloned()
+        self.loaded.get(hub).cloned()
     }
 
     fn last_seeds(&self, hub: &HubId) -> Option<String> {
-        self.found_last.get(&OsString::from(file_name(hub, LAST))).cloned()
+        self.loaded_last_node.get(&OsString::from(file_name(hub, LAST_NODE_EXTENSION))).cloned()
     }
 
     fn set_last(&self, hub: &HubId, seeds: Option<String>) {
-        locked(&self.last).insert(hub.clone(), seeds);
+        lock_mutex(&self.pending_last_node).insert(hub.clone(), seeds);
         self.wake.iter().for_each(|wake| _ = wake.try_send(()));
     }
 
     fn save_state(&self, write: StateWrite) {
         let hub = write.state().hub().clone();
-        locked(&self.queue).insert(hub.clone(), write);
+        lock_mutex(&self.queue).insert(hub.clone(), write);
         // Wake the writer. A full channel is not an error: the writer then has a wake-up pending, and will find this
         // write in the queue.
         if let Some(Err(TrySendError::Disconnected(()))) = self.wake.as_ref().map(|wake| wake.try_send(()))
-            && let Some(write) = locked(&self.queue).remove(&hub)
+            && let Some(write) = lock_mutex(&self.queue).remove(&hub)
         {
             write.finish(Err(io::Error::other("the thread that writes states has ended")));
         }
@@ -106,8 +113,8 @@ impl SavedStateStore for States {
 }
 
 /// Only a finding depends on this file, so the write is not synced, which would delay the votes for leases.
-fn mark_last(dir: &Path, hub: &HubId, seeds: Option<&str>) {
-    let path = dir.join(file_name(hub, LAST));
+fn write_last_node_file(dir: &Path, hub: &HubId, seeds: Option<&str>) {
+    let path = dir.join(file_name(hub, LAST_NODE_EXTENSION));
     let written = match seeds {
         Some(seeds) => private::create(&path).and_then(|_| fs::write(&path, seeds)),
         None => fs::remove_file(&path),
@@ -124,7 +131,7 @@ fn mark_last(dir: &Path, hub: &HubId, seeds: Option<&str>) {
 /// Writes a new file, syncs it, and renames it over the old one.
 fn replace(dir: &Path, cluster: &str, state: &SavedState) -> io::Result<()> {
     let path = dir.join(file_name(state.hub(), EXTENSION));
-    let unfinished = path.with_added_extension(UNFINISHED);
+    let unfinished = path.with_added_extension(TEMP_SUFFIX);
     let write = || {
         let file = private::create(&unfinished)?;
         StateFile::write(&file, cluster, state)?;
@@ -142,7 +149,7 @@ fn replace(dir: &Path, cluster: &str, state: &SavedState) -> io::Result<()> {
 pub(super) fn read(path: &Path, cluster: &str) -> Result<SavedState, DataDirError> {
     let bytes = fs::read(path).map_err(|source| DataDirError::Io { path: path.to_owned(), source })?;
     let file = StateFile::read(&bytes).map_err(|source| DataDirError::State { path: path.to_owned(), source })?;
-    check_place(path, (&file.cluster, cluster), file.state.hub(), EXTENSION)?;
+    check_file_identity(path, (&file.cluster, cluster), file.state.hub(), EXTENSION)?;
     Ok(file.state)
 }
 

@@ -36,7 +36,7 @@ pub struct TlsFiles {
     pub authority: PathBuf,
 }
 
-/// The metadata (`FileStamp`) of each of the three TLS files. If any of it changes, the files are reloaded.
+/// The metadata of each of the three TLS files. If any of it changes, the files are reloaded.
 pub(super) type Stamp = [Option<FileStamp>; 3];
 
 /// A file's modification time and length. On Unix it also has the inode and ctime, because a copy can preserve the
@@ -46,7 +46,7 @@ pub(super) struct FileStamp {
     modified: SystemTime,
     length: u64,
     #[cfg(unix)]
-    placed: (u64, i64, i64),
+    inode_and_ctime: (u64, i64, i64),
 }
 
 impl TlsFiles {
@@ -71,7 +71,7 @@ impl TlsFiles {
                 modified: found.modified().ok()?,
                 length: found.len(),
                 #[cfg(unix)]
-                placed: (found.ino(), found.ctime(), found.ctime_nsec()),
+                inode_and_ctime: (found.ino(), found.ctime(), found.ctime_nsec()),
             })
         })
     }
@@ -83,11 +83,10 @@ pub(super) struct Configs {
     pub(super) client: Arc<ClientConfig>,
     pub(super) server: Arc<ServerConfig>,
     /// The node's own certificate, followed by any intermediate certificates.
-    pub(super) own: Vec<CertificateDer<'static>>,
-    /// The verifiers for server (`dialled`) and client (`dialling`) certificates. The node's own certificate must pass
-    /// both.
-    dialled: Arc<Signed>,
-    dialling: Arc<dyn ClientCertVerifier>,
+    pub(super) own_chain: Vec<CertificateDer<'static>>,
+    /// The verifiers for server and client certificates. The node's own certificate must pass both.
+    server_verifier: Arc<AuthorityVerifier>,
+    client_verifier: Arc<dyn ClientCertVerifier>,
 }
 
 impl Configs {
@@ -96,19 +95,19 @@ impl Configs {
         let key = || {
             let text = pem_key(&read(&files.key)?);
             let key = text.and_then(|text| PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| DAMAGED_PEM));
-            key.map_err(|cause| unread(&files.key, "private key", cause))
+            key.map_err(|cause| pem_error(&files.key, "private key", cause))
         };
         let mut roots = RootCertStore::empty();
         for root in certificates(&files.authority)? {
-            roots.add(root).map_err(|error| refused(&files.authority, error.to_string()))?;
+            roots.add(root).map_err(|error| file_error(&files.authority, error.to_string()))?;
         }
         let roots = Arc::new(roots);
         #[expect(deprecated, reason = "the one that has post-quantum key exchange takes a minute of C to build")]
         let provider = Arc::new(crypto::ring::default_provider());
-        let bad = |error: Error| refused(&files.certificate, error.to_string());
+        let bad = |error: Error| file_error(&files.certificate, error.to_string());
 
         let algorithms = provider.signature_verification_algorithms;
-        let dialled = Arc::new(Signed { roots: roots.clone(), algorithms });
+        let dialled = Arc::new(AuthorityVerifier { roots: roots.clone(), algorithms });
         let client = ClientConfig::builder_with_provider(provider.clone());
         let client = client.with_protocol_versions(&[&TLS13]).map_err(bad)?.dangerous();
         let client = client.with_custom_certificate_verifier(dialled.clone());
@@ -118,7 +117,7 @@ impl Configs {
         client.enable_sni = false;
 
         let dialling = WebPkiClientVerifier::builder_with_provider(roots, provider.clone()).build();
-        let dialling = dialling.map_err(|error| refused(&files.authority, error.to_string()))?;
+        let dialling = dialling.map_err(|error| file_error(&files.authority, error.to_string()))?;
         let server = ServerConfig::builder_with_provider(provider);
         let server = server.with_protocol_versions(&[&TLS13]).map_err(bad)?.with_client_cert_verifier(dialling.clone());
         let mut server = server.with_single_cert(chain.clone(), key()?).map_err(bad)?;
@@ -126,26 +125,32 @@ impl Configs {
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
 
-        Ok(Self { client: Arc::new(client), server: Arc::new(server), own: chain, dialled, dialling })
+        Ok(Self {
+            client: Arc::new(client),
+            server: Arc::new(server),
+            own_chain: chain,
+            server_verifier: dialled,
+            client_verifier: dialling,
+        })
     }
 
     /// Checks that peers with the same authority file would accept this node's certificate at time `at`.
-    pub(super) fn would_serve(&self, at: SystemTime) -> Result<(), Error> {
-        let (own, between) = self.own.split_first().ok_or(Error::NoCertificatesPresented)?;
+    pub(super) fn verify_own_chain(&self, at: SystemTime) -> Result<(), Error> {
+        let (own, between) = self.own_chain.split_first().ok_or(Error::NoCertificatesPresented)?;
         let at = UnixTime::since_unix_epoch(at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default());
-        self.dialled.check(own, between, at)?;
-        self.dialling.verify_client_cert(own, between, at).map(|_| ())
+        self.server_verifier.check(own, between, at)?;
+        self.client_verifier.verify_client_cert(own, between, at).map(|_| ())
     }
 
     /// The period in which peers would accept this node's certificate. An intermediate certificate may shorten it.
     pub(super) fn validity(&self) -> Range<SystemTime> {
         /// The last second of the year 9999, which X.509 cannot exceed.
-        const LATEST: Duration = Duration::from_secs(253_402_300_799);
+        const MAX_X509_TIME: Duration = Duration::from_secs(253_402_300_799);
         // Find each end of the period by verifying at an extreme time. The verifier's error names the `not_before` or
         // `not_after` limit that this time violates, so verify again at that limit. Each certificate of the chain needs
         // at most one such retry.
         let bound = |from: Duration| {
-            self.own.iter().fold(SystemTime::UNIX_EPOCH + from, |at, _| match self.would_serve(at) {
+            self.own_chain.iter().fold(SystemTime::UNIX_EPOCH + from, |at, _| match self.verify_own_chain(at) {
                 Err(Error::InvalidCertificate(
                     CertificateError::ExpiredContext { not_after: bound, .. }
                     | CertificateError::NotValidYetContext { not_before: bound, .. },
@@ -153,45 +158,45 @@ impl Configs {
                 _ => at,
             })
         };
-        bound(Duration::ZERO)..bound(LATEST)
+        bound(Duration::ZERO)..bound(MAX_X509_TIME)
     }
 }
 
 /// Reads all certificates in a PEM file. Fails if there are none.
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let text = pem_certificates(&read(path)?).map_err(|cause| unread(path, "certificate", cause))?;
+    let text = pem_certificates(&read(path)?).map_err(|cause| pem_error(path, "certificate", cause))?;
     let found = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
-    found.ok().filter(|found| !found.is_empty()).ok_or_else(|| unread(path, "certificate", DAMAGED_PEM))
+    found.ok().filter(|found| !found.is_empty()).ok_or_else(|| pem_error(path, "certificate", DAMAGED_PEM))
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    std::fs::read(path).map_err(|error| refused(path, format!("which cannot be read ({error})")))
+    std::fs::read(path).map_err(|error| file_error(path, format!("which cannot be read ({error})")))
 }
 
-fn unread(path: &Path, what: &str, cause: &str) -> TlsError {
-    refused(path, format!("which holds no {what} in PEM ({cause})"))
+fn pem_error(path: &Path, expected: &str, cause: &str) -> TlsError {
+    file_error(path, format!("which holds no {expected} in PEM ({cause})"))
 }
 
-fn refused(path: &Path, problem: String) -> TlsError {
+fn file_error(path: &Path, problem: String) -> TlsError {
     TlsError::File { path: path.to_owned(), problem }
 }
 
 /// Verifies that the cluster's authority signed the server's certificate. The hub's handshake checks the name later,
 /// because the dialled address does not determine which node listens there.
 #[derive(Debug)]
-struct Signed {
+struct AuthorityVerifier {
     roots: Arc<RootCertStore>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl Signed {
+impl AuthorityVerifier {
     fn check(&self, own: &CertificateDer<'_>, between: &[CertificateDer<'_>], now: UnixTime) -> Result<(), Error> {
         let certificate = ParsedCertificate::try_from(own)?;
         verify_server_cert_signed_by_trust_anchor(&certificate, &self.roots, between, now, self.algorithms.all)
     }
 }
 
-impl ServerCertVerifier for Signed {
+impl ServerCertVerifier for AuthorityVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,

@@ -11,7 +11,7 @@ use webpki::EndEntityCert;
 
 const SCHEME: &str = "processhub://";
 /// The characters to percent-encode: all except the unreserved characters of RFC 3986.
-const PART: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+const ESCAPED_CHARS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// A node's identity in a certificate: the URI `processhub://CLUSTER/NODE` among the subject alternative names. In both
 /// parts, characters other than letters, digits and `-._~` are percent-encoded.
@@ -43,7 +43,7 @@ impl Identity {
 
 impl fmt::Display for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let part = |text| utf8_percent_encode(text, PART);
+        let part = |text| utf8_percent_encode(text, ESCAPED_CHARS);
         write!(f, "{SCHEME}{}/{}", part(&self.cluster), part(self.node.as_str()))
     }
 }

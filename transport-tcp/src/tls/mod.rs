@@ -27,9 +27,9 @@ use files::{Configs, Stamp};
 /// The ALPN identifier of the protocol inside TLS.
 const ALPN: &[u8] = b"processhub/1";
 /// The label under which both ends export a value unique to their TLS session (the channel binding of RFC 9266).
-const EXPORTER: &[u8] = b"EXPORTER-Channel-Binding";
+const EXPORTER_LABEL: &[u8] = b"EXPORTER-Channel-Binding";
 /// The limit on a stream's write buffer, in bytes: about one TLS record.
-const BUFFER: usize = 16 << 10;
+const MAX_BUFFER_BYTES: usize = 16 << 10;
 /// A placeholder for the server name that rustls requires. Nodes are identified by [`Identity`] instead.
 const PLACEHOLDER_NAME: &str = "node.processhub.invalid";
 
@@ -44,7 +44,7 @@ struct Inner {
     identity: Identity,
     loaded: Mutex<Loaded>,
     /// Set while a thread checks the files for changes, so that a hanging disk blocks only one thread and one link.
-    looking: AtomicBool,
+    is_checking: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -54,22 +54,22 @@ struct Loaded {
     /// The files' metadata (modification time, length and so on) at the time when `configs` was loaded.
     stamp: Stamp,
     /// The last reload error that was logged, so that it is not logged again.
-    complaint: String,
+    logged_error: String,
     /// When the last warning about certificate expiry was logged.
-    warned: Option<SystemTime>,
+    warned_at: Option<SystemTime>,
 }
 
 impl Loaded {
     fn new(configs: Configs, stamp: Stamp) -> Self {
-        Self { validity: configs.validity(), configs, stamp, complaint: String::new(), warned: None }
+        Self { validity: configs.validity(), configs, stamp, logged_error: String::new(), warned_at: None }
     }
 }
 
 /// The interval of the background check for changed files. Metrics show a renewed certificate within this time.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// How long before the certificate expires the warnings start. They repeat every `AGAIN`.
-const SOON: Duration = Duration::from_secs(14 * 24 * 3_600);
-const AGAIN: Duration = Duration::from_secs(24 * 3_600);
+/// How long before the certificate expires the warnings start. They repeat every `EXPIRY_WARNING_PERIOD`.
+const EXPIRY_WARNING_LEAD: Duration = Duration::from_secs(14 * 24 * 3_600);
+const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(24 * 3_600);
 
 impl Tls {
     /// Creates the transport for the node `identity`. Blocks while it reads `files`.
@@ -80,23 +80,23 @@ impl Tls {
         let stamp = files.stamp();
         let configs = load(&files, &identity)?;
         let this = Self::with(files, identity, configs, stamp);
-        this.0.warn();
+        this.0.warn_of_expiry();
         Ok(this)
     }
 
     fn with(files: TlsFiles, identity: Identity, configs: Configs, stamp: Stamp) -> Self {
         let loaded = Mutex::new(Loaded::new(configs, stamp));
-        Self(Arc::new(Inner { files, identity, loaded, looking: AtomicBool::new(false) }))
+        Self(Arc::new(Inner { files, identity, loaded, is_checking: AtomicBool::new(false) }))
     }
 
     /// Returns the current configurations, after reloading changed files. Keeps the previous ones if
     /// the files are invalid.
     async fn configs(&self) -> io::Result<Configs> {
-        if !self.0.looking.swap(true, Ordering::AcqRel) {
+        if !self.0.is_checking.swap(true, Ordering::AcqRel) {
             let inner = self.0.clone();
             tokio::task::spawn_blocking(move || {
-                inner.renew();
-                inner.looking.store(false, Ordering::Release);
+                inner.reload_if_changed();
+                inner.is_checking.store(false, Ordering::Release);
             })
             .await?;
         }
@@ -110,8 +110,8 @@ impl Tls {
         }
         // Keep the TLS buffer small, so that unsent data waits in the link's own queue, where the link can see whether
         // a slow peer is still reading.
-        stream.set_buffer_limit(Some(BUFFER));
-        let exporter = stream.export_keying_material([0; 32], EXPORTER, Some(&[])).map_err(io::Error::other)?;
+        stream.set_buffer_limit(Some(MAX_BUFFER_BYTES));
+        let exporter = stream.export_keying_material([0; 32], EXPORTER_LABEL, Some(&[])).map_err(io::Error::other)?;
         let shown = stream.peer_certificates().and_then(<[_]>::first);
         let identities = Identity::of_certificate(shown.map_or(&[], |shown| shown)).map_err(io::Error::other)?;
         let here = identities.into_iter().filter(|identity| identity.cluster == self.0.identity.cluster);
@@ -125,7 +125,7 @@ impl Inner {
     }
 
     /// Reloads the files if they have changed. Invalid files are retried next time, because they may be half copied.
-    fn renew(&self) {
+    fn reload_if_changed(&self) {
         let stamp = self.files.stamp();
         if self.loaded().stamp != stamp {
             let read = load(&self.files, &self.identity).map(|configs| Loaded::new(configs, stamp));
@@ -137,36 +137,36 @@ impl Inner {
                 }
                 Err(error) => {
                     let complaint = error.to_string();
-                    if loaded.complaint != complaint {
+                    if loaded.logged_error != complaint {
                         tracing::warn!(
                             error = error.to_string(),
                             "the files for TLS have changed and cannot be used: keeping the previous ones"
                         );
-                        loaded.complaint = complaint;
+                        loaded.logged_error = complaint;
                     }
                 }
             }
         }
-        self.warn();
+        self.warn_of_expiry();
     }
 
     /// Logs a warning once a day while the certificate is about to expire or has expired, and also when it expires.
-    fn warn(&self) {
+    fn warn_of_expiry(&self) {
         let now = SystemTime::now();
         let mut loaded = self.loaded();
         let Range { start, end } = loaded.validity;
-        let is_due = |warned| warned + AGAIN < now || (warned <= end && end < now);
-        if !loaded.warned.is_none_or(is_due) {
+        let is_due = |warned| warned + EXPIRY_WARNING_PERIOD < now || (warned <= end && end < now);
+        if !loaded.warned_at.is_none_or(is_due) {
             return;
         }
         // A short-lived certificate is always close to expiry, so warn only in the last quarter of its validity period.
-        let notice = SOON.min(end.duration_since(start).unwrap_or_default() / 4);
+        let notice = EXPIRY_WARNING_LEAD.min(end.duration_since(start).unwrap_or_default() / 4);
         let when = match end.duration_since(now) {
             Ok(left) if left >= notice => return,
             Ok(left) => format!("expires in {} hours", left.as_secs() / 3_600),
             Err(_) => "has expired, so a link that breaks stays down".to_owned(),
         };
-        loaded.warned = Some(now);
+        loaded.warned_at = Some(now);
         let path = self.files.certificate.display();
         tracing::warn!("the certificate in {path} {when}: replace it, no restart is needed");
     }
@@ -187,17 +187,17 @@ fn load(files: &TlsFiles, identity: &Identity) -> Result<Configs, TlsError> {
     let configs = Configs::load(files)?;
     let path = files.certificate.clone();
     let refused = |problem| TlsError::File { path: path.clone(), problem };
-    let names = Identity::of_certificate(configs.own.first().map_or(&[], |own| own));
+    let names = Identity::of_certificate(configs.own_chain.first().map_or(&[], |own| own));
     if !names.map_err(|error| refused(error.to_string()))?.contains(identity) {
         return Err(TlsError::Identity { path, identity: identity.clone() });
     }
-    let served = configs.would_serve(SystemTime::now());
-    served.map_err(|error| refused(format!("which no node would take ({})", why(&error))))?;
+    let served = configs.verify_own_chain(SystemTime::now());
+    served.map_err(|error| refused(format!("which no node would take ({})", describe_error(&error))))?;
     Ok(configs)
 }
 
 /// Describes a TLS error. The text has no timestamps, so repeats of the same error compare equal.
-fn why(error: &Error) -> String {
+fn describe_error(error: &Error) -> String {
     use AlertDescription::{DecodeError, NoApplicationProtocol, ProtocolVersion, UnexpectedMessage};
     use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext, UnknownIssuer};
     match error {
@@ -222,7 +222,7 @@ fn why(error: &Error) -> String {
 /// Converts a TLS handshake failure to a readable error. A certificate rejected by either side gives
 /// [`PermissionDenied`](io::ErrorKind::PermissionDenied). A client without a certificate does not: it is no node, but
 /// perhaps a health check.
-fn unsecured(error: io::Error) -> io::Error {
+fn handshake_error(error: io::Error) -> io::Error {
     let kind = match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
         Some(Error::InvalidCertificate(_) | Error::AlertReceived(_)) => io::ErrorKind::PermissionDenied,
         Some(_) => io::ErrorKind::InvalidData,
@@ -231,7 +231,7 @@ fn unsecured(error: io::Error) -> io::Error {
         }
         None => return error,
     };
-    let why = error.get_ref().and_then(|inner| inner.downcast_ref()).map(why);
+    let why = error.get_ref().and_then(|inner| inner.downcast_ref()).map(describe_error);
     io::Error::new(kind, why.unwrap_or_default())
 }
 
@@ -261,9 +261,9 @@ impl Transport for Tls {
     ) -> Result<Connection<Self::Stream>, ConnectError> {
         let Connection { stream, peer, .. } = Tcp.connect(addr).await?;
         on_accept();
-        let anybody = ServerName::try_from(PLACEHOLDER_NAME).map_err(io::Error::other)?;
-        let stream = TlsConnector::from(self.configs().await?.client).connect(anybody, stream).await;
-        let mut stream = stream.map_err(unsecured)?;
+        let placeholder = ServerName::try_from(PLACEHOLDER_NAME).map_err(io::Error::other)?;
+        let stream = TlsConnector::from(self.configs().await?.client).connect(placeholder, stream).await;
+        let mut stream = stream.map_err(handshake_error)?;
         let channel = self.channel(stream.get_mut().1)?;
         Ok(Connection { stream: stream.into(), peer, channel })
     }
@@ -276,7 +276,7 @@ impl Transport for Tls {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
         let stream = TlsAcceptor::from(self.configs().await?.server).accept(stream).await;
-        let mut stream = stream.map_err(unsecured)?;
+        let mut stream = stream.map_err(handshake_error)?;
         let channel = self.channel(stream.get_mut().1)?;
         Ok(Connection { stream: stream.into(), peer, channel })
     }
@@ -285,7 +285,7 @@ impl Transport for Tls {
     /// the client's certificate, so a rejection arrives only on a later read.
     fn explain(&self, broken: &io::Error) -> Option<String> {
         let error = broken.get_ref()?.downcast_ref()?;
-        matches!(error, Error::AlertReceived(_)).then(|| why(error))
+        matches!(error, Error::AlertReceived(_)).then(|| describe_error(error))
     }
 
     fn certificate_validity(&self) -> Option<Range<SystemTime>> {
@@ -377,8 +377,8 @@ mod tests {
         let dial = async {
             let mut dialled = from.connect(&addr).await.map_err(|error| error.to_string())?;
             // Read one byte: the server's rejection of a certificate arrives only after the client's handshake.
-            let mut said = [0];
-            let read = dialled.stream.read_exact(&mut said).await;
+            let mut received = [0];
+            let read = dialled.stream.read_exact(&mut received).await;
             read.map_err(|error| from.explain(&error).unwrap_or_else(|| error.to_string()))?;
             Ok(dialled.channel)
         };
@@ -444,7 +444,7 @@ mod tests {
     #[test]
     fn only_alerts_about_certificates_blame_the_certificate() {
         use AlertDescription::{DecodeError, NoApplicationProtocol, UnknownCA};
-        let blames = |alert| why(&Error::AlertReceived(alert)).contains("certificate");
+        let blames = |alert| describe_error(&Error::AlertReceived(alert)).contains("certificate");
         assert_eq!([UnknownCA, DecodeError, NoApplicationProtocol].map(blames), [true, false, false]);
     }
 
@@ -452,7 +452,7 @@ mod tests {
     #[test]
     fn a_client_without_a_certificate_is_not_taken_for_a_node() {
         let error = io::Error::new(io::ErrorKind::InvalidData, Error::NoCertificatesPresented);
-        assert_eq!(unsecured(error).kind(), io::ErrorKind::InvalidData);
+        assert_eq!(handshake_error(error).kind(), io::ErrorKind::InvalidData);
     }
 
     /// Counts in how many of the two directions a link between `a` and `b` fails.
@@ -465,9 +465,9 @@ mod tests {
     async fn silent_close_differs_from_partial_handshake() {
         let n1 = Authority::new().node("n1");
         let mut listener = n1.listen(&Addr::new("127.0.0.1:0")).await.unwrap();
-        for (says, kind) in [("", io::ErrorKind::ConnectionAborted), ("\x16", io::ErrorKind::UnexpectedEof)] {
+        for (sent, kind) in [("", io::ErrorKind::ConnectionAborted), ("\x16", io::ErrorKind::UnexpectedEof)] {
             let mut stream = TcpStream::connect(listener.local_addr().as_str()).await.unwrap();
-            stream.write_all(says.as_bytes()).await.unwrap();
+            stream.write_all(sent.as_bytes()).await.unwrap();
             drop(stream);
             let (incoming, _) = listener.accept().await.unwrap();
             assert_eq!(n1.establish(incoming).await.unwrap_err().kind(), kind);
@@ -478,7 +478,7 @@ mod tests {
     async fn files_reload_once_key_matches_certificate() {
         let authority = Authority::new();
         let (n1, n2) = (authority.node("n1"), authority.node("n2"));
-        let own = || n2.0.loaded.lock().unwrap().configs.own.clone();
+        let own = || n2.0.loaded.lock().unwrap().configs.own_chain.clone();
         let first = own();
         let TlsFiles { key, certificate, .. } = n2.0.files.clone();
         let old_key = std::fs::read(&key).unwrap();
@@ -517,12 +517,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn expiry_warning_needs_no_new_link() {
         let authority = Authority::new();
-        let files = authority.files("n1", |params| params.not_after = (SystemTime::now() + AGAIN).into());
+        let files =
+            authority.files("n1", |params| params.not_after = (SystemTime::now() + EXPIRY_WARNING_PERIOD).into());
         let n1 = Tls::new(files, identity("n1")).unwrap();
-        n1.0.loaded().warned = None;
+        n1.0.loaded().warned_at = None;
         let _listener = n1.listen(&Addr::new("127.0.0.1:0")).await.unwrap();
         tokio::time::sleep(CHECK_INTERVAL * 3 / 2).await;
-        assert!(n1.0.loaded().warned.is_some());
+        assert!(n1.0.loaded().warned_at.is_some());
         let inner = Arc::downgrade(&n1.0);
         drop(n1);
         assert!(inner.upgrade().is_none(), "the background check must not keep the transport alive");

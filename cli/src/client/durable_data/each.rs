@@ -15,7 +15,7 @@ use crate::api::durable::LinesRow;
 use crate::args::DurableEach;
 use crate::client::durable::{WAIT, check_key};
 use crate::client::http::segment;
-use crate::client::{at, given_json};
+use crate::client::{parse_json_argument, resolve_hub};
 use crate::failure::{Failure, Outcome};
 use crate::input;
 use crate::output::{line, warn};
@@ -58,14 +58,14 @@ pub(in crate::client) fn change_each(args: &DurableEach, message: Option<&str>) 
     check_key(&args.key)?;
     let mut body = json!({"key": args.key, "timeout_ms": args.timeout});
     if let Some(message) = message {
-        body["message"] = given_json("the message", message)?;
+        body["message"] = parse_json_argument("the message", message)?;
     }
     let (copy, total) = checked_copy(&args.ids_from)?;
     if total == 0 {
         warn(format_args!("{} has no id: check the command that has made the list", input::name(&args.ids_from)));
     }
     let (route, unreplied) = if message.is_some() { ("call-each", "null") } else { ("delete-each", "deleted") };
-    let (hub, route) = (at(&args.at)?, format!("/{route}/{}", segment(&args.kind)));
+    let (hub, route) = (resolve_hub(&args.at)?, format!("/{route}/{}", segment(&args.kind)));
     let (mut ids, mut progress) = (BufReader::new(copy).lines(), Progress::new());
     let (mut done, mut skipped, mut failed) = (0_u64, 0_u64, 0_u64);
     let again = "run the command again with the same --key: no child gets the effect twice";
@@ -78,7 +78,7 @@ pub(in crate::client) fn change_each(args: &DurableEach, message: Option<&str>) 
         let wait = Duration::from_millis(args.timeout).min(Duration::from_secs(3_600)) + WAIT;
         let page: LinesRow<Box<RawValue>> = hub.post(&route, &body, wait).map_err(|failure| match done {
             0 => failure,
-            _ => failure.after(format_args!("{done} of {total} are done")).hint(again),
+            _ => failure.with_context(format_args!("{done} of {total} are done")).hint(again),
         })?;
         for result in &page.lines {
             let Changed { id, reply, skipped: reason, error, pending } =

@@ -12,7 +12,7 @@ use crate::api::durable::KindsRow;
 use crate::args::DurableErase;
 use crate::client::durable::{WAIT, kinds};
 use crate::client::http::segment;
-use crate::client::{At, at, selectors};
+use crate::client::{HubClient, resolve_hub, selectors};
 use crate::failure::{Failure, Outcome};
 use crate::output::{line, warn};
 
@@ -42,7 +42,7 @@ impl Found {
 }
 
 struct Eraser {
-    hub: At,
+    hub: HubClient,
     erasure: Erasure,
     progress: Progress,
     is_json: bool,
@@ -96,7 +96,8 @@ impl Eraser {
         for number in 1..=PASSES {
             let (mut found, doing) = (Found::default(), if number == 1 { "erasing" } else { "checking" });
             for kind in kinds {
-                self.pass(kind, doing, &mut found).map_err(|failure| failure.after("the erasure is unfinished"))?;
+                self.pass(kind, doing, &mut found)
+                    .map_err(|failure| failure.with_context("the erasure is unfinished"))?;
             }
             let erased = *erased.get_or_insert(found.children());
             if found.failed > 0 {
@@ -125,7 +126,7 @@ impl Eraser {
 pub(in crate::client) fn erase(args: &DurableErase) -> Outcome {
     let mut erasure = Erasure::under(args.id.as_ref().or(args.prefix.as_ref()).cloned().unwrap_or_default());
     (erasure.exact, erasure.force) = (args.id.is_some(), args.force);
-    let hub = at(&args.at)?;
+    let hub = resolve_hub(&args.at)?;
     let (mut own, mut all) = (kinds(&hub)?, hub.get::<KindsRow>("/archive")?.kinds);
     own.push(INBOX.to_owned());
     if let Some(kind) = args.kind.iter().find(|kind| !all.contains(kind) && !own.contains(kind)) {
@@ -150,7 +151,7 @@ pub(in crate::client) fn erase(args: &DurableErase) -> Outcome {
     }
     let (has_own, selector) = (!matching.is_empty(), eraser.erasure.selector());
     if !has_own && foreign.is_empty() && !args.force {
-        selectors::refuse_slip(selector)?;
+        selectors::reject_likely_typo(selector)?;
         warn(format_args!("no child with {selector} has data"));
     }
     if args.id.is_some() && matching.len() > 1 && args.kind.is_empty() && !args.force {

@@ -18,11 +18,11 @@ use serde_json::value::RawValue;
 
 use super::durable::path;
 use super::http::segment;
-use super::{At, at, selectors};
+use super::{HubClient, resolve_hub, selectors};
 use crate::api::durable::LinesRow;
 use crate::args::{DurableId, DurableList};
 use crate::failure::{Failure, Outcome};
-use crate::output::{complain, is_closed, is_json, line, warn};
+use crate::output::{is_closed, is_json, line, print_error, warn};
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
@@ -37,7 +37,7 @@ impl Progress {
     fn report(&mut self, text: impl Display) {
         self.0 = Instant::now();
         let text = text.to_string();
-        complain(if is_json() { json!({"progress": {"message": text}}).to_string() } else { text });
+        print_error(if is_json() { json!({"progress": {"message": text}}).to_string() } else { text });
     }
 
     fn report_if_due(&mut self, text: impl Display) {
@@ -62,7 +62,7 @@ fn error_in(entry: &RawValue) -> Option<String> {
 }
 
 /// Fails if a child's state cannot be shown. Only a listing tells such a state from one that is null.
-pub(super) fn check_state(hub: &At, DurableId { kind, id, .. }: &DurableId) -> Outcome {
+pub(super) fn check_state(hub: &HubClient, DurableId { kind, id, .. }: &DurableId) -> Outcome {
     let route = format!("/durable/{}?states=true&limit=1&prefix={}", segment(kind), segment(id));
     let error = hub.get::<LinesRow<Box<RawValue>>>(&route).ok().and_then(|page| error_in(page.lines.first()?));
     error
@@ -70,7 +70,7 @@ pub(super) fn check_state(hub: &At, DurableId { kind, id, .. }: &DurableId) -> O
 }
 
 /// Prints up to `limit` lines of a route's pages, as the node has written them. Returns their number.
-fn print_pages(hub: &At, route: &str, mut after: Option<String>, limit: usize) -> Outcome<usize> {
+fn print_pages(hub: &HubClient, route: &str, mut after: Option<String>, limit: usize) -> Outcome<usize> {
     let (mut count, mut failed) = (0, 0);
     while count < limit && !is_closed() {
         let page: LinesRow<Box<RawValue>> = hub.get(&format!("{route}{}", parameter("after", after.as_deref())))?;
@@ -90,18 +90,18 @@ fn print_pages(hub: &At, route: &str, mut after: Option<String>, limit: usize) -
     Ok(count)
 }
 
-pub(super) fn states(hub: &At, kind: &str, args: &DurableList) -> Outcome {
+pub(super) fn states(hub: &HubClient, kind: &str, args: &DurableList) -> Outcome {
     let (limit, prefix) = (args.limit.unwrap_or(usize::MAX), parameter("prefix", args.prefix.as_deref()));
     let route = format!("/durable/{}?states=true&limit={}{prefix}", segment(kind), limit.min(10_000));
     if print_pages(hub, &route, args.after.clone(), limit)? == 0 && limit > 0 && args.after.is_none() {
-        selectors::warn_of_slip(Selector::Prefix(args.prefix.as_deref().unwrap_or_default()));
+        selectors::warn_of_likely_typo(Selector::Prefix(args.prefix.as_deref().unwrap_or_default()));
     }
     Ok(())
 }
 
 pub(super) fn rows(child: &DurableId, name: Option<&str>, limit: Option<usize>) -> Outcome {
     let route = format!("{}/rows?{}", path(child), parameter("name", name));
-    let count = print_pages(&at(&child.at)?, &route, None, limit.unwrap_or(usize::MAX))?;
+    let count = print_pages(&resolve_hub(&child.at)?, &route, None, limit.unwrap_or(usize::MAX))?;
     if let (0, Some(name)) = (count, name.filter(|_| limit != Some(0))) {
         warn(format_args!("{} {} has no entry in a map or log named {name}", child.kind, child.id));
     }

@@ -15,10 +15,10 @@ use super::{Progress, Source, kinds, note, pull, report, spool, take_page};
 use crate::api::backup::{ArchiveRow, SnapshotEvent};
 use crate::api::durable::RecordRow;
 use crate::args::HubArgs;
-use crate::client::{At, at, if_served};
+use crate::client::{HubClient, none_if_unknown_route, resolve_hub};
 use crate::failure::{Failure, Outcome};
 use crate::output::{is_closed, line, warn};
-use crate::overwrite::{self, Sort};
+use crate::overwrite::{self, FileKind};
 
 /// Takes a record of a kind.
 type Take<'a> = &'a mut dyn FnMut(&str, RecordRow) -> Outcome;
@@ -34,22 +34,21 @@ pub(crate) fn backup(args: &HubArgs, path: &Path, force: bool) -> Outcome {
         return Err(Failure::usage(format!("{} is no regular file", path.display()))
             .hint("name the file to write, or - for standard output"));
     }
-    overwrite::check(path, Sort::Backup)?;
+    overwrite::check(path, FileKind::Backup)?;
     let unwritable = |error: io::Error| Failure::failed(format!("cannot write {}: {error}", path.display()));
     // An earlier backup stays until the new one is complete.
     let real = path.canonicalize().or_else(|_| std::path::absolute(path)).map_err(unwritable)?;
     let (dir, name) = (real.parent().unwrap_or(&real), real.file_name().unwrap_or_default().to_string_lossy());
     let file = NamedTempFile::with_prefix_in(format!("{name}.partial-"), dir)
         .map_err(|error| unwritable(error).hint("create its directory, or choose one that you may write"))?;
-    let (children, pulled) = copy(&at(args)?, file.as_file(), &unwritable)?;
+    let (children, pulled) = copy(&resolve_hub(args)?, file.as_file(), &unwritable)?;
     file.as_file().sync_all().map_err(unwritable)?;
     if let Err(failure) = pulled.require_all::<Failure>() {
         let beside = real.with_added_extension("incomplete");
-        overwrite::check(&beside, Sort::Backup).map_err(|refusal| refusal.after(failure.message()))?;
+        overwrite::check(&beside, FileKind::Backup).map_err(|refusal| refusal.with_context(failure.message()))?;
         file.persist(&beside).map_err(|error| unwritable(error.error))?;
-        return Err(
-            failure.after(format_args!("an incomplete backup of {children} children is in {}", beside.display()))
-        );
+        return Err(failure
+            .with_context(format_args!("an incomplete backup of {children} children is in {}", beside.display())));
     }
     if let Some(loss) = loss(&real, file.path()).filter(|_| !force) {
         return Err(Failure::failed(format!("{} is kept: it has children, and {loss}", path.display()))
@@ -92,10 +91,10 @@ fn print(args: &HubArgs) -> Outcome {
             .hint("set TMPDIR to a directory with room for the backup")
     };
     let mut file = spool()?;
-    let (children, pulled) = copy(&at(args)?, &file, &unusable)?;
+    let (children, pulled) = copy(&resolve_hub(args)?, &file, &unusable)?;
     pulled
         .require_all::<Failure>()
-        .map_err(|failure| failure.after("no backup was written; a file would get the other children"))?;
+        .map_err(|failure| failure.with_context("no backup was written; a file would get the other children"))?;
     file.rewind().map_err(unusable)?;
     for text in BufReader::new(file).lines() {
         line(text.map_err(unusable)?);
@@ -108,9 +107,9 @@ fn print(args: &HubArgs) -> Outcome {
 }
 
 /// Writes a backup to `file`, and returns the number of its children.
-fn copy(hub: &At, file: &File, unwritable: &dyn Fn(io::Error) -> Failure) -> Outcome<(usize, Pulled)> {
-    let unwritten = |failure: Failure| failure.after("no backup was written");
-    let store = if_served::<ArchiveRow>(hub.get("/archive")).map_err(unwritten)?;
+fn copy(hub: &HubClient, file: &File, unwritable: &dyn Fn(io::Error) -> Failure) -> Outcome<(usize, Pulled)> {
+    let unwritten = |failure: Failure| failure.with_context("no backup was written");
+    let store = none_if_unknown_route::<ArchiveRow>(hub.get("/archive")).map_err(unwritten)?;
     let store = store.as_ref();
     let copied = match hub.client.stream(&format!("{}/snapshot", hub.path)) {
         Ok(stream) => write(hub, store, file, unwritable, |take| receive(BufReader::new(stream), take)),
@@ -133,7 +132,7 @@ fn copy(hub: &At, file: &File, unwritable: &dyn Fn(io::Error) -> Failure) -> Out
 
 /// Replaces the content of `file` by the records that `source` gives.
 fn write(
-    hub: &At,
+    hub: &HubClient,
     store: Option<&ArchiveRow>,
     mut file: &File,
     unwritable: &dyn Fn(io::Error) -> Failure,
@@ -177,7 +176,7 @@ pub(super) fn receive(stream: impl BufRead, mut take: Take<'_>) -> Outcome<Pulle
         let Some(data) = text.strip_prefix("data:") else { continue };
         match serde_json::from_str(data).map_err(|error| broken(&error))? {
             SnapshotEvent::Page { kind, page } => drop(take_page(&mut pulled, &kind, page, &mut take)?),
-            SnapshotEvent::Error(error) => return Err(Failure::answered(error)),
+            SnapshotEvent::Error(error) => return Err(Failure::from_node(error)),
             SnapshotEvent::End => return Ok(pulled),
         }
     }

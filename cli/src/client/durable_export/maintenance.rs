@@ -6,20 +6,20 @@ use super::target::BATCH_TIME;
 use crate::api::backup::{EndBody, MaintenanceRow, Reason};
 use crate::args::HubArgs;
 use crate::client::named::confirm_risk;
-use crate::client::{At, at, print_json};
+use crate::client::{HubClient, print_json, resolve_hub};
 use crate::failure::Outcome;
 use crate::output::{line, warn};
 
-pub(super) fn reason(hub: &At) -> Outcome<Option<Reason>> {
+pub(super) fn reason(hub: &HubClient) -> Outcome<Option<Reason>> {
     Ok(hub.get::<MaintenanceRow>("/maintenance")?.reason)
 }
 
-pub(super) fn end(hub: &At, token: Option<u64>) -> Outcome {
+pub(super) fn end(hub: &HubClient, token: Option<u64>) -> Outcome {
     hub.delete::<Value>("/maintenance", &EndBody { token }, BATCH_TIME).map(drop)
 }
 
 pub(crate) fn maintenance(args: &HubArgs, ends: bool) -> Outcome {
-    let hub = at(args)?;
+    let hub = resolve_hub(args)?;
     let mut reason = reason(&hub)?;
     if ends {
         if reason == Some(Reason::Moved) {

@@ -27,24 +27,24 @@ pub(super) use self::moving::{move_store, refuse_empty_store};
 pub(super) use self::restore::restore;
 use self::target::{BATCH_TIME, Importer, Mode, Target};
 use super::http::segment;
-use super::{At, at, if_served};
+use super::{HubClient, none_if_unknown_route, resolve_hub};
 use crate::api::backup::{ExportRow, RetireBody, RetiredRow};
 use crate::api::durable::{KindsRow, RecordRow};
 use crate::args::HubArgs;
 use crate::failure::{Failure, Outcome};
 use crate::file_type::{self, Type};
 use crate::input;
-use crate::output::{complain, is_closed, is_json, line, warn};
+use crate::output::{is_closed, is_json, line, print_error, warn};
 
 const REPORT_EVERY: Duration = Duration::from_secs(5);
 
 /// The kinds in the hub's store and on its nodes. `None` from a node of an earlier release.
-fn stored_kinds(hub: &At) -> Outcome<Option<Vec<String>>> {
-    Ok(if_served::<KindsRow>(hub.get("/archive"))?.map(|row| row.kinds))
+fn stored_kinds(hub: &HubClient) -> Outcome<Option<Vec<String>>> {
+    Ok(none_if_unknown_route::<KindsRow>(hub.get("/archive"))?.map(|row| row.kinds))
 }
 
 /// Like [`stored_kinds`], but an earlier release gives its own kinds, with a warning.
-fn kinds(hub: &At) -> Outcome<Vec<String>> {
+fn kinds(hub: &HubClient) -> Outcome<Vec<String>> {
     if let Some(kinds) = stored_kinds(hub)? {
         return Ok(kinds);
     }
@@ -53,7 +53,7 @@ fn kinds(hub: &At) -> Outcome<Vec<String>> {
 }
 
 pub(super) fn retire(args: &HubArgs, kind: &str, erase: bool) -> Outcome {
-    let (hub, mut shards, mut after) = (at(args)?, 0, None);
+    let (hub, mut shards, mut after) = (resolve_hub(args)?, 0, None);
     let is_unknown = erase && stored_kinds(&hub)?.is_some_and(|kinds| kinds.iter().all(|it| it != kind));
     loop {
         let body = RetireBody { erase, after };
@@ -81,7 +81,7 @@ pub(super) fn retire(args: &HubArgs, kind: &str, erase: bool) -> Outcome {
 }
 
 /// The node's own kinds, with a warning of the others. An import would stop halfway at a kind that its hub lacks.
-fn exported_kinds(hub: &At) -> Outcome<Vec<String>> {
+fn exported_kinds(hub: &HubClient) -> Outcome<Vec<String>> {
     let own = super::durable::kinds(hub)?;
     for kind in stored_kinds(hub)?.unwrap_or_default().iter().filter(|kind| !own.contains(kind)) {
         warn(format_args!("the export omits the kind `{kind}`, which this node lacks; name that kind to export it"));
@@ -89,7 +89,7 @@ fn exported_kinds(hub: &At) -> Outcome<Vec<String>> {
     Ok(own)
 }
 
-pub(super) fn export(hub: &At, kind: Option<&str>) -> Outcome {
+pub(super) fn export(hub: &HubClient, kind: Option<&str>) -> Outcome {
     let kinds = kind.map_or_else(|| exported_kinds(hub), |kind| Ok(vec![kind.to_owned()]))?;
     let print = |entry: Line| serde_json::to_string(&entry).map(line).map_err(Failure::failed);
     // A node of an earlier release has only the route for format 1, and no rows.
@@ -104,7 +104,7 @@ pub(super) fn export(hub: &At, kind: Option<&str>) -> Outcome {
     });
     let whole =
         copied.and_then(|pulled| print(Line::End(Ending { records, ..Ending::default() })).and(pulled.require_all()));
-    whole.or_else(|failure| if is_closed() { Ok(()) } else { Err(failure.after("the export is incomplete")) })
+    whole.or_else(|failure| if is_closed() { Ok(()) } else { Err(failure.with_context("the export is incomplete")) })
 }
 
 /// Passes the records of a page to `take`. Returns where the next page begins.
@@ -129,7 +129,7 @@ enum Source {
 
 /// Passes each readable record of these kinds to `take`.
 fn pull(
-    hub: &At,
+    hub: &HubClient,
     kinds: &[String],
     source: Source,
     mut take: impl FnMut(&str, RecordRow) -> Outcome,
@@ -154,14 +154,14 @@ pub(super) fn import(args: &HubArgs, path: &Path, replace: bool) -> Outcome {
     // Validate a regular file completely before importing anything. A pipe cannot be validated first, because it can be
     // read only once.
     if is_regular(path) {
-        read(open(path)?, path, |_, _| Ok(())).map_err(|failure| failure.after("nothing was imported"))?;
+        read(open(path)?, path, |_, _| Ok(())).map_err(|failure| failure.with_context("nothing was imported"))?;
     }
-    let hub = at(args)?;
+    let hub = resolve_hub(args)?;
     let mut importer = Importer::new(Target::Hub(&hub), if replace { Mode::Replace } else { Mode::Keep });
     let outcome = read(open(path)?, path, |kind, row| importer.add(kind, row)).and_then(|_| importer.flush());
     let outcome = outcome.and_then(|()| importer.tally.require_whole());
     let Tally { written, kept, differing, examples, .. } = importer.tally;
-    outcome.map_err(|failure| failure.after(format_args!("the import stopped after {written} children")))?;
+    outcome.map_err(|failure| failure.with_context(format_args!("the import stopped after {written} children")))?;
     line(if args.client.json {
         json!({"imported": written, "existed": kept, "differing": differing}).to_string()
     } else {
@@ -206,7 +206,7 @@ fn spool() -> Outcome<File> {
 fn read(source: impl Read, path: &Path, mut take: impl FnMut(&str, RecordRow) -> Outcome) -> Outcome<Option<Ending>> {
     let (name, mut source) = (input::name(path), BufReader::new(source));
     let head = source.fill_buf().map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;
-    let other = file_type::instead_of(Type::Backup, head);
+    let other = file_type::describe_mismatch(Type::Backup, head);
     format::read(
         source,
         |kind, id, record| take(&kind, RecordRow { id, record }),
@@ -252,7 +252,7 @@ impl Progress {
 /// Reports progress to a person.
 fn note(text: impl std::fmt::Display) {
     if !is_json() {
-        complain(text);
+        print_error(text);
     }
 }
 

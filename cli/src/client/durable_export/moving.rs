@@ -18,11 +18,11 @@ use super::{Source, note, pull, report};
 use crate::api::backup::VersionsRow;
 use crate::args::{HubArgs, NewStore};
 use crate::client::http::segment;
-use crate::client::{At, at, durable, if_served};
+use crate::client::{HubClient, durable, none_if_unknown_route, resolve_hub};
 use crate::failure::{Failure, Outcome};
 
 struct Moving<'a> {
-    hub: &'a At,
+    hub: &'a HubClient,
     cluster: String,
     runtime: &'a Runtime,
     store: AnyStore,
@@ -64,7 +64,7 @@ impl<'a> Mover<Failure> for Moving<'a> {
     }
 
     async fn finish_attempts(&self) -> Outcome {
-        if_served(self.hub.post::<Value>("/maintenance/finish-attempts", &json!({}), BATCH_TIME)).map(drop)
+        none_if_unknown_route(self.hub.post::<Value>("/maintenance/finish-attempts", &json!({}), BATCH_TIME)).map(drop)
     }
 
     async fn open(&self, pause: &Pause) -> Outcome<Opened<'a>> {
@@ -106,9 +106,9 @@ pub(crate) fn move_store(args: &HubArgs, to: &NewStore) -> Outcome {
         (url, None) => url.as_ref().map(|url| url.expose().to_owned()).unwrap_or_default(),
     };
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    let (runtime, hub) = (runtime.map_err(Failure::failed)?, at(args)?);
+    let (runtime, hub) = (runtime.map_err(Failure::failed)?, resolve_hub(args)?);
     let _context = runtime.enter();
-    let store = AnyStore::from_url(url.trim()).map_err(|error| Failure::usage(error).after("the new store"))?;
+    let store = AnyStore::from_url(url.trim()).map_err(|error| Failure::usage(error).with_context("the new store"))?;
     let cluster = hub.client.health()?.cluster;
     let moving = Moving { hub: &hub, cluster, runtime: &runtime, store, began: Instant::now() };
     let children = complete(commands::move_store(&hub, &moving))?;
@@ -118,7 +118,7 @@ pub(crate) fn move_store(args: &HubArgs, to: &NewStore) -> Outcome {
 }
 
 /// Fails if the hub's shards belong to another store than the node's, and the node's store has no children.
-pub(crate) fn refuse_empty_store(hub: &At) -> Outcome {
+pub(crate) fn refuse_empty_store(hub: &HubClient) -> Outcome {
     let (kinds, mut has_children) = (durable::kinds(hub)?, false);
     let listed = kinds.first().map(|kind| hub.get::<Value>(&format!("/durable/{}?limit=1", segment(kind))));
     if !matches!(listed, Some(Err(failure)) if failure.code() == "other_store") {
@@ -126,7 +126,7 @@ pub(crate) fn refuse_empty_store(hub: &At) -> Outcome {
     }
     for kind in &kinds {
         // A node of an earlier release cannot show the store's children.
-        let page = if_served::<VersionsRow>(hub.get(&format!("/archive/{}/versions", segment(kind))))?;
+        let page = none_if_unknown_route::<VersionsRow>(hub.get(&format!("/archive/{}/versions", segment(kind))))?;
         has_children |= page.is_none_or(|page| !page.ids.is_empty() || page.next.is_some());
     }
     if has_children {

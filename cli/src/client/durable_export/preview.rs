@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, RandomState};
 use process_hub_durable::backup::PendingWork;
 
 use crate::api::durable::{IdsRow, RecordRow};
-use crate::client::At;
+use crate::client::HubClient;
 use crate::client::http::segment;
 use crate::failure::Outcome;
 use crate::output::warn;
@@ -25,7 +25,7 @@ pub(super) struct Preview {
 }
 
 impl Preview {
-    pub(super) fn add(&mut self, hub: &At, kind: &str, row: &RecordRow) {
+    pub(super) fn add(&mut self, hub: &HubClient, kind: &str, row: &RecordRow) {
         if !row.bytes().is_some_and(|record| self.work.add(kind, &row.id, &record)) {
             return;
         }
@@ -63,7 +63,7 @@ impl Preview {
     }
 }
 
-fn hashed_ids(hub: &At, kind: &str, hasher: &RandomState) -> Outcome<Vec<u64>> {
+fn hashed_ids(hub: &HubClient, kind: &str, hasher: &RandomState) -> Outcome<Vec<u64>> {
     let (mut hashes, mut query) = (Vec::new(), Some(String::new()));
     while let Some(after) = query {
         let page: IdsRow = hub.get(&format!("/durable/{}?limit=1000{after}", segment(kind)))?;

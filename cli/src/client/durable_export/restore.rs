@@ -16,7 +16,7 @@ use super::target::{BATCH_TIME, Importer, Mode, Target};
 use super::{is_regular, kinds, open, open_file, read, report, spool};
 use crate::api::backup::{ArchiveRow, Reason};
 use crate::args::DurableRestore;
-use crate::client::{At, at, if_served};
+use crate::client::{HubClient, none_if_unknown_route, resolve_hub};
 use crate::failure::{Failure, Outcome};
 use crate::input;
 use crate::output::warn;
@@ -34,7 +34,7 @@ impl Read for Tee<'_> {
 
 /// A checked backup, and the hub that gets its children.
 struct Backup<'a> {
-    hub: &'a At,
+    hub: &'a HubClient,
     options: &'a DurableRestore,
     file: File,
     settings: Option<OperatorSettings>,
@@ -83,16 +83,16 @@ fn settings_in(ending: &Ending) -> Outcome<Option<OperatorSettings>> {
 
 pub(crate) fn restore(options: &DurableRestore) -> Outcome {
     let &DurableRestore { at: ref args, file: ref path, replace, any_kind, hold, .. } = options;
-    let (hub, untouched) = (at(args)?, |failure: Failure| failure.after("nothing was restored"));
+    let (hub, untouched) = (resolve_hub(args)?, |failure: Failure| failure.with_context("nothing was restored"));
     let (file, ending, preview) = check_backup(&hub, path, any_kind).map_err(untouched)?;
-    let (archive, before) = (if_served::<ArchiveRow>(hub.get("/archive"))?, reason(&hub)?);
+    let (archive, before) = (none_if_unknown_route::<ArchiveRow>(hub.get("/archive"))?, reason(&hub)?);
     let is_own = archive.as_ref().is_some_and(|row| row.store.is_some() && row.store == ending.store);
     let is_upgraded = archive.is_some_and(|row| row.settings.is_some());
     if hold && !is_upgraded {
         return Err(untouched(Failure::failed("--hold needs protocol 7 on all nodes").hint("upgrade the nodes")));
     }
     refuse_mistake(options, &ending, before).map_err(untouched)?;
-    let settings = settings_in(&ending).map_err(|failure| untouched(failure.after("the backup's last line")))?;
+    let settings = settings_in(&ending).map_err(|failure| untouched(failure.with_context("the backup's last line")))?;
     // A lone node on a mistyped store writes such a backup.
     let is_suspect = ending.records == 0 && ending.store.is_some() && !is_own && !options.force;
     let may_replace = !is_suspect && (replace || before == Some(Reason::Restore));
@@ -122,7 +122,7 @@ pub(crate) fn restore(options: &DurableRestore) -> Outcome {
 }
 
 /// Checks that the input is a whole backup, and that the hub can take each of its children. Returns the checked bytes.
-fn check_backup(hub: &At, path: &Path, any_kind: bool) -> Outcome<(File, Ending, Preview)> {
+fn check_backup(hub: &HubClient, path: &Path, any_kind: bool) -> Outcome<(File, Ending, Preview)> {
     let pipe = (!is_regular(path)).then(|| open(path)).transpose()?;
     let mut file = if pipe.is_some() { spool()? } else { open_file(path)? };
     let mut checker = Importer::new(Target::Hub(hub), Mode::Check);

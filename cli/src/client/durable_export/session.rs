@@ -15,7 +15,7 @@ use super::maintenance::{end, reason};
 use super::target::BATCH_TIME;
 use super::{Progress, note, stored_kinds};
 use crate::api::backup::{BeginBody, EraseBody, HoldBody, PauseRow, VersionsRow};
-use crate::client::At;
+use crate::client::HubClient;
 use crate::client::http::segment;
 use crate::failure::{Failure, Outcome};
 use crate::output::warn;
@@ -36,7 +36,7 @@ impl CommandError for Failure {
     }
 
     fn context(self, context: &str) -> Self {
-        self.after(context)
+        self.with_context(context)
     }
 
     fn is(&self, kind: ErrorKind) -> bool {
@@ -53,7 +53,7 @@ impl CommandError for Failure {
     }
 }
 
-impl Children<Failure> for At {
+impl Children<Failure> for HubClient {
     async fn kinds(&self) -> Outcome<Option<Vec<String>>> {
         stored_kinds(self)
     }
@@ -74,7 +74,7 @@ impl Children<Failure> for At {
     }
 }
 
-impl Session<Failure> for At {
+impl Session<Failure> for HubClient {
     fn children(&self) -> &impl Children<Failure> {
         self
     }

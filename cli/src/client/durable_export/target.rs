@@ -10,7 +10,7 @@ use tokio::runtime::Runtime;
 
 use super::Progress;
 use crate::api::durable::{ImportedRow, RecordRow, RecordsRow};
-use crate::client::At;
+use crate::client::HubClient;
 use crate::client::http::segment;
 use crate::failure::{Failure, Outcome};
 
@@ -22,7 +22,7 @@ pub(super) const BATCH_TIME: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy)]
 pub(super) enum Target<'a> {
-    Hub(&'a At),
+    Hub(&'a HubClient),
     Store(&'a Runtime, &'a Archive),
 }
 

@@ -1,5 +1,5 @@
-//! A lock file for each child on each node. A keeper (the process that supervises a program) holds the lock until its
-//! program is gone, so that after a node restarts, the new keeper waits for the old program to end.
+//! A lock file for each child on each node. A keeper holds the lock until its program is gone, so that after a node
+//! restarts, the new keeper waits for the old program to end.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;

@@ -1,14 +1,14 @@
-//! The state machine of the keeper (the process that supervises a program). It reads no clock and touches no process.
-//! All times are values of [`super::protocol::now`].
+//! The state machine of the keeper. It reads no clock and touches no process. All times are values of
+//! [`super::protocol::now`].
 
 use std::time::Duration;
 
 use super::protocol::{Cause, End, Exit};
 
 /// How often the keeper repeats the kill. A process may have forked after it was found and before it was killed.
-const KILL_AGAIN: Duration = Duration::from_millis(20);
+const KILL_INTERVAL: Duration = Duration::from_millis(20);
 /// A kill that takes this long is reported, and from then on repeated only at this interval.
-const STUCK: Duration = Duration::from_secs(2);
+const STUCK_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Input {
@@ -63,7 +63,7 @@ enum State {
 #[derive(Debug, Default)]
 pub(super) struct Machine {
     state: State,
-    until: Duration,
+    lease_until: Duration,
     grace: Duration,
     has_lock: bool,
     killed_at: Option<Duration>,
@@ -74,42 +74,43 @@ pub(super) struct Machine {
 impl Machine {
     /// Handles one input. Deadlines are checked first, so a renewal after the lease's end cannot prevent the stop.
     pub(super) fn step(&mut self, now: Duration, input: Input) -> impl Iterator<Item = Action> + use<> {
-        let lapsed = (self.state == State::Running && now >= self.until).then(|| self.stop(self.until, Cause::Lapsed));
+        let lapsed = (self.state == State::Running && now >= self.lease_until)
+            .then(|| self.stop(self.lease_until, Cause::Lapsed));
         let is_due =
             matches!(self.state, State::Stopping { kill_at: at } | State::Killing { again_at: at } if now >= at);
-        let is_late = is_due && self.killed_at.is_some_and(|at| now >= at + STUCK);
+        let is_late = is_due && self.killed_at.is_some_and(|at| now >= at + STUCK_AFTER);
         let stuck =
             (is_late && input == Input::Idle && !std::mem::replace(&mut self.is_stuck, true)).then_some(Action::Stuck);
         let overdue = is_due.then(|| {
             self.end.outlasted_grace |= matches!(self.state, State::Stopping { .. });
             self.kill(now)
         });
-        [lapsed, overdue, stuck, self.take(now, input)].into_iter().flatten()
+        [lapsed, overdue, stuck, self.apply_input(now, input)].into_iter().flatten()
     }
 
     /// When [`Machine::step`] must be called at the latest.
     pub(super) fn next_timeout(&self) -> Option<Duration> {
         match self.state {
             State::Waiting | State::Finished => None,
-            State::Running => Some(self.until),
+            State::Running => Some(self.lease_until),
             State::Stopping { kill_at: at } | State::Killing { again_at: at } => Some(at),
         }
     }
 
-    fn take(&mut self, now: Duration, input: Input) -> Option<Action> {
+    fn apply_input(&mut self, now: Duration, input: Input) -> Option<Action> {
         match (self.state, input) {
             (State::Finished, _) => None,
             (State::Waiting | State::Running, Input::Lease { until, grace }) => {
-                // If the hub has lost its quorum, the node has no lease, and `until` has already passed. Count the
+                // If the hub has lost its quorum, the node has no lease, and the deadline has passed. Count the
                 // grace period from now in that case, since now is still within the previous lease.
-                (self.until, self.grace) = (until.max(now), grace);
+                (self.lease_until, self.grace) = (until.max(now), grace);
                 None
             }
             (State::Waiting, Input::Locked) => {
                 self.has_lock = true;
                 None
             }
-            (State::Waiting, Input::Idle) if self.has_lock && now < self.until => {
+            (State::Waiting, Input::Idle) if self.has_lock && now < self.lease_until => {
                 self.state = State::Running;
                 Some(Action::Spawn)
             }
@@ -140,7 +141,7 @@ impl Machine {
 
     fn kill(&mut self, now: Duration) -> Action {
         self.killed_at.get_or_insert(now);
-        self.state = State::Killing { again_at: now + if self.is_stuck { STUCK } else { KILL_AGAIN } };
+        self.state = State::Killing { again_at: now + if self.is_stuck { STUCK_AFTER } else { KILL_INTERVAL } };
         Action::Kill
     }
 

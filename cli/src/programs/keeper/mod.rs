@@ -1,6 +1,5 @@
 //! The keeper: a process that supervises one program on behalf of a node. A dead or stalled node cannot stop its
-//! programs, so the keeper stops the program when the node's socket closes or the node's lease (its time-limited right
-//! to serve) ends.
+//! programs, so the keeper stops the program when the node's socket closes or the node's lease ends.
 //!
 //! The keeper is this binary run under another name, with one thread and in a separate session. It is a Linux
 //! subreaper, so it adopts the program's orphaned processes and can find them all. The keeper never blocks on a write
@@ -27,29 +26,29 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use self::lock::Lock;
 use self::machine::{Action, Input, Machine};
-use self::protocol::{Cause, Exit, Order, PLAN, Plan, Report};
+use self::protocol::{Cause, Exit, Order, PLAN_VARIABLE, Plan, Report};
 use super::allowed::StopSignal;
-use crate::output::complain;
+use crate::output::print_error;
 
 /// The keeper's process name. It lacks `process-hub`, so that killing nodes by name leaves their keepers to clean up.
 pub(super) const KEEPER: &str = "ph-keeper";
 const LAUNCHER: &str = "ph-launcher";
 /// How often the keeper tries to take a lock that is held.
-const RETRY_LOCK: Duration = Duration::from_millis(20);
+const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// If this process was started under the name of a helper for running programs (`KEEPER` or `LAUNCHER`), runs that
 /// helper and returns its exit status. Otherwise returns `None`.
 pub(crate) fn act_as_helper() -> Option<ExitCode> {
     let name = std::env::args_os().next().filter(|name| name == KEEPER || name == LAUNCHER)?;
     let act = || {
-        let plan = serde_json::from_str(&std::env::var(PLAN).map_err(io::Error::other)?)?;
+        let plan = serde_json::from_str(&std::env::var(PLAN_VARIABLE).map_err(io::Error::other)?)?;
         if name == LAUNCHER {
             return launcher::launch(&plan);
         }
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(keep(plan))
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(run_keeper(plan))
     };
     Some(act().unwrap_or_else(|error| {
-        complain(format_args!("{}: {error}", name.display()));
+        print_error(format_args!("{}: {error}", name.display()));
         ExitCode::FAILURE
     }))
 }
@@ -62,7 +61,7 @@ pub(super) fn helper(name: &str) -> Command {
 }
 
 /// Runs the program once. Fails only before the program has started.
-async fn keep(plan: Plan) -> io::Result<ExitCode> {
+async fn run_keeper(plan: Plan) -> io::Result<ExitCode> {
     setsid()?;
     set_child_subreaper(Some(getpid()))?;
     // Set the process name. Ignore errors, because only `ps` and `killall` read it.
@@ -96,7 +95,7 @@ async fn keep(plan: Plan) -> io::Result<ExitCode> {
             }
         }
         let timeout = machine.next_timeout().map(|at| at.saturating_sub(protocol::now()));
-        let timeout = timeout.or(keeper.lock.is_none().then_some(RETRY_LOCK));
+        let timeout = timeout.or(keeper.lock.is_none().then_some(LOCK_RETRY_INTERVAL));
         let stopped = poll_fn(|cx| {
             if stops.iter_mut().any(|stop| stop.poll_recv(cx).is_ready()) { Poll::Ready(()) } else { Poll::Pending }
         });
@@ -116,7 +115,7 @@ struct Keeper {
     /// A second handle to the socket in `orders`, for sending reports to the node without blocking.
     reports: UnixStream,
     /// The bytes received so far of an incomplete message from the node.
-    unread: Vec<u8>,
+    partial_message: Vec<u8>,
     is_orphaned: bool,
     lock: Option<Lock>,
     has_waited: bool,
@@ -126,7 +125,7 @@ struct Keeper {
     /// reuse it after reaping.
     main: Option<Pid>,
     /// The process group that has received the stop signal.
-    signalled: Option<Pid>,
+    signalled_group: Option<Pid>,
 }
 
 impl Keeper {
@@ -140,13 +139,13 @@ impl Keeper {
             plan,
             orders,
             reports,
-            unread,
+            partial_message: unread,
             is_orphaned: false,
             lock: None,
             has_waited: false,
             input,
             main: None,
-            signalled: None,
+            signalled_group: None,
         })
     }
 
@@ -154,7 +153,7 @@ impl Keeper {
         let mut bytes = [0; 4_096];
         while !self.is_orphaned {
             match self.orders.try_read(&mut bytes) {
-                Ok(read @ 1..) => self.unread.extend(&bytes[..read]),
+                Ok(read @ 1..) => self.partial_message.extend(&bytes[..read]),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 _ => {
                     self.is_orphaned = true;
@@ -162,8 +161,8 @@ impl Keeper {
                 }
             }
         }
-        while let Some(end) = self.unread.iter().position(|byte| *byte == b'\n') {
-            inputs.push(match serde_json::from_slice(self.unread.drain(..=end).as_slice()) {
+        while let Some(end) = self.partial_message.iter().position(|byte| *byte == b'\n') {
+            inputs.push(match serde_json::from_slice(self.partial_message.drain(..=end).as_slice()) {
                 Ok(Order::Lease { until, grace }) => Input::Lease { until, grace },
                 Ok(Order::Stop) | Err(_) => Input::Stop(Cause::Asked),
             });
@@ -215,13 +214,13 @@ impl Keeper {
     }
 
     fn signal_stop(&mut self) {
-        self.signalled = self.main;
+        self.signalled_group = self.main;
         self.stop_signals().into_iter().for_each(|signal| self.signal_group(signal));
     }
 
     fn signal_rest(&self) {
         // Many programs take a second signal as an order to stop at once, so skip the group.
-        tree::signal_below(getpid(), self.signalled, &self.stop_signals());
+        tree::signal_descendants(getpid(), self.signalled_group, &self.stop_signals());
     }
 
     fn stop_signals(&self) -> [Signal; 2] {
@@ -241,7 +240,7 @@ impl Keeper {
     fn kill(&self) {
         // Kill the process group first, because that needs no search through the processes.
         self.signal_group(Signal::KILL);
-        tree::kill_below(getpid());
+        tree::kill_descendants(getpid());
     }
 
     fn signal_group(&self, signal: Signal) {

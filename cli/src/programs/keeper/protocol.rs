@@ -1,6 +1,6 @@
-//! The protocol between a node and a keeper (the process that supervises a program): JSON lines on a Unix socket, which
-//! is the keeper's standard input. The program inherits the keeper's standard output and error, so the keeper never
-//! relays output. Node and keeper are always the same build.
+//! The protocol between a node and a keeper: JSON lines on a Unix socket, which is the keeper's standard input. The
+//! program inherits the keeper's standard output and error, so the keeper never relays output. Node and keeper are
+//! always the same build.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -20,7 +20,7 @@ use crate::programs::allowed::StopSignal;
 
 /// The environment variable that passes the [`Plan`] to the keeper. If the program's command were in the keeper's
 /// arguments instead, `pkill -f` would mistake the keeper for the program.
-pub(crate) const PLAN: &str = "PROCESS_HUB_KEEPER";
+pub(crate) const PLAN_VARIABLE: &str = "PROCESS_HUB_KEEPER";
 
 /// The time on the machine's monotonic clock. Unlike an `Instant`, another process can read it.
 pub(crate) fn now() -> Duration {
@@ -76,7 +76,7 @@ pub(crate) enum Cause {
     Itself,
     /// The node asked for the program to stop.
     Asked,
-    /// The node's lease (its time-limited right to run the program) expired without a renewal.
+    /// The node's lease expired without a renewal.
     Lapsed,
     /// Another process sent the keeper a signal.
     Signalled,

@@ -28,17 +28,17 @@ impl Process {
 }
 
 /// Kills all descendants of the process `keeper`, but not `keeper` itself. Returns how many of them were still alive.
-pub(crate) fn kill_below(keeper: Pid) -> usize {
-    signal_below(keeper, None, &[Signal::KILL])
+pub(crate) fn kill_descendants(keeper: Pid) -> usize {
+    signal_descendants(keeper, None, &[Signal::KILL])
 }
 
-/// Like [`kill_below`], but sends `signals`, and skips the process group `except`.
-pub(super) fn signal_below(keeper: Pid, except: Option<Pid>, signals: &[Signal]) -> usize {
+/// Like [`kill_descendants`], but sends `signals`, and skips the process group `except`.
+pub(super) fn signal_descendants(keeper: Pid, except: Option<Pid>, signals: &[Signal]) -> usize {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let numbered = entries.filter(|entry| entry.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit));
     let stats = numbered.filter_map(|entry| fs::read(entry.path().join("stat")).ok());
     let all = stats.filter_map(|stat| Process::parse(&String::from_utf8_lossy(&stat))).collect();
-    let mut found = below(keeper.as_raw_pid(), all);
+    let mut found = descendants(keeper.as_raw_pid(), all);
     found.retain(|process| Some(process.group) != except.map(Pid::as_raw_pid));
     // Signal zombies too, because a live process whose main thread has ended also appears as a zombie.
     for pid in found.iter().filter_map(|process| Pid::from_raw(process.pid)) {
@@ -50,7 +50,7 @@ pub(super) fn signal_below(keeper: Pid, except: Option<Pid>, signals: &[Signal])
 
 /// Selects the descendants of `keeper` from the processes in `rest`. Members of its session count too: if the keeper
 /// has died, its descendants have other parents, but most are still in that session.
-fn below(keeper: i32, mut rest: Vec<Process>) -> Vec<Process> {
+fn descendants(keeper: i32, mut rest: Vec<Process>) -> Vec<Process> {
     rest.retain(|process| process.pid != keeper);
     let (mut found, mut parents) = (Vec::new(), BTreeSet::from([keeper]));
     while !parents.is_empty() {
@@ -79,7 +79,7 @@ mod tests {
         // child, an orphan, and another keeper's program.
         let all = [(2, 1, 2), (10, 2, 10), (11, 10, 10), (12, 10, 12), (3, 12, 12), (14, 1, 10), (21, 20, 20)];
         let all = all.map(|(pid, parent, session)| Process { pid, parent, group: pid, session, is_zombie: false });
-        let found: Vec<_> = below(10, all.to_vec()).iter().map(|process| process.pid).collect();
+        let found: Vec<_> = descendants(10, all.to_vec()).iter().map(|process| process.pid).collect();
         assert_eq!(found, [11, 12, 14, 3]);
     }
 }

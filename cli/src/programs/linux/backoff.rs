@@ -7,9 +7,9 @@ use std::time::Duration;
 use driver::ChildId;
 use process_hub_core::Time;
 
-pub(super) const FIRST: Duration = Duration::from_secs(1);
-/// The longest restart delay. After a program has run for at least this long, its delay is reset to [`FIRST`].
-const LONGEST: Duration = Duration::from_secs(30);
+pub(super) const FIRST_DELAY: Duration = Duration::from_secs(1);
+/// The longest restart delay. After a program has run for at least this long, its delay is reset to [`FIRST_DELAY`].
+const MAX_DELAY: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
@@ -22,8 +22,8 @@ impl Backoff {
     /// that preceded that run.
     pub(super) fn ended(&mut self, now: Time, id: &ChildId, waited: Duration, ran: Duration) {
         // Drop long-expired entries. They belong to children that were removed or have moved to another node.
-        self.delays.retain(|_, (_, until)| now < *until + LONGEST);
-        let delay = if ran >= LONGEST { FIRST } else { (waited * 2).clamp(FIRST, LONGEST) };
+        self.delays.retain(|_, (_, until)| now < *until + MAX_DELAY);
+        let delay = if ran >= MAX_DELAY { FIRST_DELAY } else { (waited * 2).clamp(FIRST_DELAY, MAX_DELAY) };
         self.delays.insert(id.clone(), (delay, now + delay));
     }
 
@@ -53,6 +53,6 @@ mod tests {
         let (mut backoff, [a, b]) = (Backoff::default(), ["a", "b"].map(|id| ChildId::new(id).unwrap()));
         backoff.ended(Time::ZERO, &a, Duration::ZERO, Duration::ZERO);
         backoff.ended(Time::from_millis(31_000), &b, Duration::ZERO, Duration::ZERO);
-        assert_eq!((backoff.take(&a), backoff.take(&b)), (None, Some((FIRST, Time::from_millis(32_000)))));
+        assert_eq!((backoff.take(&a), backoff.take(&b)), (None, Some((FIRST_DELAY, Time::from_millis(32_000)))));
     }
 }

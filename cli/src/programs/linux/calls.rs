@@ -12,12 +12,12 @@ use tokio::net::unix::pipe;
 use tokio::sync::Notify;
 
 /// The longest line with a reply, in bytes.
-pub(super) const LONGEST_REPLY: usize = limits::PAYLOAD + 64;
+pub(super) const MAX_REPLY_BYTES: usize = limits::PAYLOAD + 64;
 /// How many bytes of messages may wait for the program to read them.
-const MOST_UNREAD: usize = 16 << 20;
-/// How many messages may wait for a reply. They can pile up, because a cast (a message that expects no reply) is
-/// tracked like a call here, and a program need not answer it.
-const MOST_UNANSWERED: usize = 16_384;
+const MAX_UNREAD_BYTES: usize = 16 << 20;
+/// How many messages may wait for a reply. They can pile up, because a cast is tracked like a call here, and a program
+/// need not answer it.
+const MAX_UNANSWERED: usize = 16_384;
 
 /// The messages for one instance of a program: those still to be written to it, and those that await its reply.
 #[derive(Debug, Default)]
@@ -42,10 +42,10 @@ impl Calls {
     /// Queues a message for the program.
     pub(super) fn send(&self, message: &Value, responder: Responder<AnyJson>) {
         let mut state = self.state();
-        if state.unread.len() >= MOST_UNREAD {
+        if state.unread.len() >= MAX_UNREAD_BYTES {
             return responder.fail(ChildError::new("the program does not read its standard input fast enough"));
         }
-        if state.unanswered.len() >= MOST_UNANSWERED
+        if state.unanswered.len() >= MAX_UNANSWERED
             && let Some((_, oldest)) = state.unanswered.pop_first()
         {
             oldest.fail(ChildError::new("the program has left too many messages unanswered"));

@@ -1,5 +1,4 @@
-//! The child kind `program`. Each instance starts a keeper (a process that runs and supervises the program), and ends
-//! when the program does.
+//! The child kind `program`. Each instance starts a keeper, and ends when the program does.
 
 use std::ffi::OsString;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,7 +23,7 @@ use crate::programs::{Args, KIND, MISSING, finished, label};
 /// How often an instance that is waiting out its restart delay checks whether it should still run on this node.
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 /// How long a new child waits for its files on one node before it tries another.
-const AWAIT_FILES: Duration = Duration::from_secs(4);
+const MISSING_FILES_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The state that the programs of one hub share on this node.
 pub(super) struct Shared {
@@ -45,9 +44,9 @@ impl Shared {
 pub(super) struct Program {
     shared: Arc<Shared>,
     /// The `--restart` of `process-hub run`, if this is its child. The rule is not in the spec, which outlasts the flags.
-    rule: Option<RestartRule>,
+    restart_rule: Option<RestartRule>,
     /// The restart delay that preceded this instance, from which the next delay is computed.
-    waited: Duration,
+    last_restart_delay: Duration,
     calls: Option<Arc<Calls>>,
     /// Asks the instance's task to stop the program. The task holds a receiver until the program is gone.
     stop: watch::Sender<bool>,
@@ -69,7 +68,7 @@ impl Child for Program {
         let Some(program) = shared.allowed.get(&name).cloned() else {
             return Err(ChildError::new(format!("this node does not allow it: add [programs.{name}] to its --config")));
         };
-        program.check_shared(&allowed::in_effect(ctx.hub())).map_err(ChildError::new)?;
+        program.check_shared(&allowed::effective_config(ctx.hub())).map_err(ChildError::new)?;
         let rule = program.job.filter(|_| ctx.id().as_str() == name);
         // A program that fails everywhere comes back from other nodes, and its delay must keep growing.
         let delay = shared.backoff().take(ctx.id()).filter(|_| ctx.start_cause() != StartCause::New);
@@ -82,14 +81,14 @@ impl Child for Program {
         }
         // The child of `process-hub run` has no caller to report to, so it backs off until the file exists.
         if rule.is_none() && ctx.start_cause() == StartCause::New && !await_files(&hub, &id, &name, &program).await {
-            not_before = ctx.now() + backoff::FIRST;
+            not_before = ctx.now() + backoff::FIRST_DELAY;
         }
         let calls = (program.messages == Messages::Lines).then(Arc::default);
         let args = args.map_or(Value::Null, |AnyJson(args)| args);
         // Launch from a timer, because timers fire only once the instance is serving. Only then is its fencing token,
         // which the program gets in `PROCESS_HUB_TOKEN`, final.
         ctx.run_after(Duration::ZERO, move |this, ctx| this.launch(program, &args, not_before, ctx));
-        Ok(Self { shared, rule, waited, calls, stop: watch::Sender::new(false) })
+        Ok(Self { shared, restart_rule: rule, last_restart_delay: waited, calls, stop: watch::Sender::new(false) })
     }
 
     async fn handle(&mut self, AnyJson(message): AnyJson, ctx: &mut Context<Self>) -> AnyJson {
@@ -111,12 +110,16 @@ impl Program {
     fn launch(&self, program: Allowed, args: &Value, not_before: Time, ctx: &mut Context<Self>) {
         let mut environment = program.environment(std::env::vars_os());
         let own = [ctx.id().to_string(), ctx.token().to_sortable_text(), args.to_string()];
-        environment.extend(allowed::OWN.map(OsString::from).into_iter().zip(own.map(OsString::from)));
+        environment.extend(allowed::NODE_SET_VARIABLES.map(OsString::from).into_iter().zip(own.map(OsString::from)));
         let (hub, id, calls) = (ctx.hub().clone(), ctx.id().clone(), self.calls.clone());
-        let task =
-            supervise(Launch { hub, id, program, environment, calls }, self.rule, not_before, self.stop.subscribe());
+        let task = supervise(
+            Launch { hub, id, program, environment, calls },
+            self.restart_rule,
+            not_before,
+            self.stop.subscribe(),
+        );
         ctx.spawn(task, |this, (ran, outcome), ctx| {
-            this.shared.backoff().ended(ctx.now(), ctx.id(), this.waited, ran);
+            this.shared.backoff().ended(ctx.now(), ctx.id(), this.last_restart_delay, ran);
             match outcome {
                 Ok(()) => ctx.stop(),
                 Err(cause) => ctx.fail(ChildError::new(cause)),
@@ -139,11 +142,11 @@ async fn back_off(hub: &Hub, id: &ChildId, until: Time) {
 /// `process-hub start`. The hub may move the child meanwhile. Returns false if a stop seems imminent.
 async fn await_files(hub: &Hub, id: &ChildId, name: &str, program: &Allowed) -> bool {
     let (layer, mut is_logged) = (Layer::of(hub), false);
-    let mut gives_up = layer.now() + AWAIT_FILES;
+    let mut gives_up = layer.now() + MISSING_FILES_TIMEOUT;
     while let Some(problem) = installed::problem(program).await {
         if gives_up <= layer.now() {
             layer.cannot_run(id, &problem).await;
-            gives_up = layer.now() + AWAIT_FILES;
+            gives_up = layer.now() + MISSING_FILES_TIMEOUT;
         }
         if !std::mem::replace(&mut is_logged, true) {
             tracing::warn!(hub = %hub.id(), %id, problem, "the program waits for its files");
@@ -177,11 +180,11 @@ async fn supervise(
     loop {
         let may_run = async {
             if has_finished {
-                finished::mark(&launch.hub, id).await;
+                finished::declare_marker(&launch.hub, id).await;
             }
             layer.sleep_until(not_before).await;
             if rule.is_some() {
-                finished::until_unmarked(&launch.hub, id).await;
+                finished::until_marker_removed(&launch.hub, id).await;
             }
             // A launch that finds no file does not count as the program's one run.
             rule == Some(RestartRule::Never) && installed::problem(&launch.program).await.is_some()
@@ -219,12 +222,12 @@ async fn supervise(
             continue;
         }
         if end.is_none_or(|end| end.cause != Cause::Lapsed) {
-            return (ended.ran, if end.is_some_and(is_clean) { Ok(()) } else { Err(text) });
+            return (ended.run_time, if end.is_some_and(is_clean) { Ok(()) } else { Err(text) });
         }
-        // The node's lease (its time-limited right to serve) expired. That is not the program's failure, so the restart
-        // rule does not apply. Usually the hub now stops this instance. Otherwise the loop tries again, and the program
-        // starts once the node has a new lease.
-        not_before = layer.now() + backoff::FIRST;
+        // The node's lease expired. That is not the program's failure, so the restart rule does not apply. Usually the
+        // hub now stops this instance. Otherwise the loop tries again, and the program starts once the node has a new
+        // lease.
+        not_before = layer.now() + backoff::FIRST_DELAY;
     }
 }
 

@@ -1,5 +1,5 @@
-//! The node's side of one run of a program: starts a keeper (the process that supervises the program), keeps extending
-//! the deadline at which the keeper stops the program, and waits for the keeper's report.
+//! The node's side of one run of a program: starts a keeper, keeps extending the deadline at which the keeper stops the
+//! program, and waits for the keeper's report.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -25,20 +25,19 @@ use super::output::Stream;
 use crate::descriptors;
 use crate::programs::KIND;
 use crate::programs::allowed::{self, Allowed};
-use crate::programs::keeper::protocol::{self, End, Order, PLAN, Plan, Report};
+use crate::programs::keeper::protocol::{self, End, Order, PLAN_VARIABLE, Plan, Report};
 use crate::programs::keeper::{self, KEEPER, lock, tree};
 
-/// In a hub without leases (time-limited rights to serve, granted by a quorum), the supervising keeper process stops
-/// its program if the node sends no renewal for this long.
-const SILENCE: Duration = Duration::from_secs(10);
+/// In a hub without leases, the supervising keeper process stops its program if the node sends no renewal for this
+/// long.
+const NODE_SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The shortest and longest interval at which the node renews the keeper's deadline for stopping the program. The
 /// interval shrinks as the node's lease runs out, so that a late extension still reaches the keeper in time.
-const RENEW: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(250));
-/// How long a program's start may wait for a lease (the quorum's permission for this node to serve) before the node
-/// logs a warning.
-const LONG_WAIT: Duration = Duration::from_secs(5);
+const RENEW_INTERVAL_RANGE: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(250));
+/// How long a program's start may wait for a lease before the node logs a warning.
+const LONG_LEASE_WAIT: Duration = Duration::from_secs(5);
 /// How long the node waits for the output of a program that has ended.
-const LAST_OUTPUT: Duration = Duration::from_millis(250);
+const OUTPUT_DRAIN_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Everything needed to run the program of one instance.
 pub(super) struct Launch {
@@ -52,10 +51,9 @@ pub(super) struct Launch {
 
 /// How a run ended.
 pub(super) struct Ended {
-    /// The report from the keeper (the supervising process) on how the program ended. `None` if the keeper died without
-    /// reporting.
+    /// The report from the keeper on how the program ended. `None` if the keeper died without reporting.
     pub(super) end: Option<End>,
-    pub(super) ran: Duration,
+    pub(super) run_time: Duration,
     /// The last line of standard error. If one of the helper processes (the keeper or the launcher) failed, this line
     /// gives the cause.
     pub(super) last_line: String,
@@ -80,7 +78,7 @@ impl Launch {
         let stderr = tokio::spawn(self.stream("stderr", None).drain(receiver(stderr)?));
 
         let mut command = keeper::helper(KEEPER);
-        command.env_clear().envs(&self.environment).env(PLAN, serde_json::to_string(&self.plan())?);
+        command.env_clear().envs(&self.environment).env(PLAN_VARIABLE, serde_json::to_string(&self.plan())?);
         command.stdin(OwnedFd::from(theirs)).stdout(their_stdout).stderr(their_stderr);
         let mut keeper = tokio::task::spawn_blocking(move || command.spawn().map(Keeper::new)).await??;
 
@@ -100,14 +98,14 @@ impl Launch {
             end = self.read_reports(reports, keeper.pid, &mut started) => end,
             never = send => never,
         };
-        while end.is_none() && tree::kill_below(keeper.pid) > 0 {
-            sleep(RENEW.0).await;
+        while end.is_none() && tree::kill_descendants(keeper.pid) > 0 {
+            sleep(RENEW_INTERVAL_RANGE.0).await;
         }
         keeper.is_done = true;
         let ran = started.as_ref().map_or(Duration::ZERO, Instant::elapsed);
         // Wait briefly for the remaining output, because the program may have written a reply just before it exited.
-        let output = timeout(LAST_OUTPUT, async { tokio::join!(stdout, stderr) }).await;
-        Ok(Ended { end, ran, last_line: output.ok().and_then(|(_, stderr)| stderr.ok()).unwrap_or_default() })
+        let output = timeout(OUTPUT_DRAIN_TIMEOUT, async { tokio::join!(stdout, stderr) }).await;
+        Ok(Ended { end, run_time: ran, last_line: output.ok().and_then(|(_, stderr)| stderr.ok()).unwrap_or_default() })
     }
 
     fn plan(&self) -> Plan {
@@ -117,7 +115,7 @@ impl Launch {
             directory: self.program.directory.clone(),
             stop_signal: self.program.stop_signal,
             lock: lock::path([layer.cluster(), hub.id().as_str(), hub.member().node.as_str(), self.id.as_str()]),
-            open_files: descriptors::INHERITED.current,
+            open_files: descriptors::INHERITED_LIMIT.current,
         }
     }
 
@@ -132,17 +130,20 @@ impl Launch {
         while !*stop.borrow() {
             // Read the keeper's clock first, so that a stall between the two readings can only shorten the deadline.
             let (shared, own) = (protocol::now(), layer.now());
-            let left = layer.lease_end().map_or(SILENCE, |end| end.since(own));
-            let grace = self.program.grace_in(&allowed::in_effect(&self.hub));
+            let left = layer.lease_end().map_or(NODE_SILENCE_TIMEOUT, |end| end.since(own));
+            let grace = self.program.grace_in(&allowed::effective_config(&self.hub));
             if orders.write_all(&protocol::line(&Order::Lease { until: shared + left, grace })).await.is_err() {
                 return;
             }
-            if waits_since.take_if(|since| !left.is_zero() || since.elapsed() >= LONG_WAIT).is_some() && left.is_zero()
+            if waits_since.take_if(|since| !left.is_zero() || since.elapsed() >= LONG_LEASE_WAIT).is_some()
+                && left.is_zero()
             {
                 let (hub, id) = (self.hub.id(), &self.id);
                 tracing::warn!(%hub, %id, "the program waits until a quorum gives this node a lease: start more nodes");
             }
-            if let Ok(Err(_)) = timeout((left / 8).clamp(RENEW.0, RENEW.1), stop.changed()).await {
+            if let Ok(Err(_)) =
+                timeout((left / 8).clamp(RENEW_INTERVAL_RANGE.0, RENEW_INTERVAL_RANGE.1), stop.changed()).await
+            {
                 break;
             }
         }
@@ -177,7 +178,7 @@ impl Launch {
 
     /// Reports a kill that does not finish, until the future is dropped.
     async fn report_stuck(&self, keeper: Pid) -> Infallible {
-        const EVERY: Duration = Duration::from_secs(1);
+        const REPORT_INTERVAL: Duration = Duration::from_secs(1);
         let (layer, hub, id, keeper) = (Layer::of(&self.hub), self.hub.id(), &self.id, keeper.as_raw_pid());
         let remedy = format!(
             "end those of `ps --ppid {keeper}` as root: they may be another user's, hidden by `hidepid`, or waiting for a disk"
@@ -187,8 +188,12 @@ impl Launch {
         loop {
             // Finding `kill_unfinished` (error): while processes of a [program](../children/programs.md) outlast their
             //   kill
-            layer.vitals().report(layer.now(), 3 * EVERY, Symptom::new("kill_unfinished", KIND, &message, &remedy));
-            sleep(EVERY).await;
+            layer.vitals().report(
+                layer.now(),
+                3 * REPORT_INTERVAL,
+                Symptom::new("kill_unfinished", KIND, &message, &remedy),
+            );
+            sleep(REPORT_INTERVAL).await;
         }
     }
 }
@@ -217,7 +222,7 @@ impl Drop for Keeper {
         // Kill the program directly. The keeper would also kill it when the socket closes, but the keeper may be
         // stalled.
         if !self.is_done {
-            tree::kill_below(self.pid);
+            tree::kill_descendants(self.pid);
         }
         if let Some((mut process, runtime)) = self.process.take().zip(tokio::runtime::Handle::try_current().ok()) {
             runtime.spawn_blocking(move || process.wait());

@@ -16,7 +16,7 @@ use process_hub_admin::shared::SettingCheck;
 use process_hub_core::spec::Labels;
 
 use self::child::{Program, Shared};
-use super::allowed::{AllowList, Allowed, StopSignal, check_strategies, in_effect};
+use super::allowed::{AllowList, Allowed, StopSignal, check_strategies, effective_config};
 use super::keeper::lock;
 use super::run::Job;
 use super::{Args, KIND, label};
@@ -26,7 +26,7 @@ use crate::failure::{Failure, Outcome};
 /// How long `process-hub run` waits for its child to start before it checks the child again.
 const DECLARE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A program moves to another node after this many failures in a row, which take 3 s if each is immediate.
-const FAILURES: u32 = 3;
+const MAX_FAILURES: u32 = 3;
 
 /// The programs that a node may run as children.
 pub(crate) struct Programs {
@@ -64,7 +64,7 @@ impl Programs {
             if matches!(entry.stop_signal, StopSignal::Kill) && entry.grace.is_some_and(|grace| !grace.0.is_zero()) {
                 tracing::warn!(program, "the stop signal KILL leaves no grace: choose another signal");
             }
-            let withheld = entry.withheld().join(" ");
+            let withheld = entry.withheld_variables().join(" ");
             if !withheld.is_empty() {
                 let remedy =
                     if entry.job.is_some() { "--env NAME or --inherit-env" } else { "`inherit` or `inherit_env`" };
@@ -85,7 +85,7 @@ impl Programs {
         let hub = hub.resource(Shared::new(self.allowed.clone())).resource(SettingCheck(check_setting));
         let problems = self.problems.clone();
         let is_installed = move |args: Args| problems.of(&args.program).map(ChildError::new).map_or(Ok(()), Err);
-        let hub = hub.move_after_failures::<Program>(FAILURES).precondition::<Program>(is_installed);
+        let hub = hub.move_after_failures::<Program>(MAX_FAILURES).precondition::<Program>(is_installed);
         // If the only program is that of `process-hub run`, register the kind as stateless, so the last node to end
         // does not warn of a lost child. Every such node creates the child again if it is missing.
         let is_only_job = self.job.is_some() && self.allowed.len() == 1;
@@ -108,7 +108,8 @@ impl Programs {
         }
         if !labels.is_empty() {
             let offered = Layer::of(hub).offer_labels(Labels::from_iter(labels), true).await;
-            offered.map_err(|error| Failure::usage(error).after("each program takes one of the node's labels"))?;
+            offered
+                .map_err(|error| Failure::usage(error).with_context("each program takes one of the node's labels"))?;
         }
         if let Some((job, _)) = self.job.clone().filter(|(_, id)| id == hub.id()) {
             let program = job.id.to_string();
@@ -126,7 +127,7 @@ impl Programs {
 
 /// Refuses an operator's change after which the hub's declared programs could not start again.
 fn check_setting(hub: &Hub, name: &str, value: &str) -> Result<(), String> {
-    let (layer, mut config) = (Layer::of(hub), in_effect(hub));
+    let (layer, mut config) = (Layer::of(hub), effective_config(hub));
     let is_program = |spec: &ChildSpec| spec.kind.as_str() == KIND;
     if layer.page(None, 1, |child| child.spec().is_some_and(is_program)).total == 0 {
         return Ok(());
@@ -145,10 +146,10 @@ fn check_setting(hub: &Hub, name: &str, value: &str) -> Result<(), String> {
 /// Reports a finding while the settings in effect do not suit the program. An operator or other nodes can change them
 /// after the node has checked its own, and otherwise only the next takeover would show that.
 async fn report_conflicts(hub: Hub, name: String, program: Allowed) {
-    const EVERY: Duration = Duration::from_secs(1);
+    const POLL_INTERVAL: Duration = Duration::from_secs(1);
     let layer = Layer::of(&hub);
     while hub.is_alive() {
-        let config = in_effect(&hub);
+        let config = effective_config(&hub);
         if let Err(problem) = program.check_hub(&config) {
             let (check, message) = match program.check_shared(&config) {
                 // Finding `grace_shortened` (warning): while the hub's `stop_timeout` is too short for a program's
@@ -159,9 +160,9 @@ async fn report_conflicts(hub: Hub, name: String, program: Allowed) {
                 Err(_) => ("program_ruled_out", format!("`{name}` cannot start or be taken over: {problem}")),
             };
             let remedy = "change the setting back with `process-hub settings`";
-            layer.vitals().report(layer.now(), 3 * EVERY, Symptom::new(check, &name, &message, remedy));
+            layer.vitals().report(layer.now(), 3 * POLL_INTERVAL, Symptom::new(check, &name, &message, remedy));
         }
-        tokio::time::sleep(EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -8,20 +8,20 @@ use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
 use tokio::time::Instant;
 
-use super::calls::{Calls, LONGEST_REPLY};
+use super::calls::{Calls, MAX_REPLY_BYTES};
 
 /// The longest logged line, in bytes.
-const LONGEST_LINE: usize = 8 << 10;
+const MAX_LINE_BYTES: usize = 8 << 10;
 /// How many bytes of a program's last output line are quoted in the description of its failure.
-const LONGEST_QUOTE: usize = 300;
-/// In each `WINDOW`, a stream may log `LINES` lines and `BYTES` bytes. A flood would crowd the node's own lines out of
-/// the log.
+const MAX_QUOTE_BYTES: usize = 300;
+/// In each `WINDOW`, a stream may log `MAX_WINDOW_LINES` lines and `MAX_WINDOW_BYTES` bytes. A flood would crowd the
+/// node's own lines out of the log.
 const WINDOW: Duration = Duration::from_secs(5);
-const LINES: usize = 5_000;
-const BYTES: usize = 1 << 20;
+const MAX_WINDOW_LINES: usize = 5_000;
+const MAX_WINDOW_BYTES: usize = 1 << 20;
 /// How long to pause after reading lines that exceeded the log's rate limit, so that a flood of output does not take a
 /// whole CPU core from the node.
-const PAUSE: Duration = Duration::from_millis(2);
+const FLOOD_PAUSE: Duration = Duration::from_millis(2);
 
 /// One output stream of a program.
 pub(super) struct Stream {
@@ -35,7 +35,7 @@ pub(super) struct Stream {
 impl Stream {
     /// Reads the stream to its end. Returns the beginning of the last line that was not blank.
     pub(super) async fn drain(self, mut pipe: pipe::Receiver) -> String {
-        let mut lines = Splitter::new(if self.calls.is_some() { LONGEST_REPLY } else { LONGEST_LINE });
+        let mut lines = Splitter::new(if self.calls.is_some() { MAX_REPLY_BYTES } else { MAX_LINE_BYTES });
         let (mut bytes, mut last) = (vec![0; 32 << 10], Vec::new());
         let (mut budget, mut window_end) = (Budget::default(), Instant::now() + WINDOW);
         loop {
@@ -53,8 +53,8 @@ impl Stream {
                 if line.trim_ascii().is_empty() || self.calls.as_ref().is_some_and(|calls| calls.answer(line, is_cut)) {
                     return;
                 }
-                line[..line.len().min(LONGEST_QUOTE)].clone_into(&mut last);
-                let shown = &line[..line.len().min(LONGEST_LINE)];
+                line[..line.len().min(MAX_QUOTE_BYTES)].clone_into(&mut last);
+                let shown = &line[..line.len().min(MAX_LINE_BYTES)];
                 if budget.admits(shown.len()) {
                     let (text, cut) = (String::from_utf8_lossy(shown), is_cut || shown.len() < line.len());
                     let (hub, id, stream, cut) = (&self.hub, &self.id, self.name, cut.then_some(true));
@@ -65,8 +65,8 @@ impl Stream {
                 self.log_dropped(&budget);
                 return String::from_utf8_lossy(&last).trim().to_owned();
             }
-            if budget.dropped > dropped || lines.is_cut {
-                tokio::time::sleep(PAUSE).await;
+            if budget.dropped > dropped || lines.is_truncated {
+                tokio::time::sleep(FLOOD_PAUSE).await;
             } else {
                 tokio::task::yield_now().await;
             }
@@ -91,7 +91,7 @@ struct Budget {
 
 impl Budget {
     fn admits(&mut self, bytes: usize) -> bool {
-        let fits = self.lines < LINES && self.bytes < BYTES;
+        let fits = self.lines < MAX_WINDOW_LINES && self.bytes < MAX_WINDOW_BYTES;
         if fits {
             (self.lines, self.bytes) = (self.lines + 1, self.bytes + bytes);
         } else {
@@ -107,12 +107,12 @@ struct Splitter {
     line: Vec<u8>,
     /// Whether the current line exceeded `limit`. If so, its beginning has been passed on, and its remaining bytes are
     /// skipped.
-    is_cut: bool,
+    is_truncated: bool,
 }
 
 impl Splitter {
     fn new(limit: usize) -> Self {
-        Self { limit, line: Vec::new(), is_cut: false }
+        Self { limit, line: Vec::new(), is_truncated: false }
     }
 
     /// Calls `each` for every line that `bytes` completes, with a flag for whether the line was truncated. An empty
@@ -123,16 +123,16 @@ impl Splitter {
         }
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
             let (text, ends) = part.strip_suffix(b"\n").map_or((part, false), |text| (text, true));
-            if !self.is_cut {
+            if !self.is_truncated {
                 let room = self.limit - self.line.len();
                 self.line.extend_from_slice(&text[..text.len().min(room)]);
-                self.is_cut = text.len() > room;
-                if ends || self.is_cut {
-                    each(&self.line, self.is_cut);
+                self.is_truncated = text.len() > room;
+                if ends || self.is_truncated {
+                    each(&self.line, self.is_truncated);
                     self.line.clear();
                 }
             }
-            self.is_cut &= !ends;
+            self.is_truncated &= !ends;
         }
     }
 }
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn budget_counts_dropped_lines() {
-        for (length, logged) in [(1, LINES), (LONGEST_LINE, 128)] {
+        for (length, logged) in [(1, MAX_WINDOW_LINES), (MAX_LINE_BYTES, 128)] {
             let mut budget = Budget::default();
             assert_eq!((0..6_000).filter(|_| budget.admits(length)).count(), logged);
             assert_eq!(budget.dropped, 6_000 - logged as u64);

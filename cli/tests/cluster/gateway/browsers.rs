@@ -38,7 +38,7 @@ async fn a_token_in_the_url_keeps_its_plus() {
 }
 
 #[tokio::test]
-async fn only_an_event_source_receives_passing_faults_as_a_stream() {
+async fn only_an_event_source_receives_transient_errors_as_a_stream() {
     let (shop, mut limits) = (Shop::open().await, Limits::default());
     limits.per_principal = 0;
     let check = |shown: String| std::future::ready(if shown == token("joe") { Err("down".into()) } else { Ok(None) });

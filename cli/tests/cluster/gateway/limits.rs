@@ -32,7 +32,7 @@ async fn each_limit_refuses_until_there_is_room() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        tokio::time::timeout(crate::support::PATIENCE, retry).await.unwrap();
+        tokio::time::timeout(crate::support::WAIT_TIMEOUT, retry).await.unwrap();
     }
 }
 

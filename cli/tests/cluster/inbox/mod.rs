@@ -5,7 +5,7 @@ mod postgres;
 
 use crate::backup::{alone, fails, reaches};
 use crate::metrics::Metrics;
-use crate::support::process::{Node, client, eventually_says, says};
+use crate::support::process::{Node, assert_prints, client, eventually_prints};
 use crate::support::{until, when};
 
 /// Both have `{"add":3}` for the tally `c`, and a parked `{"add":4}`. The store also has a message that fits no tally.
@@ -18,18 +18,18 @@ fn an_operator_sees_retries_and_drops_parked_messages() {
     std::fs::copy(STORE, dir.path().join("store.db")).unwrap();
     let node = alone(dir.path());
     reaches(&node, "c", 3);
-    eventually_says(&node, &["durable", "inbox", "tally", "--parked"], "unknown variant `subtract`");
+    eventually_prints(&node, &["durable", "inbox", "tally", "--parked"], "unknown variant `subtract`");
     until("`doctor` reports the parked messages", || {
-        let (_, said) = client(&node, &["doctor", "--json"]);
-        when(said.contains("inbox_parked"), said)
+        let (_, printed) = client(&node, &["doctor", "--json"]);
+        when(printed.contains("inbox_parked"), printed)
     });
-    says(&node, &["durable", "inbox", "--json"], r#""parked":2"#);
+    assert_prints(&node, &["durable", "inbox", "--json"], r#""parked":2"#);
     fails(&node, &["inbox", "tally", "--drop"], 2, "--parked");
     fails(&node, &["inbox", "tally", "--retry", "--number", "9"], 1, "has no message 9");
-    says(&node, &["durable", "inbox", "tally", "--retry", "--number", "2"], "1 retried");
+    assert_prints(&node, &["durable", "inbox", "tally", "--retry", "--number", "2"], "1 retried");
     reaches(&node, "c", 7);
-    says(&node, &["durable", "inbox", "tally", "--drop", "--parked"], "1 dropped");
-    says(&node, &["durable", "inbox"], "the inbox is empty");
+    assert_prints(&node, &["durable", "inbox", "tally", "--drop", "--parked"], "1 dropped");
+    assert_prints(&node, &["durable", "inbox"], "the inbox is empty");
 }
 
 #[test]
@@ -39,11 +39,11 @@ fn a_restore_brings_messages_back_and_keeps_later_ones() {
     let send = "INSERT INTO process_hub_send VALUES ('demo', 'unknown', 'x', NULL, '\"later\"')";
     rusqlite::Connection::open(dir.path().join("store.db")).unwrap().execute_batch(send).unwrap();
     fails(&node, &["import", BACKUP], 1, "NOT imported");
-    says(&node, &["durable", "restore", BACKUP], "2 restored, 0 erased");
+    assert_prints(&node, &["durable", "restore", BACKUP], "2 restored, 0 erased");
     reaches(&node, "c", 3);
-    says(&node, &["durable", "inbox", "tally"], "attempt 5 has failed: on purpose");
-    says(&node, &["durable", "inbox", "unknown"], "\"later\"");
-    says(&node, &["durable", "backup", &copy], "3 children are in");
+    assert_prints(&node, &["durable", "inbox", "tally"], "attempt 5 has failed: on purpose");
+    assert_prints(&node, &["durable", "inbox", "unknown"], "\"later\"");
+    assert_prints(&node, &["durable", "backup", &copy], "3 children are in");
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn an_old_store_parks_its_binary_ids_and_refuses_new_ones() {
     };
     send("x'ff41fe', NULL").unwrap();
     let node = alone(dir.path());
-    eventually_says(&node, &["durable", "inbox", "tally", "--parked"], "its id is not UTF-8");
+    eventually_prints(&node, &["durable", "inbox", "tally", "--parked"], "its id is not UTF-8");
     for bad in ["42.0, NULL", "x'ff41fe', NULL", "'a' || char(0) || 'b', NULL", "'a', x'ff'"] {
         assert!(send(bad).unwrap_err().to_string().contains("bind it as text"), "{bad}");
     }
@@ -71,7 +71,7 @@ fn an_old_store_parks_its_binary_ids_and_refuses_new_ones() {
     });
     database.execute_batch("DROP VIEW process_hub_send").unwrap();
     database.execute_batch(&client(&node, &["durable", "inbox", "--sql"]).1).unwrap();
-    says(&node, &["durable", "inbox", "--sql"], "needs no repair");
+    assert_prints(&node, &["durable", "inbox", "--sql"], "needs no repair");
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn no_application_can_send_beside_protocol_5() {
     let send = "INSERT INTO process_hub_send VALUES ('demo', 'tally', 'c', NULL, '1')";
     let error = rusqlite::Connection::open(dir.path().join("store.db")).unwrap().execute_batch(send).unwrap_err();
     assert!(error.to_string().contains("no such table"), "{error}");
-    says(&node, &["durable", "inbox"], "the inbox is empty");
+    assert_prints(&node, &["durable", "inbox"], "the inbox is empty");
 }
 
 #[test]
@@ -101,10 +101,10 @@ fn an_erasure_drops_the_messages_to_its_children() {
     };
     fails(&node, &["erase", "--prefix", "a:"], 2, "tally: 1 messages in the inbox");
     assert_eq!(left(), "a a:1 b a:1 c");
-    says(&node, &["durable", "erase", "--id", "a", "--yes"], "0 erased");
+    assert_prints(&node, &["durable", "erase", "--id", "a", "--yes"], "0 erased");
     assert_eq!(left(), "a:1 b a:1 c");
-    says(&node, &["durable", "erase", "--prefix", "a:", "--yes"], "~inbox: 1 messages in the inbox");
+    assert_prints(&node, &["durable", "erase", "--prefix", "a:", "--yes"], "~inbox: 1 messages in the inbox");
     assert_eq!(left(), "b c");
-    says(&node, &["durable", "retire", "unknown", "--erase"], "are erased");
+    assert_prints(&node, &["durable", "retire", "unknown", "--erase"], "are erased");
     assert_eq!(left(), "b");
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::backup::{HUB, reaches};
 use crate::support::cluster::cluster_with;
-use crate::support::process::{Node, client, says};
+use crate::support::process::{Node, assert_prints, client};
 use crate::support::{new_database, until, when};
 
 const CLIENTS: usize = 3;
@@ -150,13 +150,13 @@ fn a_user_without_an_inbox_gets_findings_and_sql_that_can_be_pasted() {
     sql(&url, "ALTER TABLE hub.process_hub_inbox ENABLE ROW LEVEL SECURITY");
     let node = start(&url.replacen("test:", "modest:", 1));
     until("`doctor` reports the inbox", || {
-        let (_, said) = client(&node, &["doctor"]);
-        when(["inbox_failing", "store_schema", "store_unchecked"].iter().all(|check| said.contains(check)), said)
+        let (_, printed) = client(&node, &["doctor"]);
+        when(["inbox_failing", "store_schema", "store_unchecked"].iter().all(|check| printed.contains(check)), printed)
     });
     assert!(client(&node, &["durable", "inbox"]).1.contains("process_hub_send is missing"));
     node.logs(&["an administrator must run: ", "CREATE OR REPLACE FUNCTION"]);
     sql(&url, &client(&node, &["durable", "inbox", "--sql"]).1);
-    says(&node, &["durable", "inbox", "--sql"], "needs no repair");
+    assert_prints(&node, &["durable", "inbox", "--sql"], "needs no repair");
     sql(&url, r#"SELECT hub.process_hub_send('demo', 'tally', 'c', NULL, '{"add":3}')"#);
     reaches(&node, "c", 3);
 }

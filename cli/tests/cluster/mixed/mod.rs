@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 
 use self::node::Embedded;
 use crate::support::cluster::{agreed, cluster_with, sees};
-use crate::support::process::{Node, client, eventually_says, says};
-use crate::support::{PATIENCE, until, when};
+use crate::support::process::{Node, assert_prints, client, eventually_prints};
+use crate::support::{WAIT_TIMEOUT, until, when};
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -130,7 +130,7 @@ fn add_through(g1: &Embedded, child: &str, amount: i64) -> i64 {
 
 /// Starts the counter `c1`, and waits until g1 can call it.
 fn start_counter(n1: &Node, g1: &Embedded, count: i64) {
-    says(
+    assert_prints(
         n1,
         &["start", "c1", "--kind", "counter", "--args", &count.to_string(), "--requires", "counters"],
         "1 started",
@@ -144,20 +144,20 @@ fn an_embedded_node_calls_a_counter_and_takes_its_state() {
     let g1 = join(&[&n1], &["counters"], 0);
     start_counter(&n1, &g1, 10);
     assert_eq!(add_through(&g1, "c1", 3), 13);
-    says(&n1, &["migrate", "c1", "g1"], "c1 runs on g1");
-    says(&n1, &["call", "c1", r#"{"add":3}"#], r#"{"value":16}"#);
+    assert_prints(&n1, &["migrate", "c1", "g1"], "c1 runs on g1");
+    assert_prints(&n1, &["call", "c1", r#"{"add":3}"#], r#"{"value":16}"#);
 
-    let (status, said) = client(&n1, &["doctor", "--all"]);
-    assert!(said.contains("note no_admin_service: g1 has no admin service"), "{status}: {said}");
-    assert!(!said.contains("no_answer") && !said.contains("unchecked"), "{said}");
+    let (status, printed) = client(&n1, &["doctor", "--all"]);
+    assert!(printed.contains("note no_admin_service: g1 has no admin service"), "{status}: {printed}");
+    assert!(!printed.contains("no_answer") && !printed.contains("unchecked"), "{printed}");
     for (command, request) in [("drain", "Steer::Drain"), ("cordon", "Steer::Cordon")] {
-        let (status, said) = client(&n1, &[command, "g1"]);
-        assert!(status == 2 && said.contains("g1 has no admin service") && said.contains(request), "{said}");
+        let (status, printed) = client(&n1, &[command, "g1"]);
+        assert!(status == 2 && printed.contains("g1 has no admin service") && printed.contains(request), "{printed}");
     }
     // Follow that advice.
-    let drain = Request::Steer { hub: hub(), act: Steer::Drain { deadline: PATIENCE } };
+    let drain = Request::Steer { hub: hub(), act: Steer::Drain { deadline: WAIT_TIMEOUT } };
     assert_eq!(g1.ask(drain), Reply::Steered(Ok(Steered::Drained(0))));
-    says(&n1, &["call", "c1", r#"{"get":null}"#], r#"{"value":16}"#);
+    assert_prints(&n1, &["call", "c1", r#"{"get":null}"#], r#"{"value":16}"#);
 }
 
 #[test]
@@ -169,12 +169,12 @@ fn a_refused_state_is_logged_and_explained_by_every_node() {
     let reason = "its successor refused the state: not my state";
     until("the move begins", || {
         client(giver, &["migrate", "c1", "g1", "--timeout", "1s"]);
-        let (_, said) = client(giver, &["explain", "c1"]);
-        when(said.contains("c1 belongs to g1"), said)
+        let (_, printed) = client(giver, &["explain", "c1"]);
+        when(printed.contains("c1 belongs to g1"), printed)
     });
     giver.logs(&["WARN", "a handover has failed", "id=c1", "to=g1", reason]);
     for node in [&n1, &n2] {
-        eventually_says(
+        eventually_prints(
             node,
             &["explain", "c1"],
             &format!("its handover to g1 has failed, and is tried again: {reason}"),
@@ -182,8 +182,8 @@ fn a_refused_state_is_logged_and_explained_by_every_node() {
     }
     // The loss of the target ends the attempts.
     drop(g1);
-    eventually_says(giver, &["explain", "c1"], "it is where it belongs");
-    says(giver, &["call", "c1", r#"{"get":null}"#], &UNLUCKY.to_string());
+    eventually_prints(giver, &["explain", "c1"], "it is where it belongs");
+    assert_prints(giver, &["call", "c1", r#"{"get":null}"#], &UNLUCKY.to_string());
 }
 
 #[test]
@@ -201,7 +201,7 @@ fn labels_keep_children_off_nodes_that_lack_their_kind() {
         for (kind, node) in [("counter", "n1"), ("room", "g1")] {
             let id = format!("{kind}{number}");
             assert_eq!(add_through(&g1, &id, 1), number + 1);
-            eventually_says(&n1, &["explain", &id], &format!("{id} belongs to {node}"));
+            eventually_prints(&n1, &["explain", &id], &format!("{id} belongs to {node}"));
         }
     }
 }

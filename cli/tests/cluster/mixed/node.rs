@@ -15,7 +15,7 @@ use process_hub_core::wire::{Cookie, HandshakeConfig};
 use process_hub_core::{Node, Time};
 use process_hub_tcp::DEVELOPMENT_COOKIE;
 
-use crate::support::PATIENCE;
+use crate::support::WAIT_TIMEOUT;
 
 type Asked = (Request, Sender<Reply>);
 
@@ -39,7 +39,7 @@ impl Embedded {
     pub(super) fn ask(&self, request: Request) -> Reply {
         let (caller, reply) = mpsc::channel();
         self.0.send((request, caller)).unwrap();
-        reply.recv_timeout(PATIENCE).unwrap()
+        reply.recv_timeout(WAIT_TIMEOUT).unwrap()
     }
 }
 

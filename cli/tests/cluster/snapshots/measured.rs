@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::backup::{HUB, url};
 use crate::support::process::{Node, PROGRAM};
-use crate::support::{PATIENCE, new_database, until, when};
+use crate::support::{WAIT_TIMEOUT, new_database, until, when};
 
 /// The caller's pause, without which it would take a core from the backup.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -40,7 +40,7 @@ fn peak_mb(pid: u32) -> Option<u64> {
 /// Calls a tally over one connection while `work` runs, and describes the waits.
 fn latencies(node: &Node, work: impl FnOnce()) -> String {
     let (is_done, url) = (AtomicBool::new(false), format!("{}{HUB}/durable/tally/load/call", node.admin));
-    let agent = ureq::Agent::config_builder().timeout_global(Some(PATIENCE)).proxy(None).build().new_agent();
+    let agent = ureq::Agent::config_builder().timeout_global(Some(WAIT_TIMEOUT)).proxy(None).build().new_agent();
     thread::scope(|scope| {
         let caller = scope.spawn(|| {
             let mut waits = Vec::new();

@@ -29,7 +29,7 @@ pub(crate) fn ask_within(timeout: Duration, method: &str, url: &str, body: &Valu
 
 /// Sends one request with the given headers and body, unchanged.
 pub(crate) fn raw(method: &str, url: &str, headers: &[(&str, &str)], body: Option<&str>) -> Answer {
-    send(super::PATIENCE, method, url, headers, body)
+    send(super::WAIT_TIMEOUT, method, url, headers, body)
 }
 
 /// Fetches `url` as plain text.

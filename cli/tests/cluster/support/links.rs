@@ -2,7 +2,7 @@
 
 use rand_chacha::ChaCha8Rng;
 
-use super::network::{Door, Network};
+use super::network::{Network, Proxy};
 use super::process::Node;
 
 /// A test network with a fixed address for each node.
@@ -23,20 +23,20 @@ pub(super) fn join(addrs: &[String], at: usize) -> Vec<&str> {
     others.flat_map(|(_, addr)| ["--join", addr]).collect()
 }
 
-/// A network with a TCP proxy (a [`Door`]) in front of each node. The proxies cut links by closing connections.
+/// A network with a TCP [`Proxy`] in front of each node. The proxies cut links by closing connections.
 pub(crate) struct Doors {
     network: Network,
     names: Vec<String>,
     /// The proxies' addresses, which the nodes advertise.
     addrs: Vec<String>,
     /// Each node's real listen address, or its unopened proxy if the node has not started yet.
-    behind: Vec<Result<String, Door>>,
+    behind: Vec<Result<String, Proxy>>,
 }
 
 impl Doors {
     pub(crate) fn new(names: &[&str]) -> Doors {
         let network = Network::default();
-        let doors: Vec<Door> = names.iter().map(|name| network.door(name).unwrap()).collect();
+        let doors: Vec<Proxy> = names.iter().map(|name| network.bind_proxy(name).unwrap()).collect();
         let addrs = doors.iter().map(|door| door.addr.clone()).collect();
         let names = names.iter().map(ToString::to_string).collect();
         Doors { network, names, addrs, behind: doors.into_iter().map(Err).collect() }

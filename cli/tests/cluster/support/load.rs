@@ -11,7 +11,7 @@ use ureq::Agent;
 use super::cluster::{CHILDREN, TIMEOUT_MS, call};
 use super::http::raw;
 use super::process::Node;
-use super::{PATIENCE, until, when};
+use super::{WAIT_TIMEOUT, until, when};
 
 const CALLERS: usize = 8;
 /// How long callers trust a readiness probe. It is well below `--leave-delay`, so a late probe holds calls back instead
@@ -22,14 +22,14 @@ const PROBE_LIFETIME: Duration = Duration::from_millis(500);
 struct Target {
     admin: String,
     /// The number of readiness changes observed so far: odd while the node is ready, even otherwise.
-    life: AtomicUsize,
+    readiness_changes: AtomicUsize,
     /// When the last finished probe was sent.
     probed: Mutex<Instant>,
 }
 
 impl Target {
     fn is_ready(&self) -> bool {
-        self.probed.lock().unwrap().elapsed() < PROBE_LIFETIME && self.life.load(SeqCst) % 2 == 1
+        self.probed.lock().unwrap().elapsed() < PROBE_LIFETIME && self.readiness_changes.load(SeqCst) % 2 == 1
     }
 }
 
@@ -48,8 +48,8 @@ fn watch(target: &Target, book: &Book) {
     while !book.over.load(SeqCst) {
         let sent = Instant::now();
         let is_ready = raw("GET", &format!("{}/v1/ready", target.admin), &[], None).0 == 200;
-        if is_ready != (target.life.load(SeqCst) % 2 == 1) {
-            target.life.fetch_add(1, SeqCst);
+        if is_ready != (target.readiness_changes.load(SeqCst) % 2 == 1) {
+            target.readiness_changes.fetch_add(1, SeqCst);
         }
         *target.probed.lock().unwrap() = sent;
         thread::sleep(Duration::from_millis(50));
@@ -58,7 +58,7 @@ fn watch(target: &Target, book: &Book) {
 
 fn agent() -> Agent {
     let config = Agent::config_builder().http_status_as_error(false).proxy(None);
-    config.timeout_global(Some(PATIENCE)).build().into()
+    config.timeout_global(Some(WAIT_TIMEOUT)).build().into()
 }
 
 /// Increments the children in turn, one call per `interval`, each through the next ready node.
@@ -77,10 +77,10 @@ fn add_on(number: usize, targets: &[Target], book: &Book, interval: Duration) {
             thread::sleep(Duration::from_millis(1));
             continue;
         };
-        let life = targets[at].life.load(SeqCst);
-        if agents[at].0 != life {
+        let changes_before = targets[at].readiness_changes.load(SeqCst);
+        if agents[at].0 != changes_before {
             // The node may have restarted, so discard the pooled connections.
-            agents[at] = (life, agent());
+            agents[at] = (changes_before, agent());
         }
         let began = Instant::now();
         let url = format!("{}{CHILDREN}/c{child}/call?timeout_ms={TIMEOUT_MS}", targets[at].admin);
@@ -112,7 +112,7 @@ impl Load {
     pub(crate) fn begin(nodes: &[&Node], children: usize, rate: Option<u32>) -> Load {
         let target = |node: &&Node| Target {
             admin: node.admin.clone(),
-            life: AtomicUsize::new(0),
+            readiness_changes: AtomicUsize::new(0),
             probed: Mutex::new(Instant::now()),
         };
         let targets: Arc<[Target]> = nodes.iter().map(target).collect();
@@ -139,8 +139,8 @@ impl Load {
 
     /// Stops the load. Asserts that no call failed and that each counter holds exactly its acknowledged additions.
     /// Returns a latency summary.
-    pub(crate) fn check(mut self, nodes: &[&Node], what: &str) -> String {
-        until(&format!("{what}: as many calls as counters"), || {
+    pub(crate) fn check(mut self, nodes: &[&Node], description: &str) -> String {
+        until(&format!("{description}: as many calls as counters"), || {
             when(self.acknowledged() >= self.book.acknowledged.len(), self.acknowledged())
         });
         self.book.over.store(true, SeqCst);
@@ -151,16 +151,20 @@ impl Load {
             let (node, id, count) = (nodes[n % nodes.len()], format!("c{n}"), acknowledged.load(SeqCst));
             // Subtract the expected count, which also resets the counter for the next load.
             let rest = call(node, &id, &json!({"add": -count.cast_signed()}));
-            assert_eq!(rest, (200, json!({"value": 0})), "{what}: {id} after {count} additions; failed: {failed:#?}");
+            assert_eq!(
+                rest,
+                (200, json!({"value": 0})),
+                "{description}: {id} after {count} additions; failed: {failed:#?}"
+            );
         }
-        assert!(failed.is_empty(), "{what}: {failed:#?}");
+        assert!(failed.is_empty(), "{description}: {failed:#?}");
         let mut took = std::mem::take(&mut *self.book.took.lock().unwrap());
         took.sort();
         let [p50, p99, p999, longest] =
             [500, 990, 999, 1_000].map(|at| took[(took.len() * at / 1_000).min(took.len() - 1)]);
         let calls = took.len();
         format!(
-            "{what}: {calls} calls in {lasted:.1?}; p50 {p50:.1?}, p99 {p99:.1?}, p99.9 {p999:.1?}, longest {longest:.1?}"
+            "{description}: {calls} calls in {lasted:.1?}; p50 {p50:.1?}, p99 {p99:.1?}, p99.9 {p999:.1?}, longest {longest:.1?}"
         )
     }
 }

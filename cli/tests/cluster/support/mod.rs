@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 
 /// The deadline of every wait. Only a failing test reaches it, so it suits a slow and busy machine. To show that a node
 /// does not wait for one of its timeouts, set that timeout far beyond this one.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Whether tests also assert how long things take. Set `TIME_LIMITS=1` for that, on an idle machine.
 #[allow(dead_code, reason = "only the slower test programs use it")]
@@ -35,14 +35,13 @@ pub(crate) fn has_time_limits() -> bool {
 
 /// Polls `look` until it returns `Ok`.
 ///
-/// # Panics
-/// If `look` still fails after [`PATIENCE`]. The panic message includes the last error.
-pub(crate) fn until<T, E: Debug>(what: &str, mut look: impl FnMut() -> Result<T, E>) -> T {
-    let end = Instant::now() + PATIENCE;
+/// # Panics If `look` still fails after [`WAIT_TIMEOUT`]. The panic message includes the last error.
+pub(crate) fn until<T, E: Debug>(description: &str, mut look: impl FnMut() -> Result<T, E>) -> T {
+    let end = Instant::now() + WAIT_TIMEOUT;
     loop {
         match look() {
             Ok(found) => return found,
-            Err(lacks) => assert!(Instant::now() < end, "{what}: not within {PATIENCE:?}; last: {lacks:?}"),
+            Err(lacks) => assert!(Instant::now() < end, "{description}: not within {WAIT_TIMEOUT:?}; last: {lacks:?}"),
         }
         thread::sleep(Duration::from_millis(20));
     }

@@ -12,7 +12,7 @@ use rustix::process::{
 use serde_json::Value;
 
 use super::http::{self, Answer};
-use super::{PATIENCE, ports, until, when};
+use super::{WAIT_TIMEOUT, ports, until, when};
 
 /// The path of the `process-hub` binary. Set `PROCESS_HUB_PROGRAM` to run the tests against another build.
 pub(crate) const PROGRAM: &str = match option_env!("PROCESS_HUB_PROGRAM") {
@@ -37,7 +37,7 @@ pub(crate) fn run_with(args: &[&str], prepare: impl FnOnce(&mut Command)) -> Out
     let pid = Pid::from_child(&child);
     let (stdout, stderr) = (child.stdout.take().unwrap(), child.stderr.take().unwrap());
     let [stdout, stderr] = [read_all(stdout), read_all(stderr)];
-    let end = Instant::now() + 2 * PATIENCE;
+    let end = Instant::now() + 2 * WAIT_TIMEOUT;
     while child.try_wait().unwrap().is_none() {
         if Instant::now() > end {
             let _ = kill_process(pid, Signal::KILL);
@@ -51,21 +51,21 @@ pub(crate) fn run_with(args: &[&str], prepare: impl FnOnce(&mut Command)) -> Out
 /// Runs a client command against `node`. Returns its exit status, and its stdout followed by its stderr.
 pub(crate) fn client(node: &Node, args: &[&str]) -> (i32, String) {
     let output = run(&[args, &["--admin", &node.admin]].concat());
-    let said = [output.stdout, output.stderr].concat();
-    (output.status.code().unwrap(), String::from_utf8(said).unwrap())
+    let printed = [output.stdout, output.stderr].concat();
+    (output.status.code().unwrap(), String::from_utf8(printed).unwrap())
 }
 
 /// Asserts that a client command succeeds and that its output contains `words`.
-pub(crate) fn says(node: &Node, args: &[&str], words: &str) {
-    let (status, said) = client(node, args);
-    assert!(status == 0 && said.contains(words), "{args:?} ended with {status} and said {said:?}, not {words:?}");
+pub(crate) fn assert_prints(node: &Node, args: &[&str], words: &str) {
+    let (status, printed) = client(node, args);
+    assert!(status == 0 && printed.contains(words), "{args:?} ended with {status} and said {printed:?}, not {words:?}");
 }
 
-/// Like [`says`], but repeats the command until `node` has caught up with a change on another node.
-pub(crate) fn eventually_says(node: &Node, args: &[&str], words: &str) {
+/// Like [`assert_prints`], but repeats the command until `node` has caught up with a change on another node.
+pub(crate) fn eventually_prints(node: &Node, args: &[&str], words: &str) {
     until(&format!("{args:?} prints {words:?}"), || {
-        let (status, said) = client(node, args);
-        when(status == 0 && said.contains(words), (status, said))
+        let (status, printed) = client(node, args);
+        when(status == 0 && printed.contains(words), (status, printed))
     });
 }
 
@@ -95,7 +95,7 @@ pub(crate) struct Node {
     log: Arc<Mutex<Vec<String>>>,
     log_reader: JoinHandle<()>,
     /// The lines that the node has printed to standard output.
-    said: Arc<Mutex<Vec<String>>>,
+    stdout_lines: Arc<Mutex<Vec<String>>>,
 }
 
 impl Node {
@@ -143,10 +143,17 @@ impl Node {
         let mut child = command.spawn().unwrap();
         let log = Arc::new(Mutex::new(Vec::new()));
         let log_reader = keep(child.stderr.take().unwrap(), log.clone());
-        let said = Arc::new(Mutex::new(Vec::new()));
-        keep(child.stdout.take().unwrap(), said.clone());
-        let mut node =
-            Node { name: name.to_owned(), listen: String::new(), admin: String::new(), child, log, log_reader, said };
+        let stdout_lines = Arc::new(Mutex::new(Vec::new()));
+        keep(child.stdout.take().unwrap(), stdout_lines.clone());
+        let mut node = Node {
+            name: name.to_owned(),
+            listen: String::new(),
+            admin: String::new(),
+            child,
+            log,
+            log_reader,
+            stdout_lines,
+        };
         let runs = until(&format!("{name} runs"), || {
             let log = node.log();
             let runs = log.iter().find(|line| line.contains("the node runs")).cloned();
@@ -162,8 +169,8 @@ impl Node {
     /// Waits for the node's ready line and returns it.
     pub(crate) fn ready(&self) -> String {
         until(&format!("{} is ready", self.name), || {
-            let said = self.said.lock().unwrap();
-            said.first().cloned().ok_or_else(|| self.get("/v1/ready"))
+            let printed = self.stdout_lines.lock().unwrap();
+            printed.first().cloned().ok_or_else(|| self.get("/v1/ready"))
         })
     }
 

@@ -114,7 +114,7 @@ async fn run(flags: &[&str]) -> u64 {
     terminate.recv().await;
     probes.leave();
     tokio::time::sleep(Duration::from_secs(value("--leave-delay").parse().unwrap())).await;
-    let left_behind = node.leave(super::PATIENCE).await.unwrap();
+    let left_behind = node.leave(super::WAIT_TIMEOUT).await.unwrap();
     server.stop().await;
     left_behind
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use super::{COUNT, Release, USUAL, follow};
 use crate::support::cluster::{agreed, meet, start_counters};
 use crate::support::load::Load;
-use crate::support::process::{Node, says};
+use crate::support::process::{Node, assert_prints};
 use crate::support::{until, when};
 
 const OLD: Release = Release::Protocol(6);
@@ -70,7 +70,7 @@ fn a_cold_start_keeps_children_and_ordered_settings() {
     let dir = tempfile::tempdir().unwrap();
     let old = start_all(OLD, dir.path());
     start_counters(&old[0], "c", COUNT);
-    says(&old[0], &["settings", "--set", "synchronization=gossip", "--timeout", "60s"], "gossip");
+    assert_prints(&old[0], &["settings", "--set", "synchronization=gossip", "--timeout", "60s"], "gossip");
     old.iter().for_each(|node| node.signal(rustix::process::Signal::TERM));
     drop(old.map(Node::ended));
     let nodes = start_all(USUAL, dir.path());

@@ -158,14 +158,14 @@ fn changes_roll_out_and_back_under_load() {
 
     let count = std::env::var("UPGRADE_STEPS").unwrap_or("1".into());
     let steps = if count == "all" { STEPS } else { &STEPS[..count.parse::<usize>().unwrap()] };
-    for (what, release, has_taken_effect) in steps {
+    for (description, release, has_taken_effect) in steps {
         let children = declared(&nodes[0]);
         let load = Load::begin(&nodes.each_ref(), COUNT, Some(CALLS_A_SECOND));
         nodes = nodes.map(|node| {
             let ((command, own), usual) = (release.program(), flags(dir.path(), &node.name, &join));
             let all: Vec<&str> = usual.iter().map(String::as_str).chain(own.split_whitespace()).collect();
             let node = node.restart_by(command, &all);
-            until(&format!("{what}: {} is ready", node.name), || {
+            until(&format!("{description}: {} is ready", node.name), || {
                 when(node.get("/v1/ready").0 == 200, node.get("/v1/ready"))
             });
             node
@@ -174,7 +174,7 @@ fn changes_roll_out_and_back_under_load() {
         has_taken_effect(&nodes.each_ref());
         let children = children.max(declared(&nodes[0]));
         agreed(&nodes.each_ref(), children);
-        eprintln!("{}", load.check(&nodes.each_ref(), what));
+        eprintln!("{}", load.check(&nodes.each_ref(), description));
     }
 }
 
@@ -191,13 +191,14 @@ fn node_limiting_the_protocol_is_reported() {
     n3.ended();
     until("the version has fallen and risen", || {
         let log = n1.log();
-        let said: Vec<_> = log.iter().filter_map(|line| Some(line.split_once("members speak hub=demo ")?.1)).collect();
-        when(said == ["protocol=7", "protocol=6 held_by=\"n3\"", "protocol=7"], format!("{said:?}"))
+        let printed: Vec<_> =
+            log.iter().filter_map(|line| Some(line.split_once("members speak hub=demo ")?.1)).collect();
+        when(printed == ["protocol=7", "protocol=6 held_by=\"n3\"", "protocol=7"], format!("{printed:?}"))
     });
 
     let refused = run(&["node", "--name", "n4", "--listen", "127.0.0.1:0", "--admin", "off", "--max-protocol", "1"]);
-    let said = String::from_utf8(refused.stderr).unwrap();
-    assert!(refused.status.code() == Some(2) && said.contains("protocol versions 2 to 7"), "{said}");
+    let printed = String::from_utf8(refused.stderr).unwrap();
+    assert!(refused.status.code() == Some(2) && printed.contains("protocol versions 2 to 7"), "{printed}");
 }
 
 #[test]

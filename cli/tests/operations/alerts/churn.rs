@@ -10,7 +10,7 @@ use serde_json::json;
 use super::Job;
 use crate::support::certificates::Certificates;
 use crate::support::cluster::{CHILDREN, add, meet, start_counters};
-use crate::support::process::{Node, says};
+use crate::support::process::{Node, assert_prints};
 
 const LENGTH: Duration = Duration::from_secs(600);
 
@@ -46,7 +46,7 @@ fn churn(job: &Job<'_>, start: impl Fn(usize) -> Node, also: impl Fn(&Node, &str
     let (began, mut steps, mut rounds) = (Instant::now(), 0, 0);
     let mut work = |nodes: &[Node]| {
         meet(&Vec::from_iter(nodes));
-        nodes.iter().for_each(|node| says(node, &["ready", "--wait"], ""));
+        nodes.iter().for_each(|node| assert_prints(node, &["ready", "--wait"], ""));
         let (node, prefix) = (&nodes[steps % nodes.len()], format!("s{steps}-"));
         start_counters(node, &prefix, 6);
         for id in (0..6).map(|n| format!("{prefix}{n}")) {
@@ -62,9 +62,9 @@ fn churn(job: &Job<'_>, start: impl Fn(usize) -> Node, also: impl Fn(&Node, &str
     while began.elapsed() < LENGTH {
         work(&nodes);
         let drained = &nodes[rounds % 3];
-        says(drained, &["drain", &drained.name], "");
+        assert_prints(drained, &["drain", &drained.name], "");
         work(&nodes);
-        says(drained, &["undrain", &drained.name], "");
+        assert_prints(drained, &["undrain", &drained.name], "");
         for at in 0..3 {
             stop(nodes.remove(at));
             sleep(Duration::from_secs(5));

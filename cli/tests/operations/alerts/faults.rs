@@ -22,7 +22,7 @@ use super::Job;
 use crate::support::certificates::Certificates;
 use crate::support::cluster::{CHILDREN, agreed, meet, start_counters};
 use crate::support::links::{Doors, Links};
-use crate::support::process::{Node, run, says};
+use crate::support::process::{Node, assert_prints, run};
 use crate::support::until;
 
 const MAJORITY: [&str; 2] = ["--partition", "majority:3"];
@@ -68,7 +68,7 @@ pub(super) fn the_scraper_lacks_the_token(job: &Job<'_>) {
 
 pub(super) fn one_node_dies(job: &Job<'_>) {
     let [n1, n2, n3] = [1, 2, 3].map(|node| job.node(node, 3, &MAJORITY));
-    [&n1, &n2, &n3].into_iter().for_each(|node| says(node, &["ready", "--wait"], ""));
+    [&n1, &n2, &n3].into_iter().for_each(|node| assert_prints(node, &["ready", "--wait"], ""));
     job.scrape(3);
     n3.kill();
     job.fires(&["NodeLost", "NoMargin", "NodeUnreachable"]);
@@ -97,7 +97,7 @@ fn cut(job: &Job<'_>, names: &[&str], args: &[&str], (during, check): (&[&str], 
         Vec::from_iter((0..names.len()).map(|at| doors.start(at, &[args, &["--admin", &job.admin(at + 1)]].concat())));
     let all = Vec::from_iter(&nodes);
     meet(&all);
-    nodes.iter().for_each(|node| says(node, &["ready", "--wait"], ""));
+    nodes.iter().for_each(|node| assert_prints(node, &["ready", "--wait"], ""));
     start_counters(&nodes[0], "c", 20);
     agreed(&all, 20);
     job.scrape(names.len());
@@ -246,7 +246,7 @@ pub(super) fn the_store_is_gone(job: &Job<'_>) {
 /// durable child's alarm is due.
 pub(super) fn the_store_refuses_writes(job: &Job<'_>) {
     let node = lone(job, &["--store", &format!("sqlite:{}", job.path("store.db"))]);
-    says(&node, &["durable", "call", "tally", "t", r#"{"later":{"add":3,"after_ms":10000}}"#], "");
+    assert_prints(&node, &["durable", "call", "tally", "t", r#"{"later":{"add":3,"after_ms":10000}}"#], "");
     let other = rusqlite::Connection::open(job.path("store.db")).unwrap();
     other.execute_batch("BEGIN IMMEDIATE").unwrap();
     job.fires(&["StoreDown", "StoreWritesFailing", "AlarmsOverdue"]);
@@ -254,7 +254,7 @@ pub(super) fn the_store_refuses_writes(job: &Job<'_>) {
     job.doctor_finds(1, "alarms_overdue");
     drop(other);
     job.clears();
-    says(&node, &["durable", "query", "tally", "t", r#"{"get":null}"#], r#"{"value":3}"#);
+    assert_prints(&node, &["durable", "query", "tally", "t", r#"{"get":null}"#], r#"{"value":3}"#);
 }
 
 pub(super) fn a_record_is_damaged(job: &Job<'_>) {

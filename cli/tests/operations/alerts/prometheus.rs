@@ -30,10 +30,10 @@ pub(super) struct Prometheus {
 }
 
 /// Polls `look` slowly until it returns `Ok`, and returns the seconds that this took.
-fn wait<T, E: Debug>(what: &str, mut look: impl FnMut() -> Result<T, E>) -> u64 {
+fn wait<T, E: Debug>(description: &str, mut look: impl FnMut() -> Result<T, E>) -> u64 {
     let began = Instant::now();
     while let Err(last) = look() {
-        assert!(began.elapsed() < LIMIT, "{what}: not within {LIMIT:?}; last: {last:?}");
+        assert!(began.elapsed() < LIMIT, "{description}: not within {LIMIT:?}; last: {last:?}");
         thread::sleep(Duration::from_secs(3));
     }
     began.elapsed().as_secs()

@@ -208,7 +208,7 @@ struct Proxies<'a> {
 impl Site for Proxies<'_> {
     fn launch(cluster: &mut Cluster<Self>, at: usize, args: &[&str]) -> Node {
         let site = &mut cluster.site;
-        let door = site.network.door(NAMES[at]).unwrap();
+        let door = site.network.bind_proxy(NAMES[at]).unwrap();
         site.doors[at].clone_from(&door.addr);
         let held = site.max_protocol.filter(|_| site.programs.0[at] == site.programs.1);
         let held = held.map(|version| format!("--max-protocol={version}"));

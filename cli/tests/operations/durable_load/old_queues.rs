@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use super::previous;
-use crate::support::process::{Node, says};
+use crate::support::process::{Node, assert_prints};
 use crate::support::{until, when};
 
 const HOARD: &str = env!("CARGO_BIN_EXE_hoard");
@@ -81,7 +81,7 @@ fn the_queues_in_an_old_store_and_its_backup_spill_and_take_effect_once() {
     assert!(status.success(), "{log:#?}");
 
     let nodes = ["old.db", "restored.db"].map(|store| start(HOARD, dir.path(), store, &[]));
-    says(&nodes[1], &["durable", "restore", &backup], "restored");
+    assert_prints(&nodes[1], &["durable", "restore", &backup], "restored");
     for node in &nodes {
         let (head, queued) = spilled(node);
         assert_eq!(queued, whole);

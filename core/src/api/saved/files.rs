@@ -20,8 +20,8 @@ pub const CHILDREN: &str = "phsaved";
 /// The extension of the file with a hub's state.
 pub const STATE: &str = "phstate";
 
-const CHILDREN_MARK: &[u8; 8] = b"PHSAVED\0";
-const STATE_MARK: &[u8; 8] = b"PHSTATE\0";
+const CHILDREN_MAGIC: &[u8; 8] = b"PHSAVED\0";
+const STATE_MAGIC: &[u8; 8] = b"PHSTATE\0";
 /// The versions of the file of children, and of the layout of a [`SavedPart`], which is independent of the wire
 /// protocol's. A new layout gets a new number and a new test fixture, and this module must still read the old ones.
 /// A part marks changed metadata itself, so that older releases still read a file without such metadata.
@@ -30,7 +30,7 @@ pub const CHILDREN_VERSION: [u8; 2] = [1, 4];
 pub const STATE_VERSION: u8 = 1;
 
 /// The size of a block's header in bytes: the length and the checksum.
-const HEADER: usize = 12;
+const HEADER_LEN: usize = 12;
 /// The maximum length of a block's body, so that a damaged length is detected early. It is large because a block may
 /// hold a recorded input of a node, and one input may start a whole batch of children.
 const MAX_BODY_LEN: usize = 256 << 20;
@@ -77,7 +77,7 @@ pub fn name(hub: &HubId, extension: &str) -> String {
 /// When the length does not fit into the header. `out` is then unchanged.
 pub fn write_block(body: &[u8], out: &mut Vec<u8>) -> Result<(), EncodeError> {
     let length = u32::try_from(body.len()).map_err(|_| EncodeError::TooLarge)?;
-    out.reserve(HEADER + body.len());
+    out.reserve(HEADER_LEN + body.len());
     out.extend_from_slice(&length.to_le_bytes());
     out.extend_from_slice(&xxh3_64(body).to_le_bytes());
     out.extend_from_slice(body);
@@ -100,7 +100,7 @@ pub fn read_block(bytes: &[u8], at: usize) -> Result<Option<(&[u8], usize)>, Bad
     if xxh3_64(body) != u64::from_le_bytes(*sum) {
         return Err(BadBlock::Damaged("its checksum does not match"));
     }
-    Ok(Some((body, at + HEADER + length)))
+    Ok(Some((body, at + HEADER_LEN + length)))
 }
 
 fn block<V>(bytes: &[u8], at: usize) -> Result<(&[u8], usize), BadFile<V>> {
@@ -112,7 +112,7 @@ fn block<V>(bytes: &[u8], at: usize) -> Result<(&[u8], usize), BadFile<V>> {
 /// # Errors
 /// As [`write_block`].
 pub fn begin_children(cluster: &str) -> Result<Vec<u8>, EncodeError> {
-    let mut bytes = [&CHILDREN_MARK[..], &CHILDREN_VERSION].concat();
+    let mut bytes = [&CHILDREN_MAGIC[..], &CHILDREN_VERSION].concat();
     write_block(cluster.as_bytes(), &mut bytes).map(|()| bytes)
 }
 
@@ -131,11 +131,11 @@ pub fn write_part(part: &SavedPart, out: &mut Vec<u8>) -> Result<(), EncodeError
 /// # Errors
 /// When the file is damaged, incomplete or in an unknown format.
 pub fn read_children(bytes: &[u8]) -> Result<(String, Vec<SavedPart>), BadFile<[u8; 2]>> {
-    let version = *bytes.strip_prefix(CHILDREN_MARK).and_then(<[u8]>::first_chunk).ok_or(BadFile::Mark)?;
+    let version = *bytes.strip_prefix(CHILDREN_MAGIC).and_then(<[u8]>::first_chunk).ok_or(BadFile::Mark)?;
     if version != CHILDREN_VERSION {
         return Err(BadFile::Version(version));
     }
-    let (cluster, mut at) = block(bytes, CHILDREN_MARK.len() + version.len())?;
+    let (cluster, mut at) = block(bytes, CHILDREN_MAGIC.len() + version.len())?;
     let mut parts: Vec<SavedPart> = Vec::new();
     while !parts.last().is_some_and(SavedPart::is_last) {
         let (body, next) = block(bytes, at)?;
@@ -157,7 +157,7 @@ pub fn read_children(bytes: &[u8]) -> Result<(String, Vec<SavedPart>), BadFile<[
 /// # Errors
 /// When the state cannot be encoded.
 pub fn write_state(cluster: &str, state: &SavedState) -> Result<Vec<u8>, EncodeError> {
-    let (mut bytes, mut body) = ([&STATE_MARK[..], &[STATE_VERSION]].concat(), Vec::new());
+    let (mut bytes, mut body) = ([&STATE_MAGIC[..], &[STATE_VERSION]].concat(), Vec::new());
     state.encode(&mut body)?;
     write_block(cluster.as_bytes(), &mut bytes)?;
     write_block(&body, &mut bytes).map(|()| bytes)
@@ -168,11 +168,11 @@ pub fn write_state(cluster: &str, state: &SavedState) -> Result<Vec<u8>, EncodeE
 /// # Errors
 /// When the file is damaged, incomplete or in an unknown format.
 pub fn read_state(bytes: &[u8]) -> Result<(String, SavedState), BadFile<u8>> {
-    let version = *bytes.strip_prefix(STATE_MARK).and_then(<[u8]>::first).ok_or(BadFile::Mark)?;
+    let version = *bytes.strip_prefix(STATE_MAGIC).and_then(<[u8]>::first).ok_or(BadFile::Mark)?;
     if version != STATE_VERSION {
         return Err(BadFile::Version(version));
     }
-    let (cluster, at) = block(bytes, STATE_MARK.len() + 1)?;
+    let (cluster, at) = block(bytes, STATE_MAGIC.len() + 1)?;
     let (state, end) = block(bytes, at)?;
     if end != bytes.len() {
         return Err(BadFile::Block(end, BadBlock::Damaged("something comes after the state")));

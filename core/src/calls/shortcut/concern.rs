@@ -59,11 +59,11 @@ impl Packet {
 pub struct Concern<'a> {
     /// The hub and the peer of the only shortcut that can have the state; `None` if any can.
     pub only: Option<(&'a HubId, &'a NodeId)>,
-    needs: Needs<'a>,
+    needs: NeededCalls<'a>,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Needs<'a> {
+enum NeededCalls<'a> {
     All,
     /// All calls to and from this node.
     Link(&'a NodeId),
@@ -86,16 +86,16 @@ impl<'a> Concern<'a> {
                 let (hub, peer, body) = match message {
                     Message::Hub { hub, body } | Message::Relay { hub, body, .. } => (hub, from, body),
                     Message::Relayed { origin, hub, body } => (hub, origin, body),
-                    Message::Part { is_last: true, .. } => return Some(Self { only: None, needs: Needs::All }),
+                    Message::Part { is_last: true, .. } => return Some(Self { only: None, needs: NeededCalls::All }),
                     _ => return None,
                 };
                 let needs = match body {
                     HubMessage::Call { .. }
                     | HubMessage::TracedCall { .. }
                     | HubMessage::StartOnce { .. }
-                    | HubMessage::CallInquiry(_) => Needs::Received,
-                    HubMessage::CallReply { number, .. } => Needs::Sent(*number),
-                    HubMessage::Hello(_) => Needs::All,
+                    | HubMessage::CallInquiry(_) => NeededCalls::Received,
+                    HubMessage::CallReply { number, .. } => NeededCalls::Sent(*number),
+                    HubMessage::Hello(_) => NeededCalls::All,
                     _ => return None,
                 };
                 (Some((hub, &peer.node)), needs)
@@ -103,21 +103,21 @@ impl<'a> Concern<'a> {
             Input::Child { hub, sequence, event } => match event {
                 ChildEvent::Started | ChildEvent::Refused { .. } => return None,
                 ChildEvent::Replied { call, .. } => {
-                    (Some((hub, &call.caller.node)), Needs::Delivered(*sequence, call.number))
+                    (Some((hub, &call.caller.node)), NeededCalls::Delivered(*sequence, call.number))
                 }
-                _ => (None, Needs::Instance(hub, *sequence)),
+                _ => (None, NeededCalls::Instance(hub, *sequence)),
             },
             Input::Link(
                 LinkEvent::Up { member, .. }
                 | LinkEvent::Down { member }
                 | LinkEvent::Congested { member }
                 | LinkEvent::Drained { member },
-            ) => (None, Needs::Link(&member.node)),
+            ) => (None, NeededCalls::Link(&member.node)),
             Input::Frame { .. }
             | Input::Request {
                 request: Request::Leave { .. } | Request::LeaveHub { .. } | Request::TryLeave { .. },
                 ..
-            } => (None, Needs::All),
+            } => (None, NeededCalls::All),
             _ => return None,
         };
         Some(Self { only, needs })
@@ -130,12 +130,12 @@ impl<T> Shortcut<T> {
     pub fn has(&self, concern: &Concern<'_>) -> bool {
         concern.only.is_none_or(|only| only == (&self.hub, &self.peer.node))
             && match concern.needs {
-                Needs::All => true,
-                Needs::Link(node) => *node == self.peer.node,
-                Needs::Received => self.received.is_some(),
-                Needs::Sent(number) => self.sent.contains_key(&number),
-                Needs::Delivered(sequence, number) => self.delivered.contains(&(sequence, number)),
-                Needs::Instance(hub, sequence) => {
+                NeededCalls::All => true,
+                NeededCalls::Link(node) => *node == self.peer.node,
+                NeededCalls::Received => self.received.is_some(),
+                NeededCalls::Sent(number) => self.sent.contains_key(&number),
+                NeededCalls::Delivered(sequence, number) => self.delivered.contains(&(sequence, number)),
+                NeededCalls::Instance(hub, sequence) => {
                     *hub == self.hub && self.delivered.range((sequence, 0)..=(sequence, u64::MAX)).next().is_some()
                 }
             }

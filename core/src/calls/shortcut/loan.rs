@@ -5,9 +5,9 @@ use core::mem::take;
 
 use smallvec::smallvec;
 
-use super::{Open, RemoteCopy, Shortcut};
-use crate::calls::send::{TRACES_SINCE, serves};
-use crate::calls::{Call, Calls, Routes, Sent};
+use super::{OpenCall, RemoteCopy, Shortcut};
+use crate::calls::send::{TRACES_PROTOCOL, serves};
+use crate::calls::{Call, Calls, Destination, Routes};
 use crate::config::limits;
 use crate::driver::CallKey;
 use crate::id::{ChildId, Member, RequestId};
@@ -16,14 +16,14 @@ use crate::protocol::Phase;
 use crate::registry::{Key, ME, Registry};
 use crate::request::Target;
 use crate::requests::Caller;
-use crate::sabotage::Injected;
+use crate::sabotage::InjectedDefect;
 use crate::spec::Role;
 use crate::time::Time;
 
 /// How many call numbers a shortcut gets at a time. The unused ones are skipped.
-const NUMBERS: u64 = 1 << 16;
+const NUMBERS_PER_LOAN: u64 = 1 << 16;
 /// The most open calls of local callers in one shortcut, which bounds the work of a recall.
-const ROOM: usize = 8_192;
+const MAX_OPEN_CALLS: usize = 8_192;
 
 impl RemoteCopy {
     /// The copy that a new call to this child goes to, and its member; `None` unless that is another member.
@@ -43,17 +43,17 @@ impl Calls {
         let is_ready = topology.phase == Phase::Ready && !routes.is_locked;
         // The shortcuts share one half of the limit on open requests, for as long as the core needs only the other.
         let half = limits::OPEN_REQUESTS / 2;
-        let has_room = self.len() + routes.other_requests < half && self.next < u64::MAX / 2;
+        let has_room = self.len() + routes.other_requests < half && self.next_number < u64::MAX / 2;
         // A shortcut would hide a deliberate defect from the check that must find it.
-        let is_sound = self.defect == Injected::default();
+        let is_sound = self.defect == InjectedDefect::default();
         let is_reachable = topology.view.has(peer) && topology.can_call(peer);
         if shortcut.is_closed || !(is_ready && has_room && is_sound && is_reachable) {
             return false;
         }
-        shortcut.room = ROOM.min(half / topology.peers.len());
-        shortcut.has_traces = topology.protocol_with(&peer.node) >= TRACES_SINCE;
-        (shortcut.numbers, shortcut.overtaken) = (self.next + 1..self.next + 1 + NUMBERS, 0);
-        self.next += NUMBERS;
+        shortcut.max_sent = MAX_OPEN_CALLS.min(half / topology.peers.len());
+        shortcut.has_traces = topology.protocol_with(&peer.node) >= TRACES_PROTOCOL;
+        (shortcut.numbers, shortcut.core_calls) = (self.next_number + 1..self.next_number + 1 + NUMBERS_PER_LOAN, 0);
+        self.next_number += NUMBERS_PER_LOAN;
         if shortcut.received.is_none() {
             shortcut.received = self.callers.continuation(peer);
         }
@@ -79,14 +79,24 @@ impl Calls {
             return;
         }
         for (number, open) in take(&mut shortcut.sent) {
-            let Open { caller, to, copy, payload, trace, deadline } = *open;
+            let OpenCall { caller, to, copy, payload, trace, deadline } = *open;
             let (key, pid) = match to {
                 Target::Child(id) => (Key::new(&id), None),
                 Target::Pid(id, pid) => (Key::new(&id), Some(pid)),
             };
             let caller = Some(Caller::Driver(request(caller)));
-            let sent = smallvec![Sent { to: peer.clone(), sequence: copy.sequence, token: copy.token }];
-            let call = Call { caller, key, pid, payload, trace, reply: true, deadline, sent, is_remote: true };
+            let sent = smallvec![Destination { to: peer.clone(), sequence: copy.sequence, token: copy.token }];
+            let call = Call {
+                caller,
+                key,
+                pid,
+                payload,
+                trace,
+                expects_reply: true,
+                deadline,
+                sent_to: sent,
+                is_remote: true,
+            };
             invariant!(!self.open.contains_key(&number), "the core has used the number {number} of a shortcut");
             self.deadlines.insert((deadline, number));
             self.open.insert(number, Box::new(call));

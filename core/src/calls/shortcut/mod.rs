@@ -30,7 +30,7 @@ use core::time::Duration;
 use bytes::Bytes;
 
 pub use self::concern::{Concern, Traffic};
-use super::callers::{Fate, Recent};
+use super::callers::{CallOutcome, CallerHistory};
 use crate::config::limits;
 use crate::driver::{CallKey, Packet, QueuedMessage, Reply, Trace, TraceContext};
 use crate::id::{Boot, ChildId, HubId, Member};
@@ -42,7 +42,7 @@ use crate::time::Time;
 pub const PERIOD: Duration = Duration::from_millis(100);
 /// A shortcut stops sending once the core has sent this many calls under higher numbers. A receiver treats a call as a
 /// duplicate if it arrives after 4,096 higher ones, and a link's queue can account for half of those.
-const MOST_OVERTAKEN: usize = 1_024;
+const MAX_CORE_CALLS: usize = 1_024;
 
 /// The active copy of a child on another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +78,7 @@ pub enum Taken<T> {
 
 /// A call that was sent, and has no reply yet.
 #[derive(Debug)]
-struct Open<T> {
+struct OpenCall<T> {
     caller: T,
     to: Target,
     copy: RemoteCopy,
@@ -98,14 +98,14 @@ pub struct Shortcut<T> {
     /// Call numbers that the core will not use.
     numbers: Range<u64>,
     /// How many calls the core has sent to the peer since it lent `numbers`.
-    overtaken: usize,
+    core_calls: usize,
     /// The limit of `sent`.
-    room: usize,
+    max_sent: usize,
     /// Whether the peer's protocol version has trace contexts.
     has_traces: bool,
-    sent: BTreeMap<u64, Box<Open<T>>>,
+    sent: BTreeMap<u64, Box<OpenCall<T>>>,
     /// The continuation of the core's record of the peer's messages. `None` while the core may extend that record.
-    received: Option<Recent>,
+    received: Option<CallerHistory>,
     /// The peer's calls that local instances have yet to answer: the instance's sequence number, and the call's number.
     delivered: BTreeSet<(u64, u64)>,
 }
@@ -119,8 +119,8 @@ impl<T> Shortcut<T> {
             peer,
             is_closed: false,
             numbers: 0..0,
-            overtaken: 0,
-            room: 0,
+            core_calls: 0,
+            max_sent: 0,
             has_traces: false,
             sent: BTreeMap::new(),
             received: None,
@@ -155,7 +155,7 @@ impl<T> Shortcut<T> {
 
     /// Records that the core sends a numbered message to the peer.
     pub fn overtake(&mut self) {
-        self.overtaken += 1;
+        self.core_calls += 1;
     }
 
     /// Sends a call to `copy`, which [`Node::remote_copy`](crate::Node::remote_copy) has named since the child last
@@ -175,8 +175,8 @@ impl<T> Shortcut<T> {
             Target::Child(_) => true,
             Target::Pid(_, pid) => (&pid.node, pid.boot, pid.sequence) == (&self.peer.node, copy.boot, copy.sequence),
         };
-        let has_number = !self.is_closed && !self.numbers.is_empty() && self.overtaken < MOST_OVERTAKEN;
-        let fits = self.sent.len() < self.room && payload.len() <= limits::PAYLOAD;
+        let has_number = !self.is_closed && !self.numbers.is_empty() && self.core_calls < MAX_CORE_CALLS;
+        let fits = self.sent.len() < self.max_sent && payload.len() <= limits::PAYLOAD;
         if !(is_addressed && has_number && fits && timeout > PERIOD) {
             return Err(caller);
         }
@@ -187,7 +187,7 @@ impl<T> Shortcut<T> {
             return Err(caller);
         }
         self.numbers.start += 1;
-        let open = Open { caller, to: to.clone(), copy, payload: payload.clone(), trace, deadline: now + timeout };
+        let open = OpenCall { caller, to: to.clone(), copy, payload: payload.clone(), trace, deadline: now + timeout };
         self.sent.insert(number, Box::new(open));
         Ok(())
     }
@@ -236,7 +236,7 @@ impl<T> Shortcut<T> {
         if !deliver(id, sequence, QueuedMessage { call, payload: payload.clone(), trace }) {
             return None;
         }
-        received.is_first(number);
+        received.record_if_new(number);
         self.delivered.extend(reply.then_some((sequence, number)));
         Some(Taken::Delivered)
     }
@@ -258,7 +258,7 @@ impl<T> Shortcut<T> {
             self.delivered.remove(&(sequence, number));
             invariant!(self.received.is_some(), "a recall takes the delivered calls with their record");
             if let Some(received) = &mut self.received {
-                received.keep(now, number, Fate::Answered(Ok(reply.clone())));
+                received.store_outcome(now, number, CallOutcome::Answered(Ok(reply.clone())));
             }
         }
         is_sent
@@ -268,7 +268,7 @@ impl<T> Shortcut<T> {
     pub fn abandon(&mut self) -> impl Iterator<Item = (T, Reply)> + use<T> {
         (self.received, self.delivered) = (None, BTreeSet::new());
         core::mem::take(&mut self.sent).into_values().map(|open| {
-            let Open { caller, to, .. } = *open;
+            let OpenCall { caller, to, .. } = *open;
             (caller, Reply::Call(Err(CallError::Gone(to.id().clone()))))
         })
     }

@@ -19,11 +19,11 @@ fn child() -> ChildId {
 }
 
 /// A shortcut with the numbers 10 to 12, whose core has seen the peer's number 5.
-fn lent() -> (Shortcut<char>, Callers) {
+fn lent_shortcut() -> (Shortcut<char>, Callers) {
     let (peer, mut callers) = (member("n2"), Callers::default());
-    assert!(callers.is_first(&peer, 5, false));
+    assert!(callers.record_if_new(&peer, 5, false));
     let mut shortcut = Shortcut::new(HubId::new("demo").unwrap(), peer.clone());
-    (shortcut.numbers, shortcut.room, shortcut.received) = (10..13, 2, callers.continuation(&peer));
+    (shortcut.numbers, shortcut.max_sent, shortcut.received) = (10..13, 2, callers.continuation(&peer));
     (shortcut, callers)
 }
 
@@ -49,7 +49,7 @@ fn answer(shortcut: &mut Shortcut<char>, number: u64, reply: Result<Bytes, CallE
 }
 
 /// Whether the shortcut takes the peer's call to the instance 7, whose mailbox may be full.
-fn takes(shortcut: &mut Shortcut<char>, number: u64, has_room: bool) -> bool {
+fn accepts_call(shortcut: &mut Shortcut<char>, number: u64, has_room: bool) -> bool {
     let body = HubMessage::Call { number, id: child(), sequence: 7, reply: true, payload: Bytes::new() };
     let packet = shortcut.packet(body);
     shortcut.receive(&packet, |_, _, _| has_room).is_some()
@@ -57,7 +57,7 @@ fn takes(shortcut: &mut Shortcut<char>, number: u64, has_room: bool) -> bool {
 
 #[test]
 fn calls_need_a_number_and_room() {
-    let (mut shortcut, _) = lent();
+    let (mut shortcut, _) = lent_shortcut();
     assert_eq!([(); 3].map(|()| call_child(&mut shortcut)), [Some(10), Some(11), None]);
     for number in [10, 11] {
         assert_eq!(answer(&mut shortcut, number, Ok(REPLY)), Some(Taken::Answered('a', Reply::Call(Ok(REPLY)))));
@@ -68,7 +68,7 @@ fn calls_need_a_number_and_room() {
 
 #[test]
 fn short_timeouts_and_other_instances_are_declined() {
-    let (mut shortcut, _) = lent();
+    let (mut shortcut, _) = lent_shortcut();
     let pid = |boot, sequence| Target::Pid(child(), Pid { node: member("n2").node, boot: Boot(boot), sequence });
     assert_eq!(call(&mut shortcut, &Target::Child(child()), PERIOD), None);
     let numbers = [pid(1, 8), pid(2, 7), pid(1, 7)].map(|to| call(&mut shortcut, &to, 2 * PERIOD));
@@ -77,8 +77,8 @@ fn short_timeouts_and_other_instances_are_declined() {
 
 #[test]
 fn numbers_lapse_before_the_peer_would_drop_them() {
-    let (mut shortcut, _) = lent();
-    (1..MOST_OVERTAKEN).for_each(|_| shortcut.overtake());
+    let (mut shortcut, _) = lent_shortcut();
+    (1..MAX_CORE_CALLS).for_each(|_| shortcut.overtake());
     assert_eq!(call_child(&mut shortcut), Some(10));
     shortcut.overtake();
     assert_eq!(call_child(&mut shortcut), None);
@@ -86,11 +86,11 @@ fn numbers_lapse_before_the_peer_would_drop_them() {
 
 #[test]
 fn an_unhandled_call_stays_for_the_core() {
-    let (mut shortcut, _) = lent();
+    let (mut shortcut, _) = lent_shortcut();
     assert_eq!(call_child(&mut shortcut), Some(10));
     assert_eq!(answer(&mut shortcut, 10, Err(CallError::NotFound(child()))), None);
     shortcut.close();
-    assert!(call_child(&mut shortcut).is_none() && !takes(&mut shortcut, 6, true));
+    assert!(call_child(&mut shortcut).is_none() && !accepts_call(&mut shortcut, 6, true));
     assert_eq!(shortcut.abandon().collect::<Vec<_>>(), [('a', Reply::Call(Err(CallError::Gone(child()))))]);
 }
 
@@ -98,26 +98,26 @@ fn an_unhandled_call_stays_for_the_core() {
 fn the_core_continues_the_record_of_a_shortcut() {
     // The second count exceeds the numbers that a record remembers.
     for last in [20, 6_000] {
-        let ((mut shortcut, mut callers), peer) = (lent(), member("n2"));
-        assert!(!takes(&mut shortcut, 5, true));
+        let ((mut shortcut, mut callers), peer) = (lent_shortcut(), member("n2"));
+        assert!(!accepts_call(&mut shortcut, 5, true));
         for number in 6..=last {
-            assert!(takes(&mut shortcut, number, true) && !takes(&mut shortcut, number, true));
+            assert!(accepts_call(&mut shortcut, number, true) && !accepts_call(&mut shortcut, number, true));
         }
-        assert!(!takes(&mut shortcut, last + 1, false));
+        assert!(!accepts_call(&mut shortcut, last + 1, false));
         assert!(!shortcut.reply(NOW, 7, last, &REPLY, |_| false) && !shortcut.reply(NOW, 8, last, &REPLY, |_| true));
         assert!(shortcut.reply(NOW, 7, last, &REPLY, |_| true) && !shortcut.reply(NOW, 7, last, &REPLY, |_| true));
 
         callers.merge(&peer, shortcut.received.take().unwrap(), shortcut.delivered.iter().map(|(_, number)| *number));
-        assert!((5..=last).all(|number| !callers.is_first(&peer, number, false)));
-        let fates = callers.fates(NOW, &peer, Boot(1), &[6, last, last + 1]);
-        assert_eq!(fates, [(last, Fate::Answered(Ok(REPLY))), (last + 1, Fate::Missed)]);
+        assert!((5..=last).all(|number| !callers.record_if_new(&peer, number, false)));
+        let fates = callers.outcomes(NOW, &peer, Boot(1), &[6, last, last + 1]);
+        assert_eq!(fates, [(last, CallOutcome::Answered(Ok(REPLY))), (last + 1, CallOutcome::Missed)]);
     }
 }
 
 #[test]
 fn only_inputs_that_need_its_calls_concern_a_shortcut() {
-    let (mut shortcut, _) = lent();
-    assert!(call_child(&mut shortcut) == Some(10) && takes(&mut shortcut, 6, true));
+    let (mut shortcut, _) = lent_shortcut();
+    assert!(call_child(&mut shortcut) == Some(10) && accepts_call(&mut shortcut, 6, true));
     let hub = || shortcut.hub.clone();
     let inquiry = || HubMessage::CallInquiry(CallInquiry { first_boot: Boot(1), numbers: Vec::new(), repeat: false });
     let reply = |number| HubMessage::CallReply { number, reply: Ok(REPLY) };

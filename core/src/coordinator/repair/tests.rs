@@ -70,8 +70,7 @@ fn restoring_is_idempotent() {
     assert_eq!((later.registry().len(), later.saved_print()), (1, print));
 }
 
-/// A node must not return to a lineage (the most significant part of fencing tokens) that an operator's reset has
-/// replaced (check S5 in `simtests/README.md`).
+/// A node must not return to a lineage that an operator's reset has replaced (check S5 in `simtests/README.md`).
 #[test]
 fn early_tokens_use_the_saved_lineage() {
     let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: false };
@@ -102,7 +101,7 @@ fn invalid_parts_are_rejected_without_effect() {
     // An invalid boot is ignored, and the starts are still restored.
     let by = Member { boot: Boot(u64::MAX), ..part.by.clone() };
     assert_eq!(restore(&mut later, &SavedPart { by, ..part }), Ok(()));
-    assert_eq!((later.registry().len(), later.presence.clone().take_outlived()), (1, None));
+    assert_eq!((later.registry().len(), later.presence.clone().take_boot_to_exceed()), (1, None));
 }
 
 /// Restoring must apply all removals, even if there are more than one step normally handles.
@@ -139,7 +138,7 @@ fn large_contexts_span_several_parts() {
     let seen = |at, upto, beyond| WireSeen { origin: member(at), upto, beyond };
     let few = (0..9_000).map(|at| seen(at, 3, Vec::from([5, 7])));
     let seen = few.chain([seen(9_000, 1, (3..4_000).step_by(2).collect())]).collect();
-    let context = hub.context(&WireContext { seen, ..WireContext::default() });
+    let context = hub.context_from_wire(&WireContext { seen, ..WireContext::default() });
     hub.registry.join_context(&context);
     let mut saving = hub.begin_saving();
     let parts: Vec<SavedPart> = core::iter::from_fn(|| hub.save_part(&mut saving)).collect();
@@ -150,10 +149,10 @@ fn large_contexts_span_several_parts() {
         part.encode(&mut bytes).unwrap();
         assert_eq!(restore(&mut later, &SavedPart::decode(&bytes).unwrap()), Ok(()));
     }
-    let told = |hub: &Hub| {
+    let context_of = |hub: &Hub| {
         whole_context(&hub.presence, &hub.registry).into_iter().flat_map(|part| part.seen).collect::<Vec<_>>()
     };
-    assert_eq!(told(&later), told(&hub));
+    assert_eq!(context_of(&later), context_of(&hub));
     assert_eq!(later.sync.restored_context(), []);
 }
 
@@ -177,7 +176,7 @@ fn saving_tolerates_changes_between_parts() {
     let ids = before.map(|name| ChildId::new(name).unwrap());
     let options = crate::request::StopOptions { wait: false, ..crate::request::StopOptions::default() };
     ask(&mut hub, Request::Stop { hub: id.clone(), ids: ids[..4].to_vec(), options });
-    hub.mint_above(Boot(20));
+    hub.reissue_starts_above(Boot(20));
     (0..4).for_each(|at| start(&mut hub, &alloc::format!("later{at}")));
     parts.extend(core::iter::from_fn(|| hub.save_part(&mut saving)));
     assert!(parts.windows(2).all(|pair| pair[1].follows(&pair[0])) && parts.last().unwrap().is_last());
@@ -194,14 +193,14 @@ fn saving_tolerates_changes_between_parts() {
         parts[1..].iter().flat_map(|part| part.children()).filter(|spec| !ids.contains(&spec.id)).count();
     assert_eq!(others, listed);
 }
-/// If two incarnations created equal start ids (dots), each would treat the other's starts as removed.
+/// If two incarnations created equal dots, each would treat the other's starts as removed.
 #[test]
 fn incarnations_sharing_a_disk_mint_distinct_dots() {
     let by = Member { node: NodeId::new("n1").unwrap(), boot: Boot(50) };
     let seen = Vec::from([WireSeen { origin: by.clone(), upto: u64::MAX, beyond: Vec::new() }]);
     let context = WireContext { seen, ..WireContext::default() };
     let disk = SavedPart { by, context, entries: Vec::new(), ..saved() };
-    let mut lives = [(11, "y"), (12, "x")].map(|(boot, name)| {
+    let mut incarnations = [(11, "y"), (12, "x")].map(|(boot, name)| {
         let mut hub = hub("demo", boot);
         restore(&mut hub, &disk).unwrap();
         let spec = ChildSpec::new(ChildId::new(name).unwrap(), Kind::new("k").unwrap(), Vec::new());
@@ -210,10 +209,10 @@ fn incarnations_sharing_a_disk_mint_distinct_dots() {
         ask(&mut hub, Request::Start { hub: id, children: Vec::from([spec]), options });
         hub
     });
-    let other = lives[0].begin_saving();
-    let other = lives[0].save_part(&mut { other }).unwrap();
-    restore(&mut lives[1], &other).unwrap();
-    assert_eq!(lives[1].registry().len(), 2);
+    let other = incarnations[0].begin_saving();
+    let other = incarnations[0].save_part(&mut { other }).unwrap();
+    restore(&mut incarnations[1], &other).unwrap();
+    assert_eq!(incarnations[1].registry().len(), 2);
 }
 
 /// A new stream needs a new comparison, since the peer may have started a copy in between (check COLD in

@@ -3,16 +3,16 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Draw, Due, HostOf, Traffic, hub, name, words};
+use super::{Draw, Due, HostOf, Traffic, describe, hub, name};
 use crate::Time;
 use crate::driver::{ChildEvent, DialFailure, ExitReason, Input, LinkEvent, Reply, Request};
 use crate::id::{ChildId, Member};
 
 /// The maximum number of events in one run. The bounds that the host checks assume a short run.
-const MOST: usize = 250;
+const MAX_ACTS: usize = 250;
 /// The cap on simulated time. No real clock gets this far, and time arithmetic saturates at much later times, so that
 /// they would all be equal.
-const LAST: Time = Time(1 << 62);
+const MAX_TIME: Time = Time(1 << 62);
 
 /// One thing that happens to a host. An act names a child only for its words.
 #[derive(Clone)]
@@ -32,7 +32,7 @@ impl Draw<'_> {
     /// # Panics
     /// When the node breaks an invariant.
     pub fn act<T: TryFrom<Traffic>, R: TryFrom<Reply>>(&mut self, host: &mut HostOf<T, R>) -> bool {
-        if !self.begin_act(MOST) {
+        if !self.begin_act(MAX_ACTS) {
             return false;
         }
         host.traffic.clear();
@@ -42,7 +42,7 @@ impl Draw<'_> {
     }
 
     pub(super) fn carry_out<T: TryFrom<Traffic>, R: TryFrom<Reply>>(&mut self, act: Act, host: &mut HostOf<T, R>) {
-        self.note(words::act(host.now, host.node.member().node.clone(), act.clone()));
+        self.note(describe::act(host.now, host.node.member().node.clone(), act.clone()));
         match act {
             Act::Nothing => {}
             Act::Step(input) => host.step(input),
@@ -64,12 +64,12 @@ impl Draw<'_> {
             1..4 => Act::RunTo(host.node.next_timeout().unwrap_or(host.now).max(host.now)),
             4 => {
                 let spans = [1, 10, 300, 2_000, 10_000, 3_600_000, 1 << 40].map(Duration::from_millis);
-                Act::RunTo((host.now + self.one(&spans)).min(LAST))
+                Act::RunTo((host.now + self.one(&spans)).min(MAX_TIME))
             }
             5..9 => self.message_act(host),
             9 => {
                 let bytes = self.frame(&host.config, host.node.member()).into();
-                Act::Step(Input::Frame { from: self.someone(host), bytes })
+                Act::Step(Input::Frame { from: self.draw_peer(host), bytes })
             }
             10 | 11 => {
                 let member = self.member();
@@ -78,7 +78,7 @@ impl Draw<'_> {
                 Act::Step(Input::Link(LinkEvent::Up { member, addr, dialled: None, known }))
             }
             12 => {
-                let member = self.someone(host);
+                let member = self.draw_peer(host);
                 let addr = member.node.as_str().into();
                 let node = self.coin().then(|| self.node());
                 let reasons =
@@ -109,7 +109,7 @@ impl Draw<'_> {
 
     pub(super) fn message_act<T, R>(&mut self, host: &HostOf<T, R>) -> Act {
         let message = self.packet(&host.config, host.node.member());
-        Act::Step(Input::Message { from: self.someone(host), message })
+        Act::Step(Input::Message { from: self.draw_peer(host), message })
     }
 
     /// Takes one of the effects that await an answer.
@@ -134,7 +134,7 @@ impl Draw<'_> {
 
     /// Draws a peer: usually a known member, sometimes an arbitrary one. Never the host's own name, which the handshake
     /// would reject.
-    fn someone<T, R>(&mut self, host: &HostOf<T, R>) -> Member {
+    fn draw_peer<T, R>(&mut self, host: &HostOf<T, R>) -> Member {
         let me = &host.node.member().node;
         let known = host.node.members().into_iter().map(|info| info.member);
         let mut those: Vec<Member> = known.filter(|member| member.node != *me).collect();

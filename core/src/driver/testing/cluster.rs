@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::act::Act;
-use super::requests::LONGEST;
-use super::{Draw, Host, Machine, Network, Power, Reached, Traffic, hub, name, words};
+use super::requests::MAX_REQUEST_TIME;
+use super::{Draw, Host, Machine, Network, Power, Reached, Traffic, describe, hub, name};
 use crate::Time;
 use crate::config::{HubConfig, NodeConfig};
 use crate::driver::{Input, Request};
@@ -18,11 +18,11 @@ use crate::steering::Steer;
 /// The names that [`Draw::node`] draws.
 const NAMES: [&str; 4] = ["n1", "n2", "n3", "n4"];
 /// The maximum number of acts in one run.
-const MOST: usize = 120;
+const MAX_ACTS: usize = 120;
 /// How long the nodes may take to form the cluster.
-const FORMING: Duration = Duration::from_secs(60);
+const FORM_TIMEOUT: Duration = Duration::from_secs(60);
 /// How far time advances before a condition is checked again.
-const MOMENT: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Real nodes on a [`Network`] that have formed a hub and hold its quorum. Each is a [`Host`], and panics when its node
 /// breaks an invariant.
@@ -46,14 +46,14 @@ const MOMENT: Duration = Duration::from_millis(50);
 /// So a check that compares nodes, such as "one instance at a time", belongs in a simulation.
 #[derive(Debug)]
 pub struct Cluster {
-    network: Network<Seat>,
+    network: Network<PacedHost>,
     config: HubConfig,
     nodes: usize,
     forges: bool,
     /// How many processes have been started. Each gets a higher boot.
     processes: u64,
     /// The counts of the processes that have been replaced.
-    earlier: Reached,
+    replaced_counts: Reached,
 }
 
 impl Cluster {
@@ -67,13 +67,14 @@ impl Cluster {
         config.check().unwrap_or_else(|error| panic!("{error}"));
         let (config, mut network) = (HubConfig { id: hub(), first_start: true, ..config }, Network::new(0));
         network.latency = 200..2_000;
-        let mut cluster = Self { network, config, nodes, forges: false, processes: 0, earlier: Reached::default() };
+        let mut cluster =
+            Self { network, config, nodes, forges: false, processes: 0, replaced_counts: Reached::default() };
         for (at, node) in NAMES[..nodes].iter().enumerate() {
             let seat = cluster.start(at, true);
             cluster.network.add((*node).into(), seat);
         }
-        cluster.run_while(FORMING, |cluster| cluster.unformed().is_some());
-        if let Some(why) = cluster.unformed() {
+        cluster.run_while(FORM_TIMEOUT, |cluster| cluster.unformed_reason().is_some());
+        if let Some(why) = cluster.unformed_reason() {
             let rule = &cluster.config.partition;
             panic!("{nodes} nodes form no cluster under {rule}: change the rule or the number of nodes ({why})");
         }
@@ -93,7 +94,7 @@ impl Cluster {
 
     /// How far the run has got, on all nodes and across their restarts.
     pub fn reached(&self) -> Reached {
-        self.network.machines.iter().fold(self.earlier, |sum, seat| sum + seat.host.reached())
+        self.network.machines.iter().fold(self.replaced_counts, |sum, seat| sum + seat.host.reached())
     }
 
     /// Makes one thing happen: time passes, a node gets a request, a child is slow, fails or exits, a link is cut or
@@ -104,9 +105,9 @@ impl Cluster {
     /// When a node breaks an invariant.
     pub fn act(&mut self, draw: &mut Draw<'_>) -> bool {
         if draw.acts == 0 {
-            draw.note(words::setup(self.nodes, self.config.clone()));
+            draw.note(describe::setup(self.nodes, self.config.clone()));
         }
-        if !draw.begin_act(MOST) {
+        if !draw.begin_act(MAX_ACTS) {
             return false;
         }
         let (kind, at) = (draw.below(32), draw.below(self.nodes));
@@ -114,16 +115,16 @@ impl Cluster {
         match kind {
             0..11 => {
                 let span = Duration::from_millis(draw.one(&[1, 2, 4, 10, 30, 100, 400, 2_500]));
-                self.note(draw, move || format!("{span:?} pass."));
+                self.add_to_story(draw, move || format!("{span:?} pass."));
                 self.network.run(span);
             }
             11 | 12 => {
-                self.note(draw, || "All cuts heal.".into());
+                self.add_to_story(draw, || "All cuts heal.".into());
                 self.network.heal();
             }
             _ if self.network.power(at) != Power::Running => {
-                self.note(draw, move || format!("{node} restarts, without a disk."));
-                self.earlier = self.earlier + self.network.machines[at].host.reached();
+                self.add_to_story(draw, move || format!("{node} restarts, without a disk."));
+                self.replaced_counts = self.replaced_counts + self.network.machines[at].host.reached();
                 let seat = self.start(at, false);
                 self.network.replace(at, seat);
             }
@@ -131,12 +132,12 @@ impl Cluster {
             15 | 16 => {
                 let is_slow = kind == 15;
                 let pace = if is_slow { "only when an act says so" } else { "at once" };
-                self.note(draw, move || format!("The children on {node} now answer {pace}."));
+                self.add_to_story(draw, move || format!("The children on {node} now answer {pace}."));
                 self.network.with(at, |seat, _| seat.is_slow = is_slow);
             }
             _ => {
                 let (nodes, forges) = (self.nodes, self.forges);
-                self.network.with(at, |Seat { host, .. }, now| {
+                self.network.with(at, |PacedHost { host, .. }, now| {
                     host.run_to(now);
                     let act = match kind {
                         17..20 => Act::Ask(draw.start_request(host)),
@@ -174,7 +175,7 @@ impl Cluster {
             self.network.with(at, |seat, _| seat.is_slow = false);
         }
         let open = |cluster: &Self| cluster.hosts().map(Host::open_requests).sum::<usize>();
-        self.run_while(LONGEST, |cluster| open(cluster) > 0);
+        self.run_while(MAX_REQUEST_TIME, |cluster| open(cluster) > 0);
         assert_eq!(open(self), 0, "each request is answered by its deadline (S21)");
     }
 
@@ -183,36 +184,36 @@ impl Cluster {
         let (node, peer) = (NAMES[at], NAMES[other]);
         match draw.below(6) {
             0 => {
-                self.note(draw, move || format!("The link between {node} and {peer} closes."));
+                self.add_to_story(draw, move || format!("The link between {node} and {peer} closes."));
                 self.network.flap(at, other);
             }
             1 => {
-                self.note(draw, move || format!("The way from {node} to {peer} is cut."));
+                self.add_to_story(draw, move || format!("The way from {node} to {peer} is cut."));
                 self.network.cut_one_way(at, other);
             }
             2 | 3 => {
-                self.note(draw, move || format!("{node} is cut off."));
+                self.add_to_story(draw, move || format!("{node} is cut off."));
                 (0..self.nodes).filter(|other| *other != at).for_each(|other| self.network.cut(at, other));
             }
             4 => {
-                // A pause delays replies, so it must be shorter than the slack in `LONGEST`.
+                // A pause delays replies, so it must be shorter than the slack in `MAX_REQUEST_TIME`.
                 let span = Duration::from_millis(draw.one(&[20, 300, 1_500]));
-                self.note(draw, move || format!("{node} pauses for {span:?}."));
+                self.add_to_story(draw, move || format!("{node} pauses for {span:?}."));
                 self.network.pause(at, span);
             }
             _ => {
-                self.note(draw, move || format!("{node} crashes."));
+                self.add_to_story(draw, move || format!("{node} crashes."));
                 self.network.kill(at);
             }
         }
     }
 
-    fn note(&self, draw: &mut Draw<'_>, words: impl Fn() -> String + Send + 'static) {
-        draw.note(words::at(self.network.now, words));
+    fn add_to_story(&self, draw: &mut Draw<'_>, words: impl Fn() -> String + Send + 'static) {
+        draw.note(describe::timed_line(self.network.now, words));
     }
 
     /// A new process of the node at `at`, which has opened the hub.
-    fn start(&mut self, at: usize, first_start: bool) -> Seat {
+    fn start(&mut self, at: usize, first_start: bool) -> PacedHost {
         let mut node = NodeConfig::new(name(NAMES[at]), NAMES[at]);
         node.join = NAMES[..self.nodes].iter().map(|node| (*node).into()).collect();
         node.labels = ["l", "m"].iter().filter(|_| at.is_multiple_of(2)).collect();
@@ -221,18 +222,18 @@ impl Cluster {
         let mut host = Host::with_boot(node, boot, self.processes);
         (host.now, host.config) = (self.network.now, HubConfig { first_start, ..self.config.clone() });
         host.ask(Request::open_hub(host.config.clone()));
-        Seat { host, is_slow: false }
+        PacedHost { host, is_slow: false }
     }
 
     fn run_while(&mut self, most: Duration, goes_on: impl Fn(&Self) -> bool) {
         let end = self.network.now + most;
         while self.network.now < end && goes_on(self) {
-            self.network.run(MOMENT);
+            self.network.run(POLL_INTERVAL);
         }
     }
 
     /// Why the cluster has not formed yet.
-    fn unformed(&self) -> Option<String> {
+    fn unformed_reason(&self) -> Option<String> {
         self.hosts().find_map(|host| {
             let (node, hub) = (&host.node.member().node, host.node.hub(&hub())?);
             let (owners, is_settled) = (hub.owning_nodes(), hub.is_settled());
@@ -246,12 +247,12 @@ impl Cluster {
 
 /// A host whose children can be slow to answer, so that other acts fall into the middle of a start or a handover.
 #[derive(Debug)]
-struct Seat {
+struct PacedHost {
     host: Host,
     is_slow: bool,
 }
 
-impl Machine for Seat {
+impl Machine for PacedHost {
     fn member(&self) -> &Member {
         self.host.member()
     }

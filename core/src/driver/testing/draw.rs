@@ -22,15 +22,15 @@ pub struct Draw<'a> {
     #[cfg(panic = "unwind")]
     story: Story,
     shown: Vec<u64>,
-    /// The values from which boots (incarnation numbers of nodes) are drawn.
+    /// The values from which boots are drawn.
     boots: &'static [u64],
 }
 
 /// Boundary values that may overflow or be mistaken for a sentinel.
-const EDGES: [u64; 8] =
+const EDGE_VALUES: [u64; 8] =
     [u64::MAX, u64::MAX - 1, i64::MAX as u64, 1 << 62, 1 << 48, (1 << 48) - 1, u32::MAX as u64, (u32::MAX as u64) + 1];
 
-/// The boots (incarnation numbers) to draw from. `Boot::MAX` must stay last, because `with_room_for_boots` cuts it off.
+/// The boots to draw from. `Boot::MAX` must stay last, because `with_room_for_boots` cuts it off.
 const BOOTS: [u64; 11] = [1, 1, 1, 1, 2, 3, 0, 1 << 40, 1 << 62, u64::MAX, (1 << 62) - 1];
 
 impl<'a> Draw<'a> {
@@ -78,9 +78,9 @@ impl<'a> Draw<'a> {
 
     /// Remembers a number that the node has used, so that [`Draw::number`] can return it later.
     pub fn show(&mut self, number: u64) {
-        const MOST: usize = 16;
+        const MAX_SHOWN: usize = 16;
         if !self.shown.contains(&number) {
-            if self.shown.len() == MOST {
+            if self.shown.len() == MAX_SHOWN {
                 self.shown.remove(0);
             }
             self.shown.push(number);
@@ -124,7 +124,7 @@ impl<'a> Draw<'a> {
         match self.byte() {
             small @ 0..=143 => u64::from(small % 6),
             known @ 144..=215 if !self.shown.is_empty() => self.shown[usize::from(known) % self.shown.len()],
-            edge @ 216..=239 => EDGES[usize::from(edge) % EDGES.len()],
+            edge @ 216..=239 => EDGE_VALUES[usize::from(edge) % EDGE_VALUES.len()],
             _ => u64::from_le_bytes([(); 8].map(|()| self.byte())),
         }
     }
@@ -146,7 +146,7 @@ impl<'a> Draw<'a> {
         name(self.one(&names))
     }
 
-    /// Draws a boot (a node's incarnation number): most often 1, sometimes an extreme value.
+    /// Draws a boot: most often 1, sometimes an extreme value.
     pub fn boot(&mut self) -> Boot {
         Boot(self.one(self.boots))
     }

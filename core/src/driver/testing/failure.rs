@@ -16,9 +16,9 @@ use std::panic::{self, AssertUnwindSafe, PanicHookInfo};
 use std::sync::{Mutex, Once};
 
 /// The most runs of the target in one call of [`shrink`].
-const MOST_RUNS: usize = 3_000;
+const MAX_RUNS: usize = 3_000;
 /// The most characters that are printed of an act. A forged message can have thousands.
-const WIDTH: usize = 240;
+const MAX_ACT_WIDTH: usize = 240;
 
 /// Each act's words, and how many bytes of the input were left once the act was drawn.
 type Acts = Mutex<Vec<(Box<dyn Display + Send>, usize)>>;
@@ -74,10 +74,10 @@ pub struct Failure {
     bytes: Vec<u8>,
     message: String,
     /// The place of the panic in the source, which distinguishes failures.
-    place: String,
+    location: String,
     acts: Vec<String>,
     /// For each act, how many bytes follow it.
-    left: Vec<usize>,
+    bytes_left: Vec<usize>,
 }
 
 impl Failure {
@@ -104,29 +104,30 @@ impl Failure {
         Self {
             bytes: Vec::new(),
             message,
-            place: panic.location().map(ToString::to_string).unwrap_or_default(),
+            location: panic.location().map(ToString::to_string).unwrap_or_default(),
             acts,
-            left,
+            bytes_left: left,
         }
     }
 
     fn write_acts(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.acts.iter().try_for_each(|act| match act.char_indices().nth(WIDTH).filter(|_| !f.alternate()) {
+        self.acts.iter().try_for_each(|act| match act.char_indices().nth(MAX_ACT_WIDTH).filter(|_| !f.alternate()) {
             Some((end, _)) => writeln!(f, "  {}…", &act[..end]),
             None => writeln!(f, "  {act}"),
         })
     }
 
     /// The offsets at which the input and its acts begin or end.
-    fn between_acts(&self) -> Vec<usize> {
+    fn act_boundaries(&self) -> Vec<usize> {
         let len = self.bytes.len();
-        let mut cuts: Vec<usize> = self.left.iter().map(|left| len.saturating_sub(*left)).chain([0, len]).collect();
+        let mut cuts: Vec<usize> =
+            self.bytes_left.iter().map(|left| len.saturating_sub(*left)).chain([0, len]).collect();
         cuts.sort_unstable();
         cuts.dedup();
         cuts
     }
 
-    fn between_bytes(&self) -> Vec<usize> {
+    fn byte_boundaries(&self) -> Vec<usize> {
         (0..=self.bytes.len()).collect()
     }
 }
@@ -134,7 +135,7 @@ impl Failure {
 impl Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.write_acts(f)?;
-        write!(f, "panicked at {}:\n{}\nThe input has {} bytes: ", self.place, self.message, self.bytes.len())?;
+        write!(f, "panicked at {}:\n{}\nThe input has {} bytes: ", self.location, self.message, self.bytes.len())?;
         self.bytes.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
     }
 }
@@ -153,9 +154,9 @@ pub fn shrink(bytes: &[u8], mut target: impl FnMut(&[u8])) -> Option<Failure> {
     let best = attempt(bytes.to_vec(), &mut target)?;
     let mut shrinker = Shrinker { target: &mut target, best, runs: 1 };
     let remove: Edit = |bytes, range| drop(bytes.drain(range));
-    while shrinker.pass(Failure::between_acts, remove)
-        || shrinker.pass(Failure::between_bytes, |bytes, range| bytes[range].fill(0))
-        || shrinker.pass(Failure::between_bytes, remove)
+    while shrinker.pass(Failure::act_boundaries, remove)
+        || shrinker.pass(Failure::byte_boundaries, |bytes, range| bytes[range].fill(0))
+        || shrinker.pass(Failure::byte_boundaries, remove)
     {}
     Some(shrinker.best)
 }
@@ -185,10 +186,10 @@ impl Shrinker<'_> {
         while size > 1 {
             size = size.div_ceil(2);
             let mut end = cuts.len() - 1;
-            while end > 0 && self.runs < MOST_RUNS {
+            while end > 0 && self.runs < MAX_RUNS {
                 let (start, mut bytes) = (end.saturating_sub(size), self.best.bytes.clone());
                 edit(&mut bytes, cuts[start]..cuts[end]);
-                if bytes != self.best.bytes && self.keeps(bytes) {
+                if bytes != self.best.bytes && self.try_candidate(bytes) {
                     (cuts, has_shrunk) = (cuts_of(&self.best), true);
                 }
                 end = start.min(cuts.len() - 1);
@@ -197,9 +198,9 @@ impl Shrinker<'_> {
         has_shrunk
     }
 
-    fn keeps(&mut self, bytes: Vec<u8>) -> bool {
+    fn try_candidate(&mut self, bytes: Vec<u8>) -> bool {
         self.runs += 1;
-        let is_better = |next: &Failure| next.place == self.best.place && next.acts.len() <= self.best.acts.len();
+        let is_better = |next: &Failure| next.location == self.best.location && next.acts.len() <= self.best.acts.len();
         attempt(bytes, self.target).filter(is_better).map(|next| self.best = next).is_some()
     }
 }

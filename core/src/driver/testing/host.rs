@@ -17,13 +17,13 @@ use crate::{MemberInfo, MemberState, Node, Time};
 use bytes::Bytes;
 
 use super::instances::Instances;
-use super::requests::LONGEST;
-use super::{Draw, Machine, Newest, Reached, Traffic, hub, name, words};
+use super::requests::MAX_REQUEST_TIME;
+use super::{Draw, Machine, Newest, Reached, Traffic, describe, hub, name};
 
 /// The most effects that one step of the node may produce. A test cluster is small, so more than this fails the test.
-const MOST_EFFECTS: usize = 1_000;
+const MAX_EFFECTS: usize = 1_000;
 /// An upper bound on the ticks that the node may request without time advancing.
-const MOST_TICKS: usize = 500;
+const MAX_TICKS: usize = 500;
 
 /// An effect whose answer the node awaits; see [`Host::answer`]. An instance is named by its hub and sequence number.
 #[derive(Clone, Debug)]
@@ -88,14 +88,14 @@ pub struct HostOf<T, R> {
     pub(super) config: HubConfig,
     fingerprint: Fingerprint,
     instances: Instances,
-    open: BTreeMap<RequestId, Vec<(ChildId, u64)>>,
+    open_requests: BTreeMap<RequestId, Vec<(ChildId, u64)>>,
     requests: u64,
     versions: u64,
     stopped: BTreeSet<u64>,
     boots: BTreeMap<NodeId, Boot>,
     reached: Reached,
     /// The standbys that have accepted a state, and do not serve yet.
-    heirs: BTreeSet<(HubId, u64)>,
+    standbys_with_state: BTreeSet<(HubId, u64)>,
     /// Checks that the registry never goes back to an older instance. Mark honest members with [`Newest::trust`].
     pub newest: Newest,
 }
@@ -113,7 +113,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         node.join = draw.some(|draw| draw.node().as_str().into());
         let mut host = Self::new(node, u64::from(draw.byte()));
         host.config = HubConfig { id: hub(), ..config };
-        draw.note(words::setup(1, host.config.clone()));
+        draw.note(describe::setup(1, host.config.clone()));
         host.ask(Request::open_hub(host.config.clone()));
         host
     }
@@ -123,7 +123,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
     /// # Panics
     /// When a drawn request is still open after its deadline.
     pub fn finish(&mut self) {
-        self.quiet(LONGEST);
+        self.quiet(MAX_REQUEST_TIME);
         assert_eq!(self.open_requests(), 0, "each request is answered by its deadline (S21)");
     }
 
@@ -150,7 +150,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
             states: Vec::new(),
             fingerprint: Fingerprint::default(),
             instances: Instances::default(),
-            open: BTreeMap::new(),
+            open_requests: BTreeMap::new(),
             requests: 0,
             // Start the counter of spec versions at an offset that depends on the seed, so that hosts with different
             // seeds never share a version.
@@ -158,7 +158,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
             stopped: BTreeSet::new(),
             boots: BTreeMap::new(),
             reached: Reached::default(),
-            heirs: BTreeSet::new(),
+            standbys_with_state: BTreeSet::new(),
             config: HubConfig::new(hub()),
             newest,
         }
@@ -181,7 +181,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
 
     /// How many requests have no reply yet.
     pub fn open_requests(&self) -> usize {
-        self.open.len()
+        self.open_requests.len()
     }
 
     /// The children that have an instance on this node, including instances that are still starting.
@@ -217,7 +217,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
             let shown = |id: &ChildId| version(&*self.node.hub(hub)?.registry().lookup(id)?.spec?);
             stops.extend(ids.iter().filter_map(|id| Some((id.clone(), shown(id)?))));
         }
-        self.open.insert(id, stops);
+        self.open_requests.insert(id, stops);
         self.step(Input::Request { id, request });
         id
     }
@@ -228,12 +228,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         let mut ticks = 0;
         while self.node.next_timeout().is_some_and(|at| at <= self.now) {
             ticks += 1;
-            assert!(
-                ticks < MOST_TICKS,
-                "at {} it is to be woken at {:?}, for ever",
-                self.now,
-                self.node.next_timeout()
-            );
+            assert!(ticks < MAX_TICKS, "at {} it is to be woken at {:?}, for ever", self.now, self.node.next_timeout());
             self.step(Input::Tick);
         }
     }
@@ -244,7 +239,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         let may_shrink = Newest::can_shrink(&input);
         self.node.step(self.now, input, &mut effects);
         self.fingerprint.add(&effects);
-        assert!(effects.len() <= MOST_EFFECTS, "{} effects of one step", effects.len());
+        assert!(effects.len() <= MAX_EFFECTS, "{} effects of one step", effects.len());
         // As in a real driver, probes (small, urgent messages such as keep-alives) are sent before the other messages
         // of the same step.
         let (probes, rest): (Vec<_>, Vec<_>) =
@@ -263,7 +258,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
             Effect::Start { hub, spec, pid, .. } => self.check_start(&hub, &spec, &pid),
             Effect::GiveState { state, .. } => self.states.push(state),
             Effect::Serve { hub, sequence, .. } => {
-                self.reached.moved_states += usize::from(self.heirs.remove(&(hub, sequence)))
+                self.reached.moved_states += usize::from(self.standbys_with_state.remove(&(hub, sequence)))
             }
             Effect::Hook { event: HookEvent::QuorumLost { .. }, .. } => self.reached.lost_quorums += 1,
             Effect::Reply { id, reply } => self.answered(id, reply),
@@ -277,7 +272,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         let mut bytes = Vec::new();
         encode(&message.0, &mut bytes).unwrap_or_else(|error| panic!("{error}: {message:?}"));
         let read = decode(&bytes).unwrap_or_else(|error| panic!("{error}: {message:?}"));
-        assert_eq!(read, message.0, "what is sent is what is read");
+        assert_eq!(read, message.0, "a sent message must decode to itself");
         assert_ne!(to, *self.node.member(), "a node sends to itself");
         self.traffic.extend(T::try_from(Traffic::Send(to, message)).ok());
     }
@@ -291,7 +286,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
     }
 
     fn answered(&mut self, id: RequestId, reply: Reply) {
-        let stops = self.open.remove(&id);
+        let stops = self.open_requests.remove(&id);
         let stops = stops.unwrap_or_else(|| panic!("an answer to nothing that is open (S21): {reply:?}"));
         self.reached.answered_calls += usize::from(matches!(reply, Reply::Call(Ok(_))));
         if let Reply::Stop(Ok(_)) = reply {
@@ -340,7 +335,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         match (instance, &event) {
             (Some(_), ChildEvent::Started) => self.reached.instances += 1,
             (Some(instance), ChildEvent::StateTaken { result: Ok(()) }) if !instance.serves => {
-                self.heirs.insert((hub.clone(), sequence));
+                self.standbys_with_state.insert((hub.clone(), sequence));
             }
             _ => {}
         }
@@ -351,8 +346,8 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
     }
 
     fn check(&mut self) {
-        // Check that a member's boot (incarnation number) never decreases. Do so only for members that are up or
-        // suspect: the boot of any other member may come from false gossip.
+        // Check that a member's boot never decreases. Do so only for members that are up or suspect: the boot of any
+        // other member may come from false gossip.
         let up = |info: &MemberInfo| matches!(info.state, MemberState::Up | MemberState::Suspect);
         for info in self.node.members().into_iter().filter(up) {
             let before = self.boots.insert(info.member.node.clone(), info.member.boot);
@@ -381,7 +376,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
     /// Runs until no request is open, for at most `span`, and answers every effect with success.
     pub fn quiet(&mut self, span: Duration) {
         let end = self.now + span;
-        while self.now < end && !self.open.is_empty() {
+        while self.now < end && !self.open_requests.is_empty() {
             while let Some(due) = self.due.pop_front() {
                 self.answer(due, 0);
             }

@@ -28,7 +28,7 @@ pub struct Instance {
     pub up: bool,
     pub(super) frozen: bool,
     /// Whether the instance has received its predecessor's state.
-    given: bool,
+    has_received_state: bool,
 }
 
 /// A model of one node's instances. The test decides when and how they answer. **Unstable**, like everything that the
@@ -57,7 +57,8 @@ impl Instances {
                 let id = spec.id.clone();
                 assert!(self.children.insert((hub.clone(), id.clone())), "a second instance of {id}, {pid} (LOCAL)");
                 let (up, ending, frozen, given) = (false, false, false, false);
-                let instance = Instance { id, pid: pid.clone(), up, ending, frozen, serves: !standby, given };
+                let instance =
+                    Instance { id, pid: pid.clone(), up, ending, frozen, serves: !standby, has_received_state: given };
                 assert!(self.all.insert((hub.clone(), pid.sequence), instance).is_none(), "{pid} was there before");
                 return Some(Due::Start(hub.clone(), pid.sequence));
             }
@@ -77,8 +78,8 @@ impl Instances {
                 let instance = self.instance(hub, id, *sequence);
                 assert!(instance.up, "{id} is given a state before it is up");
                 if *why == StateUse::Handover {
-                    assert!(!instance.serves && !instance.given, "{id} is given a second state (S16)");
-                    instance.given = true;
+                    assert!(!instance.serves && !instance.has_received_state, "{id} is given a second state (S16)");
+                    instance.has_received_state = true;
                 }
                 return Some(Due::Give(hub.clone(), *sequence));
             }

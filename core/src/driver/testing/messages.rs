@@ -225,7 +225,7 @@ impl Draw<'_> {
             answer: self.coin(),
             attributes: self.attributes(),
             memory: self.memory(),
-            known: (self.byte() > 239).then(|| self.life()),
+            known: (self.byte() > 239).then(|| self.incarnation()),
         }
     }
 
@@ -254,14 +254,14 @@ impl Draw<'_> {
         WireMemory { known: self.known(), names: self.some(Self::node), losses }
     }
 
-    fn life(&mut self) -> WireLife {
+    fn incarnation(&mut self) -> WireLife {
         WireLife { member: self.member(), mints: self.boot(), forgotten: self.coin() }
     }
 
     fn context(&mut self) -> WireContext {
         let seen =
             |draw: &mut Self| WireSeen { origin: draw.member(), upto: draw.number(), beyond: draw.some(Self::number) };
-        WireContext { seen: self.some(seen), lives: self.number(), names: self.some(Self::life) }
+        WireContext { seen: self.some(seen), lives: self.number(), names: self.some(Self::incarnation) }
     }
 
     fn dot(&mut self) -> WireDot {

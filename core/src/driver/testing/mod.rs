@@ -44,6 +44,7 @@ mod act;
 mod cluster;
 mod draw;
 // A program without `std` cannot unwind, and can still use the rest.
+mod describe;
 #[cfg(panic = "unwind")]
 mod failure;
 mod host;
@@ -55,7 +56,6 @@ mod network;
 mod newest;
 mod reached;
 mod requests;
-mod words;
 
 pub use cluster::Cluster;
 pub use draw::{Draw, hub, name};

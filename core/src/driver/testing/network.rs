@@ -15,7 +15,7 @@ use crate::protocol::Message;
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a machine that `Network::starve` has slowed down runs between two pauses.
-const MOMENT: Duration = Duration::from_millis(5);
+const STARVED_RUN_TIME: Duration = Duration::from_millis(5);
 const RETRANSMISSION: Duration = Duration::from_millis(200);
 /// The limit on events at one instant. Reaching it indicates a livelock.
 const MAX_EVENTS_AT_ONCE: usize = 20_000;
@@ -24,7 +24,7 @@ const MAX_EVENTS_AT_ONCE: usize = 20_000;
 pub trait Machine {
     /// The member that this machine claims to be.
     fn member(&self) -> &Member;
-    /// The highest boot (incarnation number) that this machine knows for `node`. It is sent in the handshake.
+    /// The highest boot that this machine knows for `node`. It is sent in the handshake.
     fn known_boot(&self, node: &NodeId) -> Option<Boot>;
     /// When the machine needs its next tick.
     fn next_timeout(&self) -> Option<Time>;
@@ -60,7 +60,7 @@ pub enum Power {
 
 /// The network's state for one machine.
 #[derive(Debug, Default)]
-struct Site {
+struct MachineState {
     addr: Addr,
     power: Power,
     /// Counts restarts, so that a link event does not reach a later process.
@@ -82,7 +82,7 @@ struct End {
     member: Member,
     process: u32,
     /// The arrival time of the latest frame sent to this end. Later frames never arrive before it.
-    last: Time,
+    last_arrival_at: Time,
 }
 
 impl Link {
@@ -118,10 +118,10 @@ pub struct Network<M> {
     pub loss: u32,
     /// Whether `loss` applies to all messages, not only to membership datagrams.
     pub lose_all: bool,
-    sites: Vec<Site>,
+    machine_states: Vec<MachineState>,
     links: Vec<Link>,
     /// The machines that have had a link under each node name, so that a send need not search all links.
-    named: BTreeSet<(NodeId, usize)>,
+    machines_by_name: BTreeSet<(NodeId, usize)>,
     queue: BTreeMap<(Time, u64), (usize, Event)>,
     sequence: u64,
     pub(crate) rng: ChaCha8Rng,
@@ -140,9 +140,9 @@ impl<M: Machine> Network<M> {
             latency: 0..1,
             loss: 0,
             lose_all: false,
-            sites: Vec::new(),
+            machine_states: Vec::new(),
             links: Vec::new(),
-            named: BTreeSet::new(),
+            machines_by_name: BTreeSet::new(),
             queue: BTreeMap::new(),
             sequence: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),
@@ -155,7 +155,7 @@ impl<M: Machine> Network<M> {
     pub fn add(&mut self, addr: Addr, machine: M) -> usize {
         let at = self.machines.len();
         self.machines.push(machine);
-        self.sites.push(Site { addr, ..Site::default() });
+        self.machine_states.push(MachineState { addr, ..MachineState::default() });
         self.with(at, |_, _| ());
         at
     }
@@ -174,9 +174,9 @@ impl<M: Machine> Network<M> {
             }
         }
         if let Some(next) = self.machines[at].next_timeout().map(|next| next.max(self.now))
-            && self.sites[at].tick.is_none_or(|tick| tick > next)
+            && self.machine_states[at].tick.is_none_or(|tick| tick > next)
         {
-            self.sites[at].tick = Some(next);
+            self.machine_states[at].tick = Some(next);
             self.push(next, at, Event::Tick);
         }
         result
@@ -197,30 +197,30 @@ impl<M: Machine> Network<M> {
 
     /// Whether a machine runs.
     pub fn power(&self, at: usize) -> Power {
-        self.sites[at].power
+        self.machine_states[at].power
     }
 
     /// The machines that run.
     pub fn running(&self) -> impl Iterator<Item = usize> {
-        (0..self.sites.len()).filter(|at| self.power(*at) == Power::Running)
+        (0..self.machine_states.len()).filter(|at| self.power(*at) == Power::Running)
     }
 
     /// The member (node name and incarnation) that machine `other` claimed to be in its handshake with machine `at`, if
     /// they have a link.
     pub fn peer(&self, at: usize, other: usize) -> Option<&Member> {
-        Some(&self.links[*self.sites[at].links.get(&other)?].other(at).member)
+        Some(&self.links[*self.machine_states[at].links.get(&other)?].other(at).member)
     }
 
     /// Ends a machine's process. Its host closes the links.
     pub fn kill(&mut self, at: usize) {
-        self.sites[at].power = Power::Killed;
-        core::mem::take(&mut self.sites[at].links).into_values().for_each(|link| self.close(at, link));
+        self.machine_states[at].power = Power::Killed;
+        core::mem::take(&mut self.machine_states[at].links).into_values().for_each(|link| self.close(at, link));
     }
 
     /// Switches a machine's host off. Its links stay open at the other ends.
     pub fn silence(&mut self, at: usize) {
-        self.sites[at].power = Power::Silent;
-        self.sites[at].links.clear();
+        self.machine_states[at].power = Power::Silent;
+        self.machine_states[at].links.clear();
     }
 
     /// Replaces the machine at index `at` with `machine`, as a new process. Kills the old process first if it is
@@ -229,19 +229,19 @@ impl<M: Machine> Network<M> {
         if self.power(at) == Power::Running {
             self.kill(at);
         }
-        let site = &mut self.sites[at];
+        let site = &mut self.machine_states[at];
         (site.power, site.process, site.tick) = (Power::Running, site.process + 1, None);
         self.with(at, |old, _| *old = machine);
     }
 
     /// Holds a machine's inputs back for a time.
     pub fn pause(&mut self, at: usize, span: Duration) {
-        self.sites[at].paused = Some(self.now + span);
+        self.machine_states[at].paused = Some(self.now + span);
     }
 
     /// Pauses a machine repeatedly, for up to `span` each time, as an overloaded processor does. `None` turns this off.
     pub fn starve(&mut self, at: usize, span: Option<Duration>) {
-        self.sites[at].starved = span.filter(|span| !span.is_zero());
+        self.machine_states[at].starved = span.filter(|span| !span.is_zero());
     }
 
     /// Closes the link between two machines, and refuses their dials to each other from now on.
@@ -252,7 +252,7 @@ impl<M: Machine> Network<M> {
 
     /// Closes the link between two machines, at both ends.
     pub fn flap(&mut self, one: usize, other: usize) {
-        let Some(&link) = self.sites[one].links.get(&other) else { return };
+        let Some(&link) = self.machine_states[one].links.get(&other) else { return };
         self.close(one, link);
         self.close(other, link);
     }
@@ -285,21 +285,21 @@ impl<M: Machine> Network<M> {
         let end = |at: usize| End {
             at,
             member: self.machines[at].member().clone(),
-            process: self.sites[at].process,
-            last: later,
+            process: self.machine_states[at].process,
+            last_arrival_at: later,
         };
         self.links.push(Link([end(from), end(to)]));
-        self.named.extend([from, to].map(|at| (self.machines[at].member().node.clone(), at)));
+        self.machines_by_name.extend([from, to].map(|at| (self.machines[at].member().node.clone(), at)));
         for (at, other, when) in [(to, from, self.now), (from, to, later)] {
-            let (member, addr) = (self.machines[other].member().clone(), self.sites[other].addr.clone());
+            let (member, addr) = (self.machines[other].member().clone(), self.machine_states[other].addr.clone());
             let known = self.machines[other].known_boot(&self.machines[at].member().node);
             let dialled = (at == from).then(|| addr.clone());
-            let (process, event) = (self.sites[at].process, LinkEvent::Up { member, addr, dialled, known });
+            let (process, event) = (self.machine_states[at].process, LinkEvent::Up { member, addr, dialled, known });
             self.push(when, at, Event::Link { process, link: Some(link), event });
         }
     }
 
-    fn passes(&self, from: usize, to: usize) -> bool {
+    fn can_reach(&self, from: usize, to: usize) -> bool {
         self.power(to) != Power::Silent && !self.cut.contains(&(from, to))
     }
 
@@ -313,7 +313,7 @@ impl<M: Machine> Network<M> {
     }
 
     fn step(&mut self, at: usize, event: Event) {
-        let is_stale = matches!(event, Event::Tick) && self.sites[at].tick.is_none_or(|due| due > self.now);
+        let is_stale = matches!(event, Event::Tick) && self.machine_states[at].tick.is_none_or(|due| due > self.now);
         if is_stale || self.power(at) != Power::Running {
             return;
         }
@@ -321,14 +321,14 @@ impl<M: Machine> Network<M> {
             && let Some(until) = self.paused_until(at)
         {
             if matches!(event, Event::Tick) {
-                self.sites[at].tick = Some(until);
+                self.machine_states[at].tick = Some(until);
             }
             return self.push(until, at, event);
         }
         let input = match event {
-            Event::Tick => self.sites[at].tick.take().map(|_| Input::Tick),
+            Event::Tick => self.machine_states[at].tick.take().map(|_| Input::Tick),
             Event::Dialled(addr) => return self.dial(at, addr),
-            Event::Link { process, .. } if process != self.sites[at].process => None,
+            Event::Link { process, .. } if process != self.machine_states[at].process => None,
             Event::Link { link, event, .. } => self.link_event(at, link, event),
             Event::Frame { link, message } => self.frame(at, link, message),
         };
@@ -338,9 +338,9 @@ impl<M: Machine> Network<M> {
     }
 
     fn paused_until(&mut self, at: usize) -> Option<Time> {
-        let site = &mut self.sites[at];
+        let site = &mut self.machine_states[at];
         if let Some(most) = site.starved
-            && site.paused.is_none_or(|until| until + MOMENT <= self.now)
+            && site.paused.is_none_or(|until| until + STARVED_RUN_TIME <= self.now)
         {
             site.paused = Some(self.now + self.rng.random_range(Duration::ZERO..most));
         }
@@ -348,7 +348,7 @@ impl<M: Machine> Network<M> {
     }
 
     fn link_event(&mut self, at: usize, link: Option<usize>, event: LinkEvent) -> Option<Input> {
-        let site = &mut self.sites[at];
+        let site = &mut self.machine_states[at];
         if let Some(link) = link {
             let other = self.links[link].other(at).at;
             match event {
@@ -363,7 +363,7 @@ impl<M: Machine> Network<M> {
 
     fn frame(&mut self, at: usize, link: usize, message: Packet) -> Option<Input> {
         let sender = self.links[link].other(at);
-        if self.sites[at].links.get(&sender.at) != Some(&link) {
+        if self.machine_states[at].links.get(&sender.at) != Some(&link) {
             return None;
         }
         if self.cut.contains(&(sender.at, at)) {
@@ -374,8 +374,9 @@ impl<M: Machine> Network<M> {
     }
 
     fn link_to(&self, at: usize, member: &Member) -> Option<usize> {
-        let others = self.named.range((member.node.clone(), 0)..).take_while(|(node, _)| *node == member.node);
-        let mut links = others.filter_map(|(_, other)| self.sites[at].links.get(other).copied());
+        let others =
+            self.machines_by_name.range((member.node.clone(), 0)..).take_while(|(node, _)| *node == member.node);
+        let mut links = others.filter_map(|(_, other)| self.machine_states[at].links.get(other).copied());
         links.find(|link| self.links[*link].other(at).member == *member)
     }
 
@@ -388,15 +389,15 @@ impl<M: Machine> Network<M> {
         let arrival = self.arrival();
         let Link([opener, other]) = &mut self.links[link];
         let end = if opener.at == from { other } else { opener };
-        end.last = end.last.max(arrival);
-        let (arrival, at) = (end.last, end.at);
+        end.last_arrival_at = end.last_arrival_at.max(arrival);
+        let (arrival, at) = (end.last_arrival_at, end.at);
         self.push(arrival, at, Event::Frame { link, message });
     }
 
     fn hang_up(&mut self, at: usize, member: Member) {
         let Some(link) = self.link_to(at, &member) else { return };
-        self.sites[at].links.remove(&self.links[link].other(at).at);
-        let (process, event) = (self.sites[at].process, LinkEvent::Down { member });
+        self.machine_states[at].links.remove(&self.links[link].other(at).at);
+        let (process, event) = (self.machine_states[at].process, LinkEvent::Down { member });
         self.push(self.now, at, Event::Link { process, link: None, event });
         self.close(at, link);
     }
@@ -404,7 +405,7 @@ impl<M: Machine> Network<M> {
     /// Machine `at` has closed its end of the link. The other end notices, unless that direction is cut.
     fn close(&mut self, at: usize, link: usize) {
         let End { at: other, process, .. } = *self.links[link].other(at);
-        if self.passes(at, other) {
+        if self.can_reach(at, other) {
             let (event, arrival) =
                 (LinkEvent::Down { member: self.links[link].end(at).member.clone() }, self.arrival());
             self.push(arrival, other, Event::Link { process, link: Some(link), event });
@@ -412,10 +413,10 @@ impl<M: Machine> Network<M> {
     }
 
     fn dial(&mut self, from: usize, addr: Addr) {
-        let (reason, node) = match self.sites.iter().position(|site| site.addr == addr) {
+        let (reason, node) = match self.machine_states.iter().position(|site| site.addr == addr) {
             None => (DialFailure::Refused, None),
             Some(to) if to == from => (DialFailure::Myself, None),
-            Some(to) if !(self.passes(from, to) && self.passes(to, from)) => (DialFailure::Unreachable, None),
+            Some(to) if !(self.can_reach(from, to) && self.can_reach(to, from)) => (DialFailure::Unreachable, None),
             Some(to) if self.power(to) == Power::Killed || self.refusing.contains(&(from, to)) => {
                 (DialFailure::Refused, None)
             }
@@ -425,14 +426,14 @@ impl<M: Machine> Network<M> {
             Some(to) => return self.connect(from, to),
         };
         let time = if reason == DialFailure::Unreachable { self.now + DIAL_TIMEOUT } else { self.arrival() };
-        let (process, event) = (self.sites[from].process, LinkEvent::Failed { addr, reason, node });
+        let (process, event) = (self.machine_states[from].process, LinkEvent::Failed { addr, reason, node });
         self.push(time, from, Event::Link { process, link: None, event });
     }
 
     /// Whether a dial would duplicate an existing link. If two machines dial each other, the link opened by the machine
     /// with the lower index is kept.
     fn is_duplicate(&self, from: usize, to: usize) -> bool {
-        let Some(link) = self.sites[to].links.get(&from) else { return false };
-        self.sites[from].links.get(&to) == Some(link) && (from > to || self.links[*link].0[0].at == from)
+        let Some(link) = self.machine_states[to].links.get(&from) else { return false };
+        self.machine_states[from].links.get(&to) == Some(link) && (from > to || self.links[*link].0[0].at == from)
     }
 }

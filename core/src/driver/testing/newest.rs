@@ -1,6 +1,6 @@
-//! Checks invariant S9 of `simtests/README.md`: while a hub's view (its list of members) is unchanged, the registry
-//! never reverts to an older instance of a child on the same member. Also checks that the cluster size on which leases
-//! rest shrinks only because of a message or an operator's request.
+//! Checks invariant S9 of `simtests/README.md`: while a hub's view is unchanged, the registry never reverts to an older
+//! instance of a child on the same member. Also checks that the cluster size on which leases rest shrinks only because
+//! of a message or an operator's request.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -16,8 +16,8 @@ use crate::{Hub, Node};
 /// the test does not forge).
 #[derive(Debug, Default)]
 pub struct Newest {
-    /// The nodes in whose name no message was forged. Only their rows (the registry's records of their instances) are
-    /// checked, since a forged message may retract a row.
+    /// The nodes in whose name no message was forged. Only their rows are checked, since a forged message may retract a
+    /// row.
     honest: BTreeSet<NodeId>,
     views: BTreeMap<HubId, u64>,
     rows: BTreeMap<(HubId, ChildId, NodeId), (Boot, u64)>,

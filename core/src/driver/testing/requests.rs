@@ -103,4 +103,4 @@ impl Draw<'_> {
 }
 
 /// The longest that a drawn request may stay open: the longest drawn timeout, plus slack to process it.
-pub(super) const LONGEST: Duration = Duration::from_secs(12);
+pub(super) const MAX_REQUEST_TIME: Duration = Duration::from_secs(12);

@@ -10,7 +10,7 @@ use super::*;
 use crate::id::Boot;
 
 const CHILD: u64 = 7;
-const THREE: Rule = Rule { epoch: 0, needed: 3 };
+const QUORUM_OF_THREE: QuorumRule = QuorumRule { quorum_epoch: 0, needed: 3 };
 
 fn member(at: usize, boot: u64) -> Member {
     Member { node: NodeId::new(format!("n{at}")).unwrap(), boot: Boot(boot) }
@@ -20,15 +20,16 @@ fn member(at: usize, boot: u64) -> Member {
 #[derive(Clone)]
 struct Cluster {
     nodes: Vec<(Member, History)>,
-    basis: Basis,
+    baseline: BaselineView,
     ballot: u64,
 }
 
 impl Cluster {
     fn new() -> Self {
         let nodes = (0..5).map(|at| (member(at, 1), History::default())).collect();
-        let basis = Basis { ballot: 1, rule: THREE, others: (1..5).map(|at| (member(at, 1), 0)).collect() };
-        let mut cluster = Self { nodes, basis, ballot: 0 };
+        let baseline =
+            BaselineView { ballot: 1, rule: QUORUM_OF_THREE, others: (1..5).map(|at| (member(at, 1), 0)).collect() };
+        let mut cluster = Self { nodes, baseline, ballot: 0 };
         cluster.confirm(&[0, 1, 2, 3, 4]);
         cluster
     }
@@ -45,7 +46,7 @@ impl Cluster {
 
     fn start(&mut self, at: usize, child: u64) {
         self.nodes[at].1.complete();
-        self.nodes[at].1.start(child, 1);
+        self.nodes[at].1.record_start(child, 1);
     }
 
     fn restart(&mut self, at: usize) {
@@ -53,7 +54,7 @@ impl Cluster {
     }
 
     /// The conclusion that `n0` draws from the reports of `others`, once it has formed a view with those nodes.
-    fn finding(&self, others: &[usize], rule: Rule) -> Finding {
+    fn evidence(&self, others: &[usize], rule: QuorumRule) -> Evidence {
         let (mut cluster, view) = (self.clone(), [&[0], others].concat());
         cluster.confirm(&view);
         let members = cluster.members(&view);
@@ -61,11 +62,11 @@ impl Cluster {
             let (member, history) = &cluster.nodes[*at];
             (member.clone(), history.report(&cluster.nodes[0].0, 1, |member| members.contains(member)))
         };
-        Finding::of(&self.basis, rule, &others.iter().map(report).collect())
+        Evidence::from_reports(&self.baseline, rule, &others.iter().map(report).collect())
     }
 
-    fn judge(&self, others: &[usize]) -> Judgement {
-        self.finding(others, THREE).judge(CHILD, None)
+    fn judge(&self, others: &[usize]) -> Freshness {
+        self.evidence(others, QUORUM_OF_THREE).judge(CHILD, None)
     }
 }
 
@@ -79,7 +80,7 @@ fn subsets(least: usize) -> impl Iterator<Item = Vec<usize>> {
 fn search(cluster: &Cluster, is_stale: bool, has_restarted: bool, depth: usize) -> (usize, usize) {
     let mut counts = (0, 0);
     for others in subsets(2) {
-        let is_kept = cluster.judge(&others) == Judgement::Newest;
+        let is_kept = cluster.judge(&others) == Freshness::Newest;
         assert!(!(is_kept && is_stale), "a stale state is kept among {others:?}: {:?}", cluster.nodes);
         assert!(is_kept || is_stale || has_restarted || others.len() < 4, "lost for nothing: {:?}", cluster.nodes);
         counts = (counts.0 + usize::from(is_kept), counts.1 + usize::from(!is_kept));
@@ -114,9 +115,9 @@ fn takeover_spares_other_children() {
     let mut cluster = Cluster::new();
     cluster.confirm(&[1, 2, 3]);
     cluster.start(2, CHILD + 1);
-    let finding = cluster.finding(&[1, 2, 3], THREE);
-    assert_eq!([CHILD, CHILD + 1].map(|child| finding.judge(child, None)), [Judgement::Newest, Judgement::Stale]);
-    assert_eq!(cluster.judge(&[1, 2, 4]), Judgement::Unknown, "n3 may have started it");
+    let evidence = cluster.evidence(&[1, 2, 3], QUORUM_OF_THREE);
+    assert_eq!([CHILD, CHILD + 1].map(|child| evidence.judge(child, None)), [Freshness::Newest, Freshness::Stale]);
+    assert_eq!(cluster.judge(&[1, 2, 4]), Freshness::Unknown, "n3 may have started it");
 }
 
 #[test]
@@ -124,11 +125,11 @@ fn failed_start_cancels_no_earlier_one() {
     let mut cluster = Cluster::new();
     cluster.confirm(&[1, 2, 3]);
     cluster.start(1, CHILD);
-    cluster.nodes[1].1.start(CHILD, 2);
-    cluster.nodes[1].1.cancel(CHILD, 2);
-    assert_eq!(cluster.judge(&[1, 2, 3]), Judgement::Stale);
-    cluster.nodes[1].1.cancel(CHILD, 1);
-    assert_eq!(cluster.judge(&[1, 2, 3]), Judgement::Newest);
+    cluster.nodes[1].1.record_start(CHILD, 2);
+    cluster.nodes[1].1.cancel_start(CHILD, 2);
+    assert_eq!(cluster.judge(&[1, 2, 3]), Freshness::Stale);
+    cluster.nodes[1].1.cancel_start(CHILD, 1);
+    assert_eq!(cluster.judge(&[1, 2, 3]), Freshness::Newest);
 }
 
 #[test]
@@ -136,31 +137,35 @@ fn overflow_proves_nothing() {
     let mut cluster = Cluster::new();
     cluster.confirm(&[1, 2, 3]);
     (100..).take(limits::BATCH + 1).for_each(|child| cluster.start(1, child));
-    assert_eq!(cluster.judge(&[1, 2, 3, 4]), Judgement::Unknown);
+    assert_eq!(cluster.judge(&[1, 2, 3, 4]), Freshness::Unknown);
 
     let mut cluster = Cluster::new();
     cluster.confirm(&[1, 2, 3]);
     cluster.start(1, CHILD);
-    (0..VIEWS).for_each(|at| cluster.confirm(&[1, 2, 3, 4][..4 - at % 2]));
-    assert_eq!(cluster.judge(&[1, 2, 3, 4]), Judgement::Unknown);
+    (0..MAX_VIEWS).for_each(|at| cluster.confirm(&[1, 2, 3, 4][..4 - at % 2]));
+    assert_eq!(cluster.judge(&[1, 2, 3, 4]), Freshness::Unknown);
 }
 
 #[test]
 fn after_a_reset_all_former_members_must_report() {
-    let (cluster, reset) = (Cluster::new(), Rule { epoch: 1, needed: 2 });
-    assert_eq!(cluster.finding(&[1, 2], reset).judge(CHILD, None), Judgement::Unknown);
-    assert_eq!(cluster.finding(&[1, 2, 3, 4], reset).judge(CHILD, None), Judgement::Newest);
+    let (cluster, reset) = (Cluster::new(), QuorumRule { quorum_epoch: 1, needed: 2 });
+    assert_eq!(cluster.evidence(&[1, 2], reset).judge(CHILD, None), Freshness::Unknown);
+    assert_eq!(cluster.evidence(&[1, 2, 3, 4], reset).judge(CHILD, None), Freshness::Newest);
 }
 
 #[test]
 fn committed_state_needs_its_standbys_report() {
     let mut cluster = Cluster::new();
     let (source, standby) = (cluster.nodes[0].0.node.clone(), (member(1, 1), 5));
-    let judge = |cluster: &Cluster, others: &[usize]| cluster.finding(others, THREE).judge(CHILD, Some(&standby));
-    cluster.nodes[1].1.took(5, &source);
-    assert_eq!([&[1, 2], &[2, 3]].map(|others| judge(&cluster, others)), [Judgement::Newest, Judgement::InDoubt]);
-    cluster.nodes[1].1.served(5);
-    assert_eq!(judge(&cluster, &[1, 2]), Judgement::Delivered);
+    let judge =
+        |cluster: &Cluster, others: &[usize]| cluster.evidence(others, QUORUM_OF_THREE).judge(CHILD, Some(&standby));
+    cluster.nodes[1].1.standby_accepted(5, &source);
+    assert_eq!(
+        [&[1, 2], &[2, 3]].map(|others| judge(&cluster, others)),
+        [Freshness::Newest, Freshness::CommitUnconfirmed]
+    );
+    cluster.nodes[1].1.standby_served(5);
+    assert_eq!(judge(&cluster, &[1, 2]), Freshness::Delivered);
     cluster.restart(1);
-    assert_eq!(judge(&cluster, &[1, 2, 3]), Judgement::InDoubt);
+    assert_eq!(judge(&cluster, &[1, 2, 3]), Freshness::CommitUnconfirmed);
 }

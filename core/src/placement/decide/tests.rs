@@ -9,16 +9,16 @@ use alloc::vec::Vec;
 
 use super::*;
 use crate::id::Boot;
-use crate::placement::targets::{Wanted, targets};
+use crate::placement::targets::{TargetInputs, targets};
 use crate::protocol::{Attributes, Phase};
-use crate::view::{Members, Seat};
+use crate::view::{Members, ViewMember};
 
-const COLD: How =
-    How { hot: false, hands_over: false, merges: true, one_active: false, autonomous: false, leased: false };
-const HOT: How = How { hot: true, ..COLD };
-const COLD_STATE: How = How { hands_over: true, ..COLD };
-const HOT_STATE: How = How { hands_over: true, ..HOT };
-const ROLES: How = How { one_active: true, ..COLD };
+const COLD: Policy =
+    Policy { is_hot_swap: false, hands_over: false, merges: true, one_active: false, autonomous: false, leased: false };
+const HOT: Policy = Policy { is_hot_swap: true, ..COLD };
+const COLD_HANDOVER: Policy = Policy { hands_over: true, ..COLD };
+const HOT_HANDOVER: Policy = Policy { hands_over: true, ..HOT };
+const ROLES: Policy = Policy { one_active: true, ..COLD };
 
 struct Nodes([NodeId; 3]);
 
@@ -49,7 +49,7 @@ impl Nodes {
                 token: (0, token),
                 backs_off: does == "fails",
                 outdated: does == "outdated",
-                alone: None,
+                started_alone: None,
             }
         };
         text.split_whitespace().zip(1..).map(claim).collect()
@@ -57,7 +57,7 @@ impl Nodes {
 }
 
 /// Checks `decide` against a table whose rows are claims, targets and expected grants.
-fn check(how: How, table: &[(&str, &str, &str)]) {
+fn check(policy: Policy, table: &[(&str, &str, &str)]) {
     let nodes = Nodes::new();
     for (claims, targets, expected) in table {
         let words = |Grant { to, act, .. }| match act {
@@ -70,11 +70,11 @@ fn check(how: How, table: &[(&str, &str, &str)]) {
         for (claim, _) in parsed
             .iter_mut()
             .zip(claims.split_whitespace())
-            .filter(|(_, word)| !how.one_active && !word.ends_with("passive"))
+            .filter(|(_, word)| !policy.one_active && !word.ends_with("passive"))
         {
             claim.stamp.role = Role::Active;
         }
-        let grants: Vec<String> = decide(&parsed, &nodes.named(targets), how).into_iter().map(words).collect();
+        let grants: Vec<String> = decide(&parsed, &nodes.named(targets), policy).into_iter().map(words).collect();
         assert_eq!(grants.join(", "), *expected, "{claims} -> {targets}");
     }
 }
@@ -103,7 +103,7 @@ fn leftover_passive_copy_serves_while_it_moves() {
             ("a:passive b:serves c:serves", "bc", "a End(Moved)"),
         ],
     );
-    check(How { leased: true, ..HOT }, &[("a:passive", "b", "a Promote"), ("a:passive b:starts", "b", "")]);
+    check(Policy { leased: true, ..HOT }, &[("a:passive", "b", "a Promote"), ("a:passive b:starts", "b", "")]);
 }
 
 #[test]
@@ -140,10 +140,10 @@ fn hot_swap_waits_for_the_replacement() {
 
 #[test]
 fn autonomous_starts_wait_only_under_leases() {
-    let autonomous = How { autonomous: true, ..COLD };
+    let autonomous = Policy { autonomous: true, ..COLD };
     check(autonomous, &[("a:starts", "b", "a End(Moved), b Run")]);
     check(
-        How { leased: true, ..autonomous },
+        Policy { leased: true, ..autonomous },
         &[
             ("a:serves", "b", "a End(Moved), b Run"),
             ("a:ends b:serves", "c", "b End(Moved)"),
@@ -155,7 +155,7 @@ fn autonomous_starts_wait_only_under_leases() {
 #[test]
 fn handover_is_granted_step_by_step() {
     check(
-        COLD_STATE,
+        COLD_HANDOVER,
         &[
             ("a:serves", "b", "a Keep { yields: false }"),
             ("a:kept", "b", "b StandBy { inherits: true }"),
@@ -166,7 +166,7 @@ fn handover_is_granted_step_by_step() {
         ],
     );
     check(
-        HOT_STATE,
+        HOT_HANDOVER,
         &[
             ("a:serves", "b", "b StandBy { inherits: false }"),
             ("a:serves b:standby", "b", "a HandOver(b)"),
@@ -179,7 +179,7 @@ fn handover_is_granted_step_by_step() {
 #[test]
 fn divergent_states_are_merged_or_dropped() {
     check(
-        COLD_STATE,
+        COLD_HANDOVER,
         &[
             ("a:serves b:serves", "a", "b Keep { yields: true }"),
             ("a:serves b:serves", "c", "a Keep { yields: true }"),
@@ -189,7 +189,7 @@ fn divergent_states_are_merged_or_dropped() {
         ],
     );
     check(
-        How { merges: false, ..HOT_STATE },
+        Policy { merges: false, ..HOT_HANDOVER },
         &[
             ("a:serves b:serves", "a", "a End(Superseded)"),
             ("b:serves a:serves", "a", "b End(Superseded)"),
@@ -204,7 +204,7 @@ fn divergent_states_are_merged_or_dropped() {
 #[test]
 fn one_copy_is_active() {
     check(
-        How { hot: true, ..ROLES },
+        Policy { is_hot_swap: true, ..ROLES },
         &[("a:serves b:serves", "ca", "c Replace, a Promote"), ("a:serves b:fails c:fails", "bc", "a Promote")],
     );
     check(
@@ -222,25 +222,34 @@ fn one_copy_is_active() {
 
 #[test]
 fn leased_copy_is_promoted_before_replacement() {
-    check(How { hot: true, leased: true, ..ROLES }, &[("a:passive", "b", "a Promote"), ("a:leads", "b", "b Replace")]);
+    check(
+        Policy { is_hot_swap: true, leased: true, ..ROLES },
+        &[("a:passive", "b", "a Promote"), ("a:leads", "b", "b Replace")],
+    );
 }
 
 #[test]
 fn decisions_never_duplicate_children_or_lose_state() {
     let nodes = Nodes::new();
     let states = ["", "starts", "fails", "serves", "leads", "standby", "kept", "ends", "outdated"];
-    let ways = [ROLES, COLD_STATE, HOT_STATE, How { merges: false, ..COLD_STATE }, How { merges: false, ..HOT_STATE }];
+    let ways = [
+        ROLES,
+        COLD_HANDOVER,
+        HOT_HANDOVER,
+        Policy { merges: false, ..COLD_HANDOVER },
+        Policy { merges: false, ..HOT_HANDOVER },
+    ];
     for number in 0..states.len().pow(3) {
         let all = [("a", number % 9), ("b", number / 9 % 9), ("c", number / 81)].into_iter().filter(|(_, at)| *at > 0);
         let text = all.map(|(node, at)| format!("{node}:{}", states[at])).collect::<Vec<_>>().join(" ");
         let claims = nodes.claims(&text);
-        for (how, target) in ways.into_iter().flat_map(|how| ["a", "b", "c"].map(|target| (how, target))) {
-            let grants = decide(&claims, &nodes.named(target), how);
-            let context = format!("{text} -> {target}, {how:?}: {grants:?}");
+        for (policy, target) in ways.into_iter().flat_map(|policy| ["a", "b", "c"].map(|target| (policy, target))) {
+            let grants = decide(&claims, &nodes.named(target), policy);
+            let context = format!("{text} -> {target}, {policy:?}: {grants:?}");
             for grant in &grants {
                 let mut others = claims.iter().filter(|claim| *claim.node != grant.to);
                 match grant.act {
-                    Act::Run | Act::Serve => assert!(others.all(|claim| claim.is(Kept)), "{context}"),
+                    Act::Run | Act::Serve => assert!(others.all(|claim| claim.is_current_in(Kept)), "{context}"),
                     Act::Promote => assert!(others.all(|claim| claim.stamp.role == Role::Passive), "{context}"),
                     _ => {}
                 }
@@ -248,13 +257,19 @@ fn decisions_never_duplicate_children_or_lose_state() {
             let ends = |claim: &Claim<'_>| {
                 grants.iter().any(|grant| grant.to == *claim.node && matches!(grant.act, Act::End(_)))
             };
-            let states: Vec<_> =
-                claims.iter().filter(|claim| how.hands_over && (claim.is(Running) || claim.is(Kept))).collect();
+            let states: Vec<_> = claims
+                .iter()
+                .filter(|claim| policy.hands_over && (claim.is_current_in(Running) || claim.is_current_in(Kept)))
+                .collect();
             let dropped = states.iter().filter(|claim| ends(claim)).count();
-            assert!(dropped == 0 || !how.merges && dropped < states.len(), "{context}");
-            let changes = |claim: &Claim<'_>| claim.outdated || claim.is(Starting) || claim.is(Stopping);
-            let rests = matches!(&claims[..], [one] if one.is(Running) && one.node.as_str() == target);
-            assert!(!how.hands_over || !grants.is_empty() || rests || claims.iter().any(changes), "stuck: {context}");
+            assert!(dropped == 0 || !policy.merges && dropped < states.len(), "{context}");
+            let changes =
+                |claim: &Claim<'_>| claim.outdated || claim.is_current_in(Starting) || claim.is_current_in(Stopping);
+            let rests = matches!(&claims[..], [one] if one.is_current_in(Running) && one.node.as_str() == target);
+            assert!(
+                !policy.hands_over || !grants.is_empty() || rests || claims.iter().any(changes),
+                "stuck: {context}"
+            );
         }
     }
 }
@@ -262,8 +277,11 @@ fn decisions_never_duplicate_children_or_lose_state() {
 #[test]
 fn copies_stay_when_paused_or_unowned() {
     let nodes = Nodes::new();
-    let seat =
-        |phase, draining| Seat { boot: Boot(1), phase, attributes: Attributes { draining, ..Attributes::default() } };
+    let seat = |phase, draining| ViewMember {
+        boot: Boot(1),
+        phase,
+        attributes: Attributes { draining, ..Attributes::default() },
+    };
     let (ready, drains, leaves) = (seat(Phase::Ready, false), seat(Phase::Ready, true), seat(Phase::Leaving, false));
     // Columns: the view entry of node a (which runs the child), owners, cordoned owners, paused, expected targets.
     for (of_a, owners, cordoned, paused, expected) in [
@@ -276,10 +294,10 @@ fn copies_stay_when_paused_or_unowned() {
         (&leaves, "b", "b", true, ""),
         (&ready, "", "", false, ""),
     ] {
-        let members: Members = nodes.0.iter().cloned().zip([of_a, &ready, &ready].map(Seat::clone)).collect();
+        let members: Members = nodes.0.iter().cloned().zip([of_a, &ready, &ready].map(ViewMember::clone)).collect();
         let (copies, owners, cordoned) =
             (owners.len().max(1), nodes.named(owners).into(), nodes.named(cordoned).into());
-        let wanted = Wanted { members: &members, owners, cordoned, copies, paused };
+        let wanted = TargetInputs { members: &members, owners, cordoned, copies, paused };
         assert_eq!(targets(&wanted, &nodes.claims("a:serves")).to_vec(), nodes.named(expected), "{wanted:?}");
         if !paused {
             assert_eq!(targets(&wanted, &nodes.claims("a:kept")).to_vec(), nodes.named(expected), "{wanted:?}");
@@ -290,13 +308,13 @@ fn copies_stay_when_paused_or_unowned() {
 #[test]
 fn available_owners_outrank_draining_nodes() {
     let (nodes, cordoned) = (Nodes::new(), NodeId::new("d").unwrap());
-    let seat = |draining| Seat {
+    let seat = |draining| ViewMember {
         boot: Boot(1),
         phase: Phase::Ready,
         attributes: Attributes { draining, ..Attributes::default() },
     };
     let members: Members = nodes.0.iter().cloned().zip([true, true, false].map(seat)).collect();
     let (owners, cordoned) = ([&nodes.0[2], &cordoned][..].into(), [&cordoned][..].into());
-    let wanted = Wanted { members: &members, owners, cordoned, copies: 2, paused: true };
+    let wanted = TargetInputs { members: &members, owners, cordoned, copies: 2, paused: true };
     assert_eq!(targets(&wanted, &nodes.claims("a:serves b:serves")).to_vec(), nodes.named("cb"));
 }

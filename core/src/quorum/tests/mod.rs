@@ -23,7 +23,7 @@ fn dynamic() -> Partition {
 }
 
 /// The quorum state of a node that starts at `at`.
-fn begun(partition: Partition, first_start: bool, at: Time) -> Quorum {
+fn started_at(partition: Partition, first_start: bool, at: Time) -> Quorum {
     let mut config = HubConfig::new(HubId::new("h").unwrap());
     (config.partition, config.first_start) = (partition, first_start);
     Quorum::new(&config, at)
@@ -31,7 +31,7 @@ fn begun(partition: Partition, first_start: bool, at: Time) -> Quorum {
 
 /// The quorum state of a node that starts for the first time.
 fn quorum(partition: Partition) -> Quorum {
-    begun(partition, true, Time::ZERO)
+    started_at(partition, true, Time::ZERO)
 }
 
 fn name(text: &str) -> NodeId {
@@ -40,10 +40,11 @@ fn name(text: &str) -> NodeId {
 
 /// Begins a round at `now`, and records one granting answer for each of `standings`.
 fn answers(quorum: &mut Quorum, now: Time, standings: &[Standing]) {
-    let round = quorum.lease.ask(now, Purpose::Recover);
+    let round = quorum.lease.begin_round(now, RoundPurpose::Recover);
     for (at, standing) in standings.iter().enumerate() {
-        let answer = Answer { round, granted: true, mark: 0, standing: *standing, known: Default::default() };
-        assert!(quorum.lease.answered(&Member { node: name(&alloc::format!("n{at}")), boot: Boot(1) }, answer));
+        let answer =
+            LeaseAnswer { round, granted: true, marked_epoch: 0, standing: *standing, known: Default::default() };
+        assert!(quorum.lease.record_answer(&Member { node: name(&alloc::format!("n{at}")), boot: Boot(1) }, answer));
     }
 }
 
@@ -57,7 +58,8 @@ fn confirmed_quorum_starts_locked_and_restarts_waiting() {
         (Partition::Divergence, false, Standing::Counted),
     ];
     for (partition, locked, standing) in cases {
-        let (first, again) = (begun(partition.clone(), true, Time::ZERO), begun(partition, false, Time::ZERO));
+        let (first, again) =
+            (started_at(partition.clone(), true, Time::ZERO), started_at(partition, false, Time::ZERO));
         assert_eq!((first.locked, first.standing), (locked, Standing::Counted));
         assert_eq!((again.locked, again.standing), (locked, standing));
     }
@@ -67,14 +69,14 @@ fn confirmed_quorum_starts_locked_and_restarts_waiting() {
 fn unconfirmed_quorum_applies_once_first_reached() {
     let (now, mut quorum) = (Time::from_millis(1), quorum(fixed(2, false)));
     assert!(quorum.may_serve(now) && !quorum.is_leased());
-    quorum.count(1);
+    quorum.set_connected(1);
     assert!(quorum.may_serve(now), "it has met no peer yet");
-    quorum.count(2);
+    quorum.set_connected(2);
     assert!(quorum.may_serve(now), "no lease was granted yet");
-    quorum.count(1);
+    quorum.set_connected(1);
     assert!(!quorum.may_serve(now), "it has met enough and lost them");
-    quorum.count(2);
-    quorum.seen = true;
+    quorum.set_connected(2);
+    quorum.has_held_quorum = true;
     assert!(!quorum.may_serve(now) && quorum.is_leased());
     answers(&mut quorum, Time::ZERO, &[Standing::Counted]);
     quorum.lease.renew(2, true, |_| true);
@@ -85,7 +87,7 @@ fn unconfirmed_quorum_applies_once_first_reached() {
 fn serving_needs_members_lease_and_standing() {
     for partition in [fixed(2, true), largest(3, true)] {
         let (now, mut quorum) = (Time::from_millis(1), quorum(partition));
-        quorum.count(2);
+        quorum.set_connected(2);
         assert!(!quorum.may_serve(now) && quorum.is_leased(), "there is no lease");
         answers(&mut quorum, Time::ZERO, &[Standing::Counted]);
         quorum.lease.renew(2, true, |_| true);
@@ -93,7 +95,7 @@ fn serving_needs_members_lease_and_standing() {
         quorum.standing = Standing::Waited;
         assert!(!quorum.may_serve(now), "an earlier incarnation's grants are unknown");
         quorum.standing = Standing::Counted;
-        quorum.count(1);
+        quorum.set_connected(1);
         assert!(!quorum.may_serve(now), "there are too few");
         quorum.lease.release();
         assert!(quorum.may_serve(now), "releasing the lease does not lock the hub");
@@ -103,10 +105,10 @@ fn serving_needs_members_lease_and_standing() {
 #[test]
 fn dynamic_quorum_counts_only_recent_losses() {
     let mut quorum = quorum(dynamic());
-    quorum.count(1);
+    quorum.set_connected(1);
     assert!(quorum.may_serve(Time::ZERO) && !quorum.is_leased());
     for lost in ["a", "b"] {
-        quorum.memory.lose(&name(lost), Time::from_millis(31_000));
+        quorum.memory.record_loss(&name(lost), Time::from_millis(31_000));
     }
     assert_eq!(quorum.verdict(Time::from_millis(30_999)), Verdict::Lost);
     assert!(!quorum.may_serve(Time::from_millis(30_999)));
@@ -130,7 +132,7 @@ impl crate::strategy::Tolerate for Rule {
 fn custom_rule_decides_the_verdict() {
     let mut quorum = quorum(Partition::Custom(alloc::sync::Arc::new(Rule)));
     assert!(quorum.may_serve(Time::ZERO));
-    quorum.custom = Verdict::Lost;
+    quorum.custom_verdict = Verdict::Lost;
     assert!(!quorum.may_serve(Time::ZERO));
 }
 
@@ -138,12 +140,12 @@ fn custom_rule_decides_the_verdict() {
 fn cluster_size_covers_all_known_names() {
     let (mut grows, mut stays) = (quorum(largest(1, true)), quorum(largest(1, false)));
     for quorum in [&mut grows, &mut stays] {
-        assert_eq!(quorum.needed(), Some(1));
+        assert_eq!(quorum.votes_needed(), Some(1));
         ["a", "b", "c", "d"].iter().for_each(|member| quorum.admit(&name(member)));
-        assert_eq!(quorum.needed(), Some(3), "the names outnumber the configured size");
+        assert_eq!(quorum.votes_needed(), Some(3), "the names outnumber the configured size");
     }
     assert_eq!((grows.memory.known().size, stays.memory.known().size), (4, 1));
-    assert_eq!(quorum(largest(7, true)).needed(), Some(4));
+    assert_eq!(quorum(largest(7, true)).votes_needed(), Some(4));
 }
 
 #[test]
@@ -169,17 +171,18 @@ fn admission_keeps_quorums_overlapping() {
 fn node_is_surplus_when_places_are_full() {
     let mut quorum = quorum(fixed(2, true));
     ["a", "b"].iter().for_each(|member| quorum.admit(&name(member)));
-    assert!(!quorum.is_one_too_many(&name("me")));
+    assert!(!quorum.is_surplus(&name("me")));
     quorum.admit(&name("c"));
-    assert!(quorum.is_one_too_many(&name("me")) && !quorum.is_one_too_many(&name("a")));
+    assert!(quorum.is_surplus(&name("me")) && !quorum.is_surplus(&name("a")));
     let mut growing = self::quorum(largest(1, true));
     growing.admit(&name("a"));
-    assert!(!growing.is_one_too_many(&name("me")), "there is room for all");
+    assert!(!growing.is_surplus(&name("me")), "there is room for all");
 }
 
 #[test]
 fn only_fixed_size_rules_limit_places() {
-    let asks = |quorum: &mut Quorum, of: &str| quorum.gives_place(&Member { node: name(of), boot: Boot(1) }, 1, 0);
+    let asks =
+        |quorum: &mut Quorum, of: &str| quorum.try_promise_place(&Member { node: name(of), boot: Boot(1) }, 1, 0);
     for (partition, counts) in [(fixed(2, true), true), (largest(3, false), true), (largest(3, true), false)] {
         let mut quorum = quorum(partition);
         quorum.admit(&name("a"));
@@ -199,7 +202,7 @@ fn learned_names_are_capped_by_the_rule() {
         (Partition::Divergence, limits::MEMBERS),
     ];
     for (partition, most) in cases {
-        assert_eq!(quorum(partition).names_to_learn(), most);
+        assert_eq!(quorum(partition).max_merged_names(), most);
     }
 }
 
@@ -214,10 +217,10 @@ fn recovery_needs_a_quorum_or_all_names() {
         (3, 1, true, Some(Recovery::FromQuorum)),
         (2, 0, false, None),
         (2, 1, false, None),
-        (2, 2, false, Some(Recovery::AllThere)),
+        (2, 2, false, Some(Recovery::AllPresent)),
         (0, 3, false, None),
-        (0, 4, false, Some(Recovery::AllThere)),
-        (0, 0, true, Some(Recovery::AllThere)),
+        (0, 4, false, Some(Recovery::AllPresent)),
+        (0, 0, true, Some(Recovery::AllPresent)),
     ];
     let others = ["a", "b", "c", "d", "e"].map(name);
     let others: alloc::vec::Vec<&NodeId> = others.iter().collect();
@@ -225,32 +228,40 @@ fn recovery_needs_a_quorum_or_all_names() {
         let mut quorum = quorum(fixed(3, true));
         quorum.reset_by_operator = reset_by_operator;
         let standings = [alloc::vec![Standing::Counted; counted], alloc::vec![Standing::Waited; waited]].concat();
-        // Add a peer that answers `Waiting`. That rules out `AllThere` unless an operator has reset: there may be too
+        // Add a peer that answers `Waiting`. That rules out `AllPresent` unless an operator has reset: there may be too
         // many nodes, and another node may have been promised this node's place.
         answers(&mut quorum, Time::ZERO, &[standings.clone(), alloc::vec![Standing::Waiting]].concat());
         let expected = recovery.filter(|recovery| *recovery == Recovery::FromQuorum || reset_by_operator);
         assert_eq!(
-            quorum.recovers(&name("me"), &others[..4]),
+            quorum.possible_recovery(&name("me"), &others[..4]),
             expected,
             "{counted} count, {waited} have waited, one waits"
         );
         answers(&mut quorum, Time::ZERO, &standings);
-        assert_eq!(quorum.recovers(&name("me"), &others[..4]), recovery, "{counted} count, {waited} have waited");
-        // A known node that is absent may be part of a quorum elsewhere, so it rules out `Recovery::AllThere`.
+        assert_eq!(
+            quorum.possible_recovery(&name("me"), &others[..4]),
+            recovery,
+            "{counted} count, {waited} have waited"
+        );
+        // A known node that is absent may be part of a quorum elsewhere, so it rules out `Recovery::AllPresent`.
         quorum.memory.admit(&name("me"));
-        assert_eq!(quorum.recovers(&name("me"), &others[..4]), recovery);
+        assert_eq!(quorum.possible_recovery(&name("me"), &others[..4]), recovery);
         let expected = recovery.filter(|recovery| *recovery == Recovery::FromQuorum || reset_by_operator);
-        assert_eq!(quorum.recovers(&name("me"), &others), expected, "five others come first");
+        assert_eq!(quorum.possible_recovery(&name("me"), &others), expected, "five others come first");
         quorum.memory.admit(&name("missing"));
-        assert_eq!(quorum.recovers(&name("me"), &others[..4]), expected, "{counted} count, {waited} have waited");
+        assert_eq!(
+            quorum.possible_recovery(&name("me"), &others[..4]),
+            expected,
+            "{counted} count, {waited} have waited"
+        );
     }
     // Four of the five allowed names are taken. After an operator's reset, only the newcomer whose name sorts first may
     // become the fifth.
     let mut quorum = quorum(fixed(3, true));
     (0..4).for_each(|at| quorum.memory.admit(&name(&alloc::format!("n{at}"))));
     quorum.reset_by_operator = true;
-    assert_eq!(quorum.recovers(&name("me"), &[&name("n1"), &name("n2")]), Some(Recovery::AllThere));
-    assert_eq!(quorum.recovers(&name("me"), &[&name("a"), &name("n2")]), None);
+    assert_eq!(quorum.possible_recovery(&name("me"), &[&name("n1"), &name("n2")]), Some(Recovery::AllPresent));
+    assert_eq!(quorum.possible_recovery(&name("me"), &[&name("a"), &name("n2")]), None);
 }
 
 #[test]
@@ -260,19 +271,19 @@ fn rounds_begin_after_joining_or_waiting() {
         [(Standing::Counted, false, true), (Standing::Waited, true, true), (Standing::Waiting, false, false)]
     {
         quorum.standing = standing;
-        assert_eq!((quorum.asks(false), quorum.asks(true)), (by_itself, in_the_hub), "{standing:?}");
+        assert_eq!((quorum.runs_rounds(false), quorum.runs_rounds(true)), (by_itself, in_the_hub), "{standing:?}");
     }
     quorum.standing = Standing::Waited;
     quorum.lease.release();
-    assert!(!quorum.asks(true));
-    assert!(!self::quorum(dynamic()).asks(true), "there are no leases under this rule");
+    assert!(!quorum.runs_rounds(true));
+    assert!(!self::quorum(dynamic()).runs_rounds(true), "there are no leases under this rule");
 }
 
 #[test]
 fn quorum_deadline_is_the_earliest_timer() {
     let (began, mark) = (Time::from_millis(7), Time::from_millis(5));
-    let mut quorum = begun(fixed(2, true), false, began);
-    let waits = began + quorum.lease.spans().fence;
+    let mut quorum = started_at(fixed(2, true), false, began);
+    let waits = began + quorum.lease.times().fence;
     assert_eq!(quorum.deadline(true), Some(waits), "it does not ask before it has waited");
     quorum.mark_at = Some(mark);
     assert_eq!(quorum.deadline(true), Some(mark));
@@ -289,43 +300,43 @@ fn quorum_deadline_is_the_earliest_timer() {
 fn fence_allows_for_clock_drift() {
     let [lease, stop, pause] = [3, 5, 1].map(Duration::from_secs);
     for (drift, micros) in [(0, 9_000_001), (200, 9_003_601), (100_000, 11_000_001), (500_000, 27_000_001)] {
-        let spans = Spans::new(lease, stop, pause, drift);
-        assert_eq!((spans.fence, spans.every), (Duration::from_micros(micros), Duration::from_millis(375)));
+        let spans = LeaseTimes::new(lease, stop, pause, drift);
+        assert_eq!((spans.fence, spans.renew_interval), (Duration::from_micros(micros), Duration::from_millis(375)));
     }
-    assert_eq!(Spans::new(lease, stop, pause, u32::MAX).fence, Duration::from_micros(27_000_001));
+    assert_eq!(LeaseTimes::new(lease, stop, pause, u32::MAX).fence, Duration::from_micros(27_000_001));
 }
 
 #[test]
 fn grants_are_tracked_per_incarnation() {
     let mut lease = quorum(fixed(2, true)).lease;
     let [first, second] = [1, 2].map(|boot| Member { node: name("a"), boot: Boot(boot) });
-    lease.give(&first, 3, Time::ZERO);
-    lease.give(&second, 1, Time::from_millis(10));
-    lease.released(&second, 2);
-    let fence = lease.spans().fence;
+    lease.grant(&first, 3, Time::ZERO);
+    lease.grant(&second, 1, Time::from_millis(10));
+    lease.forget_grant(&second, 2);
+    let fence = lease.times().fence;
     assert_eq!(lease.fenced_at(Time::from_millis(10), |_| false), Some(Time::ZERO + fence));
 }
 
 #[test]
 fn expired_lease_has_no_deadline() {
     let mut quorum = quorum(fixed(2, true));
-    let confirm = Confirm { epoch: 1, ballot: 3, lineage: 4 };
-    quorum.lease.ask(Time::ZERO, Purpose::Confirm(confirm));
-    assert_eq!(quorum.lease.confirm(), Some(confirm));
+    let confirm = ViewConfirmation { epoch: 1, ballot: 3, lineage: 4 };
+    quorum.lease.begin_round(Time::ZERO, RoundPurpose::Confirm(confirm));
+    assert_eq!(quorum.lease.confirmation(), Some(confirm));
     quorum.lease.renew(1, true, |_| true);
     for (now, until) in [(2_999, Some(Time::from_millis(3_000))), (3_000, None)] {
         quorum.lease.expire(Time::from_millis(now));
         assert_eq!(quorum.lease.deadline(false), until);
     }
     quorum.lease.clear();
-    assert_eq!(quorum.lease.confirm(), None);
+    assert_eq!(quorum.lease.confirmation(), None);
 }
 
 #[test]
 fn memory_is_monotonic_and_keeps_recent_losses() {
-    let mut memory = Memory::new(0);
-    for (ballot, known) in [(5, 5), (3, 5), (u64::MAX, tokens::MOST)] {
-        memory.record(ballot);
+    let mut memory = QuorumMemory::new(0);
+    for (ballot, known) in [(5, 5), (3, 5), (u64::MAX, tokens::MAX_BALLOT)] {
+        memory.record_ballot(ballot);
         assert_eq!(memory.known().ballot, known);
     }
     for (lineage, known) in [(5, 5), (3, 5)] {
@@ -333,10 +344,10 @@ fn memory_is_monotonic_and_keeps_recent_losses() {
         assert_eq!(memory.known().lineage, known);
     }
     let gone = Member { node: name("a"), boot: Boot(7) };
-    memory.lose(&gone.node, Time::from_millis(30_000));
-    memory.lose_incarnation(&gone);
-    memory.age(Time::from_millis(29_999));
-    assert_eq!((memory.ages_at(), memory.lost_members()), (Some(Time::from_millis(30_000)), alloc::vec![gone]));
+    memory.record_loss(&gone.node, Time::from_millis(30_000));
+    memory.record_lost_boot(&gone);
+    memory.expire_losses(Time::from_millis(29_999));
+    assert_eq!((memory.loss_expires_at(), memory.lost_members()), (Some(Time::from_millis(30_000)), alloc::vec![gone]));
     memory.admit(&name("a"));
     assert!(memory.lost_members().is_empty());
 }

@@ -8,7 +8,7 @@ use crate::peers::peer::Peer;
 use crate::peers::{Peers, Topology};
 use crate::protocol::{Attributes, HubMessage, Message, Phase};
 use crate::registry::ME;
-use crate::view::{Children, Seat, View};
+use crate::view::{ChildSummary, View, ViewMember};
 use crate::wire::version::PROTOCOL;
 
 /// The quorum of node `a` in a cluster of three, and the state that a hub would lend it.
@@ -56,12 +56,13 @@ impl Node {
 
     /// Installs a view of this node and `others`, who have marked it with the ballot 4.
     fn install(&mut self, others: &[&str]) {
-        let seat = |node: &str, phase| (name(node), Seat { boot: Boot(1), phase, attributes: Attributes::default() });
+        let seat =
+            |node: &str, phase| (name(node), ViewMember { boot: Boot(1), phase, attributes: Attributes::default() });
         let seats = others.iter().map(|node| seat(node, Phase::Ready)).chain([seat("a", self.phase)]);
         self.view.install(seats.collect(), self.now);
         self.peers = Peers::default();
         for node in others {
-            let mut peer = Peer::new(member(node), self.now).speaking(PROTOCOL);
+            let mut peer = Peer::new(member(node), self.now).with_protocol(PROTOCOL);
             peer.advance_phase(Phase::Ready, false);
             peer.channel.skip_listing(Default::default(), ME);
             peer.channel.replace_mark(Some(Mark { view: self.view.hash(), number: self.view.epoch(), ballot: 4 }));
@@ -73,16 +74,16 @@ impl Node {
     }
 
     /// Begins a round, which `voters` grant after they have recorded all that this node knows.
-    fn round(&mut self, voters: &[&str]) -> Option<Gained> {
+    fn round(&mut self, voters: &[&str]) -> Option<RoundOutcome> {
         self.with(Quorum::begin_round);
         self.granted_by(voters)
     }
 
-    fn granted_by(&mut self, voters: &[&str]) -> Option<Gained> {
+    fn granted_by(&mut self, voters: &[&str]) -> Option<RoundOutcome> {
         self.with(|quorum, step, topology| {
             let (round, mark, known) = (quorum.lease.round(), topology.view.epoch(), quorum.known());
-            let answer = Answer { round, granted: true, mark, standing: Standing::Counted, known };
-            voters.iter().for_each(|voter| assert!(quorum.answered(step, &member(voter), answer)));
+            let answer = LeaseAnswer { round, granted: true, marked_epoch: mark, standing: Standing::Counted, known };
+            voters.iter().for_each(|voter| assert!(quorum.record_answer(step, &member(voter), answer)));
             quorum.tally(step.now, topology)
         })
     }
@@ -90,11 +91,11 @@ impl Node {
     /// Answers the round 1 of `asker`. Returns whether the lease is granted, and this node's standing in the answer.
     fn asked_by(&mut self, asker: &str) -> (bool, Standing) {
         self.with(|quorum, step, topology| {
-            let ruling = quorum.rule(step.now, topology, &member(asker), 1).unwrap();
+            let ruling = quorum.prepare_answer(step.now, topology, &member(asker), 1).unwrap();
             if quorum.update_promises(topology.me) {
                 quorum.write_requested(1);
             }
-            quorum.answer(step, topology, &member(asker), ruling);
+            quorum.send_answer(step, topology, &member(asker), ruling);
         });
         match self.sent()[..] {
             [(_, HubMessage::LeaseGrant { round: 1, granted, standing, .. })] => (granted, standing),
@@ -110,12 +111,18 @@ impl Node {
 #[test]
 fn hub_serves_from_a_majority_until_the_lease_ends() {
     let mut a = Node::ready();
-    assert_eq!((a.round(&[]), a.quorum.review(a.now)), (None, None));
+    assert_eq!((a.round(&[]), a.quorum.update_lock(a.now)), (None, None));
     let ask = HubMessage::LeaseAsk { round: 1, ballot: 0, known: a.quorum.known() };
     assert_eq!(a.sent(), [(member("b"), ask.clone()), (member("c"), ask)]);
-    assert_eq!((a.granted_by(&["b"]), a.quorum.review(a.now)), (Some(Gained::FirstLease), Some(LockChange::Unlocked)));
+    assert_eq!(
+        (a.granted_by(&["b"]), a.quorum.update_lock(a.now)),
+        (Some(RoundOutcome::FirstLease), Some(LockChange::Unlocked))
+    );
     let end = a.quorum.leased_until().unwrap();
-    assert_eq!([Time(end.0 - 1), end, end].map(|now| a.quorum.review(now)), [None, Some(LockChange::Locked), None]);
+    assert_eq!(
+        [Time(end.0 - 1), end, end].map(|now| a.quorum.update_lock(now)),
+        [None, Some(LockChange::Locked), None]
+    );
 }
 
 #[test]
@@ -135,7 +142,7 @@ fn mark_waits_until_a_lost_members_lease_has_ended() {
         let end = a.now + a.quorum.fence();
         assert!(!a.quorum.is_mark_due(Time(end.0 - 1)) && a.quorum.is_mark_due(end));
         if is_released {
-            assert!(a.quorum.released(&member("c"), 1));
+            assert!(a.quorum.record_release(&member("c"), 1));
         } else {
             a.now = end;
         }
@@ -146,33 +153,33 @@ fn mark_waits_until_a_lost_members_lease_has_ended() {
 #[test]
 fn grant_is_a_vote_only_once_it_is_saved() {
     let mut a = Node::ready();
-    a.quorum.mount(None, a.now);
+    a.quorum.attach_disk(None, a.now);
     assert_eq!(a.asked_by("b"), (true, Standing::Waited));
     assert_eq!(a.quorum.write_confirmed(1), Some([(member("b"), 1)].into_iter().collect()));
     assert_eq!(a.asked_by("b"), (true, Standing::Counted));
 
     // The next incarnation counts at once, and marks at once. But it confirms no view before that lease has run out.
-    let mut next = Node::new(begun(largest(3, true), false, a.now), Phase::Ready);
-    next.quorum.mount(a.quorum.promises().as_ref(), a.now);
+    let mut next = Node::new(started_at(largest(3, true), false, a.now), Phase::Ready);
+    next.quorum.attach_disk(a.quorum.promises().as_ref(), a.now);
     next.install(&["c"]);
     let mark = next.mark().unwrap();
     next.quorum.record_ballot(mark.ballot + 1);
     next.quorum.update_promises(&member("a"));
     next.quorum.write_requested(1);
     next.quorum.write_confirmed(1);
-    assert_eq!((next.quorum.standing(), next.quorum.recorded().ballot), (Standing::Counted, mark.ballot));
+    assert_eq!((next.quorum.standing(), next.quorum.reported_state().ballot), (Standing::Counted, mark.ballot));
     let fenced_at = a.now + next.quorum.fence();
     assert_eq!(next.quorum.end_abstention(Time(fenced_at.0 - 1), &next.view), None);
     assert!(next.quorum.end_abstention(fenced_at, &next.view).is_some());
-    assert_eq!(next.quorum.recorded().ballot, mark.ballot + 1);
+    assert_eq!(next.quorum.reported_state().ballot, mark.ballot + 1);
 }
 
 #[test]
 fn view_is_confirmed_by_all_members_above_their_ballots() {
     let mut a = Node::ready();
     a.round(&["b"]);
-    a.quorum.review(a.now);
-    let to_confirm = |a: &mut Node| a.with(|quorum, step, topology| quorum.to_confirm(step.now, topology));
+    a.quorum.update_lock(a.now);
+    let to_confirm = |a: &mut Node| a.with(|quorum, step, topology| quorum.confirmation_to_seek(step.now, topology));
     assert_eq!(to_confirm(&mut a), None, "this node has not marked the view");
     a.mark();
     let confirm = to_confirm(&mut a).unwrap();
@@ -188,14 +195,14 @@ fn view_is_confirmed_by_all_members_above_their_ballots() {
 
 #[test]
 fn restarted_node_waits_and_then_needs_a_quorum_of_others() {
-    let mut a = Node::new(begun(largest(3, true), false, Time::ZERO), Phase::Joining);
+    let mut a = Node::new(started_at(largest(3, true), false, Time::ZERO), Phase::Joining);
     a.install(&["b", "c"]);
     assert_eq!(a.asked_by("b"), (false, Standing::Waiting));
     a.now += a.quorum.fence();
     assert!(!a.quorum.is_round_due(a.now, a.phase));
-    a.quorum.end_wait(a.now);
+    a.quorum.end_restart_wait(a.now);
     assert!(a.quorum.is_round_due(a.now, a.phase));
-    assert_eq!([a.round(&["b"]), a.round(&["b", "c"])], [None, Some(Gained::Standing)]);
+    assert_eq!([a.round(&["b"]), a.round(&["b", "c"])], [None, Some(RoundOutcome::Recovered)]);
     assert_eq!(a.quorum.known().lineage, 0, "the quorum remembers the tokens");
 }
 
@@ -206,9 +213,9 @@ fn member_in_an_earlier_epoch_is_sent_the_names() {
     a.sent();
     let meet = |epoch| {
         let theirs = Known { epoch, ..Known::default() };
-        a.with(|quorum, step, topology| quorum.meet_epoch(step, topology, &member("b"), theirs))
+        a.with(|quorum, step, topology| quorum.check_quorum_epoch(step, topology, &member("b"), theirs))
     };
-    assert_eq!([0, 1, 2].map(meet), [Epoch::Earlier, Epoch::Shared, Epoch::Later]);
+    assert_eq!([0, 1, 2].map(meet), [QuorumEpochOrder::Earlier, QuorumEpochOrder::Shared, QuorumEpochOrder::Later]);
     assert_eq!(a.sent(), [(member("b"), HubMessage::Memory(a.quorum.wire_memory(a.now)))]);
 }
 
@@ -216,7 +223,7 @@ fn member_in_an_earlier_epoch_is_sent_the_names() {
 fn cluster_shrinks_by_names_first_and_then_by_size() {
     let mut a = Node::ready();
     a.install(&["b"]);
-    a.view.completed(&Children::Many);
+    a.view.set_complete(&ChildSummary::Many);
     assert!(a.with(|quorum, step, topology| quorum.retire_forgotten(
         step,
         topology,
@@ -226,7 +233,7 @@ fn cluster_shrinks_by_names_first_and_then_by_size() {
     for (steps, names, size) in [(true, 2, 3), (true, 2, 2), (false, 2, 2)] {
         assert!(!a.with(Quorum::shrink), "no quorum has recorded this epoch");
         a.round(&["b"]);
-        a.quorum.review(a.now);
+        a.quorum.update_lock(a.now);
         assert_eq!((a.with(Quorum::shrink), a.quorum.names().len(), a.quorum.size()), (steps, names, size));
     }
 }

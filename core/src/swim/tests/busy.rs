@@ -9,7 +9,7 @@ use foca::Message;
 use super::cluster::{Cluster, name};
 use super::hostile::id;
 use super::seeds;
-use super::steps::{at, knows};
+use super::steps::{at, link_knowing_boot};
 use crate::config::NodeConfig;
 use crate::driver::testing::Power;
 use crate::driver::{DialFailure, LinkEvent};
@@ -69,12 +69,12 @@ fn member(node: usize) -> Member {
 
 fn alone_with(node: usize) -> Membership {
     let mut membership = Membership::new(&NodeConfig::new(name(1), "host1:7400"), Boot(1), 1);
-    membership.link(at(0), knows(node, 1, &alloc::format!("host{node}:7400"), None), &mut Vec::new());
+    membership.link(at(0), link_knowing_boot(node, 1, &alloc::format!("host{node}:7400"), None), &mut Vec::new());
     membership
 }
 
 /// Fires all timers on time up to `end` milliseconds, and returns the facts.
-fn pass(membership: &mut Membership, end: u64) -> Vec<Fact> {
+fn run_timers(membership: &mut Membership, end: u64) -> Vec<Fact> {
     let mut facts = Vec::new();
     while let Some(now) = membership.next_timeout().filter(|now| *now <= at(end)) {
         membership.tick(now, &mut facts);
@@ -89,15 +89,17 @@ fn late_answers_stretch_the_timeouts() {
         let (mut now, mut probe) = (0, None);
         while probe.is_none() {
             now = membership.next_timeout().unwrap().0 / 1_000;
-            let facts = pass(&mut membership, now);
+            let facts = run_timers(&mut membership, now);
             probe = facts.iter().find_map(|fact| match fact {
-                Fact::Send { message: protocol::Message::Swim(bytes), .. } => Datagram::parse(bytes).unwrap().probes(),
+                Fact::Send { message: protocol::Message::Swim(bytes), .. } => {
+                    Datagram::parse(bytes).unwrap().ping_number()
+                }
                 _ => None,
             });
         }
-        pass(&mut membership, now + late);
+        run_timers(&mut membership, now + late);
         let answer = datagram::make(&id("n002", 1, 0), &id("n001", 1, 0), Message::Ack(probe.unwrap()), None);
-        membership.swim(at(now + late), &member(2), &answer, &mut Vec::new());
+        membership.receive_datagram(at(now + late), &member(2), &answer, &mut Vec::new());
         assert_eq!(membership.timeout_factor(), factor, "{late} ms");
     }
 }
@@ -112,14 +114,14 @@ fn refusal_proves_death_only_after_remote_close() {
         if closed {
             membership.link(at(0), LinkEvent::Down { member: member(2) }, &mut facts);
         } else {
-            facts = pass(&mut membership, 1_750);
+            facts = run_timers(&mut membership, 1_750);
             assert!(facts.iter().any(|fact| matches!(fact, Fact::Hangup { .. })), "{facts:?}");
         }
         let now = membership.now;
         let addr = crate::id::Addr::new("host2:7400");
         membership.link(now, LinkEvent::Failed { addr, reason: DialFailure::Refused, node: None }, &mut facts);
-        assert_eq!(facts.contains(&Fact::Down(member(2))), at_once);
-        let later = pass(&mut membership, 5_000);
-        assert!(at_once || later.contains(&Fact::Down(member(2))), "an unreachable member ends up down");
+        assert_eq!(facts.contains(&Fact::MemberDown(member(2))), at_once);
+        let later = run_timers(&mut membership, 5_000);
+        assert!(at_once || later.contains(&Fact::MemberDown(member(2))), "an unreachable member ends up down");
     }
 }

@@ -73,20 +73,20 @@ impl Detector {
     fn carry_out(&mut self, now: Time, fact: Fact) {
         let me = self.membership.me();
         match fact {
-            Fact::Up(ref member) => {
+            Fact::MemberUp(ref member) => {
                 assert_ne!(member.node, me.node);
                 assert_eq!(self.up.insert(member.node.clone(), member.boot), None, "{me}: {member} is up twice");
                 self.history.push((now, fact));
             }
-            Fact::Down(ref member) | Fact::Left(ref member) => {
+            Fact::MemberDown(ref member) | Fact::MemberLeft(ref member) => {
                 assert_eq!(self.up.remove(&member.node), Some(member.boot), "{me}: {member} was not up");
                 self.history.push((now, fact));
             }
             Fact::LinkUp(member) => assert!(self.linked.insert(member.clone()), "{me}: {member} linked twice"),
-            Fact::DoubtEnded(member) => assert!(self.linked.contains(&member), "{me}: {member} is not linked"),
+            Fact::BootConfirmed(member) => assert!(self.linked.contains(&member), "{me}: {member} is not linked"),
             Fact::GraceEnded(member) => assert!(!self.linked.contains(&member), "{me}: {member} is linked"),
             Fact::LinkDown(member) => assert!(self.linked.remove(&member), "{me}: {member} was not linked"),
-            Fact::Raised(boot) => {
+            Fact::BootRaised(boot) => {
                 assert_eq!(me.boot, boot);
                 self.raised += 1;
             }
@@ -130,9 +130,9 @@ impl Machine for Detector {
             Input::Message { from, message: Packet(message) } => {
                 membership.frame_received(now, &from, &message);
                 match message {
-                    Message::Swim(bytes) => membership.swim(now, &from, &bytes, facts),
-                    Message::Ping => membership.pinged(&from, facts),
-                    Message::Refused { member } => membership.refused(now, &from, &member, facts),
+                    Message::Swim(bytes) => membership.receive_datagram(now, &from, &bytes, facts),
+                    Message::Ping => membership.answer_ping(&from, facts),
+                    Message::Refused { member } => membership.on_refusal_report(now, &from, &member, facts),
                     _ => {}
                 }
             }
@@ -207,14 +207,14 @@ impl Cluster {
 
     pub(super) fn deaths(&self) -> usize {
         let histories = self.machines.iter().map(|machine| &machine.history);
-        histories.flatten().filter(|(_, fact)| matches!(fact, Fact::Down(_))).count()
+        histories.flatten().filter(|(_, fact)| matches!(fact, Fact::MemberDown(_))).count()
     }
 
     /// Runs until `done` holds and returns the elapsed time. Panics after `most`.
-    pub(super) fn run_until(&mut self, most: Duration, what: &str, done: impl Fn(&Self) -> bool) -> Duration {
+    pub(super) fn run_until(&mut self, most: Duration, goal: &str, done: impl Fn(&Self) -> bool) -> Duration {
         let begin = self.now;
         while !done(self) {
-            assert!(self.now.since(begin) <= most, "waited {most:?} for {what}\n{}", self.report());
+            assert!(self.now.since(begin) <= most, "waited {most:?} for {goal}\n{}", self.report());
             self.run(Duration::from_millis(5));
         }
         self.now.since(begin)

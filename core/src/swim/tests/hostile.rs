@@ -54,11 +54,11 @@ fn damaged_datagrams_are_refused_or_harmless() {
             now += Duration::from_millis(1);
             let mut facts = Vec::new();
             if membership.route(&from) != Route::Direct {
-                // A corrupted datagram raised a boot (incarnation number), which closed the link. Reopen it.
+                // A corrupted datagram raised a boot, which closed the link. Reopen it.
                 membership.link(now, up(&from), &mut facts);
             }
             membership.frame_received(now, &from, &crate::protocol::Message::Keepalive);
-            membership.swim(now, &from, &bytes, &mut facts);
+            membership.receive_datagram(now, &from, &bytes, &mut facts);
             membership.tick(now, &mut facts);
         }
     }
@@ -72,19 +72,19 @@ fn datagram_sender_must_match_the_link() {
     let update = foca::Member::new(id("other", 3, 0), 0, State::Alive);
     for sender in [id("n002", 5, 0), id("n001", 4, 0)] {
         let bytes = datagram::make(&sender, &id("n000", 1, 0), Message::Gossip, Some(update.clone()));
-        membership.swim(Time::ZERO, &from, &bytes, &mut Vec::new());
+        membership.receive_datagram(Time::ZERO, &from, &bytes, &mut Vec::new());
     }
     assert_eq!(membership.refused_datagrams(), 2);
     assert_eq!(membership.members().len(), 2);
-    // A sender with the peer's name and a higher boot (incarnation number) is plausible: the peer raised its boot while
-    // the link was being opened. So the node closes the link.
+    // A sender with the peer's name and a higher boot is plausible: the peer raised its boot while the link was being
+    // opened. So the node closes the link.
     let bytes = datagram::make(&id("n001", 6, 0), &id("n000", 1, 0), Message::Announce, None);
     let mut facts = Vec::new();
-    membership.swim(Time::ZERO, &from, &bytes, &mut facts);
+    membership.receive_datagram(Time::ZERO, &from, &bytes, &mut facts);
     assert!(matches!(&facts[0], Fact::Hangup { member, .. } if *member == from), "{facts:?}");
 }
 
-/// A forged boot (incarnation number) near 2⁶⁴ must not keep a node out of the cluster for good.
+/// A forged boot near 2⁶⁴ must not keep a node out of the cluster for good.
 #[test]
 fn out_of_range_boots_are_rejected() {
     let config = NodeConfig::new(name(0), "host0:7400");
@@ -109,16 +109,16 @@ fn out_of_range_boots_are_rejected() {
     for of in ["n000", "n002"] {
         let update = foca::Member::new(id(of, above.0, 0), 0, State::Alive);
         let bytes = datagram::make(&other, &me, Message::Gossip, Some(update));
-        membership.swim(Time::ZERO, &from, &bytes, &mut Vec::new());
+        membership.receive_datagram(Time::ZERO, &from, &bytes, &mut Vec::new());
     }
     let bytes = datagram::make(&other, &id("n000", u64::MAX, 0), Message::Announce, None);
-    membership.swim(Time::ZERO, &from, &bytes, &mut Vec::new());
+    membership.receive_datagram(Time::ZERO, &from, &bytes, &mut Vec::new());
     assert_eq!(membership.refused_datagrams(), 3);
     assert_eq!((membership.members().len(), membership.me().boot), (2, Boot(1)), "nothing was learned of them");
 
     // The highest boot is valid. The node cannot raise its own boot above it, so it does not try.
     let mut facts = Vec::new();
-    membership.outlived(Time::ZERO, highest, &mut facts);
+    membership.on_superseded(Time::ZERO, highest, &mut facts);
     assert_eq!((membership.me().boot, facts), (Boot(1), Vec::new()));
 }
 
@@ -156,7 +156,7 @@ fn burst_of_rejoins_is_announced_once() {
     let (mut membership, from) = linked();
     for generation in 0..1_000 {
         let bytes = datagram::make(&id("n001", 5, 0), &id("n000", 1, generation), Message::TurnUndead, None);
-        membership.swim(Time::ZERO, &from, &bytes, &mut Vec::new());
+        membership.receive_datagram(Time::ZERO, &from, &bytes, &mut Vec::new());
     }
     let mut facts = Vec::new();
     (1..100).for_each(|round| membership.tick(Time::from_millis(round * 10), &mut facts));
@@ -169,8 +169,8 @@ fn burst_of_rejoins_is_announced_once() {
     assert_eq!(facts.iter().filter(announces).count(), 1, "{facts:?}");
 }
 
-/// A node restarts with a lower boot (incarnation number) than before, and its peer learns of the higher boot only
-/// after they link. The peer must close the link.
+/// A node restarts with a lower boot than before, and its peer learns of the higher boot only after they link. The peer
+/// must close the link.
 #[test]
 fn superseded_incarnation_must_reconnect() {
     let (mut membership, from) = linked();
@@ -178,10 +178,10 @@ fn superseded_incarnation_must_reconnect() {
     membership.link(Time::ZERO, up(&other), &mut Vec::new());
     let later = foca::Member::new(id("n001", 9, 0), 0, State::Alive);
     let bytes = datagram::make(&id("n002", 1, 0), &id("n000", 1, 0), Message::Gossip, Some(later));
-    membership.swim(Time::ZERO, &other, &bytes, &mut Vec::new());
+    membership.receive_datagram(Time::ZERO, &other, &bytes, &mut Vec::new());
     let bytes = datagram::make(&id("n001", 5, 0), &id("n000", 1, 0), Message::Gossip, None);
     let mut facts = Vec::new();
-    membership.swim(Time::ZERO, &from, &bytes, &mut facts);
+    membership.receive_datagram(Time::ZERO, &from, &bytes, &mut facts);
     assert!(matches!(&facts[0], Fact::Hangup { member, .. } if *member == from), "{facts:?}");
     assert!(!facts.iter().any(|fact| matches!(fact, Fact::Send { .. })), "{facts:?}");
     assert_eq!(membership.known_boot(&name(1)), Some(Boot(9)), "the next handshake reports this boot");
@@ -193,7 +193,7 @@ fn suspicion_reports_one_change() {
     let changes = |membership: &mut Membership, event| {
         let mut facts = Vec::new();
         membership.link(Time::from_millis(1), event, &mut facts);
-        facts.iter().filter(|fact| matches!(fact, Fact::Changed)).count()
+        facts.iter().filter(|fact| matches!(fact, Fact::MembersChanged)).count()
     };
     changes(&mut membership, LinkEvent::Down { member });
     let unreachable =
@@ -301,7 +301,7 @@ fn forged_names_are_bounded_and_evicted() {
     for number in 0..5_000_u64 {
         let invented = foca::Member::new(id(&format!("phantom{number}"), number, 0), 0, State::Down);
         let bytes = datagram::make(&id("n001", 5, 0), &id("n000", 1, 0), Message::Gossip, Some(invented));
-        membership.swim(Time::from_millis(number), &from, &bytes, &mut facts);
+        membership.receive_datagram(Time::from_millis(number), &from, &bytes, &mut facts);
         facts.clear();
     }
     assert_eq!(membership.members().len(), limits::MEMBERS);
@@ -323,7 +323,7 @@ fn full_table_admits_several_new_members() {
         for (name, state) in all {
             Codec.encode_member(&foca::Member::new(id(name, 1, 0), 0, *state), &mut bytes).unwrap();
         }
-        membership.swim(Time::from_millis(millis), &from, &bytes, &mut facts);
+        membership.receive_datagram(Time::from_millis(millis), &from, &bytes, &mut facts);
     };
     // This member is up, though its link is lost for the moment, so it must not be evicted.
     let early = Member { node: name(2), boot: Boot(1) };
@@ -352,13 +352,12 @@ fn alive_update_after_goodbye_is_ignored() {
     let (mut membership, from) = linked();
     let invented = foca::Member::new(id("phantom", 1, u32::MAX), 0, State::Alive);
     let bytes = datagram::make(&id("n001", 5, 0), &id("n000", 1, 0), Message::Gossip, Some(invented));
-    membership.swim(Time::from_millis(1), &from, &bytes, &mut Vec::new());
+    membership.receive_datagram(Time::from_millis(1), &from, &bytes, &mut Vec::new());
     assert_eq!(membership.members().len(), 2);
     assert!(membership.swim.active(&NodeId::new("phantom").unwrap()).is_none());
 }
 
-/// Forged updates with very high generations (counts of rejoins) must do no lasting harm. `u32::MAX` marks an
-/// incarnation that has left.
+/// Forged updates with very high generations must do no lasting harm. `u32::MAX` marks an incarnation that has left.
 #[test]
 fn cluster_survives_forged_generations() {
     let ahead = [u32::MAX - 2, u32::MAX - 1, u32::MAX].map(|generation| (generation, State::Alive));
@@ -380,7 +379,7 @@ fn cluster_survives_forged_generations() {
             let from = Id::new(&liar, &Addr::new("host1:7400"));
             let bytes = datagram::make(&from, &to, Message::Gossip, Some(wild.clone()));
             let from = liar.clone();
-            cluster.input(at, |membership, now, facts| membership.swim(now, &from, &bytes, facts));
+            cluster.input(at, |membership, now, facts| membership.receive_datagram(now, &from, &bytes, facts));
         }
         cluster.run(Duration::from_secs(10));
         assert!(cluster.agree(), "{generation}: {}", cluster.report());

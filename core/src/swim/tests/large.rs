@@ -6,7 +6,7 @@ use core::time::Duration;
 use super::cluster::Cluster;
 use super::{seeds, std};
 use crate::swim::Route;
-use crate::swim::keepalive::FEW_LINKS;
+use crate::swim::keepalive::MAX_KEEPALIVE_LINKS;
 
 const NODES: usize = 24;
 
@@ -101,7 +101,7 @@ fn broken_link_is_bypassed_soon_after_its_first_use() {
 /// A cluster whose last node has so few links that it sends keep-alives instead of pings.
 fn with_a_small_node() -> Cluster {
     let mut cluster = Cluster::joining(NODES, 1);
-    (FEW_LINKS..NODES - 1).for_each(|other| cluster.cut(other, NODES - 1));
+    (MAX_KEEPALIVE_LINKS..NODES - 1).for_each(|other| cluster.cut(other, NODES - 1));
     cluster.run(secs(10));
     cluster
 }
@@ -112,11 +112,14 @@ fn ends_of_a_link_may_disagree_on_the_size() {
     let mut cluster = with_a_small_node();
     let ages = |cluster: &Cluster| {
         let links = cluster.machines[NODES - 1].membership.names.linked().filter_map(|(_, name)| name.link.as_ref());
-        links.map(|link| (link.since, link.pinged.is_some(), link.peer_pings)).collect::<Vec<_>>()
+        links.map(|link| (link.since, link.pinged_at.is_some(), link.peer_pings)).collect::<Vec<_>>()
     };
     let before = ages(&cluster);
     cluster.run(secs(20));
-    assert!(before.len() == FEW_LINKS && before.iter().all(|(_, pings, is_pinged)| !pings && *is_pinged), "{before:?}");
+    assert!(
+        before.len() == MAX_KEEPALIVE_LINKS && before.iter().all(|(_, pings, is_pinged)| !pings && *is_pinged),
+        "{before:?}"
+    );
     assert_eq!(ages(&cluster), before);
 }
 

@@ -121,7 +121,7 @@ fn restart_supersedes_the_old_incarnation() {
             cluster.kill(3);
             cluster.run(wait);
             cluster.restart(3, boot);
-            let took = cluster.run_until(secs(10), "the new life to be known", |cluster| cluster.agree());
+            let took = cluster.run_until(secs(10), "the new incarnation to be known", |cluster| cluster.agree());
             assert!(took <= secs(3), "{boot} after {wait:?}: {took:?}");
             cluster.run(secs(10));
             assert!(cluster.agree(), "{}", cluster.report());
@@ -133,10 +133,10 @@ fn restart_supersedes_the_old_incarnation() {
                     .history
                     .iter()
                     .map(|(_, fact)| fact.clone())
-                    .filter(|fact| !matches!(fact, Fact::Up(member) | Fact::Down(member) if member.node != old.node))
+                    .filter(|fact| !matches!(fact, Fact::MemberUp(member) | Fact::MemberDown(member) if member.node != old.node))
                     .collect();
-                assert_eq!(about.first(), Some(&Fact::Down(old.clone())), "{about:?}");
-                assert_eq!(about.last(), Some(&Fact::Up(new.clone())), "{about:?}");
+                assert_eq!(about.first(), Some(&Fact::MemberDown(old.clone())), "{about:?}");
+                assert_eq!(about.last(), Some(&Fact::MemberUp(new.clone())), "{about:?}");
             }
         }
     }
@@ -279,13 +279,13 @@ fn goodbye_is_reported_promptly_as_left() {
         cluster.kill(4);
         cluster.run(secs(30));
         assert_eq!(cluster.deaths(), 0);
-        let left = Fact::Left(Member { node: name(4), boot: Boot(1_004) });
+        let left = Fact::MemberLeft(Member { node: name(4), boot: Boot(1_004) });
         for at in cluster.running() {
             assert_eq!(cluster.machines[at].history.last().map(|(_, fact)| fact), Some(&left));
             let members = cluster.machines[at].membership.members();
             assert_eq!(members[4].state, MemberState::Left);
         }
-        // The node can rejoin even if it restarts with the same boot (incarnation number) that it had when it left.
+        // The node can rejoin even if it restarts with the same boot that it had when it left.
         cluster.restart(4, 1_004);
         cluster.run_until(secs(5), "the return", |cluster| cluster.agree());
     }
@@ -314,7 +314,7 @@ fn stalled_node_declares_no_peer_down() {
         assert!((0..5).filter(|at| *at != 2).all(|at| !cluster.sees(at, 2)));
         let took = cluster.run_until(secs(20), "its return", |cluster| cluster.agree());
         assert!(took <= secs(5), "{took:?}");
-        let downs = cluster.machines[2].history.iter().filter(|(_, fact)| matches!(fact, Fact::Down(_)));
+        let downs = cluster.machines[2].history.iter().filter(|(_, fact)| matches!(fact, Fact::MemberDown(_)));
         assert_eq!(downs.count(), 0, "seed {seed}: {:?}", cluster.machines[2].history);
     }
 }

@@ -13,10 +13,10 @@ use crate::config::{MembershipConfig, NodeConfig, limits};
 use crate::driver::{DialFailure, LinkEvent};
 use crate::id::{Addr, Boot, Member};
 use crate::node::MemberState;
-use crate::swim::datagram::{self, Codec, Datagram, LARGEST};
+use crate::swim::datagram::{self, Codec, Datagram, MAX_DATAGRAM_LEN};
 use crate::swim::dials::Dials;
 use crate::swim::identity::Id;
-use crate::swim::queue::Queue;
+use crate::swim::queue::TimerQueue;
 use crate::swim::{Due, Fact, Membership, Route};
 use crate::time::Time;
 
@@ -30,26 +30,25 @@ pub(super) fn gossip_from_peer(membership: &mut Membership, about: Id, incarnati
     let me = Id::new(membership.me(), &Addr::new("host:1"));
     let bytes = datagram::make(&id("n002", 5, 0), &me, Message::Gossip, Some(update));
     let mut facts = Vec::new();
-    membership.swim(Time::ZERO, &Member { node: name(2), boot: Boot(5) }, &bytes, &mut facts);
+    membership.receive_datagram(Time::ZERO, &Member { node: name(2), boot: Boot(5) }, &bytes, &mut facts);
     facts
 }
 
 /// The membership of node `n001`, with a link to `n002`.
-pub(super) fn second() -> Membership {
+pub(super) fn linked_to_n002() -> Membership {
     let mut membership = Membership::new(&NodeConfig::new(name(1), "host1:7400"), Boot(1), 1);
-    membership.link(Time::ZERO, knows(2, 5, "host2:7400", None), &mut Vec::new());
+    membership.link(Time::ZERO, link_knowing_boot(2, 5, "host2:7400", None), &mut Vec::new());
     membership
 }
 
-/// The event for a new link to a member. `known` is the boot (incarnation number) that the member knows for this node's
-/// name.
-pub(super) fn knows(node: usize, boot: u64, addr: &str, known: Option<u64>) -> LinkEvent {
+/// The event for a new link to a member. `known` is the boot that the member knows for this node's name.
+pub(super) fn link_knowing_boot(node: usize, boot: u64, addr: &str, known: Option<u64>) -> LinkEvent {
     let member = Member { node: name(node), boot: Boot(boot) };
     LinkEvent::Up { member, addr: Addr::new(addr), dialled: None, known: known.map(Boot) }
 }
 
 /// Fires all timers up to `end` milliseconds, and returns the facts with their times.
-fn pass(membership: &mut Membership, end: u64) -> Vec<(Time, Fact)> {
+fn run_timers(membership: &mut Membership, end: u64) -> Vec<(Time, Fact)> {
     let mut reported = Vec::new();
     while let Some(now) = membership.next_timeout().filter(|now| *now <= at(end)) {
         let mut facts = Vec::new();
@@ -60,21 +59,21 @@ fn pass(membership: &mut Membership, end: u64) -> Vec<(Time, Fact)> {
 }
 
 fn raised(facts: &[Fact]) -> Option<Boot> {
-    facts.iter().find_map(|fact| if let Fact::Raised(boot) = fact { Some(*boot) } else { None })
+    facts.iter().find_map(|fact| if let Fact::BootRaised(boot) = fact { Some(*boot) } else { None })
 }
 
 #[test]
 fn member_list_reflects_gossiped_states() {
     use MemberState::{Down, Left, Suspect, Up};
-    let mut membership = second();
+    let mut membership = linked_to_n002();
     let states = |membership: &Membership| membership.members().iter().map(|of| of.state).collect::<Vec<_>>();
-    assert!(gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Suspect).contains(&Fact::Changed));
+    assert!(gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Suspect).contains(&Fact::MembersChanged));
     assert_eq!(states(&membership), [Up, Up, Suspect]);
     gossip_from_peer(&mut membership, id("n004", 1, 0), 0, State::Down);
     gossip_from_peer(&mut membership, id("n005", 1, u32::MAX), 0, State::Down);
     gossip_from_peer(&mut membership, id("n000", 1, 0), 0, State::Alive);
     assert_eq!(states(&membership), [Up, Up, Up, Suspect, Down, Left]);
-    assert!(gossip_from_peer(&mut membership, id("n003", 1, 0), 1, State::Alive).contains(&Fact::Changed));
+    assert!(gossip_from_peer(&mut membership, id("n003", 1, 0), 1, State::Alive).contains(&Fact::MembersChanged));
     assert_eq!(states(&membership), [Up, Up, Up, Up, Down, Left]);
     let me = membership.me().clone();
     assert!(membership.is_up(&me) && !membership.is_up(&Member { node: name(9), boot: Boot(1) }));
@@ -95,11 +94,11 @@ fn datagrams_without_a_link_are_ignored() {
 
 #[test]
 fn smaller_name_dials_first() {
-    let mut membership = second();
+    let mut membership = linked_to_n002();
     for (node, addr) in [("n000", "host0:7400"), ("n003", "host3:7400")] {
         gossip_from_peer(&mut membership, Id { addr: Addr::new(addr), ..id(node, 1, 0) }, 0, State::Alive);
     }
-    let dials = pass(&mut membership, 400).into_iter().filter_map(|(now, fact)| match fact {
+    let dials = run_timers(&mut membership, 400).into_iter().filter_map(|(now, fact)| match fact {
         Fact::Dial { addr } => Some((now, addr)),
         _ => None,
     });
@@ -111,17 +110,17 @@ fn links_require_valid_name_boot_and_address() {
     let max = Boot::MAX.0;
     let long = |len| "x".repeat(len);
     let cases = [
-        (knows(0, 1, "a:1", None), 1, false),
-        (knows(1, max, "a:1", None), 1, true),
-        (knows(1, max + 1, "a:1", None), 1, false),
-        (knows(1, 1, "a:1", Some(max)), 1, false),
-        (knows(1, 1, "a:1", Some(max)), max, true),
-        (knows(1, 1, "a:1", Some(max + 1)), max, false),
-        (knows(1, 1, "", None), 1, false),
-        (knows(1, 1, &long(256), None), 1, true),
-        (knows(1, 1, &long(257), None), 1, false),
-        (knows(1, 1, &long(258), None), 1, false),
-        (knows(1, 1, "a\n:1", None), 1, false),
+        (link_knowing_boot(0, 1, "a:1", None), 1, false),
+        (link_knowing_boot(1, max, "a:1", None), 1, true),
+        (link_knowing_boot(1, max + 1, "a:1", None), 1, false),
+        (link_knowing_boot(1, 1, "a:1", Some(max)), 1, false),
+        (link_knowing_boot(1, 1, "a:1", Some(max)), max, true),
+        (link_knowing_boot(1, 1, "a:1", Some(max + 1)), max, false),
+        (link_knowing_boot(1, 1, "", None), 1, false),
+        (link_knowing_boot(1, 1, &long(256), None), 1, true),
+        (link_knowing_boot(1, 1, &long(257), None), 1, false),
+        (link_knowing_boot(1, 1, &long(258), None), 1, false),
+        (link_knowing_boot(1, 1, "a\n:1", None), 1, false),
     ];
     for (event, boot, welcome) in cases {
         let mut membership = Membership::new(&NodeConfig::new(name(0), "host0:7400"), Boot(boot), 1);
@@ -134,10 +133,10 @@ fn links_require_valid_name_boot_and_address() {
 #[test]
 fn only_latest_incarnation_links_and_sets_address() {
     for (boot, latest) in [(8, false), (9, true), (10, true)] {
-        let mut membership = second();
+        let mut membership = linked_to_n002();
         gossip_from_peer(&mut membership, id("n003", 9, 0), 0, State::Alive);
         let mut facts = Vec::new();
-        membership.link(Time::ZERO, knows(3, boot, "elsewhere:1", None), &mut facts);
+        membership.link(Time::ZERO, link_knowing_boot(3, boot, "elsewhere:1", None), &mut facts);
         assert_eq!(facts.iter().any(|fact| matches!(fact, Fact::LinkUp(_))), latest);
         assert_eq!(membership.members()[2].addr == Addr::new("elsewhere:1"), latest);
     }
@@ -145,17 +144,17 @@ fn only_latest_incarnation_links_and_sets_address() {
 
 #[test]
 fn dead_later_incarnation_is_never_up() {
-    let mut membership = second();
+    let mut membership = linked_to_n002();
     gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Alive);
     let mut facts = gossip_from_peer(&mut membership, id("n003", 2, 0), 0, State::Down);
-    facts.retain(|fact| matches!(fact, Fact::Up(_) | Fact::Down(_)));
-    assert_eq!(facts, [Fact::Down(Member { node: name(3), boot: Boot(1) })]);
+    facts.retain(|fact| matches!(fact, Fact::MemberUp(_) | Fact::MemberDown(_)));
+    assert_eq!(facts, [Fact::MemberDown(Member { node: name(3), boot: Boot(1) })]);
 }
 
 #[test]
 fn node_outranks_its_gossiped_generation() {
     for (boot, gossiped, goes_on) in [(1, 3, 4), (2, 3, 0), (1, 0, 0)] {
-        let mut membership = second();
+        let mut membership = linked_to_n002();
         gossip_from_peer(&mut membership, id("n001", boot, gossiped), 0, State::Alive);
         let me = membership.swim.id();
         assert_eq!((me.generation, &me.addr), (goes_on, &Addr::new("host1:7400")));
@@ -164,7 +163,7 @@ fn node_outranks_its_gossiped_generation() {
 
 #[test]
 fn full_table_keeps_live_members() {
-    let mut membership = second();
+    let mut membership = linked_to_n002();
     gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Alive);
     for number in 0..limits::MEMBERS {
         gossip_from_peer(&mut membership, id(&alloc::format!("phantom{number}"), 1, 0), 0, State::Down);
@@ -177,9 +176,9 @@ fn full_table_keeps_live_members() {
 
 #[test]
 fn failed_relay_is_avoided_for_a_second() {
-    let mut membership = second();
+    let mut membership = linked_to_n002();
     gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Alive);
-    let reported = pass(&mut membership, 400);
+    let reported = run_timers(&mut membership, 400);
     assert!(!reported.iter().any(|(_, fact)| matches!(fact, Fact::Send { to, .. } if to.node == name(3))));
     let [relay, target] = [(2, 5), (3, 1)].map(|(at, boot)| Member { node: name(at), boot: Boot(boot) });
     assert_eq!(membership.route(&target), Route::Via(relay.clone()));
@@ -193,13 +192,13 @@ fn failed_relay_is_avoided_for_a_second() {
 /// A stall of the process postpones all timers by its length.
 #[test]
 fn stall_postpones_pending_timers() {
-    let mut membership = second();
+    let mut membership = linked_to_n002();
     membership.tick(Time::ZERO, &mut Vec::new());
     gossip_from_peer(&mut membership, id("n000", 1, 0), 0, State::Alive);
     let mut facts = Vec::new();
     membership.tick(at(10_000), &mut facts);
     assert!(!facts.iter().any(|fact| matches!(fact, Fact::Dial { .. })));
-    facts.extend(pass(&mut membership, 10_400).into_iter().map(|(_, fact)| fact));
+    facts.extend(run_timers(&mut membership, 10_400).into_iter().map(|(_, fact)| fact));
     assert!(facts.iter().any(|fact| matches!(fact, Fact::Dial { .. })));
     assert!(!facts.iter().any(|fact| matches!(fact, Fact::Hangup { .. })), "a stall does not count as silence");
 }
@@ -209,7 +208,7 @@ fn linked_and_departed_members_are_not_dialled() {
     let mut config = NodeConfig::new(name(1), "host1:7400");
     config.join = ["host1:7400", "host2:7400", "host5:7400"].map(Addr::new).to_vec();
     let mut membership = Membership::new(&config, Boot(1), 1);
-    membership.link(Time::ZERO, knows(2, 5, "host2:7400", None), &mut Vec::new());
+    membership.link(Time::ZERO, link_knowing_boot(2, 5, "host2:7400", None), &mut Vec::new());
     let listens = |node: &str, generation| Id {
         addr: Addr::new(["host", &node[3..], ":7400"].concat()),
         ..id(node, 1, generation)
@@ -228,24 +227,24 @@ fn linked_and_departed_members_are_not_dialled() {
 #[test]
 fn own_address_is_not_redialled() {
     for (reason, again) in [(DialFailure::Myself, false), (DialFailure::Rejected, true)] {
-        let mut membership = second();
+        let mut membership = linked_to_n002();
         let addr = Addr::new("host3:7400");
         gossip_from_peer(&mut membership, Id { addr: addr.clone(), ..id("n003", 1, 0) }, 0, State::Alive);
         let dial = Fact::Dial { addr: addr.clone() };
         let dialled = |reported: Vec<(Time, Fact)>| reported.iter().any(|(_, fact)| *fact == dial);
-        assert!(dialled(pass(&mut membership, 0)));
+        assert!(dialled(run_timers(&mut membership, 0)));
         membership.link(Time::ZERO, LinkEvent::Failed { addr, reason, node: None }, &mut Vec::new());
-        assert_eq!(dialled(pass(&mut membership, 10_000)), again);
+        assert_eq!(dialled(run_timers(&mut membership, 10_000)), again);
     }
 }
 
 /// A dead member's address passes to a node that is linked already. The address must then be dialled only rarely.
 #[test]
 fn reassigned_address_is_dialled_rarely() {
-    let mut membership = second();
+    let mut membership = linked_to_n002();
     let addr = Addr::new("host3:7400");
     let member = Member { node: name(3), boot: Boot(1) };
-    membership.link(Time::ZERO, knows(3, 1, "host3:7400", None), &mut Vec::new());
+    membership.link(Time::ZERO, link_knowing_boot(3, 1, "host3:7400", None), &mut Vec::new());
     membership.link(Time::ZERO, LinkEvent::Down { member }, &mut Vec::new());
     let mut dials = 0;
     while let Some(now) = membership.next_timeout().filter(|now| *now <= at(300_000)) {
@@ -263,10 +262,10 @@ fn reassigned_address_is_dialled_rarely() {
 
 #[test]
 fn unreachable_host_makes_only_its_member_suspect() {
-    let mut membership = second();
+    let mut membership = linked_to_n002();
     for node in [3, 4] {
         let addr = alloc::format!("host{node}:7400");
-        membership.link(Time::ZERO, knows(node, 1, &addr, None), &mut Vec::new());
+        membership.link(Time::ZERO, link_knowing_boot(node, 1, &addr, None), &mut Vec::new());
         let member = Member { node: name(node), boot: Boot(1) };
         membership.link(Time::ZERO, LinkEvent::Down { member }, &mut Vec::new());
     }
@@ -278,7 +277,8 @@ fn unreachable_host_makes_only_its_member_suspect() {
 
 #[test]
 fn silent_link_closes_after_three_periods() {
-    let closed = pass(&mut second(), 5_000).into_iter().find(|(_, fact)| matches!(fact, Fact::Hangup { .. }));
+    let closed =
+        run_timers(&mut linked_to_n002(), 5_000).into_iter().find(|(_, fact)| matches!(fact, Fact::Hangup { .. }));
     assert_eq!(closed.map(|(now, _)| now), Some(at(1_500)));
 }
 
@@ -286,7 +286,7 @@ fn silent_link_closes_after_three_periods() {
 /// stretches the timeouts, here fourfold, so a silent link is still closed.
 #[test]
 fn silent_link_closes_despite_late_timers() {
-    let (mut membership, mut facts) = (second(), Vec::new());
+    let (mut membership, mut facts) = (linked_to_n002(), Vec::new());
     while !facts.iter().any(|fact| matches!(fact, Fact::Hangup { .. })) {
         let now = membership.next_timeout().unwrap() + Duration::from_millis(400);
         assert!(now < at(4 * 1_500 + 1_000), "{facts:?}");
@@ -297,53 +297,53 @@ fn silent_link_closes_despite_late_timers() {
 #[test]
 fn boot_is_raised_above_known_incarnations() {
     let alone = || Membership::new(&NodeConfig::new(name(0), "host0:7400"), Boot(1), 1);
-    let above = |membership: &Membership, known: u64| Some(Boot(known + 1 + membership.stride));
+    let above = |membership: &Membership, known: u64| Some(Boot(known + 1 + membership.boot_stride));
     for (known, rises) in [(None, false), (Some(0), false), (Some(2), true), (Some(7), true)] {
         let (mut membership, mut facts) = (alone(), Vec::new());
-        membership.link(Time::ZERO, knows(1, 1, "a:1", known), &mut facts);
+        membership.link(Time::ZERO, link_knowing_boot(1, 1, "a:1", known), &mut facts);
         assert_eq!(raised(&facts), known.filter(|_| rises).and_then(|known| above(&membership, known)));
-        let later: Vec<Fact> = pass(&mut membership, 200).into_iter().map(|(_, fact)| fact).collect();
-        assert_eq!(raised(&later), None, "there is no doubt about {known:?}");
+        let later: Vec<Fact> = run_timers(&mut membership, 200).into_iter().map(|(_, fact)| fact).collect();
+        assert_eq!(raised(&later), None, "{known:?} needs no boot check");
     }
     for (known, rises) in [(0, false), (1, true), (2, true)] {
         let (mut membership, mut facts) = (alone(), Vec::new());
-        membership.outlived(Time::ZERO, Boot(known), &mut facts);
+        membership.on_superseded(Time::ZERO, Boot(known), &mut facts);
         assert_eq!(raised(&facts), Some(known).filter(|_| rises).and_then(|known| above(&membership, known)));
         membership.leave(Time::ZERO, &mut Vec::new());
         facts.clear();
-        membership.outlived(Time::ZERO, Boot(1 << 40), &mut facts);
+        membership.on_superseded(Time::ZERO, Boot(1 << 40), &mut facts);
         assert_eq!(facts, []);
     }
 }
 
-/// A peer already knows this node's boot (incarnation number). Gossip can explain that only if the node has linked to
-/// another peer. Otherwise an earlier incarnation used the boot, and the node must raise it.
+/// A peer already knows this node's boot. Gossip can explain that only if the node has linked to another peer.
+/// Otherwise an earlier incarnation used the boot, and the node must raise it.
 #[test]
 fn reused_boot_is_detected_and_raised() {
     for (others, rises) in [(false, true), (true, false)] {
         let mut membership = Membership::new(&NodeConfig::new(name(0), "host0:7400"), Boot(1), 1);
-        membership.link(Time::ZERO, knows(1, 1, "a:1", Some(1)), &mut Vec::new());
-        let early = pass(&mut membership, 99);
-        assert!(!early.iter().any(|(_, fact)| matches!(fact, Fact::Raised(_))));
+        membership.link(Time::ZERO, link_knowing_boot(1, 1, "a:1", Some(1)), &mut Vec::new());
+        let early = run_timers(&mut membership, 99);
+        assert!(!early.iter().any(|(_, fact)| matches!(fact, Fact::BootRaised(_))));
         if others {
-            membership.link(at(99), knows(2, 1, "b:1", None), &mut Vec::new());
+            membership.link(at(99), link_knowing_boot(2, 1, "b:1", None), &mut Vec::new());
         }
-        let facts: Vec<Fact> = pass(&mut membership, 100).into_iter().map(|(_, fact)| fact).collect();
-        assert_eq!(raised(&facts), Some(Boot(2 + membership.stride)).filter(|_| rises));
+        let facts: Vec<Fact> = run_timers(&mut membership, 100).into_iter().map(|(_, fact)| fact).collect();
+        assert_eq!(raised(&facts), Some(Boot(2 + membership.boot_stride)).filter(|_| rises));
     }
 }
 
 #[test]
 fn unanimous_recent_refusals_declare_a_member_down() {
     for (later, down) in [(999, true), (1_000, false)] {
-        let mut membership = second();
-        membership.link(Time::ZERO, knows(3, 1, "host3:7400", None), &mut Vec::new());
+        let mut membership = linked_to_n002();
+        membership.link(Time::ZERO, link_knowing_boot(3, 1, "host3:7400", None), &mut Vec::new());
         gossip_from_peer(&mut membership, id("n004", 1, 0), 0, State::Alive);
         let gone = Member { node: name(4), boot: Boot(1) };
         let mut reported = |now, from: (usize, u64), member: &Member| {
             let (mut facts, from) = (Vec::new(), Member { node: name(from.0), boot: Boot(from.1) });
-            membership.refused(at(now), &from, member, &mut facts);
-            facts.contains(&Fact::Down(gone.clone()))
+            membership.on_refusal_report(at(now), &from, member, &mut facts);
+            facts.contains(&Fact::MemberDown(gone.clone()))
         };
         assert!(!reported(0, (2, 5), &gone), "only one of two witnesses");
         assert!(!reported(0, (3, 9), &gone), "the reporter's incarnation is not up");
@@ -353,9 +353,9 @@ fn unanimous_recent_refusals_declare_a_member_down() {
 }
 
 /// The addresses that are to be dialled, and when.
-fn due(mut queue: Queue<Due>) -> Vec<(Time, String)> {
+fn due(mut queue: TimerQueue<Due>) -> Vec<(Time, String)> {
     let next = || {
-        let now = queue.next()?;
+        let now = queue.next_deadline()?;
         let Some(Due::Dial(addr)) = queue.pop(now) else { return None };
         Some((now, String::from(addr.as_str())))
     };
@@ -364,28 +364,28 @@ fn due(mut queue: Queue<Due>) -> Vec<(Time, String)> {
 
 #[test]
 fn earliest_scheduled_dial_wins() {
-    let (mut queue, mut dials) = (Queue::new(), Dials::new(&MembershipConfig::default(), 1));
+    let (mut queue, mut dials) = (TimerQueue::new(), Dials::new(&MembershipConfig::default(), 1));
     let [often, myself, busy] = ["often", "myself", "busy"].map(Addr::new);
     for wanted in [20, 30, 10, 15] {
-        dials.at(&often, at(wanted), &mut queue);
+        dials.schedule_at(&often, at(wanted), &mut queue);
     }
-    dials.at(&myself, at(5), &mut queue);
-    dials.is_myself(&myself, &mut queue);
-    dials.at(&myself, at(5), &mut queue);
-    dials.at(&busy, at(0), &mut queue);
+    dials.schedule_at(&myself, at(5), &mut queue);
+    dials.record_own_address(&myself, &mut queue);
+    dials.schedule_at(&myself, at(5), &mut queue);
+    dials.schedule_at(&busy, at(0), &mut queue);
     queue.pop(at(0));
-    assert!(dials.due(&busy, true, at(0), &mut queue));
-    dials.at(&busy, at(1), &mut queue);
+    assert!(dials.on_timer(&busy, true, at(0), &mut queue));
+    dials.schedule_at(&busy, at(1), &mut queue);
     assert_eq!(due(queue), [(at(10), "often".into()), (at(15_000), "busy".into())]);
 }
 
 #[test]
 fn repeated_short_links_back_off() {
-    let (mut queue, mut dials) = (Queue::new(), Dials::new(&MembershipConfig::default(), 1));
+    let (mut queue, mut dials) = (TimerQueue::new(), Dials::new(&MembershipConfig::default(), 1));
     let addr = Addr::new("a");
     let mut again = |lifetime| {
         dials.unlinked(&addr, Duration::from_millis(lifetime), at(0), &mut queue);
-        let wait = queue.next().map(|next| next.since(at(0)));
+        let wait = queue.next_deadline().map(|next| next.since(at(0)));
         dials.linked(&addr, &mut queue);
         wait.unwrap()
     };
@@ -395,28 +395,28 @@ fn repeated_short_links_back_off() {
 
 #[test]
 fn dial_backoff_doubles_with_bounded_jitter() {
-    let (mut queue, mut dials) = (Queue::new(), Dials::new(&MembershipConfig::default(), 1));
+    let (mut queue, mut dials) = (TimerQueue::new(), Dials::new(&MembershipConfig::default(), 1));
     for most in [50, 100, 200, 400, 800, 1_600, 2_000, 2_000] {
         dials.failed(&Addr::new("a"), None, at(0), &mut queue);
-        let wait = queue.next().unwrap();
+        let wait = queue.next_deadline().unwrap();
         assert!(at(most / 2) <= wait && wait <= at(most), "{wait} of {most} ms");
     }
 }
 
 #[test]
 fn losing_all_links_redials_seeds_soon() {
-    let (mut queue, mut dials) = (Queue::new(), Dials::new(&MembershipConfig::default(), 1));
+    let (mut queue, mut dials) = (TimerQueue::new(), Dials::new(&MembershipConfig::default(), 1));
     let [resting, late, soon, busy, myself, other] =
         ["resting", "late", "soon", "busy", "myself", "other"].map(Addr::new);
     for seed in [&resting, &late, &soon, &busy, &myself] {
         dials.add_seed(seed, &mut queue);
         queue.pop(at(0));
-        assert_eq!(dials.due(seed, *seed == busy, at(0), &mut queue), *seed == busy);
+        assert_eq!(dials.on_timer(seed, *seed == busy, at(0), &mut queue), *seed == busy);
     }
-    dials.is_myself(&myself, &mut queue);
-    dials.at(&late, at(30_000), &mut queue);
-    dials.at(&soon, at(1_000), &mut queue);
-    dials.at(&other, at(60_000), &mut queue);
+    dials.record_own_address(&myself, &mut queue);
+    dials.schedule_at(&late, at(30_000), &mut queue);
+    dials.schedule_at(&soon, at(1_000), &mut queue);
+    dials.schedule_at(&other, at(60_000), &mut queue);
     assert!(dials.is_seed(&resting) && !dials.is_seed(&other));
     dials.hurry_seeds(at(0), &mut queue);
     let wanted = [(1_000, "soon"), (2_000, "late"), (2_000, "resting"), (15_000, "busy"), (60_000, "other")];
@@ -425,27 +425,27 @@ fn losing_all_links_redials_seeds_soon() {
 
 #[test]
 fn only_idle_departed_addresses_are_forgotten() {
-    let (mut queue, mut dials) = (Queue::new(), Dials::new(&MembershipConfig::default(), 1));
+    let (mut queue, mut dials) = (TimerQueue::new(), Dials::new(&MembershipConfig::default(), 1));
     let [idle, wanted, myself] = ["idle", "wanted", "myself"].map(Addr::new);
     for addr in [&idle, &wanted, &myself] {
         dials.failed(addr, Some(Duration::from_secs(1)), at(0), &mut queue);
     }
     dials.linked(&idle, &mut queue);
-    dials.is_myself(&myself, &mut queue);
+    dials.record_own_address(&myself, &mut queue);
     for addr in [&idle, &wanted, &myself] {
-        dials.rest(addr, at(0), &mut queue);
+        dials.stop_dialling(addr, at(0), &mut queue);
     }
     assert_eq!([&idle, &wanted].map(|addr| dials.failures(addr)), [0, 1]);
-    dials.at(&myself, at(5), &mut queue);
+    dials.schedule_at(&myself, at(5), &mut queue);
     assert_eq!(due(queue), [(at(1_000), "wanted".into())]);
 }
 
 #[test]
 fn other_addresses_of_a_member_are_known() {
-    let (mut queue, mut dials) = (Queue::new(), Dials::new(&MembershipConfig::default(), 1));
+    let (mut queue, mut dials) = (TimerQueue::new(), Dials::new(&MembershipConfig::default(), 1));
     for (addr, node) in [("a", 1), ("b", 2), ("c", 1)] {
-        dials.at(&Addr::new(addr), at(0), &mut queue);
-        dials.answered(&Addr::new(addr), &name(node));
+        dials.schedule_at(&Addr::new(addr), at(0), &mut queue);
+        dials.record_alias(&Addr::new(addr), &name(node));
     }
     assert_eq!(dials.aliases_of(&name(1)), ["a", "c"].map(Addr::new));
     assert_eq!(dials.last_answerer(&Addr::new("b")), Some(&name(2)));
@@ -508,7 +508,7 @@ fn datagram_of_len(len: usize) -> Vec<u8> {
 
 #[test]
 fn datagram_sizes_and_boots_are_bounded() {
-    for (len, fits) in [(LARGEST, true), (LARGEST + 1, false), (LARGEST + 2, false)] {
+    for (len, fits) in [(MAX_DATAGRAM_LEN, true), (MAX_DATAGRAM_LEN + 1, false), (MAX_DATAGRAM_LEN + 2, false)] {
         assert_eq!(Datagram::parse(&datagram_of_len(len)).is_ok(), fits, "{len}");
     }
     for (addr, boot, fits) in [

@@ -7,7 +7,7 @@ use foca::{Codec as _, Message, State};
 
 use super::cluster::name;
 use super::hostile::id;
-use super::steps::{at, gossip_from_peer, knows, second};
+use super::steps::{at, gossip_from_peer, link_knowing_boot, linked_to_n002};
 use crate::config::NodeConfig;
 use crate::driver::{DialFailure, LinkEvent};
 use crate::id::{Addr, Boot, Member};
@@ -30,7 +30,7 @@ fn link(membership: &mut Membership, event: LinkEvent) -> Vec<Fact> {
 
 /// The event for a new link to a member with boot 1.
 fn up(node: usize) -> LinkEvent {
-    knows(node, 1, &alloc::format!("host{node}:7400"), None)
+    link_knowing_boot(node, 1, &alloc::format!("host{node}:7400"), None)
 }
 
 fn failed(node: usize, reason: DialFailure) -> LinkEvent {
@@ -46,7 +46,7 @@ fn lose(membership: &mut Membership, node: usize) {
 
 /// Fires all timers up to `end` milliseconds while frames keep arriving on all links. Returns the facts with their
 /// times.
-fn pass(membership: &mut Membership, end: u64) -> Vec<(Time, Fact)> {
+fn run_timers(membership: &mut Membership, end: u64) -> Vec<(Time, Fact)> {
     let mut reported = Vec::new();
     while let Some(now) = membership.next_timeout().filter(|now| *now <= at(end)) {
         let linked = membership.names.linked().map(|(_, name)| name.id.member());
@@ -67,7 +67,7 @@ fn sent(fact: &Fact) -> Option<(&Member, Message<Id>, &[u8])> {
 }
 
 /// The times and receivers of the requests for final indirect probes of a suspect.
-fn asked(reported: &[(Time, Fact)]) -> Vec<(Time, Member)> {
+fn probe_requests(reported: &[(Time, Fact)]) -> Vec<(Time, Member)> {
     let asks = |(now, fact): &(Time, Fact)| match sent(fact)? {
         (to, Message::PingReq { probe_number: 0, .. }, _) => Some((*now, to.clone())),
         _ => None,
@@ -76,7 +76,7 @@ fn asked(reported: &[(Time, Fact)]) -> Vec<(Time, Member)> {
 }
 
 fn died(reported: &[(Time, Fact)]) -> Vec<Time> {
-    reported.iter().filter(|(_, fact)| matches!(fact, Fact::Down(_))).map(|(now, _)| *now).collect()
+    reported.iter().filter(|(_, fact)| matches!(fact, Fact::MemberDown(_))).map(|(now, _)| *now).collect()
 }
 
 /// Whether `facts` send the member `whose` a notice that other members have declared it down.
@@ -94,10 +94,10 @@ fn is_denied(facts: &[Fact]) -> bool {
 
 #[test]
 fn recent_frame_overrides_a_death_report() {
-    for (heard, now, alive) in [(0, 1, false), (1, 1_000, true), (1, 1_001, false)] {
-        let mut membership = second();
+    for (received_at, now, alive) in [(0, 1, false), (1, 1_000, true), (1, 1_001, false)] {
+        let mut membership = linked_to_n002();
         link(&mut membership, up(3));
-        membership.frame_received(at(heard), &member(3, 1), &crate::protocol::Message::Keepalive);
+        membership.frame_received(at(received_at), &member(3, 1), &crate::protocol::Message::Keepalive);
         membership.now = at(now);
         let facts = gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Down);
         assert_eq!((is_contested(&facts, &member(3, 1)), membership.is_up(&member(3, 1))), (alive, alive));
@@ -114,7 +114,7 @@ fn stale_death_reports_are_not_contested() {
         (1, Suspect, false, true),
         (u32::MAX, Down, false, false),
     ] {
-        let mut membership = second();
+        let mut membership = linked_to_n002();
         link(&mut membership, self::up(3));
         gossip_from_peer(&mut membership, id("n003", 1, 1), 0, State::Alive);
         membership.frame_received(at(1), &member(3, 1), &crate::protocol::Message::Keepalive);
@@ -125,7 +125,7 @@ fn stale_death_reports_are_not_contested() {
 
 #[test]
 fn a_death_is_contested_once_a_period() {
-    let mut membership = second();
+    let mut membership = linked_to_n002();
     link(&mut membership, up(3));
     let contested = [1, 500, 501].map(|now| {
         membership.frame_received(at(now), &member(3, 1), &crate::protocol::Message::Keepalive);
@@ -137,7 +137,7 @@ fn a_death_is_contested_once_a_period() {
 #[test]
 fn down_notices_to_relays_are_rate_limited() {
     let gone = |state| {
-        let mut membership = second();
+        let mut membership = linked_to_n002();
         gossip_from_peer(&mut membership, id("n003", 1, 0), 0, state);
         membership
     };
@@ -161,7 +161,7 @@ fn down_notices_to_relays_are_rate_limited() {
 fn gossip_reviving_past_incarnations_is_denied() {
     let cases = [(1, 2, 1, true), (1, 2, 0, true), (1, 1, 9, true), (1, 2, 2, false), (1, 3, 0, false)];
     for (ended, boot, generation, denied) in cases.into_iter().chain([(u32::MAX, 2, 1, false)]) {
-        let mut membership = second();
+        let mut membership = linked_to_n002();
         gossip_from_peer(&mut membership, id("n003", 2, ended), 0, State::Down);
         let facts = gossip_from_peer(&mut membership, id("n003", boot, generation), 0, State::Alive);
         assert_eq!(is_denied(&facts), denied, "{ended} {boot} {generation}");
@@ -170,21 +170,22 @@ fn gossip_reviving_past_incarnations_is_denied() {
 
 #[test]
 fn lost_link_gets_four_indirect_probe_rounds() {
-    let mut membership = second();
+    let mut membership = linked_to_n002();
     lose(&mut membership, 3);
-    let reported = pass(&mut membership, 3_000);
-    assert_eq!(asked(&reported), [0, 250, 500, 750].map(|now| (at(now), member(2, 5))));
+    let reported = run_timers(&mut membership, 3_000);
+    assert_eq!(probe_requests(&reported), [0, 250, 500, 750].map(|now| (at(now), member(2, 5))));
     assert_eq!(died(&reported), [at(1_000)]);
 }
 
 #[test]
 fn indirect_probe_rounds_rotate_helpers() {
-    let mut membership = second();
+    let mut membership = linked_to_n002();
     for node in 3..34 {
         link(&mut membership, up(node));
     }
     lose(&mut membership, 40);
-    let mut asked: Vec<Member> = asked(&pass(&mut membership, 999)).into_iter().map(|(_, helper)| helper).collect();
+    let mut asked: Vec<Member> =
+        probe_requests(&run_timers(&mut membership, 999)).into_iter().map(|(_, helper)| helper).collect();
     asked.sort();
     asked.dedup();
     assert_eq!(asked.len(), 32);
@@ -193,13 +194,13 @@ fn indirect_probe_rounds_rotate_helpers() {
 #[test]
 fn vouched_suspect_gets_the_full_timeout() {
     for (boot, hurried) in [(1, false), (9, true)] {
-        let mut membership = second();
+        let mut membership = linked_to_n002();
         lose(&mut membership, 3);
-        pass(&mut membership, 100);
-        let heard = Message::ForwardedAck { origin: id("n003", boot, 0), probe_number: 0 };
-        let bytes = datagram::make(&id("n002", 5, 0), &id("n001", 1, 0), heard, None);
-        membership.swim(at(100), &member(2, 5), &bytes, &mut Vec::new());
-        let died = died(&pass(&mut membership, 5_000));
+        run_timers(&mut membership, 100);
+        let ack = Message::ForwardedAck { origin: id("n003", boot, 0), probe_number: 0 };
+        let bytes = datagram::make(&id("n002", 5, 0), &id("n001", 1, 0), ack, None);
+        membership.receive_datagram(at(100), &member(2, 5), &bytes, &mut Vec::new());
+        let died = died(&run_timers(&mut membership, 5_000));
         assert_eq!((died.len(), died[0] <= at(1_000), died[0] < at(2_000)), (1, hurried, hurried));
     }
 }
@@ -207,18 +208,18 @@ fn vouched_suspect_gets_the_full_timeout() {
 /// The indirect probes begun for the first suspicion must not end the second one early.
 #[test]
 fn a_refuted_suspicion_does_not_shorten_the_next() {
-    let mut membership = second();
+    let mut membership = linked_to_n002();
     lose(&mut membership, 3);
-    pass(&mut membership, 100);
+    run_timers(&mut membership, 100);
     gossip_from_peer(&mut membership, id("n003", 1, 0), 1, State::Alive);
     gossip_from_peer(&mut membership, id("n003", 1, 0), 1, State::Suspect);
-    let died = died(&pass(&mut membership, 5_000));
+    let died = died(&run_timers(&mut membership, 5_000));
     assert!(died.len() == 1 && (at(2_100)..at(3_500)).contains(&died[0]), "{died:?}");
 }
 
 #[test]
 fn lost_link_causes_only_one_suspicion() {
-    let mut membership = second();
+    let mut membership = linked_to_n002();
     lose(&mut membership, 3);
     gossip_from_peer(&mut membership, id("n003", 1, 0), 1, State::Alive);
     link(&mut membership, failed(3, DialFailure::Unreachable));
@@ -227,10 +228,10 @@ fn lost_link_causes_only_one_suspicion() {
 
 #[test]
 fn live_suspect_is_reminded_and_stays_up() {
-    let mut membership = second();
+    let mut membership = linked_to_n002();
     link(&mut membership, up(3));
     gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Suspect);
-    let reported = pass(&mut membership, 5_000);
+    let reported = run_timers(&mut membership, 5_000);
     let reminded = |bytes| {
         Datagram::parse(bytes).unwrap().updates().any(|(_, of)| (of.id.node, of.state) == ("n003", State::Suspect))
     };
@@ -241,14 +242,14 @@ fn live_suspect_is_reminded_and_stays_up() {
 
 #[test]
 fn possibly_reachable_member_stays_up() {
-    let mut membership = second();
+    let mut membership = linked_to_n002();
     let listens = |node: &str, addr| Id { addr: Addr::new(addr), ..id(node, 1, 0) };
     gossip_from_peer(&mut membership, listens("n003", "host3:7400"), 0, State::Alive);
     gossip_from_peer(&mut membership, listens("n004", "host4:7400"), 0, State::Alive);
     let refuses = |membership: &mut Membership| {
         let mut facts = Vec::new();
-        membership.refused(Time::ZERO, &member(2, 5), &member(3, 1), &mut facts);
-        facts.contains(&Fact::Down(member(3, 1)))
+        membership.on_refusal_report(Time::ZERO, &member(2, 5), &member(3, 1), &mut facts);
+        facts.contains(&Fact::MemberDown(member(3, 1)))
     };
     link(&mut membership, failed(3, DialFailure::Refused));
     assert!(!refuses(&mut membership), "the other was not refused");
@@ -261,15 +262,15 @@ fn refusal_report_about_its_sender_is_ignored() {
     let mut membership = Membership::new(&NodeConfig::new(name(1), "host1:7400"), Boot(1), 1);
     link(&mut membership, up(3));
     link(&mut membership, LinkEvent::Down { member: member(3, 1) });
-    membership.refused(Time::ZERO, &member(3, 1), &member(3, 1), &mut vec![]);
+    membership.on_refusal_report(Time::ZERO, &member(3, 1), &member(3, 1), &mut vec![]);
     assert!(membership.is_up(&member(3, 1)));
 }
 
 #[test]
 fn later_incarnation_does_not_use_old_link() {
-    let mut membership = second();
+    let mut membership = linked_to_n002();
     link(&mut membership, up(3));
     gossip_from_peer(&mut membership, id("n003", 2, 0), 0, State::Alive);
-    let reported = pass(&mut membership, 1_000);
+    let reported = run_timers(&mut membership, 1_000);
     assert!(!reported.iter().filter_map(|(_, fact)| sent(fact)).any(|(to, ..)| *to == member(3, 2)));
 }

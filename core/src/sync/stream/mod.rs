@@ -13,39 +13,39 @@ use crate::time::Time;
 
 /// Without an open link, unacknowledged batches are sent again after this long without progress, then after twice as
 /// long, and so on.
-pub(crate) const RETRANSMIT: Duration = Duration::from_millis(500);
+pub(crate) const RETRANSMIT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The retransmission timeout of a large batch is one [`RETRANSMIT`] for every `SLOW_BYTES` of its size, up to the
-/// longest timeout. Otherwise a slow link would fill with copies of batches that are still on their way.
-const SLOW_BYTES: usize = 16 << 10;
+/// The retransmission timeout of a large batch is one [`RETRANSMIT_TIMEOUT`] for every `BYTES_PER_TIMEOUT` of its size,
+/// up to the longest timeout. Otherwise a slow link would fill with copies of batches that are still on their way.
+const BYTES_PER_TIMEOUT: usize = 16 << 10;
 
 /// How many times the retransmission timeout doubles at most.
-const DOUBLINGS: u32 = 3;
+const MAX_DOUBLINGS: u32 = 3;
 
 /// The maximum number of batches in one retransmission after a timeout. It is small because an open link loses nothing,
 /// so the peer is probably just slow. After a reconnect all unacknowledged batches are sent again.
-const PROBES: usize = 4;
+const MAX_RETRY_BATCHES: usize = 4;
 
 /// How long a batch's author waits for gossip to deliver the batch, before it sends the batch directly.
 const GOSSIP_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// How many batches the receiver buffers while an earlier batch is missing.
-const BUFFERED: usize = 16;
+const MAX_BUFFERED: usize = 16;
 
 /// How many further batches to resend once the peer has acknowledged a retransmission. The peer will have dropped the
 /// batches that arrived after the missing one.
-const BURST: usize = 16;
+const RESEND_BURST: usize = 16;
 
 /// The maximum length of `Outbound::pending_acks`. When it is full, a new acknowledgement replaces the last entry.
-const PENDING_ACKS: usize = 64;
+const MAX_PENDING_ACKS: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Sent {
+struct UnackedBatch {
     number: u64,
     batch: Arc<Batch>,
     bytes: usize,
     op: u64,
-    pushed: Time,
+    pushed_at: Time,
     /// Whether the batch was sent directly to the peer, rather than left to gossip.
     is_sent: bool,
 }
@@ -53,9 +53,9 @@ struct Sent {
 /// The sending end of a stream of changes to one peer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Outbound {
-    epoch: u32,
-    next: u64,
-    unacked: VecDeque<Sent>,
+    stream_epoch: u32,
+    next_number: u64,
+    unacked: VecDeque<UnackedBatch>,
     bytes: usize,
     /// The send window in bytes. New work waits once half a window is unacknowledged, and the epoch is abandoned once
     /// two windows are.
@@ -69,47 +69,47 @@ pub(crate) struct Outbound {
     /// instances.
     opening: VecDeque<(Arc<Batch>, usize)>,
     /// The request number and child index from which `opening` is refilled; `None` once all changes are queued.
-    restating: Option<(u64, usize)>,
+    opening_cursor: Option<(u64, usize)>,
     /// A stream begins with a listing of this node's instances. This is the sequence number of the last instance listed
     /// so far; `None` once the listing is complete.
-    listed: Option<u64>,
+    listing_cursor: Option<u64>,
     /// Where the listing of this node's reports continues; `None` once the listing has reached the instances.
     pub(super) reports_from: Option<Bound<Key>>,
     /// Since when more than half of the window is unacknowledged.
     full_since: Option<Time>,
     /// The window has overflowed, so nothing more is sent in this epoch.
-    lagging: bool,
-    progress: Time,
+    has_overflowed: bool,
+    progress_at: Time,
     /// Retransmissions since the last acknowledgement.
     tries: u32,
     /// While resending after a gap: the number of the last batch resent, and the number to stop before.
-    repeated: Option<(u64, u64)>,
+    resend_range: Option<(u64, u64)>,
 }
 
 impl Outbound {
-    pub(crate) fn new(epoch: u32, window: usize, now: Time) -> Self {
+    pub(crate) fn new(stream_epoch: u32, window: usize, now: Time) -> Self {
         Self {
-            epoch,
+            stream_epoch,
             window,
-            next: 0,
+            next_number: 0,
             unacked: VecDeque::new(),
             bytes: 0,
             acked_op: 0,
             pending_acks: VecDeque::new(),
             opening: VecDeque::new(),
-            restating: None,
-            listed: Some(0),
+            opening_cursor: None,
+            listing_cursor: Some(0),
             reports_from: Some(Bound::Unbounded),
             full_since: None,
-            lagging: false,
-            progress: now,
+            has_overflowed: false,
+            progress_at: now,
             tries: 0,
-            repeated: None,
+            resend_range: None,
         }
     }
 
-    pub(crate) fn epoch(&self) -> u32 {
-        self.epoch
+    pub(crate) fn stream_epoch(&self) -> u32 {
+        self.stream_epoch
     }
 
     /// The operation up to which the peer has applied all changes, and this node has received the changes that the peer
@@ -126,7 +126,7 @@ impl Outbound {
 
     /// Whether the peer is so far behind that new work should wait for it.
     pub(crate) fn is_full(&self) -> bool {
-        !self.lagging && self.bytes > self.window / 2
+        !self.has_overflowed && self.bytes > self.window / 2
     }
 
     /// Whether `bytes` more would leave the stream far from the point where new work waits.
@@ -140,34 +140,33 @@ impl Outbound {
 
     /// Whether the listing of this node's instances is complete, and the peer has acknowledged every batch.
     pub(crate) fn has_caught_up(&self) -> bool {
-        !self.lagging && self.unacked.is_empty() && self.is_listed()
+        !self.has_overflowed && self.unacked.is_empty() && self.is_listed()
     }
 
     /// The sequence number after which the listing of this node's instances continues. `None` if the listing is
     /// complete, or the window has no room.
     pub(crate) fn listing_from(&self) -> Option<u64> {
-        if self.lagging || self.is_full() { None } else { self.listed }
+        if self.has_overflowed || self.is_full() { None } else { self.listing_cursor }
     }
 
-    /// Queues batches of the stream's opening (the changes of open requests), and records the request and child from
-    /// which to collect the next ones.
+    /// Queues batches of the stream's opening, and records the request and child from which to collect the next ones.
     pub(crate) fn open_with(
         &mut self,
         batches: impl IntoIterator<Item = (Arc<Batch>, usize)>,
         restating: Option<(u64, usize)>,
     ) {
         self.opening.extend(batches);
-        self.restating = restating;
+        self.opening_cursor = restating;
     }
 
     /// The request number and child index from which to collect more changes of open requests. `None` unless the queued
     /// ones are sent and the window has room.
-    pub(crate) fn restating_from(&self) -> Option<(u64, usize)> {
-        self.restating.filter(|_| self.opening.is_empty() && self.listing_from().is_some())
+    pub(crate) fn refill_opening_from(&self) -> Option<(u64, usize)> {
+        self.opening_cursor.filter(|_| self.opening.is_empty() && self.listing_from().is_some())
     }
 
-    /// Takes the next batch of the stream's opening (the changes of open requests), if the window has room. Also
-    /// returns its size, and whether it is the last.
+    /// Takes the next batch of the stream's opening, if the window has room. Also returns its size, and whether it is
+    /// the last.
     pub(crate) fn next_opening(&mut self) -> Option<(Arc<Batch>, usize, bool)> {
         self.listing_from()?;
         let (batch, bytes) = self.opening.pop_front()?;
@@ -176,16 +175,16 @@ impl Outbound {
 
     /// Whether some of the changes of open requests, with which the stream opens, are still unsent.
     pub(crate) fn is_opening(&self) -> bool {
-        !self.opening.is_empty() || self.restating.is_some()
+        !self.opening.is_empty() || self.opening_cursor.is_some()
     }
 
     /// Whether the listing of this node's instances, with which the stream begins, is complete.
     pub(crate) fn is_listed(&self) -> bool {
-        self.listed.is_none()
+        self.listing_cursor.is_none()
     }
 
-    pub(crate) fn listed_to(&mut self, sequence: Option<u64>) {
-        self.listed = sequence;
+    pub(crate) fn set_listing_cursor(&mut self, sequence: Option<u64>) {
+        self.listing_cursor = sequence;
     }
 
     /// Appends a batch that completes all operations up to `op`, and returns its number. `None` if the window has
@@ -200,28 +199,35 @@ impl Outbound {
 
     /// Like [`Outbound::push`], for a batch that gossip delivers. It is sent directly only after a timeout.
     pub(crate) fn push_unsent(&mut self, batch: &Arc<Batch>, bytes: usize, op: u64, now: Time) -> Option<u64> {
-        if self.lagging {
+        if self.has_overflowed {
             return None;
         }
         if self.bytes + bytes > self.window * 2 {
-            self.lagging = true;
+            self.has_overflowed = true;
             self.opening.clear();
-            self.restating = None;
+            self.opening_cursor = None;
             self.unacked.clear();
             self.bytes = 0;
             self.full_since = None;
             return None;
         }
         if self.unacked.is_empty() {
-            self.progress = now;
+            self.progress_at = now;
         }
         // While the stream's opening is incomplete, record no operation: an acknowledgement of this batch would not
         // show that the peer has the remaining changes of open requests.
         let op = if self.is_opening() { 0 } else { op };
-        let number = self.next;
-        self.next += 1;
+        let number = self.next_number;
+        self.next_number += 1;
         self.bytes += bytes;
-        self.unacked.push_back(Sent { number, batch: batch.clone(), bytes, op, pushed: now, is_sent: false });
+        self.unacked.push_back(UnackedBatch {
+            number,
+            batch: batch.clone(),
+            bytes,
+            op,
+            pushed_at: now,
+            is_sent: false,
+        });
         if self.is_full() {
             self.full_since = self.full_since.or(Some(now));
         }
@@ -230,20 +236,20 @@ impl Outbound {
 
     /// The epoch, and the number of the next batch. After an overflow it is the beginning of the next epoch.
     pub(crate) fn position(&self) -> (u32, u64) {
-        if self.lagging { (self.epoch + 1, 0) } else { (self.epoch, self.next) }
+        if self.has_overflowed { (self.stream_epoch + 1, 0) } else { (self.stream_epoch, self.next_number) }
     }
 
     /// The position that the stream will have after `batches` more batches. After an overflow it is the beginning of
     /// the next epoch, whose listing of instances covers those batches.
     pub(crate) fn position_after(&self, batches: u64) -> (u32, u64) {
-        let (epoch, next) = self.position();
-        (epoch, if self.lagging { next } else { next + batches })
+        let (stream_epoch, next) = self.position();
+        (stream_epoch, if self.has_overflowed { next } else { next + batches })
     }
 
     /// Records that the peer has applied all batches through `number`, with its own stream at `position`. Returns
     /// whether this acknowledges any new batch.
-    pub(crate) fn ack(&mut self, epoch: u32, number: u64, position: (u32, u64), now: Time) -> bool {
-        if epoch != self.epoch || number >= self.next {
+    pub(crate) fn ack(&mut self, stream_epoch: u32, number: u64, position: (u32, u64), now: Time) -> bool {
+        if stream_epoch != self.stream_epoch || number >= self.next_number {
             return false;
         }
         let mut acked = None;
@@ -255,9 +261,9 @@ impl Outbound {
         invariant!(!self.unacked.is_empty() || self.bytes == 0, "an empty window counts {} bytes", self.bytes);
         let Some(op) = acked else { return false };
         self.full_since = self.full_since.filter(|_| self.is_full());
-        self.progress = now;
+        self.progress_at = now;
         self.tries = 0;
-        if self.pending_acks.len() == PENDING_ACKS {
+        if self.pending_acks.len() == MAX_PENDING_ACKS {
             self.pending_acks.pop_back();
         }
         self.pending_acks.push_back((op, position));
@@ -268,7 +274,7 @@ impl Outbound {
     /// positions. Returns whether `acked_op` grew.
     pub(crate) fn settle_acks(&mut self, inbound: &Inbound) -> bool {
         let before = self.acked_op;
-        while let Some((op, _)) = self.pending_acks.front().filter(|(_, position)| inbound.is_past(*position)) {
+        while let Some((op, _)) = self.pending_acks.front().filter(|(_, position)| inbound.has_reached(*position)) {
             self.acked_op = self.acked_op.max(*op);
             self.pending_acks.pop_front();
         }
@@ -276,12 +282,12 @@ impl Outbound {
     }
 
     /// Resumes at the peer's position. Returns false if the batches that the peer lacks are no longer kept.
-    pub(crate) fn resume(&mut self, epoch: u32, expected: u64, position: (u32, u64), now: Time) -> bool {
-        if epoch != self.epoch || expected > self.next || self.lagging {
+    pub(crate) fn resume(&mut self, stream_epoch: u32, expected: u64, position: (u32, u64), now: Time) -> bool {
+        if stream_epoch != self.stream_epoch || expected > self.next_number || self.has_overflowed {
             return false;
         }
         if expected > 0 {
-            self.ack(epoch, expected - 1, position, now);
+            self.ack(stream_epoch, expected - 1, position, now);
         }
         self.unacked.front().is_none_or(|sent| sent.number == expected)
     }
@@ -293,7 +299,7 @@ impl Outbound {
 
     /// All unacknowledged batches, oldest first, for a retransmission after a reconnect.
     pub(crate) fn resend(&mut self, now: Time) -> Vec<(u64, Arc<Batch>)> {
-        self.progress = now;
+        self.progress_at = now;
         self.oldest(usize::MAX)
     }
 
@@ -303,12 +309,12 @@ impl Outbound {
 
     /// The oldest unacknowledged batches, for a retransmission after a timeout.
     pub(crate) fn retry(&mut self, now: Time) -> Vec<(u64, Arc<Batch>)> {
-        self.progress = now;
+        self.progress_at = now;
         // After a lost rumor the peer drops most later ones, so it needs all at once to catch up with a busy origin.
-        let most = if self.next_is_unsent() { usize::MAX } else { PROBES };
-        self.tries += u32::from(most == PROBES);
+        let most = if self.next_is_unsent() { usize::MAX } else { MAX_RETRY_BATCHES };
+        self.tries += u32::from(most == MAX_RETRY_BATCHES);
         let repeated = self.oldest(most);
-        self.repeated = repeated.last().map(|(number, _)| (*number, self.next));
+        self.resend_range = repeated.last().map(|(number, _)| (*number, self.next_number));
         repeated
     }
 
@@ -319,29 +325,29 @@ impl Outbound {
 
     /// The batch to repeat at the first timeout on an open link: the newest, whose acknowledgement covers all. `None`
     /// if the stream needs a [retry](Self::retry).
-    pub(crate) fn remind(&mut self, now: Time) -> Option<(u64, Arc<Batch>)> {
+    pub(crate) fn probe_tail(&mut self, now: Time) -> Option<(u64, Arc<Batch>)> {
         if self.tries > 0 || !self.awaits_ack() {
             return None;
         }
-        (self.progress, self.tries) = (now, 1);
+        (self.progress_at, self.tries) = (now, 1);
         self.unacked.iter().rfind(|sent| sent.is_sent).map(|sent| (sent.number, sent.batch.clone()))
     }
 
     /// The next batches to resend, now that the peer has acknowledged a retransmission through `number`.
-    pub(crate) fn go_on(&mut self, number: u64) -> Vec<(u64, Arc<Batch>)> {
-        let Some((repeated, end)) = self.repeated else { return Vec::new() };
+    pub(crate) fn continue_resend(&mut self, number: u64) -> Vec<(u64, Arc<Batch>)> {
+        let Some((repeated, end)) = self.resend_range else { return Vec::new() };
         if number < repeated {
             return Vec::new();
         }
-        let left = self.unacked.iter().take(BURST).take_while(|sent| sent.number < end).count();
+        let left = self.unacked.iter().take(RESEND_BURST).take_while(|sent| sent.number < end).count();
         let batches = self.oldest(left);
-        self.repeated = batches.last().map(|(number, _)| (*number, end));
+        self.resend_range = batches.last().map(|(number, _)| (*number, end));
         batches
     }
 
     /// Takes the oldest batches to send. They count as sent from now on, so the caller must send them all.
     fn oldest(&mut self, most: usize) -> Vec<(u64, Arc<Batch>)> {
-        let send = |sent: &mut Sent| {
+        let send = |sent: &mut UnackedBatch| {
             sent.is_sent = true;
             // The next part of a retransmission waits for this acknowledgement.
             if sent.batch.prompt != Prompt::All {
@@ -354,25 +360,26 @@ impl Outbound {
 
     /// Whether to abandon the epoch: the window has overflowed, or a silent peer's backlog is blocking new work.
     pub(crate) fn is_stuck(&self) -> bool {
-        self.lagging || (self.tries > DOUBLINGS && self.is_full())
+        self.has_overflowed || (self.tries > MAX_DOUBLINGS && self.is_full())
     }
 
     /// When to retransmit, or to begin a new epoch.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let by_size = self.unacked.front().map_or(0, |sent| u32::try_from(sent.bytes / SLOW_BYTES).unwrap_or(u32::MAX));
-        let times = (1 << self.tries.min(DOUBLINGS)).max(by_size.min(1 << DOUBLINGS));
-        let wait = if self.next_is_unsent() { GOSSIP_TIMEOUT } else { RETRANSMIT * times };
-        (self.lagging || !self.unacked.is_empty()).then(|| self.progress + wait)
+        let by_size =
+            self.unacked.front().map_or(0, |sent| u32::try_from(sent.bytes / BYTES_PER_TIMEOUT).unwrap_or(u32::MAX));
+        let times = (1 << self.tries.min(MAX_DOUBLINGS)).max(by_size.min(1 << MAX_DOUBLINGS));
+        let wait = if self.next_is_unsent() { GOSSIP_TIMEOUT } else { RETRANSMIT_TIMEOUT * times };
+        (self.has_overflowed || !self.unacked.is_empty()).then(|| self.progress_at + wait)
     }
 
     /// Like [`Outbound::deadline`], but waits at least `timeout` for an acknowledgement, and twice that after a retry.
     pub(crate) fn deadline_after(&self, timeout: Duration) -> Option<Time> {
-        self.deadline().max(self.awaits_ack().then(|| self.progress + timeout * (1 + self.tries.min(1))))
+        self.deadline().max(self.awaits_ack().then(|| self.progress_at + timeout * (1 + self.tries.min(1))))
     }
 
     /// When the oldest and the newest unacknowledged batch were appended.
     pub(crate) fn unacked_span(&self) -> Option<(Time, Time)> {
-        Some((self.unacked.front()?.pushed, self.unacked.back()?.pushed))
+        Some((self.unacked.front()?.pushed_at, self.unacked.back()?.pushed_at))
     }
 
     /// Bytes sent and not acknowledged yet.
@@ -394,23 +401,23 @@ pub(crate) enum Arrival {
     /// The expected batch: apply it.
     Next,
     /// A duplicate: acknowledge again, up to this number.
-    Again(u64),
+    Duplicate(u64),
     /// An earlier batch is missing: buffer this one if possible, or else wait for its retransmission.
     Gap,
     /// This node has missed the beginning of the stream: ask for a new epoch.
-    Lost,
+    MissedBeginning,
     /// A batch of an older epoch: drop it.
     Old,
 }
 
 /// How many incomplete listings of a peer's instances are kept after new epochs have interrupted them. A peer may begin
 /// a new epoch once or twice during a reconnect.
-const CUT_OFF: usize = 8;
+const MAX_INTERRUPTED_LISTINGS: usize = 8;
 
 /// The receiving end of a stream of changes from one peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Inbound {
-    epoch: Option<u32>,
+    stream_epoch: Option<u32>,
     expected: u64,
     /// The index under which the registry stores the peer's instances, as of its last complete listing and all later
     /// changes.
@@ -419,47 +426,52 @@ pub(crate) struct Inbound {
     pub(crate) staged: Option<HostIx>,
     /// The registry indices of the listings that a new epoch has interrupted. As with `rows`, their instances stay
     /// until a listing completes.
-    cut_off: Vec<HostIx>,
+    interrupted_listings: Vec<HostIx>,
     /// The peer's last announcement, in this epoch of the stream, that it has installed a view.
-    pub(crate) installed: Option<Mark>,
-    asked: Option<Time>,
+    pub(crate) last_mark: Option<Mark>,
+    restart_asked_at: Option<Time>,
     /// The offset from a batch's position in the peer's log to its number in this stream, once known.
-    offset: Option<u64>,
+    log_offset: Option<u64>,
     /// Under gossip, the position in the peer's log up to which `rows` is current.
-    shown: u64,
+    rows_log_position: u64,
     /// Batches that arrived ahead of a gap, by number.
     buffered: BTreeMap<u64, Arc<Batch>>,
 }
 
 impl Inbound {
-    pub(crate) fn arrival(&self, epoch: u32, number: u64) -> Arrival {
-        match self.epoch {
-            Some(ours) if epoch < ours => Arrival::Old,
-            Some(ours) if epoch == ours => match number.cmp(&self.expected) {
-                core::cmp::Ordering::Less => Arrival::Again(self.expected - 1),
+    pub(crate) fn arrival(&self, stream_epoch: u32, number: u64) -> Arrival {
+        match self.stream_epoch {
+            Some(ours) if stream_epoch < ours => Arrival::Old,
+            Some(ours) if stream_epoch == ours => match number.cmp(&self.expected) {
+                core::cmp::Ordering::Less => Arrival::Duplicate(self.expected - 1),
                 core::cmp::Ordering::Equal => Arrival::Next,
                 core::cmp::Ordering::Greater => Arrival::Gap,
             },
             _ if number == 0 => Arrival::Begin,
             // The first batch of the newer epoch is either still in flight or will be retransmitted.
             Some(_) => Arrival::Gap,
-            None => Arrival::Lost,
+            None => Arrival::MissedBeginning,
         }
     }
 
     /// Begins an epoch, whose listing of instances is stored under the index `staged`. Returns the indices of the
     /// interrupted listings to discard: the empty ones, and the oldest if there are too many.
-    pub(crate) fn begin(&mut self, epoch: u32, staged: HostIx, is_empty: impl Fn(HostIx) -> bool) -> Vec<HostIx> {
-        self.epoch = Some(epoch);
+    pub(crate) fn begin(
+        &mut self,
+        stream_epoch: u32,
+        staged: HostIx,
+        is_empty: impl Fn(HostIx) -> bool,
+    ) -> Vec<HostIx> {
+        self.stream_epoch = Some(stream_epoch);
         self.expected = 0;
-        self.installed = None;
-        self.offset = None;
+        self.last_mark = None;
+        self.log_offset = None;
         self.buffered.clear();
-        self.cut_off.extend(self.staged.replace(staged));
-        let mut gone: Vec<HostIx> = self.cut_off.extract_if(.., |host| is_empty(*host)).collect();
-        if self.cut_off.len() > CUT_OFF {
-            gone.push(self.cut_off.remove(0));
-            self.shown = 0;
+        self.interrupted_listings.extend(self.staged.replace(staged));
+        let mut gone: Vec<HostIx> = self.interrupted_listings.extract_if(.., |host| is_empty(*host)).collect();
+        if self.interrupted_listings.len() > MAX_INTERRUPTED_LISTINGS {
+            gone.push(self.interrupted_listings.remove(0));
+            self.rows_log_position = 0;
         }
         gone
     }
@@ -467,40 +479,39 @@ impl Inbound {
     /// Advances the stream past the expected batch.
     pub(crate) fn applied(&mut self, batch: &Batch) {
         if batch.snapshot == Snapshot::Last {
-            self.offset = Some(self.expected.wrapping_sub(batch.log));
+            self.log_offset = Some(self.expected.wrapping_sub(batch.log));
         }
         self.expected += 1;
     }
 
     /// Maps a position in the peer's log to this stream's epoch and batch number.
-    pub(crate) fn place_of(&self, log: u64) -> Option<(u32, u64)> {
-        Some((self.epoch?, log.wrapping_add(self.offset?)))
+    pub(crate) fn stream_position_of(&self, log: u64) -> Option<(u32, u64)> {
+        Some((self.stream_epoch?, log.wrapping_add(self.log_offset?)))
     }
 
     /// Buffers an early batch of this epoch until the gap before it is filled, if there is room.
-    pub(crate) fn hold(&mut self, epoch: u32, number: u64, batch: &Arc<Batch>) {
-        if self.epoch == Some(epoch) && self.has_room(number) {
+    pub(crate) fn buffer(&mut self, stream_epoch: u32, number: u64, batch: &Arc<Batch>) {
+        if self.stream_epoch == Some(stream_epoch) && self.has_room(number) {
             self.buffered.insert(number, batch.clone());
         }
     }
 
     fn has_room(&self, number: u64) -> bool {
-        number - self.expected.min(number) <= BUFFERED as u64
+        number - self.expected.min(number) <= MAX_BUFFERED as u64
     }
 
     /// Whether an early batch fits the buffer and is not in it yet.
-    pub(crate) fn would_hold(&self, number: u64) -> bool {
+    pub(crate) fn would_buffer(&self, number: u64) -> bool {
         self.has_room(number) && !self.buffered.contains_key(&number)
     }
 
-    /// The number of changes in the buffered batches.
     #[cfg(feature = "buggify")]
-    pub(crate) fn held_changes(&self) -> usize {
+    pub(crate) fn buffered_changes(&self) -> usize {
         self.buffered.values().map(|batch| batch.changes()).sum()
     }
 
     /// Takes the next expected batch from the buffer, if it is there.
-    pub(crate) fn next_held(&mut self) -> Option<(u64, Arc<Batch>)> {
+    pub(crate) fn next_buffered(&mut self) -> Option<(u64, Arc<Batch>)> {
         while let Some(stale) = self.buffered.first_entry().filter(|first| *first.key() < self.expected) {
             stale.remove();
         }
@@ -510,19 +521,19 @@ impl Inbound {
 
     /// Whether a batch is older than this node's current record of the peer's instances. A new stream may repeat
     /// changes that gossip has already delivered.
-    pub(crate) fn is_behind(&self, batch: &Batch) -> bool {
-        batch.log < self.shown
+    pub(crate) fn is_stale_batch(&self, batch: &Batch) -> bool {
+        batch.log < self.rows_log_position
     }
 
     /// If the new listing of the peer's instances is complete and up to date, makes it the current one. Returns the
     /// registry indices of the listings that it replaces.
-    pub(crate) fn listed(&mut self, batch: &Batch) -> Vec<HostIx> {
-        if self.offset.is_none() || self.is_behind(batch) {
+    pub(crate) fn finish_listing(&mut self, batch: &Batch) -> Vec<HostIx> {
+        if self.log_offset.is_none() || self.is_stale_batch(batch) {
             return Vec::new();
         }
-        self.shown = batch.log;
+        self.rows_log_position = batch.log;
         let Some(staged) = self.staged.take() else { return Vec::new() };
-        let mut older = core::mem::take(&mut self.cut_off);
+        let mut older = core::mem::take(&mut self.interrupted_listings);
         older.extend(self.rows.replace(staged));
         older
     }
@@ -530,7 +541,7 @@ impl Inbound {
     /// All registry indices under which the peer's instances are stored: those of the arriving, the current and the
     /// interrupted listings.
     pub(crate) fn all_rows(&self) -> impl Iterator<Item = HostIx> {
-        self.staged.into_iter().chain(self.rows).chain(self.cut_off.iter().copied())
+        self.staged.into_iter().chain(self.rows).chain(self.interrupted_listings.iter().copied())
     }
 
     /// The registry index under which arriving reports of the peer's instances are stored.
@@ -541,7 +552,7 @@ impl Inbound {
     /// The peer's last announcement that it has installed a view, provided that the listing of its instances is
     /// complete.
     pub(crate) fn mark(&self) -> Option<Mark> {
-        self.installed.filter(|_| self.has_listed())
+        self.last_mark.filter(|_| self.has_listed())
     }
 
     /// Whether a complete listing of the peer's instances has arrived, and no newer one is under way.
@@ -550,24 +561,24 @@ impl Inbound {
     }
 
     /// Whether the peer's stream is applied up to `wanted`, and no listing of the peer's instances is still arriving.
-    fn is_past(&self, wanted: (u32, u64)) -> bool {
+    fn has_reached(&self, wanted: (u32, u64)) -> bool {
         let position = self.position().unwrap_or_default();
         self.staged.is_none() && position >= wanted
     }
 
     pub(crate) fn position(&self) -> Option<(u32, u64)> {
-        self.epoch.map(|epoch| (epoch, self.expected))
+        self.stream_epoch.map(|stream_epoch| (stream_epoch, self.expected))
     }
 
-    pub(crate) fn epoch(&self) -> u32 {
-        self.epoch.unwrap_or(0)
+    pub(crate) fn stream_epoch(&self) -> u32 {
+        self.stream_epoch.unwrap_or(0)
     }
 
     /// Whether to ask for a new epoch now. Requests are limited to one per half retransmission timeout.
-    pub(crate) fn may_ask(&mut self, now: Time) -> bool {
-        let may = self.asked.is_none_or(|asked| now >= asked + RETRANSMIT / 2);
+    pub(crate) fn may_ask_restart(&mut self, now: Time) -> bool {
+        let may = self.restart_asked_at.is_none_or(|asked| now >= asked + RETRANSMIT_TIMEOUT / 2);
         if may {
-            self.asked = Some(now);
+            self.restart_asked_at = Some(now);
         }
         may
     }

@@ -22,7 +22,7 @@ fn sent(count: u64) -> Outbound {
 
 /// A peer's stream that has been applied up to this position.
 fn inbound_at(epoch: u32, expected: u64) -> Inbound {
-    Inbound { epoch: Some(epoch), expected, ..Inbound::default() }
+    Inbound { stream_epoch: Some(epoch), expected, ..Inbound::default() }
 }
 
 #[test]
@@ -43,13 +43,13 @@ fn acks_wait_for_the_peers_stream() {
 
 #[test]
 fn excess_pending_acks_are_coalesced() {
-    let mut out = sent(PENDING_ACKS as u64 + 5);
-    (0..PENDING_ACKS as u64 + 5).for_each(|number| assert!(out.ack(3, number, (1, number), at(1))));
-    assert_eq!(out.pending_acks.len(), PENDING_ACKS);
-    assert!(out.settle_acks(&inbound_at(1, PENDING_ACKS as u64)));
-    assert_eq!(out.acked_op(), PENDING_ACKS as u64 - 1);
+    let mut out = sent(MAX_PENDING_ACKS as u64 + 5);
+    (0..MAX_PENDING_ACKS as u64 + 5).for_each(|number| assert!(out.ack(3, number, (1, number), at(1))));
+    assert_eq!(out.pending_acks.len(), MAX_PENDING_ACKS);
+    assert!(out.settle_acks(&inbound_at(1, MAX_PENDING_ACKS as u64)));
+    assert_eq!(out.acked_op(), MAX_PENDING_ACKS as u64 - 1);
     assert!(out.settle_acks(&inbound_at(1, 999)));
-    assert_eq!(out.acked_op(), PENDING_ACKS as u64 + 5);
+    assert_eq!(out.acked_op(), MAX_PENDING_ACKS as u64 + 5);
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn window_applies_backpressure_then_overflows() {
     assert_eq!(out.push(&Arc::default(), 1, 5, at(0)), None);
     assert!(!out.resume(1, 3, (0, 0), at(0)));
     let mut listed = Outbound::new(1, limits::WINDOW, at(0));
-    listed.listed_to(None);
+    listed.set_listing_cursor(None);
     assert!(listed.is_listed() && listed.listing_from().is_none());
 }
 
@@ -83,13 +83,13 @@ fn backlog_is_tracked_until_fully_acknowledged() {
     assert_eq!(out.full_since(), Some(at(2)));
     out.ack(1, 0, (0, 0), at(4));
     assert_eq!(out.full_since(), None);
-    out.listed_to(None);
+    out.set_listing_cursor(None);
     assert!(!out.has_caught_up(), "two batches are on their way");
     out.ack(1, 2, (0, 0), at(5));
     assert!(out.has_caught_up());
-    out.listed_to(Some(7));
+    out.set_listing_cursor(Some(7));
     assert!(!out.has_caught_up(), "the listing is incomplete");
-    out.listed_to(None);
+    out.set_listing_cursor(None);
     out.push(&Arc::default(), limits::WINDOW * 2 + 1, 4, at(6));
     assert!(!out.has_caught_up(), "the window has overflowed");
 }
@@ -101,7 +101,7 @@ fn acks_during_the_opening_confirm_nothing() {
     for (number, opening, acked) in [(0, (10, false), 0), (1, (20, false), 0), (2, (30, true), 7)] {
         assert!(out.is_opening());
         // The opening is refilled only after its queued batches are sent.
-        assert_eq!(out.restating_from(), (number == 2).then_some((3, 4)));
+        assert_eq!(out.refill_opening_from(), (number == 2).then_some((3, 4)));
         if number == 2 {
             out.open_with([(Arc::default(), 30)], None);
         }
@@ -151,17 +151,21 @@ fn retransmissions_are_small_and_back_off() {
 #[test]
 fn acknowledged_retransmission_triggers_a_burst() {
     let mut out = sent(30);
-    assert_eq!(numbers(&out.go_on(9)), [0; 0], "nothing was repeated");
+    assert_eq!(numbers(&out.continue_resend(9)), [0; 0], "nothing was repeated");
     out.retry(at(500));
     out.push(&Arc::default(), 10, 31, at(500));
     out.ack(3, 2, (0, 0), at(501));
-    assert_eq!(numbers(&out.go_on(2)), [0; 0], "more retransmitted batches are in flight");
+    assert_eq!(numbers(&out.continue_resend(2)), [0; 0], "more retransmitted batches are in flight");
     out.ack(3, 3, (0, 0), at(502));
-    assert_eq!(numbers(&out.go_on(3)), (4..20).collect::<Vec<_>>());
+    assert_eq!(numbers(&out.continue_resend(3)), (4..20).collect::<Vec<_>>());
     out.ack(3, 19, (0, 0), at(503));
-    assert_eq!(numbers(&out.go_on(19)), (20..30).collect::<Vec<_>>(), "batches sent after the retry are not resent");
+    assert_eq!(
+        numbers(&out.continue_resend(19)),
+        (20..30).collect::<Vec<_>>(),
+        "batches sent after the retry are not resent"
+    );
     out.ack(3, 29, (0, 0), at(504));
-    assert_eq!(numbers(&out.go_on(29)), [0; 0]);
+    assert_eq!(numbers(&out.continue_resend(29)), [0; 0]);
 }
 
 #[test]
@@ -171,7 +175,7 @@ fn slow_gossip_falls_back_to_direct_sends() {
     assert_eq!(out.deadline(), Some(at(100)));
     assert_eq!(out.retry(at(100)).len(), 20);
     assert_eq!(out.deadline(), Some(at(600)), "the first direct send causes no back-off");
-    assert_eq!(out.retry(at(600)).len(), PROBES);
+    assert_eq!(out.retry(at(600)).len(), MAX_RETRY_BATCHES);
     assert_eq!(out.deadline(), Some(at(1_600)));
 }
 
@@ -182,18 +186,18 @@ fn a_batch_behind_a_direct_send_waits_only_for_gossip() {
     assert_eq!(numbers(&out.retry(at(100))), [0]);
     out.push_unsent(&Arc::default(), 10, 2, at(101));
     out.ack(3, 0, (0, 0), at(102));
-    assert_eq!(numbers(&out.go_on(0)), [0; 0]);
+    assert_eq!(numbers(&out.continue_resend(0)), [0; 0]);
     assert_eq!(out.deadline(), Some(at(202)));
 }
 
 #[test]
 fn arrivals_are_classified_by_epoch_and_number() {
-    for (number, arrival) in [(0, Arrival::Begin), (1, Arrival::Lost)] {
+    for (number, arrival) in [(0, Arrival::Begin), (1, Arrival::MissedBeginning)] {
         assert_eq!(Inbound::default().arrival(1, number), arrival);
     }
     let cases = [
         (2, 0, Arrival::Old),
-        (3, 4, Arrival::Again(4)),
+        (3, 4, Arrival::Duplicate(4)),
         (3, 5, Arrival::Next),
         (3, 6, Arrival::Gap),
         (4, 0, Arrival::Begin),
@@ -208,14 +212,14 @@ fn arrivals_are_classified_by_epoch_and_number() {
 fn an_early_batch_is_buffered_until_its_turn() {
     let mut inbound = inbound_at(3, 5);
     for (epoch, number) in [(3, 4), (3, 6), (3, 7), (2, 5)] {
-        inbound.hold(epoch, number, &Arc::default());
+        inbound.buffer(epoch, number, &Arc::default());
     }
-    assert_eq!(inbound.next_held(), None);
+    assert_eq!(inbound.next_buffered(), None);
     inbound.applied(&Batch::default());
-    assert_eq!(inbound.next_held().map(|(number, _)| number), Some(6));
+    assert_eq!(inbound.next_buffered().map(|(number, _)| number), Some(6));
     assert_eq!(inbound.position(), Some((3, 6)));
     inbound.begin(4, 1, |_| true);
-    assert_eq!((inbound.position(), inbound.epoch(), inbound.next_held()), (Some((4, 0)), 4, None));
+    assert_eq!((inbound.position(), inbound.stream_epoch(), inbound.next_buffered()), (Some((4, 0)), 4, None));
 }
 
 #[test]
@@ -223,46 +227,46 @@ fn complete_listing_replaces_older_rows() {
     let mark = Mark { view: 9, number: 1, ballot: 0 };
     let last = Batch { snapshot: Snapshot::Last, ..Batch::default() };
     let mut inbound = Inbound::default();
-    assert_eq!((inbound.host(), inbound.epoch(), inbound.place_of(1)), (None, 0, None));
+    assert_eq!((inbound.host(), inbound.stream_epoch(), inbound.stream_position_of(1)), (None, 0, None));
     let none = || Vec::new();
     assert_eq!(inbound.begin(1, 1, |_| false), none());
-    inbound.installed = Some(mark);
+    inbound.last_mark = Some(mark);
     assert_eq!((inbound.host(), inbound.mark()), (Some(1), None));
     inbound.applied(&last);
-    assert_eq!((inbound.listed(&last), inbound.listed(&last)), (none(), none()));
+    assert_eq!((inbound.finish_listing(&last), inbound.finish_listing(&last)), (none(), none()));
     assert_eq!((inbound.host(), inbound.mark()), (Some(1), Some(mark)));
     assert_eq!((inbound.begin(2, 2, |_| false), inbound.begin(3, 3, |_| false)), (none(), none()));
-    inbound.installed = Some(mark);
+    inbound.last_mark = Some(mark);
     assert!(inbound.mark().is_none(), "rows of the new listing are missing");
-    assert_eq!((inbound.host(), inbound.listed(&last)), (Some(3), none()), "listing incomplete");
+    assert_eq!((inbound.host(), inbound.finish_listing(&last)), (Some(3), none()), "listing incomplete");
     inbound.applied(&last);
-    assert_eq!((inbound.host(), inbound.listed(&last), inbound.host()), (Some(3), Vec::from([2, 1]), Some(3)));
+    assert_eq!((inbound.host(), inbound.finish_listing(&last), inbound.host()), (Some(3), Vec::from([2, 1]), Some(3)));
 }
 
 #[test]
 fn interrupted_listings_are_bounded() {
     let mut inbound = Inbound::default();
     let mut gone = Vec::new();
-    for at in 1..=CUT_OFF as u32 + 4 {
+    for at in 1..=MAX_INTERRUPTED_LISTINGS as u32 + 4 {
         gone.extend(inbound.begin(at, at, |host| host == 2));
     }
     assert_eq!(gone, [2, 1, 3]);
-    assert_eq!(inbound.all_rows().count(), CUT_OFF + 1);
+    assert_eq!(inbound.all_rows().count(), MAX_INTERRUPTED_LISTINGS + 1);
 }
 
 #[test]
 fn log_positions_map_to_batch_numbers() {
     let mut inbound = inbound_at(3, 2);
     inbound.applied(&Batch { log: 7, ..Batch::default() });
-    assert_eq!(inbound.place_of(8), None, "not before the listing is complete");
+    assert_eq!(inbound.stream_position_of(8), None, "not before the listing is complete");
     inbound.applied(&Batch { log: 7, snapshot: Snapshot::Last, ..Batch::default() });
-    assert_eq!(inbound.place_of(8), Some((3, 4)));
+    assert_eq!(inbound.stream_position_of(8), Some((3, 4)));
 }
 
 #[test]
 fn epoch_requests_are_rate_limited() {
     let mut inbound = Inbound::default();
-    let asked: Vec<u64> = (0..600).filter(|now| inbound.may_ask(at(*now))).collect();
+    let asked: Vec<u64> = (0..600).filter(|now| inbound.may_ask_restart(at(*now))).collect();
     assert_eq!(asked, [0, 250, 500]);
 }
 
@@ -270,12 +274,12 @@ fn epoch_requests_are_rate_limited() {
 /// with different views it would circulate for ever.
 #[test]
 fn batches_beyond_the_buffer_are_not_new() {
-    let mut inbound = Inbound { epoch: Some(1), expected: 5, ..Inbound::default() };
+    let mut inbound = Inbound { stream_epoch: Some(1), expected: 5, ..Inbound::default() };
     let batch = Arc::new(Batch::default());
-    let (kept, too_early) = (5 + BUFFERED as u64, 6 + BUFFERED as u64);
+    let (kept, too_early) = (5 + MAX_BUFFERED as u64, 6 + MAX_BUFFERED as u64);
     for (number, news) in [(kept, true), (too_early, false)] {
-        assert_eq!(inbound.would_hold(number), news);
-        inbound.hold(1, number, &batch);
-        assert!(!inbound.would_hold(number));
+        assert_eq!(inbound.would_buffer(number), news);
+        inbound.buffer(1, number, &batch);
+        assert!(!inbound.would_buffer(number));
     }
 }

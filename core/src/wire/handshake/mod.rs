@@ -16,7 +16,7 @@
 //! see [`Handshake::name_taken`].
 
 mod error;
-mod said;
+mod messages;
 mod secret;
 
 use alloc::vec::Vec;
@@ -32,24 +32,24 @@ use crate::id::{Addr, Boot, Member, NodeId};
 use crate::wire::VERSIONS;
 
 pub use error::HandshakeError;
-pub use said::HANDSHAKE_LIMIT;
+pub use messages::HANDSHAKE_LIMIT;
 pub use secret::{Cookie, CookieError};
 
-use said::{Hello, Proof, Sort, Taken};
-use secret::{Claim, HASH, Key, Prover};
+use messages::{Hello, MessageKind, Proof, Taken};
+use secret::{HASH_LEN, Key, ProofInput, Prover};
 
 /// Random bytes that no handshake uses twice.
-pub type Nonce = [u8; HASH];
+pub type Nonce = [u8; HASH_LEN];
 
 /// A node's identity and secrets for one handshake. Build it from [`Node::member`](crate::Node::member) each time,
-/// because a node's boot (incarnation number) can increase while it runs.
+/// because a node's boot can increase while it runs.
 #[derive(Clone, Debug)]
 pub struct HandshakeConfig {
     member: Member,
     addr: Addr,
     cluster: SmolStr,
     keys: Vec<Key>,
-    exporter: [u8; HASH],
+    exporter: [u8; HASH_LEN],
     certified: Option<Vec<NodeId>>,
     age: Duration,
     versions: RangeInclusive<u16>,
@@ -79,7 +79,7 @@ impl HandshakeConfig {
             addr: Addr::new(addr),
             cluster: SmolStr::new(cluster),
             keys: Vec::from([cookie.key()]),
-            exporter: [0; HASH],
+            exporter: [0; HASH_LEN],
             certified: None,
             age: Duration::ZERO,
             versions: VERSIONS,
@@ -141,11 +141,11 @@ impl HandshakeConfig {
             cluster: self.cluster.clone(),
             member: self.member.clone(),
             addr: self.addr.clone(),
-            limits: said::limits_digest(),
+            limits: messages::limits_digest(),
             nonce,
             known,
         };
-        said::write(&self.versions, Sort::Hello, &hello)
+        messages::write(&self.versions, MessageKind::Hello, &hello)
     }
 }
 
@@ -156,7 +156,7 @@ pub struct Peer {
     pub member: Member,
     /// The address at which the peer can be reached.
     pub addr: Addr,
-    /// The highest boot (incarnation number) that the peer knows for this node's name.
+    /// The highest boot that the peer knows for this node's name.
     pub known: Option<Boot>,
     /// The version of the protocol to speak.
     pub version: u16,
@@ -190,7 +190,7 @@ pub struct Handshake {
 #[derive(Debug)]
 struct Agreed {
     key: Key,
-    transcript: [u8; HASH],
+    transcript: [u8; HASH_LEN],
     /// This node's role in the handshake.
     prover: Prover,
 }
@@ -200,15 +200,15 @@ enum State {
     /// The responder waits for the initiator's hello.
     Listening,
     /// The initiator has sent this hello and waits for the responder's.
-    Called { hello: Vec<u8> },
+    HelloSent { hello: Vec<u8> },
     /// The responder waits for the proof.
-    Challenged { peer: Peer, transcript: [u8; HASH] },
+    AwaitingProof { peer: Peer, transcript: [u8; HASH_LEN] },
     /// The initiator has sent its proof and waits for the responder's.
-    Proved { peer: Peer, transcript: [u8; HASH] },
+    ProofSent { peer: Peer, transcript: [u8; HASH_LEN] },
     /// The responder is done; the initiator may yet refuse it.
-    Open { peer: Member, transcript: [u8; HASH] },
+    Open { peer: Member, transcript: [u8; HASH_LEN] },
     /// Done or failed.
-    Over,
+    Finished,
 }
 
 impl Handshake {
@@ -219,7 +219,7 @@ impl Handshake {
     /// Never for a configuration that [`HandshakeConfig::new`] has accepted.
     pub fn initiator(config: HandshakeConfig, nonce: Nonce) -> Result<(Self, Vec<u8>), HandshakeError> {
         let hello = config.hello(nonce, None)?;
-        let state = State::Called { hello: hello.clone() };
+        let state = State::HelloSent { hello: hello.clone() };
         Ok((Self { config, nonce, state, refusal: None, agreed: None }, hello))
     }
 
@@ -230,14 +230,18 @@ impl Handshake {
         Self { config, nonce, state: State::Listening, refusal: None, agreed: None }
     }
 
-    /// Handles the peer's next message. `known` returns the highest boot (incarnation number) known for a node name; it
-    /// is called at most once, with the name that the peer claims.
+    /// Handles the peer's next message. `known` returns the highest boot known for a node name; it is called at most
+    /// once, with the name that the peer claims.
     ///
     /// # Errors
     /// The handshake failed and is over; see [`Handshake::refusal`].
-    pub fn handle(&mut self, said: &[u8], known: impl FnOnce(&NodeId) -> Option<Boot>) -> Result<Step, HandshakeError> {
-        let state = mem::replace(&mut self.state, State::Over);
-        let step = self.step(state, said, known);
+    pub fn handle(
+        &mut self,
+        message: &[u8],
+        known: impl FnOnce(&NodeId) -> Option<Boot>,
+    ) -> Result<Step, HandshakeError> {
+        let state = mem::replace(&mut self.state, State::Finished);
+        let step = self.step(state, message, known);
         if let Err(error) = &step {
             self.refuse(error);
         }
@@ -259,74 +263,82 @@ impl Handshake {
     /// When the peer is not authenticated.
     pub fn name_taken(&self, holder: &Member, addr: &Addr) -> Result<Vec<u8>, HandshakeError> {
         let Some(Agreed { key, transcript, prover }) = &self.agreed else { return Err(HandshakeError::Over) };
-        let beside = holding(&said::head(&self.config.versions, Sort::Taken), holder, addr);
-        let mac = key.prove(&self.claim(*prover, transcript, &beside));
-        said::write(&self.config.versions, Sort::Taken, &Taken { holder: holder.clone(), addr: addr.clone(), mac })
+        let covered = covered_taken_bytes(&messages::head(&self.config.versions, MessageKind::Taken), holder, addr);
+        let mac = key.prove(&self.proof_input(*prover, transcript, &covered));
+        messages::write(
+            &self.config.versions,
+            MessageKind::Taken,
+            &Taken { holder: holder.clone(), addr: addr.clone(), mac },
+        )
     }
 
     fn step(
         &mut self,
         state: State,
-        said: &[u8],
+        message: &[u8],
         known: impl FnOnce(&NodeId) -> Option<Boot>,
     ) -> Result<Step, HandshakeError> {
-        if matches!(state, State::Over) {
+        if matches!(state, State::Finished) {
             return Err(HandshakeError::Over);
         }
-        let (version, sort, body) = said::read_head(&self.config.versions, said)?;
-        match (state, sort) {
-            (_, Sort::Refusal) => Err(HandshakeError::Refused),
-            (State::Listening, Sort::Hello) => {
-                let (peer, _) = self.greet(version, body)?;
-                let known = if self.is_namesake(&peer) { None } else { known(&peer.member.node) };
+        let (version, kind, body) = messages::read_head(&self.config.versions, message)?;
+        match (state, kind) {
+            (_, MessageKind::Refusal) => Err(HandshakeError::Refused),
+            (State::Listening, MessageKind::Hello) => {
+                let (peer, _) = self.check_hello(version, body)?;
+                let known = if self.has_same_name(&peer) { None } else { known(&peer.member.node) };
                 let hello = self.config.hello(self.nonce, known)?;
-                let transcript = secret::transcript(said, &hello);
-                self.state = State::Challenged { peer, transcript };
+                let transcript = secret::transcript(message, &hello);
+                self.state = State::AwaitingProof { peer, transcript };
                 Ok(Step::Send(hello))
             }
-            (State::Called { hello }, Sort::Hello) => {
-                let (peer, boot) = self.greet(version, body)?;
+            (State::HelloSent { hello }, MessageKind::Hello) => {
+                let (peer, boot) = self.check_hello(version, body)?;
                 let peer = Peer { known: boot, ..peer };
-                let first = secret::transcript(&hello, said);
-                let known = if self.is_namesake(&peer) { Some(self.age()) } else { known(&peer.member.node) };
+                let first = secret::transcript(&hello, message);
+                let known = if self.has_same_name(&peer) { Some(self.age()) } else { known(&peer.member.node) };
                 let proof = self.prove(&first, known)?;
-                self.state = State::Proved { peer, transcript: secret::transcript(&first, &proof) };
+                self.state = State::ProofSent { peer, transcript: secret::transcript(&first, &proof) };
                 Ok(Step::Send(proof))
             }
-            (State::Challenged { peer, transcript }, Sort::Proof) => self.answer(peer, &transcript, said, body),
-            (State::Proved { peer, transcript }, Sort::Proof) => {
-                let proof: Proof = said::read(body)?;
-                let beside = beside(said, None);
-                let claim = self.claim(Prover::Responder, &transcript, &beside);
+            (State::AwaitingProof { peer, transcript }, MessageKind::Proof) => {
+                self.answer_proof(peer, &transcript, message, body)
+            }
+            (State::ProofSent { peer, transcript }, MessageKind::Proof) => {
+                let proof: Proof = messages::read(body)?;
+                let covered = covered_proof_bytes(message, None);
+                let claim = self.proof_input(Prover::Responder, &transcript, &covered);
                 // The responder must send exactly one proof, for the cookie that matched.
-                let key = self.matching(&claim, &proof.macs).filter(|_| proof.macs.len() == 1 && proof.known.is_none());
+                let key =
+                    self.matching_key(&claim, &proof.macs).filter(|_| proof.macs.len() == 1 && proof.known.is_none());
                 let Some(key) = key.cloned() else { return Err(HandshakeError::Cookie { node: peer.member.node }) };
-                if self.is_namesake(&peer) {
+                if self.has_same_name(&peer) {
                     return Err(HandshakeError::Malformed("it takes another process for itself"));
                 }
                 self.agreed = Some(Agreed { key, transcript, prover: Prover::Initiator });
                 Ok(Step::Done { send: None, peer })
             }
-            (State::Proved { peer, transcript }, Sort::Taken) => {
-                Err(self.receive_taken(Prover::Responder, peer.member, &transcript, said, body)?)
+            (State::ProofSent { peer, transcript }, MessageKind::Taken) => {
+                Err(self.receive_taken(Prover::Responder, peer.member, &transcript, message, body)?)
             }
-            (State::Open { peer, transcript }, Sort::Taken) => {
-                Err(self.receive_taken(Prover::Initiator, peer, &transcript, said, body)?)
+            (State::Open { peer, transcript }, MessageKind::Taken) => {
+                Err(self.receive_taken(Prover::Initiator, peer, &transcript, message, body)?)
             }
             (State::Open { .. }, _) => Err(HandshakeError::Over),
-            (_, Sort::Hello | Sort::Proof | Sort::Taken) => Err(HandshakeError::Malformed("a message is out of order")),
+            (_, MessageKind::Hello | MessageKind::Proof | MessageKind::Taken) => {
+                Err(HandshakeError::Malformed("a message is out of order"))
+            }
         }
     }
 
-    /// Validates the peer's hello. Returns the peer, and the highest boot (incarnation number) that it knows for this
-    /// node's name.
-    fn greet(&self, version: u16, body: &[u8]) -> Result<(Peer, Option<Boot>), HandshakeError> {
-        let Hello { cluster, member, addr, limits, nonce, known } = said::read(body)?;
+    /// Validates the peer's hello. Returns the peer, and the highest boot that it knows for this node's name.
+    fn check_hello(&self, version: u16, body: &[u8]) -> Result<(Peer, Option<Boot>), HandshakeError> {
+        let Hello { cluster, member, addr, limits, nonce, known } = messages::read(body)?;
         if cluster != self.config.cluster {
             let ours = self.config.cluster.clone();
             return Err(HandshakeError::Cluster { node: member.node, ours, theirs: cluster });
         }
-        if limits != said::limits_digest() {
+        if limits != messages::limits_digest() {
             return Err(HandshakeError::Limits { node: member.node });
         }
         if nonce == self.nonce {
@@ -344,7 +356,7 @@ impl Handshake {
         Ok((Peer { member, addr, known: None, version }, known))
     }
 
-    fn is_namesake(&self, peer: &Peer) -> bool {
+    fn has_same_name(&self, peer: &Peer) -> bool {
         peer.member.node == self.config.member.node
     }
 
@@ -355,8 +367,8 @@ impl Handshake {
     }
 
     /// Resolves a conflict with an initiator that has held this node's name for `age` milliseconds. The older process
-    /// keeps the name; on a tie, the one with the lower boot (incarnation number) does.
-    fn settle_name(&mut self, peer: Peer, age: Boot) -> HandshakeError {
+    /// keeps the name; on a tie, the one with the lower boot does.
+    fn resolve_name_conflict(&mut self, peer: Peer, age: Boot) -> HandshakeError {
         let (own, addr) = (self.config.member.clone(), self.config.addr.clone());
         let keeps = (self.age(), Reverse(own.boot)) > (age, Reverse(peer.member.boot));
         let (holder, addr) = if keeps { (own, addr) } else { (peer.member.clone(), peer.addr) };
@@ -364,11 +376,11 @@ impl Handshake {
             Ok(refusal) => self.refusal = Some(refusal),
             Err(error) => return error,
         }
-        self.is_taken(holder, addr, peer.member)
+        self.name_conflict_error(holder, addr, peer.member)
     }
 
     /// The error for a name conflict that `holder` wins: `SameName` if this node is the holder, otherwise `NameTaken`.
-    fn is_taken(&self, holder: Member, addr: Addr, by: Member) -> HandshakeError {
+    fn name_conflict_error(&self, holder: Member, addr: Addr, by: Member) -> HandshakeError {
         if holder == self.config.member {
             return HandshakeError::SameName { node: by.node, boot: by.boot };
         }
@@ -379,64 +391,65 @@ impl Handshake {
         &self,
         prover: Prover,
         by: Member,
-        transcript: &[u8; HASH],
-        said: &[u8],
+        transcript: &[u8; HASH_LEN],
+        message: &[u8],
         body: &[u8],
     ) -> Result<HandshakeError, HandshakeError> {
-        let Taken { holder, addr, mac } = said::read(body)?;
-        let beside = holding(said, &holder, &addr);
-        if self.matching(&self.claim(prover, transcript, &beside), &[mac]).is_none() {
+        let Taken { holder, addr, mac } = messages::read(body)?;
+        let covered = covered_taken_bytes(message, &holder, &addr);
+        if self.matching_key(&self.proof_input(prover, transcript, &covered), &[mac]).is_none() {
             return Err(HandshakeError::Cookie { node: by.node });
         }
         if holder.node != self.config.member.node {
             return Err(HandshakeError::Malformed("it speaks of another name"));
         }
-        Ok(self.is_taken(holder, addr, by))
+        Ok(self.name_conflict_error(holder, addr, by))
     }
 
     /// Builds the initiator's proof message, with one MAC for each of its cookies.
-    fn prove(&self, transcript: &[u8; HASH], known: Option<Boot>) -> Result<Vec<u8>, HandshakeError> {
-        let beside = beside(&said::head(&self.config.versions, Sort::Proof), known);
-        let claim = self.claim(Prover::Initiator, transcript, &beside);
+    fn prove(&self, transcript: &[u8; HASH_LEN], known: Option<Boot>) -> Result<Vec<u8>, HandshakeError> {
+        let covered = covered_proof_bytes(&messages::head(&self.config.versions, MessageKind::Proof), known);
+        let claim = self.proof_input(Prover::Initiator, transcript, &covered);
         let macs = self.config.keys.iter().map(|key| key.prove(&claim)).collect();
-        said::write(&self.config.versions, Sort::Proof, &Proof { known, macs })
+        messages::write(&self.config.versions, MessageKind::Proof, &Proof { known, macs })
     }
 
     /// Verifies the initiator's proof, and builds the responder's proof with the cookie that matched.
-    fn answer(
+    fn answer_proof(
         &mut self,
         peer: Peer,
-        transcript: &[u8; HASH],
-        said: &[u8],
+        transcript: &[u8; HASH_LEN],
+        message: &[u8],
         body: &[u8],
     ) -> Result<Step, HandshakeError> {
-        let Proof { known, macs } = said::read(body)?;
+        let Proof { known, macs } = messages::read(body)?;
         if macs.len() > 2 {
             return Err(HandshakeError::Malformed("it gives too many proofs"));
         }
-        let heard = beside(said, known);
-        let Some(key) = self.matching(&self.claim(Prover::Initiator, transcript, &heard), &macs).cloned() else {
+        let received = covered_proof_bytes(message, known);
+        let Some(key) = self.matching_key(&self.proof_input(Prover::Initiator, transcript, &received), &macs).cloned()
+        else {
             return Err(HandshakeError::Cookie { node: peer.member.node });
         };
-        let transcript = secret::transcript(transcript, said);
+        let transcript = secret::transcript(transcript, message);
         self.agreed = Some(Agreed { key: key.clone(), transcript, prover: Prover::Responder });
-        if self.is_namesake(&peer) {
-            return Err(self.settle_name(peer, known.unwrap_or_default()));
+        if self.has_same_name(&peer) {
+            return Err(self.resolve_name_conflict(peer, known.unwrap_or_default()));
         }
-        let beside = beside(&said::head(&self.config.versions, Sort::Proof), None);
-        let mac = key.prove(&self.claim(Prover::Responder, &transcript, &beside));
+        let covered = covered_proof_bytes(&messages::head(&self.config.versions, MessageKind::Proof), None);
+        let mac = key.prove(&self.proof_input(Prover::Responder, &transcript, &covered));
         let proof = Proof { known: None, macs: Vec::from([mac]) };
-        let send = said::write(&self.config.versions, Sort::Proof, &proof)?;
+        let send = messages::write(&self.config.versions, MessageKind::Proof, &proof)?;
         self.state = State::Open { peer: peer.member.clone(), transcript };
         Ok(Step::Done { send: Some(send), peer: Peer { known, ..peer } })
     }
 
-    fn claim<'a>(&'a self, prover: Prover, transcript: &'a [u8; HASH], beside: &'a [u8]) -> Claim<'a> {
-        Claim { prover, exporter: &self.config.exporter, transcript, beside }
+    fn proof_input<'a>(&'a self, prover: Prover, transcript: &'a [u8; HASH_LEN], covered: &'a [u8]) -> ProofInput<'a> {
+        ProofInput { prover, exporter: &self.config.exporter, transcript, other_fields: covered }
     }
 
     /// The key that verifies one of `proofs`. All keys are tried, even after a match.
-    fn matching(&self, claim: &Claim<'_>, proofs: &[[u8; HASH]]) -> Option<&Key> {
+    fn matching_key(&self, claim: &ProofInput<'_>, proofs: &[[u8; HASH_LEN]]) -> Option<&Key> {
         self.config.keys.iter().fold(None, |found, key| match key.verifies(claim, proofs) {
             true => found.or(Some(key)),
             false => found,
@@ -446,27 +459,27 @@ impl Handshake {
     fn refuse(&mut self, error: &HandshakeError) {
         self.refusal = match error {
             HandshakeError::Stranger | HandshakeError::Refused | HandshakeError::Over => None,
-            // Keep the refusal that `settle_name` has stored, if this side detected the conflict.
+            // Keep the refusal that `resolve_name_conflict` has stored, if this side detected the conflict.
             HandshakeError::SameName { .. } | HandshakeError::NameTaken { .. } => return,
             // Reply with a hello, so that a node that dialled itself notices. This reveals nothing: any unauthenticated
             // client would get the same hello.
             HandshakeError::Myself => self.config.hello(self.nonce, None).ok(),
-            _ => Some(said::head(&self.config.versions, Sort::Refusal)),
+            _ => Some(messages::head(&self.config.versions, MessageKind::Refusal)),
         };
     }
 }
 
 /// The bytes of a `Taken` message that its proof covers: the header, and the holder's name, address and boot.
-fn holding(said: &[u8], holder: &Member, addr: &Addr) -> Vec<u8> {
-    let mut bytes = said[..said.len().min(said::HEAD)].to_vec();
+fn covered_taken_bytes(message: &[u8], holder: &Member, addr: &Addr) -> Vec<u8> {
+    let mut bytes = message[..message.len().min(messages::HEADER_LEN)].to_vec();
     bytes.extend_from_slice(&secret::transcript(holder.node.as_str().as_bytes(), addr.as_bytes()));
     bytes.extend_from_slice(&holder.boot.0.to_be_bytes());
     bytes
 }
 
 /// The bytes of a `Proof` message, other than its MACs, that the proof covers: the header and the `known` field.
-fn beside(said: &[u8], known: Option<Boot>) -> Vec<u8> {
-    let mut bytes = said[..said.len().min(said::HEAD)].to_vec();
+fn covered_proof_bytes(message: &[u8], known: Option<Boot>) -> Vec<u8> {
+    let mut bytes = message[..message.len().min(messages::HEADER_LEN)].to_vec();
     bytes.push(u8::from(known.is_some()));
     bytes.extend_from_slice(&known.unwrap_or_default().0.to_be_bytes());
     bytes

@@ -10,7 +10,7 @@ use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
 /// The size of hashes, proofs and nonces, in bytes.
-pub(super) const HASH: usize = 32;
+pub(super) const HASH_LEN: usize = 32;
 
 /// The secret that the nodes of a cluster share. It is wiped from memory when dropped, and never printed.
 ///
@@ -52,7 +52,7 @@ impl Cookie {
 
     #[expect(clippy::expect_used, reason = "HKDF gives up to 255 hashes of output, this is one")]
     pub(super) fn key(&self) -> Key {
-        let mut key = Zeroizing::new([0; HASH]);
+        let mut key = Zeroizing::new([0; HASH_LEN]);
         Hkdf::<Sha256>::new(None, &self.0).expand(b"ph-auth-v1", &mut *key).expect("one hash of output");
         Key(key)
     }
@@ -74,17 +74,17 @@ pub(super) enum Prover {
 
 /// The data that a proof authenticates: the prover's role, the TLS channel, and the handshake so far.
 #[derive(Clone, Debug)]
-pub(super) struct Claim<'a> {
+pub(super) struct ProofInput<'a> {
     pub(super) prover: Prover,
-    pub(super) exporter: &'a [u8; HASH],
-    pub(super) transcript: &'a [u8; HASH],
+    pub(super) exporter: &'a [u8; HASH_LEN],
+    pub(super) transcript: &'a [u8; HASH_LEN],
     /// The other fields of the message that carries the proof.
-    pub(super) beside: &'a [u8],
+    pub(super) other_fields: &'a [u8],
 }
 
 /// A key that is derived from a cookie, and used to make and verify handshake proofs.
 #[derive(Clone)]
-pub(super) struct Key(Zeroizing<[u8; HASH]>);
+pub(super) struct Key(Zeroizing<[u8; HASH_LEN]>);
 
 impl fmt::Debug for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -95,26 +95,26 @@ impl fmt::Debug for Key {
 impl Key {
     /// Computes the proof: an HMAC over the data in `claim`.
     #[expect(clippy::expect_used, reason = "HMAC takes keys of any length")]
-    pub(super) fn prove(&self, claim: &Claim<'_>) -> [u8; HASH] {
+    pub(super) fn prove(&self, claim: &ProofInput<'_>) -> [u8; HASH_LEN] {
         let mac = <Hmac<Sha256> as KeyInit>::new_from_slice(&*self.0).expect("a key of any length");
         mac.chain_update([claim.prover as u8])
             .chain_update(claim.exporter)
             .chain_update(claim.transcript)
-            .chain_update(claim.beside)
+            .chain_update(claim.other_fields)
             .finalize()
             .into_bytes()
             .into()
     }
 
     /// Whether one of `proofs` is valid for the claim. The comparison takes constant time.
-    pub(super) fn verifies(&self, claim: &Claim<'_>, proofs: &[[u8; HASH]]) -> bool {
+    pub(super) fn verifies(&self, claim: &ProofInput<'_>, proofs: &[[u8; HASH_LEN]]) -> bool {
         let expected = self.prove(claim);
         proofs.iter().fold(subtle::Choice::from(0), |found, proof| found | expected.ct_eq(proof)).into()
     }
 }
 
 /// Hashes two byte strings. Each is prefixed with its length, so that different pairs never give the same input.
-pub(super) fn transcript(first: &[u8], second: &[u8]) -> [u8; HASH] {
+pub(super) fn transcript(first: &[u8], second: &[u8]) -> [u8; HASH_LEN] {
     let mut hash = Sha256::new();
     for part in [first, second] {
         hash.update((part.len() as u64).to_be_bytes());

@@ -6,11 +6,16 @@ use process_hub_core::request::CallError as Refusal;
 
 use super::Children;
 use crate::error::CallError;
-use crate::instance::current::Current;
+use crate::instance::current::CurrentInstance;
 
 impl Children {
     /// Checks a call, or a cast that is offered. `sender` is the instance whose callback awaits the answer.
-    pub(crate) fn refusal(&mut self, node: &Node, request: &Request, sender: Option<Current>) -> Option<CallError> {
+    pub(crate) fn refusal(
+        &mut self,
+        node: &Node,
+        request: &Request,
+        sender: Option<CurrentInstance>,
+    ) -> Option<CallError> {
         let (hub, to, is_call) = match request {
             Request::Call { hub, to, .. } | Request::TracedCall { hub, to, .. } => (hub, to, true),
             Request::Cast { hub, to, .. } | Request::TracedCast { hub, to, .. } => (hub, to, false),
@@ -26,11 +31,15 @@ impl Children {
         }
         let instance = local.instances.get(&sequence)?;
         let usual_capacity = local.hub.shared().node.mailbox_capacity;
-        if sender == Some(Current::of(&instance.mailbox)) {
+        if sender == Some(CurrentInstance::of(&instance.mailbox)) {
             let (queued, capacity) = instance.mailbox.usage(usual_capacity);
             return (is_call || queued >= capacity).then(|| CallError::SelfCall(to.id().clone()));
         }
-        let has_room = || instance.started && instance.frozen.is_none() && instance.mailbox.takes_offer(usual_capacity);
+        let has_room = || {
+            instance.has_started
+                && instance.frozen_attempt.is_none()
+                && instance.mailbox.has_room_for_offer(usual_capacity)
+        };
         (!is_call && !has_room()).then(|| Refusal::Overloaded(to.id().clone()).into())
     }
 }

@@ -9,33 +9,33 @@ use process_hub_core::config::{HubConfig, Redundancy};
 use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::{Node, Time};
 
-use super::{Children, Instance, Local};
+use super::{Children, HubInstances, Instance};
 use crate::checkup::InstanceCheckup;
 use crate::layer::{Layer, Symptom};
 
 /// The shortest interval between two inspections. An idle node inspects once a second.
 const PERIOD: Duration = Duration::from_millis(500);
-/// An inspection covers this many instances, or more if a pass over all would otherwise take over `MOST_SLICES`.
-const SLICE: usize = 2_048;
-const MOST_SLICES: usize = 60;
+/// An inspection covers this many instances, or more if a pass over all would otherwise take over `MAX_SLICES`.
+const MIN_SLICE_LEN: usize = 2_048;
+const MAX_SLICES: usize = 60;
 /// A callback hangs once it has run for more than this many seconds.
 const HANGS_AFTER: u32 = 30;
 /// How long a finding outlasts the pass that should renew it.
-const MARGIN: Duration = Duration::from_secs(4);
-const FULL_LASTS: Duration = Duration::from_secs(120);
+const FINDING_MARGIN: Duration = Duration::from_secs(4);
+const FULL_FINDING_TTL: Duration = Duration::from_secs(120);
 
-const ENABLE_HANDOVER: &str = "give all nodes --handover, or `Migration::with_handover` in their configuration";
+const HANDOVER_HINT: &str = "give all nodes --handover, or `Migration::with_handover` in their configuration";
 
 /// Kinds are keyed by their positions, so their number bounds these tables.
 #[derive(Debug, Default)]
 pub(super) struct Inspection {
-    next: Time,
+    next_at: Time,
     /// How many instances the current pass has covered.
     covered: usize,
     /// For each kind, the last child whose mailbox has refused a message since the last inspection.
-    pub(super) full: LiteMap<u32, ChildId>,
+    pub(super) full_mailboxes: LiteMap<u32, ChildId>,
     /// The kinds whose unused handover callbacks are logged.
-    logged: BTreeSet<u32>,
+    logged_kinds: BTreeSet<u32>,
 }
 
 /// Whether the hub could hand states over, but does not. Replicas have no handover.
@@ -45,8 +45,8 @@ fn omits_handover(config: &HubConfig) -> bool {
 
 impl Children {
     pub(crate) fn inspect(&mut self, now: Time, node: &Node) {
-        for (id, local) in self.hubs.iter_mut().filter(|(_, local)| local.inspection.next <= now) {
-            local.inspection.next = now + PERIOD;
+        for (id, local) in self.hubs.iter_mut().filter(|(_, local)| local.inspection.next_at <= now) {
+            local.inspection.next_at = now + PERIOD;
             local.report_full_mailboxes();
             node.hub(id).into_iter().for_each(|core| local.inspect_slice(now, core));
         }
@@ -55,24 +55,24 @@ impl Children {
     pub(crate) fn checkup(&self, now: Time, hub: &HubId, sequence: u64) -> Option<InstanceCheckup> {
         let local = self.hubs.get(hub)?;
         let instance = local.instances.get(&sequence)?;
-        let Instance { mailbox, started, .. } = instance;
-        let callback_seconds = mailbox.progress.observe(now.since(local.hub.shared().node.started));
-        let hangs = callback_seconds > Some(HANGS_AFTER) && !local.waits_on_purpose(instance);
+        let Instance { mailbox, has_started: started, .. } = instance;
+        let callback_seconds = mailbox.progress.observe(now.since(local.hub.shared().node.started_at));
+        let hangs = callback_seconds > Some(HANGS_AFTER) && !local.is_allowed_slow_start(instance);
         Some(InstanceCheckup { starting: !started, callback_seconds, hangs, mailbox: mailbox.len() })
     }
 
     /// Whether an instance that moves now has a state that the hub has not asked for.
     pub(crate) fn moves_without_its_state(&self, config: &HubConfig, sequence: u64) -> bool {
         let Some(local) = self.hubs.get(&config.id).filter(|_| omits_handover(config)) else { return false };
-        let instance = local.instances.get(&sequence).filter(|instance| instance.frozen.is_none());
+        let instance = local.instances.get(&sequence).filter(|instance| instance.frozen_attempt.is_none());
         instance.and_then(|it| local.hub.shared().kinds.at(it.kind)).is_some_and(|(_, kind)| kind.has_handover())
     }
 }
 
-impl Local {
-    fn waits_on_purpose(&self, instance: &Instance) -> bool {
+impl HubInstances {
+    fn is_allowed_slow_start(&self, instance: &Instance) -> bool {
         let shared = self.hub.shared();
-        !instance.started
+        !instance.has_started
             && shared
                 .kinds
                 .at(instance.kind)
@@ -81,18 +81,19 @@ impl Local {
 
     fn inspect_slice(&mut self, now: Time, core: &process_hub_core::Hub) {
         let (all, from) = (self.instances.len(), self.inspection.covered);
-        let (slice, uptime) = (SLICE.max(all.div_ceil(MOST_SLICES)), now.since(self.hub.shared().node.started));
+        let (slice, uptime) =
+            (MIN_SLICE_LEN.max(all.div_ceil(MAX_SLICES)), now.since(self.hub.shared().node.started_at));
         self.inspection.covered = if from + slice < all { from + slice } else { 0 };
-        let lasts = Duration::from_secs(all.div_ceil(slice) as u64) + MARGIN;
+        let lasts = Duration::from_secs(all.div_ceil(slice) as u64) + FINDING_MARGIN;
         let (mut kinds, mut oldest) = (BTreeSet::new(), LiteMap::new_vec());
         for (sequence, instance) in self.instances.iter().skip(from).take(slice) {
             kinds.insert(instance.kind);
             // An instance that was asked to stop has no id here. Its stop timeout ends the callback.
             if let Some(age) = instance.mailbox.progress.observe(uptime).filter(|age| *age > HANGS_AFTER)
-                && !self.waits_on_purpose(instance)
+                && !self.is_allowed_slow_start(instance)
                 && let Some(id) = core.child_of(*sequence)
             {
-                let found = oldest.entry((instance.kind, instance.started)).or_insert((age, id));
+                let found = oldest.entry((instance.kind, instance.has_started)).or_insert((age, id));
                 *found = (*found).max((age, id));
             }
         }
@@ -118,8 +119,8 @@ impl Local {
         for position in kinds {
             let Some((kind, _)) = shared.kinds.at(position).filter(|(_, kind)| kind.has_handover()) else { continue };
             names.push(kind.as_str());
-            if self.inspection.logged.insert(position) {
-                tracing::warn!(hub = %self.hub.id(), %kind, "the hub never calls this kind's `prepare_handover`, so its children lose their states when they move: {ENABLE_HANDOVER}");
+            if self.inspection.logged_kinds.insert(position) {
+                tracing::warn!(hub = %self.hub.id(), %kind, "the hub never calls this kind's `prepare_handover`, so its children lose their states when they move: {HANDOVER_HINT}");
             }
         }
         if !names.is_empty() && self.hub.members().len() > 1 {
@@ -127,19 +128,19 @@ impl Local {
             let message = format!("the hub never calls `prepare_handover` of {names}, so each move loses a state");
             // Finding `handover_unused` (warning): while children with `prepare_handover` run on several nodes without
             //   [handover](../children/handover.md). Their moves count as lost states
-            shared.timing.vitals.report(now, lasts, Symptom::new("handover_unused", "", &message, ENABLE_HANDOVER));
+            shared.timing.vitals.report(now, lasts, Symptom::new("handover_unused", "", &message, HANDOVER_HINT));
         }
     }
 
     fn report_full_mailboxes(&mut self) {
-        for (kind, id) in std::mem::take(&mut self.inspection.full) {
+        for (kind, id) in std::mem::take(&mut self.inspection.full_mailboxes) {
             let Some((kind, _)) = self.hub.shared().kinds.at(kind) else { continue };
             let message = format!("the mailbox of {id} ({kind}) was full, which drops casts and refuses calls");
             let remedy = "`process-hub explain ID` shows whether the child hangs; if not, send less, send \
                           `with_backpressure`, or raise `mailbox_capacity`";
             // Finding `mailbox_full` (warning): for two minutes after a full mailbox dropped a cast, or refused another
             //   node's call
-            Layer::of(&self.hub).warn(FULL_LASTS, Symptom::new("mailbox_full", kind.as_str(), &message, remedy));
+            Layer::of(&self.hub).warn(FULL_FINDING_TTL, Symptom::new("mailbox_full", kind.as_str(), &message, remedy));
         }
     }
 }

@@ -17,7 +17,7 @@ pub(super) struct Duplicates {
 
 /// If the local instance of `child` that is being stopped is a duplicate, returns the other node on which the child has
 /// served at the same time. `counter` is the counter of the local instance's fencing token.
-pub(super) fn rival(hub: &Hub, child: &ChildId, why: StopReason, counter: u64) -> Option<NodeId> {
+pub(super) fn other_host(hub: &Hub, child: &ChildId, why: StopReason, counter: u64) -> Option<NodeId> {
     let config = hub.config();
     let highest = match why {
         // Replicas serve side by side on purpose.
@@ -34,7 +34,7 @@ pub(super) fn rival(hub: &Hub, child: &ChildId, why: StopReason, counter: u64) -
 }
 
 impl Duplicates {
-    pub(super) fn ended(&mut self, child: &ChildId, other: NodeId) {
+    pub(super) fn record_end(&mut self, child: &ChildId, other: NodeId) {
         (self.count, self.last) = (self.count + 1, Some((child.clone(), other)));
     }
 

@@ -15,59 +15,59 @@ const LOG: &str = "process_hub::driver::journal::failing";
 /// one log line.
 const MAX_LOGGED: usize = 100;
 /// How long a child that failed after starting must run again before it counts as recovered.
-const RUNS: Duration = Duration::from_secs(10);
+const RECOVERY_TIME: Duration = Duration::from_secs(10);
 
 /// The maximum number of remembered starts that no caller awaits. They are remembered so that their failures can be
 /// logged.
-const INITIATED: usize = 1_000;
+const MAX_UNAWAITED: usize = 1_000;
 
 /// The failing children of one hub.
 #[derive(Debug, Default)]
 pub(super) struct Failing {
     children: BTreeMap<ChildId, Failure>,
-    initiated: BTreeSet<ChildId>,
-    rest: Trouble,
+    unawaited: BTreeSet<ChildId>,
+    overflow_backoff: Trouble,
 }
 
 #[derive(Debug, Default)]
 struct Failure {
-    trouble: Trouble,
+    log_backoff: Trouble,
     /// When and where the child came up again after its last failure. Set only if it failed after starting.
-    runs: Option<(Time, NodeId)>,
-    came_up: bool,
+    running_since: Option<(Time, NodeId)>,
+    had_started: bool,
 }
 
 impl Failing {
     /// Remembers a start that no caller awaits, so that its failure is logged.
-    pub(super) fn initiated(&mut self, child: &ChildId) {
-        if self.initiated.len() >= INITIATED {
-            self.initiated.pop_first();
+    pub(super) fn record_unawaited(&mut self, child: &ChildId) {
+        if self.unawaited.len() >= MAX_UNAWAITED {
+            self.unawaited.pop_first();
         }
-        self.initiated.insert(child.clone());
+        self.unawaited.insert(child.clone());
     }
 
-    /// Records that a child failed to start on this node or, if `came_up`, failed while running.
-    pub(super) fn failed(&mut self, now: Time, hub: &Hub, child: &ChildId, reason: &str, came_up: bool) {
+    /// Records that a child failed to start on this node or, if `had_started`, failed while running.
+    pub(super) fn record_failure(&mut self, now: Time, hub: &Hub, child: &ChildId, reason: &str, had_started: bool) {
         let id = &hub.config().id;
         let spec = hub.registry().declared(child).next();
         if spec.is_none() {
             // The hub has removed the child. A waiting caller receives the error, so log only unawaited starts.
-            if self.initiated.remove(child) {
+            if self.unawaited.remove(child) {
                 tracing::warn!(target: LOG, hub = %id, id = %child, reason, "a child could not be started, and was removed");
             }
             return;
         }
         if self.children.len() >= MAX_LOGGED && !self.children.contains_key(child) {
-            if let Some(times) = self.rest.happened(now) {
+            if let Some(times) = self.overflow_backoff.happened(now) {
                 tracing::warn!(target: LOG, hub = %id, id = %child, reason, times, "more children fail; this is the last of them");
             }
             return;
         }
         let failure = self.children.entry(child.clone()).or_default();
-        (failure.runs, failure.came_up) = (None, came_up);
-        let Some(times) = failure.trouble.happened(now) else { return };
+        (failure.running_since, failure.had_started) = (None, had_started);
+        let Some(times) = failure.log_backoff.happened(now) else { return };
         let kind = spec.map_or("", |spec| spec.kind.as_str());
-        if came_up {
+        if had_started {
             tracing::warn!(target: LOG, hub = %id, id = %child, kind, reason, times, "a child has failed");
         } else {
             tracing::warn!(target: LOG, hub = %id, id = %child, kind, reason, times, "a child cannot be started");
@@ -75,13 +75,13 @@ impl Failing {
     }
 
     /// Records that a copy of the child is up on `node`.
-    pub(super) fn is_up(&mut self, now: Time, hub: &Hub, child: &ChildId, node: &NodeId) {
+    pub(super) fn record_up(&mut self, now: Time, hub: &Hub, child: &ChildId, node: &NodeId) {
         let Some(failure) = self.children.get_mut(child) else { return };
-        if failure.came_up {
+        if failure.had_started {
             // The child may fail again at once, so do not log its recovery yet.
-            failure.runs = Some((now, node.clone()));
+            failure.running_since = Some((now, node.clone()));
         } else if let Some(mut failure) = self.children.remove(child) {
-            failure.over(now, &hub.config().id, child, node);
+            failure.log_recovery(now, &hub.config().id, child, node);
         }
     }
 
@@ -90,21 +90,21 @@ impl Failing {
         self.children.remove(child);
     }
 
-    /// Logs the recovery of children that have run for [`RUNS`] since their last failure.
-    pub(super) fn look(&mut self, now: Time, hub: &HubId) {
+    /// Logs the recovery of children that have run for [`RECOVERY_TIME`] since their last failure.
+    pub(super) fn log_recoveries(&mut self, now: Time, hub: &HubId) {
         self.children.retain(|child, failure| {
-            if let Some((_, node)) = failure.runs.take_if(|(since, _)| now.since(*since) >= RUNS) {
-                failure.over(now, hub, child, &node);
+            if let Some((_, node)) = failure.running_since.take_if(|(since, _)| now.since(*since) >= RECOVERY_TIME) {
+                failure.log_recovery(now, hub, child, &node);
                 return false;
             }
-            !failure.trouble.is_past(now)
+            !failure.log_backoff.is_past(now)
         });
     }
 }
 
 impl Failure {
-    fn over(&mut self, now: Time, hub: &HubId, child: &ChildId, node: &NodeId) {
-        if let Some(lasted) = self.trouble.over(now) {
+    fn log_recovery(&mut self, now: Time, hub: &HubId, child: &ChildId, node: &NodeId) {
+        if let Some(lasted) = self.log_backoff.over(now) {
             tracing::info!(target: LOG, %hub, id = %child, %node, seconds = seconds(lasted), "the child runs again");
         }
     }

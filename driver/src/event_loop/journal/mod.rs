@@ -19,10 +19,10 @@ use process_hub_core::{ExitReason, Hub, Node, Phase, StateUse, StopReason, Time}
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::event_loop::children::Children;
-use crate::event_loop::journal::down::Down;
+use crate::event_loop::journal::down::DownScan;
 use crate::event_loop::journal::duplicates::Duplicates;
 use crate::event_loop::journal::failing::Failing;
-use crate::event_loop::journal::moving::Moving;
+use crate::event_loop::journal::moving::MoveBatch;
 use crate::event_loop::journal::stalls::Stalls;
 use crate::log_backoff::Trouble;
 
@@ -33,15 +33,15 @@ const CHECK_PERIOD: Duration = Duration::from_millis(200);
 
 /// The longest time that the driver sleeps. A node without peers has hardly any timers to wake it, but its log and
 /// metrics must stay current.
-const LONGEST_SLEEP: Duration = Duration::from_secs(1);
+const MAX_SLEEP: Duration = Duration::from_secs(1);
 
 /// Logs and counts the events of one node.
 pub(super) struct Journal {
     me: NodeId,
     hubs: LiteMap<HubId, HubLog>,
     /// Peers whose send queue has overflowed.
-    slow: LiteMap<NodeId, Trouble>,
-    looked: Time,
+    congested_peers: LiteMap<NodeId, Trouble>,
+    checked_at: Time,
     pub(super) stalls: Stalls,
 }
 
@@ -49,11 +49,11 @@ pub(super) struct Journal {
 #[derive(Default)]
 struct HubLog {
     failing: Failing,
-    down: Down,
+    down_scan: DownScan,
     duplicates: Duplicates,
-    moving: Option<Moving>,
+    move_batch: Option<MoveBatch>,
     /// The time at which each instance was frozen for a handover, keyed by the instance's sequence number.
-    paused: BTreeMap<u64, Time>,
+    paused_at: BTreeMap<u64, Time>,
     counts: Counts,
     /// `logged_losses` is how many lost child states the log has reported. `last_loss` is the reason for the latest
     /// loss.
@@ -68,15 +68,13 @@ struct HubLog {
 pub(super) struct Counts {
     /// Instances that started.
     pub(super) started: u64,
-    /// Instances that failed to start.
-    pub(super) not_started: u64,
+    pub(super) failed_starts: u64,
     /// Instances that exited with an error.
     pub(super) failed: u64,
     /// Instances that were restarted after their predecessor exited.
     pub(super) restarted: u64,
-    /// Children that moved to this node (`came`) and away from it (`went`).
-    pub(super) came: u64,
-    pub(super) went: u64,
+    pub(super) moved_in: u64,
+    pub(super) moved_out: u64,
     /// Bytes of child state that this node received (`bytes_in`) and sent (`bytes_out`).
     pub(super) bytes_in: u64,
     pub(super) bytes_out: u64,
@@ -90,7 +88,13 @@ pub(super) struct Counts {
 
 impl Journal {
     pub(super) fn new(me: NodeId) -> Self {
-        Self { me, hubs: LiteMap::new(), slow: LiteMap::new(), looked: Time::ZERO, stalls: Stalls::default() }
+        Self {
+            me,
+            hubs: LiteMap::new(),
+            congested_peers: LiteMap::new(),
+            checked_at: Time::ZERO,
+            stalls: Stalls::default(),
+        }
     }
 
     fn hub_log(&mut self, hub: &HubId) -> &mut HubLog {
@@ -98,36 +102,36 @@ impl Journal {
     }
 
     /// Logs and counts a hook event.
-    pub(super) fn hook(&mut self, now: Time, hub: &Hub, event: &HookEvent) {
+    pub(super) fn record_hook(&mut self, now: Time, hub: &Hub, event: &HookEvent) {
         let id = &hub.config().id;
         let (me, stall) = (self.me.clone(), self.stalls.recent(now));
         let hub_log = self.hub_log(id);
         match event {
             HookEvent::ChildStartFailed { id: child, reason } => {
-                hub_log.counts.not_started += 1;
+                hub_log.counts.failed_starts += 1;
                 let why = match reason {
                     ChildFailure::StartFailed(why) => why.clone(),
                     other => format_smolstr!("{other}"),
                 };
-                hub_log.failing.failed(now, hub, child, &why, false);
+                hub_log.failing.record_failure(now, hub, child, &why, false);
             }
-            HookEvent::ChildRegistered { id: child, pid } => hub_log.failing.is_up(now, hub, child, &pid.node),
+            HookEvent::ChildRegistered { id: child, pid } => hub_log.failing.record_up(now, hub, child, &pid.node),
             HookEvent::ChildPidUpdated { pid, .. } if pid.node == me => hub_log.counts.restarted += 1,
             HookEvent::PreRedistribution { .. } => {
                 // Each redistribution gets a separate log line.
-                if let Some(before) = hub_log.moving.replace(Moving::new(now)) {
+                if let Some(before) = hub_log.move_batch.replace(MoveBatch::new(now)) {
                     let _ = before.log(id);
                 }
             }
             HookEvent::MigrationCompleted { node, children } => {
-                hub_log.counts.went += children.len() as u64;
-                hub_log.moves(now).went(now, node, children.len());
+                hub_log.counts.moved_out += children.len() as u64;
+                hub_log.moves(now).record_move_out(now, node, children.len());
             }
             HookEvent::HandoverDelivered { children, .. } => hub_log.moves(now).with_state += children.len(),
             HookEvent::PreNodeJoin { node } if node.node != me => {
                 tracing::info!(target: LOG, hub = %id, node = %node.node, nodes = hub.view().len(), "a node has joined the hub");
             }
-            HookEvent::PreNodeLeave { node } if node.node != me => gone(hub, node),
+            HookEvent::PreNodeLeave { node } if node.node != me => log_departure(hub, node),
             HookEvent::QuorumLost { members, needed } => {
                 hub_log.counts.locks += 1;
                 let children = hub.local_len();
@@ -144,7 +148,7 @@ impl Journal {
             }
             // Count only if the core's number of lost states has risen: the same event also reports a move that failed
             // without losing state.
-            HookEvent::MigrationFailed { reason, .. } if hub_log.lacks_loss(hub) => {
+            HookEvent::MigrationFailed { reason, .. } if hub_log.has_unseen_loss(hub) => {
                 hub_log.seen_losses += 1;
                 hub_log.counts.lost_states += 1;
                 hub_log.last_loss = reason.clone();
@@ -160,15 +164,15 @@ impl Journal {
         }
     }
 
-    /// Takes the place of `hook` for the failed move of a child without a state.
+    /// Takes the place of `record_hook` for the failed move of a child without a state.
     pub(super) fn skip_loss(&mut self, hub: &Hub) {
         let hub_log = self.hub_log(&hub.config().id);
-        hub_log.seen_losses += u64::from(hub_log.lacks_loss(hub));
+        hub_log.seen_losses += u64::from(hub_log.has_unseen_loss(hub));
     }
 
     /// Counts the lost child states that a hub reports while it closes. By then the core no longer has the hub, so its
     /// count cannot be read.
-    pub(super) fn closing(&mut self, hub: &HubId, event: &HookEvent) {
+    pub(super) fn record_closing(&mut self, hub: &HubId, event: &HookEvent) {
         if let HookEvent::MigrationFailed { reason, .. } = event {
             let hub_log = self.hub_log(hub);
             hub_log.counts.lost_states += 1;
@@ -177,13 +181,13 @@ impl Journal {
     }
 
     /// Remembers starts that no caller awaits, so that their failures are logged.
-    pub(super) fn initiated(&mut self, hub: &HubId, children: &[ChildSpec]) {
+    pub(super) fn record_unawaited(&mut self, hub: &HubId, children: &[ChildSpec]) {
         let failing = &mut self.hub_log(hub).failing;
-        children.iter().take(1_000).for_each(|child| failing.initiated(&child.id));
+        children.iter().take(1_000).for_each(|child| failing.record_unawaited(&child.id));
     }
 
     /// Whether `report` needs this event. Filters out frequent events, such as the replies of children.
-    pub(super) fn reads(event: &ChildEvent) -> bool {
+    pub(super) fn needs_event(event: &ChildEvent) -> bool {
         matches!(
             event,
             ChildEvent::Started | ChildEvent::Exited { .. } | ChildEvent::State { .. } | ChildEvent::TracedState { .. }
@@ -196,17 +200,17 @@ impl Journal {
         match event {
             ChildEvent::Started => {
                 hub_log.counts.started += 1;
-                if let Some(moving) = &mut hub_log.moving {
+                if let Some(moving) = &mut hub_log.move_batch {
                     moving.started += 1;
                 }
             }
             ChildEvent::Exited { reason } => {
-                hub_log.paused.remove(&sequence);
+                hub_log.paused_at.remove(&sequence);
                 let ExitReason::Error(why) = reason else { return };
                 // `child_of` returns `None` for an instance that was being stopped anyway, so its failure is ignored.
                 if let Some(child) = hub.child_of(sequence).cloned() {
                     hub_log.counts.failed += 1;
-                    hub_log.failing.failed(now, hub, &child, why, true);
+                    hub_log.failing.record_failure(now, hub, &child, why, true);
                 }
             }
             ChildEvent::State { state: Ok(state), .. } | ChildEvent::TracedState { state: Ok(state), .. } => {
@@ -218,11 +222,11 @@ impl Journal {
 
     /// Counts a running instance that is being stopped, if it is a duplicate or `loses_state`. `counter` is the
     /// counter of the instance's fencing token.
-    pub(super) fn stopping(&mut self, hub: &Hub, child: &ChildId, why: StopReason, counter: u64, loses_state: bool) {
-        if let Some(other) = duplicates::rival(hub, child, why, counter) {
+    pub(super) fn record_stop(&mut self, hub: &Hub, child: &ChildId, why: StopReason, counter: u64, loses_state: bool) {
+        if let Some(other) = duplicates::other_host(hub, child, why, counter) {
             let hub_log = self.hub_log(&hub.config().id);
             hub_log.counts.duplicates += 1;
-            hub_log.duplicates.ended(child, other);
+            hub_log.duplicates.record_end(child, other);
         } else if loses_state {
             let hub_log = self.hub_log(&hub.config().id);
             hub_log.counts.lost_states += 1;
@@ -231,7 +235,7 @@ impl Journal {
     }
 
     /// Records that a local child received the state of another copy.
-    pub(super) fn given(&mut self, now: Time, hub: &HubId, bytes: usize, why: &StateUse) {
+    pub(super) fn record_state_received(&mut self, now: Time, hub: &HubId, bytes: usize, why: &StateUse) {
         let hub_log = self.hub_log(hub);
         hub_log.counts.bytes_in += bytes as u64;
         if *why == StateUse::Handover {
@@ -240,25 +244,25 @@ impl Journal {
     }
 
     /// Records that a local child was frozen for a handover.
-    pub(super) fn paused(&mut self, now: Time, hub: &HubId, sequence: u64) {
-        self.hub_log(hub).paused.insert(sequence, now);
+    pub(super) fn record_pause(&mut self, now: Time, hub: &HubId, sequence: u64) {
+        self.hub_log(hub).paused_at.insert(sequence, now);
     }
 
     /// Records the length of a handover pause, when the frozen child resumes or is stopped.
-    pub(super) fn resumed(&mut self, now: Time, children: &Children, id: &HubId, sequence: u64) {
+    pub(super) fn record_resume(&mut self, now: Time, children: &Children, id: &HubId, sequence: u64) {
         let Some(hub_log) = self.hubs.get_mut(id) else { return };
-        if let Some(since) = hub_log.paused.remove(&sequence)
+        if let Some(since) = hub_log.paused_at.remove(&sequence)
             && let Some(hub) = children.hub(id)
         {
-            hub.shared().timing.paused(now.since(since));
+            hub.shared().timing.record_pause(now.since(since));
         }
     }
 
     /// Records that a child has moved to this node from `from`.
-    pub(super) fn came(&mut self, now: Time, hub: &HubId, from: NodeId) {
+    pub(super) fn record_move_in(&mut self, now: Time, hub: &HubId, from: NodeId) {
         let hub_log = self.hub_log(hub);
-        hub_log.counts.came += 1;
-        hub_log.moves(now).came(now, from);
+        hub_log.counts.moved_in += 1;
+        hub_log.moves(now).record_move_in(now, from);
     }
 
     /// Forgets a child that is no longer declared or running.
@@ -276,43 +280,43 @@ impl Journal {
     }
 
     /// Logs that the send queue to `peer` has overflowed.
-    pub(super) fn congested(&mut self, now: Time, peer: &Member) {
-        self.slow.retain(|_, trouble| !trouble.is_past(now));
-        if let Some(times) = self.slow.entry(peer.node.clone()).or_default().happened(now) {
+    pub(super) fn log_congested(&mut self, now: Time, peer: &Member) {
+        self.congested_peers.retain(|_, trouble| !trouble.is_past(now));
+        if let Some(times) = self.congested_peers.entry(peer.node.clone()).or_default().happened(now) {
             tracing::warn!(target: LOG, %peer, times, "the peer is slow: changes to it are dropped and repaired later");
         }
     }
 
     /// Logs that the congested send queue to `peer` has drained.
-    pub(super) fn drained(&mut self, now: Time, peer: &Member) {
-        if let Some(lasted) = self.slow.get_mut(&peer.node).and_then(|trouble| trouble.over(now)) {
+    pub(super) fn log_drained(&mut self, now: Time, peer: &Member) {
+        if let Some(lasted) = self.congested_peers.get_mut(&peer.node).and_then(|trouble| trouble.over(now)) {
             tracing::info!(target: LOG, %peer, seconds = seconds(lasted), "the peer keeps up again");
         }
     }
 
-    /// When `look` is due at the latest.
-    pub(super) fn next_look(&self) -> Time {
-        self.looked + LONGEST_SLEEP
+    /// When `check_if_due` is due at the latest.
+    pub(super) fn next_check_at(&self) -> Time {
+        self.checked_at + MAX_SLEEP
     }
 
     /// Logs the moves that have finished and the children that have recovered since the last check.
-    pub(super) fn look(&mut self, now: Time, node: &Node, children: &Children) {
-        if now.since(self.looked) < CHECK_PERIOD {
+    pub(super) fn check_if_due(&mut self, now: Time, node: &Node, children: &Children) {
+        if now.since(self.checked_at) < CHECK_PERIOD {
             return;
         }
-        self.looked = now;
+        self.checked_at = now;
         for (id, hub_log) in self.hubs.iter_mut() {
             let Some(hub) = node.hub(id) else { continue };
-            hub_log.failing.look(now, id);
+            hub_log.failing.log_recoveries(now, id);
             hub_log.log_losses(id);
             hub_log.duplicates.log(id);
             if let Some(hub) = children.hub(id) {
-                hub_log.down.look(now, &hub.shared().view);
+                hub_log.down_scan.scan_if_due(now, &hub.shared().view);
             }
-            if let Some(moving) = hub_log.moving.take_if(|moving| moving.is_over(now, hub)) {
+            if let Some(moving) = hub_log.move_batch.take_if(|moving| moving.is_over(now, hub)) {
                 let took = moving.log(id);
                 if let Some((took, hub)) = took.zip(children.hub(id)) {
-                    hub.shared().timing.moved(took);
+                    hub.shared().timing.record_moves(took);
                 }
             }
         }
@@ -326,8 +330,8 @@ impl Journal {
     }
 
     /// How many children of a hub have run nowhere for a while, and one of them.
-    pub(super) fn down(&self, hub: &HubId) -> (usize, Option<&ChildId>) {
-        self.hubs.get(hub).map(|hub_log| hub_log.down.found()).unwrap_or_default()
+    pub(super) fn down_children(&self, hub: &HubId) -> (usize, Option<&ChildId>) {
+        self.hubs.get(hub).map(|hub_log| hub_log.down_scan.summary()).unwrap_or_default()
     }
 
     pub(super) fn counts(&self, hub: &HubId) -> Counts {
@@ -337,7 +341,7 @@ impl Journal {
 
 impl HubLog {
     /// Whether the core has counted a lost state whose event the journal has yet to see.
-    fn lacks_loss(&self, hub: &Hub) -> bool {
+    fn has_unseen_loss(&self, hub: &Hub) -> bool {
         hub.lost_states() > self.seen_losses
     }
 
@@ -352,19 +356,19 @@ impl HubLog {
     fn finish(mut self, hub: &HubId) {
         self.log_losses(hub);
         self.duplicates.log(hub);
-        if let Some(moving) = self.moving {
+        if let Some(moving) = self.move_batch {
             let _ = moving.log(hub);
         }
     }
 
     /// The current batch of moves. Starts one if there is none.
-    fn moves(&mut self, now: Time) -> &mut Moving {
-        self.moving.get_or_insert_with(|| Moving::new(now))
+    fn moves(&mut self, now: Time) -> &mut MoveBatch {
+        self.move_batch.get_or_insert_with(|| MoveBatch::new(now))
     }
 }
 
 /// Logs that a member no longer owns children: it is no longer in the hub, or is moving its children to other nodes.
-fn gone(hub: &Hub, node: &Member) {
+fn log_departure(hub: &Hub, node: &Member) {
     let (id, view) = (&hub.config().id, hub.view());
     let (name, nodes) = (&node.node, view.len());
     if view.contains(node) {

@@ -19,48 +19,55 @@ const UNSETTLED_QUIET_PERIOD: Duration = Duration::from_secs(10);
 
 /// A batch of moves that share one log line.
 #[derive(Debug)]
-pub(super) struct Moving {
-    began: Time,
-    last: Time,
-    came: BTreeMap<NodeId, usize>,
-    went: BTreeMap<NodeId, usize>,
+pub(super) struct MoveBatch {
+    started_at: Time,
+    last_move_at: Time,
+    moved_in: BTreeMap<NodeId, usize>,
+    moved_out: BTreeMap<NodeId, usize>,
     /// Children that started on this node during the batch.
     pub(super) started: usize,
     /// Children whose state was handed over, to or from this node, during the batch.
     pub(super) with_state: usize,
 }
 
-impl Moving {
+impl MoveBatch {
     pub(super) fn new(now: Time) -> Self {
-        Self { began: now, last: now, came: BTreeMap::new(), went: BTreeMap::new(), started: 0, with_state: 0 }
+        Self {
+            started_at: now,
+            last_move_at: now,
+            moved_in: BTreeMap::new(),
+            moved_out: BTreeMap::new(),
+            started: 0,
+            with_state: 0,
+        }
     }
 
-    pub(super) fn came(&mut self, now: Time, from: NodeId) {
-        self.last = now;
-        *self.came.entry(from).or_default() += 1;
+    pub(super) fn record_move_in(&mut self, now: Time, from: NodeId) {
+        self.last_move_at = now;
+        *self.moved_in.entry(from).or_default() += 1;
     }
 
-    pub(super) fn went(&mut self, now: Time, to: &NodeId, count: usize) {
-        self.last = now;
-        *self.went.entry(to.clone()).or_default() += count;
+    pub(super) fn record_move_out(&mut self, now: Time, to: &NodeId, count: usize) {
+        self.last_move_at = now;
+        *self.moved_out.entry(to.clone()).or_default() += count;
     }
 
     pub(super) fn is_over(&self, now: Time, hub: &Hub) -> bool {
-        let rest = now.since(self.last);
+        let rest = now.since(self.last_move_at);
         rest >= UNSETTLED_QUIET_PERIOD || rest >= QUIET_PERIOD && hub.is_settled() && hub.starting_len() == 0
     }
 
     /// Logs the batch and returns its duration, unless no child has moved.
     pub(super) fn log(&self, hub: &HubId) -> Option<Duration> {
-        if self.came.is_empty() && self.went.is_empty() {
+        if self.moved_in.is_empty() && self.moved_out.is_empty() {
             return None;
         }
-        let (from, to) = (listed(&self.came), listed(&self.went));
-        let (came, went): (usize, usize) = (self.came.values().sum(), self.went.values().sum());
+        let (from, to) = (format_counts(&self.moved_in), format_counts(&self.moved_out));
+        let (came, went): (usize, usize) = (self.moved_in.values().sum(), self.moved_out.values().sum());
         // A node that has just joined does not know where some of its new children ran before, so they are missing from
         // `came`. Count them as `others`.
         let others = self.started.saturating_sub(came);
-        let took = self.last.since(self.began);
+        let took = self.last_move_at.since(self.started_at);
         let (with_state, seconds) = (self.with_state, seconds(took));
         tracing::info!(target: LOG, %hub, came, from, went, to, others, with_state, seconds, "children have moved");
         Some(took)
@@ -68,7 +75,7 @@ impl Moving {
 }
 
 /// Formats counts per node, like `12 n2, 7 n3`. `None` if there are none.
-fn listed(nodes: &BTreeMap<NodeId, usize>) -> Option<String> {
+fn format_counts(nodes: &BTreeMap<NodeId, usize>) -> Option<String> {
     let mut text = String::new();
     for (node, count) in nodes {
         let comma = if text.is_empty() { "" } else { ", " };

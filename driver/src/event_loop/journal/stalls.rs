@@ -11,18 +11,17 @@ use crate::log_backoff::Trouble;
 
 const LOG: &str = "process_hub::driver::journal::stalls";
 
-const STALL: Duration = SearchEvent::STALL;
+const STALL_THRESHOLD: Duration = SearchEvent::STALL;
 /// If a hub loses its quorum within this time after a stall, the log names the stall as the cause. The node needs a
 /// moment to notice that its peers have given up on it.
-const AFTERMATH: Duration = Duration::from_secs(2);
+const RECENT_WINDOW: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(in crate::event_loop) struct Stalls {
-    /// When the driver last ran.
-    ran: Option<Time>,
+    ran_at: Option<Time>,
     /// The end and the length of the last stall.
     last: Option<(Time, Duration)>,
-    trouble: Trouble,
+    log_backoff: Trouble,
     pub(in crate::event_loop) count: u64,
     pub(in crate::event_loop) total: Duration,
     pub(in crate::event_loop) longest: Duration,
@@ -31,15 +30,15 @@ pub(in crate::event_loop) struct Stalls {
 impl Stalls {
     /// Records that the driver has woken from a sleep that should have ended by `wake`, which is zero if the driver
     /// has not slept. Returns whether the node has stalled.
-    pub(in crate::event_loop) fn woke(&mut self, now: Time, wake: Time) -> bool {
-        let Some(ran) = self.ran.replace(now) else { return false };
+    pub(in crate::event_loop) fn record_wake(&mut self, now: Time, wake: Time) -> bool {
+        let Some(ran) = self.ran_at.replace(now) else { return false };
         let late = now.since(ran.max(wake));
-        if late < STALL {
+        if late < STALL_THRESHOLD {
             return false;
         }
         self.last = Some((now, late));
         (self.count, self.total, self.longest) = (self.count + 1, self.total + late, self.longest.max(late));
-        if let Some(times) = self.trouble.happened(now) {
+        if let Some(times) = self.log_backoff.happened(now) {
             tracing::warn!(
                 target: LOG,
                 seconds = seconds(late),
@@ -53,7 +52,7 @@ impl Stalls {
 
     /// The length of a stall that has just ended.
     pub(super) fn recent(&self, now: Time) -> Option<Duration> {
-        self.last.filter(|(ended, _)| now.since(*ended) <= AFTERMATH).map(|(_, lasted)| lasted)
+        self.last.filter(|(ended, _)| now.since(*ended) <= RECENT_WINDOW).map(|(_, lasted)| lasted)
     }
 }
 
@@ -64,16 +63,16 @@ mod tests {
     #[test]
     fn only_unplanned_delays_are_stalls() {
         let (mut stalls, at) = (Stalls::default(), Time::from_millis);
-        stalls.woke(at(5_000), at(0));
-        stalls.woke(at(15_900), at(15_000));
-        stalls.woke(at(16_000), at(30_000));
-        stalls.woke(at(40_000), at(40_000));
+        stalls.record_wake(at(5_000), at(0));
+        stalls.record_wake(at(15_900), at(15_000));
+        stalls.record_wake(at(16_000), at(30_000));
+        stalls.record_wake(at(40_000), at(40_000));
         assert_eq!((stalls.count, stalls.recent(at(40_000))), (0, None));
 
-        stalls.woke(at(44_000), at(41_000));
-        stalls.woke(at(44_001), Time::ZERO);
-        stalls.woke(at(45_001), Time::ZERO);
+        stalls.record_wake(at(44_000), at(41_000));
+        stalls.record_wake(at(44_001), Time::ZERO);
+        stalls.record_wake(at(45_001), Time::ZERO);
         assert_eq!((stalls.count, stalls.total.as_secs(), stalls.longest.as_secs()), (2, 4, 3));
-        assert_eq!([47_000, 48_000].map(|ms| stalls.recent(at(ms))), [Some(STALL), None]);
+        assert_eq!([47_000, 48_000].map(|ms| stalls.recent(at(ms))), [Some(STALL_THRESHOLD), None]);
     }
 }

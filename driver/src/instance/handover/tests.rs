@@ -12,18 +12,18 @@ use serde::{Deserialize, Serialize};
 use crate::child::{Child, ChildError};
 use crate::codec;
 use crate::context::Context;
-use crate::instance::mailbox::{Freeze, Mailbox, Take};
+use crate::instance::mailbox::{AcceptState, Freeze, Mailbox};
 use crate::state::State;
-use crate::testing::{Alone, TestRuntime, token};
+use crate::testing::{DriverlessHub, TestRuntime, token};
 
-/// Sums its messages. Its `Mood` selects how it behaves in a handover.
+/// Sums its messages. Its `Behaviour` selects how it behaves in a handover.
 struct Sum {
     total: u64,
-    mood: Mood,
+    behaviour: Behaviour,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-enum Mood {
+enum Behaviour {
     Willing,
     Refusing,
     Panicking,
@@ -35,15 +35,15 @@ enum Mood {
 
 impl Child for Sum {
     const KIND: &'static str = "sum";
-    type Args = Mood;
+    type Args = Behaviour;
     type Message = u64;
     type Reply = u64;
 
-    async fn start(mood: Mood, ctx: &mut Context<Self>) -> Result<Self, ChildError> {
-        if mood == Mood::Ticking {
+    async fn start(behaviour: Behaviour, ctx: &mut Context<Self>) -> Result<Self, ChildError> {
+        if behaviour == Behaviour::Ticking {
             ctx.interval(Duration::from_millis(10), || 1);
         }
-        Ok(Sum { total: 0, mood })
+        Ok(Sum { total: 0, behaviour })
     }
 
     async fn handle(&mut self, n: u64, _: &mut Context<Self>) -> u64 {
@@ -52,20 +52,20 @@ impl Child for Sum {
     }
 
     async fn prepare_handover(&mut self, _: &mut Context<Self>) -> Result<Option<State>, ChildError> {
-        match self.mood {
-            Mood::Willing | Mood::Ticking => State::of(&self.total).map(Some),
-            Mood::Refusing => Err(ChildError::new("not now")),
-            Mood::Panicking => panic!("no state"),
-            Mood::Hanging => std::future::pending().await,
-            Mood::Huge => State::of(&"x".repeat(State::MAX_LEN)).map(Some),
-            Mood::Stateless => Ok(None),
+        match self.behaviour {
+            Behaviour::Willing | Behaviour::Ticking => State::of(&self.total).map(Some),
+            Behaviour::Refusing => Err(ChildError::new("not now")),
+            Behaviour::Panicking => panic!("no state"),
+            Behaviour::Hanging => std::future::pending().await,
+            Behaviour::Huge => State::of(&"x".repeat(State::MAX_LEN)).map(Some),
+            Behaviour::Stateless => Ok(None),
         }
     }
 
     async fn accept_handover(&mut self, state: State, _: &mut Context<Self>) -> Result<(), ChildError> {
-        match self.mood {
-            Mood::Panicking => panic!("no thanks"),
-            Mood::Hanging => std::future::pending().await,
+        match self.behaviour {
+            Behaviour::Panicking => panic!("no thanks"),
+            Behaviour::Hanging => std::future::pending().await,
             _ => self.total = state.read()?,
         }
         Ok(())
@@ -87,7 +87,7 @@ fn freeze(mailbox: &Mailbox, attempt: u32) {
 }
 
 fn handover(mailbox: &Mailbox, state: &Bytes) {
-    mailbox.take(Take { state: state.clone(), why: StateUse::Handover, until: soon() });
+    mailbox.accept_state(AcceptState { state: state.clone(), why: StateUse::Handover, until: soon() });
 }
 
 fn prepared(attempt: u32, state: Result<u64, &str>) -> ChildEvent {
@@ -104,9 +104,9 @@ fn reply(event: ChildEvent) -> (u64, u64) {
 
 #[tokio::test(start_paused = true)]
 async fn late_task_gives_its_state_before_a_lock_stops_it() {
-    for (mood, state) in [(Mood::Willing, Ok(0)), (Mood::Hanging, Err("it took too long"))] {
-        let mut alone = Alone::new();
-        let mailbox = alone.run::<Sum>(1, mood);
+    for (behaviour, state) in [(Behaviour::Willing, Ok(0)), (Behaviour::Hanging, Err("it took too long"))] {
+        let mut alone = DriverlessHub::new();
+        let mailbox = alone.run::<Sum>(1, behaviour);
         assert_eq!(alone.event().await, Started);
         mailbox.freeze(Freeze { attempt: 7, until: Time::ZERO });
         assert!(mailbox.stop(StopReason::Locked).is_none(), "the freeze has woken the task");
@@ -117,8 +117,8 @@ async fn late_task_gives_its_state_before_a_lock_stops_it() {
 
 #[tokio::test(start_paused = true)]
 async fn frozen_instances_return_queued_messages_in_order() {
-    let mut alone = Alone::new();
-    let mailbox = alone.run::<Sum>(1, Mood::Willing);
+    let mut alone = DriverlessHub::new();
+    let mailbox = alone.run::<Sum>(1, Behaviour::Willing);
     assert_eq!(alone.event().await, Started);
     alone.call::<Sum>(&mailbox, 1, &5);
     assert_eq!(reply(alone.event().await), (1, 5));
@@ -152,8 +152,8 @@ async fn frozen_instances_return_queued_messages_in_order() {
 
 #[tokio::test(start_paused = true)]
 async fn standbys_take_the_state_before_serving() {
-    let mut alone = Alone::new();
-    let mailbox = alone.stand_by::<Sum>(1, Mood::Ticking);
+    let mut alone = DriverlessHub::new();
+    let mailbox = alone.run_standby::<Sum>(1, Behaviour::Ticking);
     assert_eq!(alone.event().await, Started);
     alone.call::<Sum>(&mailbox, 1, &1_000);
     handover(&mailbox, &State::of(&70_u64).unwrap().into_bytes());
@@ -166,13 +166,13 @@ async fn standbys_take_the_state_before_serving() {
 
 #[tokio::test(start_paused = true)]
 async fn stateless_children_hand_over_empty_states() {
-    let mut alone = Alone::new();
-    let old = alone.run::<Sum>(1, Mood::Stateless);
+    let mut alone = DriverlessHub::new();
+    let old = alone.run::<Sum>(1, Behaviour::Stateless);
     assert_eq!(alone.event().await, Started);
     freeze(&old, 1);
     let nothing = Prepared { attempt: 1, state: Ok(Bytes::new()), queued: Vec::new() };
     assert_eq!(alone.event().await, nothing);
-    let new = alone.stand_by::<Sum>(2, Mood::Panicking);
+    let new = alone.run_standby::<Sum>(2, Behaviour::Panicking);
     assert_eq!(alone.event().await, Started);
     handover(&new, &Bytes::new());
     assert_eq!(alone.event().await, StateTaken { result: Ok(()) }, "it is not asked");
@@ -181,14 +181,15 @@ async fn stateless_children_hand_over_empty_states() {
 #[tokio::test(start_paused = true)]
 async fn instances_resume_after_a_failed_snapshot() {
     let too_large = "the value has 67108873 bytes encoded, the limit is 67108864: make it smaller";
-    let cases = [(Mood::Refusing, "not now"), (Mood::Hanging, "it took too long"), (Mood::Huge, too_large)];
-    for (mood, why) in cases {
-        let mut alone = Alone::new();
-        let mailbox = alone.run::<Sum>(1, mood);
+    let cases =
+        [(Behaviour::Refusing, "not now"), (Behaviour::Hanging, "it took too long"), (Behaviour::Huge, too_large)];
+    for (behaviour, why) in cases {
+        let mut alone = DriverlessHub::new();
+        let mailbox = alone.run::<Sum>(1, behaviour);
         assert_eq!(alone.event().await, Started);
         freeze(&mailbox, 1);
-        let Prepared { state: Err(said), .. } = alone.event().await else { panic!("{mood:?} has a state") };
-        assert_eq!(said, why);
+        let Prepared { state: Err(error), .. } = alone.event().await else { panic!("{behaviour:?} has a state") };
+        assert_eq!(error, why);
         alone.call::<Sum>(&mailbox, 2, &5);
         mailbox.serve(token(2));
         assert_eq!(reply(alone.event().await), (2, 5));
@@ -197,13 +198,13 @@ async fn instances_resume_after_a_failed_snapshot() {
 
 #[tokio::test(start_paused = true)]
 async fn handover_panics_end_only_that_copy() {
-    let mut alone = Alone::new();
-    let old = alone.run::<Sum>(1, Mood::Panicking);
+    let mut alone = DriverlessHub::new();
+    let old = alone.run::<Sum>(1, Behaviour::Panicking);
     assert_eq!(alone.event().await, Started);
     freeze(&old, 1);
     assert_eq!(alone.event().await, prepared(1, Err("panicked: no state")));
     assert_eq!(alone.event().await, Exited { reason: ExitReason::Error("panicked: no state".into()) });
-    let new = alone.stand_by::<Sum>(2, Mood::Panicking);
+    let new = alone.run_standby::<Sum>(2, Behaviour::Panicking);
     assert_eq!(alone.event().await, Started);
     handover(&new, &State::of(&70_u64).unwrap().into_bytes());
     assert_eq!(alone.event().await, StateTaken { result: Err("panicked: no thanks".into()) });
@@ -212,14 +213,14 @@ async fn handover_panics_end_only_that_copy() {
 
 #[tokio::test(start_paused = true)]
 async fn undecodable_or_slow_states_are_refused() {
-    let mut alone = Alone::new();
-    let odd = alone.stand_by::<Sum>(1, Mood::Willing);
+    let mut alone = DriverlessHub::new();
+    let odd = alone.run_standby::<Sum>(1, Behaviour::Willing);
     assert_eq!(alone.event().await, Started);
     handover(&odd, &Bytes::from_static(&[1, 2, 3, 4]));
     let StateTaken { result: Err(why) } = alone.event().await else { panic!("it makes no sense") };
     let reason = "read as bincode, which needs the very type that wrote it: 3 bytes are left over";
     assert_eq!(why, format!("the bytes are not such a value: {reason}"));
-    let slow = alone.stand_by::<Sum>(2, Mood::Hanging);
+    let slow = alone.run_standby::<Sum>(2, Behaviour::Hanging);
     assert_eq!(alone.event().await, Started);
     handover(&slow, &State::of(&70_u64).unwrap().into_bytes());
     assert_eq!(alone.event().await, StateTaken { result: Err("it took too long".into()) });
@@ -229,13 +230,13 @@ async fn undecodable_or_slow_states_are_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn serving_copies_merge_states_between_messages() {
-    let mut alone = Alone::new();
-    let mailbox = alone.run::<Sum>(1, Mood::Willing);
+    let mut alone = DriverlessHub::new();
+    let mailbox = alone.run::<Sum>(1, Behaviour::Willing);
     assert_eq!(alone.event().await, Started);
     alone.call::<Sum>(&mailbox, 1, &5);
     assert_eq!(reply(alone.event().await), (1, 5));
     let why = StateUse::Merge { token: token(4) };
-    mailbox.take(Take { state: State::of(&100_u64).unwrap().into_bytes(), why, until: soon() });
+    mailbox.accept_state(AcceptState { state: State::of(&100_u64).unwrap().into_bytes(), why, until: soon() });
     alone.call::<Sum>(&mailbox, 2, &1);
     assert_eq!(alone.event().await, StateTaken { result: Ok(()) });
     assert_eq!(reply(alone.event().await), (2, 106));
@@ -243,8 +244,8 @@ async fn serving_copies_merge_states_between_messages() {
 
 #[tokio::test(start_paused = true)]
 async fn a_kill_drops_a_handover_that_hangs() {
-    let mut alone = Alone::new();
-    let mailbox = alone.run::<Sum>(1, Mood::Hanging);
+    let mut alone = DriverlessHub::new();
+    let mailbox = alone.run::<Sum>(1, Behaviour::Hanging);
     assert_eq!(alone.event().await, Started);
     freeze(&mailbox, 1);
     tokio::time::sleep(Duration::from_millis(1)).await;

@@ -20,11 +20,11 @@ async fn writer_resumes_inline_polls_and_contains_panics() {
     });
     let waker = waker.recv().await.unwrap();
     work.send(1).unwrap();
-    writer.poll_for(waker.clone());
+    writer.poll_inline(waker.clone());
     assert_eq!(written.try_recv(), Ok(1));
     work.send(2).unwrap();
     assert_eq!(written.recv().await, Some(2));
     work.send(0).unwrap();
-    writer.poll_for(waker);
+    writer.poll_inline(waker);
     task.await.unwrap();
 }

@@ -6,23 +6,23 @@ use std::time::Duration;
 use process_hub_core::Time;
 use process_hub_core::id::Pid;
 
-use super::{Follower, Input, Output, REPEAT, advance};
+use super::{Follower, Input, Output, REFETCH_PERIOD, advance};
 use crate::streams::wire::{Batch, Position, Topic};
 
 /// How long a follower waits for the last events of an instance that has left the registry. It then waits equally long
 /// for a successor instance.
 const LINGER: Duration = Duration::from_secs(1);
-/// The longest time that a datagram may be in transit, and so how long entries stay in `left`.
-const LATEST: Duration = Duration::from_secs(120);
+/// The longest time that a datagram may be in transit, and so how long entries stay in `former_sources`.
+const MAX_TRANSIT_TIME: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Default)]
 pub(in crate::streams) struct InstanceFollower {
     /// The instance that the registry shows.
-    located: Option<Pid>,
+    registered_pid: Option<Pid>,
     source: Option<Source>,
     /// For each instance that the follower has stopped following: the position that it had reached, and when it
     /// stopped. If the follower returns to such an instance, a late batch must not move its position backwards.
-    left: Vec<(Position, Time)>,
+    former_sources: Vec<(Position, Time)>,
     /// When to report that the child has no instance. Initially time zero, so that a subscription to a child without an
     /// instance begins at once.
     absent_at: Option<Time>,
@@ -31,7 +31,7 @@ pub(in crate::streams) struct InstanceFollower {
 #[derive(Debug)]
 struct Source {
     pid: Pid,
-    epoch: u64,
+    stream_epoch: u64,
     /// How far the follower has read this instance's events; `None` until the instance's node has answered.
     position: Option<Position>,
     fetch_at: Time,
@@ -47,7 +47,7 @@ impl InstanceFollower {
 
 impl Source {
     fn new(now: Time, pid: Pid) -> Self {
-        Self { epoch: Position::start_of(&pid).epoch, pid, position: None, fetch_at: now, leave_at: None }
+        Self { stream_epoch: Position::start_of(&pid).epoch, pid, position: None, fetch_at: now, leave_at: None }
     }
 
     fn receive(&mut self, now: Time, batch: Batch, left: &[(Position, Time)], outputs: &mut Vec<Output>) {
@@ -57,7 +57,7 @@ impl Source {
         let is_first = self.position.is_none();
         let position = self.position.get_or_insert_with(|| {
             outputs.push(Output::Gap);
-            let seen = left.iter().filter(|(left, _)| left.epoch == self.epoch).map(|(left, _)| left.number);
+            let seen = left.iter().filter(|(left, _)| left.epoch == self.stream_epoch).map(|(left, _)| left.number);
             Position { number: seen.fold(batch.before.number, u64::max), ..batch.before }
         });
         if advance(position, batch, outputs) || is_first {
@@ -77,16 +77,16 @@ impl Follower for InstanceFollower {
         // ended between two reads of the registry.
         let mut has_changed = matches!(input, Input::Located(_));
         match (input, &mut self.source) {
-            (Input::Located(pid), _) => self.located = pid,
-            (Input::Batch(batch), Some(source)) if batch.before.epoch == source.epoch => {
-                source.receive(now, batch, &self.left, outputs);
+            (Input::Located(pid), _) => self.registered_pid = pid,
+            (Input::Batch(batch), Some(source)) if batch.before.epoch == source.stream_epoch => {
+                source.receive(now, batch, &self.former_sources, outputs);
             }
             _ => {}
         }
-        let located = self.located.as_ref();
+        let located = self.registered_pid.as_ref();
         if let Some(source) = self.source.take_if(|source| Some(&source.pid) != located && source.may_leave(now)) {
-            self.left.retain(|(_, at)| now.since(*at) < LATEST);
-            self.left.extend(source.position.map(|position| (position, now)));
+            self.former_sources.retain(|(_, at)| now.since(*at) < MAX_TRANSIT_TIME);
+            self.former_sources.extend(source.position.map(|position| (position, now)));
             has_changed = true;
         }
         self.source = self.source.take().or_else(|| Some(Source::new(now, located?.clone())));
@@ -96,14 +96,14 @@ impl Follower for InstanceFollower {
         };
         self.absent_at = None;
         if source.fetch_at <= now {
-            source.fetch_at = now + REPEAT;
-            outputs.push(Output::Fetch(source.pid.node.clone(), Topic::Instance(source.epoch), source.position));
+            source.fetch_at = now + REFETCH_PERIOD;
+            outputs.push(Output::Fetch(source.pid.node.clone(), Topic::Instance(source.stream_epoch), source.position));
         }
     }
 
     fn deadline(&self) -> Option<Time> {
         let Some(source) = &self.source else { return self.absent_at };
-        let leave_at = source.leave_at.filter(|_| Some(&source.pid) != self.located.as_ref());
+        let leave_at = source.leave_at.filter(|_| Some(&source.pid) != self.registered_pid.as_ref());
         leave_at.into_iter().chain([source.fetch_at]).min()
     }
 }

@@ -19,7 +19,7 @@ pub(super) use self::stored::StoredFollower;
 use super::wire::{Batch, Position, Topic};
 
 /// How often a follower repeats an unanswered fetch.
-pub(super) const REPEAT: Duration = Duration::from_secs(2);
+pub(super) const REFETCH_PERIOD: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(super) enum Input {

@@ -10,17 +10,17 @@ use std::time::Duration;
 use process_hub_core::Time;
 use process_hub_core::id::Pid;
 
-use super::{Follower, Input, Output, REPEAT, advance};
+use super::{Follower, Input, Output, REFETCH_PERIOD, advance};
 use crate::streams::wire::{Position, Topic};
 
-const CHECK_EVERY: Duration = Duration::from_secs(10);
-const RETRY: Duration = Duration::from_millis(500);
+const CHECK_PERIOD: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long the follower waits for events that the store has confirmed before it reports a gap. This leaves time for
 /// one repeated fetch.
-const GRACE: Duration = REPEAT.saturating_add(Duration::from_secs(1));
+const GAP_GRACE: Duration = REFETCH_PERIOD.saturating_add(Duration::from_secs(1));
 /// If two checks of the store are less than this far apart, the follower cannot have missed a whole epoch (one
 /// numbering of the child's events) between them: the store keeps each epoch for at least twice this time.
-const RECENT: Duration = Duration::from_secs(30);
+const MAX_CHECK_AGE: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(in crate::streams) struct StoredFollower {
@@ -32,12 +32,12 @@ pub(in crate::streams) struct StoredFollower {
     fetch_at: Time,
     check_at: Time,
     /// When the check of the store that is now in progress began, and the follower's position at that time.
-    checking: Option<(Time, Option<Position>)>,
+    running_check: Option<(Time, Option<Position>)>,
     /// When the last successful check began.
     checked_at: Time,
     /// A position read from the store that the follower has not reached yet, and the time at which the follower stops
     /// waiting for the events up to that position.
-    owed: Option<(Position, Time)>,
+    awaited_position: Option<(Position, Time)>,
 }
 
 /// Rounds a time down, so that the checks of many followers fall together and share a request to the store.
@@ -49,26 +49,35 @@ fn aligned(at: Time) -> Time {
 impl StoredFollower {
     pub(in crate::streams) fn new(topic: Topic) -> Self {
         let (fetch_at, check_at, checked_at) = (Time::ZERO, Time::ZERO, Time::ZERO);
-        Self { topic, host: None, position: None, fetch_at, check_at, checking: None, checked_at, owed: None }
+        Self {
+            topic,
+            host: None,
+            position: None,
+            fetch_at,
+            check_at,
+            running_check: None,
+            checked_at,
+            awaited_position: None,
+        }
     }
 
-    fn checked(&mut self, now: Time, stored: Position, then: Option<Position>, outputs: &mut Vec<Output>) {
+    fn check_finished(&mut self, now: Time, stored: Position, then: Option<Position>, outputs: &mut Vec<Output>) {
         match then {
             Some(then) if then.epoch == stored.epoch && then.number <= stored.number => {}
             // Epoch 0 means that the child had no events, so it has just published its first ones. Fetch them from the
             // start.
-            Some(Position { epoch: 0, .. }) if now.since(self.checked_at) < RECENT => {
+            Some(Position { epoch: 0, .. }) if now.since(self.checked_at) < MAX_CHECK_AGE => {
                 (self.position, self.fetch_at) = (Some(Position { number: 0, ..stored }), now);
             }
             // The subscription has just begun, or the child's record in the store was removed or replaced. Skip to the
             // stored position.
             _ => return self.skip_to(now, stored, outputs),
         }
-        self.owed.get_or_insert((stored, now + GRACE)).0 = stored;
+        self.awaited_position.get_or_insert((stored, now + GAP_GRACE)).0 = stored;
     }
 
     fn skip_to(&mut self, now: Time, position: Position, outputs: &mut Vec<Output>) {
-        (self.position, self.fetch_at, self.owed) = (Some(position), now, None);
+        (self.position, self.fetch_at, self.awaited_position) = (Some(position), now, None);
         outputs.push(Output::Gap);
     }
 }
@@ -83,37 +92,37 @@ impl Follower for StoredFollower {
                 let has_advanced = advance(position, batch, outputs);
                 if has_advanced {
                     self.fetch_at = now;
-                    self.owed.iter_mut().for_each(|(_, until)| *until = now + GRACE);
+                    self.awaited_position.iter_mut().for_each(|(_, until)| *until = now + GAP_GRACE);
                 }
             }
             (Input::Batch(_), _) => self.check_at = now,
-            (Input::Checked(stored), _) => match (stored, self.checking.take()) {
+            (Input::Checked(stored), _) => match (stored, self.running_check.take()) {
                 (Some(stored), Some((began, then))) => {
-                    self.checked(now, stored, then, outputs);
+                    self.check_finished(now, stored, then, outputs);
                     self.checked_at = began;
                 }
-                _ => self.check_at = aligned(now + RETRY),
+                _ => self.check_at = aligned(now + RETRY_DELAY),
             },
             _ => {}
         }
         let reached = self.position.map(|position| position.number);
-        self.owed.take_if(|(stored, _)| Some(stored.number) <= reached);
-        if let Some((stored, _)) = self.owed.take_if(|(_, until)| *until <= now) {
+        self.awaited_position.take_if(|(stored, _)| Some(stored.number) <= reached);
+        if let Some((stored, _)) = self.awaited_position.take_if(|(_, until)| *until <= now) {
             self.skip_to(now, stored, outputs);
         }
-        if self.checking.is_none() && self.check_at <= now {
-            (self.checking, self.check_at) = (Some((now, self.position)), aligned(now + CHECK_EVERY));
+        if self.running_check.is_none() && self.check_at <= now {
+            (self.running_check, self.check_at) = (Some((now, self.position)), aligned(now + CHECK_PERIOD));
             outputs.push(Output::Check);
         }
         if self.fetch_at <= now {
-            self.fetch_at = now + REPEAT;
+            self.fetch_at = now + REFETCH_PERIOD;
             let from = self.host.as_ref().filter(|_| self.position.is_some());
             outputs.extend(from.map(|host| Output::Fetch(host.node.clone(), self.topic.clone(), self.position)));
         }
     }
 
     fn deadline(&self) -> Option<Time> {
-        let check_at = self.checking.is_none().then_some(self.check_at);
-        [Some(self.fetch_at), check_at, self.owed.map(|(_, until)| until)].into_iter().flatten().min()
+        let check_at = self.running_check.is_none().then_some(self.check_at);
+        [Some(self.fetch_at), check_at, self.awaited_position.map(|(_, until)| until)].into_iter().flatten().min()
     }
 }

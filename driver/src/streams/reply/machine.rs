@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use process_hub_core::Time;
 
-use super::{SILENCE, StreamError};
+use super::{SILENCE_TIMEOUT, StreamError};
 use crate::codec::CodecError;
-use crate::streams::follow::REPEAT;
+use crate::streams::follow::REFETCH_PERIOD;
 use crate::streams::wire::{Address, Body, Part};
 
 /// The child's end of a streamed reply.
@@ -15,17 +15,23 @@ pub(in crate::streams) struct Sender {
     /// `Gone`.
     pub(super) receiver: Option<Address>,
     /// The most recently sent part, kept until it is acknowledged.
-    sent: Option<Part>,
-    next: u64,
-    /// Whether the receiver waits for part `next`.
-    pub(in crate::streams) is_wanted: bool,
+    unacked_part: Option<Part>,
+    next_part: u64,
+    /// Whether the receiver waits for part `next_part`.
+    pub(in crate::streams) is_requested: bool,
     /// When the sender gives up on a silent receiver; `None` once the receiver has cancelled.
     pub(super) deadline: Option<Time>,
 }
 
 impl Sender {
     pub(in crate::streams) fn new(now: Time) -> Self {
-        Self { receiver: None, sent: None, next: 0, is_wanted: false, deadline: Some(now + SILENCE) }
+        Self {
+            receiver: None,
+            unacked_part: None,
+            next_part: 0,
+            is_requested: false,
+            deadline: Some(now + SILENCE_TIMEOUT),
+        }
     }
 
     /// Handles a datagram, and returns the answer.
@@ -37,37 +43,39 @@ impl Sender {
             self.deadline = None;
             return None;
         };
-        self.deadline = Some(now + SILENCE);
-        self.sent.take_if(|part| part.number < next);
-        match &self.sent {
+        self.deadline = Some(now + SILENCE_TIMEOUT);
+        self.unacked_part.take_if(|part| part.number < next);
+        match &self.unacked_part {
             _ if !has_room => Some(Body::Pending),
             Some(part) => (part.number == next).then(|| Body::Part(part.clone())),
-            None => (next == self.next && std::mem::replace(&mut self.is_wanted, true)).then_some(Body::Pending),
+            None => {
+                (next == self.next_part && std::mem::replace(&mut self.is_requested, true)).then_some(Body::Pending)
+            }
         }
     }
 
     /// Makes the part that the receiver waits for.
     pub(in crate::streams) fn part(&mut self, items: Vec<Bytes>, end: Option<Result<(), String>>) -> Body {
-        let part = Part { number: self.next, items, end };
-        (self.next, self.is_wanted) = (self.next + 1, false);
-        Body::Part(self.sent.insert(part).clone())
+        let part = Part { number: self.next_part, items, end };
+        (self.next_part, self.is_requested) = (self.next_part + 1, false);
+        Body::Part(self.unacked_part.insert(part).clone())
     }
 }
 
 /// The caller's end of a streamed reply.
 #[derive(Debug)]
 pub(in crate::streams) struct Receiver {
-    next: u64,
+    next_part: u64,
     has_room: bool,
     pull_at: Time,
-    heard_at: Time,
+    received_at: Time,
     /// How the stream ended; `None` while it is still open.
     pub(in crate::streams) end: Option<Result<(), StreamError>>,
 }
 
 impl Receiver {
     pub(in crate::streams) fn new(now: Time) -> Self {
-        Self { next: 0, has_room: false, pull_at: now + REPEAT, heard_at: now, end: None }
+        Self { next_part: 0, has_room: false, pull_at: now + REFETCH_PERIOD, received_at: now, end: None }
     }
 
     /// Records that the caller has room for one more part.
@@ -78,10 +86,10 @@ impl Receiver {
     /// Handles a datagram. If it is the awaited part, returns its items; no further part is then accepted until
     /// `make_room` is called.
     pub(in crate::streams) fn receive(&mut self, now: Time, body: Body) -> Option<Vec<Bytes>> {
-        self.heard_at = now;
+        self.received_at = now;
         match body {
-            Body::Part(Part { number, items, end }) if number == self.next && self.has_room => {
-                (self.next, self.has_room) = (self.next + 1, false);
+            Body::Part(Part { number, items, end }) if number == self.next_part && self.has_room => {
+                (self.next_part, self.has_room) = (self.next_part + 1, false);
                 self.end = end.map(|end| end.map_err(|text| CodecError::Encode(text).into()));
                 return Some(items);
             }
@@ -94,12 +102,12 @@ impl Receiver {
     /// Returns the request for the next part (`Body::Pull`), if one is due. It is sent even while the caller has no
     /// room for a part, to keep the stream alive.
     pub(in crate::streams) fn tick(&mut self, now: Time) -> Option<Body> {
-        if now.since(self.heard_at) >= SILENCE {
+        if now.since(self.received_at) >= SILENCE_TIMEOUT {
             self.end.get_or_insert(Err(StreamError::Timeout));
         }
         (self.end.is_none() && self.pull_at <= now).then(|| {
-            self.pull_at = now + REPEAT;
-            Body::Pull { next: self.next, has_room: self.has_room }
+            self.pull_at = now + REFETCH_PERIOD;
+            Body::Pull { next: self.next_part, has_room: self.has_room }
         })
     }
 

@@ -18,10 +18,10 @@ use crate::shared::Hub;
 use crate::streams::port::{Mail, Port};
 use crate::streams::wire::{Address, Body, MAX_EVENT};
 
-/// The maximum number of items in a part (one batch of a streamed reply). A part is also full once it has `PART_BYTES`
-/// bytes.
-const PART_ITEMS: usize = 256;
-const PART_BYTES: usize = 64 << 10;
+/// The maximum number of items in a part (one batch of a streamed reply). A part is also full once it has
+/// `MAX_PART_BYTES` bytes.
+const MAX_PART_ITEMS: usize = 256;
+const MAX_PART_BYTES: usize = 64 << 10;
 
 impl<C: Child> Context<C> {
     /// Makes a reply whose items follow as a stream, while the child handles other messages. The caller gets the items
@@ -35,41 +35,41 @@ impl<C: Child> Context<C> {
         let (hub, port) = (self.hub().clone(), Port::open(self.hub()));
         let sender = Address { node: hub.member().node.clone(), port: port.number() };
         self.background.get_or_insert_default().streamed_replies += 1;
-        self.spawn(Sending { port, machine: Sender::new(self.now()) }.run(hub, items), |_, (), ctx| {
+        self.spawn(SendTask { port, machine: Sender::new(self.now()) }.run(hub, items), |_, (), ctx| {
             ctx.background.get_or_insert_default().streamed_replies -= 1;
         });
         Streamed { sender, item: PhantomData }
     }
 }
 
-struct Sending {
+struct SendTask {
     port: Port,
     machine: Sender,
 }
 
-enum Woken {
+enum WakeReason {
     Mail(Mail),
     Items(Vec<Bytes>, Option<Result<(), String>>),
 }
 
-impl Sending {
+impl SendTask {
     async fn run<T: Serialize>(mut self, hub: Hub, items: impl Stream<Item = T>) {
         let mut items = pin!(Some(items));
         while let Some(deadline) = self.machine.deadline {
             let mut timer = hub.runtime().sleep_until(deadline);
             let woken = poll_fn(|cx| match self.port.poll(cx) {
-                Poll::Ready(mail) => Poll::Ready(mail.map(Woken::Mail)),
+                Poll::Ready(mail) => Poll::Ready(mail.map(WakeReason::Mail)),
                 Poll::Pending if timer.as_mut().poll(cx).is_ready() => Poll::Ready(None),
-                Poll::Pending if self.machine.is_wanted => poll_items(items.as_mut(), cx).map(Some),
+                Poll::Pending if self.machine.is_requested => poll_items(items.as_mut(), cx).map(Some),
                 Poll::Pending => Poll::Pending,
             });
             match woken.await {
-                Some(Woken::Mail(Mail::Datagram(from, body))) => {
+                Some(WakeReason::Mail(Mail::Datagram(from, body))) => {
                     let answer = self.machine.receive(hub.runtime().now(), &from, &body);
                     answer.into_iter().for_each(|answer| self.port.send(&from, answer));
                 }
-                Some(Woken::Mail(Mail::RegistryChanged)) => {}
-                Some(Woken::Items(items, end)) => {
+                Some(WakeReason::Mail(Mail::RegistryChanged)) => {}
+                Some(WakeReason::Items(items, end)) => {
                     let part = self.machine.part(items, end);
                     self.send(part);
                 }
@@ -85,7 +85,7 @@ impl Sending {
     }
 }
 
-impl Drop for Sending {
+impl Drop for SendTask {
     /// Sends `Gone` now, so that the caller need not wait for its next pull to learn of the end. A caller that already
     /// has the last part ignores it.
     fn drop(&mut self) {
@@ -95,11 +95,13 @@ impl Drop for Sending {
     }
 }
 
-/// Takes the items that `stream` has ready, up to the size limits of one part (batch). Drops the stream once it has
-/// ended.
-fn poll_items<S: Stream<Item: Serialize>>(mut stream: Pin<&mut Option<S>>, cx: &mut task::Context<'_>) -> Poll<Woken> {
+/// Takes the items that `stream` has ready, up to the size limits of one part. Drops the stream once it has ended.
+fn poll_items<S: Stream<Item: Serialize>>(
+    mut stream: Pin<&mut Option<S>>,
+    cx: &mut task::Context<'_>,
+) -> Poll<WakeReason> {
     let (mut items, mut bytes) = (Vec::new(), 0);
-    while items.len() < PART_ITEMS && bytes < PART_BYTES {
+    while items.len() < MAX_PART_ITEMS && bytes < MAX_PART_BYTES {
         let end = match stream.as_mut().as_pin_mut().map_or(Poll::Ready(None), |stream| stream.poll_next(cx)) {
             Poll::Pending if items.is_empty() => return Poll::Pending,
             Poll::Pending => break,
@@ -110,11 +112,11 @@ fn poll_items<S: Stream<Item: Serialize>>(mut stream: Pin<&mut Option<S>>, cx: &
                     items.push(item);
                     continue;
                 }
-                Err(error) => Err(crate::child::shortened(&error.to_string()).into()),
+                Err(error) => Err(crate::child::truncated(&error.to_string()).into()),
             },
         };
         stream.set(None);
-        return Poll::Ready(Woken::Items(items, Some(end)));
+        return Poll::Ready(WakeReason::Items(items, Some(end)));
     }
-    Poll::Ready(Woken::Items(items, None))
+    Poll::Ready(WakeReason::Items(items, None))
 }

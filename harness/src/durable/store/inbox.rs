@@ -13,7 +13,7 @@ use super::{Connection, State};
 use crate::client::text_of;
 use crate::cluster::Cluster;
 use crate::log::Event;
-use crate::world::{lock, stream};
+use crate::world::{lock, rng_stream};
 
 type Answer<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 
@@ -35,7 +35,7 @@ impl Cluster {
         let (to, mut row) = (simulation::key(&hub, D::KIND, child), InboxMessage::default());
         (row.kind, row.id, row.key) = (D::KIND.to_owned(), id.to_owned(), key.map(str::to_owned));
         row.message = outgoing.parameters()[4].unwrap_or_default().to_owned();
-        let mut rng = stream(world.seed, &format!("send {id} {text}"));
+        let mut rng = rng_stream(world.seed, &format!("send {id} {text}"));
         loop {
             row.number = lock(&world.store.state).mail.tick();
             let longest_ms = if rng.random_bool(0.2) { 3_000 } else { 3 };

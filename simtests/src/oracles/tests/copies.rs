@@ -110,24 +110,24 @@ fn s25_a_restart_that_does_not_wait() {
 }
 
 #[test]
-fn s26_too_much_waits() {
-    let size = StepSize { waiting: (2 * limits::WINDOW, limits::WAITING_MESSAGES), ..StepSize::default() };
-    for waiting in [(size.waiting.0 + 1, 0), (0, size.waiting.1 + 1)] {
+fn s26_backlog_is_too_large() {
+    let size = StepSize { backlog: (2 * limits::WINDOW, limits::WAITING_MESSAGES), ..StepSize::default() };
+    for waiting in [(size.backlog.0 + 1, 0), (0, size.backlog.1 + 1)] {
         let mut bench = Bench::settled(2);
         bench.see(&Seen::Step { host: 0, size });
         bench.assert_quiet();
-        bench.see(&Seen::Step { host: 0, size: StepSize { waiting, ..size } });
+        bench.see(&Seen::Step { host: 0, size: StepSize { backlog: waiting, ..size } });
         bench.assert_fired("S26");
     }
 }
 
 /// A smaller send window also lowers the limit on unacknowledged bytes.
 #[test]
-fn s26_more_waits_than_two_windows() {
+fn s26_backlog_exceeds_two_windows() {
     for (bytes, fires) in [(20_000, false), (20_001, true)] {
         let mut bench = Bench::settled(2);
         bench.watch.truth.window = Some(10_000);
-        bench.see(&Seen::Step { host: 0, size: StepSize { waiting: (bytes, 0), ..StepSize::default() } });
+        bench.see(&Seen::Step { host: 0, size: StepSize { backlog: (bytes, 0), ..StepSize::default() } });
         assert_eq!(bench.fired().contains(&"S26"), fires);
     }
 }
@@ -135,16 +135,16 @@ fn s26_more_waits_than_two_windows() {
 #[test]
 fn self_a_registry_that_miscounts() {
     let mut bench = Bench::settled(2);
-    bench.see(&Seen::Audited { host: 0, wrong: None });
+    bench.see(&Seen::Audited { host: 0, mismatch: None });
     bench.assert_quiet();
-    bench.see(&Seen::Audited { host: 0, wrong: Some("rows of hosts: 1 are kept, 2 are there") });
+    bench.see(&Seen::Audited { host: 0, mismatch: Some("rows of hosts: 1 are kept, 2 are there") });
     bench.assert_fired("SELF");
 }
 
 #[test]
 fn s26_too_many_effects_in_one_step() {
     let mut bench = Bench::settled(2);
-    bench.watch.truth.slices = 10;
+    bench.watch.truth.max_slice = 10;
     let size = StepSize { input: 1, effects: 8 * 11 + 64 * 2, ..StepSize::default() };
     bench.see(&Seen::Step { host: 0, size });
     bench.assert_quiet();
@@ -164,11 +164,11 @@ fn s27_a_node_that_spins() {
 #[test]
 fn s27_step_visits_too_many_children() {
     let mut bench = Bench::settled(2);
-    bench.watch.truth.slices = 2;
-    let size = StepSize { input: 10, effects: 5, tells: 5, looked: 16 * 22 + 300, ..StepSize::default() };
+    bench.watch.truth.max_slice = 2;
+    let size = StepSize { input: 10, effects: 5, output: 5, visited: 16 * 22 + 300, ..StepSize::default() };
     bench.see(&Seen::Step { host: 0, size });
     bench.assert_quiet();
-    bench.see(&Seen::Step { host: 0, size: StepSize { looked: size.looked + 1, ..size } });
+    bench.see(&Seen::Step { host: 0, size: StepSize { visited: size.visited + 1, ..size } });
     bench.assert_fired("S27");
 }
 

@@ -5,13 +5,13 @@ use process_hub_core::request::GetOrStartOutcome::{self, Found, Started};
 
 use super::*;
 use crate::base::names::other_kind;
-use crate::oracles::ledger::{getter_args, version};
+use crate::oracles::ledger::{get_or_start_args, version};
 use crate::oracles::seen::StepSize;
 
 impl Bench {
     /// Sends a get-or-start with this kind. Returns the number by which the oracles recognise its spec.
     fn get_or_start(&mut self, host: HostId, id: u64, kind: process_hub_core::id::Kind) -> u64 {
-        let spec = ChildSpec::new(child(), kind, getter_args(id));
+        let spec = ChildSpec::new(child(), kind, get_or_start_args(id));
         let version = version(&spec);
         let request = Request::GetOrStart { hub: hub_id(), spec, timeout: Duration::from_secs(5) };
         self.input(host, &Input::Request { id: RequestId(id), request });

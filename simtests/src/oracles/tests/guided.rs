@@ -43,8 +43,8 @@ fn s19_a_copy_is_missing_at_rest() {
         held.copies = 2;
         for host in (0..2).filter(|host| *host == 0 || !away) {
             let (labels, cordoned) = (Labels::default(), spared && host == 1);
-            let said = NodeSteering { weight: 1, labels, cordoned, draining: false };
-            held.steering.nodes.insert(name(host), said);
+            let node_steering = NodeSteering { weight: 1, labels, cordoned, draining: false };
+            held.steering.nodes.insert(name(host), node_steering);
         }
         bench.converged(&[held.clone(), Census { local: Vec::new(), ..held }]);
         assert_eq!(bench.fired().contains(&"S19"), fires, "{:?}", bench.watch.violations);

@@ -11,7 +11,7 @@ pub(super) fn bench(set: impl FnOnce(&mut Bounds)) -> Bench {
 }
 
 /// Sets up a copy on host 0 that has ended for a move, and has left its state for a successor.
-pub(super) fn left() -> Bench {
+pub(super) fn ended_with_snapshot() -> Bench {
     let mut bench = bench(cold);
     bench.run(0, 1, 10);
     bench.show(0, Some(&row(10, &[pid(0, 1)])), 0);
@@ -30,7 +30,7 @@ fn cold(bounds: &mut Bounds) {
 }
 
 impl Bench {
-    fn wait_by(&mut self, host: HostId, sequence: u64, version: u64) {
+    fn start_standby(&mut self, host: HostId, sequence: u64, version: u64) {
         self.announce(host);
         let (pid, spec) = (pid(host, sequence), Arc::new(spec(version)));
         let token = Token { counter: 100 + sequence, ..token(&pid) };
@@ -46,8 +46,8 @@ impl Bench {
         self.see(&Seen::Frozen { host, sequence });
     }
 
-    fn took(&mut self, host: HostId, sequence: u64, of: Key, value: u64, merge: bool) {
-        self.see(&Seen::Took { host, sequence, state: SimState { value, of }, merge, operations: &[] });
+    fn adopt_state(&mut self, host: HostId, sequence: u64, of: Key, value: u64, merge: bool) {
+        self.see(&Seen::StateAdopted { host, sequence, state: SimState { value, source: of }, merge, operations: &[] });
     }
 
     fn serve(&mut self, host: HostId, sequence: u64) {
@@ -65,20 +65,20 @@ impl Bench {
 }
 
 /// Host 0 has a frozen copy that applied two operations. A copy on host 1 has adopted its state.
-fn half_way() -> Bench {
+fn mid_handover() -> Bench {
     let mut bench = bench(hot);
     bench.run(0, 1, 10);
     bench.apply(0, 1, 1);
     bench.apply(0, 1, 2);
-    bench.wait_by(1, 1, 10);
+    bench.start_standby(1, 1, 10);
     bench.freeze(0, 1);
-    bench.took(1, 1, (0, 1, 1), 2, false);
+    bench.adopt_state(1, 1, (0, 1, 1), 2, false);
     bench
 }
 
 #[test]
 fn nothing_is_wrong_with_a_hot_move() {
-    let mut bench = half_way();
+    let mut bench = mid_handover();
     bench.serve(1, 1);
     bench.end(0, 1, StopReason::Moved);
     bench.exit(0, 1, ExitReason::Shutdown);
@@ -95,7 +95,7 @@ fn read_standby_serves_stale_data() {
         let mut bench = bench(hot);
         bench.run(0, 1, 10);
         bench.apply(0, 1, 1);
-        bench.wait_by(1, 1, 10);
+        bench.start_standby(1, 1, 10);
         if writes {
             bench.apply(0, 1, 2);
         }
@@ -138,7 +138,7 @@ enum Fate {
 fn s16_state_is_dropped_silently() {
     use Fate::*;
     for fate in [Nothing, Taken, GivenUp, NodeDied, Locked, Stopped, StoppedBefore] {
-        let mut bench = if fate == StoppedBefore { bench(cold) } else { left() };
+        let mut bench = if fate == StoppedBefore { bench(cold) } else { ended_with_snapshot() };
         match fate {
             Nothing => {}
             StoppedBefore => {
@@ -148,8 +148,8 @@ fn s16_state_is_dropped_silently() {
                 bench.exit(0, 1, ExitReason::Shutdown);
             }
             Taken => {
-                bench.wait_by(1, 1, 10);
-                bench.took(1, 1, (0, 1, 1), 0, false);
+                bench.start_standby(1, 1, 10);
+                bench.adopt_state(1, 1, (0, 1, 1), 0, false);
             }
             GivenUp => bench.give_up(),
             NodeDied => bench.see(&Seen::Died { host: 0 }),
@@ -160,7 +160,7 @@ fn s16_state_is_dropped_silently() {
             Stopped => bench.show(0, None, 0),
         }
         bench.assert_quiet();
-        bench.see(&Seen::Healed { core: &[0, 1] });
+        bench.see(&Seen::Healed { survivors: &[0, 1] });
         bench.see(&Seen::Converged);
         assert_eq!(
             bench.fired().contains(&"S16"),
@@ -175,8 +175,8 @@ fn s16_state_is_dropped_silently() {
 /// and the other hosts cannot know of it.
 #[test]
 fn s16_exempts_permanently_isolated_nodes() {
-    let mut bench = left();
-    bench.see(&Seen::Healed { core: &[1] });
+    let mut bench = ended_with_snapshot();
+    bench.see(&Seen::Healed { survivors: &[1] });
     bench.see(&Seen::Converged);
     bench.assert_quiet();
 }
@@ -193,7 +193,7 @@ fn s16_a_state_that_is_not_merged() {
         bench.freeze(0, 1);
         bench.end(0, 1, StopReason::Moved);
         bench.exit(0, 1, ExitReason::Shutdown);
-        bench.see(&Seen::Healed { core: &[0, 1] });
+        bench.see(&Seen::Healed { survivors: &[0, 1] });
         bench.see(&Seen::Converged);
         assert_eq!(bench.fired().contains(&"S16"), merges, "{:?}", bench.watch.violations);
     }
@@ -215,7 +215,7 @@ fn s16_a_lock_asks_for_the_state_unless_the_copy_has_just_started() {
 
 #[test]
 fn s17_frozen_copy_ends_without_successor() {
-    let mut bench = half_way();
+    let mut bench = mid_handover();
     bench.end(0, 1, StopReason::Moved);
     bench.assert_fired("S17");
 }

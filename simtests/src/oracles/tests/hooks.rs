@@ -5,24 +5,24 @@ use process_hub_core::hook::{HookEvent, StartedChild, TopologyChange};
 use super::*;
 use crate::oracles::payload::SimState;
 
-fn tell(bench: &mut Bench, event: HookEvent) {
+fn emit_hook(bench: &mut Bench, event: HookEvent) {
     bench.effect(0, &Effect::Hook { hub: hub_id(), event });
 }
 
 fn announce(bench: &mut Bench) {
-    tell(bench, HookEvent::PreChildrenStart { children: vec![child()] });
+    emit_hook(bench, HookEvent::PreChildrenStart { children: vec![child()] });
 }
 
 fn posted(bench: &mut Bench) {
     let started = StartedChild { id: child(), spec: None, outcome: Ok(pid(0, 1)) };
-    tell(bench, HookEvent::PostChildrenStart { children: vec![started] });
+    emit_hook(bench, HookEvent::PostChildrenStart { children: vec![started] });
 }
 
 fn registered(bench: &mut Bench, pid: Pid) {
-    tell(bench, HookEvent::ChildRegistered { id: child(), pid });
+    emit_hook(bench, HookEvent::ChildRegistered { id: child(), pid });
 }
 
-fn give_out(bench: &mut Bench) {
+fn emit_start(bench: &mut Bench) {
     bench.bare_start(0, 1, 10);
 }
 
@@ -33,7 +33,7 @@ fn ask(bench: &mut Bench) {
 #[test]
 fn s23_start_hooks_fire_in_order() {
     let mut bench = Bench::settled(2);
-    for step in [announce, ask, give_out, posted] {
+    for step in [announce, ask, emit_start, posted] {
         step(&mut bench);
     }
     registered(&mut bench, pid(0, 1));
@@ -44,7 +44,7 @@ fn s23_start_hooks_fire_in_order() {
 #[test]
 fn s23_a_start_that_was_not_announced() {
     let mut bench = Bench::settled(1);
-    give_out(&mut bench);
+    emit_start(&mut bench);
     bench.assert_fired("S23");
 }
 
@@ -59,7 +59,7 @@ fn s23_altered_before_it_is_announced() {
 fn s23_registered_before_its_start_has_ended() {
     let mut bench = Bench::settled(1);
     announce(&mut bench);
-    give_out(&mut bench);
+    emit_start(&mut bench);
     registered(&mut bench, pid(0, 1));
     bench.assert_fired("S23");
 }
@@ -74,7 +74,7 @@ fn s23_a_start_that_ended_before_it_began() {
 
 fn redistribution(stages: &[usize]) -> Bench {
     let mut bench = Bench::settled(2);
-    let (node, event, nodes) = (lived(1, 2), TopologyChange::NodeUp, vec![name(1)]);
+    let (node, event, nodes) = (member_with_boot(1, 2), TopologyChange::NodeUp, vec![name(1)]);
     let all = [
         HookEvent::PreNodeJoin { node: node.clone() },
         HookEvent::PreRedistribution { event, nodes: nodes.clone() },
@@ -82,7 +82,7 @@ fn redistribution(stages: &[usize]) -> Bench {
         HookEvent::PostNodeJoin { node },
     ];
     for stage in stages {
-        tell(&mut bench, all[*stage].clone());
+        emit_hook(&mut bench, all[*stage].clone());
     }
     bench
 }
@@ -111,15 +111,15 @@ fn s24_delivery_reported_without_adoption() {
         let mut bench = Bench::settled(2);
         bench.start(1, 1, 10);
         if taken {
-            bench.see(&Seen::Took {
+            bench.see(&Seen::StateAdopted {
                 host: 1,
                 sequence: 1,
-                state: SimState { value: 1, of: (0, 1, 1) },
+                state: SimState { value: 1, source: (0, 1, 1) },
                 merge: false,
                 operations: &[],
             });
         }
-        tell(&mut bench, HookEvent::HandoverDelivered { node: name(1), children: vec![child()] });
+        emit_hook(&mut bench, HookEvent::HandoverDelivered { node: name(1), children: vec![child()] });
         assert_eq!(bench.fired().contains(&"S24"), !taken);
     }
 }
@@ -128,7 +128,7 @@ fn s24_delivery_reported_without_adoption() {
 fn s24_a_start_that_ended_twice() {
     let mut bench = Bench::settled(1);
     announce(&mut bench);
-    give_out(&mut bench);
+    emit_start(&mut bench);
     posted(&mut bench);
     bench.assert_quiet();
     posted(&mut bench);
@@ -137,18 +137,18 @@ fn s24_a_start_that_ended_twice() {
 
 #[test]
 fn s24_events_match_the_registry() {
-    for told in [true, false] {
+    for is_emitted in [true, false] {
         let mut bench = Bench::settled(1);
         announce(&mut bench);
-        give_out(&mut bench);
+        emit_start(&mut bench);
         bench.see(&Seen::Serving { host: 0, sequence: 1 });
         posted(&mut bench);
         registered(&mut bench, pid(0, 1));
-        if !told {
-            tell(&mut bench, HookEvent::ChildUnregistered { id: child(), pid: pid(0, 1) });
+        if !is_emitted {
+            emit_hook(&mut bench, HookEvent::ChildUnregistered { id: child(), pid: pid(0, 1) });
         }
         bench.see(&Seen::Census { host: 0, census: &census(&[(10, pid(0, 1))], 0, &[1]) });
-        assert_eq!(bench.fired().contains(&"S24"), !told);
+        assert_eq!(bench.fired().contains(&"S24"), !is_emitted);
     }
 }
 
@@ -177,11 +177,11 @@ fn s23_an_announced_start_that_never_comes() {
 
 #[test]
 fn s23_post_start_hook_is_missing() {
-    let ended = |told: bool| {
+    let ended = |is_emitted: bool| {
         let mut bench = Bench::settled(1);
         announce(&mut bench);
-        give_out(&mut bench);
-        if told {
+        emit_start(&mut bench);
+        if is_emitted {
             posted(&mut bench);
         }
         bench.see(&Seen::Census { host: 0, census: &census(&[], 0, &[]) });

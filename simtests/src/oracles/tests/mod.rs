@@ -25,7 +25,7 @@ use process_hub_core::spec::{ChildSpec, Restart, Role};
 use process_hub_core::steering::Steering;
 use process_hub_core::{ExitReason, Phase, StopReason};
 
-use super::Watch;
+use super::Observer;
 use super::bounds::Bounds;
 use super::ledger::args;
 use super::seen::{Census, Seen};
@@ -36,7 +36,7 @@ const SECOND: u64 = 1_000_000;
 
 /// A trace made by hand, with the oracles that watch it.
 struct Bench {
-    watch: Watch,
+    watch: Observer,
     now: u64,
 }
 
@@ -82,10 +82,10 @@ fn bounds() -> Bounds {
 }
 
 fn member(host: HostId) -> Member {
-    lived(host, 1)
+    member_with_boot(host, 1)
 }
 
-fn lived(host: HostId, boot: u64) -> Member {
+fn member_with_boot(host: HostId, boot: u64) -> Member {
     Member { node: name(host), boot: Boot(boot) }
 }
 
@@ -121,7 +121,7 @@ fn result(pids: &[Pid]) -> StartResult {
 impl Bench {
     /// Creates hosts that are all up and have long shared one view.
     fn settled(hosts: usize) -> Self {
-        let mut bench = Self { watch: Watch::new(hosts, bounds()), now: 1 };
+        let mut bench = Self { watch: Observer::new(hosts, bounds()), now: 1 };
         for host in 0..hosts {
             bench.see(&Seen::Booted { host, member: &member(host) });
         }
@@ -161,7 +161,7 @@ impl Bench {
 
     fn start_with(&mut self, host: HostId, sequence: u64, version: u64, restart: Restart) {
         self.announce(host);
-        self.give_out(host, sequence, version, restart);
+        self.emit_start(host, sequence, version, restart);
     }
 
     /// Emits the `PreChildrenStart` hook that precedes a start.
@@ -172,10 +172,10 @@ impl Bench {
 
     /// Starts an instance without the `PreChildrenStart` hook.
     fn bare_start(&mut self, host: HostId, sequence: u64, version: u64) {
-        self.give_out(host, sequence, version, Restart::Permanent);
+        self.emit_start(host, sequence, version, Restart::Permanent);
     }
 
-    fn give_out(&mut self, host: HostId, sequence: u64, version: u64, restart: Restart) {
+    fn emit_start(&mut self, host: HostId, sequence: u64, version: u64, restart: Restart) {
         let (pid, spec) = (pid(host, sequence), Arc::new(spec(version).restart(restart)));
         let token = token(&pid);
         self.effect(host, &Effect::Start { hub: hub_id(), spec, pid, token, role: Role::Active, standby: false });
@@ -225,8 +225,8 @@ impl Bench {
 
     /// Ends the trace: heals the cluster, reports one census per host, and signals convergence.
     fn converged(&mut self, censuses: &[Census]) {
-        let core: Vec<_> = (0..censuses.len()).collect();
-        self.see(&Seen::Healed { core: &core });
+        let survivors: Vec<_> = (0..censuses.len()).collect();
+        self.see(&Seen::Healed { survivors: &survivors });
         for (host, census) in censuses.iter().enumerate() {
             self.see(&Seen::Census { host, census });
         }
@@ -255,7 +255,7 @@ impl Bench {
 fn census(rows: &[(u64, Pid)], owner: HostId, local: &[u64]) -> Census {
     Census {
         copies: 1,
-        lacking: Vec::new(),
+        under_replicated: Vec::new(),
         steering: Steering::default(),
         rows: rows
             .iter()
@@ -264,7 +264,7 @@ fn census(rows: &[(u64, Pid)], owner: HostId, local: &[u64]) -> Census {
         digest: rows.iter().map(|(version, _)| version).sum(),
         settled: true,
         locked: false,
-        open: 0,
+        open_requests: 0,
         moves: 0,
         local: local.iter().map(|sequence| (child(), *sequence)).collect(),
         size: Some(1_000),

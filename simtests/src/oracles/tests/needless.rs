@@ -94,7 +94,7 @@ fn cut_allows_long_cuts_and_other_faults() {
 }
 
 #[test]
-fn kept_a_child_begins_from_nothing() {
+fn kept_a_child_restarts_without_its_state() {
     let mut bench = Bench::after_long_cut(|_| {});
     bench.run(0, 2, 10);
     bench.assert_fired("KEPT");
@@ -104,10 +104,10 @@ fn kept_a_child_begins_from_nothing() {
 fn kept_allows_a_child_with_its_state() {
     let mut bench = Bench::after_long_cut(|_| {});
     bench.start(0, 2, 10);
-    bench.see(&Seen::Took {
+    bench.see(&Seen::StateAdopted {
         host: 0,
         sequence: 2,
-        state: SimState { value: 0, of: (0, 1, 1) },
+        state: SimState { value: 0, source: (0, 1, 1) },
         merge: false,
         operations: &[],
     });
@@ -161,7 +161,7 @@ fn ready_a_node_begins_after_it_has_lost_a_member() {
 }
 
 #[test]
-fn ready_allows_beginning_when_nobody_is_there() {
+fn ready_allows_founding_without_peers() {
     Bench::begins_alone_after(&[DialFailure::Unreachable]).assert_quiet();
     Bench::begins_alone_after(&[DialFailure::Rejected, DialFailure::Refused]).assert_quiet();
 }

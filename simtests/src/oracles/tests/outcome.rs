@@ -53,7 +53,7 @@ fn l1_steering_differs_between_nodes() {
 fn l2_child_has_too_few_owners() {
     let mut bench = one_child();
     let [mut first, second] = good();
-    first.lacking = vec![(child(), 0, 1)];
+    first.under_replicated = vec![(child(), 0, 1)];
     bench.converged(&[first, second]);
     bench.assert_fired("L2");
 }
@@ -62,7 +62,7 @@ fn l2_child_has_too_few_owners() {
 fn l6_a_request_that_is_open() {
     let mut bench = one_child();
     let [first, second] = good();
-    bench.converged(&[Census { open: 1, ..first }, second]);
+    bench.converged(&[Census { open_requests: 1, ..first }, second]);
     bench.assert_fired("L6");
 }
 
@@ -89,15 +89,19 @@ fn l10_state_that_grows_without_end() {
 #[test]
 fn prompt_healthy_cluster_delays_request() {
     let mut bench = Bench::settled(3);
-    bench.see(&Seen::Asked { host: 2, what: "a stop", lacks: None });
+    bench.see(&Seen::TrialRequest { host: 2, description: "a stop", problem: None });
     bench.assert_quiet();
-    bench.see(&Seen::Asked { host: 2, what: "a stop", lacks: Some("it is not answered after 300000 us") });
+    bench.see(&Seen::TrialRequest {
+        host: 2,
+        description: "a stop",
+        problem: Some("it is not answered after 300000 us"),
+    });
     bench.assert_fired("PROMPT");
 }
 
 #[test]
 fn twice_batch_resent_without_faults() {
-    let say = |bench: &mut Bench, number| {
+    let send_batch = |bench: &mut Bench, number| {
         let body = HubMessage::Batch { epoch: 3, number, batch: Arc::default() };
         bench.effect(
             0,
@@ -106,14 +110,14 @@ fn twice_batch_resent_without_faults() {
     };
     for calm in [false, true] {
         let mut bench = Bench::settled(2);
-        bench.watch.truth.calm = calm;
-        say(&mut bench, 7);
-        say(&mut bench, 7);
+        bench.watch.truth.is_fault_free = calm;
+        send_batch(&mut bench, 7);
+        send_batch(&mut bench, 7);
         bench.wait(SECOND);
-        say(&mut bench, 8);
+        send_batch(&mut bench, 8);
         bench.assert_quiet();
         bench.wait(SECOND);
-        say(&mut bench, 8);
+        send_batch(&mut bench, 8);
         if calm { bench.assert_fired("TWICE") } else { bench.assert_quiet() }
     }
 }
@@ -121,8 +125,8 @@ fn twice_batch_resent_without_faults() {
 #[test]
 fn l9_new_node_cannot_join() {
     let mut bench = Bench::settled(3);
-    bench.see(&Seen::Joined { host: 2, lacks: None });
+    bench.see(&Seen::Joined { host: 2, problem: None });
     bench.assert_quiet();
-    bench.see(&Seen::Joined { host: 2, lacks: Some("not all agree with a new node") });
+    bench.see(&Seen::Joined { host: 2, problem: Some("not all agree with a new node") });
     bench.assert_fired("L9");
 }

@@ -36,7 +36,7 @@ fn s6_a_start_without_a_quorum() {
 /// stalled.
 #[test]
 fn s6_locked_hub_keeps_running_copy() {
-    for (told, stalled) in [(false, false), (true, false), (false, true)] {
+    for (is_stopped, stalled) in [(false, false), (true, false), (false, true)] {
         let mut bench = Bench::quorate();
         bench.run_with(0, 1, 0, 1);
         bench.watch.truth.hosts[0].locked = true;
@@ -46,11 +46,11 @@ fn s6_locked_hub_keeps_running_copy() {
         bench.wait(SECOND);
         bench.wait(SECOND);
         bench.assert_quiet();
-        if told {
+        if is_stopped {
             bench.stop(0, 1);
         }
         bench.wait(2 * SECOND);
-        assert_eq!(bench.fired().contains(&"S6"), !told && !stalled, "{:?}", bench.watch.violations);
+        assert_eq!(bench.fired().contains(&"S6"), !is_stopped && !stalled, "{:?}", bench.watch.violations);
     }
 }
 

@@ -33,7 +33,7 @@ fn s10_an_instance_that_never_was() {
 fn s10_node_reports_nonexistent_instance() {
     let mut bench = Bench::settled(2);
     bench.run(0, 1, 10);
-    let told = |sequence| {
+    let report = |sequence| {
         let (dot, role) = (WireDot { origin: 0, counter: 1 }, Role::Active);
         let row = WireRow { id: child(), dot, sequence, lineage: 0, token: 1, role, state: RowState::Running };
         let batch = Arc::new(Batch { rows: vec![row], snapshot: Snapshot::Part, ..Batch::default() });
@@ -41,9 +41,9 @@ fn s10_node_reports_nonexistent_instance() {
         let message = Message::Hub { hub: hub_id(), body };
         Effect::Send { to: member(1), lane: Lane::Bulk, message: Packet(message) }
     };
-    bench.effect(0, &told(1));
+    bench.effect(0, &report(1));
     bench.assert_quiet();
-    bench.effect(0, &told(2));
+    bench.effect(0, &report(2));
     bench.assert_fired("S10");
 }
 
@@ -62,7 +62,7 @@ fn s11_row_from_outside_the_view() {
 fn s11_allows_a_raised_boot() {
     let mut bench = Bench::settled(2);
     bench.run(1, 1, 10);
-    let raised = [member(0), lived(1, 9)];
+    let raised = [member(0), member_with_boot(1, 9)];
     bench.see(&Seen::View { host: 1, member: &raised[1], view: &raised, hash: 99, phase: Phase::Ready });
     bench.see(&Seen::View { host: 0, member: &raised[0], view: &raised, hash: 99, phase: Phase::Ready });
     bench.show(0, Some(&row(10, &[pid(1, 1)])), 1);
@@ -74,8 +74,8 @@ fn mir_registry_changes_without_effect() {
     let mut bench = Bench::settled(1);
     bench.run(0, 1, 10);
     bench.show(0, Some(&row(10, &[pid(0, 1)])), 0);
-    let told = census(&[(10, pid(0, 1))], 0, &[1]);
-    bench.see(&Seen::Census { host: 0, census: &told });
+    let reported = census(&[(10, pid(0, 1))], 0, &[1]);
+    bench.see(&Seen::Census { host: 0, census: &reported });
     bench.assert_quiet();
     bench.see(&Seen::Census { host: 0, census: &Census::default() });
     bench.assert_fired("MIR");
@@ -85,10 +85,10 @@ fn mir_registry_changes_without_effect() {
 fn a_member_with_other_settings() {
     let mut bench = Bench::settled(2);
     let hosts = &mut bench.watch.truth.hosts;
-    (hosts[0].settings, hosts[0].is_settled, hosts[1].settings) = (vec![1], true, vec![1, 2]);
+    (hosts[0].settings_digests, hosts[0].is_settled, hosts[1].settings_digests) = (vec![1], true, vec![1, 2]);
     bench.see(&Seen::Probe);
     bench.assert_quiet();
-    bench.watch.truth.hosts[1].settings = vec![2];
+    bench.watch.truth.hosts[1].settings_digests = vec![2];
     bench.see(&Seen::Probe);
     bench.assert_fired("CFG");
 }
@@ -97,11 +97,11 @@ fn a_member_with_other_settings() {
 fn a_member_with_another_encoding() {
     let mut bench = Bench::settled(2);
     bench.see(&Seen::Died { host: 1 });
-    bench.see(&Seen::Speaks { host: 1, encoding: -1 });
-    bench.see(&Seen::Booted { host: 1, member: &lived(1, 2) });
+    bench.see(&Seen::EncodingSet { host: 1, encoding: -1 });
+    bench.see(&Seen::Booted { host: 1, member: &member_with_boot(1, 2) });
     bench.view(0, &[0]);
     bench.assert_quiet();
-    let both = [member(0), lived(1, 2)];
+    let both = [member(0), member_with_boot(1, 2)];
     bench.see(&Seen::View { host: 0, member: &both[0], view: &both, hash: 99, phase: Phase::Ready });
     bench.assert_fired("CFG");
 }

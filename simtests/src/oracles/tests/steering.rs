@@ -6,17 +6,17 @@ use process_hub_core::steering::NodeSteering;
 use super::*;
 
 /// Builds the operators' settings from one keyword per node: "cordoned", "draining" or "weighs nothing".
-fn said(nodes: &[&str]) -> Steering {
-    let node = |(host, said): (HostId, &&str)| {
-        let (cordoned, draining) = (*said == "cordoned", *said == "draining");
-        let weight = u32::from(*said != "weighs nothing");
+fn steering_from(nodes: &[&str]) -> Steering {
+    let node = |(host, keyword): (HostId, &&str)| {
+        let (cordoned, draining) = (*keyword == "cordoned", *keyword == "draining");
+        let weight = u32::from(*keyword != "weighs nothing");
         (name(host), NodeSteering { weight, labels: Labels::default(), cordoned, draining })
     };
     Steering { paused: false, nodes: nodes.iter().enumerate().map(node).collect() }
 }
 
 /// Whether L2 accepts a child that runs on `runs` and belongs to `owner`, given the steering keywords in `nodes`.
-fn rests(nodes: &[&str], runs: Option<HostId>, owner: HostId) -> bool {
+fn is_accepted(nodes: &[&str], runs: Option<HostId>, owner: HostId) -> bool {
     let mut bench = Bench::settled(nodes.len());
     let host = runs.unwrap_or(0);
     bench.ask_start(0, 1, 10, false);
@@ -28,7 +28,7 @@ fn rests(nodes: &[&str], runs: Option<HostId>, owner: HostId) -> bool {
     }
     let census = |at: HostId| {
         let local: &[u64] = if runs == Some(at) { &[1] } else { &[] };
-        let mut census = Census { steering: said(nodes), ..census(&[(10, pid(host, 1))], owner, local) };
+        let mut census = Census { steering: steering_from(nodes), ..census(&[(10, pid(host, 1))], owner, local) };
         if runs.is_none() {
             census.rows = vec![(child(), row(10, &[]), vec![name(owner)])];
         }
@@ -42,14 +42,14 @@ fn rests(nodes: &[&str], runs: Option<HostId>, owner: HostId) -> bool {
 #[test]
 fn l2_child_must_use_eligible_node() {
     // The child runs on its owner, or elsewhere because the owner is cordoned.
-    assert!(rests(&["", "", ""], Some(0), 0));
-    assert!(rests(&["", "cordoned", ""], Some(0), 1));
-    assert!(rests(&["draining", "cordoned", "cordoned"], Some(0), 1), "no other node can take the child");
-    assert!(!rests(&["draining", "cordoned", ""], Some(0), 1), "the third could take it");
+    assert!(is_accepted(&["", "", ""], Some(0), 0));
+    assert!(is_accepted(&["", "cordoned", ""], Some(0), 1));
+    assert!(is_accepted(&["draining", "cordoned", "cordoned"], Some(0), 1), "no other node can take the child");
+    assert!(!is_accepted(&["draining", "cordoned", ""], Some(0), 1), "the third could take it");
     // The child runs nowhere, because its owner is cordoned.
-    assert!(rests(&["cordoned", "cordoned", "cordoned"], None, 0));
-    assert!(rests(&["cordoned", "weighs nothing", "draining"], None, 0));
-    assert!(!rests(&["cordoned", "", "cordoned"], None, 0), "the second could take it");
+    assert!(is_accepted(&["cordoned", "cordoned", "cordoned"], None, 0));
+    assert!(is_accepted(&["cordoned", "weighs nothing", "draining"], None, 0));
+    assert!(!is_accepted(&["cordoned", "", "cordoned"], None, 0), "the second could take it");
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn l2_pause_allows_any_node() {
         }
         let placed = row(10, &runs.map(|host| pid(host, 1)).into_iter().collect::<Vec<_>>());
         let census = |at: HostId| {
-            let steering = Steering { paused: true, ..said(&["", ""]) };
+            let steering = Steering { paused: true, ..steering_from(&["", ""]) };
             let local: &[u64] = if runs == Some(at) { &[1] } else { &[] };
             Census { steering, rows: vec![(child(), placed.clone(), vec![name(0)])], ..census(&[], 0, local) }
         };

@@ -12,7 +12,7 @@ use process_hub_core::config::{HubConfig, MembershipConfig};
 use super::branch::Branch;
 use super::profile::Profile;
 use super::requests::Requests;
-use super::small::{CHILDREN, OPENING};
+use super::small::{CHILDREN, START_ALL_AT};
 use super::{Conditions, Family, Options, Plan, strategies};
 use crate::base::random::{Random, Stream};
 use crate::base::{HostId, SECOND};
@@ -22,8 +22,8 @@ use crate::world::child::ChildFaults;
 
 /// An act on one node in a phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Deed {
-    /// The node starts or stops the children `CHANGED`, or fetches all children.
+enum NodeAct {
+    /// The node starts or stops the children `CHANGED_CHILDREN`, or fetches all children.
     Start,
     Stop,
     Move,
@@ -40,22 +40,23 @@ enum Deed {
     Defer,
 }
 
-impl Deed {
-    const ENUMERATED: [Deed; 6] = [Deed::Start, Deed::Stop, Deed::Move, Deed::Restart, Deed::Leave, Deed::Forget];
+impl NodeAct {
+    const ENUMERATED: [NodeAct; 6] =
+        [NodeAct::Start, NodeAct::Stop, NodeAct::Move, NodeAct::Restart, NodeAct::Leave, NodeAct::Forget];
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Phase {
     /// The side that each node is on.
     sides: Vec<usize>,
-    acts: Vec<(Deed, HostId)>,
+    acts: Vec<(NodeAct, HostId)>,
 }
 
 /// Two of these children run from the opening on.
-const CHANGED: Range<usize> = CHILDREN - 2..CHILDREN + 2;
+const CHANGED_CHILDREN: Range<usize> = CHILDREN - 2..CHILDREN + 2;
 
 /// The time in which nodes notice a partition, in microseconds.
-const NOTICED: u64 = 3 * SECOND;
+const DETECTION_TIME: u64 = 3 * SECOND;
 
 /// Each short chain runs under each of these: the partition rule, the migration, and whether nodes have disks.
 const SETTINGS: [(&str, &str, bool); 3] = [
@@ -76,11 +77,11 @@ pub fn short_chains() -> u64 {
 
 impl Plan {
     /// A small run without its steps.
-    fn before_chain(options: &Options, nodes: usize, wanted: &[&str]) -> Plan {
+    fn chain_base(options: &Options, nodes: usize, wanted: &[&str]) -> Plan {
         let mut options = Options { profile: Profile::Small, nodes: Some(nodes), ..*options };
-        if options.fixed().next().is_none() && !wanted.is_empty() {
+        if options.fixed_strategies().next().is_none() && !wanted.is_empty() {
             wanted.iter().for_each(|name| strategies::want(&mut options.wanted, name).unwrap_or_default());
-            options.wanted = strategies::usual(&options.wanted);
+            options.wanted = strategies::with_defaults(&options.wanted);
         }
         Plan { steps: Vec::new(), ..Plan::small(&options) }
     }
@@ -89,35 +90,35 @@ impl Plan {
         let mut random = Random::new(options.seed, Stream::Chain);
         let (number, setting) = (options.seed / SETTINGS.len() as u64, options.seed % SETTINGS.len() as u64);
         let (partition, migration, disks) = SETTINGS[setting as usize];
-        let mut plan = Plan::before_chain(options, 3, &[partition, migration]);
-        plan.calm_down(options);
-        (plan.disks, plan.disks_lag) = (disks, false);
+        let mut plan = Plan::chain_base(options, 3, &[partition, migration]);
+        plan.clear_drawn_acts(options);
+        (plan.has_disks, plan.disks_lag) = (disks, false);
         // The hash ring and the order of the members tell the nodes apart, so each chain gets other names.
         let names = space::RENAMINGS[random.below(6)];
         let chain = space::chain(number % space::chains() * STRIDE % space::chains());
-        plan.follow(&with_returns(chain.iter().map(|phase| phase.renamed(names)).collect()), 3, || None);
+        plan.write_script(&with_returns(chain.iter().map(|phase| phase.renamed(names)).collect()), 3, || None);
         plan
     }
 
     pub(super) fn long_chain(options: &Options) -> Plan {
         let mut random = Random::new(options.seed, Stream::Chain);
         let nodes = if random.chance(400_000) { 5 } else { 3 };
-        let mut plan = Plan::before_chain(options, nodes, &[]);
+        let mut plan = Plan::chain_base(options, nodes, &[]);
         let phases = (0..random.between(4, 6)).map(|_| {
             let parts = if random.chance(200_000) { 3 } else { 2 };
             let sides = (0..nodes).map(|_| random.below(parts)).collect();
-            let act = random.pick(&Deed::ENUMERATED).map(|deed| (deed, random.below(nodes)));
+            let act = random.pick(&NodeAct::ENUMERATED).map(|deed| (deed, random.below(nodes)));
             Phase { sides, acts: act.filter(|_| random.chance(700_000)).into_iter().collect() }
         });
         let phases = with_returns(phases.collect());
         let cut_short = || random.chance(400_000).then(|| random.log_between(SECOND / 10, 12 * SECOND));
-        let (moments, faults) = (plan.follow(&phases, nodes, cut_short), plan.small_faults());
+        let (moments, faults) = (plan.write_script(&phases, nodes, cut_short), plan.small_faults());
         let step = |at| (at + random.log_between(1, SECOND), random.pick(&faults).filter(|_| random.chance(200_000)));
         plan.steps = moments.iter().copied().map(step).collect();
         let uneven = moments.into_iter().filter(|_| nodes == 5 && random.coin());
         plan.steps.extend(uneven.map(|at| (at + 1, Some(Family::Uneven))));
         plan.steps.sort_unstable();
-        (plan.client.opening, plan.client.every) = (Some(OPENING), 3 * plan.client.every);
+        (plan.client.start_all_at, plan.client.mean_interval) = (Some(START_ALL_AT), 3 * plan.client.mean_interval);
         plan
     }
 
@@ -127,13 +128,13 @@ impl Plan {
         let nodes = phases[0].sides.len();
         let kind = ["majority-quorum", "static-quorum", "divergence"].into_iter().find(|kind| kind[..3] == rule[..3]);
         let migration = ["cold-swap", "cold-handover", "hot-handover"][random.below(3)];
-        let mut plan = Plan::before_chain(options, nodes, &[kind.unwrap_or_default(), migration]);
+        let mut plan = Plan::chain_base(options, nodes, &[kind.unwrap_or_default(), migration]);
         plan.world.hub.set("partition", rule).unwrap_or_default();
-        plan.calm_down(options);
-        let moments = plan.follow(&phases, if rule == "majority:5" { 5 } else { 3 }, || None);
-        let at = random.pick(&moments).unwrap_or(0) + random.log_between(100, NOTICED);
+        plan.clear_drawn_acts(options);
+        let moments = plan.write_script(&phases, if rule == "majority:5" { 5 } else { 3 }, || None);
+        let at = random.pick(&moments).unwrap_or(0) + random.log_between(100, DETECTION_TIME);
         let acts = phases.iter().flat_map(|phase| &phase.acts);
-        plan.lost = acts.filter(|(deed, _)| *deed == Deed::Lose).map(|(_, host)| *host).collect();
+        plan.lost = acts.filter(|(deed, _)| *deed == NodeAct::Lose).map(|(_, host)| *host).collect();
         // The rest of the cluster must serve without the lost nodes, so it cannot spare another.
         let fits = |branch: &Branch| plan.lost.is_empty() || branch.fault.family() == Family::Disconnect;
         plan.branch = plan.branch.or(random.pick(&Branch::all(at, nodes).filter(fits).collect::<Vec<_>>()));
@@ -141,13 +142,13 @@ impl Plan {
     }
 
     /// Removes all drawn faults and requests, and gives the hub its default timings. Only a quorum's fence is shorter.
-    fn calm_down(&mut self, options: &Options) {
+    fn clear_drawn_acts(&mut self, options: &Options) {
         let (world, usual) = (&mut self.world, HubConfig::new(crate::base::names::hub_id()));
         let drawn = std::mem::replace(&mut world.hub, usual.clone());
         let hub = &mut world.hub;
         (hub.migration, hub.partition) = (drawn.migration, drawn.partition);
         (hub.distribution, hub.redundancy) = (drawn.distribution, drawn.redundancy);
-        if options.fixed().next().is_some() {
+        if options.fixed_strategies().next().is_some() {
             hub.synchronization = drawn.synchronization;
         }
         if hub.partition.is_leased() {
@@ -161,28 +162,33 @@ impl Plan {
         let delay = world.delay + world.delay * self.net.jitter / SECOND;
         world.bounds = bounds(hub, &MembershipConfig::default(), world.nodes.len(), delay, world.dial_timeout);
         (self.child_faults, self.conditions, self.mailbox) = (ChildFaults::default(), Conditions::default(), None);
-        (self.aim, self.lower_boots, self.client.opening) = (0, 0, Some(u64::MAX));
+        (self.timed_share, self.lower_boots, self.client.start_all_at) = (0, 0, Some(u64::MAX));
         self.families.clear();
     }
 
     /// Writes the script: the first `founders` nodes boot and start the children, and the phases follow. Each partition
     /// settles in a quiet phase, unless `cut_short` gives it a time. Returns the times of the changes.
-    fn follow(&mut self, phases: &[Phase], founders: usize, mut cut_short: impl FnMut() -> Option<u64>) -> Vec<u64> {
+    fn write_script(
+        &mut self,
+        phases: &[Phase],
+        founders: usize,
+        mut cut_short: impl FnMut() -> Option<u64>,
+    ) -> Vec<u64> {
         let nodes = self.world.nodes.len();
-        let mut requests = Requests::new(self, Requests::OF_CHAINS);
+        let mut requests = Requests::new(self, Requests::FIRST_CHAIN_NUMBER);
         let (mut script, mut fault, mut moments) = (Vec::new(), 0, Vec::new());
         let mut add = |at: u64, acts: Vec<Act>| {
             fault += 1;
             script.extend(acts.into_iter().map(|act| (at, fault, act)));
         };
         let calls = |requests: &mut Requests| {
-            (0..nodes * CHANGED.end).map(|call| requests.call(call % nodes, call / nodes)).collect()
+            (0..nodes * CHANGED_CHILDREN.end).map(|call| requests.call(call % nodes, call / nodes)).collect()
         };
         let (boot, crash) = (|host| Act::Boot { host, lower: false }, |host| Act::Crash { host, silent: false });
         (0..founders).for_each(|host| add(1 + 1_000 * host as u64, vec![boot(host)]));
-        add(OPENING, vec![requests.start(0, 0..CHILDREN)]);
-        add(OPENING + SECOND / 2, calls(&mut requests));
-        let (mut now, mut before) = (OPENING + 3 * SECOND / 2, &vec![0; nodes]);
+        add(START_ALL_AT, vec![requests.start(0, 0..CHILDREN)]);
+        add(START_ALL_AT + SECOND / 2, calls(&mut requests));
+        let (mut now, mut before) = (START_ALL_AT + 3 * SECOND / 2, &vec![0; nodes]);
         for Phase { sides, acts } in phases {
             let links = (0..nodes).flat_map(|from| (0..nodes).map(move |to| (from, to)));
             let changes = links.filter_map(|(from, to)| match (before[from] == before[to], sides[from] == sides[to]) {
@@ -192,26 +198,26 @@ impl Plan {
             });
             add(now, changes.collect());
             let brief = cut_short();
-            let settled = now + brief.unwrap_or(NOTICED);
+            let settled = now + brief.unwrap_or(DETECTION_TIME);
             add(settled, Vec::from_iter(brief.is_none().then_some(Act::Quiet)));
             let mut ends = settled;
             for &(deed, host) in acts {
                 let others = (0..nodes).filter(|other| *other != host);
                 let (first, then) = match deed {
-                    Deed::Start => (vec![], vec![requests.start(host, CHANGED)]),
-                    Deed::Stop => (vec![], vec![Requests::stop(host, CHANGED)]),
-                    Deed::Move => (vec![], (0..CHILDREN).map(|child| Requests::fetch(host, child)).collect()),
-                    Deed::Restart => (vec![crash(host), boot(host)], vec![]),
-                    Deed::Leave => (vec![], vec![Act::Leave { host, deadline: SECOND, hub_only: false }]),
-                    Deed::Forget => {
+                    NodeAct::Start => (vec![], vec![requests.start(host, CHANGED_CHILDREN)]),
+                    NodeAct::Stop => (vec![], vec![Requests::stop(host, CHANGED_CHILDREN)]),
+                    NodeAct::Move => (vec![], (0..CHILDREN).map(|child| Requests::migrate(host, child)).collect()),
+                    NodeAct::Restart => (vec![crash(host), boot(host)], vec![]),
+                    NodeAct::Leave => (vec![], vec![Act::Leave { host, deadline: SECOND, hub_only: false }]),
+                    NodeAct::Forget => {
                         let is_seen = others.clone().any(|other| sides[other] == sides[host]);
                         let forgets = others.map(|other| Act::Forget { host: other, gone: host });
                         (Vec::from_iter(is_seen.then(|| crash(host))), forgets.collect())
                     }
-                    Deed::Crash | Deed::Lose => (vec![crash(host)], vec![]),
-                    Deed::Join => (vec![boot(host)], vec![]),
-                    Deed::Reset => (vec![], vec![Act::ResetSize { host, size: u32::try_from(nodes).unwrap_or(1) }]),
-                    Deed::Defer => (vec![], vec![Act::DeferMoves { host, limit: SECOND / 2 }]),
+                    NodeAct::Crash | NodeAct::Lose => (vec![crash(host)], vec![]),
+                    NodeAct::Join => (vec![boot(host)], vec![]),
+                    NodeAct::Reset => (vec![], vec![Act::ResetSize { host, size: u32::try_from(nodes).unwrap_or(1) }]),
+                    NodeAct::Defer => (vec![], vec![Act::DeferMoves { host, limit: SECOND / 2 }]),
                 };
                 if !then.is_empty() {
                     ends = settled + 3 * SECOND / 2;
@@ -232,10 +238,10 @@ impl Plan {
 /// Lets each node that has left or was forgotten start again in the next phase.
 fn with_returns(mut phases: Vec<Phase>) -> Vec<Phase> {
     for next in 1..phases.len() {
-        let gone = phases[next - 1].acts.iter().filter(|(deed, _)| matches!(deed, Deed::Leave | Deed::Forget));
+        let gone = phases[next - 1].acts.iter().filter(|(deed, _)| matches!(deed, NodeAct::Leave | NodeAct::Forget));
         // A restart starts the node anyway.
-        let gone = gone.filter(|(_, host)| !phases[next].acts.contains(&(Deed::Restart, *host)));
-        let returns: Vec<_> = gone.map(|(_, host)| (Deed::Join, *host)).collect();
+        let gone = gone.filter(|(_, host)| !phases[next].acts.contains(&(NodeAct::Restart, *host)));
+        let returns: Vec<_> = gone.map(|(_, host)| (NodeAct::Join, *host)).collect();
         phases[next].acts.splice(..0, returns);
     }
     phases

@@ -1,6 +1,6 @@
 //! Written chains through the corners that the core's scripted tests know.
 
-use super::{Deed, Phase};
+use super::{NodeAct, Phase};
 
 /// The partition rule, and the phases. A phase lists the sides of its partition, and then its acts.
 const SCRIPTS: [(&str, &str); 12] = [
@@ -33,15 +33,15 @@ fn phase(text: &str) -> Phase {
     let side = |node| words[0].split('|').position(|side| side.contains(node));
     let act = |words: &[&str]| {
         let deed = match words[0] {
-            "move" => Deed::Move,
-            "restart" => Deed::Restart,
-            "leave" => Deed::Leave,
-            "forget" => Deed::Forget,
-            "crash" => Deed::Crash,
-            "lose" => Deed::Lose,
-            "join" => Deed::Join,
-            "reset" => Deed::Reset,
-            "defer" => Deed::Defer,
+            "move" => NodeAct::Move,
+            "restart" => NodeAct::Restart,
+            "leave" => NodeAct::Leave,
+            "forget" => NodeAct::Forget,
+            "crash" => NodeAct::Crash,
+            "lose" => NodeAct::Lose,
+            "join" => NodeAct::Join,
+            "reset" => NodeAct::Reset,
+            "defer" => NodeAct::Defer,
             other => unreachable!("a script has the unknown act `{other}`"),
         };
         (deed, usize::from(words[1].as_bytes()[0] - b'1'))

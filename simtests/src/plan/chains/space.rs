@@ -2,9 +2,9 @@
 
 use std::sync::LazyLock;
 
-use super::{Deed, Phase};
+use super::{NodeAct, Phase};
 
-const LONGEST: u32 = 3;
+const MAX_PHASES: u32 = 3;
 
 /// A new name for each node.
 pub(super) type Renaming = [usize; 3];
@@ -13,7 +13,7 @@ pub(super) const RENAMINGS: [Renaming; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1
 
 /// Every phase: each of the five partitions, with no act or with one act on one node.
 static PHASES: LazyLock<Vec<Phase>> = LazyLock::new(|| {
-    let acts = Deed::ENUMERATED.into_iter().flat_map(|deed| (0..3).map(move |host| vec![(deed, host)]));
+    let acts = NodeAct::ENUMERATED.into_iter().flat_map(|deed| (0..3).map(move |host| vec![(deed, host)]));
     let acts: Vec<_> = acts.chain([Vec::new()]).collect();
     let partitions = [[0, 0, 0], [0, 1, 1], [0, 1, 0], [0, 0, 2], [0, 1, 2]];
     partitions
@@ -29,7 +29,7 @@ static RENAMED: LazyLock<[Vec<usize>; 6]> = LazyLock::new(|| {
 });
 
 /// How many chains there are of each length from 1 on.
-static COUNTS: LazyLock<Vec<u64>> = LazyLock::new(|| (1..=LONGEST).map(|len| count(len, &ALL)).collect());
+static COUNTS: LazyLock<Vec<u64>> = LazyLock::new(|| (1..=MAX_PHASES).map(|len| count(len, &ALL)).collect());
 
 const ALL: [usize; 6] = [0, 1, 2, 3, 4, 5];
 

@@ -13,7 +13,7 @@ pub use setup::{ClockSetup, Setup};
 
 pub use crate::world::act::{Act, Decision, Declared, Operation, Restarts};
 pub use crate::world::contract::{Contract, Faults};
-use crate::world::dice::Quirk;
+use crate::world::quirks::Quirk;
 
 /// The version of the JSON format of [`Decisions`].
 const FORMAT: u32 = 1;
@@ -144,7 +144,9 @@ impl Act {
             Act::Migrate { host, to, .. } => vec![host, to],
             Act::Forget { host, gone } => vec![host, gone],
             Act::Plan { host, leaves } => vec![host, leaves],
-            Act::Heal { core, crashed, silenced } => core.iter_mut().chain(crashed).chain(silenced).collect(),
+            Act::Heal { core: survivors, crashed, silenced } => {
+                survivors.iter_mut().chain(crashed).chain(silenced).collect()
+            }
         }
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use super::Decisions;
 use crate::base::HostId;
 use crate::world::act::{Act, Operation};
-use crate::world::dice::{Oddity, Quirk};
+use crate::world::quirks::{Quirk, QuirkKind};
 
 struct Node(HostId);
 
@@ -58,7 +58,7 @@ impl fmt::Display for Act {
             Act::LoseNameServer { host, span } => {
                 write!(f, "{} resolves no names for {} ms", Node(*host), span / 1_000)
             }
-            Act::Heal { core, .. } => write!(f, "all faults end, with {} left", nodes(core)),
+            Act::Heal { core: survivors, .. } => write!(f, "all faults end, with {} left", nodes(survivors)),
             Act::ResetSize { host, size } => write!(f, "the size is reset to {size} at {}", Node(*host)),
             Act::Forget { host, gone } => write!(f, "forget({}) at {}", Node(*gone), Node(*host)),
             Act::BackUp { host } => write!(f, "the disk of {} is backed up", Node(*host)),
@@ -77,7 +77,7 @@ impl fmt::Display for Act {
             Act::Drain { host, .. } => write!(f, "{} is drained", Node(*host)),
             Act::Weight { host, weight } => write!(f, "{} weighs {weight}", Node(*host)),
             Act::Labels { host, labels } => write!(f, "{} has {labels} labels", Node(*host)),
-            Act::Operate { host, what } => write!(f, "{} at {}", what.word(), Node(*host)),
+            Act::Operate { host, what: operation } => write!(f, "{} at {}", operation.word(), Node(*host)),
             Act::Metadata { host, child, key, value, .. } => {
                 write!(f, "change_metadata(c{child}, {key}, {value:?}) at {}", Node(*host))
             }
@@ -103,38 +103,40 @@ impl fmt::Display for Quirk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (of, at, time) = (&self.of, Node(self.host), self.nth + 1);
         match self.what {
-            Oddity::StartFails => write!(f, "start {time} of {of} fails at {at}"),
-            Oddity::StartHangs => write!(f, "start {time} of {of} hangs at {at}"),
-            Oddity::StartSlow => write!(f, "start {time} of {of} is slow at {at}"),
-            Oddity::EndsInError => write!(f, "{of} fails at {at} after start {time}"),
-            Oddity::EndsContent => write!(f, "{of} ends at {at} after start {time}"),
-            Oddity::HangsOnStop => write!(f, "{of} hangs at {at} in stop {time}"),
-            Oddity::CallFails => write!(f, "message {time} to {of} fails at {at}"),
-            Oddity::Altered => write!(f, "start {time} of {of} is altered at {at}"),
-            Oddity::AlteredBadly => write!(f, "start {time} of {of} is altered to another child's at {at}"),
-            Oddity::DiskFails => write!(f, "the disk of {at} fails at start {time}"),
-            Oddity::SaveFails => write!(f, "the disk of {at} takes nothing at save {time}"),
-            Oddity::AlterHangs => write!(f, "the alter handler hangs at {at} in start {time} of {of}"),
-            Oddity::RelayedTwice => write!(f, "relayed frame {time} by {of} comes twice at {at}"),
-            Oddity::RelayedLate => write!(f, "relayed frame {time} by {of} comes late at {at}"),
-            Oddity::StateRefused => write!(f, "{of} refuses its state at {at}, time {time}"),
-            Oddity::StateHangs => write!(f, "{of} never gives its state at {at}, time {time}"),
-            Oddity::StateSlow => write!(f, "{of} is slow to give its state at {at}, time {time}"),
-            Oddity::StateBig => write!(f, "{of} has a large state at {at}, time {time}"),
-            Oddity::StateStale => write!(f, "{of} gives a state at {at} that nobody waits for any more, time {time}"),
-            Oddity::TakeRefused => write!(f, "{of} refuses a state at {at}, time {time}"),
-            Oddity::TakeSlow => write!(f, "{of} is slow to take a state at {at}, time {time}"),
-            Oddity::TakeHangs => write!(f, "{of} never takes a state at {at}, time {time}"),
-            Oddity::Corrupted => write!(f, "frame {time} from {of} comes to {at} with bits flipped"),
-            Oddity::TimerTwice => write!(f, "timer {time} of {at} goes off twice"),
-            Oddity::Forged => write!(f, "message {time} of {at} to {of} is forged"),
-            Oddity::Misdelivered => write!(f, "message {time} from {of} comes to {at} in a wrong envelope, too"),
-            Oddity::AcknowledgedLate => write!(f, "{at} acknowledges {of} late, time {time}"),
-            Oddity::Watched => write!(f, "callers watch {of} on {at} at its event {time}"),
-            Oddity::Idles => write!(f, "instance {time} of {of} on {at} becomes idle"),
-            Oddity::HookAsks => write!(f, "a handler at {at} asks for something at event {time} of {of}"),
-            Oddity::ToldLate => write!(f, "{at} hears late what children say, time {time}"),
-            Oddity::TailLost => write!(f, "{at} loses the tail to {of} as link {time} closes"),
+            QuirkKind::StartFails => write!(f, "start {time} of {of} fails at {at}"),
+            QuirkKind::StartHangs => write!(f, "start {time} of {of} hangs at {at}"),
+            QuirkKind::StartSlow => write!(f, "start {time} of {of} is slow at {at}"),
+            QuirkKind::EndsInError => write!(f, "{of} fails at {at} after start {time}"),
+            QuirkKind::EndsContent => write!(f, "{of} ends at {at} after start {time}"),
+            QuirkKind::HangsOnStop => write!(f, "{of} hangs at {at} in stop {time}"),
+            QuirkKind::CallFails => write!(f, "message {time} to {of} fails at {at}"),
+            QuirkKind::Altered => write!(f, "start {time} of {of} is altered at {at}"),
+            QuirkKind::AlteredBadly => write!(f, "start {time} of {of} is altered to another child's at {at}"),
+            QuirkKind::DiskFails => write!(f, "the disk of {at} fails at start {time}"),
+            QuirkKind::SaveFails => write!(f, "the disk of {at} takes nothing at save {time}"),
+            QuirkKind::AlterHangs => write!(f, "the alter handler hangs at {at} in start {time} of {of}"),
+            QuirkKind::RelayedTwice => write!(f, "relayed frame {time} by {of} comes twice at {at}"),
+            QuirkKind::RelayedLate => write!(f, "relayed frame {time} by {of} comes late at {at}"),
+            QuirkKind::StateRefused => write!(f, "{of} refuses its state at {at}, time {time}"),
+            QuirkKind::StateHangs => write!(f, "{of} never gives its state at {at}, time {time}"),
+            QuirkKind::StateSlow => write!(f, "{of} is slow to give its state at {at}, time {time}"),
+            QuirkKind::StateBig => write!(f, "{of} has a large state at {at}, time {time}"),
+            QuirkKind::StateStale => {
+                write!(f, "{of} gives a state at {at} that nobody waits for any more, time {time}")
+            }
+            QuirkKind::TakeRefused => write!(f, "{of} refuses a state at {at}, time {time}"),
+            QuirkKind::TakeSlow => write!(f, "{of} is slow to take a state at {at}, time {time}"),
+            QuirkKind::TakeHangs => write!(f, "{of} never takes a state at {at}, time {time}"),
+            QuirkKind::Corrupted => write!(f, "frame {time} from {of} comes to {at} with bits flipped"),
+            QuirkKind::TimerTwice => write!(f, "timer {time} of {at} goes off twice"),
+            QuirkKind::Forged => write!(f, "message {time} of {at} to {of} is forged"),
+            QuirkKind::Misdelivered => write!(f, "message {time} from {of} comes to {at} in a wrong envelope, too"),
+            QuirkKind::AcknowledgedLate => write!(f, "{at} acknowledges {of} late, time {time}"),
+            QuirkKind::Watched => write!(f, "callers watch {of} on {at} at its event {time}"),
+            QuirkKind::Idles => write!(f, "instance {time} of {of} on {at} becomes idle"),
+            QuirkKind::HookAsks => write!(f, "a handler at {at} asks for something at event {time} of {of}"),
+            QuirkKind::ToldLate => write!(f, "{at} hears late what children say, time {time}"),
+            QuirkKind::TailLost => write!(f, "{at} loses the tail to {of} as link {time} closes"),
         }
     }
 }

@@ -18,14 +18,14 @@ use std::collections::BTreeMap;
 use super::{ClockSetup, Decisions, Setup};
 use crate::base::{HostId, host_name};
 use crate::world::act::{Act, Decision, Declared, Operation, Restarts};
-use crate::world::dice::Quirk;
+use crate::world::quirks::Quirk;
 
 /// A builder for a hand-written run.
 #[derive(Clone, Debug)]
 pub struct Script {
-    made: Decisions,
+    decisions: Decisions,
     now: u64,
-    last: u64,
+    last_number: u64,
 }
 
 fn host(name: &str) -> HostId {
@@ -91,24 +91,24 @@ impl Script {
             contract: None,
             sabotage: None,
         };
-        Self { made: Decisions::new(setup, Vec::new(), Vec::new()), now: 0, last: 0 }
+        Self { decisions: Decisions::new(setup, Vec::new(), Vec::new()), now: 0, last_number: 0 }
     }
 
     /// Changes the setup, for options other than the hub's settings.
     pub fn setup(&mut self, change: impl FnOnce(&mut Setup)) -> &mut Self {
-        change(&mut self.made.setup);
+        change(&mut self.decisions.setup);
         self
     }
 
     /// Sets one of the settings of the hub.
     pub fn set(&mut self, field: &str, value: &str) -> &mut Self {
-        self.made.setup.hub.insert(field.to_owned(), value.to_owned());
+        self.decisions.setup.hub.insert(field.to_owned(), value.to_owned());
         self
     }
 
     /// Sets one of the settings that the hub has until it is [reconfigured](Script::reconfigure).
     pub fn set_before(&mut self, field: &str, value: &str) -> &mut Self {
-        self.made.setup.hub_before.get_or_insert_default().insert(field.to_owned(), value.to_owned());
+        self.decisions.setup.hub_before.get_or_insert_default().insert(field.to_owned(), value.to_owned());
         self
     }
 
@@ -121,13 +121,13 @@ impl Script {
 
     /// Adds an action at the current time.
     pub fn act(&mut self, act: Act) -> &mut Self {
-        let fault = u32::try_from(self.made.decisions.len()).unwrap_or(0);
+        let fault = u32::try_from(self.decisions.decisions.len()).unwrap_or(0);
         // Actions after `Act::Heal`, which ends all faults, belong to the convergence stage. They do not extend the
         // fault stage.
-        if !self.made.heals() {
-            self.made.setup.faults_until = self.now;
+        if !self.decisions.heals() {
+            self.decisions.setup.faults_until = self.now;
         }
-        self.made.decisions.push(Decision { at: self.now, fault, act });
+        self.decisions.decisions.push(Decision { at: self.now, fault, act });
         self
     }
 
@@ -231,23 +231,23 @@ impl Script {
         self.act(Act::Congest { from: host(from), to: host(to), span })
     }
 
-    /// Ends all faults. The nodes in `core` are up and connected from now on; the others are cut off for good.
-    pub fn heal(&mut self, core: &[&str]) -> &mut Self {
-        self.heal_without(core, &[], &[])
+    /// Ends all faults. The nodes in `survivors` are up and connected from now on; the others are cut off for good.
+    pub fn heal(&mut self, survivors: &[&str]) -> &mut Self {
+        self.heal_without(survivors, &[], &[])
     }
 
     /// Like [`Script::heal`], but also crashes the nodes in `crashed` and switches off those in `silenced`.
-    pub fn heal_without(&mut self, core: &[&str], crashed: &[&str], silenced: &[&str]) -> &mut Self {
-        let (core, crashed, silenced) = (hosts(core), hosts(crashed), hosts(silenced));
-        self.act(Act::Heal { core, crashed, silenced })
+    pub fn heal_without(&mut self, survivors: &[&str], crashed: &[&str], silenced: &[&str]) -> &mut Self {
+        let (survivors, crashed, silenced) = (hosts(survivors), hosts(crashed), hosts(silenced));
+        self.act(Act::Heal { core: survivors, crashed, silenced })
     }
 
     /// A caller starts permanent children through `node` and waits for the result. Each start gets a unique version
     /// number, by which the oracles recognise it.
     pub fn start(&mut self, node: &str, names: &[&str]) -> &mut Self {
         let declared = |child| {
-            self.last += 1;
-            Declared { child, version: self.last, restart: Restarts::Permanent, tagged: false }
+            self.last_number += 1;
+            Declared { child, version: self.last_number, restart: Restarts::Permanent, tagged: false }
         };
         let children = children(names).into_iter().map(declared).collect();
         let (host, wait, timeout, check_existing, rollback, mapped) = (host(node), true, TIMEOUT, false, false, 0);
@@ -270,28 +270,28 @@ impl Script {
     }
 
     /// An operator applies an operation, such as a cordon or a pause, at a node.
-    pub fn operate(&mut self, node: &str, what: Operation) -> &mut Self {
-        self.act(Act::Operate { host: host(node), what })
+    pub fn operate(&mut self, node: &str, operation: Operation) -> &mut Self {
+        self.act(Act::Operate { host: host(node), what: operation })
     }
 
-    /// Adds a quirk: a single mishap, such as a failed start. `what` is its name in recorded decisions. It strikes at
+    /// Adds a quirk: a single mishap, such as a failed start. `kind` is its name in recorded decisions. It strikes at
     /// the `nth` opportunity (from 0) on `node` for the child or peer `of`.
-    pub fn quirk(&mut self, what: &str, node: &str, of: &str, nth: u32) -> &mut Self {
-        let what = serde_json::from_value(serde_json::Value::from(what));
-        let what = what.unwrap_or_else(|error| panic!("nothing goes out of the ordinary like that: {error}"));
-        self.made.quirks.push(Quirk { what, host: host(node), of: of.into(), nth });
+    pub fn quirk(&mut self, kind: &str, node: &str, of: &str, nth: u32) -> &mut Self {
+        let kind = serde_json::from_value(serde_json::Value::from(kind));
+        let kind = kind.unwrap_or_else(|error| panic!("nothing goes out of the ordinary like that: {error}"));
+        self.decisions.quirks.push(Quirk { what: kind, host: host(node), of: of.into(), nth });
         self
     }
 
     /// Sets the time at which the run ends if it has no final phase free of faults (see [`Script::heal`]).
     pub fn until(&mut self, time: u64) -> &mut Self {
-        self.at(time).made.setup.faults_until = time;
+        self.at(time).decisions.setup.faults_until = time;
         self
     }
 
     /// The decisions so far.
     #[must_use]
     pub fn decisions(&self) -> &Decisions {
-        &self.made
+        &self.decisions
     }
 }

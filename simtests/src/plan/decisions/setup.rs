@@ -11,7 +11,7 @@ use crate::base::random::{Purpose, Random};
 use crate::base::{custom, host_name};
 use crate::oracles::bounds::{Bounds, bounds};
 use crate::plan::drill::Drill;
-use crate::plan::usual::Usual;
+use crate::plan::presets::Preset;
 use crate::plan::{ALTER_HANDLER_TIMEOUT, Plan, node_configs};
 use crate::world::contract::Contract;
 use crate::world::host::Clock;
@@ -114,8 +114,8 @@ pub struct Setup {
     /// Whether the convergence stage ends early once the nodes have agreed for an eighth of the time allowed for it.
     #[serde(default)]
     pub brief: bool,
-    /// The drill (a fixed procedure, such as a network outage) that ends the run. It replaces the usual final checks,
-    /// in which a new node joins and further operations are tried on the converged cluster.
+    /// The drill that ends the run. It replaces the usual final checks, in which a new node joins and further
+    /// operations are tried on the converged cluster.
     #[serde(default)]
     pub drill: Option<Drill>,
     /// The premises of the run. Acts that would break them are left out. Without a contract, all acts happen, and the
@@ -127,7 +127,7 @@ pub struct Setup {
 }
 
 /// The longest duration that a setup may contain, in microseconds: one day.
-const LONGEST: u64 = 86_400_000_000;
+const MAX_DURATION: u64 = 86_400_000_000;
 
 fn yes() -> bool {
     true
@@ -142,35 +142,35 @@ impl Setup {
             seed: world.seed,
             nodes: world.nodes.len(),
             hub: settings(&world.hub),
-            hub_before: plan.hub_before.as_ref().map(settings),
+            hub_before: plan.initial_hub.as_ref().map(settings),
             clocks: world.clocks.iter().map(clock).collect(),
             delay: world.delay,
             jitter: plan.net.jitter,
             dial_timeout: world.dial_timeout,
             codec: plan.net.codec,
             aliases: plan.aliases.clone(),
-            seeds: plan.conditions.seeds,
+            seeds: plan.conditions.seed_nodes,
             altering: plan.child_faults.altered > 0,
-            disks: plan.disks,
+            disks: plan.has_disks,
             disks_lag: plan.disks_lag,
-            disks_fail: plan.disks && plan.conditions.disk_fails > 0,
+            disks_fail: plan.has_disks && plan.conditions.disk_fails > 0,
             clocks_jump: plan.conditions.clocks_jump,
-            overlong: plan.conditions.overlong,
-            steered: plan.conditions.steered,
-            relays: plan.conditions.relays,
+            overlong: plan.conditions.has_overlong_stalls,
+            steered: plan.conditions.has_lasting_steering,
+            relays: plan.conditions.has_timely_relays,
             two_releases: plan.conditions.two_releases,
             mailbox: plan.mailbox,
-            neighbour: plan.neighbour,
+            neighbour: plan.has_second_hub,
             window: plan.conditions.window,
-            slice: plan.conditions.slice,
-            part: plan.conditions.part.filter(|_| plan.disks),
-            apart: plan.conditions.apart,
+            slice: plan.conditions.max_slice,
+            part: plan.conditions.starts_per_part.filter(|_| plan.has_disks),
+            apart: plan.conditions.frame_gap,
             insider: plan.insider,
             prompt: false,
-            calm: plan.calm,
+            calm: plan.is_fault_free,
             faults_until: plan.faults_until,
             long_quiet: plan.long_quiet,
-            brief: plan.brief,
+            brief: plan.ends_early,
             drill: plan.drill,
             contract: plan.script.is_empty().then_some(plan.contract),
             sabotage: sabotage_of(&world.hub),
@@ -180,9 +180,12 @@ impl Setup {
     /// # Errors
     /// If the setup cannot be simulated. The error gives the reason.
     pub(crate) fn check(&self) -> Result<(), String> {
-        if !(1..=host_name::MAX).contains(&self.nodes) || self.clocks.len() != self.nodes {
+        if !(1..=host_name::MAX_HOSTS).contains(&self.nodes) || self.clocks.len() != self.nodes {
             let (nodes, clocks) = (self.nodes, self.clocks.len());
-            return Err(format!("{nodes} nodes with {clocks} clocks: there must be 1 to {} of each", host_name::MAX));
+            return Err(format!(
+                "{nodes} nodes with {clocks} clocks: there must be 1 to {} of each",
+                host_name::MAX_HOSTS
+            ));
         }
         if let Some((one, other)) = self.aliases.iter().find(|(one, other)| *one.max(other) >= self.nodes) {
             return Err(format!("an alias names nodes {one} and {other}, and there are {}", self.nodes));
@@ -194,8 +197,8 @@ impl Setup {
             return Err(format!("all look for {} nodes, and there are {}", self.seeds, self.nodes));
         }
         let spans = [self.delay, self.jitter, self.dial_timeout, self.apart, self.faults_until];
-        if let Some(span) = spans.into_iter().find(|span| *span > LONGEST) {
-            return Err(format!("{span} is too much for a span of the setup: there may be {LONGEST} us"));
+        if let Some(span) = spans.into_iter().find(|span| *span > MAX_DURATION) {
+            return Err(format!("{span} is too much for a span of the setup: there may be {MAX_DURATION} us"));
         }
         self.world_config().map(drop)
     }
@@ -204,7 +207,7 @@ impl Setup {
     fn hub(&self, settings: &BTreeMap<String, String>) -> Result<(HubConfig, Bounds), String> {
         let mut hub = HubConfig::new(hub_id());
         for (field, value) in settings {
-            if !custom::read(&mut hub, field, value) {
+            if !custom::parse_field(&mut hub, field, value) {
                 hub.set(field, value).map_err(|error| error.to_string())?;
             }
         }
@@ -257,9 +260,10 @@ impl Setup {
                 *place = alias(&plain).into();
             }
         }
-        let clocks = self.clocks.iter().map(|clock| Clock { began: 0, offset: clock.offset, ppm: clock.ppm }).collect();
+        let clocks =
+            self.clocks.iter().map(|clock| Clock { began_at: 0, offset: clock.offset, ppm: clock.ppm }).collect();
         let (seed, delay, dial_timeout) = (self.seed, self.delay, self.dial_timeout);
-        Ok(WorldConfig { seed, nodes, clocks, hub, delay, dial_timeout, bounds, later })
+        Ok(WorldConfig { seed, nodes, clocks, hub, delay, dial_timeout, bounds, reconfigured: later })
     }
 
     /// Applies the options that are not part of [`WorldConfig`] to a new world.
@@ -271,17 +275,17 @@ impl Setup {
             }
         }
         world.net_faults = NetFaults { jitter: self.jitter, codec: self.codec, ..NetFaults::default() };
-        world.sign(self.contract);
-        if Usual::ALL.iter().any(|usual| settings(&usual.hub(self.nodes)) == self.hub) {
+        world.set_contract(self.contract);
+        if Preset::ALL.iter().any(|usual| settings(&usual.hub(self.nodes)) == self.hub) {
             world.count("usual_settings");
         }
-        world.altering = self.altering;
-        world.breakages.limit = (self.drill == Some(Drill::Broken)).then_some(1 + (self.seed % 3) as u32);
-        (world.disks, world.disks_lag, world.clocks_jump) = (self.disks, self.disks_lag, self.clocks_jump);
+        world.has_alter_handlers = self.altering;
+        world.breakages.max_failures = (self.drill == Some(Drill::Broken)).then_some(1 + (self.seed % 3) as u32);
+        (world.has_disks, world.disks_lag, world.clocks_jump) = (self.disks, self.disks_lag, self.clocks_jump);
         world.slow_disks = self.part.is_some();
-        (world.two_releases, world.watch.truth.older_release) = (self.two_releases, self.two_releases);
-        world.has_neighbour = self.neighbour;
-        (world.apart, world.steered) = (self.apart, self.steered);
+        (world.two_releases, world.observer.truth.older_release) = (self.two_releases, self.two_releases);
+        world.has_second_hub = self.neighbour;
+        (world.frame_gap, world.has_lasting_steering) = (self.apart, self.steered);
         if self.apart > 0 {
             world.count("frames_one_by_one");
         }
@@ -295,11 +299,11 @@ impl Setup {
             world.count("compares_seldom");
         }
         world.mailbox = self.mailbox.unwrap_or(usize::MAX);
-        (world.insider, world.watch.truth.insider) = (self.insider, self.insider);
-        (world.watch.truth.calm, world.watch.truth.relays) = (self.calm, self.relays);
-        world.watch.truth.window = self.window;
-        world.watch.truth.in_all_names = self.seed.is_multiple_of(2);
-        world.watch.truth.disks = self.disks && !self.disks_lag && !self.disks_fail;
+        (world.insider, world.observer.truth.insider) = (self.insider, self.insider);
+        (world.observer.truth.is_fault_free, world.observer.truth.has_timely_relays) = (self.calm, self.relays);
+        world.observer.truth.window = self.window;
+        world.observer.truth.insider_impersonates = self.seed.is_multiple_of(2);
+        world.observer.truth.has_disks = self.disks && !self.disks_lag && !self.disks_fail;
     }
 }
 
@@ -316,7 +320,7 @@ fn settings(hub: &HubConfig) -> BTreeMap<String, String> {
         ("pause_bound", hub.pause_bound),
         ("recovery_grace", hub.recovery_grace),
     ];
-    settings.extend(custom::texts(hub).into_iter().map(|(field, text)| (field.to_owned(), text)));
+    settings.extend(custom::to_fields(hub).into_iter().map(|(field, text)| (field.to_owned(), text)));
     settings.insert("past_lives".to_owned(), hub.past_lives.to_string());
     settings.extend(spans.map(|(field, span)| (field.to_owned(), text(span))));
     settings

@@ -39,24 +39,24 @@ const WORK: [Kind; 7] = [
 ];
 
 /// A hazard meets the work that begins at most this many microseconds before or after it.
-const NEAR: u64 = 20_000;
+const OVERLAP_WINDOW: u64 = 20_000;
 
 /// The children that accompanying requests name. Small runs have the same ones.
 const CHILDREN: usize = 6;
 
 /// Every pair of a hazard and some work, as `hazard+work`.
-pub(crate) fn all_meetings() -> impl Iterator<Item = String> {
+pub(crate) fn all_overlaps() -> impl Iterator<Item = String> {
     HAZARDS.iter().flat_map(|(hazard, _)| WORK.iter().map(move |(work, _)| format!("{hazard}+{work}")))
 }
 
 /// The pairs that met in a run. The decisions are in the order of their times.
-pub(crate) fn meetings(decisions: &[Decision]) -> Vec<String> {
+pub(crate) fn overlaps(decisions: &[Decision]) -> Vec<String> {
     let kind = |kinds: &[Kind], act| kinds.iter().find(|(_, is)| is(act)).map(|(name, _)| *name);
     let mut met = BTreeSet::new();
     for Decision { at, act, .. } in decisions {
         let Some(hazard) = kind(&HAZARDS, act) else { continue };
-        let first = decisions.partition_point(|other| other.at + NEAR < *at);
-        let near = decisions[first..].iter().take_while(|other| other.at <= at + NEAR);
+        let first = decisions.partition_point(|other| other.at + OVERLAP_WINDOW < *at);
+        let near = decisions[first..].iter().take_while(|other| other.at <= at + OVERLAP_WINDOW);
         met.extend(near.filter_map(|other| Some((hazard, kind(&WORK, &other.act)?))));
     }
     met.into_iter().map(|(hazard, work)| format!("{hazard}+{work}")).collect()
@@ -66,7 +66,9 @@ impl Plan {
     /// In some seeds links lag before a cut, or hazards strike amid requests.
     pub(in crate::plan) fn draw_hazards(&mut self) {
         let mut random = Random::new(self.world.seed, Stream::Hazards);
-        let keeps_to_few = self.calm || self.conditions.overlong || self.focus.is_some_and(Focus::keeps_to_its_faults);
+        let keeps_to_few = self.is_fault_free
+            || self.conditions.has_overlong_stalls
+            || self.focus.is_some_and(Focus::excludes_other_faults);
         for family in [Family::Lag, Family::Hazard] {
             let (on, every) = (random.chance(300_000), random.log_between(SECOND, 15 * SECOND));
             if on && !keeps_to_few && self.insider.is_none() {
@@ -101,10 +103,10 @@ impl Chaos {
 
     /// Strikes `host` with one hazard, and puts one or two kinds of work around that moment.
     pub(super) fn hazard(&mut self, world: &World, now: u64, [host, peer]: [HostId; 2], until: u64) {
-        let at = self.strike(world, now + NEAR, [host, peer], until + NEAR);
+        let at = self.schedule_hazard(world, now + OVERLAP_WINDOW, [host, peer], until + OVERLAP_WINDOW);
         for _ in 0..self.random.between(1, 2) {
             let (kind, child) = (self.random.below(WORK.len()), self.random.below(CHILDREN));
-            let off = self.random.log_between(10, NEAR);
+            let off = self.random.log_between(10, OVERLAP_WINDOW);
             let mut at = if self.random.coin() { at - off } else { at + off };
             // Requests go on for a while, since the nodes may notice the hazard only later.
             for _ in 0..self.random.between(1, 6) {
@@ -137,11 +139,11 @@ impl Chaos {
             let (after, call) = (self.random.log_between(100, 10 * self.delay), self.requests.call(to, child));
             self.at(at + after, call);
         }
-        Requests::fetch(to, child)
+        Requests::migrate(to, child)
     }
 
     /// Schedules a hazard that the run allows, and returns the time at which it strikes.
-    fn strike(&mut self, world: &World, now: u64, [host, peer]: [HostId; 2], until: u64) -> u64 {
+    fn schedule_hazard(&mut self, world: &World, now: u64, [host, peer]: [HostId; 2], until: u64) -> u64 {
         let taken_over = now + world.config.bounds.fence.max(4 * SECOND) + self.random.between(0, SECOND);
         let span = self.random.log_between(SECOND / 10, 10 * SECOND);
         match HAZARDS[self.random.below(HAZARDS.len())].0 {
@@ -154,11 +156,11 @@ impl Chaos {
                 self.isolate(world, now, host, taken_over);
                 return taken_over;
             }
-            "backup" if world.disks => {
+            "backup" if world.has_disks => {
                 self.restore_backup(now, host, until);
                 return until;
             }
-            "forget" if self.seeds == 0 && !world.has_neighbour => {
+            "forget" if self.seed_nodes == 0 && !world.has_second_hub => {
                 self.at(now, Act::Crash { host, silent: false });
                 self.at(taken_over, Act::Forget { host: peer, gone: host });
                 self.restart(taken_over + span / 10, host);
@@ -167,15 +169,15 @@ impl Chaos {
             "reset" if world.config.bounds.lease > 0 => {
                 self.at(now, Act::ResetSize { host, size: u32::try_from(world.hosts.len()).unwrap_or(1) });
             }
-            "stalled-disk" if world.disks => self.at(now, Act::StallDisk { host, span }),
+            "stalled-disk" if world.has_disks => self.at(now, Act::StallDisk { host, span }),
             "leave" => {
                 self.at(now, Act::Leave { host, deadline: span, hub_only: false });
                 self.restart(now + span + SECOND / 2, host);
             }
             "steering" => {
                 let pairs = [[Operation::Cordon, Operation::Uncordon], [Operation::Pause, Operation::Resume]];
-                let [what, undo] = pairs[self.random.below(2)];
-                self.at(now, Act::Operate { host, what });
+                let [operation, undo] = pairs[self.random.below(2)];
+                self.at(now, Act::Operate { host, what: operation });
                 self.at(until, Act::Operate { host, what: undo });
             }
             hazard => {
@@ -203,10 +205,10 @@ mod tests {
     fn only_work_near_a_hazard_meets_it() {
         let acts = [
             (0, Requests::stop(0, 0..1)),
-            (NEAR + 1, Act::StallDisk { host: 0, span: 1 }),
-            (2 * NEAR, Requests::fetch(1, 0)),
-            (3 * NEAR, Act::Cut { from: 0, to: 1 }),
+            (OVERLAP_WINDOW + 1, Act::StallDisk { host: 0, span: 1 }),
+            (2 * OVERLAP_WINDOW, Requests::migrate(1, 0)),
+            (3 * OVERLAP_WINDOW, Act::Cut { from: 0, to: 1 }),
         ];
-        assert_eq!(meetings(&acts.map(|(at, act)| Decision { at, fault: 0, act })), ["stalled-disk+move"]);
+        assert_eq!(overlaps(&acts.map(|(at, act)| Decision { at, fault: 0, act })), ["stalled-disk+move"]);
     }
 }

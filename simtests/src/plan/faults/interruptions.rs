@@ -18,7 +18,7 @@ impl Chaos {
 
     /// Breaks a host's links just after a handover step that must not take effect twice, so that its answer may be
     /// lost. The links open again at once or later, or the host crashes.
-    pub(super) fn lose_receipt(&mut self, world: &mut World, now: u64, host: HostId, until: u64) {
+    pub(super) fn lose_handover_ack(&mut self, world: &mut World, now: u64, host: HostId, until: u64) {
         world.count("receipt_lost");
         self.disconnect(world, now, host);
         match self.random.below(4) {
@@ -51,7 +51,7 @@ impl Chaos {
     }
 
     /// Crashes a host or cuts its links in the middle of a multi-part exchange.
-    pub(super) fn midway(&mut self, world: &mut World, now: u64, host: HostId, until: u64) {
+    pub(super) fn interrupt_transfer(&mut self, world: &mut World, now: u64, host: HostId, until: u64) {
         world.count("midway");
         if self.random.chance(700_000) {
             let silent = self.random.chance(200_000);

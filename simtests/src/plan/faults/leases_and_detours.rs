@@ -11,9 +11,9 @@ use crate::world::act::Act;
 impl Chaos {
     /// Cuts off a host that holds a lease, and stalls it for the longest allowed time just as the lease expires. Its
     /// children may then use their whole stop timeout, so no other node may take over early.
-    pub(super) fn use_up_lease(&mut self, world: &mut World, now: u64) {
+    pub(super) fn isolate_lease_holder(&mut self, world: &mut World, now: u64) {
         let serves = |host: &HostId| {
-            let runs = world.hosts[*host].life.as_ref().is_some_and(|life| !life.instances.is_empty());
+            let runs = world.hosts[*host].process.as_ref().is_some_and(|process| !process.instances.is_empty());
             runs && world.hub(*host).and_then(Hub::leased_until).is_some()
         };
         let serving: Vec<_> = (0..world.hosts.len()).filter(serves).collect();
@@ -25,10 +25,10 @@ impl Chaos {
         let hub = &world.config.hub;
         let until =
             now + micros(hub.lease + hub.stop_timeout + hub.pause_bound) + self.random.between(SECOND, 4 * SECOND);
-        self.busy = until + self.random.between(2 * SECOND, 6 * SECOND);
+        self.busy_until = until + self.random.between(2 * SECOND, 6 * SECOND);
         self.cut_pairs(world, now, until, |one, other| (one == host) != (other == host));
-        let sooner = self.random.log_between(1, 20_000);
-        self.plan(now + 1, Planned::StallAtLeaseExpiry { host, sooner });
+        let lead_time = self.random.log_between(1, 20_000);
+        self.plan(now + 1, Planned::StallAtLeaseExpiry { host, lead_time });
         if self.families.contains_key(&Family::Settings) && self.random.coin() {
             self.shorten_lease(world, now, host, until);
         }
@@ -45,16 +45,17 @@ impl Chaos {
         }
     }
 
-    /// Stalls a host from `sooner` microseconds before its lease expires.
-    pub(super) fn stall_at_lease_expiry(&mut self, world: &World, now: u64, host: HostId, sooner: u64) {
-        let until = world.hub(host).and_then(Hub::leased_until).map(|until| world.hosts[host].clock.when(until));
+    /// Stalls a host from `lead_time` microseconds before its lease expires.
+    pub(super) fn stall_at_lease_expiry(&mut self, world: &World, now: u64, host: HostId, lead_time: u64) {
+        let until =
+            world.hub(host).and_then(Hub::leased_until).map(|until| world.hosts[host].clock.true_time_of(until));
         if let (Some(until), Some(span)) = (until, self.pause_bound) {
-            self.at(until.saturating_sub(sooner).max(now), Act::Pause { host, span });
+            self.at(until.saturating_sub(lead_time).max(now), Act::Pause { host, span });
         }
     }
 
     /// Cuts some of one host's links, sometimes all but one, for a long time. Its peers must relay its messages.
-    pub(super) fn detour(&mut self, world: &mut World, now: u64) {
+    pub(super) fn force_relaying(&mut self, world: &mut World, now: u64) {
         let order = self.shuffled_hosts(world);
         let [host, _, others @ ..] = &order[..] else { return };
         if others.is_empty() {
@@ -62,7 +63,7 @@ impl Chaos {
         }
         world.count("detour");
         let until = now + self.random.between(10 * SECOND, 40 * SECOND);
-        self.busy = until + self.random.between(SECOND, 4 * SECOND);
+        self.busy_until = until + self.random.between(SECOND, 4 * SECOND);
         let all = self.random.coin();
         for (at, other) in others.iter().enumerate() {
             if at > 0 && !all && self.random.coin() {

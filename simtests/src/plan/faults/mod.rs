@@ -14,19 +14,19 @@ use crate::world::act::{Act, Decision};
 use crate::world::contract::Faults;
 use crate::world::moment::Moment;
 
+mod follow_ups;
 mod hazards;
 mod interruptions;
 mod leases_and_detours;
 mod operations;
 mod outages;
 mod rolling_restarts;
-mod sequels;
 mod serving;
 mod settings;
 mod uneven;
 
-pub(crate) use hazards::{all_meetings, meetings};
-pub(crate) use outages::{Outage, around_a_timeout, short_enough};
+pub(crate) use hazards::{all_overlaps, overlaps};
+pub(crate) use outages::{Outage, around_a_timeout, draw_tolerated_duration};
 pub(crate) use serving::serving_part;
 pub(crate) use settings::other_settings;
 
@@ -38,10 +38,10 @@ enum Planned {
         aimed: Option<HostId>,
     },
     Do(Act),
-    /// Stalls a host from `sooner` microseconds before its lease expires.
+    /// Stalls a host from `lead_time` microseconds before its lease expires.
     StallAtLeaseExpiry {
         host: HostId,
-        sooner: u64,
+        lead_time: u64,
     },
 }
 
@@ -52,7 +52,7 @@ pub(crate) struct Chaos {
     plan: BTreeMap<(u64, u64), (u32, Planned)>,
     sequence: u64,
     /// The number of the fault that is being drawn. `random` is that fault's random stream.
-    fault: u32,
+    fault_number: u32,
     random: Random,
     moments: Random,
     /// How often each family was drawn.
@@ -60,26 +60,26 @@ pub(crate) struct Chaos {
     families: BTreeMap<Family, u64>,
     /// Faults that are waiting to fire, each with the protocol step (`Moment`) that triggers it.
     armed: Vec<(Family, Moment)>,
-    aim: u32,
-    target: Option<Moment>,
-    sequels: u32,
+    timed_share: u32,
+    target_moment: Option<Moment>,
+    follow_up_share: u32,
     /// Whether the run ends with a drill, which needs all hosts to be present after the faults.
     has_drill: bool,
     restarts: bool,
     heals: bool,
-    permanent: bool,
+    has_permanent_losses: bool,
     lower_boots: u32,
     delay: u64,
     /// How many nodes are seed nodes, which the others join through; 0 means all.
-    seeds: usize,
+    seed_nodes: usize,
     /// When the current long fault, such as a rolling restart, ends. Most other long faults are skipped until then.
-    busy: u64,
+    busy_until: u64,
     /// The encoding of all hosts except those that are being upgraded.
     encoding: i8,
     /// The longest that a host may stall without breaking the quorum's guarantees.
     pause_bound: Option<u64>,
     /// Whether hosts stall for longer than the hub's `pause_bound`.
-    overlong: bool,
+    has_overlong_stalls: bool,
     /// The times of a small run's steps, at which its faults also end.
     steps: Vec<u64>,
     /// Makes the requests that accompany a hazard.
@@ -96,39 +96,39 @@ impl Chaos {
             seed,
             plan: BTreeMap::new(),
             sequence: 0,
-            fault: 0,
+            fault_number: 0,
             random: Random::new(seed, Stream::Faults),
             moments: Random::new(seed, Stream::Moments),
             drawn: BTreeMap::new(),
             families: plan.families.clone(),
             armed: Vec::new(),
-            aim: plan.aim,
-            target: plan.target,
-            sequels: plan.sequels,
+            timed_share: plan.timed_share,
+            target_moment: plan.target_moment,
+            follow_up_share: plan.follow_up_share,
             has_drill: plan.drill.is_some(),
             restarts: plan.restarts,
             heals: plan.heals,
-            permanent: plan.permanent,
+            has_permanent_losses: plan.has_permanent_losses,
             lower_boots: plan.lower_boots,
             delay: plan.world.delay,
-            seeds: plan.conditions.seeds,
-            busy: 0,
+            seed_nodes: plan.conditions.seed_nodes,
+            busy_until: 0,
             encoding: 0,
             pause_bound: plan.pause_bound(),
-            overlong: plan.conditions.overlong,
+            has_overlong_stalls: plan.conditions.has_overlong_stalls,
             steps: plan.steps.iter().map(|(at, _)| *at).collect(),
-            requests: Requests::new(plan, Requests::OF_HAZARDS),
+            requests: Requests::new(plan, Requests::FIRST_HAZARD_NUMBER),
             lost: plan.lost.clone(),
         };
         for (at, fault, act) in plan.script.iter().cloned() {
-            chaos.fault = fault;
+            chaos.fault_number = fault;
             chaos.at(at, act);
         }
         // A script boots its hosts itself.
         for host in (0..plan.world.nodes.len()).filter(|_| plan.script.is_empty()) {
-            chaos.fault += 1;
+            chaos.fault_number += 1;
             let mut at = chaos.random.log_between(1, 2_000_000);
-            if host + plan.late >= plan.world.nodes.len() {
+            if host + plan.late_nodes >= plan.world.nodes.len() {
                 at = chaos.random.between(1, plan.faults_until);
             }
             chaos.at(at, Act::Boot { host, lower: false });
@@ -137,8 +137,8 @@ impl Chaos {
             let at = 500_000 + chaos.random.wait(every);
             chaos.plan(at, Planned::Fire { family, aimed: None });
         }
-        plan.quiet.iter().for_each(|at| chaos.at(*at, Act::Quiet));
-        if plan.hub_before.is_some() {
+        plan.quiet_phases.iter().for_each(|at| chaos.at(*at, Act::Quiet));
+        if plan.initial_hub.is_some() {
             chaos.reconfigure(plan);
         }
         for (at, family) in plan.steps.iter().filter_map(|(at, family)| Some((*at, (*family)?))) {
@@ -153,7 +153,7 @@ impl Chaos {
     /// Schedules one shutdown of all nodes, after which they restart with other settings.
     fn reconfigure(&mut self, plan: &Plan) {
         self.random = Random::new(self.seed, Stream::Reconfigure);
-        self.fault += 1;
+        self.fault_number += 1;
         let at = self.random.between(plan.faults_until / 4, plan.faults_until);
         self.at(at, Act::Reconfigure);
         for host in 0..plan.world.nodes.len() {
@@ -164,7 +164,7 @@ impl Chaos {
 
     fn plan(&mut self, time: u64, planned: Planned) {
         self.sequence += 1;
-        self.plan.insert((time, self.sequence), (self.fault, planned));
+        self.plan.insert((time, self.sequence), (self.fault_number, planned));
     }
 
     fn at(&mut self, time: u64, act: Act) {
@@ -175,7 +175,7 @@ impl Chaos {
     pub(crate) fn postpone(&mut self, span: u64) {
         let planned = std::mem::take(&mut self.plan).into_iter();
         self.plan = planned.map(|((time, sequence), planned)| ((time + span, sequence), planned)).collect();
-        self.busy += span;
+        self.busy_until += span;
     }
 
     /// The time of the next fault.
@@ -185,17 +185,17 @@ impl Chaos {
 
     /// Schedules each waiting fault whose protocol step is among `moments`, the steps that have just occurred. The
     /// fault strikes the host on which the step occurred.
-    pub(crate) fn aim(&mut self, now: u64, moments: &[(HostId, Moment)]) {
+    pub(crate) fn on_moments(&mut self, now: u64, moments: &[(HostId, Moment)]) {
         for (host, moment) in moments {
             let Some(at) = self.armed.iter().position(|(_, awaited)| awaited == moment) else { continue };
             let (family, _) = self.armed.swap_remove(at);
-            let after = self.moments.log_between(1, moment.lasts());
+            let after = self.moments.log_between(1, moment.fault_window());
             self.plan(now + after, Planned::Fire { family, aimed: Some(*host) });
         }
     }
 
     /// Whether a fault is waiting for a protocol step to occur.
-    pub(crate) fn waits(&self) -> bool {
+    pub(crate) fn awaits_moment(&self) -> bool {
         !self.armed.is_empty()
     }
 
@@ -210,9 +210,9 @@ impl Chaos {
                 }
                 Some(Decision { at: time, fault, act })
             }
-            Planned::StallAtLeaseExpiry { host, sooner } => {
-                self.fault = fault;
-                self.stall_at_lease_expiry(world, time, host, sooner);
+            Planned::StallAtLeaseExpiry { host, lead_time } => {
+                self.fault_number = fault;
+                self.stall_at_lease_expiry(world, time, host, lead_time);
                 None
             }
             Planned::Fire { family, aimed } => {
@@ -233,13 +233,13 @@ impl Chaos {
                     self.await_moment(family, Moment::Receipt);
                 } else if aimed.is_none() && family == Family::Successor {
                     self.await_moment(family, Moment::Commit);
-                } else if let Some(moment) = self.target.filter(|_| aimed.is_none() && family != Family::Save) {
+                } else if let Some(moment) = self.target_moment.filter(|_| aimed.is_none() && family != Family::Save) {
                     self.await_moment(family, moment);
-                } else if aimed.is_none() && self.random.chance(self.aim) {
+                } else if aimed.is_none() && self.random.chance(self.timed_share) {
                     let moment = self.moments.pick(&Moment::ALL).unwrap_or(Moment::View);
                     self.armed.push((family, moment));
                 } else {
-                    self.fault += 1;
+                    self.fault_number += 1;
                     self.fire(world, time, family, aimed);
                 }
                 None
@@ -256,7 +256,7 @@ impl Chaos {
     }
 
     /// Draws the end of a fault that begins now. In a small run that is one of the next steps.
-    fn ends(&mut self, now: u64) -> u64 {
+    fn draw_end(&mut self, now: u64) -> u64 {
         let next: Vec<u64> = self.steps.iter().copied().filter(|at| *at > now).take(3).collect();
         if next.is_empty() {
             now + self.random.log_between(20_000, 15_000_000)
@@ -270,19 +270,19 @@ impl Chaos {
         let Some(host) = aimed.filter(|host| world.is_up(*host)).or_else(|| self.random.pick(&up)) else { return };
         let others: Vec<_> = (0..world.hosts.len()).filter(|other| *other != host).collect();
         let Some(peer) = self.random.pick(&others) else { return };
-        let until = self.ends(now);
+        let until = self.draw_end(now);
         if !matches!(family, Family::Save | Family::Relapse) {
-            self.plan_sequel(world, (now, until), [host, peer]);
+            self.plan_follow_up(world, (now, until), [host, peer]);
         }
         match family {
-            Family::Timed if now < self.busy && aimed.is_none() => {}
+            Family::Timed if now < self.busy_until && aimed.is_none() => {}
             Family::Successor => self.lose_successor(world, now, host, until),
-            Family::LookUps => self.restart_without_names(world, now, host, until),
+            Family::LookUps => self.restart_without_dns(world, now, host, until),
             Family::Isolate => self.isolate(world, now, host, until),
             Family::Forget => self.forget(world, now, [host, peer]),
             Family::Reset => self.at(now, Act::ResetSize { host, size: u32::try_from(others.len() + 1).unwrap_or(1) }),
-            Family::Uneven => self.uneven(world, now, host, until),
-            Family::Relapse => self.relapse(world, now, host, until),
+            Family::Uneven => self.slow_links_unevenly(world, now, host, until),
+            Family::Relapse => self.interrupt_recovery(world, now, host, until),
             Family::Lag => self.lag(world, now, [host, peer], until),
             Family::Hazard => self.hazard(world, now, [host, peer], until),
             Family::Backup => self.restore_backup(now, host, until),
@@ -296,11 +296,11 @@ impl Chaos {
                 self.restart(if at_once { now } else { until }, host);
             }
             Family::Pause => {
-                world.count(if self.overlong { "pause_too_long" } else { "pause" });
+                world.count(if self.has_overlong_stalls { "pause_too_long" } else { "pause" });
                 // Use at most a third of the bound, because two pauses may follow each other.
                 let span = match self.pause_bound {
                     Some(bound) => (until - now).min(bound / 3),
-                    None if self.overlong => self.random.log_between(5_000_000, 30_000_000),
+                    None if self.has_overlong_stalls => self.random.log_between(5_000_000, 30_000_000),
                     None => until - now,
                 };
                 self.at(now, Act::Pause { host, span });
@@ -314,9 +314,9 @@ impl Chaos {
                 self.cut_both(now, host, peer, until);
             }
             Family::Partition => self.partition(world, now, until),
-            Family::Graph => self.graph(world, now, until),
+            Family::Graph => self.cut_to_topology(world, now, until),
             Family::Flap => self.flap(world, now, host, peer),
-            Family::Swizzle => self.swizzle(world, now, until),
+            Family::Swizzle => self.stagger_cuts(world, now, until),
             Family::SlowLink => {
                 world.count("slow_link");
                 let factor = self.random.log_between(2, 500_000 / self.delay.max(1));
@@ -350,20 +350,20 @@ impl Chaos {
                     self.restart(now + back, host);
                 }
             }
-            Family::Midway => self.midway(world, now, host, until),
-            Family::Receipts => self.lose_receipt(world, now, host, until),
-            Family::Rotate => self.rotate(world, now),
+            Family::Midway => self.interrupt_transfer(world, now, host, until),
+            Family::Receipts => self.lose_handover_ack(world, now, host, until),
+            Family::Rotate => self.rotate_partitions(world, now),
             Family::Leader => self.lose_leader(world, now, until),
-            Family::Lease | Family::Detour if now < self.busy => {}
-            Family::Lease => self.use_up_lease(world, now),
-            Family::Detour => self.detour(world, now),
-            Family::Restart => self.restart_in_order(world, now, host),
-            Family::Rolling if now < self.busy => {}
+            Family::Lease | Family::Detour if now < self.busy_until => {}
+            Family::Lease => self.isolate_lease_holder(world, now),
+            Family::Detour => self.force_relaying(world, now),
+            Family::Restart => self.restart_gracefully(world, now, host),
+            Family::Rolling if now < self.busy_until => {}
             Family::Rolling => self.restart_all(world, now),
-            Family::Version if now < self.busy => self.other_version(now, host, until),
+            Family::Version if now < self.busy_until => self.other_version(now, host, until),
             Family::Version => self.upgrade(world, now, host, until),
-            Family::Hinge if now < self.busy => {}
-            Family::Hinge => self.hinge(world, now),
+            Family::Hinge if now < self.busy_until => {}
+            Family::Hinge => self.overlap_majorities(world, now),
             Family::Congest => {
                 let span = self.random.log_between(1_000, 3_000_000);
                 self.at(now, Act::Congest { from: host, to: peer, span });
@@ -398,7 +398,7 @@ impl Chaos {
 
     /// Splits the hosts into three groups and cuts off each in turn, just as the previous group returns. During such a
     /// swap only the third group knows the decisions of the last majority, and it may restart at that very moment.
-    fn rotate(&mut self, world: &mut World, now: u64) {
+    fn rotate_partitions(&mut self, world: &mut World, now: u64) {
         world.count("rotation");
         let mut parts = [0, 1, 2];
         self.random.shuffle(&mut parts);
@@ -422,7 +422,7 @@ impl Chaos {
     /// Forms two successive majorities that share exactly one host, the hinge. First one side is cut off, while the
     /// hinge and the other side continue and occasionally lose contact. Then the hinge restarts and joins the stale
     /// side, which missed all of that.
-    fn hinge(&mut self, world: &mut World, now: u64) {
+    fn overlap_majorities(&mut self, world: &mut World, now: u64) {
         world.count("hinge");
         let mut order: Vec<_> = (0..world.hosts.len()).collect();
         self.random.shuffle(&mut order);
@@ -446,13 +446,13 @@ impl Chaos {
             self.at(turns, Act::Crash { host: hinge, silent });
             self.restart(turns + back, hinge);
         }
-        self.busy = turns + until;
+        self.busy_until = turns + until;
         let fresh = |host| host != hinge && !stale.contains(&host);
         self.cut_pairs(world, turns, turns + until, |one, other| fresh(one) != fresh(other));
     }
 
     /// Cuts links to form a bridge, a ring or a star. The network stays connected, but some pairs have no direct link.
-    fn graph(&mut self, world: &mut World, now: u64, until: u64) {
+    fn cut_to_topology(&mut self, world: &mut World, now: u64, until: u64) {
         let hosts = world.hosts.len();
         let mut order: Vec<_> = (0..hosts).collect();
         self.random.shuffle(&mut order);
@@ -506,7 +506,7 @@ impl Chaos {
     }
 
     /// Cuts about half of all link directions, each at a random time, and restores them in another random order.
-    fn swizzle(&mut self, world: &mut World, now: u64, until: u64) {
+    fn stagger_cuts(&mut self, world: &mut World, now: u64, until: u64) {
         world.count("swizzle");
         for from in 0..world.hosts.len() {
             for to in 0..world.hosts.len() {
@@ -520,7 +520,7 @@ impl Chaos {
     }
 
     fn leave(&mut self, world: &mut World, now: u64, host: HostId, until: u64) {
-        if world.hosts[host].life.as_ref().is_none_or(|life| life.leaving.is_some()) {
+        if world.hosts[host].process.as_ref().is_none_or(|process| process.leaving.is_some()) {
             return;
         }
         let deadline = if self.random.coin() {
@@ -554,47 +554,47 @@ impl Chaos {
         // Two cases need all hosts in the core. Under leases, a node that lost its quorum state is readmitted only if
         // all nodes are present. The custom partition rule never forgets a lost node.
         let needs_all = world.config.bounds.lease > 0 || matches!(world.config.hub.partition, Partition::Custom(_));
-        let loses_none = self.has_drill || world.terms.contract.faults <= Faults::Remembered;
+        let loses_none = self.has_drill || world.contract_state.contract.faults <= Faults::Remembered;
         let whole = random.coin() || needs_all || loses_none;
-        let mut core: Vec<_> = (0..hosts).filter(|_| random.chance(800_000) || whole).collect();
-        if self.permanent && core.len() == hosts && hosts > 1 && !needs_all {
-            core.remove(random.below(hosts));
+        let mut survivors: Vec<_> = (0..hosts).filter(|_| random.chance(800_000) || whole).collect();
+        if self.has_permanent_losses && survivors.len() == hosts && hosts > 1 && !needs_all {
+            survivors.remove(random.below(hosts));
         }
-        let may_lose = |_: &_| !loses_none && (self.permanent || random.coin());
+        let may_lose = |_: &_| !loses_none && (self.has_permanent_losses || random.coin());
         if let Some((mut part, needed)) = serving_part(world).filter(may_lose) {
             let stay = random.between(needed as u64, part.len() as u64);
             while part.len() as u64 > stay {
                 part.remove(random.below(part.len()));
             }
-            core = part;
+            survivors = part;
         }
         // The malicious member is not among the hosts that must converge.
-        core.retain(|host| Some(*host) != world.insider && !self.lost.contains(host));
-        if core.is_empty() {
+        survivors.retain(|host| Some(*host) != world.insider && !self.lost.contains(host));
+        if survivors.is_empty() {
             let one = random.below(hosts);
-            core = vec![if Some(one) == world.insider { (one + 1) % hosts } else { one }];
+            survivors = vec![if Some(one) == world.insider { (one + 1) % hosts } else { one }];
         }
-        self.keep_seeds(world, &mut core, needs_all || loses_none, &mut random);
+        self.keep_seeds(world, &mut survivors, needs_all || loses_none, &mut random);
         let (mut crashed, mut silenced) = (Vec::new(), Vec::new());
-        for host in (0..hosts).filter(|host| !core.contains(host)) {
+        for host in (0..hosts).filter(|host| !survivors.contains(host)) {
             if random.coin() {
                 if random.coin() { silenced.push(host) } else { crashed.push(host) }
             }
         }
-        Act::Heal { core, crashed, silenced }
+        Act::Heal { core: survivors, crashed, silenced }
     }
 
-    /// Adjusts `core` so that its hosts can find each other. A starting host needs a seed node, but hosts that already
-    /// know each other do not.
-    fn keep_seeds(&self, world: &World, core: &mut Vec<HostId>, needs_all: bool, random: &mut Random) {
-        if self.seeds == 0 {
+    /// Adjusts `survivors` so that its hosts can find each other. A starting host needs a seed node, but hosts that
+    /// already know each other do not.
+    fn keep_seeds(&self, world: &World, survivors: &mut Vec<HostId>, needs_all: bool, random: &mut Random) {
+        if self.seed_nodes == 0 {
             return;
         }
-        let others: Vec<_> = core.iter().copied().filter(|host| *host >= self.seeds).collect();
+        let others: Vec<_> = survivors.iter().copied().filter(|host| *host >= self.seed_nodes).collect();
         if others.len() > 1 && !needs_all && random.coin() && world.can_meet(&others) {
-            *core = others;
-        } else if !world.can_meet(core) {
-            core.insert(0, 0);
+            *survivors = others;
+        } else if !world.can_meet(survivors) {
+            survivors.insert(0, 0);
         }
     }
 }

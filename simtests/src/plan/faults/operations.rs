@@ -12,9 +12,9 @@ impl Plan {
     /// addresses, and only a forget in every hub frees a name.
     pub(in crate::plan) fn allows(&self, family: Family) -> bool {
         match family {
-            Family::Forget => self.conditions.seeds == 0 && !self.neighbour,
+            Family::Forget => self.conditions.seed_nodes == 0 && !self.has_second_hub,
             Family::Reset => self.world.bounds.lease > 0,
-            Family::Backup => self.disks,
+            Family::Backup => self.has_disks,
             _ => true,
         }
     }
@@ -22,7 +22,9 @@ impl Plan {
     /// In some seeds operators forget nodes, reset the size or restore backups while the faults last.
     pub(in crate::plan) fn draw_operations(&mut self) {
         let mut random = Random::new(self.world.seed, Stream::Operations);
-        let keeps_to_few = self.calm || self.conditions.overlong || self.focus.is_some_and(Focus::keeps_to_its_faults);
+        let keeps_to_few = self.is_fault_free
+            || self.conditions.has_overlong_stalls
+            || self.focus.is_some_and(Focus::excludes_other_faults);
         for family in [Family::Forget, Family::Reset, Family::Backup] {
             let (on, every) = (random.chance(150_000), random.log_between(2 * SECOND, 20 * SECOND));
             if on && !keeps_to_few && self.insider.is_none() && self.allows(family) {

@@ -10,10 +10,10 @@ use crate::world::act::Act;
 
 /// The longest outage, in microseconds. This cap keeps runs short even if a handover timeout such as `state_ttl` is
 /// minutes long.
-const LONGEST: u64 = 30 * SECOND;
+const MAX_OUTAGE: u64 = 30 * SECOND;
 
 /// How long a cluster gets to recover after an outage that is short enough for it to tolerate, in microseconds.
-const REST: u64 = 5 * SECOND;
+const RECOVERY_TIME: u64 = 5 * SECOND;
 
 /// A cut or a stall, to be turned into timed actions.
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +30,7 @@ pub(crate) struct Outage {
 impl Outage {
     /// Returns the timed actions of this outage. It affects a randomly chosen target: one node, one direction of a
     /// node's links, a part of the cluster, or the whole network.
-    pub(crate) fn any(self, world: &mut World, random: &mut Random) -> Vec<(u64, Act)> {
+    pub(crate) fn draw_acts(self, world: &mut World, random: &mut Random) -> Vec<(u64, Act)> {
         let Self { host, from, until, .. } = self;
         let span = until - from;
         match random.below(8) {
@@ -51,12 +51,12 @@ impl Outage {
                 let side: Vec<bool> = world.hosts.iter().map(|_| random.coin()).collect();
                 self.cut(world, |one, other| side[one] != side[other])
             }
-            _ => self.of_network(world, random),
+            _ => self.cut_all_links(world, random),
         }
     }
 
     /// Cuts all links. In half of the cases they return one by one.
-    pub(crate) fn of_network(self, world: &mut World, random: &mut Random) -> Vec<(u64, Act)> {
+    pub(crate) fn cut_all_links(self, world: &mut World, random: &mut Random) -> Vec<(u64, Act)> {
         let spread = if random.coin() { random.log_between(1_000, (self.until - self.from) / 2) } else { 0 };
         world.count(if spread > 0 { "outage_ends_link_by_link" } else { "outage" });
         let mut acts = Vec::new();
@@ -91,7 +91,7 @@ pub(crate) fn around_a_timeout(world: &World, random: &mut Random) -> u64 {
         timeouts.extend([hub.lease / 3, hub.lease * 2 / 3, hub.lease, hub.lease + hub.stop_timeout]);
         timeouts.extend([fence, fence + hub.barrier_timeout]);
     }
-    for way in custom::ways(hub) {
+    for way in custom::migration_modes(hub) {
         match way {
             Migration::ColdSwap { handover: true, state_ttl, .. } => timeouts.push(state_ttl),
             Migration::HotSwap { handover: true, child_migration_timeout, retention, .. } => {
@@ -100,14 +100,14 @@ pub(crate) fn around_a_timeout(world: &World, random: &mut Random) -> u64 {
             _ => {}
         }
     }
-    let timeout = random.pick(&timeouts).map_or(SECOND, micros).clamp(2_000, LONGEST);
+    let timeout = random.pick(&timeouts).map_or(SECOND, micros).clamp(2_000, MAX_OUTAGE);
     let off = random.log_between(timeout / 200, timeout / 4);
     if random.coin() { timeout + off } else { timeout - off }
 }
 
 /// Draws the duration of an outage that a quorum must tolerate without stopping children, usually close to the longest
 /// such duration. Returns `None` if the timeouts tolerate no outage.
-pub(crate) fn short_enough(world: &World, random: &mut Random) -> Option<u64> {
+pub(crate) fn draw_tolerated_duration(world: &World, random: &mut Random) -> Option<u64> {
     let most = world.config.bounds.rides_out;
     (most > 2_000).then(|| most - random.log_between(most / 200, most / 2))
 }
@@ -115,14 +115,14 @@ pub(crate) fn short_enough(world: &World, random: &mut Random) -> Option<u64> {
 impl Chaos {
     /// Schedules a cut or stall that lasts about as long as a timeout, and lets the cluster recover before the next.
     pub(super) fn timed_outage(&mut self, world: &mut World, now: u64, host: HostId) {
-        let short = short_enough(world, &mut self.random).filter(|_| self.random.chance(400_000));
+        let short = draw_tolerated_duration(world, &mut self.random).filter(|_| self.random.chance(400_000));
         let until = now + short.unwrap_or_else(|| around_a_timeout(world, &mut self.random));
         // Use at most a third of the bound, because another pause may follow this one.
         let longest_stall = self.pause_bound.map_or(u64::MAX, |bound| bound / 3);
         let outage = Outage { host, from: now, until, longest_stall };
-        for (at, act) in outage.any(world, &mut self.random) {
+        for (at, act) in outage.draw_acts(world, &mut self.random) {
             self.at(at, act);
         }
-        self.busy = self.busy.max(until + if short.is_some() { REST } else { 2 * REST });
+        self.busy_until = self.busy_until.max(until + if short.is_some() { RECOVERY_TIME } else { 2 * RECOVERY_TIME });
     }
 }

@@ -4,7 +4,7 @@ use super::Chaos;
 use crate::base::HostId;
 use crate::world::World;
 use crate::world::act::Act;
-use crate::world::contract::AMPLE;
+use crate::world::contract::MIN_PLANNED_TIMEOUT;
 
 impl Chaos {
     /// Has the hosts leave gracefully and restart, one by one. The next host leaves either when the previous one
@@ -14,16 +14,16 @@ impl Chaos {
         if self.random.coin() {
             let deadline = self.random.between(1_000_000, 15_000_000);
             let setting = self.random.coin().then(|| self.random.below(5) as u8);
-            self.busy = now + order.len() as u64 * 4_000_000;
+            self.busy_until = now + order.len() as u64 * 4_000_000;
             return self.at(now, Act::RollOut { order, deadline, setting });
         }
         world.count("rolling_restart");
-        self.busy = self.roll(now, &order, |host| Act::Boot { host, lower: false });
+        self.busy_until = self.roll(now, &order, |host| Act::Boot { host, lower: false });
     }
 
     /// Restarts one host or several as an orchestrator does, with time enough to leave.
-    pub(super) fn restart_in_order(&mut self, world: &World, now: u64, host: HostId) {
-        let deadline = 3 * AMPLE;
+    pub(super) fn restart_gracefully(&mut self, world: &World, now: u64, host: HostId) {
+        let deadline = 3 * MIN_PLANNED_TIMEOUT;
         let leave = match self.random.below(4) {
             0 => Act::RollOut { order: self.shuffled_hosts(world), deadline, setting: None },
             1 => Act::Leave { host, deadline, hub_only: self.random.coin() },
@@ -31,7 +31,7 @@ impl Chaos {
         };
         self.at(now, leave);
         // A host ignores a boot while its process runs.
-        for latest in [AMPLE / 2, deadline] {
+        for latest in [MIN_PLANNED_TIMEOUT / 2, deadline] {
             let back = now + self.random.log_between(latest / 100, latest);
             self.restart(back, host);
         }
@@ -39,7 +39,7 @@ impl Chaos {
 
     /// Restarts a host whose name look-ups fail until `until`. Usually its peers cannot reach it either, as if it had a
     /// new address.
-    pub(super) fn restart_without_names(&mut self, world: &World, now: u64, host: HostId, until: u64) {
+    pub(super) fn restart_without_dns(&mut self, world: &World, now: u64, host: HostId, until: u64) {
         let until = until.max(now + self.random.between(1_000_000, 6_000_000));
         self.at(now, Act::Crash { host, silent: false });
         self.at(now, Act::LoseNameServer { host, span: until - now });
@@ -62,11 +62,11 @@ impl Chaos {
         if self.random.coin() {
             order.truncate(self.random.between(1, order.len() as u64) as usize);
         }
-        self.busy = self.roll(now, &order, |host| Act::Upgrade { host, encoding: next });
+        self.busy_until = self.roll(now, &order, |host| Act::Upgrade { host, encoding: next });
         if order.len() == world.hosts.len() {
             self.encoding = next;
         } else {
-            self.busy = self.roll(self.busy, &order, |host| Act::Upgrade { host, encoding: former });
+            self.busy_until = self.roll(self.busy_until, &order, |host| Act::Upgrade { host, encoding: former });
         }
     }
 

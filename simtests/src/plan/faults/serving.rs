@@ -11,10 +11,10 @@ use crate::world::World;
 /// remaining hosts may be lost for good.
 pub(crate) fn serving_part(world: &World) -> Option<(Vec<HostId>, usize)> {
     let serves = |host: &HostId| {
-        let goes_on = world.hosts[*host].life.as_ref().is_some_and(|life| life.leaving.is_none());
+        let goes_on = world.hosts[*host].process.as_ref().is_some_and(|process| process.leaving.is_none());
         // Exclude a stalled host: it may have unread messages which show that the cluster has grown.
-        let reads = !world.watch.truth.hosts[*host].stalled;
-        let hub = world.hub(*host).filter(|_| goes_on && reads && !world.is_odd(*host))?;
+        let reads = !world.observer.truth.hosts[*host].stalled;
+        let hub = world.hub(*host).filter(|_| goes_on && reads && !world.needs_restart(*host))?;
         (hub.phase() == Phase::Ready && !hub.is_locked()).then_some(hub)
     };
     (0..world.hosts.len()).find_map(|host| {

@@ -8,7 +8,7 @@ use super::{Chaos, around_a_timeout};
 use crate::base::HostId;
 use crate::base::random::Random;
 use crate::plan::strategies;
-use crate::plan::strategies::{Frame, Wanted};
+use crate::plan::strategies::{RunFacts, Wanted};
 use crate::world::World;
 use crate::world::act::Act;
 
@@ -30,9 +30,9 @@ impl Chaos {
             }
         }
         match way {
-            0 if now >= self.busy => {
+            0 if now >= self.busy_until => {
                 let deadline = self.random.between(1_000_000, 15_000_000);
-                self.busy = now + order.len() as u64 * 4_000_000;
+                self.busy_until = now + order.len() as u64 * 4_000_000;
                 self.at(now, Act::RollOut { order, deadline, setting: None });
             }
             0..=2 => {
@@ -68,8 +68,8 @@ pub(crate) fn other_settings(world: &World, random: &mut Random) -> Vec<(String,
     let base = &world.config.hub;
     let mut other = base.clone();
     if !random.chance(250_000) {
-        let frame = Frame { nodes: world.config.nodes.len(), sync_interval: base.synchronization.sync_interval() };
-        if strategies::draw(&mut other, random.any(), &Wanted::default(), frame).is_err() {
+        let frame = RunFacts { nodes: world.config.nodes.len(), sync_interval: base.synchronization.sync_interval() };
+        if strategies::draw(&mut other, random.next_u64(), &Wanted::default(), frame).is_err() {
             return Vec::new();
         }
         other.lease = Duration::from_millis(random.between(2_000, 4_000));

@@ -9,15 +9,15 @@ use crate::world::World;
 use crate::world::act::Act;
 
 /// The longest delay of a frame, in microseconds. The failure detector bears that much.
-const SLOWEST: u64 = 2 * SECOND / 5;
+const MAX_DELAY: u64 = 2 * SECOND / 5;
 
 impl Chaos {
     /// Slows half of all directions down, and cuts or congests a few. Requests then build up backlogs.
-    pub(super) fn uneven(&mut self, world: &mut World, now: u64, host: HostId, until: u64) {
+    pub(super) fn slow_links_unevenly(&mut self, world: &mut World, now: u64, host: HostId, until: u64) {
         world.count("uneven_links");
         let hosts = world.hosts.len();
         for (from, to) in (0..hosts * hosts).map(|link| (link / hosts, link % hosts)).filter(|(from, to)| from != to) {
-            let span = self.random.log_between(SLOWEST / 40, SLOWEST);
+            let span = self.random.log_between(MAX_DELAY / 40, MAX_DELAY);
             match self.random.below(20) {
                 0 => self.cut_both(now, from, to, until),
                 1 => self.at(now, Act::Congest { from, to, span: 4 * span }),
@@ -33,10 +33,10 @@ impl Chaos {
             let act = match self.random.below(5) {
                 0 => self.requests.start(asked, child..CHILDREN),
                 1 => Requests::stop(asked, child..=child),
-                2 => Requests::fetch(asked, child),
+                2 => Requests::migrate(asked, child),
                 _ => self.requests.call(host, child % 2),
             };
-            let at = now + self.random.between(0, 4 * SLOWEST);
+            let at = now + self.random.between(0, 4 * MAX_DELAY);
             self.at(at, act);
         }
     }

@@ -56,10 +56,11 @@ fn pins_and_generations_never_fall() {
         let assignment = Assignment { version, by: node_name(0), nodes: Vec::new(), is_preference: true };
         let pin = WireAssign { id: child_id(1), dot: WireDot { origin: 0, counter: 1 }, assignment };
         trace.send(0, 1, listing(Vec::new(), vec![pin]));
-        let (config, position, told, answer, attributes, memory, known) = Default::default();
+        let (config, position, sender_position, answer, attributes, memory, known) = Default::default();
         let terms = WireTerms { generation: Some(version), ..WireTerms::default() };
         let (phase, minted) = (Phase::Ready, Boot(1));
-        let hello = Hello { config, terms, phase, minted, position, told, answer, attributes, memory, known };
+        let hello =
+            Hello { config, terms, phase, minted, position, told: sender_position, answer, attributes, memory, known };
         trace.send(0, 1, HubMessage::Hello(Box::new(hello)));
         assert_eq!([trace.has_fired("PIN"), trace.has_fired("GENERATION")], [fires; 2]);
     }

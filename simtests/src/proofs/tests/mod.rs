@@ -150,7 +150,7 @@ fn vote_must_be_on_the_disk() {
         let mut trace = Trace::new();
         trace.truth.saves_states = true;
         let saved = Known { ballot: 1, ..Known::default() };
-        trace.see(&Seen::Promised { host: 0, promises: Some((saved, &[member(1)])) });
+        trace.see(&Seen::StatePersisted { host: 0, promises: Some((saved, &[member(1)])) });
         let (standing, known) = (Standing::Counted, Known { epoch, ballot, ..saved });
         trace.send(0, to, HubMessage::LeaseGrant { round: 1, granted: true, mark: 0, standing, known });
         assert_eq!(trace.has_fired("VOTE"), fires);
@@ -361,11 +361,15 @@ fn promotion_waits_for_all_marks_of_the_epoch() {
 
 #[test]
 fn answer_lists_names_if_the_digests_differ() {
-    for (lives, lists, fires) in [(1, false, false), (2, true, false), (2, false, true)] {
+    for (incarnations, lists, fires) in [(1, false, false), (2, true, false), (2, false, true)] {
         let mut trace = Trace::new();
         trace.receive(0, 1, HubMessage::Pull { round: 1, root: 0, lives: 1 });
         let names = Vec::from_iter(lists.then(|| WireLife { member: member(0), mints: Boot(1), forgotten: false }));
-        trace.send(0, 1, HubMessage::Same { round: 1, context: WireContext { lives, names, seen: Vec::new() } });
+        trace.send(
+            0,
+            1,
+            HubMessage::Same { round: 1, context: WireContext { lives: incarnations, names, seen: Vec::new() } },
+        );
         assert_eq!(trace.has_fired("NAMES"), fires);
     }
 }

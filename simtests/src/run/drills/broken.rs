@@ -14,7 +14,7 @@ use crate::world::breakage::Breakage;
 
 impl Run {
     pub(super) fn break_children(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
-        if self.world.steered {
+        if self.world.has_lasting_steering {
             self.end_steering(hosts);
         }
         self.settle(hosts)?;
@@ -24,7 +24,7 @@ impl Run {
         let free = hub.registry().iter().filter(|(_, row)| row.spec.as_deref().is_some_and(is_free));
         let free: Vec<ChildId> = free.map(|(id, _)| id.clone()).collect();
         if free.is_empty() || hub.copies() >= hosts.len() || hub.steering().paused {
-            return self.goes_on();
+            return self.ok_so_far();
         }
         for part in [Self::break_in_place, Self::return_broken, Self::break_everywhere] {
             let id = free[random.between(0, free.len() as u64 - 1) as usize].clone();
@@ -32,13 +32,14 @@ impl Run {
             let mut hosts = hosts.to_vec();
             hosts.sort_by_key(|other| *other != host);
             part(self, &id, &hosts, random)?;
-            self.world.breakages.of.clear();
+            self.world.breakages.broken.clear();
             self.settle(&hosts)?;
         }
-        self.goes_on()
+        self.ok_so_far()
     }
 
-    /// The child must leave the first host, for a reason that all nodes can give, and stay away when that host restarts.
+    /// The child must leave the first host, for a reason that all nodes can give, and stay away when that host
+    /// restarts.
     fn break_in_place(&mut self, id: &ChildId, hosts: &[HostId], random: &mut Random) -> Option<()> {
         let (host, copies) = (hosts[0], self.serving(id).len());
         self.world.break_child(host, id, random.pick(&[Breakage::Start, Breakage::Exit])?);
@@ -50,22 +51,23 @@ impl Run {
             let rule = self.world.hub(*at).and_then(|hub| hub.explain(id).ok()).map(|why| why.rule);
             matches!(rule, Some(Rule::Avoiding { avoided, .. }) if avoided.iter().any(|(node, _)| *node == node_name(host)))
         };
-        let lacks = hosts.iter().find(|at| !explains(at)).map(|at| format!("n{} does not say why {id} moved", at + 1));
-        self.expect(host, "a child that fails on one host", lacks)?;
+        let problem =
+            hosts.iter().find(|at| !explains(at)).map(|at| format!("n{} does not say why {id} moved", at + 1));
+        self.expect(host, "a child that fails on one host", problem)?;
         let since = self.world.now;
         self.restart_one(hosts, random)?;
-        self.stays_off(id, hosts, since)
+        self.check_not_restarted(id, hosts, since)
     }
 
     /// The first host goes down, and returns knowing that it cannot run the child.
     fn return_broken(&mut self, id: &ChildId, hosts: &[HostId], random: &mut Random) -> Option<()> {
-        self.end(hosts[0], random)?;
-        self.pass(random.log_between(1_000, 20 * SECOND))?;
+        self.leave_or_crash(hosts[0], random)?;
+        self.advance(random.log_between(1_000, 20 * SECOND))?;
         let since = self.world.now;
-        self.world.breakages.of.insert((hosts[0], id.clone()), Breakage::Precondition);
+        self.world.breakages.broken.insert((hosts[0], id.clone()), Breakage::Precondition);
         self.world.boot(hosts[0], false);
         self.await_ready(hosts, "the return of a broken host")?;
-        self.stays_off(id, hosts, since)
+        self.check_not_restarted(id, hosts, since)
     }
 
     /// The child must keep trying, and find the one host that is repaired.
@@ -73,14 +75,14 @@ impl Run {
         for host in hosts {
             self.world.break_child(*host, id, random.pick(&[Breakage::Start, Breakage::Exit])?);
         }
-        self.pass(random.log_between(SECOND / 10, 10 * SECOND))?;
+        self.advance(random.log_between(SECOND / 10, 10 * SECOND))?;
         let repaired = random.pick(hosts)?;
-        self.world.breakages.of.remove(&(repaired, id.clone()));
+        self.world.breakages.broken.remove(&(repaired, id.clone()));
         self.await_serving(id, hosts, "a child that fails on all hosts but one", |on| on.contains(&repaired))
     }
 
     fn serving(&self, id: &ChildId) -> Vec<HostId> {
-        let truth = &self.world.watch.truth;
+        let truth = &self.world.observer.truth;
         truth.live(id).iter().filter(|key| truth.instances[*key].serves()).map(|key| key.0).collect()
     }
 
@@ -88,37 +90,41 @@ impl Run {
         &mut self,
         id: &ChildId,
         hosts: &[HostId],
-        what: &'static str,
+        description: &'static str,
         is_right: impl Fn(&[HostId]) -> bool,
     ) -> Option<()> {
         // Each attempt on each host may have to wait for a whole restart window.
-        let attempts = hosts.len() as u64 * u64::from(self.world.breakages.limit.unwrap_or(1));
+        let attempts = hosts.len() as u64 * u64::from(self.world.breakages.max_failures.unwrap_or(1));
         let within = self.converges_within(hosts) + attempts * self.bounds().restart_window;
-        self.pass_until(within, |run| is_right(&run.serving(id)))?;
+        self.advance_until(within, |run| is_right(&run.serving(id)))?;
         let on = self.serving(id);
         let nodes: Vec<_> = on.iter().copied().map(node_name).collect();
-        self.expect(hosts[0], what, (!is_right(&on)).then(|| format!("{id} serves on {nodes:?} after {within} us")))
+        self.expect(
+            hosts[0],
+            description,
+            (!is_right(&on)).then(|| format!("{id} serves on {nodes:?} after {within} us")),
+        )
     }
 
     /// Lets the cluster converge, and checks that the first host has not started the child since then.
-    fn stays_off(&mut self, id: &ChildId, hosts: &[HostId], since: u64) -> Option<()> {
+    fn check_not_restarted(&mut self, id: &ChildId, hosts: &[HostId], since: u64) -> Option<()> {
         self.settle(hosts)?;
         // An autonomous node starts children before it has met all members.
         if self.bounds().autonomous {
             return Some(());
         }
-        let mut instances = self.world.watch.truth.instances.iter();
-        let tried = instances.find(|(key, it)| key.0 == hosts[0] && it.id == *id && it.asked > since);
-        let lacks = tried.map(|(_, instance)| format!("{id} is started there, as {}", instance.pid));
-        self.expect(hosts[0], "the return of a broken host", lacks)
+        let mut instances = self.world.observer.truth.instances.iter();
+        let tried = instances.find(|(key, it)| key.0 == hosts[0] && it.id == *id && it.ordered_at > since);
+        let problem = tried.map(|(_, instance)| format!("{id} is started there, as {}", instance.pid));
+        self.expect(hosts[0], "the return of a broken host", problem)
     }
 
     fn settle(&mut self, hosts: &[HostId]) -> Option<()> {
-        let mut core = hosts.to_vec();
-        core.sort_unstable();
-        self.agree(&core);
-        self.goes_on()?;
-        self.world.tell(&Seen::Healed { core: &core });
+        let mut survivors = hosts.to_vec();
+        survivors.sort_unstable();
+        self.agree(&survivors);
+        self.ok_so_far()?;
+        self.world.notify_oracles(&Seen::Healed { survivors: &survivors });
         Some(())
     }
 }

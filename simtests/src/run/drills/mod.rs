@@ -16,7 +16,7 @@ use process_hub_core::request::{StartOutcome, Status};
 
 use super::join::NEW_CHILD;
 use super::trial::TRIAL_TIMEOUT;
-use super::{PROBE, Run};
+use super::{PROBE_INTERVAL, Run};
 use crate::base::random::{Random, Stream};
 use crate::base::{HostId, micros};
 use crate::oracles::seen::Seen;
@@ -24,27 +24,28 @@ use crate::plan::drill::Drill;
 
 impl Run {
     /// The run's drill, unless it no longer fits the cluster after the faults.
-    pub(super) fn fitting_drill(&self, core: &[HostId]) -> Option<Drill> {
-        let is_whole = core.len() == self.world.hosts.len() && core.len() > 2 && self.world.can_rejoin(core);
-        let serves = core.iter().all(|host| self.world.hub(*host).is_some_and(|hub| !hub.is_locked()));
+    pub(super) fn fitting_drill(&self, survivors: &[HostId]) -> Option<Drill> {
+        let is_whole =
+            survivors.len() == self.world.hosts.len() && survivors.len() > 2 && self.world.can_rejoin(survivors);
+        let serves = survivors.iter().all(|host| self.world.hub(*host).is_some_and(|hub| !hub.is_locked()));
         let fits = |drill: &Drill| drill.fits(self.world.hub_in_effect(), &self.bounds(), self.setup.disks);
         self.setup.drill.filter(|drill| is_whole && serves && fits(drill) && !self.is_over())
     }
 
-    pub(super) fn drill(&mut self, drill: Drill, core: &[HostId]) {
+    pub(super) fn drill(&mut self, drill: Drill, survivors: &[HostId]) {
         self.world.count(drill.counter());
         let random = &mut Random::new(self.setup.seed, Stream::DrillSteps);
         // From here on each disk holds its node's latest state, as with the real driver on a healthy machine.
         self.world.disks_lag = false;
-        self.world.tell(&Seen::Healed { core });
-        self.wait_until_idle(core);
-        self.start_some(core, random);
-        let mut hosts = core.to_vec();
+        self.world.notify_oracles(&Seen::Healed { survivors });
+        self.wait_until_idle(survivors);
+        self.start_some(survivors, random);
+        let mut hosts = survivors.to_vec();
         random.shuffle(&mut hosts);
-        let declared = self.declared_at(core[0]);
+        let declared = self.declared_at(survivors[0]);
         // Each drill updates `hosts` to the hosts that must converge afterwards.
         let done = match drill {
-            Drill::ShortCuts => self.cut_shortly(&hosts, random),
+            Drill::ShortCuts => self.cut_briefly(&hosts, random),
             Drill::Outage => self.lose_network(&hosts, random),
             Drill::Visitor => self.receive_visitor(&mut hosts, random),
             Drill::Rename => self.rename(&mut hosts, random),
@@ -61,25 +62,25 @@ impl Run {
             return;
         }
         hosts.sort_unstable();
-        self.recovers(&hosts, random);
+        self.check_recovery(&hosts, random);
         let left = self.declared_at(hosts[0]);
         let lost = declared.iter().find(|id| !left.contains(id));
         self.expect(hosts[0], "a drill", lost.map(|id| format!("child {id} is no longer declared")));
     }
 
     /// Starts a few children, because the random callers may have stopped all the others.
-    fn start_some(&mut self, core: &[HostId], random: &mut Random) {
+    fn start_some(&mut self, survivors: &[HostId], random: &mut Random) {
         for _ in 0..random.between(2, 6) {
-            self.asked += 1;
-            let start = self.start_of(NEW_CHILD + self.asked, core[0], core, TRIAL_TIMEOUT);
-            self.answered(
-                core[0],
+            self.trial_starts += 1;
+            let start = self.start_request(NEW_CHILD + self.trial_starts, survivors[0], survivors, TRIAL_TIMEOUT);
+            self.expect_reply(
+                survivors[0],
                 "a start",
                 start,
                 |reply| matches!(reply, Reply::Start(Ok(StartOutcome::Done(result))) if result.status == Status::Ok),
             );
         }
-        self.pass(PROBE);
+        self.advance(PROBE_INTERVAL);
     }
 
     fn declared_at(&self, host: HostId) -> Vec<ChildId> {
@@ -88,34 +89,35 @@ impl Run {
     }
 
     /// `None` once the run has failed. The steps of a drill return this, so that `?` skips the rest.
-    pub(super) fn goes_on(&self) -> Option<()> {
+    pub(super) fn ok_so_far(&self) -> Option<()> {
         (!self.is_over()).then_some(())
     }
 
-    /// Reports the outcome of a check to the oracles. `lacks` describes the problem, or is `None` if the check passed.
-    pub(super) fn expect(&mut self, host: HostId, what: &'static str, lacks: Option<String>) -> Option<()> {
-        self.goes_on()?;
-        self.world.tell(&Seen::Asked { host, what, lacks: lacks.as_deref() });
-        self.goes_on()
+    /// Reports the outcome of a check to the oracles. `problem` describes the problem, or is `None` if the check
+    /// passed.
+    pub(super) fn expect(&mut self, host: HostId, description: &'static str, problem: Option<String>) -> Option<()> {
+        self.ok_so_far()?;
+        self.world.notify_oracles(&Seen::TrialRequest { host, description, problem: problem.as_deref() });
+        self.ok_so_far()
     }
 
     /// Lets `span` microseconds pass, while the oracles check their time limits.
-    pub(super) fn pass(&mut self, span: u64) -> Option<()> {
-        self.pass_until(span, |_| false)
+    pub(super) fn advance(&mut self, span: u64) -> Option<()> {
+        self.advance_until(span, |_| false)
     }
 
-    /// Like [`Self::pass`], but ends as soon as `is_done`.
-    pub(super) fn pass_until(&mut self, span: u64, is_done: impl Fn(&Run) -> bool) -> Option<()> {
+    /// Like [`Self::advance`], but ends as soon as `is_done`.
+    pub(super) fn advance_until(&mut self, span: u64, is_done: impl Fn(&Run) -> bool) -> Option<()> {
         let until = self.world.now + span;
         while self.world.now < until && !is_done(self) && !self.is_over() {
-            self.run_until((self.world.now + PROBE).min(until));
-            self.world.tell(&Seen::Probe);
+            self.run_until((self.world.now + PROBE_INTERVAL).min(until));
+            self.world.notify_oracles(&Seen::Probe);
         }
-        self.goes_on()
+        self.ok_so_far()
     }
 
     /// Waits until all `hosts` are ready, have the same view of the members, and have nothing left to do.
-    fn await_ready(&mut self, hosts: &[HostId], what: &'static str) -> Option<()> {
+    fn await_ready(&mut self, hosts: &[HostId], description: &'static str) -> Option<()> {
         let busy = |run: &Run| {
             let rests = |host: &HostId| {
                 let hub = run.world.hub(*host);
@@ -123,12 +125,12 @@ impl Run {
             };
             hosts.iter().copied().find(|host| !rests(host))
         };
-        self.pass_until(self.converges_within(hosts), |run| busy(run).is_none())?;
-        let lacks = busy(self).map(|host| {
+        self.advance_until(self.converges_within(hosts), |run| busy(run).is_none())?;
+        let problem = busy(self).map(|host| {
             let state = self.world.hub(host).map(|hub| (hub.readiness(), hub.view()));
             format!("n{} is not ready, or not at rest: {state:?}", host + 1)
         });
-        self.expect(hosts[0], what, lacks)
+        self.expect(hosts[0], description, problem)
     }
 
     /// Has a node leave, and waits until its process has ended.
@@ -139,23 +141,23 @@ impl Run {
 
     fn await_exit(&mut self, host: HostId, deadline: u64) -> Option<()> {
         let within = deadline + self.bounds().stop + self.bounds().slack;
-        self.pass_until(within, |run| !run.world.is_up(host))?;
+        self.advance_until(within, |run| !run.world.is_up(host))?;
         self.expect(host, "a leave", self.world.is_up(host).then(|| "the node is still there".to_owned()))
     }
 
     /// Ends a node's process, by either a graceful leave or a crash.
-    fn end(&mut self, host: HostId, random: &mut Random) -> Option<()> {
+    fn leave_or_crash(&mut self, host: HostId, random: &mut Random) -> Option<()> {
         if random.coin() {
             return self.leave(host, Duration::from_secs(5));
         }
         self.world.crash(host, random.chance(250_000));
-        self.goes_on()
+        self.ok_so_far()
     }
 
     /// Restarts the first of `hosts`, and waits until all are ready.
     fn restart_one(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
-        self.end(hosts[0], random)?;
-        self.pass(random.log_between(1_000, 3_000_000))?;
+        self.leave_or_crash(hosts[0], random)?;
+        self.advance(random.log_between(1_000, 3_000_000))?;
         self.world.boot(hosts[0], false);
         self.await_ready(hosts, "a restart")
     }
@@ -167,7 +169,7 @@ impl Run {
 
     /// How many nodes the hub needs in order to serve when it has known `names` different nodes, assuming that no
     /// operator resets the cluster size.
-    fn needed_of(&self, names: usize) -> usize {
+    fn quorum_for(&self, names: usize) -> usize {
         let size = u32::try_from(if self.tracks_size() { names } else { self.setup.nodes }).unwrap_or(u32::MAX);
         grants(&self.world.hub_in_effect().partition, size).map_or(1, |needed| needed as usize)
     }

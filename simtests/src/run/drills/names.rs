@@ -39,7 +39,7 @@ impl Run {
     /// Retires up to three nodes, as long as enough remain for the quorum to survive a restart.
     pub(super) fn retire_nodes(&mut self, hosts: &mut Vec<HostId>, random: &mut Random) -> Option<()> {
         for _ in 0..random.between(1, 3) {
-            if hosts.len() - 1 <= self.needed_of(hosts.len() - 1) {
+            if hosts.len() - 1 <= self.quorum_for(hosts.len() - 1) {
                 break;
             }
             let old = hosts.pop()?;
@@ -52,7 +52,7 @@ impl Run {
     }
 
     pub(super) fn reset_to_survivors(&mut self, hosts: &mut Vec<HostId>, random: &mut Random) -> Option<()> {
-        let survivors = random.between(1, self.needed_of(hosts.len()) as u64 - 1) as usize;
+        let survivors = random.between(1, self.quorum_for(hosts.len()) as u64 - 1) as usize;
         let lost = hosts.split_off(survivors);
         for host in &lost {
             self.world.crash(*host, random.coin());
@@ -62,12 +62,12 @@ impl Run {
             let is_locked = |host: &HostId| run.world.hub(*host).is_some_and(|hub| hub.is_locked());
             hosts.iter().all(is_locked) && !run.world.counts_departed_member(hosts)
         };
-        self.pass_until(self.converges_within(hosts), has_noticed)?;
-        self.pass(random.log_between(SECOND, 10 * SECOND))?;
+        self.advance_until(self.converges_within(hosts), has_noticed)?;
+        self.advance(random.log_between(SECOND, 10 * SECOND))?;
         self.world.lower_quorum(survivors / 2 + 1);
         let reset =
             Request::ResetClusterSize { hub: self.world.hub_id().clone(), size: u32::try_from(survivors).ok()? };
-        self.answered(hosts[0], "a reset", reset, |reply| matches!(reply, Reply::Reset(Ok(()))));
+        self.expect_reply(hosts[0], "a reset", reset, |reply| matches!(reply, Reply::Reset(Ok(()))));
         self.await_ready(hosts, "a reset to the survivors")?;
         if self.tracks_size() && random.coin() {
             // Sometimes one of the lost machines is repaired and rejoins.
@@ -75,7 +75,7 @@ impl Run {
             self.world.boot(lost[0], false);
             self.await_ready(hosts, "the return of a lost node")?;
         }
-        if hosts.len() > 2 { self.restart_one(hosts, random) } else { self.goes_on() }
+        if hosts.len() > 2 { self.restart_one(hosts, random) } else { self.ok_so_far() }
     }
 
     fn add_node(&mut self, hosts: &mut Vec<HostId>) -> Option<()> {
@@ -92,22 +92,22 @@ impl Run {
             let mut sizes = hosts.iter().filter_map(|host| run.world.hub(*host)).map(|hub| hub.cluster_size() as usize);
             sizes.find(|size| run.tracks_size() && *size != hosts.len())
         };
-        self.pass_until(self.bounds().unlocks, |run| other_size(run).is_none())?;
-        let lacks = other_size(self).map(|size| format!("{} nodes count as {size}", hosts.len()));
-        self.expect(hosts[0], "a forget", lacks)?;
+        self.advance_until(self.bounds().unlocks, |run| other_size(run).is_none())?;
+        let problem = other_size(self).map(|size| format!("{} nodes count as {size}", hosts.len()));
+        self.expect(hosts[0], "a forget", problem)?;
         // Wait a little longer: the last step of forgetting a node must reach the disks. Also, if the cluster size is
         // fixed, the check above cannot show that the node has been forgotten.
-        self.pass(SECOND)
+        self.advance(SECOND)
     }
 
     /// Ends the node `old` for good, and has one of the `others` forget it.
     fn retire(&mut self, old: HostId, others: &[HostId], random: &mut Random) -> Option<()> {
-        self.end(old, random)?;
+        self.leave_or_crash(old, random)?;
         self.await_ready(others, "the end of a node")?;
-        self.world.lower_quorum(self.needed_of(others.len()));
+        self.world.lower_quorum(self.quorum_for(others.len()));
         self.world.count("forgotten");
         let forget = Request::Steer { hub: self.world.hub_id().clone(), act: Steer::Forget { node: node_name(old) } };
-        self.answered(random.pick(others)?, "a forget", forget, |reply| matches!(reply, Reply::Steered(Ok(_))));
-        self.pass(random.log_between(1_000, 3 * SECOND))
+        self.expect_reply(random.pick(others)?, "a forget", forget, |reply| matches!(reply, Reply::Steered(Ok(_))));
+        self.advance(random.log_between(1_000, 3 * SECOND))
     }
 }

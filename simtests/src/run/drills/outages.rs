@@ -2,48 +2,48 @@
 
 use crate::base::random::Random;
 use crate::base::{HostId, SECOND, micros};
-use crate::oracles::outage::REST;
-use crate::plan::faults::{Outage, around_a_timeout, short_enough};
-use crate::run::{PROBE, Run};
+use crate::oracles::outage::HEALTHY_AFTER;
+use crate::plan::faults::{Outage, around_a_timeout, draw_tolerated_duration};
+use crate::run::{PROBE_INTERVAL, Run};
 use crate::world::act::Act;
 
 impl Run {
-    pub(super) fn cut_shortly(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
+    pub(super) fn cut_briefly(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
         for _ in 0..3 {
-            let Some(span) = short_enough(&self.world, random) else { break };
-            self.rest(hosts, random)?;
+            let Some(span) = draw_tolerated_duration(&self.world, random) else { break };
+            self.await_healthy(hosts, random)?;
             // It is safe for this stall to exceed `pause_bound`, because the stall is shorter than the lease.
             let outage = Outage { longest_stall: span, ..self.outage(random.pick(hosts)?, span) };
-            let acts = outage.any(&mut self.world, random);
+            let acts = outage.draw_acts(&mut self.world, random);
             self.play(acts)?;
         }
-        self.goes_on()
+        self.ok_so_far()
     }
 
     pub(super) fn lose_network(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
         for _ in 0..random.between(1, 2) {
-            self.rest(hosts, random)?;
+            self.await_healthy(hosts, random)?;
             let long = random.between(5 * SECOND, 40 * SECOND);
             let span = if random.chance(300_000) { long } else { around_a_timeout(&self.world, random) };
-            let acts = self.outage(hosts[0], span).of_network(&mut self.world, random);
+            let acts = self.outage(hosts[0], span).cut_all_links(&mut self.world, random);
             self.play(acts)?;
-            self.pass(self.bounds().slack)?;
+            self.advance(self.bounds().slack)?;
         }
-        self.goes_on()
+        self.ok_so_far()
     }
 
     /// Causes a random cut or stall that lasts about as long as a timeout.
     pub(super) fn disturb(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
         let outage = self.outage(random.pick(hosts)?, around_a_timeout(&self.world, random));
-        let acts = outage.any(&mut self.world, random);
+        let acts = outage.draw_acts(&mut self.world, random);
         self.play(acts)
     }
 
     /// Waits until the oracles consider the cluster healthy. Then waits a random time, so that the next outage begins
     /// at a random point between two lease renewals.
-    fn rest(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
+    fn await_healthy(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
         self.await_ready(hosts, "the end of an outage")?;
-        self.pass(REST + PROBE + random.between(0, SECOND))
+        self.advance(HEALTHY_AFTER + PROBE_INTERVAL + random.between(0, SECOND))
     }
 
     fn outage(&self, host: HostId, span: u64) -> Outage {
@@ -57,7 +57,7 @@ impl Run {
         acts.sort_by_key(|(at, _)| *at);
         let mut ends = 0;
         for (at, act) in acts {
-            self.pass(at.saturating_sub(self.world.now))?;
+            self.advance(at.saturating_sub(self.world.now))?;
             match act {
                 // Cut directly: after the faults, `Act::Cut` would cut the link for good.
                 Act::Cut { from, to } => self.world.cut(from, to),
@@ -67,6 +67,6 @@ impl Run {
                 ends = at + span;
             }
         }
-        self.pass(ends.saturating_sub(self.world.now))
+        self.advance(ends.saturating_sub(self.world.now))
     }
 }

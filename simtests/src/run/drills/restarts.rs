@@ -17,41 +17,41 @@ impl Run {
     /// Evicts one node more than the quorum can spare. The last node must delay its leave until another is back.
     pub(super) fn evict(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
         let began = self.world.now;
-        let (spared, needed) = hosts.split_at(hosts.len() - self.needed_of(hosts.len()));
+        let (spared, needed) = hosts.split_at(hosts.len() - self.quorum_for(hosts.len()));
         for host in spared {
             self.leave(*host, TRIAL_TIMEOUT)?;
-            self.pass(random.log_between(1_000, 2 * SECOND))?;
+            self.advance(random.log_between(1_000, 2 * SECOND))?;
         }
         let deadline = 2 * self.converges_within(hosts);
         Act::TryLeave { host: needed[0], deadline }.carry_out(&mut self.world);
-        self.pass(random.log_between(SECOND / 10, 5 * SECOND))?;
+        self.advance(random.log_between(SECOND / 10, 5 * SECOND))?;
         spared.iter().for_each(|host| self.world.boot(*host, false));
         self.await_exit(needed[0], deadline)?;
         self.world.boot(needed[0], false);
-        let mut instances = self.world.watch.truth.instances.iter();
+        let mut instances = self.world.observer.truth.instances.iter();
         let ended =
-            instances.find(|(_, it)| it.stopping == Some(StopReason::Locked) && it.gone.is_none_or(|at| at > began));
-        let lacks = ended.map(|(_, instance)| format!("a lock has ended {} of child {}", instance.pid, instance.id));
-        self.expect(needed[0], "evictions in a row", lacks)
+            instances.find(|(_, it)| it.stopping == Some(StopReason::Locked) && it.gone_at.is_none_or(|at| at > began));
+        let problem = ended.map(|(_, instance)| format!("a lock has ended {} of child {}", instance.pid, instance.id));
+        self.expect(needed[0], "evictions in a row", problem)
     }
 
     pub(super) fn kill_and_restart(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
-        let (stay, killed) = hosts.split_at(self.needed_of(hosts.len()));
+        let (stay, killed) = hosts.split_at(self.quorum_for(hosts.len()));
         for host in killed {
             self.world.crash(*host, random.coin());
         }
-        self.pass(random.log_between(1_000, 10 * SECOND))?;
+        self.advance(random.log_between(1_000, 10 * SECOND))?;
         if random.chance(300_000) {
             stay[1..].iter().for_each(|host| self.world.crash(*host, false));
         }
-        self.end(stay[0], random)?;
+        self.leave_or_crash(stay[0], random)?;
         for host in stay {
-            self.pass(random.log_between(1_000, 2 * SECOND))?;
+            self.advance(random.log_between(1_000, 2 * SECOND))?;
             self.world.boot(*host, false);
         }
         self.await_ready(stay, "a majority with its disks")?;
         killed.iter().for_each(|host| self.world.boot(*host, false));
-        self.goes_on()
+        self.ok_so_far()
     }
 
     /// Restarts the first node with a different cookie (the cluster's secret). The node must not become ready, so the
@@ -61,14 +61,14 @@ impl Run {
         self.leave(host, TRIAL_TIMEOUT)?;
         // Simulate the wrong cookie by giving the node an incompatible encoding: the handshake rejects both in the same
         // way.
-        self.world.speak(host, before.wrapping_add(1));
+        self.world.set_encoding(host, before.wrapping_add(1));
         self.world.boot(host, false);
         let is_ready = |run: &Run| run.world.hub(host).is_some_and(|hub| hub.readiness().is_ok());
-        self.pass_until(random.between(4 * SECOND, 15 * SECOND), is_ready)?;
+        self.advance_until(random.between(4 * SECOND, 15 * SECOND), is_ready)?;
         self.expect(host, "a roll with another cookie", is_ready(self).then(|| "the node is ready".to_owned()))?;
-        self.world.speak(host, before);
+        self.world.set_encoding(host, before);
         self.world.boot(host, false);
-        self.goes_on()
+        self.ok_so_far()
     }
 
     pub(super) fn set_and_restart(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
@@ -76,14 +76,14 @@ impl Run {
         let mut changes = [(); 3].map(|()| other_settings(&self.world, random)).concat();
         changes.retain(|(field, value)| !before.contains(&(field.into(), value.into())));
         random.shuffle(&mut changes);
-        let Some((field, value)) = changes.pop() else { return self.goes_on() };
+        let Some((field, value)) = changes.pop() else { return self.ok_so_far() };
         // If settings have changed earlier in the run, the nodes restart with new command-line flags, and those replace
         // the value that the operator sets here.
         let keeps_flags = !self.world.may_have_other_settings();
         self.world.set(hosts[0], &field, &value);
         self.agree(hosts);
-        self.goes_on()?;
-        self.world.tell(&Seen::Healed { core: hosts });
+        self.ok_so_far()?;
+        self.world.notify_oracles(&Seen::Healed { survivors: hosts });
         let ordered = self.world.hub_in_effect().shared_fields();
         // Skip the restart if the new partition strategy does not fit this drill: the hub might then need a reset.
         if !Drill::Setting.fits(self.world.hub_in_effect(), &self.bounds(), self.setup.disks) {
@@ -92,38 +92,38 @@ impl Run {
         if self.setup.disks && random.coin() {
             hosts.iter().for_each(|host| self.world.crash(*host, false));
             for host in hosts {
-                self.pass(random.log_between(1_000, SECOND))?;
+                self.advance(random.log_between(1_000, SECOND))?;
                 self.world.boot(*host, false);
             }
         } else {
             self.world.roll_out(hosts, micros(TRIAL_TIMEOUT), None);
             let within = (self.bounds().leaves + self.converges_within(hosts)) * hosts.len() as u64;
-            self.pass_until(within, |run| run.world.rollout.is_none())?;
+            self.advance_until(within, |run| run.world.rollout.is_none())?;
         }
         self.await_ready(hosts, "restarts after a change of settings")?;
         // If the nodes' flags wrongly replaced the operator's setting, that would show within a few round trips.
-        self.pass(SECOND)?;
+        self.advance(SECOND)?;
         let now = self.world.hub_in_effect().shared_fields();
-        let lacks =
+        let problem =
             (keeps_flags && now != ordered).then(|| format!("{field} = {value} was ordered, and {now:?} is in effect"));
-        self.expect(hosts[0], "restarts after a change of settings", lacks)
+        self.expect(hosts[0], "restarts after a change of settings", problem)
     }
 
     pub(super) fn drain_and_reboot(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
         let host = hosts[0];
         self.world.steer(host, Steer::Drain { deadline: TRIAL_TIMEOUT });
-        self.pass(random.log_between(SECOND / 10, 5 * SECOND))?;
+        self.advance(random.log_between(SECOND / 10, 5 * SECOND))?;
         self.restart_one(hosts, random)?;
         let steering = self.world.hub(hosts[1]).map(process_hub_core::Hub::steering)?;
         let drains = steering.nodes.get(&node_name(host)).is_some_and(|node| node.draining);
         self.expect(host, "a reboot after a drain", (!drains).then(|| "the node no longer drains".to_owned()))?;
         // The convergence checks detect whether the drained node takes children anyway.
-        self.world.steered = true;
+        self.world.has_lasting_steering = true;
         self.agree(hosts);
-        self.goes_on()?;
-        self.world.tell(&Seen::Healed { core: hosts });
-        self.world.steered = false;
+        self.ok_so_far()?;
+        self.world.notify_oracles(&Seen::Healed { survivors: hosts });
+        self.world.has_lasting_steering = false;
         self.world.steer(host, Steer::Undrain);
-        self.goes_on()
+        self.ok_so_far()
     }
 }

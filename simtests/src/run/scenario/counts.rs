@@ -25,6 +25,6 @@ impl Cluster {
     /// How many instances of children have been started so far.
     #[must_use]
     pub fn started(&self) -> usize {
-        self.world.watch.truth.instances.len()
+        self.world.observer.truth.instances.len()
     }
 }

@@ -7,8 +7,8 @@ use process_hub_core::Hub;
 
 use super::Cluster;
 
-/// How long the cluster must stay unchanged to count as idle. It is longer than one round of anti-entropy (the periodic
-/// comparison of registries) between two nodes.
+/// How long the cluster must stay unchanged to count as idle. It is longer than one round of anti-entropy between two
+/// nodes.
 const IDLE_PERIOD: Duration = Duration::from_secs(5);
 
 impl Cluster {
@@ -17,17 +17,17 @@ impl Cluster {
     ///
     /// # Panics
     /// When something is still under way after two minutes.
-    pub fn decides_at_rest(&mut self) -> Vec<String> {
+    pub fn pending_grants_when_idle(&mut self) -> Vec<String> {
         let until = self.now() + Duration::from_secs(120);
         let mut lasts = false;
         while !lasts {
-            self.run_until(until.saturating_sub(self.now()), Self::rests);
-            assert!(self.rests() && self.now() < until, "something is under way: {}", self.unsettled());
+            self.run_until(until.saturating_sub(self.now()), Self::is_idle);
+            assert!(self.is_idle() && self.now() < until, "something is under way: {}", self.describe_unsettled());
             // Check that nothing changes for `IDLE_PERIOD`. A child may be waiting for the next periodic comparison of
-            // registries, which `rests` does not count as pending work.
+            // registries, which `is_idle` does not count as pending work.
             let before = self.placed();
             self.run_for(IDLE_PERIOD);
-            lasts = self.rests() && self.placed() == before;
+            lasts = self.is_idle() && self.placed() == before;
         }
         let hubs = self.world.up().into_iter().filter_map(|host| self.world.hub(host));
         let of = |hub: &Hub| {
@@ -39,7 +39,7 @@ impl Cluster {
     }
 
     /// Whether all nodes that are up agree and have nothing left to do.
-    fn rests(&self) -> bool {
+    fn is_idle(&self) -> bool {
         let up = self.world.up();
         let hubs: Option<Vec<&Hub>> = up.iter().map(|host| self.world.hub(*host)).collect();
         let Some([first, others @ ..]) = hubs.as_deref() else { return false };

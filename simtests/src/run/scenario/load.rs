@@ -51,7 +51,7 @@ impl Load {
         let endless = self.costs.iter().filter(|(_, fast, slow)| fast.took().max(slow.took()) >= TIMEOUT);
         counts
             .filter(|(_, _, fast, slow)| *slow > 2 * fast)
-            .map(|(event, what, fast, slow)| format!("{event:?}: {fast} {what} on fast hosts, {slow} on slow ones"))
+            .map(|(event, unit, fast, slow)| format!("{event:?}: {fast} {unit} on fast hosts, {slow} on slow ones"))
             .chain(endless.map(|(event, ..)| format!("{event:?}: the nodes do not agree within {TIMEOUT:?}")))
             .collect()
     }

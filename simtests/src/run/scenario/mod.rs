@@ -43,7 +43,7 @@ use crate::oracles::bounds::bounds;
 use crate::oracles::census::{state_size, take_census};
 use crate::oracles::seen::{Census, Seen};
 use crate::oracles::truth::Instance;
-use crate::oracles::{Watch, ledger};
+use crate::oracles::{Observer, ledger};
 use crate::plan::node_configs;
 use crate::world::host::Clock;
 use crate::world::{World, WorldConfig};
@@ -108,10 +108,10 @@ impl Cluster {
             delay: DELAY,
             dial_timeout: DIAL_TIMEOUT,
             bounds,
-            later: None,
+            reconfigured: None,
         };
-        let mut world = World::new(config, Watch::new(nodes, bounds));
-        world.trace.hashes = false;
+        let mut world = World::new(config, Observer::new(nodes, bounds));
+        world.trace.is_hashing = false;
         world.keep_replies = true;
         Self { world, version: 0 }
     }
@@ -161,7 +161,7 @@ impl Cluster {
     /// Restarts a node with another wire encoding. `encoding` is the offset from the initial version.
     pub fn upgrade(&mut self, node: &str, encoding: i8) {
         let host = self.host(node);
-        self.world.speak(host, encoding);
+        self.world.set_encoding(host, encoding);
         self.world.boot(host, false);
     }
 
@@ -192,7 +192,7 @@ impl Cluster {
         let order: Vec<_> = nodes.iter().map(|node| self.host(node)).collect();
         self.world.roll_out(&order, micros(Duration::from_secs(15)), setting);
         self.run_until(Duration::from_secs(60) * 5, |cluster| cluster.world.rollout.is_none());
-        assert!(self.counted("rolled_out") > 0, "not all of {nodes:?} are back: {}", self.unsettled());
+        assert!(self.counted("rolled_out") > 0, "not all of {nodes:?} are back: {}", self.describe_unsettled());
     }
 
     /// Has nodes leave at intervals of `apart`, and waits until their processes have ended. Returns how long that took.
@@ -213,7 +213,7 @@ impl Cluster {
     /// Makes a node spend `service` on each input from now on, and more in proportion to the work that it causes.
     pub fn slow(&mut self, node: &str, service: Duration) {
         let host = self.host(node);
-        self.world.hosts[host].service = micros(service);
+        self.world.hosts[host].service_time = micros(service);
     }
 
     /// Stalls a node for `span`.
@@ -247,7 +247,7 @@ impl Cluster {
     pub fn heal(&mut self) {
         for from in 0..self.world.hosts.len() {
             for to in 0..self.world.hosts.len() {
-                self.world.mend(from, to);
+                self.world.uncut_all(from, to);
             }
         }
     }
@@ -265,8 +265,8 @@ impl Cluster {
 
     /// How often the simulator counted something, such as `relayed_frame`.
     #[must_use]
-    pub fn counted(&self, what: &str) -> u64 {
-        self.world.counts.get(what).copied().unwrap_or(0)
+    pub fn counted(&self, counter: &str) -> u64 {
+        self.world.counts.get(counter).copied().unwrap_or(0)
     }
 
     /// Lets time pass.
@@ -285,9 +285,9 @@ impl Cluster {
         while self.world.now < end && !done(self) {
             self.world.run_until((self.world.now + 1_000).min(end));
             if self.world.now.is_multiple_of(100_000) {
-                self.world.tell(&Seen::Probe);
+                self.world.notify_oracles(&Seen::Probe);
             }
-            if let Some(violation) = self.world.watch.violations.first() {
+            if let Some(violation) = self.world.observer.violations.first() {
                 panic!("{violation}");
             }
         }
@@ -299,12 +299,12 @@ impl Cluster {
         let before = self.world.now;
         let bound = Duration::from_micros(self.world.config.bounds.converge);
         self.run_until(bound, Self::is_settled);
-        assert!(self.is_settled(), "not settled within {bound:?}: {}", self.unsettled());
+        assert!(self.is_settled(), "not settled within {bound:?}: {}", self.describe_unsettled());
         Duration::from_micros(self.world.now - before)
     }
 
     /// The time within which the cluster must converge after the last fault.
-    pub(crate) fn bound(&self) -> Duration {
+    pub(crate) fn convergence_bound(&self) -> Duration {
         Duration::from_micros(self.world.config.bounds.converge)
     }
 
@@ -324,15 +324,15 @@ impl Cluster {
                 && hub.is_settled()
                 && hub.open_requests() == 0
         });
-        let truth = &self.world.watch.truth;
+        let truth = &self.world.observer.truth;
         let members: Vec<_> = up.iter().filter_map(|host| truth.hosts[*host].member.clone()).collect();
         same && first.view().iter().all(|member| members.contains(member))
             && first.view().len() == up.len()
-            && self.is_shown_everywhere(&up)
+            && self.registries_match_truth(&up)
     }
 
     /// Describes each hub's state, to explain why the cluster has not settled.
-    fn unsettled(&self) -> String {
+    fn describe_unsettled(&self) -> String {
         let hubs = self.world.up().into_iter().filter_map(|host| Some((host, self.world.hub(host)?)));
         let lines = hubs.map(|(host, hub)| {
             let (view, digest) = (hub.view(), hub.registry().declared_digest());
@@ -343,8 +343,8 @@ impl Cluster {
     }
 
     /// Whether each node's registry lists exactly the instances that really run.
-    fn is_shown_everywhere(&self, up: &[HostId]) -> bool {
-        let truth = &self.world.watch.truth;
+    fn registries_match_truth(&self, up: &[HostId]) -> bool {
+        let truth = &self.world.observer.truth;
         let one_active = self.world.config.bounds.one_active;
         let shown = |id: &ChildId, row: &Lookup, owners: usize| {
             let live: Vec<_> = truth.live(id).iter().map(|key| &truth.instances[key]).collect();
@@ -371,18 +371,18 @@ impl Cluster {
     /// Runs the convergence checks: all registries are equal and match reality, each child runs once on its owner, and
     /// no operation is unfinished.
     pub fn assert_converged(&mut self) {
-        let core = self.world.up();
-        self.world.tell(&Seen::Healed { core: &core });
-        for host in &core {
+        let survivors = self.world.up();
+        self.world.notify_oracles(&Seen::Healed { survivors: &survivors });
+        for host in &survivors {
             let Some(hub) = self.world.hub(*host) else { panic!("n{} has no hub", host + 1) };
             let census = Census { size: Some(state_size(hub)), ..take_census(hub) };
-            self.world.tell(&Seen::Census { host: *host, census: &census });
+            self.world.notify_oracles(&Seen::Census { host: *host, census: &census });
         }
-        self.world.judge_converged(&core);
-        self.world.tell(&Seen::Converged);
+        self.world.judge_converged(&survivors);
+        self.world.notify_oracles(&Seen::Converged);
         // Let the oracles accept further activity, since the script may continue.
-        self.world.tell(&Seen::Healed { core: &core });
-        if let Some(violation) = self.world.watch.violations.first() {
+        self.world.notify_oracles(&Seen::Healed { survivors: &survivors });
+        if let Some(violation) = self.world.observer.violations.first() {
             panic!("{violation}");
         }
     }
@@ -510,7 +510,7 @@ impl Cluster {
         }
     }
 
-    /// How many node incarnations (separate runs of a node's process) the registry of `node` remembers.
+    /// How many node incarnations the registry of `node` remembers.
     #[must_use]
     pub fn lives(&self, node: &str) -> usize {
         self.world.hub(self.host(node)).map_or(0, |hub| hub.registry().lives())
@@ -531,7 +531,7 @@ impl Cluster {
     /// Where each child really runs.
     #[must_use]
     pub fn placed(&self) -> BTreeMap<String, Vec<Pid>> {
-        let truth = &self.world.watch.truth;
+        let truth = &self.world.observer.truth;
         let serving = |keys: &Vec<_>| {
             let instances = keys.iter().map(|key| &truth.instances[key]);
             instances.filter(|instance| instance.serves()).map(|instance| instance.pid.clone()).collect()
@@ -549,7 +549,7 @@ impl Cluster {
     /// The role that each copy of a child was last given, by node.
     #[must_use]
     pub fn roles(&self, child: &str) -> BTreeMap<String, Role> {
-        let truth = &self.world.watch.truth;
+        let truth = &self.world.observer.truth;
         let live = truth.live(&id(child)).iter().map(|key| &truth.instances[key]);
         live.map(|instance| (instance.pid.node.as_str().to_owned(), instance.role)).collect()
     }
@@ -562,7 +562,7 @@ impl Cluster {
 
     /// Has the first running instance of a child fail. Panics if none runs.
     pub fn fail_child(&mut self, child: &str) {
-        let key = self.world.watch.truth.live(&id(child)).first().copied();
+        let key = self.world.observer.truth.live(&id(child)).first().copied();
         let failed = key.is_some_and(|(host, _, sequence)| self.world.fail_child(host, sequence));
         assert!(failed, "{child} does not run");
     }

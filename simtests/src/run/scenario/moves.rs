@@ -58,12 +58,12 @@ impl Cluster {
 
     /// Sets whether copies reject a state that is handed over to them.
     pub fn states_are_not_taken(&mut self, on: bool) {
-        self.world.child_faults.take_refused = if on { ALWAYS } else { 0 };
+        self.world.child_faults.adopt_refused = if on { ALWAYS } else { 0 };
     }
 
     /// Sets whether copies hang when a state is handed over to them.
     pub fn takers_hang(&mut self, on: bool) {
-        self.world.child_faults.take_hangs = if on { ALWAYS } else { 0 };
+        self.world.child_faults.adopt_hangs = if on { ALWAYS } else { 0 };
     }
 
     /// The node where a child serves. Panics unless exactly one copy serves.
@@ -85,10 +85,11 @@ impl Cluster {
         assert!(on(self), "{child} does not come to {node} within {span:?}: {:?}", self.placed().get(child));
     }
 
-    /// Runs until the simulator's counter `what`, such as `state_taken`, increases. Panics if that takes over `span`.
-    pub fn run_until_counted(&mut self, what: &str, span: Duration) {
-        let before = self.counted(what);
-        self.run_until(span, |cluster| cluster.counted(what) > before);
-        assert!(self.counted(what) > before, "no {what} within {span:?}");
+    /// Runs until the simulator's counter `counter`, such as `state_taken`, increases. Panics if that takes over
+    /// `span`.
+    pub fn run_until_counted(&mut self, counter: &str, span: Duration) {
+        let before = self.counted(counter);
+        self.run_until(span, |cluster| cluster.counted(counter) > before);
+        assert!(self.counted(counter) > before, "no {counter} within {span:?}");
     }
 }

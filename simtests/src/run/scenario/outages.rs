@@ -13,7 +13,7 @@ impl Cluster {
     #[must_use]
     pub fn with_disks(nodes: usize, disks: bool, settings: impl FnOnce(&mut HubConfig)) -> Self {
         let mut cluster = Self::unbooted(nodes, settings);
-        (cluster.world.disks, cluster.world.disks_lag) = (disks, false);
+        (cluster.world.has_disks, cluster.world.disks_lag) = (disks, false);
         (0..nodes).for_each(|host| cluster.world.boot(host, false));
         cluster.settle();
         cluster
@@ -28,14 +28,17 @@ impl Cluster {
     /// The most time that any child has spent without a serving instance since its first one came up.
     #[must_use]
     pub fn downtime(&self) -> Duration {
-        let (mut lives, now) = (BTreeMap::<_, Vec<_>>::new(), self.world.now);
-        for instance in self.world.watch.truth.instances.values() {
-            lives.entry(&instance.id).or_default().extend(instance.up.map(|up| (up, instance.gone.unwrap_or(now))));
+        let (mut uptimes, now) = (BTreeMap::<_, Vec<_>>::new(), self.world.now);
+        for instance in self.world.observer.truth.instances.values() {
+            uptimes
+                .entry(&instance.id)
+                .or_default()
+                .extend(instance.up_at.map(|up| (up, instance.gone_at.unwrap_or(now))));
         }
-        let down = lives.into_values().map(|mut lives| {
-            lives.sort_unstable();
-            lives.push((now, now));
-            lives.windows(2).map(|pair| pair[1].0.saturating_sub(pair[0].1)).sum()
+        let down = uptimes.into_values().map(|mut uptimes| {
+            uptimes.sort_unstable();
+            uptimes.push((now, now));
+            uptimes.windows(2).map(|pair| pair[1].0.saturating_sub(pair[0].1)).sum()
         });
         Duration::from_micros(down.max().unwrap_or(0))
     }

@@ -8,12 +8,12 @@ use process_hub_core::config::{HubConfig, Partition};
 
 use super::Cluster;
 use crate::base::names::{hub_id, node_name};
-use crate::world::traffic::{Sort, Traffic};
+use crate::world::traffic::{MessageClass, Traffic};
 
 /// The time between two boots of a cluster that starts node by node.
-const APART: Duration = Duration::from_millis(20);
+const BOOT_INTERVAL: Duration = Duration::from_millis(20);
 /// The time that a busy host takes for an input: a hundred processes on two cores are about this slow.
-const SERVICE: Duration = Duration::from_micros(500);
+const SERVICE_TIME: Duration = Duration::from_micros(500);
 /// How long the count goes on after the nodes agree, so that it includes deferred messages.
 const TAIL: Duration = Duration::from_millis(500);
 const CHILDREN_PER_NODE: usize = 10;
@@ -30,12 +30,12 @@ impl Cost {
     /// The number of messages between hubs. Membership has traffic of its own, which also flows at rest.
     #[must_use]
     pub fn messages(&self) -> u64 {
-        self.traffic.iter().filter(|(sort, _)| **sort != Sort::Membership).map(|(_, count)| count).sum()
+        self.traffic.iter().filter(|(sort, _)| **sort != MessageClass::Membership).map(|(_, count)| count).sum()
     }
 
     /// The number of messages between hubs, without the periodic ones that renew leases.
     pub(super) fn work(&self) -> u64 {
-        self.messages() - self.traffic.get(&Sort::Quorum).unwrap_or(&0)
+        self.messages() - self.traffic.get(&MessageClass::Quorum).unwrap_or(&0)
     }
 
     /// The number of dials to running nodes. The dials to a dead node are periodic.
@@ -89,7 +89,7 @@ impl Cluster {
             let node = node_name(host);
             self.joins(node.as_str(), if host == 0 { &[] } else { &["n1"] });
             self.boot(node.as_str());
-            self.run_for(APART);
+            self.run_for(BOOT_INTERVAL);
         }
     }
 
@@ -100,7 +100,7 @@ impl Cluster {
         for host in nodes - 2..nodes {
             self.boot(node_name(host).as_str());
         }
-        self.run_until(self.bound(), |c| c.up().iter().all(|node| c.view(node).len() == nodes));
+        self.run_until(self.convergence_bound(), |c| c.up().iter().all(|node| c.view(node).len() == nodes));
         self.cost_of(|c| c.crash("n2"))
     }
 }
@@ -112,7 +112,7 @@ pub fn traffic_table(nodes: usize, partition: &Partition) -> String {
     let names: Vec<String> = (0..nodes).map(|host| node_name(host).to_string()).collect();
     let Some(last) = names.last() else { return String::new() };
     let mut busy = new();
-    names.iter().for_each(|node| busy.slow(node, SERVICE));
+    names.iter().for_each(|node| busy.slow(node, SERVICE_TIME));
     let mut costs = vec![
         ("start at once", new().cost_of(|c| names.iter().for_each(|node| c.boot(node)))),
         ("start in turn", new().cost_of(|c| c.boot_in_turn(nodes))),

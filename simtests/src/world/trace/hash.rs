@@ -28,13 +28,13 @@ use smol_str::SmolStr;
 
 /// A rolling 64-bit hash that is the same on every machine. It works word by word, because most values are only a few
 /// words long.
-pub(super) struct Rolling {
+pub(super) struct RollingHash {
     state: u64,
     /// Reused for encoding.
     buffer: Vec<u8>,
 }
 
-impl Rolling {
+impl RollingHash {
     pub(super) fn new(seed: u64) -> Self {
         Self { state: seed, buffer: Vec::new() }
     }
@@ -78,14 +78,14 @@ impl Rolling {
 
 /// A value that is part of the trace.
 pub(super) trait Traced {
-    fn trace(&self, hash: &mut Rolling);
+    fn trace(&self, hash: &mut RollingHash);
 }
 
 /// Implements [`Traced`] for each group of types, using the given expression as the body of `trace`.
 macro_rules! values {
     ($($($type:ty),+ => |$value:ident, $hash:ident| $body:expr;)+) => {$($(
         impl Traced for $type {
-            fn trace(&self, $hash: &mut Rolling) {
+            fn trace(&self, $hash: &mut RollingHash) {
                 let $value = self;
                 $body;
             }
@@ -97,7 +97,7 @@ macro_rules! values {
 macro_rules! structs {
     ($($type:ident { $($field:tt),+ })+) => {$(
         impl Traced for $type {
-            fn trace(&self, hash: &mut Rolling) {
+            fn trace(&self, hash: &mut RollingHash) {
                 $(self.$field.trace(hash);)+
             }
         }
@@ -108,7 +108,7 @@ macro_rules! structs {
 macro_rules! enums {
     ($($type:ident { $($tag:literal $variant:ident $(($($item:ident),+))? $({ $($field:ident),+ })?,)+ })+) => {$(
         impl Traced for $type {
-            fn trace(&self, hash: &mut Rolling) {
+            fn trace(&self, hash: &mut RollingHash) {
                 match self {
                     $($type::$variant $(($($item),+))? $({ $($field,)+ .. })? => {
                         hash.word($tag);
@@ -124,14 +124,14 @@ macro_rules! enums {
 }
 
 impl<T: Traced + ?Sized> Traced for &T {
-    fn trace(&self, hash: &mut Rolling) {
+    fn trace(&self, hash: &mut RollingHash) {
         (**self).trace(hash);
     }
 }
 
 /// Options at their default value are not hashed, so adding an option changes only the traces that use it.
 impl Traced for HubOptions {
-    fn trace(&self, hash: &mut Rolling) {
+    fn trace(&self, hash: &mut RollingHash) {
         if self.max_protocol != wire::PROTOCOL {
             hash.word(self.max_protocol.into());
         }
@@ -139,19 +139,19 @@ impl Traced for HubOptions {
 }
 
 impl Traced for Packet {
-    fn trace(&self, hash: &mut Rolling) {
+    fn trace(&self, hash: &mut RollingHash) {
         self.0.trace(hash);
     }
 }
 
 impl<T: Traced> Traced for Vec<T> {
-    fn trace(&self, hash: &mut Rolling) {
+    fn trace(&self, hash: &mut RollingHash) {
         hash.list(self);
     }
 }
 
 impl<T: Traced> Traced for Option<T> {
-    fn trace(&self, hash: &mut Rolling) {
+    fn trace(&self, hash: &mut RollingHash) {
         hash.word(self.is_some().into());
         if let Some(value) = self {
             value.trace(hash);
@@ -160,13 +160,13 @@ impl<T: Traced> Traced for Option<T> {
 }
 
 impl<T: Traced, E: Traced> Traced for Result<T, E> {
-    fn trace(&self, hash: &mut Rolling) {
+    fn trace(&self, hash: &mut RollingHash) {
         (self.as_ref().ok(), self.as_ref().err()).trace(hash);
     }
 }
 
 impl<A: Traced, B: Traced> Traced for (A, B) {
-    fn trace(&self, hash: &mut Rolling) {
+    fn trace(&self, hash: &mut RollingHash) {
         self.0.trace(hash);
         self.1.trace(hash);
     }
@@ -333,7 +333,7 @@ mod tests {
     use super::*;
 
     fn hash(value: &impl Traced) -> u64 {
-        let mut hash = Rolling::new(0);
+        let mut hash = RollingHash::new(0);
         value.trace(&mut hash);
         hash.value()
     }

@@ -5,15 +5,15 @@ mod hash;
 
 use process_hub_core::driver::{Effect, Input};
 
-use self::hash::{Rolling, Traced};
+use self::hash::{RollingHash, Traced};
 use super::story::Story;
 use crate::base::HostId;
 
 /// The trace of a run.
 pub(crate) struct Trace {
-    hash: Rolling,
+    hash: RollingHash,
     /// Whether inputs and effects are hashed. Hashing encodes every message, so runs that need no hash turn it off.
-    pub(crate) hashes: bool,
+    pub(crate) is_hashing: bool,
     /// Prints every step as it happens.
     pub(crate) print: bool,
     /// Collects the lines that concern a violation, unless `print` is set.
@@ -30,7 +30,7 @@ impl std::fmt::Debug for Trace {
 
 impl Trace {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { hash: Rolling::new(seed), hashes: true, print: false, story: None, log: None }
+        Self { hash: RollingHash::new(seed), is_hashing: true, print: false, story: None, log: None }
     }
 
     /// The hash so far.
@@ -39,9 +39,9 @@ impl Trace {
     }
 
     /// Records an event that is not an input of a node, such as a crash.
-    pub(crate) fn mark(&mut self, now: u64, host: HostId, what: &str, value: u64) {
-        self.event(now, host, &(what, value));
-        self.line(true, || format!("{now:>12} n{} -- {what} {value}", host + 1));
+    pub(crate) fn record(&mut self, now: u64, host: HostId, label: &str, value: u64) {
+        self.event(now, host, &(label, value));
+        self.line(true, || format!("{now:>12} n{} -- {label} {value}", host + 1));
     }
 
     pub(crate) fn input(&mut self, now: u64, host: HostId, input: &Input) {
@@ -50,7 +50,7 @@ impl Trace {
     }
 
     pub(crate) fn effect(&mut self, host: HostId, effect: &Effect) {
-        if self.hashes {
+        if self.is_hashing {
             effect.trace(&mut self.hash);
         }
         let view = matches!(effect, Effect::ViewChanged { hub: Some(_) });
@@ -58,7 +58,7 @@ impl Trace {
     }
 
     fn event(&mut self, now: u64, host: HostId, event: &impl Traced) {
-        if !self.hashes {
+        if !self.is_hashing {
             return;
         }
         ((now, host), event).trace(&mut self.hash);
@@ -71,7 +71,7 @@ impl Trace {
         if self.print {
             println!("{}", line());
         } else if let Some(story) = &mut self.story {
-            story.tell(line(), always);
+            story.add_line(line(), always);
         }
     }
 }

@@ -6,12 +6,12 @@ use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// A counter that equality and hashing ignore, so that it does not affect comparisons of the surrounding state.
 #[derive(Default)]
-pub(crate) struct Looks {
+pub(crate) struct VisitCounter {
     #[cfg(feature = "buggify")]
     count: AtomicUsize,
 }
 
-impl Looks {
+impl VisitCounter {
     /// Counts `more` visits.
     #[inline]
     pub(crate) fn add(&self, more: usize) {
@@ -23,14 +23,13 @@ impl Looks {
         let _ = more;
     }
 
-    /// The total number of visits.
     #[cfg(feature = "buggify")]
     pub(crate) fn count(&self) -> usize {
         self.count.load(Relaxed)
     }
 }
 
-impl Clone for Looks {
+impl Clone for VisitCounter {
     fn clone(&self) -> Self {
         let looks = Self::default();
         #[cfg(feature = "buggify")]
@@ -39,20 +38,20 @@ impl Clone for Looks {
     }
 }
 
-impl core::fmt::Debug for Looks {
+impl core::fmt::Debug for VisitCounter {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         f.write_str("Looks")
     }
 }
 
-impl PartialEq for Looks {
+impl PartialEq for VisitCounter {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Looks {}
+impl Eq for VisitCounter {}
 
-impl core::hash::Hash for Looks {
+impl core::hash::Hash for VisitCounter {
     fn hash<H: core::hash::Hasher>(&self, _: &mut H) {}
 }

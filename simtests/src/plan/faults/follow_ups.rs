@@ -9,7 +9,7 @@ use crate::world::World;
 use crate::world::moment::{Joining, Moment, Recovery};
 
 /// The fault families that may follow another fault. The last one needs disks.
-const SEQUELS: [Family; 7] = [
+const FOLLOW_UPS: [Family; 7] = [
     Family::Crash,
     Family::Crash,
     Family::Leave,
@@ -20,7 +20,7 @@ const SEQUELS: [Family; 7] = [
 ];
 
 /// The share of faults whose recovery is interrupted, in millionths. Only small runs and runs with sequels have any.
-const RELAPSES: u32 = 300_000;
+const INTERRUPTED_RECOVERY_SHARE: u32 = 300_000;
 
 /// The share of boots after which a joining node leaves, in millionths. Only runs with leaves have any.
 const EARLY_LEAVES: u32 = 100_000;
@@ -36,7 +36,7 @@ impl Chaos {
     }
 
     /// Strikes one end of an exchange by which the cluster recovers.
-    pub(super) fn relapse(&mut self, world: &mut World, now: u64, host: HostId, until: u64) {
+    pub(super) fn interrupt_recovery(&mut self, world: &mut World, now: u64, host: HostId, until: u64) {
         world.count("relapse");
         match self.random.below(6) {
             0 | 1 => self.disconnect(world, now, host),
@@ -46,15 +46,17 @@ impl Chaos {
         }
     }
 
-    /// Sometimes schedules a fault on one of `hosts`, soon after the current fault begins or ends, or inside its recovery.
-    pub(super) fn plan_sequel(&mut self, world: &mut World, (now, until): (u64, u64), hosts: [HostId; 2]) {
-        let mut random = Random::keyed(self.seed, Purpose::Sequels, [u64::from(self.fault)]);
-        let relapses = (self.sequels > 0 || !self.steps.is_empty()) && random.chance(RELAPSES);
+    /// Sometimes schedules a fault on one of `hosts`, soon after the current fault begins or ends, or inside its
+    /// recovery.
+    pub(super) fn plan_follow_up(&mut self, world: &mut World, (now, until): (u64, u64), hosts: [HostId; 2]) {
+        let mut random = Random::keyed(self.seed, Purpose::Sequels, [u64::from(self.fault_number)]);
+        let relapses =
+            (self.follow_up_share > 0 || !self.steps.is_empty()) && random.chance(INTERRUPTED_RECOVERY_SHARE);
         if let Some(recovery) = random.pick(&Recovery::ALL).filter(|_| relapses) {
             self.await_moment(Family::Relapse, Moment::Recovery(recovery));
         }
-        let families = &SEQUELS[..SEQUELS.len() - usize::from(!world.disks)];
-        let Some(family) = random.pick(families).filter(|_| random.chance(self.sequels)) else { return };
+        let families = &FOLLOW_UPS[..FOLLOW_UPS.len() - usize::from(!world.has_disks)];
+        let Some(family) = random.pick(families).filter(|_| random.chance(self.follow_up_share)) else { return };
         world.count("sequel");
         let at = if random.coin() { now } else { until } + random.log_between(1_000, 4_000_000);
         self.plan(at, Planned::Fire { family, aimed: random.pick(&hosts) });

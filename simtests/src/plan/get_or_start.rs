@@ -12,41 +12,41 @@ const NAMES: usize = 6;
 
 /// The callers of get-or-start in one run. Half of the seeds have them.
 #[derive(Debug)]
-pub(super) struct Getters {
+pub(super) struct GetOrStartCallers {
     random: Random,
     children: usize,
-    /// The longest timeout of a request, in microseconds. `every` is the mean wait between two bursts, in the same
-    /// unit.
+    /// The longest timeout of a request, in microseconds. `mean_interval` is the mean wait between two bursts, in the
+    /// same unit.
     timeout: u64,
-    every: u64,
+    mean_interval: u64,
     /// The time of the next request; `u64::MAX` in seeds without these callers.
-    pub(super) next: u64,
+    pub(super) next_at: u64,
     /// The child of the current burst, and how many of its requests remain.
     burst: (usize, u64),
     /// The number of the last request.
-    last: u64,
+    last_number: u64,
     /// The random stream that decides which requests are cancelled. `cancel` holds a pending cancellation, which is
     /// then the next action.
     cancels: Random,
     cancel: Option<Act>,
 }
 
-impl Getters {
+impl GetOrStartCallers {
     pub(super) fn new(plan: &Plan) -> Self {
         let mut random = Random::new(plan.world.seed, Stream::Getters);
         let (on, every) = (random.coin(), random.log_between(SECOND / 10, 3 * SECOND));
         // A small run has few requests of every kind.
         let every = if plan.steps.is_empty() { every } else { 3 * SECOND + every };
-        let next = if on && plan.client.opening != Some(u64::MAX) { random.wait(every) } else { u64::MAX };
+        let next = if on && plan.client.start_all_at != Some(u64::MAX) { random.wait(every) } else { u64::MAX };
         let (cancels, children) = (Random::new(plan.world.seed, Stream::Cancels), plan.children);
         Self {
             random,
             children,
             timeout: plan.client.timeout,
-            every,
-            next,
+            mean_interval: every,
+            next_at: next,
             burst: (0, 0),
-            last: 0,
+            last_number: 0,
             cancels,
             cancel: None,
         }
@@ -66,7 +66,7 @@ impl Getters {
                 if is_shared { self.random.below(self.children) } else { FIRST_NAME + self.random.below(NAMES) };
             self.burst = (child, self.random.between(2, 8));
             if self.random.chance(600_000) {
-                self.next += self.random.log_between(1, 300_000);
+                self.next_at += self.random.log_between(1, 300_000);
                 return Some(Act::Stop { host: host?, children: vec![child], wait: true, timeout });
             }
         }
@@ -74,23 +74,24 @@ impl Getters {
         self.cancel =
             host.filter(|_| self.cancels.chance(100_000)).map(|host| Act::Cancel { host, child: self.burst.0 });
         if self.cancel.is_some() {
-            self.next += self.cancels.log_between(10, 50_000);
+            self.next_at += self.cancels.log_between(10, 50_000);
         } else {
             self.advance();
         }
-        self.last += 1;
+        self.last_number += 1;
         let restart = match self.random.below(10) {
             0 => Restarts::Transient,
             1 => Restarts::Temporary,
             _ => Restarts::Permanent,
         };
-        let declared = Declared { child: self.burst.0, version: self.last, restart, tagged: self.random.coin() };
+        let declared = Declared { child: self.burst.0, version: self.last_number, restart, tagged: self.random.coin() };
         Some(Act::GetOrStart { host: host?, declared, other_kind: self.random.chance(100_000), timeout })
     }
 
     /// Draws the time of the next request: after a short wait if the current burst continues, otherwise at the start of
     /// the next burst.
     fn advance(&mut self) {
-        self.next += if self.burst.1 > 0 { self.random.log_between(1, 20_000) } else { self.random.wait(self.every) };
+        self.next_at +=
+            if self.burst.1 > 0 { self.random.log_between(1, 20_000) } else { self.random.wait(self.mean_interval) };
     }
 }

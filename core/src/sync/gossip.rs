@@ -18,27 +18,34 @@ use crate::peers::peer::Peer;
 use crate::protocol::{Batch, HubMessage};
 use crate::sync::recipients::{Reached, choose};
 use crate::sync::stream::{Arrival, Outbound};
-use crate::sync::{Channel, Own, Synchronizer};
+use crate::sync::{Channel, LocalState, Synchronizer};
 use crate::view::{View, candidate};
 
 impl Synchronizer {
     /// Lets the log position jump, so that a receiver still on an old stream finds gossiped batches too far ahead to
     /// buffer.
     pub(crate) fn skip_log(&mut self) {
-        self.log += 1 << 32;
+        self.log_position += 1 << 32;
     }
 }
 
 /// Appends a batch to all streams, and sends it to some members, which forward it. Members that
 /// still lack part of the listing of this node's instances get it directly, since they cannot yet map a gossiped
 /// batch to a stream position.
-pub(super) fn spread(step: &mut Step<'_>, own: &Own<'_>, peers: &mut Peers, batch: &Arc<Batch>, bytes: usize, op: u64) {
+pub(super) fn spread(
+    step: &mut Step<'_>,
+    own: &LocalState<'_>,
+    peers: &mut Peers,
+    batch: &Arc<Batch>,
+    bytes: usize,
+    op: u64,
+) {
     let synchronization = &own.config.synchronization;
     let most = if synchronization.passes_on() { synchronization.recipients().unwrap_or(0) } else { usize::MAX };
     let is_listed = |channel: &Channel| channel.outbound().is_some_and(Outbound::is_listed);
     let by_gossip = peers.values().filter(|peer| is_listed(&peer.channel)).count() > most;
     for Peer { channel, .. } in peers.values_mut() {
-        match &mut channel.out {
+        match &mut channel.outbound {
             Some(out) if by_gossip && out.is_listed() => {
                 out.push_unsent(batch, bytes, op, step.now);
             }
@@ -54,7 +61,7 @@ pub(super) fn spread(step: &mut Step<'_>, own: &Own<'_>, peers: &mut Peers, batc
 /// Forwards it if it is new, and returns its position in the origin's stream.
 pub(crate) fn receive_rumor(
     step: &mut Step<'_>,
-    own: &Own<'_>,
+    own: &LocalState<'_>,
     peers: &Peers,
     from: &Member,
     origin: &Member,
@@ -62,11 +69,11 @@ pub(crate) fn receive_rumor(
     batch: &Arc<Batch>,
 ) -> Option<(u32, u64)> {
     let peer = peers.of(origin).filter(|peer| peer.is_accepted())?;
-    let (epoch, number) = peer.channel.inbound().place_of(batch.log)?;
+    let (epoch, number) = peer.channel.inbound().stream_position_of(batch.log)?;
     let news = match peer.channel.inbound().arrival(epoch, number) {
         Arrival::Next => true,
         // Forward an early batch only if it will be buffered. Otherwise it would look new each time it returns.
-        Arrival::Gap => peer.channel.inbound().would_hold(number),
+        Arrival::Gap => peer.channel.inbound().would_buffer(number),
         _ => false,
     };
     if news {
@@ -84,7 +91,7 @@ pub(crate) fn receive_rumor(
 /// Forwards a batch of `origin` to some members that it was not sent to yet.
 fn forward(
     step: &mut Step<'_>,
-    own: &Own<'_>,
+    own: &LocalState<'_>,
     peers: &Peers,
     origin: &Member,
     mut reached: Reached,
@@ -96,7 +103,7 @@ fn forward(
         (!reached.has(at)).then(|| (node.clone(), (at, peer.member.clone())))
     };
     let candidates: Vec<(NodeId, (usize, Member))> = own.view.members().keys().enumerate().filter_map(open).collect();
-    let chosen = chosen(own, candidates, batch.log);
+    let chosen = gossip_targets(own, candidates, batch.log);
     for (_, (at, _)) in &chosen {
         reached.add(*at);
     }
@@ -108,7 +115,11 @@ fn forward(
 }
 
 /// The candidates to which this node forwards a change.
-fn chosen(own: &Own<'_>, candidates: Vec<(NodeId, (usize, Member))>, change: u64) -> Vec<(NodeId, (usize, Member))> {
+fn gossip_targets(
+    own: &LocalState<'_>,
+    candidates: Vec<(NodeId, (usize, Member))>,
+    change: u64,
+) -> Vec<(NodeId, (usize, Member))> {
     let members = own.view.members();
     let (Synchronization::Custom(strategy), Some(me)) =
         (&own.config.synchronization, members.get_key_value(&own.me.node))

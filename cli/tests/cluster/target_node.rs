@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use crate::support::cluster::{CHILDREN, agreed, call, cluster, start_counters};
-use crate::support::process::{Node, run, run_with, says};
+use crate::support::process::{Node, assert_prints, run, run_with};
 use crate::support::{until, when};
 
-fn said(output: &Output) -> (i32, String) {
+fn status_and_stderr(output: &Output) -> (i32, String) {
     (output.status.code().unwrap(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
@@ -23,8 +23,8 @@ fn admin_address_accepts_several_forms() {
     let addr = node.admin.strip_prefix("http://").unwrap();
     let port = addr.rsplit_once(':').unwrap().1;
     for admin in [port, &format!(":{port}"), addr, &node.admin, &format!("{}/", node.admin)] {
-        let (status, said) = said(&run(&["members", "--admin", admin, "--token-file", token]));
-        assert_eq!(status, 0, "{admin}: {said}");
+        let (status, printed) = status_and_stderr(&run(&["members", "--admin", admin, "--token-file", token]));
+        assert_eq!(status, 0, "{admin}: {printed}");
     }
     let from_environment = |args: &[&str], admin: &str| {
         run_with(args, |command| {
@@ -44,8 +44,9 @@ fn ambiguous_admin_addresses_are_rejected() {
     let token = dir.path().join("token");
     std::fs::write(&token, "0123456789abcdef0123456789abcdef\n").unwrap();
     for admin in ["http://7501", "0.0.29.77", "127.1", "localhost"] {
-        let (status, said) = said(&run(&["members", "--token-file", token.to_str().unwrap(), "--admin", admin]));
-        assert!(status == 2 && said.contains(admin), "{admin}: {said}");
+        let (status, printed) =
+            status_and_stderr(&run(&["members", "--token-file", token.to_str().unwrap(), "--admin", admin]));
+        assert!(status == 2 && printed.contains(admin), "{admin}: {printed}");
     }
 }
 
@@ -64,17 +65,17 @@ fn a_node_is_steered_by_its_name() {
         (&["set-weight", "n2", "0"], "ask n2 itself"),
         (&["set-labels", "ssd", "--node", "n2"], "ask n2 itself"),
     ] {
-        let (status, said) = said(&run(&[args, &["--admin", &n1.admin]].concat()));
-        assert!(status == 2 && said.contains(words), "{args:?}: {said}");
+        let (status, printed) = status_and_stderr(&run(&[args, &["--admin", &n1.admin]].concat()));
+        assert!(status == 2 && printed.contains(words), "{args:?}: {printed}");
     }
     assert_eq!(agreed(&[&n1, &n2], 10), before);
-    says(&n2, &["drain", "n2"], "none runs there any more");
-    says(&n2, &["undrain", "n2"], "n2 gets children again");
-    says(&n2, &["set-weight", "n2", "3"], "n2 has weight 3");
-    says(&n2, &["set-labels", "ssd", "--node", "n2"], "n2 has ssd");
+    assert_prints(&n2, &["drain", "n2"], "none runs there any more");
+    assert_prints(&n2, &["undrain", "n2"], "n2 gets children again");
+    assert_prints(&n2, &["set-weight", "n2", "3"], "n2 has weight 3");
+    assert_prints(&n2, &["set-labels", "ssd", "--node", "n2"], "n2 has ssd");
     // The deprecated form without a node name still works, for existing scripts.
-    says(&n2, &["cordon"], "n2 gets no new children");
-    says(&n2, &["uncordon"], "without the name of a node is deprecated; n2 is taken");
+    assert_prints(&n2, &["cordon"], "n2 gets no new children");
+    assert_prints(&n2, &["uncordon"], "without the name of a node is deprecated; n2 is taken");
 }
 
 /// Runs a command at a terminal, where the operator answers with `typed`.
@@ -90,7 +91,7 @@ pub(crate) fn at_a_terminal(node: &Node, line: &str, typed: &str) -> (i32, Strin
     let stdin = ioctl_tiocgptpeer(&terminal, flags).unwrap();
     let mut terminal = std::fs::File::from(terminal);
     writeln!(terminal, "{typed}").unwrap();
-    said(&run_with(&Vec::from_iter(line.split(' ').chain(["--admin", node.admin.as_str()])), |command| {
+    status_and_stderr(&run_with(&Vec::from_iter(line.split(' ').chain(["--admin", node.admin.as_str()])), |command| {
         command.stdin(stdin);
     }))
 }
@@ -103,9 +104,9 @@ fn terminal_prompts_for_the_node_name() {
     let node = Node::start("n1", &[]);
     let cordon = |typed| at_a_terminal(&node, "cordon", typed);
     let is_cordoned = || node.get("/v1/hubs/demo/steering").1["nodes"]["n1"]["cordoned"].clone();
-    let (status, said) = cordon("");
-    assert!(status == 2 && said.contains("cordon which node? n1 answers at"), "{said}");
-    assert!(said.contains("nothing was done") && said.contains("the nodes are n1"), "{said}");
+    let (status, printed) = cordon("");
+    assert!(status == 2 && printed.contains("cordon which node? n1 answers at"), "{printed}");
+    assert!(printed.contains("nothing was done") && printed.contains("the nodes are n1"), "{printed}");
     assert_eq!(is_cordoned(), json!(false));
     assert_eq!(cordon("n1").0, 0);
     assert_eq!(is_cordoned(), json!(true));

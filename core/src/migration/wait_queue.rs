@@ -5,12 +5,12 @@ use alloc::collections::BTreeMap;
 use crate::registry::Key;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Line {
+pub(super) struct WaitQueue {
     places: BTreeMap<Key, u64>,
     order: BTreeMap<u64, Key>,
 }
 
-impl Line {
+impl WaitQueue {
     /// Appends a child, unless it is queued already.
     pub(super) fn push(&mut self, key: &Key) {
         if !self.has(key) {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use super::error::HandshakeError;
-use super::secret::HASH;
+use super::secret::HASH_LEN;
 use crate::config::limits;
 use crate::hashing::stable_hash;
 use crate::id::{Addr, Boot, Member};
@@ -18,12 +18,12 @@ pub const HANDSHAKE_LIMIT: usize = 4 << 10;
 
 const MAGIC: [u8; 4] = *b"PHUB";
 /// The size of the header, in bytes.
-pub(super) const HEAD: usize = MAGIC.len() + 5;
+pub(super) const HEADER_LEN: usize = MAGIC.len() + 5;
 
 /// The type of a handshake message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(super) enum Sort {
+pub(super) enum MessageKind {
     Hello = 1,
     Proof = 2,
     Taken = 3,
@@ -37,9 +37,9 @@ pub(super) struct Hello {
     pub(super) member: Member,
     pub(super) addr: Addr,
     pub(super) limits: u64,
-    pub(super) nonce: [u8; HASH],
-    /// The highest boot (incarnation number) that the sender knows for the receiver's name. `None` in the initiator's
-    /// hello, which is sent before the receiver's name is known.
+    pub(super) nonce: [u8; HASH_LEN],
+    /// The highest boot that the sender knows for the receiver's name. `None` in the initiator's hello, which is sent
+    /// before the receiver's name is known.
     pub(super) known: Option<Boot>,
 }
 
@@ -51,7 +51,7 @@ pub(super) struct Proof {
     pub(super) known: Option<Boot>,
     /// The initiator sends one MAC for each of its cookies. The responder sends one, for the cookie that matched.
     #[serde(with = "bounded::list")]
-    pub(super) macs: Vec<[u8; HASH]>,
+    pub(super) macs: Vec<[u8; HASH_LEN]>,
 }
 
 /// Reports which process holds the receiver's name. Sent only to authenticated peers.
@@ -59,7 +59,7 @@ pub(super) struct Proof {
 pub(super) struct Taken {
     pub(super) holder: Member,
     pub(super) addr: Addr,
-    pub(super) mac: [u8; HASH],
+    pub(super) mac: [u8; HASH_LEN],
 }
 
 /// The digest of the limits that two nodes must share.
@@ -72,22 +72,22 @@ pub(super) fn limits_digest() -> u64 {
 /// Encodes a handshake message: the header, then `body`.
 pub(super) fn write<T: Serialize>(
     versions: &RangeInclusive<u16>,
-    sort: Sort,
+    kind: MessageKind,
     body: &T,
 ) -> Result<Vec<u8>, HandshakeError> {
-    let mut bytes = head(versions, sort);
-    let room = HANDSHAKE_LIMIT - HEAD;
+    let mut bytes = head(versions, kind);
+    let room = HANDSHAKE_LIMIT - HEADER_LEN;
     codec::encode_body(body, room, &mut bytes).map_err(|_| HandshakeError::Malformed("it would be too large"))?;
     Ok(bytes)
 }
 
 /// Encodes a message header. A refusal is only a header, so it looks the same for every reason.
-pub(super) fn head(versions: &RangeInclusive<u16>, sort: Sort) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(HEAD + 192);
+pub(super) fn head(versions: &RangeInclusive<u16>, kind: MessageKind) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(HEADER_LEN + 192);
     bytes.extend_from_slice(&MAGIC);
     bytes.extend_from_slice(&versions.start().to_be_bytes());
     bytes.extend_from_slice(&versions.end().to_be_bytes());
-    bytes.push(sort as u8);
+    bytes.push(kind as u8);
     bytes
 }
 
@@ -95,7 +95,7 @@ pub(super) fn head(versions: &RangeInclusive<u16>, sort: Sort) -> Vec<u8> {
 pub(super) fn read_head<'a>(
     ours: &RangeInclusive<u16>,
     bytes: &'a [u8],
-) -> Result<(u16, Sort, &'a [u8]), HandshakeError> {
+) -> Result<(u16, MessageKind, &'a [u8]), HandshakeError> {
     if bytes.len() > HANDSHAKE_LIMIT {
         return Err(HandshakeError::Malformed("a message is too large"));
     }
@@ -103,7 +103,7 @@ pub(super) fn read_head<'a>(
     if *magic != MAGIC {
         return Err(HandshakeError::Stranger);
     }
-    let Some((&[a, b, c, d, sort], body)) = rest.split_first_chunk() else {
+    let Some((&[a, b, c, d, kind], body)) = rest.split_first_chunk() else {
         return Err(HandshakeError::Malformed("the header is truncated"));
     };
     let theirs = u16::from_be_bytes([a, b])..=u16::from_be_bytes([c, d]);
@@ -111,14 +111,14 @@ pub(super) fn read_head<'a>(
     if theirs.is_empty() || version < *ours.start().max(theirs.start()) {
         return Err(HandshakeError::Version { ours: ours.clone(), theirs });
     }
-    let sort = match sort {
-        1 => Sort::Hello,
-        2 => Sort::Proof,
-        3 => Sort::Taken,
-        255 => Sort::Refusal,
+    let kind = match kind {
+        1 => MessageKind::Hello,
+        2 => MessageKind::Proof,
+        3 => MessageKind::Taken,
+        255 => MessageKind::Refusal,
         _ => return Err(HandshakeError::Malformed("unknown message type")),
     };
-    Ok((version, sort, body))
+    Ok((version, kind, body))
 }
 
 /// Decodes a message body, which must take up all of `bytes`.

@@ -13,31 +13,31 @@ use crate::time::Time;
 const QUIET_PER_PAIR: Duration = Duration::from_micros(50);
 
 /// While the view keeps changing, a hold ends after this many times the quiet time.
-const MOST_QUIETS: u32 = 8;
+const MAX_QUIET_PERIODS: u32 = 8;
 
 /// How long a node holds its mark.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Pace {
+pub(super) struct HoldTimes {
     /// The time after the last change.
     quiet: Duration,
     /// The longest time after the first change.
-    most: Duration,
+    max: Duration,
 }
 
-impl Pace {
+impl HoldTimes {
     /// A hold takes a quarter of `barrier_timeout` at most, so that no member drops this node for it.
     pub(super) fn new(nodes: usize, lag: Duration, barrier_timeout: Duration) -> Self {
         let quiet = QUIET_PER_PAIR * u32::try_from(nodes.saturating_mul(nodes)).unwrap_or(u32::MAX);
         // On busy machines, changes that belong together arrive a round trip (`lag`) apart.
         let quiet = quiet.max(lag);
-        let most = (quiet * MOST_QUIETS).min(barrier_timeout / 4);
-        Self { quiet: quiet.min(most / 2), most }
+        let max = (quiet * MAX_QUIET_PERIODS).min(barrier_timeout / 4);
+        Self { quiet: quiet.min(max / 2), max }
     }
 }
 
 /// How far this node has come in the hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Tenure {
+pub(crate) enum JoinStage {
     Joining,
     /// The node has joined, but has had no complete view since. It is probably still meeting the members.
     New,
@@ -45,7 +45,7 @@ pub(crate) enum Tenure {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Hold {
+enum MarkHold {
     /// No member waits for the mark of a joining node.
     WhileJoining,
     Timed {
@@ -56,19 +56,19 @@ enum Hold {
 
 /// The recent changes of the view. A small hub records none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Merger {
+pub(super) struct MarkDebouncer {
     /// Until when another change counts as close to the last one.
-    close_until: Option<Time>,
-    hold: Option<Hold>,
+    burst_until: Option<Time>,
+    hold: Option<MarkHold>,
     /// The first two members that have gone since the last complete view.
     gone: BTreeSet<NodeId>,
 }
 
-impl Merger {
+impl MarkDebouncer {
     /// Decides whether to hold the mark of a new view, which lacks the members that are `gone`. A small hub has no
-    /// `pace`.
-    pub(super) fn change(&mut self, now: Time, pace: Option<Pace>, tenure: Tenure, gone: &[NodeId]) {
-        let Some(Pace { quiet, most }) = pace else {
+    /// `times`.
+    pub(super) fn change(&mut self, now: Time, times: Option<HoldTimes>, stage: JoinStage, gone: &[NodeId]) {
+        let Some(HoldTimes { quiet, max }) = times else {
             *self = Self::default();
             return;
         };
@@ -77,28 +77,28 @@ impl Merger {
                 self.gone.insert(node.clone());
             }
         }
-        let is_close = self.close_until.replace(now + quiet).is_some_and(|until| now < until);
-        let since = if let Some(Hold::Timed { since, .. }) = self.hold { since } else { now };
-        self.hold = match tenure {
-            Tenure::Joining => Some(Hold::WhileJoining),
+        let is_close = self.burst_until.replace(now + quiet).is_some_and(|until| now < until);
+        let since = if let Some(MarkHold::Timed { since, .. }) = self.hold { since } else { now };
+        self.hold = match stage {
+            JoinStage::Joining => Some(MarkHold::WhileJoining),
             _ if self.gone.len() == 1 => None,
-            Tenure::New => Some(Hold::Timed { since, until: since + most }),
-            Tenure::Settled => is_close.then(|| Hold::Timed { since, until: (now + quiet).min(since + most) }),
+            JoinStage::New => Some(MarkHold::Timed { since, until: since + max }),
+            JoinStage::Settled => is_close.then(|| MarkHold::Timed { since, until: (now + quiet).min(since + max) }),
         };
     }
 
-    pub(super) fn holds(&self) -> bool {
+    pub(super) fn is_holding(&self) -> bool {
         self.hold.is_some()
     }
 
     /// When the hold ends.
     pub(super) fn deadline(&self) -> Option<Time> {
-        if let Some(Hold::Timed { until, .. }) = self.hold { Some(until) } else { None }
+        if let Some(MarkHold::Timed { until, .. }) = self.hold { Some(until) } else { None }
     }
 
     /// Makes the end of the hold due at once.
-    pub(super) fn hurry(&mut self) {
-        if let Some(Hold::Timed { until, .. }) = &mut self.hold {
+    pub(super) fn expire_hold(&mut self) {
+        if let Some(MarkHold::Timed { until, .. }) = &mut self.hold {
             *until = Time::ZERO;
         }
     }
@@ -118,54 +118,54 @@ mod tests {
     use super::*;
 
     /// Applies a change at `millis` in a hub of 20 nodes, whose quiet time is 20 ms. Returns the end of the hold.
-    fn change_as(merger: &mut Merger, tenure: Tenure, millis: u64, gone: &[&str]) -> Option<u64> {
+    fn change_as(debouncer: &mut MarkDebouncer, stage: JoinStage, millis: u64, gone: &[&str]) -> Option<u64> {
         let gone: alloc::vec::Vec<NodeId> = gone.iter().map(|name| NodeId::new(*name).unwrap()).collect();
-        merger.change(
+        debouncer.change(
             Time::from_millis(millis),
-            Some(Pace::new(20, Duration::ZERO, Duration::from_secs(5))),
-            tenure,
+            Some(HoldTimes::new(20, Duration::ZERO, Duration::from_secs(5))),
+            stage,
             &gone,
         );
-        merger.deadline().map(|until| until.0 / 1_000)
+        debouncer.deadline().map(|until| until.0 / 1_000)
     }
 
-    fn change(merger: &mut Merger, millis: u64, gone: &[&str]) -> Option<u64> {
-        change_as(merger, Tenure::Settled, millis, gone)
+    fn change(debouncer: &mut MarkDebouncer, millis: u64, gone: &[&str]) -> Option<u64> {
+        change_as(debouncer, JoinStage::Settled, millis, gone)
     }
 
     #[test]
     fn a_newcomer_holds_its_mark_for_the_longest_time_from_its_join() {
-        let mut merger = Merger::default();
-        assert_eq!((change_as(&mut merger, Tenure::Joining, 0, &[]), merger.holds()), (None, true));
-        assert_eq!([1_000, 1_100].map(|at| change_as(&mut merger, Tenure::New, at, &[])), [Some(1_160); 2]);
+        let mut debouncer = MarkDebouncer::default();
+        assert_eq!((change_as(&mut debouncer, JoinStage::Joining, 0, &[]), debouncer.is_holding()), (None, true));
+        assert_eq!([1_000, 1_100].map(|at| change_as(&mut debouncer, JoinStage::New, at, &[])), [Some(1_160); 2]);
     }
 
     #[test]
     fn only_a_change_close_to_another_is_held() {
-        let mut merger = Merger::default();
-        assert_eq!([0, 20, 39, 50].map(|at| change(&mut merger, at, &[])), [None, None, Some(59), Some(70)]);
+        let mut debouncer = MarkDebouncer::default();
+        assert_eq!([0, 20, 39, 50].map(|at| change(&mut debouncer, at, &[])), [None, None, Some(59), Some(70)]);
     }
 
     #[test]
     fn endless_changes_do_not_prolong_a_hold() {
-        let mut merger = Merger::default();
-        let last = (0..17).filter_map(|step| change(&mut merger, step * 10, &[])).max();
+        let mut debouncer = MarkDebouncer::default();
+        let last = (0..17).filter_map(|step| change(&mut debouncer, step * 10, &[])).max();
         assert_eq!(last, Some(170));
     }
 
     #[test]
     fn no_mark_is_held_from_a_single_failure_until_the_view_is_complete() {
-        let mut merger = Merger::default();
-        assert_eq!([0, 1].map(|at| change(&mut merger, at, &[])), [None, Some(21)]);
-        assert_eq!([change(&mut merger, 2, &["a"]), change(&mut merger, 3, &[])], [None, None]);
-        assert_eq!(change(&mut merger, 4, &["a"]), None);
-        merger.complete();
-        assert_eq!([change(&mut merger, 5, &["b"]), change(&mut merger, 6, &["c"])], [None, Some(26)]);
+        let mut debouncer = MarkDebouncer::default();
+        assert_eq!([0, 1].map(|at| change(&mut debouncer, at, &[])), [None, Some(21)]);
+        assert_eq!([change(&mut debouncer, 2, &["a"]), change(&mut debouncer, 3, &[])], [None, None]);
+        assert_eq!(change(&mut debouncer, 4, &["a"]), None);
+        debouncer.complete();
+        assert_eq!([change(&mut debouncer, 5, &["b"]), change(&mut debouncer, 6, &["c"])], [None, Some(26)]);
     }
 
     #[test]
     fn a_hold_ends_long_before_the_barrier() {
-        let pace = Pace::new(1_024, Duration::ZERO, Duration::from_secs(1));
-        assert_eq!((pace.quiet, pace.most), (Duration::from_millis(125), Duration::from_millis(250)));
+        let times = HoldTimes::new(1_024, Duration::ZERO, Duration::from_secs(1));
+        assert_eq!((times.quiet, times.max), (Duration::from_millis(125), Duration::from_millis(250)));
     }
 }

@@ -18,7 +18,7 @@ fn keeps_states_for_a_slow_joiner(names: &[&str], children: usize) -> usize {
     world.states = Some(BTreeMap::new());
     world.start_ok("n1", children);
     world.states.iter_mut().flatten().for_each(|(_, state)| *state = Bytes::from_static(b"state"));
-    world.takes = Duration::from_secs(5);
+    world.start_duration = Duration::from_secs(5);
     world.join("late", 1, false);
     world.run_for(300_000);
     world.assert_converged(children);
@@ -52,7 +52,7 @@ fn refused_snapshot_does_not_block_other_moves() {
     let mut world = World::with(&["n1"], config);
     world.states = Some(BTreeMap::new());
     world.start_ok("n1", 60);
-    world.refuses.insert(moving[0].clone());
+    world.failing_snapshots.insert(moving[0].clone());
     world.join("n2", 1, false);
     world.run_for(30_000);
     assert_eq!(world.count("n2"), moving.len(), "one of them stands by");
@@ -73,7 +73,7 @@ fn duplicates_stop_regardless_of_move_limit() {
     world.run_for(20_000);
     assert_eq!((world.count("n1"), world.count("n2"), world.count("n3")), (30, 30, 0));
 
-    world.takes = Duration::from_secs(5);
+    world.start_duration = Duration::from_secs(5);
     world.heal();
     world.run_for(1_000);
     let is_on = |id: &ChildId, name: &str| world.live.contains_key(&(id.clone(), node(name)));
@@ -87,7 +87,7 @@ fn unreplaced_copy_blocks_no_other_move() {
     let settings = config(&[("redundancy", "replication:3"), ("concurrent_moves", "1")]);
     let mut world = World::with(&["n1", "n2", "n3", "n4"], settings);
     world.start_ok("n1", 60);
-    world.takes = Duration::from_millis(10);
+    world.start_duration = Duration::from_millis(10);
     for name in ["n1", "n2"] {
         world.request(name, steer(Steer::Drain { deadline: Duration::from_secs(60) }));
     }

@@ -21,7 +21,7 @@ proptest! {
 
 /// Runs `steps` steps of a move, alternating between the two nodes, and advances time while both are idle. Returns
 /// false if the move has fewer steps.
-fn go(pair: &mut Pair, steps: usize) -> bool {
+fn run_move_steps(pair: &mut Pair, steps: usize) -> bool {
     const MOMENT: Duration = Duration::from_millis(2);
     let mut idle = 0;
     for step in 0..steps {
@@ -50,7 +50,7 @@ fn moves_survive_interruption_at_each_step() {
             for order in orders.iter().filter(|order| event == Next::Cut || order.is_empty()) {
                 for steps in (0..).step_by(every) {
                     let mut pair = Pair::new(strategy);
-                    if !go(&mut pair, steps) {
+                    if !run_move_steps(&mut pair, steps) {
                         break;
                     }
                     broken_off[usize::from(strategy)] += every;

@@ -32,17 +32,19 @@ pub(super) fn setup(nodes: usize, config: HubConfig) -> impl Display {
 }
 
 /// A line that begins with its time.
-pub(super) fn at(now: Time, words: impl Fn() -> String) -> impl Display {
+pub(super) fn timed_line(now: Time, words: impl Fn() -> String) -> impl Display {
     fmt::from_fn(move |f| write!(f, "{now}  {}", words()))
 }
 
 pub(super) fn act(now: Time, node: NodeId, act: Act) -> impl Display {
-    at(now, move || match &act {
+    timed_line(now, move || match &act {
         Act::Nothing => format!("Nothing happens on {node}."),
         Act::Step(input) => step(&node, input),
-        Act::Ask(request) => format!("{node} is asked to {}.", asked(request)),
+        Act::Ask(request) => format!("{node} is asked to {}.", describe_request(request)),
         Act::RunTo(until) => format!("{:?} pass.", until.since(now)),
-        Act::Answer { due, how, child } => format!("{} on {node} {}.", who(due, child), answer(due, *how)),
+        Act::Answer { due, how, child } => {
+            format!("{} on {node} {}.", describe_responder(due, child), answer(due, *how))
+        }
         Act::End { reason, child, .. } => format!("{} on {node} exits by itself: {reason:?}.", list(child)),
     })
 }
@@ -70,16 +72,22 @@ fn step(node: &NodeId, input: &Input) -> String {
     }
 }
 
-fn asked(request: &Request) -> String {
+fn describe_request(request: &Request) -> String {
     match request {
         Request::Start { children, options, .. } => {
             let StartOptions { wait, timeout, check_existing, on_failure, child_mapping } = options;
             let mapping = child_mapping.as_ref().map(|mapping| format!(" on {mapping:?}")).unwrap_or_default();
             let check = if *check_existing { ", unless one exists" } else { "" };
             let rollback = if *on_failure == OnFailure::Rollback { ", all or none" } else { "" };
-            format!("start {}{mapping} {}{check}{rollback}", list(children.iter().map(child)), within(*wait, *timeout))
+            format!(
+                "start {}{mapping} {}{check}{rollback}",
+                list(children.iter().map(child)),
+                describe_timeout(*wait, *timeout)
+            )
         }
-        Request::Stop { ids, options, .. } => format!("stop {} {}", list(ids), within(options.wait, options.timeout)),
+        Request::Stop { ids, options, .. } => {
+            format!("stop {} {}", list(ids), describe_timeout(options.wait, options.timeout))
+        }
         Request::Call { to: Target::Pid(id, pid), timeout, .. } => format!("call {id} as {pid} within {timeout:?}"),
         Request::Call { to, timeout, .. } => format!("call {} within {timeout:?}", to.id()),
         Request::Cast { to, .. } => format!("cast to {}", to.id()),
@@ -112,11 +120,11 @@ fn child(spec: &ChildSpec) -> String {
     if traits.is_empty() { spec.id.to_string() } else { format!("{} ({})", spec.id, list(traits)) }
 }
 
-fn within(waits: bool, timeout: Duration) -> String {
+fn describe_timeout(waits: bool, timeout: Duration) -> String {
     format!("within {timeout:?}{}", if waits { "" } else { ", without waiting" })
 }
 
-fn who(due: &Due, child: &Option<ChildId>) -> String {
+fn describe_responder(due: &Due, child: &Option<ChildId>) -> String {
     match (due, child) {
         (Due::Load(_), _) => "The driver".into(),
         (_, Some(child)) => child.to_string(),

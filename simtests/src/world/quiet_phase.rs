@@ -18,31 +18,31 @@ use crate::oracles::seen::Violation;
 impl World {
     /// Begins a quiet phase. Cuts, dead and broken hosts and cordons stay. No new mishap occurs, slow links and hosts
     /// recover, and the operator interrupts the returned rolling restart.
-    pub(crate) fn freeze(&mut self) -> Option<Rollout> {
+    pub(crate) fn begin_quiet_phase(&mut self) -> Option<Rollout> {
         self.count("quiet_phase");
         self.dice.is_quiet = true;
         for from in 0..self.hosts.len() {
-            self.hosts[from].service = 0;
+            self.hosts[from].service_time = 0;
             (0..self.hosts.len()).for_each(|to| self.net.set_slow(from, to, 1));
         }
         self.rollout.take()
     }
 
     /// Ends a quiet phase.
-    pub(crate) fn thaw(&mut self, rollout: Option<Rollout>) {
+    pub(crate) fn end_quiet_phase(&mut self, rollout: Option<Rollout>) {
         (self.dice.is_quiet, self.rollout) = (false, rollout);
         self.moments.clear();
     }
 
     /// Whether children and links may fail at random.
-    pub(crate) fn has_mishaps(&self) -> bool {
+    pub(crate) fn has_random_faults(&self) -> bool {
         !self.healed && !self.dice.is_quiet
     }
 
     /// The groups of running hosts that are all linked with each other, can find each other, and have no link to any
     /// other host. The guarantees promise progress for no other shape.
     pub(crate) fn parts(&self) -> Vec<Vec<HostId>> {
-        let (truth, up) = (&self.watch.truth, self.up());
+        let (truth, up) = (&self.observer.truth, self.up());
         let part_of = |host| Vec::from_iter(up.iter().copied().filter(|other| !truth.is_cut(host, *other)));
         let is_closed = |part: &Vec<HostId>| {
             let is_right =
@@ -58,8 +58,8 @@ impl World {
         let mut serving = Vec::new();
         for &host in part {
             let text = match self.hub(host).map_or(Err(NotReady::Leaving), Hub::readiness) {
-                _ if self.watch.truth.hosts[host].stalled || self.is_leaving(host) => "has not finished".to_owned(),
-                Err(reason) if !self.is_true(reason, host, part) => format!("is not ready ({})", reason.code()),
+                _ if self.observer.truth.hosts[host].stalled || self.is_leaving(host) => "has not finished".to_owned(),
+                Err(reason) if !self.is_true_reason(reason, host, part) => format!("is not ready ({})", reason.code()),
                 readiness => {
                     serving.extend(readiness.is_ok().then_some(host));
                     continue;
@@ -68,8 +68,8 @@ impl World {
             let (oracle, text) = (Check::Rest.name(), format!("the node {text}, in a part of {} nodes", part.len()));
             return Err(Violation { oracle, time: self.now, host: Some(host), child: None, text });
         }
-        let knows_all = serving.len() == self.hosts.len() || self.terms.checks.contains(&Check::Stopped);
-        let clusters = self.clusters(part, serving);
+        let knows_all = serving.len() == self.hosts.len() || self.contract_state.checks.contains(&Check::Stopped);
+        let clusters = self.split_by_settings(part, serving);
         for cluster in &clusters {
             self.judge(cluster, knows_all && clusters.len() == 1)?;
         }
@@ -77,19 +77,19 @@ impl World {
     }
 
     /// Whether the hosts of a part have different settings in effect, and one host cannot adopt those of the others.
-    fn is_divided(&self, part: &[HostId]) -> bool {
+    fn has_conflicting_settings(&self, part: &[HostId]) -> bool {
         let settings = part.iter().filter_map(|host| Some(self.hub(*host)?.config().shared_fields()));
-        part.iter().any(|host| self.is_held_back(*host) || self.lacks_custom_strategy(*host))
+        part.iter().any(|host| self.cannot_change_settings(*host) || self.lacks_custom_strategy(*host))
             && settings.collect::<BTreeSet<_>>().len() > 1
     }
 
     /// Splits the serving hosts of a divided part by their settings.
-    fn clusters(&self, part: &[HostId], mut serving: Vec<HostId>) -> Vec<Vec<HostId>> {
-        if !self.is_divided(part) {
+    fn split_by_settings(&self, part: &[HostId], mut serving: Vec<HostId>) -> Vec<Vec<HostId>> {
+        if !self.has_conflicting_settings(part) {
             return vec![serving];
         }
         // A newcomer that sees both clusters stays unready, but takes its share of the children.
-        let truth = &self.watch.truth;
+        let truth = &self.observer.truth;
         let members = serving.iter().flat_map(|host| &truth.hosts[*host].view).filter_map(|it| truth.host_of(it));
         let is_unready =
             |host: &HostId| self.hub(*host).is_some_and(|hub| hub.readiness() == Err(NotReady::ConfigMismatch));
@@ -101,17 +101,18 @@ impl World {
     }
 
     /// Whether the world gives a host this reason not to be ready.
-    fn is_true(&self, reason: NotReady, host: HostId, part: &[HostId]) -> bool {
+    fn is_true_reason(&self, reason: NotReady, host: HostId, part: &[HostId]) -> bool {
         let has_quorum = || match self.hub(host).map(|hub| &hub.config().partition) {
             Some(Partition::Divergence) => true,
-            _ if self.is_divided(part) => false,
-            _ => (1..=part.iter().filter(|it| self.terms.voters.contains_key(it)).count()).contains(&self.terms.quorum),
+            _ if self.has_conflicting_settings(part) => false,
+            _ => (1..=part.iter().filter(|it| self.contract_state.voters.contains_key(it)).count())
+                .contains(&self.contract_state.quorum),
         };
         match reason {
             NotReady::Leaving => self.is_forgotten(host),
-            NotReady::ConfigMismatch => self.is_divided(part),
+            NotReady::ConfigMismatch => self.has_conflicting_settings(part),
             NotReady::Rejected => self.hosts.iter().any(|other| other.encoding != self.hosts[host].encoding),
-            NotReady::BackingOff => self.hosts[host].lives > 2,
+            NotReady::BackingOff => self.hosts[host].incarnation > 2,
             NotReady::Joining if self.awaits_lost_member(host, part) => true,
             _ => !has_quorum(),
         }
@@ -119,33 +120,33 @@ impl World {
 
     /// The condition of guarantee 10: no node of the part has joined, and this host has met a member outside the part.
     pub(crate) fn awaits_lost_member(&self, host: HostId, part: &[HostId]) -> bool {
-        let truth = &self.watch.truth;
-        let mut met = truth.hosts[host].met.iter().filter_map(|member| truth.members.get(member));
-        part.iter().all(|host| truth.joins(*host)) && met.any(|(other, _)| !part.contains(other))
+        let truth = &self.observer.truth;
+        let mut met = truth.hosts[host].met_while_joining.iter().filter_map(|member| truth.members.get(member));
+        part.iter().all(|host| truth.is_down_or_joining(*host)) && met.any(|(other, _)| !part.contains(other))
     }
 
     /// Whether the hosts that must converge would pass [`Self::judge_converged`] now.
-    pub(crate) fn is_at_rest(&mut self, core: &[HostId]) -> bool {
-        self.insider.is_some() || self.judge(core, true).is_ok()
+    pub(crate) fn is_at_rest(&mut self, survivors: &[HostId]) -> bool {
+        self.insider.is_some() || self.judge(survivors, true).is_ok()
     }
 
     /// Judges the hosts that have converged after the faults. From now on none of their instances may begin or end.
-    pub(crate) fn judge_converged(&mut self, core: &[HostId]) {
-        match self.judge(core, true) {
-            Ok(part) => self.watch.history.checker.rest(&part),
-            Err(violation) => self.watch.report(violation),
+    pub(crate) fn judge_converged(&mut self, survivors: &[HostId]) {
+        match self.judge(survivors, true) {
+            Ok(part) => self.observer.history.checker.rest(&part),
+            Err(violation) => self.observer.report(violation),
         }
     }
 
     fn judge(&mut self, hosts: &[HostId], knows_all: bool) -> Result<Part, Violation> {
         let part = self.lookups(hosts).knows_all(knows_all);
-        let judged = self.watch.history.checker.judge(&part);
+        let judged = self.observer.history.checker.judge(&part);
         judged.map(|()| part).map_err(|found| Violation::of_check(found, self.now, None))
     }
 
     /// The lookups on these hosts, and the number of copies that each child must have.
     fn lookups(&self, hosts: &[HostId]) -> Part {
-        let name = |host: &HostId| self.watch.truth.names[*host].clone();
+        let name = |host: &HostId| self.observer.truth.names[*host].clone();
         let hubs = || hosts.iter().filter_map(|host| Some((name(host), self.hub(*host)?)));
         let mut part = Part::new(hosts.iter().map(name));
         for (node, hub) in hubs() {
@@ -168,7 +169,7 @@ impl World {
             _ => !config.partition.is_leased(),
         };
         let has_locked_member = judges_alone && hub.view().iter().any(is_locked);
-        let is_minority = hub.is_locked() && !(1..=hosts.len()).contains(&self.watch.truth.bounds.quorum);
+        let is_minority = hub.is_locked() && !(1..=hosts.len()).contains(&self.observer.truth.bounds.quorum);
         let copies = |nodes| if is_minority { 0 } else { config.redundancy.copies(nodes).min(nodes) };
         // Protocol 2 cannot report an unreadable child.
         let lacks_reports = hosts.iter().any(|host| self.hosts[*host].protocols.last() == Some(&2));

@@ -5,36 +5,37 @@ use alloc::vec::Vec;
 use smol_str::SmolStr;
 
 use super::{Agreement, Settings};
-use crate::config::{HubConfig, Shared};
+use crate::config::{HubConfig, SharedValues};
 use crate::peers::Topology;
 use crate::protocol::{Hello, WireTerms};
 
 /// A peer's settings, as this node knows them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Terms {
-    pub(super) effective: Shared,
-    pub(super) wished: Shared,
+pub(crate) struct PeerSettings {
+    pub(super) effective: SharedValues,
+    pub(super) wished: SharedValues,
     /// The peer's configured values that operators' orders override.
     pub(super) overridden: Vec<(SmolStr, SmolStr)>,
     /// The peer runs an older release that cannot adopt other nodes' settings.
     pub(super) is_fixed: bool,
-    /// The peer's [`Settings::version`]. `seen`, below, is the last version of this node's settings that the peer has
-    /// seen.
+    /// The peer's [`Settings::version`]. `acked_version`, below, is the last version of this node's settings that the
+    /// peer has seen.
     pub(super) version: u64,
-    pub(super) seen: u64,
+    pub(super) acked_version: u64,
     pub(super) is_behind: bool,
 }
 
 impl Settings {
     /// The configuration digest and the settings to put in a hello to a peer.
-    pub(crate) fn for_hello(&self, topology: &Topology<'_>, peer: Option<&Terms>) -> (u64, WireTerms) {
-        let (all, digest) = self.all.clone();
-        let Agreement { generation, reach, votes, ordered, shared, orders } = &self.agreed;
+    pub(crate) fn for_hello(&self, topology: &Topology<'_>, peer: Option<&PeerSettings>) -> (u64, WireTerms) {
+        let (all, digest) = self.fields_and_digest.clone();
+        let Agreement { generation, peak_members: reach, votes, ordered_setting: ordered, shared, orders } =
+            &self.agreed;
         let fixed = WireTerms { all, shared: shared.fields().to_vec(), ..WireTerms::default() };
         if topology.has_fixed_settings() {
             return (digest, fixed);
         }
-        let wished = if self.wished == *shared { &[] } else { self.wished.fields() };
+        let wished = if self.wished_shared == *shared { &[] } else { self.wished_shared.fields() };
         let terms = WireTerms {
             wished: wished.to_vec(),
             generation: Some(*generation),
@@ -50,43 +51,43 @@ impl Settings {
         (digest, terms)
     }
 
-    /// Reads a hello. Returns the agreement that its sender follows, and the sender's settings as `Terms`.
-    pub(crate) fn read(&self, hello: &Hello, config: &HubConfig) -> (Agreement, Terms) {
-        let shared = |fields: &[(SmolStr, SmolStr)]| Shared::from_fields(fields.iter().cloned());
+    /// Reads a hello. Returns the agreement that its sender follows, and the sender's settings as `PeerSettings`.
+    pub(crate) fn read_hello(&self, hello: &Hello, config: &HubConfig) -> (Agreement, PeerSettings) {
+        let shared = |fields: &[(SmolStr, SmolStr)]| SharedValues::from_fields(fields.iter().cloned());
         let terms = &hello.terms;
         let effective = match shared(&terms.shared) {
-            _ if hello.config == self.all.1 || sabotaged!(config, LetIn) => self.agreed.shared.clone(),
+            _ if hello.config == self.fields_and_digest.1 || sabotaged!(config, LetIn) => self.agreed.shared.clone(),
             Some(shared) => shared,
             // The hello lists no shared settings, so its sender requires all fields to be equal. The digests differ, so
             // compare by the full list of fields.
             None => shared(&terms.all).unwrap_or_default(),
         };
         let mut agreed = Agreement {
-            reach: terms.reach,
+            peak_members: terms.reach,
             votes: terms.votes,
-            ordered: terms.ordered.clone().filter(|name| effective.get(name).is_some()),
+            ordered_setting: terms.ordered.clone().filter(|name| effective.get(name).is_some()),
             ..Agreement::new(terms.generation.unwrap_or(0), effective.clone())
         };
-        terms.orders.iter().for_each(|(name, configured)| agreed.replace(name, configured));
+        terms.orders.iter().for_each(|(name, configured)| agreed.add_order(name, configured));
         let wished = shared(&terms.wished).unwrap_or_else(|| effective.clone());
         let overridden = terms.overridden.iter().take(wished.fields().len()).cloned().collect();
         let is_fixed = terms.generation.is_none();
         (
             agreed,
-            Terms {
+            PeerSettings {
                 effective,
                 wished,
                 overridden,
                 is_fixed,
                 version: terms.version,
-                seen: terms.seen,
+                acked_version: terms.seen,
                 is_behind: false,
             },
         )
     }
 }
 
-impl Terms {
+impl PeerSettings {
     /// The peer's configured value of a setting.
     pub(super) fn configured(&self, name: &str) -> Option<&SmolStr> {
         super::configured_value(&self.overridden, &self.wished, name)
@@ -94,11 +95,11 @@ impl Terms {
 
     /// Whether the peer can adopt `shared`: it can change its settings, and has the code of every custom strategy in
     /// `shared`.
-    pub(super) fn can_adopt(&self, shared: &Shared) -> bool {
+    pub(super) fn can_adopt(&self, shared: &SharedValues) -> bool {
         let has = |(name, value): &(SmolStr, SmolStr)| {
             [self.effective.get(name), self.wished.get(name), self.configured(name)].contains(&Some(value))
         };
-        !self.is_fixed && shared.custom().all(has)
+        !self.is_fixed && shared.custom_fields().all(has)
     }
 
     /// Whether the peer has yet to acknowledge this node's settings, so that hellos are repeated.

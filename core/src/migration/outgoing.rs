@@ -9,22 +9,25 @@ use smol_str::{SmolStr, format_smolstr};
 
 use crate::config::{HubConfig, limits};
 use crate::coordinator::work::Work;
-use crate::coordinator::{Step, bounded};
+use crate::coordinator::{Step, truncate_error};
 use crate::driver::{Effect, QueuedMessage, StopReason};
 use crate::hook::HookEvent;
 use crate::id::{Member, NodeId};
-use crate::migration::locked::stop_saving;
+use crate::migration::locked::stop_after_snapshot;
 use crate::migration::send::{merges_by_id, send_step};
-use crate::migration::{Identity, Migrations, Next, RETRY, Room, Sending, Source, Stage, Target, emit_serve};
+use crate::migration::{
+    HandoverAction, InstanceRef, Migrations, MoveBudget, RETRY_BACKOFF, Sending, Source, Stage, StateIdentity,
+    emit_serve,
+};
 use crate::protocol::{Act, HandoverStep, RowState, StateUse};
 use crate::registry::{Key, Registry, Row};
 use crate::site::Site;
 use crate::time::Time;
 use crate::view::View;
 
-/// The progress of the instance that is to receive a state, judged by its node's rows (registry records of instances).
+/// The progress of the instance that is to receive a state, judged by its node's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Receiver {
+enum ReceiverStatus {
     Pending,
     /// The receiver serves, or has served.
     Served,
@@ -34,11 +37,11 @@ enum Receiver {
     Gone,
 }
 
-fn receiver(site: &Site<'_>, key: &Key, sending: &Sending) -> Receiver {
+fn receiver_status(site: &Site<'_>, key: &Key, sending: &Sending) -> ReceiverStatus {
     let (member, sequence) = &sending.to;
-    let Some(record) = site.registry.record(key) else { return Receiver::Gone };
+    let Some(record) = site.registry.record(key) else { return ReceiverStatus::Gone };
     let its = |row: &&Row| row.sequence == *sequence && site.registry.host(row.host).member == *member;
-    let start = record.mine().map(Row::dot);
+    let start = record.own_row().map(Row::dot);
     // Matches a successor of the receiver: an instance from the same start request, with a later fencing token.
     let after = |row: &Row| {
         matches!(row.state, RowState::Running | RowState::Kept)
@@ -46,32 +49,34 @@ fn receiver(site: &Site<'_>, key: &Key, sending: &Sending) -> Receiver {
             && (row.lineage, row.token) > sending.token
     };
     reached!(SuccessorInDoubt, if !site.view.has(member) && site.quorum.is_leased() && !site.view.is_complete());
-    match record.theirs(site.registry).find(its).map(|row| row.state) {
-        _ if sending.served == Some(true) => Receiver::Served,
-        Some(RowState::Running | RowState::Kept) => Receiver::Served,
-        Some(RowState::Starting | RowState::Standby) => Receiver::Pending,
-        Some(RowState::Stopping) if sending.committed => Receiver::Pending,
-        Some(RowState::Stopping) => Receiver::Gone,
+    match record.peer_rows(site.registry).find(its).map(|row| row.state) {
+        _ if sending.served == Some(true) => ReceiverStatus::Served,
+        Some(RowState::Running | RowState::Kept) => ReceiverStatus::Served,
+        Some(RowState::Starting | RowState::Standby) => ReceiverStatus::Pending,
+        Some(RowState::Stopping) if sending.committed => ReceiverStatus::Pending,
+        Some(RowState::Stopping) => ReceiverStatus::Gone,
         // With leases, the lost member's instance is known to have ended only once all members confirm the new
         // view.
-        None if !site.view.has(member) && site.quorum.is_leased() && !site.view.is_complete() => Receiver::Pending,
-        None if !site.view.has(member) => Receiver::Gone,
-        // The receiver's node has not yet reported all its instances for the current view (list of members).
-        None if !has_marked_view(site, &member.node) => Receiver::Pending,
-        None if sending.served == Some(false) => Receiver::Gone,
-        None if sending.committed && record.theirs(site.registry).any(after) => Receiver::Replaced,
-        None => Receiver::Gone,
+        None if !site.view.has(member) && site.quorum.is_leased() && !site.view.is_complete() => {
+            ReceiverStatus::Pending
+        }
+        None if !site.view.has(member) => ReceiverStatus::Gone,
+        // The receiver's node has not yet reported all its instances for the current view.
+        None if !has_marked_view(site, &member.node) => ReceiverStatus::Pending,
+        None if sending.served == Some(false) => ReceiverStatus::Gone,
+        None if sending.committed && record.peer_rows(site.registry).any(after) => ReceiverStatus::Replaced,
+        None => ReceiverStatus::Gone,
     }
 }
 
-/// Whether a member has sent its mark (acknowledgement) of the current view. A member sends the mark after the
-/// records of all its instances, so this node then has them all.
+/// Whether a member has sent its mark of the current view. A member sends the mark after the records of all its
+/// instances, so this node then has them all.
 fn has_marked_view(site: &Site<'_>, node: &NodeId) -> bool {
     site.peers.get(node).is_some_and(|peer| peer.mark_of(site.view).is_some())
 }
 
 /// Whether a standby's fencing token is too old for it to succeed a copy, as when that copy has resumed since.
-pub(super) fn is_outranked(standby: &Row, copy: &Row) -> bool {
+pub(super) fn has_stale_token(standby: &Row, copy: &Row) -> bool {
     standby.lineage == copy.lineage && standby.token <= copy.token
 }
 
@@ -93,17 +98,17 @@ impl Migrations {
         key: &Key,
         mine: &Row,
         act: Option<Act>,
-    ) -> Option<Next> {
+    ) -> Option<HandoverAction> {
         let sequence = mine.sequence;
         match (mine.state, act) {
             (RowState::Running, Some(Act::Keep { yields })) => self.freeze(step, site, work, key, sequence, yields),
             (RowState::Running, Some(Act::HandOver(node, to))) => {
-                match self.standby(step, site, key, sequence, (&node, to)) {
+                match self.eligible_standby(step, site, key, sequence, (&node, to)) {
                     Ok(_) => self.freeze(step, site, work, key, sequence, false),
                     Err(next) => return next,
                 }
             }
-            (RowState::Standby, Some(Act::Serve)) => return self.succeed(site, sequence),
+            (RowState::Standby, Some(Act::Serve)) => return self.predecessor_gone(site, sequence),
             (RowState::Starting, _) => return self.serve_inherited(step, site, key, sequence),
             _ => {}
         }
@@ -122,67 +127,68 @@ impl Migrations {
         yields: bool,
     ) {
         // A merge in progress would be missing from the snapshot, so the snapshot waits for it.
-        let is_held = site.supervisor.is_held(key) && !self.renewing.contains(&sequence);
+        let is_held = site.supervisor.is_backing_off(key) && !self.replacing_stale_standby.contains(&sequence);
         if is_held && !yields || self.taker(sequence).is_some() {
             return;
         }
         // Wait until the nodes whose states were merged here have dropped those states. Otherwise they would offer the
         // states again to the next copy, whose state already includes them.
-        let merged =
-            |row: &Row| row.state == RowState::Kept && self.has_merged(sequence, &site.as_minted(&site.target(row)));
-        if site.registry.theirs(key).any(merged) {
-            return work.wait(key);
+        let merged = |row: &Row| {
+            row.state == RowState::Kept && self.has_merged(sequence, &site.with_pid_boot(&site.target(row)))
+        };
+        if site.registry.peer_rows(key).any(merged) {
+            return work.await_view(key);
         }
-        if !self.admit(site.config, if yields { Room::Yield } else { Room::Take }, key) {
+        if !self.admit(site.config, if yields { MoveBudget::Yield } else { MoveBudget::Snapshot }, key) {
             return;
         }
-        self.renewing.remove(&sequence);
-        let (attempt, deadline) = (self.next_attempt(), site.way(key).query_timeout);
+        self.replacing_stale_standby.remove(&sequence);
+        let (attempt, deadline) = (self.next_attempt(), site.move_settings(key).query_timeout);
         let mut source = Source::new(key.clone(), attempt, step.now, deadline);
-        (source.yields, source.granted_in) = (yields, site.view.serial());
+        (source.has_lost_conflict, source.grant_view) = (yields, site.view.serial());
         self.add_source(sequence, source);
         let (hub, id) = (step.hub.clone(), key.id.clone());
         step.fx.push(Effect::TakeState { hub, id, sequence, attempt, deadline });
     }
 
-    /// Returns the standby `named` in a grant (an order to move the child), if it may receive a state. Aborts it if it
-    /// may hold an older state of this copy, or if its fencing token is not newer than this copy's current one.
-    /// The error is the change that this copy needs instead.
-    fn standby(
+    /// Returns the standby `named` in a grant, if it may receive a state. Aborts it if it may hold an older state of
+    /// this copy, or if its fencing token is not newer than this copy's current one. The error is the change that this
+    /// copy needs instead.
+    fn eligible_standby(
         &mut self,
         step: &mut Step<'_>,
         site: &Site<'_>,
         key: &Key,
         sequence: u64,
         named: (&NodeId, u64),
-    ) -> Result<Target, Option<Next>> {
-        let to = site.named(key, named, RowState::Standby).ok_or(None)?;
-        let serving = site.registry.mine(key).filter(|row| row.state == RowState::Running);
-        let is_older = |row: &Row| site.target(row) == to && serving.is_some_and(|mine| is_outranked(row, mine));
+    ) -> Result<InstanceRef, Option<HandoverAction>> {
+        let to = site.find_remote(key, named, RowState::Standby).ok_or(None)?;
+        let serving = site.registry.own_row(key).filter(|row| row.state == RowState::Running);
+        let is_older = |row: &Row| site.target(row) == to && serving.is_some_and(|mine| has_stale_token(row, mine));
         let is_abandoned = self.is_abandoned(sequence, &to);
-        if !is_abandoned && !site.registry.theirs(key).any(is_older) {
+        if !is_abandoned && !site.registry.peer_rows(key).any(is_older) {
             return Ok(to);
         }
-        if !site.supervisor.is_held(key) {
+        if !site.supervisor.is_backing_off(key) {
             reached!(StandbyAborted);
             if !is_abandoned {
-                self.renewing.insert(sequence);
+                self.replacing_stale_standby.insert(sequence);
             }
             let attempt = self.next_attempt();
             send_step(step, key, sequence, attempt, &to, HandoverStep::Abort);
-            return Err(Some(Next::BackOff));
+            return Err(Some(HandoverAction::BackOff));
         }
         Err(None)
     }
 
     pub(crate) fn awaits_snapshot(&self, sequence: u64, attempt: u32) -> bool {
-        self.source(sequence).is_some_and(|source| source.is_asked() && source.attempt == attempt)
+        self.source(sequence).is_some_and(|source| source.awaits_snapshot() && source.attempt == attempt)
     }
 
     /// Buffers the messages that a copy has returned with its snapshot.
-    pub(crate) fn unread(&mut self, sequence: u64, queued: Vec<QueuedMessage>) {
+    pub(crate) fn buffer_unread(&mut self, sequence: u64, queued: Vec<QueuedMessage>) {
         let Some(source) = self.source_mut(sequence) else { return };
-        queued.into_iter().rev().for_each(|message| source.unread(message));
+        queued.into_iter().rev().for_each(|message| source.prepend_unread(message));
     }
 
     /// Handles the snapshot that was asked for, or its failure.
@@ -193,52 +199,52 @@ impl Migrations {
         key: &Key,
         sequence: u64,
         state: Result<Bytes, SmolStr>,
-    ) -> Option<Next> {
+    ) -> Option<HandoverAction> {
         let state = state.and_then(|state| {
             let words = "its state is larger than a child may hand over: 64 MiB";
             if state.len() > limits::STATE { Err(SmolStr::new_static(words)) } else { Ok(state) }
         });
         if self.is_saving(sequence) {
-            return self.save(step, site, key, sequence, state);
+            return self.last_snapshot_taken(step, site, key, sequence, state);
         }
         match state {
             Ok(state) => self.has_state(step, site, key, sequence, state),
             Err(reason) => {
                 if let Some(node) = site.successor(key) {
-                    let (id, reason) = (key.id.clone(), bounded(reason));
+                    let (id, reason) = (key.id.clone(), truncate_error(reason));
                     let why = format_smolstr!("it gave no state: {reason}");
                     step.failed_handovers.push((key.clone(), node.clone(), why));
                     step.hook(HookEvent::MigrationDeferred { id, node, reason });
                 }
-                return self.give_up(step.now, site.view, sequence);
+                return self.abort_move(step.now, site.view, sequence);
             }
         }
         None
     }
 
     pub(super) fn store_snapshot(&mut self, site: &Site<'_>, sequence: u64, state: Bytes) {
-        self.note_size(state.len());
+        self.record_snapshot_size(state.len());
         let me = site.process_of(&site.me.node);
-        let includes = self.includes.get(&sequence).cloned().unwrap_or_default();
+        let includes = self.included_states.get(&sequence).cloned().unwrap_or_default();
         let Some(source) = self.source_mut(sequence) else { return };
-        source.took(state);
-        source.identity = Identity::of(&(me, sequence), source.checksum, includes);
+        source.set_snapshot(state);
+        source.identity = StateIdentity::of(&(me, sequence), source.checksum, includes);
     }
 
     fn has_state(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, sequence: u64, state: Bytes) {
         invariant!(self.taker(sequence).is_none(), "[merge-first] a snapshot is taken during a merge");
         self.store_snapshot(site, sequence, state);
-        let until = site.way(key).limit.map(|limit| step.now + limit);
+        let until = site.move_settings(key).commit_timeout.map(|limit| step.now + limit);
         let Some(source) = self.source_mut(sequence) else { return };
         (source.stage, source.until) = (Stage::Frozen, until);
         if sabotaged!(site.config, SnapshotBeforeFreeze) {
             emit_serve(step, site.registry, key);
         }
-        step.look_at(key);
+        step.queue_reconcile(key);
     }
 
     /// Takes the next step for a migrating copy, or for the state that was kept after the copy ended.
-    pub(crate) fn follow(
+    pub(crate) fn advance_source(
         &mut self,
         step: &mut Step<'_>,
         site: &Site<'_>,
@@ -246,43 +252,44 @@ impl Migrations {
         key: &Key,
         sequence: u64,
         act: Option<Act>,
-    ) -> Option<Next> {
-        let is_contested = site.way(key).hot && site.serves_elsewhere(key);
+    ) -> Option<HandoverAction> {
+        let is_contested = site.move_settings(key).is_hot && site.serves_elsewhere(key);
         let source = self.source_mut(sequence)?;
         if let Some(sending) = source.sending.clone() {
-            // A transfer outlasts its order `act`: the child's home (deciding node) cancels it by ending the receiver.
-            return self.follow_sending(step, site, work, key, sequence, &sending);
+            // A transfer outlasts its order `act`: the child's home cancels it by ending the receiver.
+            return self.advance_sending(step, site, work, key, sequence, &sending);
         }
         match (source.stage, act) {
-            (Stage::Freezing | Stage::Frozen, Some(Act::End(why))) => return Some(Next::Stop(why)),
+            (Stage::Freezing | Stage::Frozen, Some(Act::End(why))) => return Some(HandoverAction::Stop(why)),
             (Stage::Freezing, act) => {
-                (source.yields, source.granted_in) = (act == Some(Act::Keep { yields: true }), site.view.serial());
+                (source.has_lost_conflict, source.grant_view) =
+                    (act == Some(Act::Keep { yields: true }), site.view.serial());
             }
             (Stage::Frozen, Some(Act::Keep { yields })) => {
-                (source.stage, source.until, source.yields) = (Stage::Ending, None, yields);
-                return Some(Next::Stop(if yields { StopReason::Superseded } else { StopReason::Moved }));
+                (source.stage, source.until, source.has_lost_conflict) = (Stage::Ending, None, yields);
+                return Some(HandoverAction::Stop(if yields { StopReason::Superseded } else { StopReason::Moved }));
             }
             (stage @ (Stage::Frozen | Stage::Kept), Some(Act::HandOver(node, to))) => {
-                source.yields &= stage == Stage::Kept;
-                match self.standby(step, site, key, sequence, (&node, to)) {
+                source.has_lost_conflict &= stage == Stage::Kept;
+                match self.eligible_standby(step, site, key, sequence, (&node, to)) {
                     Ok(to) => self.send_state(step, site, sequence, to, StateUse::Handover),
-                    Err(_) if stage == Stage::Frozen => return self.give_up(step.now, site.view, sequence),
+                    Err(_) if stage == Stage::Frozen => return self.abort_move(step.now, site.view, sequence),
                     Err(next) => return next,
                 }
             }
-            // Another copy serves too: wait for the home (deciding node) to pick one, or for the move to time out.
-            (Stage::Frozen, _) if is_contested => source.yields = false,
-            (Stage::Frozen, _) => return Some(Next::Thaw),
+            // Another copy serves too: wait for the home to pick one, or for the move to time out.
+            (Stage::Frozen, _) if is_contested => source.has_lost_conflict = false,
+            (Stage::Frozen, _) => return Some(HandoverAction::Thaw),
             (Stage::Kept, Some(Act::Merge(node, to))) => {
-                source.yields = true;
+                source.has_lost_conflict = true;
                 let token = source.token.clone();
-                if let Some((to, token)) = site.named(key, (&node, to), RowState::Running).zip(token) {
+                if let Some((to, token)) = site.find_remote(key, (&node, to), RowState::Running).zip(token) {
                     self.send_state(step, site, sequence, to, StateUse::Merge { token });
                 }
             }
             (Stage::Kept, Some(Act::Run)) => {
                 invariant!(
-                    !self.proof.doubts(sequence),
+                    !self.proof.is_unproven(sequence),
                     "[proven] a state is used before it is proven to be the newest"
                 );
                 return self.may_reclaim(site, key);
@@ -295,7 +302,7 @@ impl Migrations {
         None
     }
 
-    fn follow_sending(
+    fn advance_sending(
         &mut self,
         step: &mut Step<'_>,
         site: &Site<'_>,
@@ -303,41 +310,50 @@ impl Migrations {
         key: &Key,
         sequence: u64,
         sending: &Sending,
-    ) -> Option<Next> {
+    ) -> Option<HandoverAction> {
         let frozen = self.source(sequence).is_some_and(|source| source.stage == Stage::Frozen);
-        let handover = sending.why == StateUse::Handover;
+        let handover = sending.purpose == StateUse::Handover;
         // A new view may only have given the child another target. That needs no back-off, unless the freeze was long.
         let is_redirected =
-            |source: &Source| source.granted_in != site.view.serial() && step.now < source.since + RETRY;
+            |source: &Source| source.grant_view != site.view.serial() && step.now < source.frozen_since + RETRY_BACKOFF;
         let backs_off = !self.source(sequence).is_some_and(is_redirected);
-        match receiver(site, key, sending) {
+        match receiver_status(site, key, sending) {
             // Check the child again later: the outcome may depend on a membership change that is not applied here yet.
-            Receiver::Pending => work.wait(key),
+            ReceiverStatus::Pending => work.await_view(key),
             // The receiver of a merge serves throughout the transfer, so `Running` does not mean that the merge is
             // done.
-            Receiver::Served
-                if !handover && site.named(key, (&sending.to.0.node, sending.to.1), RowState::Running).is_some() => {}
-            Receiver::Replaced if merges_by_id(site, site.protocol()) => {
+            ReceiverStatus::Served
+                if !handover
+                    && site.find_remote(key, (&sending.to.0.node, sending.to.1), RowState::Running).is_some() => {}
+            ReceiverStatus::Replaced if merges_by_id(site, site.protocol()) => {
                 return self.keep_for_merge(step, key, sequence);
             }
-            Receiver::Replaced | Receiver::Served if sending.committed => {
-                step.delivered.push((sending.to.0.node.clone(), key.id.clone()));
-                return Some(Next::Stop(StopReason::Moved));
+            ReceiverStatus::Replaced | ReceiverStatus::Served if sending.committed => {
+                step.handed_over.push((sending.to.0.node.clone(), key.id.clone()));
+                return Some(HandoverAction::Stop(StopReason::Moved));
             }
             // Another copy has begun to serve without the state.
-            Receiver::Served | Receiver::Gone if frozen && !sending.committed && site.serves_elsewhere(key) => {
+            ReceiverStatus::Served | ReceiverStatus::Gone
+                if frozen && !sending.committed && site.serves_elsewhere(key) =>
+            {
                 self.abort_sending(step, site.config, sequence);
-                step.look_at(key);
+                step.queue_reconcile(key);
             }
-            Receiver::Served | Receiver::Gone if frozen && !sending.committed => {
-                return if backs_off { self.give_up(step.now, site.view, sequence) } else { Some(Next::Thaw) };
+            ReceiverStatus::Served | ReceiverStatus::Gone if frozen && !sending.committed => {
+                return if backs_off {
+                    self.abort_move(step.now, site.view, sequence)
+                } else {
+                    Some(HandoverAction::Thaw)
+                };
             }
-            Receiver::Gone if frozen => return Some(Next::Resume { lost: sending.to.clone(), backs_off }),
-            Receiver::Replaced | Receiver::Served | Receiver::Gone => {
+            ReceiverStatus::Gone if frozen => {
+                return Some(HandoverAction::Resume { lost: sending.to.clone(), backs_off });
+            }
+            ReceiverStatus::Replaced | ReceiverStatus::Served | ReceiverStatus::Gone => {
                 if let Some(source) = self.source_mut(sequence) {
                     source.sending = None;
                 }
-                step.look_at(key);
+                step.queue_reconcile(key);
             }
         }
         None
@@ -349,7 +365,7 @@ impl Migrations {
         if self.is_empty() {
             return;
         }
-        let (mine, it) = (site.registry.mine(key), site.target(row));
+        let (mine, it) = (site.registry.own_row(key), site.target(row));
         let sending = mine.and_then(|mine| self.source_mut(mine.sequence)?.sending.as_mut());
         if let Some(sending) = sending.filter(|sending| sending.to == it) {
             sending.served = Some(true);
@@ -359,38 +375,42 @@ impl Migrations {
     /// Handles a member's removal of an instance's registry row. A member's updates arrive in order, so the row's last
     /// state shows whether that instance ever served.
     pub(crate) fn receiver_gone(&mut self, registry: &Registry, key: &Key, from: &Member, row: &Row) {
-        let mine = registry.mine(key).map(|row| row.sequence);
+        let mine = registry.own_row(key).map(|row| row.sequence);
         mine.into_iter().for_each(|sequence| self.forget_abandoned(sequence, &(from.clone(), row.sequence)));
         let Some(source) = mine.and_then(|sequence| self.source_mut(sequence)) else { return };
-        source.tried = true;
+        source.has_successor_started = true;
         let its = |sending: &&mut Sending| sending.to.1 == row.sequence && sending.to.0 == *from;
         if let Some(sending) = source.sending.as_mut().filter(its) {
             sending.served.get_or_insert(matches!(row.state, RowState::Running | RowState::Kept));
         }
     }
 
-    /// Ends a committed move whose outcome this node has missed, and keeps the state. The child's home (deciding node)
-    /// then has it offered to the serving copy, whose node checks by the state's id whether it is already included.
-    fn keep_for_merge(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) -> Option<Next> {
+    /// Ends a committed move whose outcome this node has missed, and keeps the state. The child's home then has it
+    /// offered to the serving copy, whose node checks by the state's id whether it is already included.
+    fn keep_for_merge(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) -> Option<HandoverAction> {
         let source = self.source_mut(sequence)?;
-        (source.sending, source.yields) = (None, true);
-        step.look_at(key);
+        (source.sending, source.has_lost_conflict) = (None, true);
+        step.queue_reconcile(key);
         if source.stage == Stage::Frozen {
             (source.stage, source.until) = (Stage::Ending, None);
-            return Some(Next::Stop(StopReason::Moved));
+            return Some(HandoverAction::Stop(StopReason::Moved));
         }
         None
     }
 
     /// Aborts the move: the copy serves again, and the next attempt waits for a back-off.
-    pub(super) fn give_up(&mut self, now: Time, view: &View, sequence: u64) -> Option<Next> {
+    pub(super) fn abort_move(&mut self, now: Time, view: &View, sequence: u64) -> Option<HandoverAction> {
         let source = self.source(sequence)?;
         invariant!(!source.is_committed(), "[commit] a move is given up after `Commit`");
-        if source.yields && source.granted_in == view.serial() {
-            return Some(Next::Stop(StopReason::Superseded));
+        if source.has_lost_conflict && source.grant_view == view.serial() {
+            return Some(HandoverAction::Stop(StopReason::Superseded));
         }
         // After a long freeze the back-off grows, so that the copy is not frozen most of the time.
-        Some(Next::Retry(if source.since + RETRY <= now { self.count_long_freeze(sequence) } else { RETRY }))
+        Some(HandoverAction::Retry(if source.frozen_since + RETRY_BACKOFF <= now {
+            self.count_long_freeze(sequence)
+        } else {
+            RETRY_BACKOFF
+        }))
     }
 
     /// Ends the move of a frozen copy, and lets it serve. Returns its buffered messages.
@@ -423,41 +443,46 @@ impl Migrations {
     }
 
     /// Handles the deadline of a migrating copy or kept state: its stage has timed out, or a retransmission is due.
-    pub(crate) fn expire_source(&mut self, step: &mut Step<'_>, site: &Site<'_>, sequence: u64) -> Option<Next> {
+    pub(crate) fn expire_source(
+        &mut self,
+        step: &mut Step<'_>,
+        site: &Site<'_>,
+        sequence: u64,
+    ) -> Option<HandoverAction> {
         let now = step.now;
         let source = self.source_mut(sequence)?;
         let (key, stage, committed) = (source.key.clone(), source.stage, source.is_committed());
         if source.until.is_none_or(|until| until > now) {
-            self.send_parts(step, site, sequence, true);
+            self.send_chunks(step, site, sequence, true);
             return None;
         }
         source.until = None;
-        if stage != Stage::Saving && self.proof.doubts(sequence) {
+        if stage != Stage::Saving && self.proof.is_unproven(sequence) {
             // Ignore the timeout: after a loss of quorum, a state does not expire until it is proven to be the newest.
             return None;
         }
         if stage == Stage::Frozen && sabotaged!(site.config, EndOnUnknownOutcome) {
-            return Some(Next::Stop(StopReason::Moved));
+            return Some(HandoverAction::Stop(StopReason::Moved));
         }
         let source = self.source_mut(sequence)?;
         match stage {
             Stage::Freezing => {
                 report_failed(step, site, &key, "it did not give its state in time");
-                self.give_up(step.now, site.view, sequence)
+                self.abort_move(step.now, site.view, sequence)
             }
             Stage::Frozen if committed => {
                 reached!(CommitUnanswered);
                 // After `Commit` no timeout may abort the move, so the freeze can be long. Return the buffered
                 // messages, to be routed again.
-                Some(Next::Bounce(source.take_buffer(true)))
+                Some(HandoverAction::Bounce(source.take_buffer(true)))
             }
             Stage::Frozen => {
                 report_failed(step, site, &key, "its successor was not ready in time");
-                self.give_up(step.now, site.view, sequence)
+                self.abort_move(step.now, site.view, sequence)
             }
             // The snapshot may only be waiting in the driver's backlog, so it counts until the instance has ended.
             Stage::Saving => {
-                stop_saving(step, site.config, source, sequence);
+                stop_after_snapshot(step, site.config, source, sequence);
                 None
             }
             Stage::Ending => None,
@@ -475,11 +500,11 @@ impl Migrations {
     /// The extended deadline of a kept state that no copy could take yet: its next owner is still busy with other
     /// children, or the view is waiting for old leases to expire (the fence).
     fn extended_deadline(&self, now: Time, site: &Site<'_>, key: &Key, sequence: u64) -> Option<Time> {
-        if self.waits(key) || site.quorum.is_leased() && !site.view.is_complete() {
-            return Some(now + site.way(key).kept_for);
+        if self.is_queued(key) || site.quorum.is_leased() && !site.view.is_complete() {
+            return Some(now + site.move_settings(key).state_ttl);
         }
-        self.source(sequence).filter(|source| !source.tried)?;
+        self.source(sequence).filter(|source| !source.has_successor_started)?;
         let owner = site.peers.get(&site.successor(key)?)?;
-        Some(owner.busy_at() + site.way(key).kept_for).filter(|until| *until > now)
+        Some(owner.last_start_at() + site.move_settings(key).state_ttl).filter(|until| *until > now)
     }
 }

@@ -7,58 +7,58 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::names::Name;
+use super::names::NodeRecord;
 use super::{Due, Fact, Membership};
 use crate::id::{Member, NodeId};
 use crate::time::Time;
 
 /// The grace period among idle nodes.
-const GRACE: Duration = Duration::from_millis(300);
+const MIN_GRACE: Duration = Duration::from_millis(300);
 /// The longest time from a member's coming up to the end of its grace period.
-const LONGEST: Duration = Duration::from_secs(10);
+const MAX_GRACE: Duration = Duration::from_secs(10);
 
 /// The pace at which the expected links open.
 #[derive(Debug, Default)]
-pub(super) struct Meeting {
+pub(super) struct LinkPace {
     /// When the last expected link opened, and how long this node had waited for that link.
-    opened: Time,
-    took: Duration,
+    opened_at: Time,
+    last_wait: Duration,
 }
 
-impl Meeting {
+impl LinkPace {
     /// Records that a link has opened, which this node has expected `since` then.
     pub(super) fn link_opened(&mut self, now: Time, since: Time) {
-        (self.opened, self.took) = (now, now.since(since));
+        (self.opened_at, self.last_wait) = (now, now.since(since));
     }
 
     /// The end of a grace period that began at `since`.
     fn grace_until(&self, since: Time, factor: u32) -> Time {
-        (since.max(self.opened + self.took) + GRACE * factor).min(since + LONGEST)
+        (since.max(self.opened_at + self.last_wait) + MIN_GRACE * factor).min(since + MAX_GRACE)
     }
 }
 
-impl Name {
+impl NodeRecord {
     /// Ends the grace period, although no link has opened.
     pub(super) fn end_grace(&mut self) -> Option<Fact> {
-        self.expected.take().map(|_| Fact::GraceEnded(self.id.member()))
+        self.link_expected_since.take().map(|_| Fact::GraceEnded(self.id.member()))
     }
 }
 
 impl Membership {
     /// Whether the link to a member that has just come up is probably about to open.
     pub(crate) fn expects_link(&self, member: &Member) -> bool {
-        self.names.get(&member.node).is_some_and(|name| name.expected.is_some())
+        self.names.get(&member.node).is_some_and(|name| name.link_expected_since.is_some())
     }
 
     /// Begins the grace period of a member that is up without a link.
     pub(super) fn expect_link(&mut self, node: &NodeId) {
         let Some(name) = self.names.get_mut(node) else { return };
         if self.me.node < *node {
-            self.dials.at(&name.id.addr, self.now, &mut self.queue);
+            self.dials.schedule_at(&name.id.addr, self.now, &mut self.timers);
         }
-        if name.expected.is_none() {
-            name.expected = Some(self.now);
-            self.queue.push(self.now + GRACE, Due::Grace(node.clone()));
+        if name.link_expected_since.is_none() {
+            name.link_expected_since = Some(self.now);
+            self.timers.push(self.now + MIN_GRACE, Due::Grace(node.clone()));
         }
     }
 
@@ -66,12 +66,14 @@ impl Membership {
     pub(super) fn review_grace(&mut self, node: NodeId, facts: &mut Vec<Fact>) {
         let factor = self.timeout_factor();
         let Some(name) = self.names.get_mut(&node) else { return };
-        let Some(until) = name.expected.map(|since| self.meeting.grace_until(since, factor)) else { return };
+        let Some(until) = name.link_expected_since.map(|since| self.link_pace.grace_until(since, factor)) else {
+            return;
+        };
         if until > self.now {
-            self.queue.push(until, Due::Grace(node));
+            self.timers.push(until, Due::Grace(node));
         } else {
             facts.extend(name.end_grace());
-            self.dials.at(&name.id.addr, self.now, &mut self.queue);
+            self.dials.schedule_at(&name.id.addr, self.now, &mut self.timers);
         }
     }
 }
@@ -82,11 +84,11 @@ mod tests {
 
     #[test]
     fn slow_links_extend_only_the_grace_periods_of_their_time() {
-        let (mut meeting, at) = (Meeting::default(), Time::from_millis);
+        let (mut meeting, at) = (LinkPace::default(), Time::from_millis);
         assert_eq!([1, 4].map(|factor| meeting.grace_until(at(1_000), factor)), [at(1_300), at(2_200)]);
         meeting.link_opened(at(1_200), at(1_000));
         assert_eq!([1_000, 5_000].map(|since| meeting.grace_until(at(since), 1)), [at(1_700), at(5_300)]);
         meeting.link_opened(at(9_000), at(1_000));
-        assert_eq!(meeting.grace_until(at(1_000), 1), at(1_000) + LONGEST);
+        assert_eq!(meeting.grace_until(at(1_000), 1), at(1_000) + MAX_GRACE);
     }
 }

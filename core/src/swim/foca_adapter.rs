@@ -10,7 +10,7 @@ use foca::{Config, Foca, NoCustomBroadcast, Notification, PeriodicParams, State,
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 
-use super::datagram::{Codec, LARGEST};
+use super::datagram::{Codec, MAX_DATAGRAM_LEN};
 use super::identity::Id;
 use crate::config::MembershipConfig;
 use crate::id::NodeId;
@@ -78,31 +78,31 @@ impl fmt::Debug for Swim {
     }
 }
 
-fn count(number: usize) -> NonZeroUsize {
+fn non_zero(number: usize) -> NonZeroUsize {
     NonZeroUsize::new(number).unwrap_or(NonZeroUsize::MIN)
 }
 
-fn settings(config: &MembershipConfig) -> Config {
+fn foca_config(config: &MembershipConfig) -> Config {
     Config {
         probe_period: config.probe_period,
         probe_rtt: config.probe_rtt,
-        num_indirect_probes: count(3),
+        num_indirect_probes: non_zero(3),
         max_transmissions: NonZeroU8::new(10).unwrap_or(NonZeroU8::MIN),
         suspect_to_down_after: config.suspicion,
-        // Down members never expire: `Membership::learn` evicts them when the table of names is full.
+        // Down members never expire: `learn_name` evicts them when the table of names is full.
         remove_down_after: None,
-        max_packet_size: count(LARGEST),
+        max_packet_size: non_zero(MAX_DATAGRAM_LEN),
         notify_down_members: true,
-        periodic_announce: Some(PeriodicParams { frequency: config.suspicion * 5, num_members: count(1) }),
+        periodic_announce: Some(PeriodicParams { frequency: config.suspicion * 5, num_members: non_zero(1) }),
         // `Membership` dials down members itself, and `beat` announces this node to those with an open link.
         periodic_announce_to_down_members: None,
-        periodic_gossip: Some(PeriodicParams { frequency: config.probe_period / 3, num_members: count(3) }),
+        periodic_gossip: Some(PeriodicParams { frequency: config.probe_period / 3, num_members: non_zero(3) }),
     }
 }
 
 impl Swim {
     pub(super) fn new(id: Id, config: &MembershipConfig, seed: u64) -> Self {
-        let foca = Foca::new(id, settings(config), ChaCha8Rng::seed_from_u64(seed), Codec);
+        let foca = Foca::new(id, foca_config(config), ChaCha8Rng::seed_from_u64(seed), Codec);
         Self { foca, outbox: Outbox::default(), errors: 0 }
     }
 
@@ -112,35 +112,35 @@ impl Swim {
 
     pub(super) fn receive(&mut self, bytes: &[u8]) {
         let result = self.foca.handle_data(bytes, &mut self.outbox);
-        self.note(result);
+        self.count_error(result);
     }
 
     pub(super) fn timer(&mut self, timer: Timer<Id>) {
         let result = self.foca.handle_timer(timer, &mut self.outbox);
-        self.note(result);
+        self.count_error(result);
     }
 
     pub(super) fn announce(&mut self, to: Id) {
         let result = self.foca.announce(to, &mut self.outbox);
-        self.note(result);
+        self.count_error(result);
     }
 
     /// Applies `state` to `id`, and gossips it if it is new.
     pub(super) fn apply(&mut self, id: Id, incarnation: u16, state: State) {
         let update = foca::Member::new(id, incarnation, state);
         let result = self.foca.apply_many(core::iter::once(update), true, &mut self.outbox);
-        self.note(result);
+        self.count_error(result);
     }
 
     pub(super) fn gossip(&mut self) {
         let result = self.foca.gossip(&mut self.outbox);
-        self.note(result);
+        self.count_error(result);
     }
 
     /// Changes this node's identity to `id`.
-    pub(super) fn become_id(&mut self, id: Id) {
+    pub(super) fn change_identity(&mut self, id: Id) {
         let result = self.foca.change_identity(id, &mut self.outbox);
-        self.note(result);
+        self.count_error(result);
     }
 
     /// Foca's record of `node`, if it is alive or suspect.
@@ -160,7 +160,7 @@ impl Swim {
         }
     }
 
-    fn note(&mut self, result: Result<(), foca::Error>) {
+    fn count_error(&mut self, result: Result<(), foca::Error>) {
         self.errors += u64::from(result.is_err());
     }
 }

@@ -1,8 +1,8 @@
-//! This node as the receiver of placement orders (grants) from each child's deciding member (home). It keeps each
-//! order until it can be carried out (rules M1 to M4 in `docs/internals/placement.md`).
+//! This node as the receiver of grants from each child's home. It keeps each grant until it can be carried out (rules
+//! M1 to M4 in `docs/internals/placement.md`).
 
 use super::Placement;
-use super::grants::Received;
+use super::grants::ReceivedGrant;
 use crate::config::Migration;
 use crate::coordinator::Step;
 use crate::coordinator::work::Work;
@@ -14,11 +14,11 @@ use crate::sync::outbox::Outbox;
 use crate::view::View;
 
 impl<'a> Site<'a> {
-    /// Whether a local restart could race with a second serving copy, started by the child's home (the member that
-    /// places it). That matters with leases, where the later copy must have the higher fencing token.
+    /// Whether a local restart could race with a second serving copy, started by the child's home. That matters with
+    /// leases, where the later copy must have the higher fencing token.
     fn may_race_for_token(&self, key: &Key) -> bool {
-        let way = self.way(key);
-        let overlaps = way.hot && !way.hands_over || self.config.migration == Migration::Autonomous;
+        let way = self.move_settings(key);
+        let overlaps = way.is_hot && !way.hands_over || self.config.migration == Migration::Autonomous;
         overlaps
             && self.quorum.is_leased()
             && self.view.copies() == 1
@@ -30,10 +30,10 @@ impl<'a> Site<'a> {
 impl Placement {
     /// Whether this node may have to decide or to do something for a child.
     pub(crate) fn is_concerned(&self, site: &Site<'_>, key: &Key, record: &Record) -> bool {
-        record.mine().is_some()
+        record.own_row().is_some()
             || site.view.is_or_was_home(key.hash)
             || self.grants.received(key).is_some()
-            || site.acts_alone()
+            || site.is_autonomous()
     }
 
     /// Stores a grant or its withdrawal, if it comes from the child's home in this view.
@@ -46,17 +46,23 @@ impl Placement {
         start: Dot,
         grant: &WireGrant,
     ) {
-        let holds = grant.view == view.name() && view.home(key.hash) == Some(from);
+        let holds = grant.view == view.id() && view.home(key.hash) == Some(from);
         reached!(GrantOfOtherView, if !holds);
-        let received = grant.act.clone().map(|act| Received { start, claim: grant.claim, act });
+        let received = grant.act.clone().map(|act| ReceivedGrant { start, claim: grant.claim, act });
         if holds && self.grants.receive(key, from, grant.number, received) {
-            step.look_at(key);
+            step.queue_reconcile(key);
         }
     }
 
     /// The action that this node was ordered to take for the child, once it may carry it out: all members have
     /// confirmed the view, and the order refers to the start that this node regards as current (`winner`).
-    pub(crate) fn granted(&mut self, view: &View, key: &Key, winner: Option<Dot>, mine: Option<&Row>) -> Option<Act> {
+    pub(crate) fn granted_act(
+        &mut self,
+        view: &View,
+        key: &Key,
+        winner: Option<Dot>,
+        mine: Option<&Row>,
+    ) -> Option<Act> {
         let grant = self.grants.received(key)?;
         if grant.claim != mine.map(Row::stamp) {
             reached!(GrantForOtherClaim);
@@ -74,9 +80,15 @@ impl Placement {
     }
 
     /// The action that this node chooses for a child when it acts without grants.
-    pub(crate) fn unasked(&mut self, site: &Site<'_>, outbox: &mut Outbox, work: &mut Work, key: &Key) -> Option<Act> {
+    pub(crate) fn autonomous_act(
+        &mut self,
+        site: &Site<'_>,
+        outbox: &mut Outbox,
+        work: &mut Work,
+        key: &Key,
+    ) -> Option<Act> {
         let owns = site.owns(key);
-        let mine = site.registry.record(key)?.mine().is_some();
+        let mine = site.registry.record(key)?.own_row().is_some();
         if !mine && key.hash.is_multiple_of(8) && sabotaged!(site.config, FlipFlop) {
             return Some(Act::Run);
         }
@@ -87,11 +99,13 @@ impl Placement {
             // While rebalancing is paused, start a copy only after all members have confirmed the view. Only then is it
             // known which copies stay where they are.
             Some(Act::Run) if !self.is_paused() || site.view.is_complete() => Some(Act::Run),
-            Some(Act::End(why)) if !site.awaits_balancer(key) && site.in_place(key).is_none() => Some(Act::End(why)),
+            Some(Act::End(why)) if !site.awaits_balancer(key) && site.default_mapping(key).is_none() => {
+                Some(Act::End(why))
+            }
             _ => {
                 // An older release drops a report that overtakes its start, and no grant would reveal that.
                 self.announce_unfit(site, outbox, key);
-                work.stay(key);
+                work.keep_misplaced(key);
                 None
             }
         }
@@ -102,8 +116,8 @@ impl Placement {
     pub(crate) fn may_keep_claim(&self, site: &Site<'_>, key: &Key) -> bool {
         !site.quorum.is_locked()
             && site.owns(key)
-            && !site.is_crowded(key)
+            && !site.has_enough_remote_copies(key)
             && !site.may_race_for_token(key)
-            && !self.is_passed_over(site, key)
+            && !self.is_skipped_owner(site, key)
     }
 }

@@ -6,8 +6,8 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::history::{Basis, Finding, History, Judgement, Rule};
-use super::{Migrations, Next, REPEAT, Target};
+use super::history::{BaselineView, Evidence, Freshness, History, QuorumRule};
+use super::{HandoverAction, InstanceRef, Migrations, RESEND_INTERVAL};
 use crate::config::Migration;
 use crate::coordinator::Step;
 use crate::coordinator::work::Work;
@@ -20,7 +20,7 @@ use crate::small_map::SmallMap;
 use crate::time::Time;
 
 /// The first protocol version in which members report their history.
-const SINCE_VERSION: u16 = 4;
+const HISTORY_PROTOCOL: u16 = 4;
 
 /// How long this node waits, in addition to `stop_timeout`, for the members to report which children they started in
 /// its absence. The limit is needed because a relaying node that runs an older release may never forward the question.
@@ -29,59 +29,59 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The states that this node kept through a loss of quorum and has not yet proven to be the newest, and the evidence
 /// about them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Proof {
+pub(crate) struct FreshnessProof {
     pub(super) history: History,
     /// Whether `history` was given the ballot from the disk. It is not given it again after it has been cleared.
     is_restored: bool,
     /// The id of the view that `history` recorded last, and the ballot under which it was confirmed.
-    recorded: ((u64, u64), u64),
-    /// The last view (list of members) that all members acknowledged, if it was confirmed under leases.
-    last: Option<Basis>,
-    /// The value of `last` at the earliest loss of quorum whose kept states are still unproven.
-    basis: Option<Basis>,
+    recorded_view: ((u64, u64), u64),
+    /// The last view that all members acknowledged, if it was confirmed under leases.
+    last_complete_view: Option<BaselineView>,
+    /// The value of `last_complete_view` at the earliest loss of quorum whose kept states are still unproven.
+    baseline: Option<BaselineView>,
     /// The instances whose states are not yet proven to be the newest, each with the standby that was sent `Commit`, if
     /// there was one.
-    unproven: BTreeMap<u64, Option<Target>>,
-    inquiry: Option<Inquiry>,
-    /// Each member's unanswered request for this node's history: the member's current view, and the ballot (view
-    /// number) after which to report. It is answered once this node, too, has seen all members confirm that view.
-    asked: SmallMap<NodeId, ((u64, u64), u64)>,
+    unproven: BTreeMap<u64, Option<InstanceRef>>,
+    inquiry: Option<HistoryInquiry>,
+    /// Each member's unanswered request for this node's history: the member's current view, and the ballot after which
+    /// to report. It is answered once this node, too, has seen all members confirm that view.
+    history_requests: SmallMap<NodeId, ((u64, u64), u64)>,
 }
 
 /// This node's question to the members of one view: which children did they start in its absence?
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Inquiry {
+struct HistoryInquiry {
     view: (u64, u64),
     reports: SmallMap<Member, WireHistory>,
     ask_at: Time,
     until: Time,
-    finding: Option<Finding>,
+    evidence: Option<Evidence>,
 }
 
-impl Proof {
-    pub(super) fn last(&self) -> Option<&Basis> {
-        self.last.as_ref()
+impl FreshnessProof {
+    pub(super) fn last_complete_view(&self) -> Option<&BaselineView> {
+        self.last_complete_view.as_ref()
     }
 
-    /// Records a loss of quorum. If states are still unproven from an earlier loss, `basis` keeps its older view.
-    pub(super) fn lock(&mut self) {
+    /// Records a loss of quorum. If states are still unproven from an earlier loss, `baseline` keeps its older view.
+    pub(super) fn quorum_lost(&mut self) {
         self.inquiry = None;
         if self.unproven.is_empty() {
-            self.basis.clone_from(&self.last);
+            self.baseline.clone_from(&self.last_complete_view);
         }
     }
 
     /// Whether it is possible at all to prove that the states kept through the last loss of quorum are the newest.
     pub(super) fn is_possible(&self) -> bool {
-        self.basis.is_some()
+        self.baseline.is_some()
     }
 
-    pub(super) fn doubt(&mut self, sequence: u64, committed: Option<Target>) {
+    pub(super) fn add_unproven(&mut self, sequence: u64, committed: Option<InstanceRef>) {
         let known = self.unproven.entry(sequence).or_default();
         *known = committed.or(known.take());
     }
 
-    pub(super) fn doubts(&self, sequence: u64) -> bool {
+    pub(super) fn is_unproven(&self, sequence: u64) -> bool {
         self.unproven.contains_key(&sequence)
     }
 
@@ -95,18 +95,18 @@ impl Proof {
 
     /// When to repeat the question to the members that have not reported.
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.inquiry.as_ref().filter(|inquiry| inquiry.finding.is_none()).map(|inquiry| inquiry.ask_at)
+        self.inquiry.as_ref().filter(|inquiry| inquiry.evidence.is_none()).map(|inquiry| inquiry.ask_at)
     }
 }
 
-fn leased_rule(quorum: &Quorum) -> Option<Rule> {
-    let needed = quorum.needed().filter(|_| quorum.must_confirm())?;
-    Some(Rule { epoch: quorum.known().epoch, needed })
+fn leased_rule(quorum: &Quorum) -> Option<QuorumRule> {
+    let needed = quorum.votes_needed().filter(|_| quorum.must_confirm())?;
+    Some(QuorumRule { quorum_epoch: quorum.known().epoch, needed })
 }
 
 /// The members of the view that can report their history, this node included.
 fn witnesses(site: &Site<'_>) -> BTreeSet<Member> {
-    let speaks = |node: &&NodeId| site.protocol_with(node) >= SINCE_VERSION;
+    let speaks = |node: &&NodeId| site.protocol_with(node) >= HISTORY_PROTOCOL;
     site.view.members().keys().filter(speaks).map(|node| site.process_of(node)).collect()
 }
 
@@ -115,7 +115,7 @@ impl Migrations {
     /// (its `ballot` is above 0). The asking member may act on that view even if this node never sees all members
     /// acknowledge it.
     pub(crate) fn note_confirming(&mut self, now: Time, site: &Site<'_>, asker: &Member, ballot: u64) {
-        let agrees = ballot > 0 && site.view.has(asker) && site.quorum.marked().is_some();
+        let agrees = ballot > 0 && site.view.has(asker) && site.quorum.own_mark().is_some();
         if agrees && site.quorum.verdict(now) == Verdict::Held {
             // Use the highest known ballot, since the asker's may be old. Otherwise a restarted node
             // would appear to have witnessed the later views.
@@ -125,13 +125,14 @@ impl Migrations {
 
     /// Records the current view once this node has seen all members acknowledge it.
     pub(crate) fn note_complete_view(&mut self, site: &Site<'_>, work: &mut Work) {
-        self.proof.last = None;
+        self.proof.last_complete_view = None;
         // Skip the record if this node has released its lease: it then accepts views without a quorum's confirmation,
         // and starts no children.
         if !site.quorum.has_released() && self.record_view(site, site.quorum.ballot()) {
             let others = site.view.members().iter().filter(|(node, _)| **node != site.me.node);
             let others = others.map(|(node, seat)| (site.process_of(node), seat.attributes.term)).collect();
-            self.proof.last = leased_rule(site.quorum).map(|rule| Basis { ballot: site.quorum.ballot(), rule, others });
+            self.proof.last_complete_view =
+                leased_rule(site.quorum).map(|rule| BaselineView { ballot: site.quorum.ballot(), rule, others });
             self.proof.history.complete();
         }
         self.review_outage(site, work);
@@ -148,11 +149,11 @@ impl Migrations {
         let hands_over = site.config.migration.hands_over() || matches!(site.config.migration, Migration::Custom(_));
         // A leaver that has released its lease still votes, and still reports the children that it has started.
         if !hands_over || (leased_rule(site.quorum).is_none() && !site.quorum.has_released()) {
-            (self.proof.history, self.proof.recorded) = Default::default();
+            (self.proof.history, self.proof.recorded_view) = Default::default();
             return false;
         }
-        let view = (site.view.name(), ballot);
-        if core::mem::replace(&mut self.proof.recorded, view) != view {
+        let view = (site.view.id(), ballot);
+        if core::mem::replace(&mut self.proof.recorded_view, view) != view {
             let members = site.view.members();
             let lacks_names = site.quorum.names().iter().any(|name| !members.contains_key(name));
             let members = members.keys().map(|node| site.process_of(node)).collect();
@@ -163,26 +164,27 @@ impl Migrations {
 
     /// Records that an instance of a child may serve on this node, so that states kept elsewhere are stale.
     pub(crate) fn note_serving(&mut self, key: &Key, sequence: u64) {
-        self.proof.history.start(key.hash, sequence);
+        self.proof.history.record_start(key.hash, sequence);
     }
 
     /// Records that an instance ended before it was up, and therefore has not made any kept state stale.
     pub(crate) fn note_unstarted(&mut self, key: &Key, sequence: u64) {
-        self.proof.history.cancel(key.hash, sequence);
+        self.proof.history.cancel_start(key.hash, sequence);
     }
 
     pub(crate) fn history_asked(&mut self, from: &NodeId, view: (u64, u64), since: u64) {
-        self.proof.asked.insert(from.clone(), (view, since));
+        self.proof.history_requests.insert(from.clone(), (view, since));
     }
 
     /// Takes the requests for this node's history that it can answer now: each asker, with the ballot after which to
     /// report.
-    pub(crate) fn take_questions(&mut self, site: &Site<'_>) -> Vec<(Member, u64)> {
-        if self.proof.asked.is_empty() || !site.view.is_complete() {
+    pub(crate) fn take_history_requests(&mut self, site: &Site<'_>) -> Vec<(Member, u64)> {
+        if self.proof.history_requests.is_empty() || !site.view.is_complete() {
             return Vec::new();
         }
-        let asked =
-            core::mem::take(&mut self.proof.asked).into_iter().filter(|(_, (view, _))| *view == site.view.name());
+        let asked = core::mem::take(&mut self.proof.history_requests)
+            .into_iter()
+            .filter(|(_, (view, _))| *view == site.view.id());
         asked.filter_map(|(node, (_, since))| Some((site.peers.get(&node)?.member.clone(), since))).collect()
     }
 
@@ -190,13 +192,13 @@ impl Migrations {
     /// the report waits until each has ended, or has come up after all.
     pub(crate) fn takeovers(&self, site: &Site<'_>, asker: &NodeId, since: u64) -> Vec<u64> {
         let is_claimed = |key: &Key| {
-            let mut rows = site.registry.theirs(key);
-            rows.any(|row| *site.registry.node_of(row) == *asker) && site.way(key).hands_over
+            let mut rows = site.registry.peer_rows(key);
+            rows.any(|row| *site.registry.node_of(row) == *asker) && site.move_settings(key).hands_over
         };
         let is_rival = |at: &u64| {
             site.supervisor.is_starting(*at) && site.supervisor.get(*at).is_some_and(|local| is_claimed(&local.key))
         };
-        self.proof.history.instances(&site.process_of(asker), since).filter(is_rival).collect()
+        self.proof.history.started_without(&site.process_of(asker), since).filter(is_rival).collect()
     }
 
     pub(crate) fn history_for(&self, site: &Site<'_>, asker: &NodeId, since: u64) -> WireHistory {
@@ -207,21 +209,21 @@ impl Migrations {
     /// Advances the recovery from a loss of quorum: the wait for missing members, and the
     /// proof of kept states. Called in each step, after the point at which the view may have become complete (confirmed
     /// by all members).
-    pub(crate) fn follow_lock(&mut self, step: &mut Step<'_>, site: &Site<'_>, work: &mut Work) {
-        self.follow_outage(step.now, site, work);
-        self.follow_epoch(site);
+    pub(crate) fn advance_recovery(&mut self, step: &mut Step<'_>, site: &Site<'_>, work: &mut Work) {
+        self.advance_outage(step.now, site, work);
+        self.adopt_quorum_epoch(site);
         if self.proof.unproven.is_empty() || !site.view.is_complete() || site.quorum.is_locked() {
             self.proof.inquiry = None;
             return;
         }
-        let (view, now) = (site.view.name(), step.now);
+        let (view, now) = (site.view.id(), step.now);
         let begun = self.proof.inquiry.take().filter(|inquiry| inquiry.view == view);
         let until = now + site.config.stop_timeout + REPORT_TIMEOUT;
-        let new = || Inquiry { view, reports: SmallMap::new(), ask_at: now, until, finding: None };
+        let new = || HistoryInquiry { view, reports: SmallMap::new(), ask_at: now, until, evidence: None };
         let mut inquiry = begun.unwrap_or_else(new);
-        if inquiry.finding.is_none() {
-            inquiry.finding = self.collect_reports(step, site, &mut inquiry);
-            if inquiry.finding.is_some() {
+        if inquiry.evidence.is_none() {
+            inquiry.evidence = self.collect_reports(step, site, &mut inquiry);
+            if inquiry.evidence.is_some() {
                 work.reconcile_all();
             }
         }
@@ -230,30 +232,31 @@ impl Migrations {
 
     /// Carries the last complete view into a new epoch of the quorum, once all members have confirmed it there. A reset
     /// or a forgotten name changes no view, and a proof across epochs would need every member instead of a quorum.
-    fn follow_epoch(&mut self, site: &Site<'_>) {
-        if let Some(last) = self.proof.last.as_mut().filter(|last| last.rule.epoch != site.quorum.known().epoch)
+    fn adopt_quorum_epoch(&mut self, site: &Site<'_>) {
+        if let Some(last) =
+            self.proof.last_complete_view.as_mut().filter(|last| last.rule.quorum_epoch != site.quorum.known().epoch)
             && let Some(rule) = leased_rule(site.quorum)
-            && site.quorum.is_view_in_epoch(site)
+            && site.quorum.view_shares_quorum_epoch(site)
         {
             last.rule = rule;
         }
     }
 
-    /// Asks the members that have not reported. Returns the finding once all have reported, or an inconclusive one if
+    /// Asks the members that have not reported. Returns the evidence once all have reported, or empty evidence if
     /// the time is up or no proof is possible.
-    fn collect_reports(&self, step: &mut Step<'_>, site: &Site<'_>, inquiry: &mut Inquiry) -> Option<Finding> {
-        let basis = self.proof.basis.as_ref().filter(|_| step.now < inquiry.until);
-        let Some((basis, rule)) = basis.zip(leased_rule(site.quorum)) else { return Some(Finding::default()) };
+    fn collect_reports(&self, step: &mut Step<'_>, site: &Site<'_>, inquiry: &mut HistoryInquiry) -> Option<Evidence> {
+        let baseline = self.proof.baseline.as_ref().filter(|_| step.now < inquiry.until);
+        let Some((baseline, rule)) = baseline.zip(leased_rule(site.quorum)) else { return Some(Evidence::default()) };
         let is_due = |member: &Member| member.node != site.me.node && !inquiry.reports.contains_key(member);
         let silent: Vec<Member> = witnesses(site).into_iter().filter(is_due).collect();
         if silent.is_empty() {
-            return Some(Finding::of(basis, rule, &core::mem::take(&mut inquiry.reports)));
+            return Some(Evidence::from_reports(baseline, rule, &core::mem::take(&mut inquiry.reports)));
         }
         if inquiry.ask_at <= step.now {
             reached!(HistoryAsked);
-            inquiry.ask_at = step.now + REPEAT;
+            inquiry.ask_at = step.now + RESEND_INTERVAL;
             for peer in silent.iter().filter_map(|member| site.peers.get(&member.node)) {
-                step.send(&peer.member, HubMessage::HistoryAsk { view: inquiry.view, since: basis.ballot });
+                step.send(&peer.member, HubMessage::HistoryAsk { view: inquiry.view, since: baseline.ballot });
             }
         }
         None
@@ -262,37 +265,43 @@ impl Migrations {
     pub(crate) fn history_reported(&mut self, site: &Site<'_>, from: &NodeId, view: (u64, u64), history: WireHistory) {
         let member = site.view.members().contains_key(from).then(|| site.process_of(from));
         let inquiry = self.proof.inquiry.as_mut();
-        if let Some((inquiry, member)) = inquiry.filter(|it| it.view == view && it.finding.is_none()).zip(member) {
+        if let Some((inquiry, member)) = inquiry.filter(|it| it.view == view && it.evidence.is_none()).zip(member) {
             inquiry.reports.insert(member, history);
         }
     }
 
     /// If an instance's state was kept through a loss of quorum, decides whether it is still the newest. `None` if the
     /// caller may use it.
-    pub(crate) fn prove(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, sequence: u64) -> Option<Next> {
+    pub(crate) fn check_freshness(
+        &mut self,
+        step: &mut Step<'_>,
+        site: &Site<'_>,
+        key: &Key,
+        sequence: u64,
+    ) -> Option<HandoverAction> {
         let proof = &self.proof;
         let committed = proof.unproven.get(&sequence)?.clone();
-        let is_ending = site.supervisor.get(sequence).is_some_and(|local| local.stop.is_some() && !local.kept);
-        let finding = proof.inquiry.as_ref().and_then(|inquiry| inquiry.finding.as_ref());
-        let Some(finding) = finding.filter(|_| !is_ending) else { return Some(Next::Wait) };
-        let reason = match finding.judge(key.hash, committed.as_ref()) {
-            Judgement::Newest => {
+        let is_ending = site.supervisor.get(sequence).is_some_and(|local| local.stop.is_some() && !local.is_kept_state);
+        let evidence = proof.inquiry.as_ref().and_then(|inquiry| inquiry.evidence.as_ref());
+        let Some(evidence) = evidence.filter(|_| !is_ending) else { return Some(HandoverAction::Wait) };
+        let reason = match evidence.judge(key.hash, committed.as_ref()) {
+            Freshness::Newest => {
                 reached!(LockedStateProven);
                 self.proof.forget(sequence);
-                let until = step.now + site.way(key).kept_for;
+                let until = step.now + site.move_settings(key).state_ttl;
                 if let Some(source) = self.source_mut(sequence) {
-                    (source.until, source.tried, source.proven) = (Some(until), false, true);
+                    (source.until, source.has_successor_started, source.proven) = (Some(until), false, true);
                 }
                 return None;
             }
-            Judgement::Delivered => {
-                step.delivered.extend(committed.map(|(member, _)| (member.node, key.id.clone())));
+            Freshness::Delivered => {
+                step.handed_over.extend(committed.map(|(member, _)| (member.node, key.id.clone())));
                 return self.drop_state(step, site.config, sequence);
             }
-            Judgement::InDoubt if self.outage.lasts() => return Some(Next::Wait),
-            Judgement::InDoubt => "its successor may have served, and that node is away",
-            Judgement::Stale => "another node has taken the child over while the hub was locked here",
-            Judgement::Unknown => "the members cannot rule out that another node has run the child since the lock",
+            Freshness::CommitUnconfirmed if self.outage.is_ongoing() => return Some(HandoverAction::Wait),
+            Freshness::CommitUnconfirmed => "its successor may have served, and that node is away",
+            Freshness::Stale => "another node has taken the child over while the hub was locked here",
+            Freshness::Unknown => "the members cannot rule out that another node has run the child since the lock",
         };
         reached!(LockedStateDropped);
         self.lose_state(step, site, key, sequence, reason)

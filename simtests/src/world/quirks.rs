@@ -12,7 +12,7 @@ use crate::base::random::{Purpose, Random};
 /// A type of random fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Oddity {
+pub(crate) enum QuirkKind {
     StartFails,
     StartSlow,
     EndsInError,
@@ -69,7 +69,7 @@ pub(crate) enum Occasion {
     Envelope,
     Acknowledge,
     Hook,
-    Tell,
+    ChildEvent,
     Boot,
     Save,
     Part,
@@ -80,7 +80,7 @@ pub(crate) enum Occasion {
 /// One recorded occurrence of a random fault.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Quirk {
-    pub(crate) what: Oddity,
+    pub(crate) what: QuirkKind,
     /// The index of the host where the fault occurred.
     pub(crate) host: HostId,
     /// The name of the child or peer concerned.
@@ -93,21 +93,21 @@ pub(crate) struct Quirk {
 #[derive(Clone, Debug)]
 pub(crate) struct Roll {
     host: HostId,
-    pub(crate) of: SmolStr,
+    pub(crate) subject: SmolStr,
     nth: u32,
     random: Random,
-    least: bool,
+    uses_min_durations: bool,
 }
 
 impl Roll {
-    /// A random duration from `low` to `high`, in microseconds. Always `low` if `least` is set.
+    /// A random duration from `low` to `high`, in microseconds. Always `low` if `uses_min_durations` is set.
     pub(crate) fn span(&mut self, low: u64, high: u64) -> u64 {
         let span = self.random.log_between(low, high);
-        if self.least { low } else { span }
+        if self.uses_min_durations { low } else { span }
     }
 
     /// A random number below `all`.
-    pub(crate) fn some(&mut self, all: usize) -> usize {
+    pub(crate) fn below(&mut self, all: usize) -> usize {
         self.random.below(all)
     }
 
@@ -122,7 +122,7 @@ enum Source {
     /// Faults are drawn at their rates and recorded.
     Drawn(Vec<Quirk>),
     /// Only these recorded faults occur.
-    Noted(BTreeSet<Quirk>),
+    Recorded(BTreeSet<Quirk>),
 }
 
 /// The source of all random faults.
@@ -132,9 +132,9 @@ pub(crate) struct Dice {
     source: Source,
     counts: BTreeMap<(Occasion, HostId, SmolStr), u32>,
     /// Whether every random duration takes its minimum.
-    least: bool,
-    /// Whether a fault has occurred since [`Dice::take_mishap`].
-    mishap: bool,
+    uses_min_durations: bool,
+    /// Whether a fault has occurred since [`Dice::take_new_quirk`].
+    has_new_quirk: bool,
     /// Whether the world is in a quiet phase, in which no fault is drawn.
     pub(crate) is_quiet: bool,
 }
@@ -146,37 +146,37 @@ impl Dice {
             seed,
             source: Source::Drawn(Vec::new()),
             counts: BTreeMap::new(),
-            least: false,
-            mishap: false,
+            uses_min_durations: false,
+            has_new_quirk: false,
             is_quiet: false,
         }
     }
 
     /// Dice that replay the recorded `quirks`.
-    pub(crate) fn noted(seed: u64, quirks: &[Quirk], least: bool) -> Self {
-        let source = Source::Noted(quirks.iter().cloned().collect());
-        Self { seed, source, counts: BTreeMap::new(), least, mishap: false, is_quiet: false }
+    pub(crate) fn replaying(seed: u64, quirks: &[Quirk], least: bool) -> Self {
+        let source = Source::Recorded(quirks.iter().cloned().collect());
+        Self { seed, source, counts: BTreeMap::new(), uses_min_durations: least, has_new_quirk: false, is_quiet: false }
     }
 
     /// The faults recorded so far.
-    pub(crate) fn notes(&self) -> Vec<Quirk> {
+    pub(crate) fn recorded(&self) -> Vec<Quirk> {
         match &self.source {
             Source::Drawn(noted) => noted.clone(),
-            Source::Noted(noted) => noted.iter().cloned().collect(),
+            Source::Recorded(noted) => noted.iter().cloned().collect(),
         }
     }
 
     /// Whether a fault has occurred since the last call. `TailLost` and `TimerTwice` do not count: they can occur on
     /// any closing link and any timer. Nor does a monitor count.
-    pub(crate) fn take_mishap(&mut self) -> bool {
-        std::mem::take(&mut self.mishap)
+    pub(crate) fn take_new_quirk(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_quirk)
     }
 
     /// Draws whether a rare fault occurs on this occasion, and returns the roll if it does. In runs where the fault
     /// cannot occur at all, the occasion is not counted.
     pub(crate) fn roll_for(
         &mut self,
-        what: Oddity,
+        kind: QuirkKind,
         rate: u32,
         occasion: Occasion,
         host: HostId,
@@ -184,10 +184,10 @@ impl Dice {
     ) -> Option<Roll> {
         let ever = match &self.source {
             Source::Drawn(_) => rate > 0,
-            Source::Noted(noted) => noted.iter().any(|quirk| quirk.what == what),
+            Source::Recorded(noted) => noted.iter().any(|quirk| quirk.what == kind),
         };
         let roll = ever.then(|| self.roll(occasion, host, of))?;
-        self.is_odd(&roll, what, rate).then_some(roll)
+        self.occurs(&roll, kind, rate).then_some(roll)
     }
 
     /// Counts one more occasion of this kind for `host` and the child or peer named `of`, and returns its random stream
@@ -199,32 +199,32 @@ impl Dice {
         *count += 1;
         let key = [occasion as u64, host as u64, stable_hash(of.as_bytes()), u64::from(nth)];
         let random = Random::keyed(self.seed, Purpose::Children, key);
-        Roll { host, of, nth, random, least: self.least }
+        Roll { host, subject: of, nth, random, uses_min_durations: self.uses_min_durations }
     }
 
     /// Whether the child or host named `of` is faulty throughout the run. The probability is `rate` in a million.
-    pub(crate) fn is_marked(&self, of: &str, rate: u32) -> bool {
+    pub(crate) fn is_always_faulty(&self, of: &str, rate: u32) -> bool {
         rate > 0 && Random::keyed(self.seed, Purpose::Quirks, [u64::MAX, stable_hash(of.as_bytes())]).chance(rate)
     }
 
-    /// Whether the fault `what` occurs on this roll. Its probability is `rate` in a million; in a replay it occurs only
+    /// Whether the fault `kind` occurs on this roll. Its probability is `rate` in a million; in a replay it occurs only
     /// if it was recorded.
-    pub(crate) fn is_odd(&mut self, roll: &Roll, what: Oddity, rate: u32) -> bool {
-        let quirk = || Quirk { what, host: roll.host, of: roll.of.clone(), nth: roll.nth };
+    pub(crate) fn occurs(&mut self, roll: &Roll, kind: QuirkKind, rate: u32) -> bool {
+        let quirk = || Quirk { what: kind, host: roll.host, of: roll.subject.clone(), nth: roll.nth };
         let odd = match &mut self.source {
             _ if self.is_quiet => false,
             Source::Drawn(_) if rate == 0 => false,
             Source::Drawn(noted) => {
-                let key = [what as u64, roll.host as u64, stable_hash(roll.of.as_bytes()), u64::from(roll.nth)];
+                let key = [kind as u64, roll.host as u64, stable_hash(roll.subject.as_bytes()), u64::from(roll.nth)];
                 let odd = Random::keyed(self.seed, Purpose::Quirks, key).chance(rate);
                 if odd {
                     noted.push(quirk());
                 }
                 odd
             }
-            Source::Noted(noted) => !noted.is_empty() && noted.contains(&quirk()),
+            Source::Recorded(noted) => !noted.is_empty() && noted.contains(&quirk()),
         };
-        self.mishap |= odd && !matches!(what, Oddity::TailLost | Oddity::TimerTwice | Oddity::Watched);
+        self.has_new_quirk |= odd && !matches!(kind, QuirkKind::TailLost | QuirkKind::TimerTwice | QuirkKind::Watched);
         odd
     }
 }
@@ -236,7 +236,7 @@ mod tests {
     fn odd(dice: &mut Dice, host: HostId, times: usize) -> Vec<bool> {
         let mut one = || {
             let roll = dice.roll(Occasion::Start, host, "c1");
-            dice.is_odd(&roll, Oddity::StartFails, 500_000)
+            dice.occurs(&roll, QuirkKind::StartFails, 500_000)
         };
         (0..times).map(|_| one()).collect()
     }
@@ -252,10 +252,10 @@ mod tests {
     fn replay_repeats_only_recorded_faults() {
         let mut drawn = Dice::drawn(5);
         let was = odd(&mut drawn, 1, 50);
-        let mut notes = drawn.notes();
-        assert_eq!(odd(&mut Dice::noted(5, &notes, false), 1, 50), was);
+        let mut notes = drawn.recorded();
+        assert_eq!(odd(&mut Dice::replaying(5, &notes, false), 1, 50), was);
         let gone = notes.remove(0);
-        let is = odd(&mut Dice::noted(5, &notes, false), 1, 50);
+        let is = odd(&mut Dice::replaying(5, &notes, false), 1, 50);
         let differ: Vec<_> = (0..50).filter(|at| was[*at] != is[*at]).collect();
         assert_eq!(differ, [gone.nth as usize]);
     }

@@ -25,11 +25,11 @@ impl Mismatch {
     /// The differences, as text.
     #[must_use]
     pub fn words(&self) -> String {
-        words(&self.fields)
+        format_differences(&self.fields)
     }
 }
 
-fn words(fields: &[Difference]) -> String {
+fn format_differences(fields: &[Difference]) -> String {
     let words = |(name, ours, theirs): &Difference| format!("{name} is {ours} here and {theirs} there");
     fields.iter().map(words).collect::<Vec<_>>().join(", ")
 }
@@ -63,27 +63,27 @@ pub enum NotTaking {
 }
 
 /// Whether a member would take over the children of a leaving node.
-pub(crate) enum Stance {
-    Takes,
-    Leaves,
-    TakesNone(NotTaking),
+pub(crate) enum TakeoverAbility {
+    Able,
+    Leaving,
+    Unable(NotTaking),
 }
 
 impl Peers {
-    pub(crate) fn stance(&self, config: &HubConfig, member: &Member) -> Stance {
+    pub(crate) fn takeover_ability(&self, config: &HubConfig, member: &Member) -> TakeoverAbility {
         let Some(peer) = self.of(member) else {
-            return Stance::TakesNone(NotTaking::NotInHub);
+            return TakeoverAbility::Unable(NotTaking::NotInHub);
         };
         let by_weight = config.distribution == Distribution::ConsistentHashing;
-        Stance::TakesNone(match (peer.mismatch(), peer.phase()) {
+        TakeoverAbility::Unable(match (peer.mismatch(), peer.phase()) {
             (Some(fields), _) => NotTaking::OtherSettings(fields.clone()),
             (None, None) => NotTaking::NotInHub,
-            (None, Some(Phase::Leaving)) => return Stance::Leaves,
+            (None, Some(Phase::Leaving)) => return TakeoverAbility::Leaving,
             _ if peer.attributes.draining => NotTaking::Draining,
             _ if peer.attributes.cordoned => NotTaking::Cordoned,
             _ if by_weight && peer.attributes.weight == 0 => NotTaking::NoShare,
             // A member that is still joining also counts as taking children, because the leaving node waits for it.
-            _ => return Stance::Takes,
+            _ => return TakeoverAbility::Able,
         })
     }
 }
@@ -92,7 +92,7 @@ impl fmt::Display for NotTaking {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             NotTaking::NotInHub => f.write_str("is not in the hub"),
-            NotTaking::OtherSettings(fields) => write!(f, "has other settings of it ({})", words(fields)),
+            NotTaking::OtherSettings(fields) => write!(f, "has other settings of it ({})", format_differences(fields)),
             NotTaking::Cordoned => f.write_str("is cordoned"),
             NotTaking::Draining => f.write_str("drains"),
             NotTaking::NoShare => f.write_str("has weight 0"),

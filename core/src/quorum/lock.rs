@@ -1,4 +1,4 @@
-//! Decides when the hub locks and unlocks, and when this node may announce (mark) the view that it has installed.
+//! Decides when the hub locks and unlocks, and when this node may mark the view that it has installed.
 
 use super::Quorum;
 use crate::config::Partition;
@@ -17,19 +17,19 @@ pub(crate) enum LockChange {
 
 impl Quorum {
     /// Locks if this node may no longer serve, or unlocks if it may serve again.
-    pub(crate) fn review(&mut self, now: Time) -> Option<LockChange> {
+    pub(crate) fn update_lock(&mut self, now: Time) -> Option<LockChange> {
         if self.partition == Partition::Divergence && !self.locked {
             return None;
         }
         self.lease.expire(now);
         match (self.may_serve(now), self.locked) {
             (false, false) => {
-                reached!(LockByLease, if self.needed().is_some_and(|needed| self.connected >= needed));
+                reached!(LockByLease, if self.votes_needed().is_some_and(|needed| self.connected >= needed));
                 self.locked = true;
                 self.lease.clear();
                 Some(LockChange::Locked)
             }
-            (true, true) if sabotaged!(self.defect, NeverUnlock) && self.seen => None,
+            (true, true) if sabotaged!(self.defect, NeverUnlock) && self.has_held_quorum => None,
             (true, true) => {
                 invariant!(!self.must_confirm() || self.lease.is_held(now), "[lock] the hub unlocks without a lease");
                 self.locked = false;
@@ -40,13 +40,13 @@ impl Quorum {
     }
 
     /// This node's mark of the installed view, once it is sent.
-    pub(crate) fn marked(&self) -> Option<Mark> {
-        self.marked
+    pub(crate) fn own_mark(&self) -> Option<Mark> {
+        self.own_mark
     }
 
     /// Withdraws the mark, because another view is installed.
     pub(crate) fn unmark(&mut self) {
-        (self.marked, self.mark_at, self.abstains_until) = (None, None, None);
+        (self.own_mark, self.mark_at, self.abstains_until) = (None, None, None);
     }
 
     /// Marks the view, but only once nothing can still run on a lease that this node has granted to a node outside it
@@ -65,8 +65,8 @@ impl Quorum {
         } else {
             self.abstains_until = fenced_at;
         }
-        self.marked = Some(Mark { view: view.hash(), number: view.epoch(), ballot: self.known().ballot });
-        self.marked
+        self.own_mark = Some(Mark { view: view.hash(), number: view.epoch(), ballot: self.known().ballot });
+        self.own_mark
     }
 
     /// Whether this node has marked the view, but withholds its vote to confirm it.
@@ -81,7 +81,7 @@ impl Quorum {
         // This drops the grants that have run out. A change of settings may have made the others last longer.
         self.lease.fenced_at(now, |member| view.has(member));
         self.abstains_until = self.lease.last_fence(|member| !view.has(member));
-        Some(self.take_owed())
+        Some(self.take_owed_answers())
     }
 
     /// Whether this node may yet place children, and its own mark still waits for a fence. A node that needs no lease
@@ -95,16 +95,16 @@ impl Quorum {
     }
 
     /// Forgets the losses that no longer count. Returns false if the rule counts none.
-    pub(crate) fn age_losses(&mut self, now: Time) -> bool {
+    pub(crate) fn expire_losses(&mut self, now: Time) -> bool {
         let counts_losses = matches!(self.partition, Partition::DynamicQuorum { .. });
         if counts_losses {
-            self.memory.age(now);
+            self.memory.expire_losses(now);
         }
         counts_losses
     }
 
     /// Ends the wait after a restart, if the leases that an earlier incarnation may have granted have expired.
-    pub(crate) fn end_wait(&mut self, now: Time) {
+    pub(crate) fn end_restart_wait(&mut self, now: Time) {
         if self.standing == Standing::Waiting && self.waits_until <= now {
             self.standing = Standing::Waited;
         }
