@@ -70,7 +70,7 @@ fn a_newer_message_travels_in_an_envelope() {
 }
 
 /// `tests/data/inputs.bin` has a recorded step for each input that the frozen (deprecated) interface lacks. To add an
-/// input, append it here and rewrite the file with `PROCESS_HUB_WRITE_GOLDEN=1`. The bytes of the existing inputs must
+/// input, append it here and rewrite the file with `UPDATE_GOLDEN=1`. The bytes of the existing inputs must
 /// not change.
 #[test]
 fn newer_inputs_keep_their_recorded_bytes() {
@@ -150,7 +150,7 @@ fn newer_inputs_keep_their_recorded_bytes() {
         RecordedStep::close(9, &mut written);
     }
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/data/inputs.bin");
-    if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, &written).unwrap();
     }
     assert_eq!(written, std::fs::read(path).unwrap());

@@ -339,7 +339,7 @@ fn golden_line(members: &str, id: &str) -> String {
 /// Regenerates the golden file. Do this only for a deliberate change of placement, which changes the protocol.
 #[test]
 fn golden_file_is_written_on_request() {
-    if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_none() {
+    if std::env::var_os("UPDATE_GOLDEN").is_none() {
         return;
     }
     let sets = ["n1", "n1 n2 n3", "alpha beta gamma delta", "n1 n2*2 n3*0 n4*3", "a b c d e f g h i j"];

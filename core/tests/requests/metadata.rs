@@ -210,7 +210,7 @@ fn changed_metadata_is_saved_recorded_and_restored() {
     let mut file = files::begin_children("default").unwrap();
     files::write_part(&saved(&world), &mut file).unwrap();
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/data/changed-metadata.phsaved");
-    if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() && !std::fs::exists(path).unwrap() {
+    if std::env::var_os("UPDATE_GOLDEN").is_some() && !std::fs::exists(path).unwrap() {
         std::fs::write(path, &file).unwrap();
     }
     for file in [file, std::fs::read(path).unwrap()] {

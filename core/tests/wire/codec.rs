@@ -45,7 +45,7 @@ fn encoding_never_changes() {
 /// Regenerates the golden file. Do this only for a deliberate change of protocol.
 #[test]
 fn golden_file_is_written_on_request() {
-    if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_none() {
+    if std::env::var_os("UPDATE_GOLDEN").is_none() {
         return;
     }
     let tests = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));

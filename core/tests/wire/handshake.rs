@@ -110,7 +110,7 @@ fn the_handshakes_bytes_never_change() {
     let words: String =
         pair.sent.iter().map(|sent| sent.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + "\n").collect();
     // Regenerate the file only for a deliberate change of protocol.
-    if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(file, &words).unwrap();
     }
     assert_eq!(words, std::fs::read_to_string(file).unwrap(), "a difference here is a change of protocol");

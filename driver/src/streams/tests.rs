@@ -159,7 +159,7 @@ fn datagrams_keep_their_bytes() {
     ];
     let datagrams = bodies.map(|body| Datagram { from: u64::MAX, to: LOGS_PORT, body });
     let (path, bytes) = ("tests/fixtures/datagrams.bin", crate::layer::encode(&datagrams, MAX_EVENT).unwrap());
-    if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, &bytes).unwrap();
     }
     assert_eq!(std::fs::read(path).unwrap(), bytes);

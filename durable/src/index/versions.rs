@@ -90,7 +90,7 @@ mod tests {
         let mut control = crate::machine::Control::default();
         control.indexes.add("k", SECOND);
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/control-1-index.bin");
-        if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
+        if std::env::var_os("UPDATE_GOLDEN").is_some() {
             std::fs::write(path, control.row().body).unwrap();
         }
         let stored: crate::machine::Control = crate::record::decode_value(&std::fs::read(path).unwrap()).unwrap();

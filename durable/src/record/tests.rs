@@ -28,7 +28,7 @@ fn whole() -> Record {
 
 #[test]
 fn format_1_keeps_its_bytes() {
-    if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/record-1.bin"), whole().encode(false)).unwrap();
     }
     assert_eq!(Record::decode(FIXTURE), Ok(whole()));
@@ -40,7 +40,7 @@ fn format_2_keeps_its_bytes() {
     let mut record = whole();
     record.apply(Order::Publish { event: "hi".into(), kept_until_ms: 9_500 }, 0, || 1 << 60);
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/record-2.bin");
-    if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, record.encode(false)).unwrap();
     }
     let fixture = std::fs::read(path).unwrap();
@@ -73,7 +73,7 @@ fn extended() -> Record {
 #[test]
 fn format_3_keeps_its_bytes() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/record-3.bin");
-    if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, extended().encode(true)).unwrap();
     }
     let fixture = std::fs::read(path).unwrap();
@@ -217,7 +217,7 @@ fn a_marked_ask_and_ended_events_keep_their_bytes() {
 }
 
 fn assert_fixture(path: &str, record: Record) {
-    if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, record.encode(true)).unwrap();
     }
     let fixture = std::fs::read(path).unwrap();
@@ -243,7 +243,7 @@ fn rows_keep_their_bytes() {
     };
     let (text, path) =
         (entries.iter().map(line).collect::<String>(), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/rows-1.txt"));
-    if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, &text).unwrap();
     }
     assert_eq!(text, std::fs::read_to_string(path).unwrap());
@@ -290,7 +290,7 @@ fn spilled_queues_keep_their_bytes() {
         text += &format!("{} [{}]\n", names.join(" "), hex(&encode_value(item)));
     }
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/rows-1-spilled.txt");
-    if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, &text).unwrap();
     }
     assert_eq!(text, std::fs::read_to_string(path).unwrap());

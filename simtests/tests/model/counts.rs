@@ -31,7 +31,7 @@ pub(crate) fn size<T>(in_quick: T, in_long: T, in_large: T) -> T {
 }
 
 fn writes() -> bool {
-    std::env::var_os("MODEL_COUNTS").is_some_and(|value| value == "write")
+    std::env::var_os("UPDATE_GOLDEN").is_some()
 }
 
 fn file(target: &str) -> PathBuf {
@@ -65,7 +65,7 @@ where
 }
 
 /// Compares a model's number of states with the count in the test target's `counts.txt`, or records it there if
-/// `MODEL_COUNTS=write` is set. Does nothing under `MODEL=large`, whose larger models have no recorded counts.
+/// `UPDATE_GOLDEN=1` is set. Does nothing under `MODEL=large`, whose larger models have no recorded counts.
 pub(crate) fn compare(target: &str, name: &str, count: usize) {
     if large() {
         return;
@@ -82,6 +82,6 @@ pub(crate) fn compare(target: &str, name: &str, count: usize) {
         counts.get(name),
         Some(&count),
         "{name}: another number of states. If what can happen was meant to change, look at the difference and run \
-         MODEL_COUNTS=write cargo test -p process-hub-simtests --test {target}"
+         UPDATE_GOLDEN=1 cargo test -p process-hub-simtests --test {target}"
     );
 }

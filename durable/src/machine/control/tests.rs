@@ -80,7 +80,7 @@ fn a_control_record_keeps_its_bytes() {
     let control =
         Control { format: 3, clock_ms: 7, doubted_ms: 5, writer: "n1#9".to_owned(), keep_keys, ..Control::default() };
     let (control, path) = (control.for_move(11), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/control-1.bin"));
-    if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, control.row().body).unwrap();
     }
     assert_eq!(decode_value(&std::fs::read(path).unwrap()), Ok(control));
@@ -95,7 +95,7 @@ fn kinds_are_stored_only_from_protocol_6() {
         control.add_kinds(&[kind]);
     }
     assert_eq!(Vec::from_iter(&control.kinds), ["cart"]);
-    if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, control.row().body).unwrap();
     }
     assert_eq!(decode_value(&std::fs::read(path).unwrap()), Ok(control));
@@ -111,7 +111,7 @@ fn limited() -> Control {
 #[test]
 fn limits_keep_their_bytes() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/control-1-limits.bin");
-    if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, limited().row().body).unwrap();
     }
     assert_eq!(decode_value(&std::fs::read(path).unwrap()), Ok(limited()));
