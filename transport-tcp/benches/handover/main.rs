@@ -9,9 +9,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a bench ends where what it needs is not there")]
 
-#[path = "handover/calls.rs"]
 mod calls;
-#[path = "handover/states.rs"]
 mod states;
 
 use std::time::{Duration, Instant};

@@ -4,11 +4,10 @@
 #![cfg(target_os = "linux")]
 #![expect(clippy::unwrap_used, reason = "a missing value fails the test")]
 
-#[path = "cluster/support/mod.rs"]
+#[path = "../cluster/support/mod.rs"]
 #[expect(dead_code, reason = "only the cluster tests use all of it")]
 mod support;
 
-#[path = "hosts/programs.rs"]
 mod programs;
 
 use std::thread::sleep;

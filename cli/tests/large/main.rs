@@ -4,12 +4,11 @@
 #![cfg(unix)]
 #![expect(clippy::unwrap_used, reason = "a missing value fails the test")]
 
-#[path = "cluster/support/mod.rs"]
+#[path = "../cluster/support/mod.rs"]
 #[expect(dead_code, reason = "only the cluster tests use all of it")]
 mod support;
 
 #[cfg(target_os = "linux")]
-#[path = "large/starved.rs"]
 mod starved;
 
 use std::time::{Duration, Instant};
