@@ -3,14 +3,12 @@
 
 use std::time::Duration;
 
+use fuzz_bodies::config_text as fuzzed;
 use process_hub_core::config::{
     Distribution, Factor, HubConfig, LoadBalancer, Migration, Model, Partition, Redundancy, Signal, Synchronization,
 };
 use process_hub_core::id::HubId;
 use proptest::prelude::*;
-
-#[path = "../../fuzz/bodies/config_text.rs"]
-mod fuzzed;
 
 fn config() -> HubConfig {
     HubConfig::new(HubId::new("h").unwrap())

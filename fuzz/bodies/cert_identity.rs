@@ -1,11 +1,13 @@
 //! Fuzzes certificate identities. Parsing a certificate or an identity never panics. A parsed identity prints with
 //! URI-safe characters only, and parses back to the same value.
 
+#![allow(unreachable_pub, reason = "tests include this file as a private module")]
+
 use process_hub_core::id::NodeId;
 use process_hub_tcp::Identity;
 
 /// Tries `bytes` as a certificate, as an identity URI, and as a `cluster/node` pair.
-pub(crate) fn run(bytes: &[u8]) {
+pub fn run(bytes: &[u8]) {
     for identity in Identity::of_certificate(bytes).unwrap_or_default() {
         check(&identity);
     }

@@ -4,7 +4,7 @@ use process_hub_core::config::HubConfig;
 use process_hub_core::id::HubId;
 
 /// Runs one fuzz input: the first byte chooses the field, and the rest is the text.
-pub(crate) fn run(bytes: &[u8]) {
+pub fn run(bytes: &[u8]) {
     let Some((field, text)) = bytes.split_first() else { return };
     let field = HubConfig::SETTINGS[usize::from(*field) % HubConfig::SETTINGS.len()];
     let Ok(text) = core::str::from_utf8(text) else { return };

@@ -4,6 +4,8 @@
 //! The decisions obey the same rules as in runs generated from a seed, because the checks rely on those rules: under a
 //! quorum with leases, no pause exceeds `pause_bound`, and all nodes come back at the end.
 
+#![allow(unreachable_pub, reason = "tests include this file as a private module")]
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -24,7 +26,7 @@ const CHILDREN: usize = 5;
 const PAUSE: u64 = SECOND / 3;
 
 /// Simulates one fuzz input, and panics on a violation.
-pub(crate) fn run(bytes: &[u8]) {
+pub fn run(bytes: &[u8]) {
     let decisions = decisions(bytes);
     let report = replay_of(&decisions);
     if let Some(violation) = report.violations.first() {
@@ -33,12 +35,12 @@ pub(crate) fn run(bytes: &[u8]) {
 }
 
 /// Simulates the decisions and returns the report.
-pub(crate) fn replay_of(decisions: &Decisions) -> Report {
+pub fn replay_of(decisions: &Decisions) -> Report {
     replay(decisions, false).expect("drawn decisions can be simulated")
 }
 
 /// Decodes a fuzz input into decisions.
-pub(crate) fn decisions(bytes: &[u8]) -> Decisions {
+pub fn decisions(bytes: &[u8]) -> Decisions {
     let mut draw = Draw::new(bytes);
     let mut setup = setup(&mut draw);
     let quirks: Vec<_> = (0..draw.below(6)).map(|_| quirk(&mut draw, setup.nodes)).collect();

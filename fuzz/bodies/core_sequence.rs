@@ -10,7 +10,7 @@
 use process_hub_core::driver::testing::{Cluster, Draw, Host};
 
 /// Runs one fuzz input.
-pub(crate) fn run(bytes: &[u8]) {
+pub fn run(bytes: &[u8]) {
     let first = play(bytes);
     // Check determinism in only a quarter of the runs, which is enough and saves time.
     if bytes.len().is_multiple_of(4) {

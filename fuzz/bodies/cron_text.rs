@@ -1,6 +1,8 @@
 //! Reads arbitrary bytes as a clock and a cron expression. The next firing is later than the clock, and is the same
 //! from each instant before that firing. An error is short, and has no control character.
 
+#![allow(unreachable_pub, reason = "tests include this file as a private module")]
+
 use super::cron;
 
 /// The fields of an expression, from which random bytes choose: such bytes would never be valid as text.
@@ -14,7 +16,7 @@ const PARTS: [&[&str]; 6] = [
 ];
 
 /// Checks one fuzz input, and returns whether it fires as text or as a choice of parts.
-pub(crate) fn run(bytes: &[u8]) -> bool {
+pub fn run(bytes: &[u8]) -> bool {
     let Some((clock, rest)) = bytes.split_first_chunk() else { return false };
     // Clocks of any size, from 1970 to far beyond the calendar.
     let now_ms = u64::from_le_bytes(*clock) >> (clock[0] % 32);

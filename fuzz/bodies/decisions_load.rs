@@ -2,10 +2,12 @@
 //! shrinker writes. Parsing must not panic, and errors must have a message. Parsed decisions must survive a round trip,
 //! also as a regression file, and have a prose description.
 
+#![allow(unreachable_pub, reason = "tests include this file as a private module")]
+
 use process_hub_simtests::decisions::Decisions;
 
 /// Checks one fuzz input.
-pub(crate) fn run(bytes: &[u8]) {
+pub fn run(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     match Decisions::from_json(text) {
         Ok(decisions) => {

@@ -1,6 +1,8 @@
 //! Reads arbitrary bytes as an export of durable children. A rejection names a line. An accepted export survives being
 //! written again, and is rejected once it lacks any line. The target `durable_record` covers the records themselves.
 
+#![allow(unreachable_pub, reason = "tests include this file as a private module")]
+
 use super::format::{self, Ending, FORMAT, Line};
 
 /// The kind, id and record of each child, or the number of the rejected line.
@@ -14,7 +16,7 @@ fn read(bytes: &[u8]) -> Result<Vec<[String; 3]>, u64> {
 }
 
 /// Checks one fuzz input, and returns whether it is an export.
-pub(crate) fn run(bytes: &[u8]) -> bool {
+pub fn run(bytes: &[u8]) -> bool {
     let lines: Vec<_> = bytes.split_inclusive(|byte| *byte == b'\n').collect();
     let is_a_line = |number: &u64| assert!((1..=lines.len() as u64 + 1).contains(number), "there is no line {number}");
     let Ok(children) = read(bytes).inspect_err(is_a_line) else { return false };

@@ -1,6 +1,8 @@
 //! Sends arbitrary calls, queries and deletions to a durable child on a real node. Each is answered, a repeated call has
 //! the same outcome, and afterwards the child still works and its record can be read.
 
+#![allow(unreachable_pub, reason = "tests include this file as a private module")]
+
 use std::time::Duration;
 
 use driver::{ChildId, Hub, HubConfig, HubId, NodeHandle};
@@ -32,14 +34,14 @@ impl Durable for Counter {
 }
 
 /// One node for all inputs, because its start takes much longer than an input. Each input gets a new child.
-pub(crate) struct Target {
+pub struct Target {
     hub: Hub,
     inputs: u64,
     _resources: (NodeHandle, TempDir),
 }
 
 impl Target {
-    pub(crate) async fn start() -> Self {
+    pub async fn start() -> Self {
         let node = process_hub_tcp::Node::builder("n1").listen("127.0.0.1:0").start().await.unwrap();
         let (dir, mut config) = (tempfile::tempdir().unwrap(), HubConfig::new(HubId::new("fuzz").unwrap()));
         config.first_start = true;
@@ -48,7 +50,7 @@ impl Target {
     }
 
     /// Checks one fuzz input, and returns how many of its requests had an outcome.
-    pub(crate) async fn run(&mut self, bytes: &[u8]) -> usize {
+    pub async fn run(&mut self, bytes: &[u8]) -> usize {
         self.inputs += 1;
         let id = ChildId::new(format!("c{}", self.inputs)).unwrap();
         let child = self.hub.durable_ref::<Counter>(id.as_str()).unwrap().with_timeout(Duration::from_secs(60));

@@ -4,6 +4,7 @@
 //! - The bytes arrive on a link, before or after its handshake. The node must go on serving its own child.
 //! - The bytes replace a part of a file. The node must start, or name the file.
 
+#![allow(unreachable_pub, reason = "tests include this file as a private module")]
 #![allow(clippy::unwrap_used, reason = "a fuzz target fails by panicking")]
 
 use std::collections::{BTreeMap, VecDeque};
@@ -21,7 +22,7 @@ use process_hub_core::wire::Cookie;
 use process_hub_embed::conformance::Conformance;
 use process_hub_embed::{BoxError, Children, EmbedError, Embedded, Files, Instance, Setup, SocketEvent, Sockets};
 
-pub(crate) fn run(bytes: &[u8]) {
+pub fn run(bytes: &[u8]) {
     match bytes {
         [0, acts @ ..] => drop(Conformance::new().bytes(acts).run(Embedded::new).unwrap()),
         [which, at, rest @ ..] if which % 2 == 1 => link(*at, usize::from(which / 2) + 1, rest),
@@ -54,7 +55,7 @@ impl Children for Echo {
 
 /// Files whose writes succeed at once.
 #[derive(Clone, Default)]
-pub(crate) struct Memory(pub(crate) Arc<Mutex<BTreeMap<String, Vec<u8>>>>);
+pub struct Memory(pub Arc<Mutex<BTreeMap<String, Vec<u8>>>>);
 
 impl Files for Memory {
     fn read(&mut self, name: &str) -> Result<Option<Vec<u8>>, BoxError> {
@@ -72,7 +73,7 @@ impl Files for Memory {
 
 /// One end of a single connection.
 #[derive(Default)]
-pub(crate) struct Wire {
+pub struct Wire {
     is_called: bool,
     link: Option<LinkId>,
     arrived: VecDeque<Vec<u8>>,
@@ -104,7 +105,7 @@ impl Sockets for Wire {
 }
 
 /// The setup of a node that founds its own hub at once.
-pub(crate) fn setup(name: &str, boot: u8) -> Setup {
+pub fn setup(name: &str, boot: u8) -> Setup {
     let mut hub = HubConfig::new(HubId::new(name).unwrap());
     hub.set("partition", "majority:1").unwrap();
     (hub.first_start, hub.recovery_grace) = (true, Duration::from_millis(1));

@@ -1,11 +1,13 @@
 //! Reads arbitrary bytes as a value in a file, and as a whole file of unknown type.
 
+#![allow(unreachable_pub, reason = "tests include this file as a private module")]
+
 use driver::layer::{foreign, pem_certificates, pem_key};
 
 use super::value::{LITERAL, Role, resolve};
 
 /// Checks one fuzz input.
-pub(crate) fn run(bytes: &[u8]) {
+pub fn run(bytes: &[u8]) {
     let _ = foreign(bytes);
     for prepare in [pem_certificates, pem_key] {
         if let Ok(text) = prepare(bytes) {

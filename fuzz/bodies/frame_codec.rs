@@ -6,7 +6,7 @@ use process_hub_core::wire::{FrameError, FrameReader, PREFIX, write_frame};
 const LIMIT: usize = 300;
 
 /// Runs one fuzz input: the first byte seeds the sizes of the pieces, and the rest is the stream.
-pub(crate) fn run(bytes: &[u8]) {
+pub fn run(bytes: &[u8]) {
     let Some((&seed, stream)) = bytes.split_first() else { return };
     let (frames, end) = read(stream, usize::MAX);
     let mut size = usize::from(seed);

@@ -6,14 +6,14 @@ use process_hub_core::id::{Boot, Member, NodeId};
 use process_hub_core::wire::{Cookie, Handshake, HandshakeConfig, Peer, Step};
 
 /// Runs one fuzz input. Every three bytes are one action of the adversary.
-pub(crate) fn run(script: &[u8]) {
+pub fn run(script: &[u8]) {
     let sides = play(script);
     sides.iter().filter(|side| side.peer.is_some()).for_each(|side| check(side, &sides));
 }
 
 /// The number of sides that accept under `script`. Tests use it to show that the check is not vacuous.
 #[allow(dead_code, reason = "asked by the tests only")]
-pub(crate) fn opened(script: &[u8]) -> usize {
+pub fn opened(script: &[u8]) -> usize {
     play(script).iter().filter(|side| side.peer.is_some()).count()
 }
 

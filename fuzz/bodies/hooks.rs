@@ -3,6 +3,8 @@
 //! spec), and which registrations are rejected. The declared spec must not change. Some handlers hang, panic or return
 //! a wrong spec.
 
+#![allow(unreachable_pub, reason = "tests include this file as a private module")]
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -145,7 +147,7 @@ impl Reference {
 
 /// Checks one fuzz input on a fresh hub. `child` builds the spec for a child name. If `panics` is set, some handlers
 /// panic.
-pub(crate) async fn run(hub: &Hub, bytes: &[u8], panics: bool, child: impl Fn(&str) -> ChildSpec) {
+pub async fn run(hub: &Hub, bytes: &[u8], panics: bool, child: impl Fn(&str) -> ChildSpec) {
     let mut bytes = Unstructured::new(bytes);
     let (notes, mut reference) = (Notes::default(), Reference::default());
     let other = child("other");

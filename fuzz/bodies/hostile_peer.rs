@@ -26,7 +26,7 @@ const MOST: usize = 60;
 const AGREE: Duration = Duration::from_secs(90);
 
 /// Runs one fuzz input.
-pub(crate) fn run(bytes: &[u8]) {
+pub fn run(bytes: &[u8]) {
     let mut draw = Draw::with_room_for_boots(bytes);
     let mut cluster = Cluster::new(&mut draw);
     for _ in 0..MOST {

@@ -27,7 +27,7 @@ const MOST: usize = 200;
 
 /// One step of a run. The `usize` is the index of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Next {
+pub enum Next {
     /// Delivers the oldest message in transit to this node. If there is none, delivers the oldest pending answer from
     /// the node's child instances.
     Step(usize),
@@ -53,7 +53,7 @@ impl fmt::Display for Next {
 }
 
 /// Runs one fuzz input: the first byte chooses the strategy, and each further byte is a step.
-pub(crate) fn run(bytes: &[u8]) {
+pub fn run(bytes: &[u8]) {
     let mut draw = Draw::new(&bytes[..bytes.len().min(1 + MOST)]);
     let mut pair = Pair::new(draw.byte());
     draw.note(format!("A child begins to move, with migration = {}.", pair.migration));
@@ -76,9 +76,9 @@ pub(crate) fn run(bytes: &[u8]) {
 }
 
 /// The number of migration strategies that `Pair::new` chooses from.
-pub(crate) const STRATEGIES: u8 = 5;
+pub const STRATEGIES: u8 = 5;
 
-pub(crate) struct Pair {
+pub struct Pair {
     migration: Migration,
     child: ChildId,
     hosts: [Host; 2],
@@ -90,7 +90,7 @@ pub(crate) struct Pair {
 
 impl Pair {
     /// Starts the child on one node, and requests its move to the other.
-    pub(crate) fn new(strategy: u8) -> Self {
+    pub fn new(strategy: u8) -> Self {
         let migration = match strategy % STRATEGIES {
             0 => Migration::cold_swap(),
             1 => Migration::cold_swap().with_handover(),
@@ -125,11 +125,11 @@ impl Pair {
     }
 
     /// Whether a message is in transit or an instance has yet to answer.
-    pub(crate) fn is_busy(&self) -> bool {
+    pub fn is_busy(&self) -> bool {
         self.ways.iter().any(|way| !way.is_empty()) || self.hosts.iter().any(|host| !host.due.is_empty())
     }
 
-    pub(crate) fn next(&mut self, next: Next) {
+    pub fn next(&mut self, next: Next) {
         match next {
             Next::Step(at) => self.step(at, 0),
             Next::Fail(at) => {
@@ -236,7 +236,7 @@ impl Pair {
     }
 
     /// Restores the link and runs until the move is over. Panics if that takes longer than `REST`.
-    pub(crate) fn rest(&mut self) {
+    pub fn rest(&mut self) {
         self.next(Next::Link);
         let mut waited = Duration::ZERO;
         while let Some(problem) = self.problem() {

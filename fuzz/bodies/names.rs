@@ -6,7 +6,7 @@ use process_hub_core::id::{Boot, ChildId, HubId, IdError, Kind, Member, NodeId, 
 use process_hub_core::internals::{HubMessage, Message, decode, encode};
 
 /// Runs one fuzz input, read as text.
-pub(crate) fn run(bytes: &[u8]) {
+pub fn run(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     check(&text, NodeId::MAX_LEN, &NodeId::new(&text).map(|name| name.to_string()));
     check(&text, HubId::MAX_LEN, &HubId::new(&text).map(|name| name.to_string()));

@@ -1,6 +1,8 @@
 //! Reads arbitrary bytes as a flight record (the log of a node's inputs) and replays it. Both steps may return an
 //! error, but must not panic or allocate memory based on an unchecked length field.
 
+#![allow(unreachable_pub, reason = "tests include this file as a private module")]
+
 use driver::core::config::NodeConfig;
 use driver::core::id::{Boot, NodeId};
 use driver::core::wire::record::Beginning;
@@ -8,7 +10,7 @@ use driver::record::{Head, Replay, Segment, SegmentWriter};
 
 /// Checks one fuzz input. If the first byte is odd, the rest is wrapped in a block with a valid checksum. Otherwise the
 /// input is a whole file.
-pub(crate) fn run(bytes: &[u8]) {
+pub fn run(bytes: &[u8]) {
     let Some((sort, rest)) = bytes.split_first() else { return };
     if sort % 2 == 0 {
         return read(bytes);

@@ -9,7 +9,7 @@ use process_hub_core::config::{Partition, limits};
 use process_hub_core::quorum::{Count, Verdict, grants, majority, most_names, verdict};
 
 /// Runs one fuzz input.
-pub(crate) fn run(bytes: &[u8]) {
+pub fn run(bytes: &[u8]) {
     let mut bytes = Unstructured::new(bytes);
     let mut below = |end: u32| bytes.int_in_range(0..=end).unwrap_or(0);
     let quorum_size = below(1_100);

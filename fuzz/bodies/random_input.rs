@@ -1,7 +1,7 @@
 //! Long random inputs by number, for runs without a fuzzer.
 
 /// The input with this number. Its length varies a little, because a target may draw from the length.
-pub(crate) fn random_input(number: u64) -> Vec<u8> {
+pub fn random_input(number: u64) -> Vec<u8> {
     let mut state = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     let next = |_| {
         state ^= state << 13;

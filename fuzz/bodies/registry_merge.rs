@@ -38,7 +38,7 @@ struct History {
 }
 
 /// Runs one fuzz input.
-pub(crate) fn run(bytes: &[u8]) {
+pub fn run(bytes: &[u8]) {
     let mut draw = Draw::new(bytes);
     let history = History::draw(&mut draw);
     // `plain` applies the changes in order. `mixed` applies them shuffled, some of them twice.
@@ -170,7 +170,7 @@ struct Replica {
     me: Member,
     hub: Hub,
     now: Time,
-    told: [u64; PEERS.len() + 1],
+    next_batch: [u64; PEERS.len() + 1],
     sent: Vec<(Member, HubMessage)>,
 }
 
@@ -180,7 +180,7 @@ impl Replica {
         config.synchronization = Synchronization::PubSub { sync_interval: Duration::from_secs(1) };
         let (me, now) = (Member { node: name(node), boot: Boot(1) }, Time::from_millis(1));
         let hub = Hub::new(config, me.clone(), true, now).expect("in bounds");
-        let mut replica = Self { me, hub, now, told: [0; PEERS.len() + 1], sent: Vec::new() };
+        let mut replica = Self { me, hub, now, next_batch: [0; PEERS.len() + 1], sent: Vec::new() };
         (0..PEERS.len()).for_each(|at| replica.welcome(at));
         replica
     }
@@ -246,8 +246,8 @@ impl Replica {
                 }
             }
         }
-        let number = self.told[through];
-        self.told[through] += 1;
+        let number = self.next_batch[through];
+        self.next_batch[through] += 1;
         if number > 0 {
             batch.snapshot = Snapshot::Not;
         }

@@ -12,7 +12,7 @@ use process_hub_core::id::NodeId;
 const TOLERANCE: u128 = 20;
 
 /// Runs one fuzz input.
-pub(crate) fn run(bytes: &[u8]) {
+pub fn run(bytes: &[u8]) {
     let mut bytes = Unstructured::new(bytes);
     let mut below = |end: u32| bytes.int_in_range(0..=end).unwrap_or(0);
     let mut nodes: Vec<(NodeId, u32)> = Vec::new();
@@ -57,8 +57,8 @@ fn one_hash(without: &Ring, with: &Ring, joiner: &NodeId, hash: u64, k: usize, m
     // The other owners keep their order: the joiner is inserted among them, and the last one may drop out.
     let others: Vec<&NodeId> = after.iter().copied().filter(|node| *node != joiner).collect();
     assert_eq!(others, before[..others.len()]);
-    let said = moves.iter().any(|(from, to)| (*from..=*to).contains(&hash));
-    assert!(said || before == after, "{hash} moves from {before:?} to {after:?} but is not reported");
+    let is_reported = moves.iter().any(|(from, to)| (*from..=*to).contains(&hash));
+    assert!(is_reported || before == after, "{hash} moves from {before:?} to {after:?} but is not reported");
 }
 
 /// Checks that the arcs are disjoint, cover the whole ring, and give each node a share that matches its weight.

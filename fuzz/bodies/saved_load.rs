@@ -2,6 +2,8 @@
 //! must not panic, and the result must survive a round trip. A node that restores the result must pass the checks of
 //! [`Host`] and settle.
 
+#![allow(unreachable_pub, reason = "tests include this file as a private module")]
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -13,7 +15,7 @@ use driver::saved::{SavedFile, SavedPart, SavedState, SavedWriter, StateFile};
 
 /// Checks one fuzz input. If the first byte is odd, the remaining bytes are decoded directly as a `SavedPart` or a
 /// `SavedState`, so they need no valid checksum. Otherwise the input is read as a whole file.
-pub(crate) fn run(bytes: &[u8]) {
+pub fn run(bytes: &[u8]) {
     let Some((sort, rest)) = bytes.split_first() else { return };
     let state = match sort % 2 {
         0 => StateFile::read(bytes).ok().map(|file| file.state),

@@ -1,10 +1,12 @@
 //! Fuzzes `History::read`. It never panics, and an accepted history survives writing and reading, and renders as a
 //! page.
 
+#![allow(unreachable_pub, reason = "tests include this file as a private module")]
+
 use process_hub_viewer::History;
 
 /// Runs one fuzz input.
-pub(crate) fn run(bytes: &[u8]) {
+pub fn run(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let Ok(history) = History::read(text) else { return };
     let json = history.json().expect("a parsed history serializes");

@@ -21,7 +21,7 @@ const FIXTURES: [(u8, &str); 8] = [
 ];
 
 /// All fixture messages, as name, encoding version and bytes.
-pub(crate) fn fixtures() -> Vec<(&'static str, u8, Vec<u8>)> {
+pub fn fixtures() -> Vec<(&'static str, u8, Vec<u8>)> {
     let lines = FIXTURES.iter().flat_map(|(version, text)| text.lines().map(move |line| (*version, line)));
     let parts = lines.filter_map(|(version, line)| line.split_once(' ').map(|(name, hex)| (name, version, hex)));
     parts.map(|(name, version, hex)| (name, version, bytes_of(hex))).collect()
@@ -33,7 +33,7 @@ fn bytes_of(hex: &str) -> Vec<u8> {
 }
 
 /// Checks that a fixture decodes and re-encodes to the same bytes, or is rejected because its version is too old.
-pub(crate) fn check(name: &str, version: u8, bytes: &[u8]) {
+pub fn check(name: &str, version: u8, bytes: &[u8]) {
     assert_eq!(bytes.first(), Some(&version), "{name} starts with its encoding version");
     let protocol = PROTOCOL.saturating_sub(u16::from(ENCODING - version));
     match decode(bytes) {
@@ -48,7 +48,7 @@ pub(crate) fn check(name: &str, version: u8, bytes: &[u8]) {
 }
 
 /// Runs one fuzz input. Two bytes choose two fixtures, the third is the splice offset, and the rest overwrite bytes.
-pub(crate) fn run(bytes: &[u8]) {
+pub fn run(bytes: &[u8]) {
     let all = fixtures();
     let [one, other, at, changes @ ..] = bytes else { return };
     let (name, version, first) = &all[usize::from(*one) % all.len()];

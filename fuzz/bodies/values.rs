@@ -1,6 +1,8 @@
 //! Reads arbitrary bytes as an encoded value of a child, such as its state, in any encoding. Reading must not panic,
 //! loop or overflow the stack. A value that was read must round-trip through each encoding that can write it.
 
+#![allow(unreachable_pub, reason = "tests include this file as a private module")]
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -19,7 +21,7 @@ enum Tree {
 }
 
 /// Checks one fuzz input.
-pub(crate) fn run(bytes: &[u8]) {
+pub fn run(bytes: &[u8]) {
     let _ = decode_state::<serde_json::Value>(bytes);
     let Ok(tree) = decode_state::<Tree>(bytes) else { return };
     // Compare values by their encoded bytes, because a NaN is not equal to itself.

@@ -8,7 +8,7 @@ use process_hub_core::internals::{decode, encode};
 const LARGE: u32 = 128 << 10;
 
 /// Runs one fuzz input.
-pub(crate) fn run(bytes: &[u8]) {
+pub fn run(bytes: &[u8]) {
     round_trip(bytes);
     large_payload(bytes);
 }

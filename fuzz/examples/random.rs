@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use fuzz_bodies::random_input;
 use process_hub_core::driver::testing::shrink;
 
 // The targets get the macro below in place of libFuzzer's.
@@ -19,12 +20,6 @@ macro_rules! as_function {
     };
 }
 pub(crate) use as_function as fuzz_target;
-// For the targets `durable_export` and `id_list`.
-#[cfg(feature = "full")]
-use process_hub_admin::shared::text as input;
-
-#[path = "../bodies/random_input.rs"]
-mod random_input;
 
 type Target = fn(&[u8]);
 

@@ -2,9 +2,7 @@
 
 #![no_main]
 
+use fuzz_bodies::cert_identity as body;
 use libfuzzer_sys::fuzz_target;
-
-#[path = "../bodies/cert_identity.rs"]
-mod body;
 
 fuzz_target!(|bytes: &[u8]| body::run(bytes));

@@ -2,9 +2,7 @@
 
 #![no_main]
 
+use fuzz_bodies::core_sequence as body;
 use libfuzzer_sys::fuzz_target;
-
-#[path = "../bodies/core_sequence.rs"]
-mod body;
 
 fuzz_target!(|bytes: &[u8]| body::run(bytes));

@@ -2,13 +2,8 @@
 
 #![no_main]
 
+use fuzz_bodies::cron_text as body;
 use libfuzzer_sys::fuzz_target;
-
-#[path = "../bodies/cron_text.rs"]
-mod body;
-// The module is private to its crate.
-#[path = "../../durable/src/cron/mod.rs"]
-mod cron;
 
 fuzz_target!(|bytes: &[u8]| {
     body::run(bytes);

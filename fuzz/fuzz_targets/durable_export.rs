@@ -2,14 +2,8 @@
 
 #![no_main]
 
+use fuzz_bodies::durable_export as body;
 use libfuzzer_sys::fuzz_target;
-use process_hub_admin::shared::text as input;
-
-#[path = "../bodies/durable_export.rs"]
-mod body;
-// The program has no library to link.
-#[path = "../../cli/src/client/durable_export/format.rs"]
-mod format;
 
 fuzz_target!(|bytes: &[u8]| {
     body::run(bytes);

@@ -4,11 +4,9 @@
 
 use std::sync::{LazyLock, Mutex};
 
+use fuzz_bodies::durable_operations as body;
 use libfuzzer_sys::fuzz_target;
 use tokio::runtime::{Builder, Runtime};
-
-#[path = "../bodies/durable_operations.rs"]
-mod body;
 
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Builder::new_current_thread().enable_all().build().unwrap());
 static TARGET: LazyLock<Mutex<body::Target>> = LazyLock::new(|| Mutex::new(RUNTIME.block_on(body::Target::start())));

@@ -2,13 +2,8 @@
 
 #![no_main]
 
+use fuzz_bodies::file_values as body;
 use libfuzzer_sys::fuzz_target;
-
-#[path = "../bodies/file_values.rs"]
-mod body;
-// The program has no library to link.
-#[path = "../../cli/src/written/value.rs"]
-mod value;
 
 fuzz_target!(|bytes: &[u8]| {
     body::run(bytes);

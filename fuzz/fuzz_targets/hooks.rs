@@ -4,10 +4,9 @@
 
 use driver::SpecExt;
 use driver::core::spec::ChildSpec;
+use fuzz_bodies::hooks as body;
 use libfuzzer_sys::fuzz_target;
 
-#[path = "../bodies/hooks.rs"]
-mod body;
 #[path = "../../driver/tests/support/mod.rs"]
 mod support;
 

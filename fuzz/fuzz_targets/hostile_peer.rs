@@ -2,9 +2,7 @@
 
 #![no_main]
 
+use fuzz_bodies::hostile_peer as body;
 use libfuzzer_sys::fuzz_target;
-
-#[path = "../bodies/hostile_peer.rs"]
-mod body;
 
 fuzz_target!(|bytes: &[u8]| body::run(bytes));

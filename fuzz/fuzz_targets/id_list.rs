@@ -2,14 +2,8 @@
 
 #![no_main]
 
+use fuzz_bodies::id_list as body;
 use libfuzzer_sys::fuzz_target;
-use process_hub_admin::shared::text as input;
-
-#[path = "../bodies/id_list.rs"]
-mod body;
-// The program has no library to link.
-#[path = "../../cli/src/client/durable_data/id_list.rs"]
-mod id_list;
 
 fuzz_target!(|bytes: &[u8]| {
     body::run(bytes);

@@ -2,9 +2,7 @@
 
 #![no_main]
 
+use fuzz_bodies::migration_fsm as body;
 use libfuzzer_sys::fuzz_target;
-
-#[path = "../bodies/migration_fsm.rs"]
-mod body;
 
 fuzz_target!(|bytes: &[u8]| body::run(bytes));

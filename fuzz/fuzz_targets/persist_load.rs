@@ -2,9 +2,7 @@
 
 #![no_main]
 
+use fuzz_bodies::persist_load as body;
 use libfuzzer_sys::fuzz_target;
-
-#[path = "../bodies/persist_load.rs"]
-mod body;
 
 fuzz_target!(|bytes: &[u8]| body::run(bytes));

@@ -2,9 +2,7 @@
 
 #![no_main]
 
+use fuzz_bodies::registry_merge as body;
 use libfuzzer_sys::fuzz_target;
-
-#[path = "../bodies/registry_merge.rs"]
-mod body;
 
 fuzz_target!(|bytes: &[u8]| body::run(bytes));

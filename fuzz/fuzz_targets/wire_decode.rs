@@ -3,12 +3,10 @@
 
 #![no_main]
 
+use fuzz_bodies::wire_decode as body;
 use libfuzzer_sys::fuzz_target;
 use peak_alloc::PeakAlloc;
 use process_hub_core::internals::decode;
-
-#[path = "../bodies/wire_decode.rs"]
-mod body;
 
 #[global_allocator]
 static ALLOCATOR: PeakAlloc = PeakAlloc;

@@ -2,13 +2,9 @@
 
 use std::time::Duration;
 
+use fuzz_bodies::migration_fsm::{self, Next, Pair, STRATEGIES};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-
-use migration_fsm::{Next, Pair, STRATEGIES};
-
-#[path = "../../../fuzz/bodies/migration_fsm.rs"]
-mod migration_fsm;
 
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(crate::size(20, 150)) })]

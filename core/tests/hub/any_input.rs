@@ -1,10 +1,8 @@
 //! Feeds arbitrary inputs to one node.
 
+use fuzz_bodies::core_sequence;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-
-#[path = "../../../fuzz/bodies/core_sequence.rs"]
-mod core_sequence;
 
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(crate::size(60, 400)) })]

@@ -2,14 +2,11 @@
 
 use std::process::Command;
 
+use fuzz_bodies::random_input::random_input;
 use process_hub_core::config::{HubConfig, Migration};
 use process_hub_core::driver::testing::{Cluster, Draw, Host, Newest, Reached, hub, name, shrink};
 use process_hub_core::driver::{Input, LinkEvent, Request};
 use process_hub_core::id::{Boot, Member};
-
-#[path = "../../../fuzz/bodies/random_input.rs"]
-mod random_input;
-use random_input::random_input;
 
 fn config(partition: &str) -> HubConfig {
     let (partition, migration) = (partition.parse().unwrap(), Migration::hot_swap().with_handover());

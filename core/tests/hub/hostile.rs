@@ -1,5 +1,6 @@
 //! One member of the cluster sends arbitrary or forged messages.
 
+use fuzz_bodies::hostile_peer;
 use process_hub_core::config::{HubConfig, NodeConfig, limits};
 use process_hub_core::driver::{Effects, Input, LinkEvent, Packet, Request};
 use process_hub_core::id::{Boot, ChildId, HubId, Member, NodeId, RequestId};
@@ -10,9 +11,6 @@ use process_hub_core::spec::Role;
 use process_hub_core::{Attributes, Hub, Node, Phase, Time};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-
-#[path = "../../../fuzz/bodies/hostile_peer.rs"]
-mod hostile_peer;
 
 fn hello(config: &HubConfig, phase: Phase) -> Hello {
     Hello {

@@ -1,18 +1,12 @@
 //! Runs fuzz target bodies as property tests: registry merging, the ring, quorum rules, names and old encodings.
 
+use fuzz_bodies::names;
+use fuzz_bodies::quorum;
+use fuzz_bodies::registry_merge;
+use fuzz_bodies::ring;
+use fuzz_bodies::upgrade;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-
-#[path = "../../../fuzz/bodies/names.rs"]
-mod names;
-#[path = "../../../fuzz/bodies/quorum.rs"]
-mod quorum;
-#[path = "../../../fuzz/bodies/registry_merge.rs"]
-mod registry_merge;
-#[path = "../../../fuzz/bodies/ring.rs"]
-mod ring;
-#[path = "../../../fuzz/bodies/upgrade.rs"]
-mod upgrade;
 
 fn cases(cases: u32) -> ProptestConfig {
     ProptestConfig {

@@ -2,6 +2,8 @@
 
 use crate::messages;
 
+use fuzz_bodies::frame_codec;
+use fuzz_bodies::wire_decode;
 use process_hub_core::config::limits;
 use process_hub_core::internals::{
     Batch, HubMessage, Message, WireContext, WireDot, WireEntry, WireSeen, WireStop, decode, encode,
@@ -10,11 +12,6 @@ use process_hub_core::wire::{DecodeError, ENCODING, EncodeError, FrameError, Fra
 use proptest::prelude::*;
 
 use messages::{child, hub, member, one_of_each};
-
-#[path = "../../../fuzz/bodies/frame_codec.rs"]
-mod frame_codec;
-#[path = "../../../fuzz/bodies/wire_decode.rs"]
-mod wire_decode;
 
 fn encoded(message: &Message) -> Vec<u8> {
     let mut bytes = Vec::new();

@@ -2,14 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use fuzz_bodies::handshake as adversary;
 use process_hub_core::id::{Boot, Member, NodeId};
 use process_hub_core::wire::{
     Cookie, HANDSHAKE_LIMIT, Handshake, HandshakeConfig, HandshakeError, Peer, Step, VERSIONS,
 };
 use proptest::prelude::*;
-
-#[path = "../../../fuzz/bodies/handshake.rs"]
-mod adversary;
 
 const SECRET: &str = "a cookie of more than thirty-two bytes";
 

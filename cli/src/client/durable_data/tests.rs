@@ -1,7 +1,7 @@
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::id_list;
+use super::id_list::IdList;
 
 #[path = "../../../../fuzz/bodies/id_list.rs"]
 mod body;
