@@ -72,6 +72,8 @@ const STEPS: &[Step] = &[
         speak(nodes, PROTOCOL);
         metadata::changes(nodes);
     }),
+    ("back to protocol 7", Release::Protocol(7), |nodes| speak(nodes, 7)),
+    ("from protocol 7 to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
     ("back to protocol 6", Release::Protocol(6), |nodes| speak(nodes, 6)),
     ("the new release, limited to protocol 6", Release::This("--max-protocol 6"), |nodes| speak(nodes, 6)),
     ("back from the limited release", Release::Protocol(6), |nodes| speak(nodes, 6)),

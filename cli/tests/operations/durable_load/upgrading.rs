@@ -1,7 +1,6 @@
 //! Replaces the nodes' programs while the callers go on.
 
 use process_hub_admin::shared::api::durable::RecordRow;
-use process_hub_core::wire::PROTOCOL;
 
 use super::{NAMES, Proxies};
 use crate::support::cluster::meet;
@@ -16,7 +15,7 @@ impl<'a> Cluster<Proxies<'a>> {
         meet(&self.all());
         let (_, members) = self.nodes[0].get("/v1/members");
         let protocol = u16::try_from(members[0]["protocol"].as_u64().unwrap()).unwrap();
-        if !(5..PROTOCOL).contains(&protocol) {
+        if protocol < 5 {
             return;
         }
         self.site.max_protocol = Some(protocol);
