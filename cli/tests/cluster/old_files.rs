@@ -14,7 +14,7 @@ use crate::support::cluster::{CHILDREN, add, agreed, meet};
 use crate::support::process::{Node, assert_prints, run};
 use crate::support::{until, when};
 
-const CASES: [&str; 4] = ["plain", "guided", "moved", "steered"];
+const CASES: [&str; 5] = ["plain", "guided", "moved", "changed", "steered"];
 
 fn entries(dir: &Path) -> Vec<PathBuf> {
     let mut paths: Vec<_> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -77,6 +77,18 @@ fn old_files_restore_operator_moves() {
             when(why["rule"]["by"] == "assigned" && why["owners"] == json!(["n1"]), why)
         });
         assert_eq!(add(&n2, "c1", 0), 7);
+    }
+}
+
+#[test]
+fn old_files_restore_changed_metadata() {
+    for fixture in fixtures("changed") {
+        let (_dir, n1, n2) = restore(&fixture, &[]);
+        agreed(&[&n1, &n2], 1);
+        until("n2 has the changed metadata", || {
+            let (_, child) = n2.get(&format!("{CHILDREN}/tagged"));
+            when(child["metadata"] == json!({"tag": "blue"}), child)
+        });
     }
 }
 
@@ -153,6 +165,10 @@ fn newest_state_fixture_has_every_section() {
 #[test]
 fn data_files_match_the_newest_fixture() {
     for file in CASES.into_iter().flat_map(|case| entries(&fixtures(case).pop().unwrap().join("data"))) {
+        // `health.rs` pins the format of this text file.
+        if file.extension().unwrap() == "phlast" {
+            continue;
+        }
         let bytes = fs::read(&file).unwrap();
         let mut written = Vec::new();
         if file.extension().unwrap() == "phstate" {

@@ -4,11 +4,19 @@ use process_hub::durable::release::{Release, Types};
 use process_hub::durable::{Log, Map};
 use shop::kinds::{Charge, Item, Ledger, Order, Refund};
 
-#[test]
-fn the_shop_follows_the_release_of_protocol_6() {
+fn release() -> Release {
     Release::new()
         .kind(Types::<Order>::new().activity::<Charge>().activity::<Refund>())
         .kind(Types::<Item>::new().map(Map::<String, u16>::new("taken")))
         .kind(Types::<Ledger>::new().log(Log::<(String, i64)>::new("entries")))
-        .assert_follows(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/releases/protocol-6.json"));
+}
+
+#[test]
+fn the_shop_follows_the_release_of_protocol_6() {
+    release().assert_follows(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/releases/protocol-6.json"));
+}
+
+#[test]
+fn the_shop_follows_the_release_of_protocol_7() {
+    release().assert_follows(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/releases/protocol-7.json"));
 }
