@@ -16,7 +16,9 @@ include!(env!("OLD_EXAMPLES"));
 const EXAMPLES: &[Program] = &[];
 
 fn main() -> ExitCode {
-    let mut programs = [promise_4e9edfe::PROGRAMS, promise_2fa9f2a::PROGRAMS, EXAMPLES].into_iter().flatten();
+    let mut programs = [promise_4e9edfe::PROGRAMS, promise_2fa9f2a::PROGRAMS, promise_80cd4601::PROGRAMS, EXAMPLES]
+        .into_iter()
+        .flatten();
     let Ok(wanted) = std::env::var("PROGRAM") else {
         programs.for_each(|(name, _)| println!("{name}"));
         return ExitCode::SUCCESS;
