@@ -222,7 +222,7 @@ fn describe() {
         // Section: The node itself
         // Manual: Beyond 1,024, callers wait
         ("process_hub_queued_requests", Unit::Count, "Requests of callers on this node that it has yet to look at"),
-        // Manual: 1 when calm, up to 8 when [busy](../strategies/membership.md#a-busy-machine-is-not-a-dead-one)
+        // Manual: 1 when calm, up to 8 when [busy](../strategies/membership.md#busy-machines)
         (
             "process_hub_timeout_factor",
             Unit::Count,
