@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-const PAGE: &str = include_str!("../../../docs/core/embedding.md");
+const PAGE: &str = include_str!("../../../docs/reference/driver.md");
 const EFFECTS: &str = include_str!("../../../core/src/driver/effect.rs");
 const INPUTS: &str = include_str!("../../../core/src/driver/input.rs");
 
@@ -31,6 +31,6 @@ fn each_effect_and_each_input_has_a_row() {
 #[test]
 fn each_event_of_a_child_or_a_link_is_named() {
     for event in variants(INPUTS, "ChildEvent").into_iter().chain(variants(INPUTS, "LinkEvent")) {
-        assert!(PAGE.contains(&format!("`{event}`")), "docs/core/embedding.md lacks {event}");
+        assert!(PAGE.contains(&format!("`{event}`")), "docs/reference/driver.md lacks {event}");
     }
 }
