@@ -106,8 +106,8 @@ fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
     // Finding `store_down` (error): while a node's probe of the store fails. After a failed write, the probe writes too
     symptoms.extend(store_failure.iter().map(|error| error.symptom("store_down")));
     symptoms.extend(durables.store_risks());
-    // Finding `store_bloated` (warning): while old versions pile up in [PostgreSQL](../operate/postgres.md#vacuum), or
-    //   in [SQLite's log](../operate/stores.md#sqlite)
+    // Finding `store_bloated` (warning): while old versions pile up in [PostgreSQL](../durable/postgres.md#vacuum), or
+    //   in [SQLite's log](../durable/stores.md#sqlite)
     symptoms.extend(durables.store_bloat().map(|bloat| bloat.symptom("store_bloated")));
     HubCheckupRow {
         not_ready,

@@ -82,7 +82,7 @@ pub(crate) fn failed(error: DurableError) -> ApiError {
         ErrorKind::Overloaded => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
         // Error `store_failed` (503): the store kept failing until the deadline
         ErrorKind::Store => (StatusCode::SERVICE_UNAVAILABLE, "store_failed"),
-        // Error `maintenance` (503): a [backup, restore or move](../operate/backup.md) holds calls back
+        // Error `maintenance` (503): a [backup, restore or move](../durable/backup.md) holds calls back
         ErrorKind::Maintenance => (StatusCode::SERVICE_UNAVAILABLE, "maintenance"),
         ErrorKind::OtherStore => (StatusCode::SERVICE_UNAVAILABLE, "other_store"),
         ErrorKind::Closed => (StatusCode::SERVICE_UNAVAILABLE, "closed"),

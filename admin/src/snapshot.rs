@@ -35,7 +35,7 @@ pub(crate) async fn snapshot(
         |_| ApiError::unavailable("overloaded", "this node serves too many backups", "wait, or ask another node");
     let (archive, permit) = (archive(&node, &path?.0)?, SNAPSHOTS.try_acquire().map_err(busy)?);
     let snapshot = archive.snapshot().await.map_err(failed)?.ok_or_else(|| {
-        // Error `no_snapshot` (409): the store has no snapshots, so a [backup](../operate/backup.md#back-up) must pause
+        // Error `no_snapshot` (409): the store has no snapshots, so a [backup](../durable/backup.md#back-up) must pause
         //   the hub
         ApiError::new(StatusCode::CONFLICT, "no_snapshot", "the store has no snapshots", "pause the hub for a backup")
     })?;

@@ -90,7 +90,7 @@ async fn the_copy_in_the_manual_ends_under_load_and_is_private() {
     if Command::new("sqlite3").arg("-version").output().is_err() {
         return println!("skipped: there is no sqlite3");
     }
-    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operate/stores.md")).unwrap();
+    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/durable/stores.md")).unwrap();
     let script = page.split("```").find_map(|block| block.strip_prefix("sh").filter(|it| it.contains("sqlite3")));
     let dir = tempdir().unwrap();
     let (_node, hub) = start(Sqlite::open(dir.path().join("tallies.db"))).await;

@@ -1,5 +1,5 @@
 //! Backups, restores and moves to another store. The commands of `process-hub durable` are built on this module, and
-//! `docs/operate/backup.md` in the project's source describes them.
+//! `docs/durable/backup.md` in the project's source describes them.
 //!
 //! | to | steps |
 //! |---|---|

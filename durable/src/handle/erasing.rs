@@ -127,7 +127,7 @@ impl Durables {
     /// then a new call.**
     ///
     /// Go through all pages of all kinds, and repeat that until no page finds a child: a message can revive a child, and
-    /// its node needs time to remove its rows. `docs/operate/durable-data.md` lists the parts that remain. A kind that this node
+    /// its node needs time to remove its rows. `docs/durable/durable-data.md` lists the parts that remain. A kind that this node
     /// lacks can only be counted. The kind [`INBOX`] selects the inbox's messages for all such kinds, which can be erased.
     ///
     /// # Errors

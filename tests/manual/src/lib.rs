@@ -24,7 +24,7 @@ mod pages {
         introduction = "docs/start/introduction.md",
         messaging = "docs/children/messaging.md",
         monitors = "docs/children/monitors.md",
-        postgres = "docs/operate/postgres.md",
+        postgres = "docs/durable/postgres.md",
         recipe_history = "docs/durable/recipe-history.md",
         recipe_payment = "docs/durable/recipe-payment.md",
         recipe_release = "docs/durable/recipe-release.md",

@@ -50,7 +50,7 @@ fn standby_risk(setting: &str, standbys: &[&str], hosts: usize) -> Option<Sympto
     let check = match () {
         () if safe == standbys.len() => return None,
         // Finding `store_unsafe` (warning): while PostgreSQL has `fsync = off`, or has only
-        //   [asynchronous standbys](../operate/postgres.md#failover) and the connection string has several hosts
+        //   [asynchronous standbys](../durable/postgres.md#failover) and the connection string has several hosts
         () if safe == 0 && hosts > 1 => "store_unsafe",
         // The standby may be a replica for reads, or a failover manager may promote only a synchronous one.
         // Finding `standby_asynchronous` (note): while all standbys are asynchronous, and the connection string has one
