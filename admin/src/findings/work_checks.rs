@@ -162,7 +162,7 @@ fn durable_children(own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
         let message =
             format!("durable children get no rows and park no message while these are down or older: {nodes}");
         let remedy = "start or `forget` the nodes that are down; upgrade older ones, and remove --max-protocol";
-        // Finding `rows_held_back` (warning): while [rows have not begun](../internals/older-builds.md#protocol-4),
+        // Finding `rows_held_back` (warning): while [rows have not begun](../operate/older-builds.md#protocol-4),
         //   because a node is down or runs an older build. A new cluster has this finding too if it loses a node in its
         //   first seconds
         about.add(Warning, "rows_held_back", message, remedy);

@@ -238,7 +238,7 @@ fn report_old_nodes(node: &DurableLayer, control: &Control) {
     let message = format!("the store is past the point of no return to older releases: it needs {problem}");
     let remedy = "upgrade or stop those nodes, and remove --max-protocol: an older release refuses sound records";
     // Finding `node_too_old` (warning): while a member speaks an
-    //   [older protocol](../operate/compatibility.md#development-builds) than the store needs
+    //   [older protocol](../operate/older-builds.md) than the store needs
     node.layer.warn(OLD_NODE_LASTS, Symptom::new("node_too_old", "the store is newer", &message, remedy));
 }
 

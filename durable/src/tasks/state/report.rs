@@ -149,7 +149,7 @@ impl Reporter {
             Note::Unreadable(Refusal { why, text: error }) => {
                 if let Some(remedy) = unreadable_remedy(*why) {
                     // Finding `record_unreadable` (error): for two minutes after a child could not be loaded. While a
-                    //   member speaks an [older protocol](../operate/compatibility.md#development-builds), the remedy
+                    //   member speaks an [older protocol](../operate/older-builds.md), the remedy
                     //   is to upgrade or stop that member
                     report("record_unreadable", RECORD_LASTS, &format!("cannot be loaded: {error}"), remedy);
                 }
