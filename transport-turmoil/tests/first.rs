@@ -4,10 +4,10 @@ use process_hub::prelude::*;
 use process_hub::turmoil::{Cluster, Faults, Simulation};
 
 /// The orders for a show, in the order of their seats.
-#[derive(Default)]
+#[derive(Default, serde::Serialize, serde::Deserialize)]
 struct Show(Vec<u64>);
 
-#[process_hub::child(kind = "show", reply = usize, derive(Clone))]
+#[process_hub::child(kind = "show", reply = usize, handover, derive(Clone))]
 impl Show {
     /// Returns the order's seat. A caller may repeat an order.
     #[call]
@@ -16,15 +16,6 @@ impl Show {
             self.0.push(order);
             self.0.len() - 1
         })
-    }
-
-    async fn prepare_handover(&mut self, _: &mut Context<Self>) -> Result<Option<State>, ChildError> {
-        State::of(&self.0).map(Some)
-    }
-
-    async fn accept_handover(&mut self, state: State, _: &mut Context<Self>) -> Result<(), ChildError> {
-        self.0 = state.read()?;
-        Ok(())
     }
 }
 

@@ -1,5 +1,5 @@
 //! The strongest contract that a run has kept for a hub, and so the checks whose premises hold. The contracts are those
-//! of `docs/reference/guarantees.md`.
+//! of `docs/internals/checked-guarantees.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
