@@ -81,6 +81,7 @@ pub mod internals;
 pub mod links;
 #[doc(hidden)]
 pub mod log_backoff;
+mod membership;
 mod migration;
 mod monitors;
 mod node;
@@ -96,11 +97,13 @@ mod sabotage;
 mod settings;
 mod site;
 mod small_map;
+mod step;
 mod supervision;
 mod swim;
 mod sync;
 mod view;
 pub mod wire;
+mod work;
 
 use api::time;
 pub use api::{hook, id, metadata, monitor, request, saved, spec, steering, strategy};

@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 pub use self::breaches::{Breach, BreachKind};
 use self::leave::Leaving;
 use crate::config::{ConfigError, HubConfig, HubOptions, NodeConfig, limits};
-use crate::coordinator::{Hub, HubInput};
+use crate::coordinator::{Hub, HubInput, StepScope};
 use crate::disk::Disk;
 use crate::driver::{ChildEvent, DialFailure, Effect, Effects, Input, Lane, LinkEvent, Packet, Reply, Request};
 use crate::founding::{Contacts, Leads, NameConflict, Obstacles, SearchLog};
@@ -28,7 +28,7 @@ use crate::request::{CallError, GetOrStartError, LeaveHubError, ResetError, Star
 use crate::saved::RestoreError;
 use crate::small_map::SmallMap;
 use crate::steering::{Steer, SteerError};
-use crate::swim::{Fact, Membership, Route};
+use crate::swim::{Fact, FailureDetector, Route};
 use crate::time::Time;
 use crate::wire::version;
 use attempts::LeaveAttempt;
@@ -61,7 +61,7 @@ pub struct MemberInfo {
 /// One node of a cluster, as a state machine.
 #[derive(Debug)]
 pub struct Node {
-    membership: Membership,
+    detector: FailureDetector,
     hubs: SmallMap<HubId, Hub>,
     /// The highest boot that a peer has reported for another incarnation of this node.
     earlier_boot: Option<Boot>,
@@ -118,7 +118,7 @@ impl Node {
             return Err(ConfigError::new("boot", boot, problem));
         }
         Ok(Node {
-            membership: Membership::new(&config, boot, seed),
+            detector: FailureDetector::new(&config, boot, seed),
             hubs: SmallMap::new(),
             earlier_boot: None,
             own_boots: [boot; 3],
@@ -170,7 +170,7 @@ impl Node {
                     self.earlier_boot = self.earlier_boot.max(Some(boot));
                     self.hubs.values_mut().for_each(|hub| hub.note_own_past_boot(boot));
                 }
-                self.with_membership(effects, |membership, now, facts| membership.link(now, event, facts))
+                self.with_detector(effects, |detector, now, facts| detector.link(now, event, facts))
             }
             Input::Message { from, message: Packet(message) } => self.message(from, message, effects),
             Input::Frame { from, bytes } => self.frame(from, &bytes, effects),
@@ -216,8 +216,8 @@ impl Node {
     }
 
     fn tick(&mut self, effects: &mut Effects) {
-        if self.membership.next_timeout().is_some_and(|at| at <= self.now) {
-            self.with_membership(effects, |membership, now, facts| membership.tick(now, facts));
+        if self.detector.next_timeout().is_some_and(|at| at <= self.now) {
+            self.with_detector(effects, |detector, now, facts| detector.tick(now, facts));
         }
         let now = self.now;
         for hub in self.hubs.values_mut().filter(|hub| hub.next_timeout().is_some_and(|at| at <= now)) {
@@ -240,19 +240,19 @@ impl Node {
     }
 
     fn message(&mut self, from: Member, message: Message, effects: &mut Effects) {
-        self.membership.frame_received(self.now, &from, &message);
+        self.detector.frame_received(self.now, &from, &message);
         match message {
             Message::Keepalive => {}
-            Message::Ping => self.with_membership(effects, |membership, _, facts| membership.answer_ping(&from, facts)),
+            Message::Ping => self.with_detector(effects, |detector, _, facts| detector.answer_ping(&from, facts)),
             Message::Part { offset, bytes, is_last } => self.receive_part(from, offset, &bytes, is_last, effects),
             Message::Swim(bytes) => {
-                self.with_membership(effects, |membership, now, facts| {
-                    membership.receive_datagram(now, &from, &bytes, facts)
+                self.with_detector(effects, |detector, now, facts| {
+                    detector.receive_datagram(now, &from, &bytes, facts)
                 });
             }
             Message::Refused { member } => {
-                self.with_membership(effects, |membership, now, facts| {
-                    membership.on_refusal_report(now, &from, &member, facts)
+                self.with_detector(effects, |detector, now, facts| {
+                    detector.on_refusal_report(now, &from, &member, facts)
                 });
             }
             Message::Hub { hub, body } => self.hub_message(hub, HubInput::Message { from, body }, effects),
@@ -262,21 +262,21 @@ impl Node {
             // leave over that link. Its other relayed messages are accepted: they may have been in flight when the link
             // came up, and the hub waits for them.
             Message::Relayed { origin, hub, body }
-                if self.membership.is_up(&from)
+                if self.detector.is_up(&from)
                     && origin != *self.member()
-                    && !(body.is_farewell() && self.membership.route(&origin) == Route::Direct) =>
+                    && !(body.is_farewell() && self.detector.route(&origin) == Route::Direct) =>
             {
-                self.membership.relayed(&from, &origin);
-                if !self.membership.is_up(&origin) {
-                    self.with_membership(effects, |membership, now, facts| {
-                        membership.relayed_from_down(now, &from, &origin, facts);
+                self.detector.relayed(&from, &origin);
+                if !self.detector.is_up(&origin) {
+                    self.with_detector(effects, |detector, now, facts| {
+                        detector.relayed_from_down(now, &from, &origin, facts);
                     });
                 }
                 self.hub_message(hub, HubInput::Relayed { origin, body }, effects);
             }
             Message::Relayed { .. } => {}
             Message::RelayFailed { to } => {
-                self.membership.relay_failed(self.now, &from, &to);
+                self.detector.relay_failed(self.now, &from, &to);
                 self.hubs.values_mut().for_each(|hub| hub.relay_failed(self.now, &to));
             }
         }
@@ -317,7 +317,7 @@ impl Node {
         };
         let hub = hub.clone();
         if let Request::Steer { act: Steer::Forget { node }, .. } = &request
-            && let Some((hub, member)) = self.hubs.get_mut(&hub).zip(self.membership.absent(node))
+            && let Some((hub, member)) = self.hubs.get_mut(&hub).zip(self.detector.absent(node))
         {
             hub.record_absent_member(&member);
         }
@@ -355,7 +355,7 @@ impl Node {
             .members()
             .into_iter()
             .map(|info| info.member)
-            .filter(|member| *member != me && self.membership.is_up(member))
+            .filter(|member| *member != me && self.detector.is_up(member))
             .collect();
         // On a first start no peer knows this node, so it need not wait to be found.
         let waits = self.has_other_seeds || (self.has_seeds && !config.first_start);
@@ -368,7 +368,7 @@ impl Node {
         for member in others {
             hub.step(self.now, HubInput::MemberUp(member), effects);
         }
-        hub.note_links(|member| self.membership.has_link(member));
+        hub.note_links(|member| self.detector.has_link(member));
         self.hubs.insert(id, hub);
         Ok(())
     }
@@ -378,7 +378,7 @@ impl Node {
         let digest = forget::digest(self.hubs.values().map(Hub::presence));
         if self.known_names_digest.replace(digest) != Some(digest)
             && self
-                .membership
+                .detector
                 .hide_forgotten(|member| forget::is_forgotten(self.hubs.values().map(Hub::presence), member))
         {
             effects.push(Effect::ViewChanged { hub: None });
@@ -386,7 +386,7 @@ impl Node {
     }
 
     fn hub_message(&mut self, hub: HubId, message: HubInput, effects: &mut Effects) {
-        if self.membership.is_checking_boot() {
+        if self.detector.is_checking_boot() {
             // The hub must not conclude from the silence that it is alone.
             return self.hubs.get_mut(&hub).into_iter().for_each(|hub| hub.extend_search(self.now));
         }
@@ -400,23 +400,23 @@ impl Node {
 
     fn hub_input(&mut self, hub: &HubId, input: HubInput, effects: &mut Effects) {
         let Some(hub) = self.hubs.get_mut(hub) else { return };
-        self.last_step_was_call = hub.run_step(self.now, [input], effects);
+        self.last_step_was_call = hub.run_step(self.now, [input], effects) == StepScope::CallsOnly;
         if let Some(known) = hub.take_boot_to_exceed() {
             self.last_step_was_call = false;
-            self.with_membership(effects, |membership, now, facts| membership.on_superseded(now, known, facts));
+            self.with_detector(effects, |detector, now, facts| detector.on_superseded(now, known, facts));
         }
     }
 
     fn step_hubs(&mut self, known: &[HubInput], effects: &mut Effects) {
         for hub in self.hubs.values_mut() {
             hub.step_all(self.now, known.iter().cloned(), effects);
-            hub.note_links(|member| self.membership.has_link(member));
+            hub.note_links(|member| self.detector.has_link(member));
         }
     }
 
-    fn with_membership(&mut self, effects: &mut Effects, act: impl FnOnce(&mut Membership, Time, &mut Vec<Fact>)) {
+    fn with_detector(&mut self, effects: &mut Effects, act: impl FnOnce(&mut FailureDetector, Time, &mut Vec<Fact>)) {
         let mut facts = Vec::new();
-        act(&mut self.membership, self.now, &mut facts);
+        act(&mut self.detector, self.now, &mut facts);
         self.known_names_digest = self.known_names_digest.filter(|_| !facts.contains(&Fact::MembersChanged));
         let known: Vec<HubInput> = facts.into_iter().filter_map(|fact| self.membership_fact(fact, effects)).collect();
         if !known.is_empty() {
@@ -461,7 +461,7 @@ impl Node {
         let closing = self.closing.values().map(|closing| closing.deadline).min();
         let attempts = self.leave_attempts.iter().map(|attempt| attempt.waits_until).min();
         let search = self.obstacles.as_ref().and_then(Obstacles::deadline);
-        [self.membership.next_timeout(), hubs, leaving, self.leave_delayed_until, closing, attempts, search]
+        [self.detector.next_timeout(), hubs, leaving, self.leave_delayed_until, closing, attempts, search]
             .into_iter()
             .flatten()
             .min()
@@ -479,20 +479,20 @@ impl Node {
     /// This node in its current incarnation.
     #[must_use]
     pub fn member(&self) -> &Member {
-        self.membership.me()
+        self.detector.me()
     }
 
     /// All members that this node knows of, itself included, sorted by name. Members that an operator has asked its
     /// hubs to forget are left out.
     #[must_use]
     pub fn members(&self) -> Vec<MemberInfo> {
-        self.membership.members()
+        self.detector.members()
     }
 
     /// The highest boot that this node knows for `node`. The handshake sends this number to `node` in its hello.
     #[must_use]
     pub fn known_boot(&self, node: &NodeId) -> Option<Boot> {
-        self.membership.known_boot(node)
+        self.detector.known_boot(node)
     }
 
     /// The instances whose exit the driver has not reported within twice the deadline of their [`Effect::Stop`]. Their
@@ -520,13 +520,13 @@ impl Node {
     /// node's timers fire late or replies to its probes arrive late.
     #[must_use]
     pub fn timeout_factor(&self) -> u32 {
-        self.membership.timeout_factor()
+        self.detector.timeout_factor()
     }
 
     /// How many membership datagrams were rejected as malformed or for a false sender.
     #[must_use]
     pub fn refused_datagrams(&self) -> u64 {
-        self.membership.refused_datagrams()
+        self.detector.refused_datagrams()
     }
 
     /// The hub with this id, if it is open on this node.

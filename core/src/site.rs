@@ -1,35 +1,34 @@
-//! The state that placement and handover both decide from, and their common questions about a child.
+//! The state that placement, handover, requests and calls decide from, and their common questions about a child.
 
-use crate::config::{HubConfig, Migration, MoveSettings, Redundancy};
+use crate::config::{Migration, MoveSettings, Redundancy};
 use crate::id::{Member, NodeId, Token};
+use crate::membership::Membership;
 use crate::migration::InstanceRef;
-use crate::peers::{Presence, Topology};
 use crate::protocol::RowState;
-use crate::quorum::Quorum;
 use crate::registry::{Key, Record, Registry, Row};
+use crate::requests::finishing::Finishing;
 use crate::supervision::Supervisor;
-use crate::sync::pulls::Pulls;
+use crate::sync::Synchronizer;
 
-/// This node as a place where children run: its [`Topology`], with the registry and its own instances. Read-only.
-pub(crate) struct Site<'a> {
-    pub(crate) config: &'a HubConfig,
-    pub(crate) topology: Topology<'a>,
-    pub(crate) quorum: &'a Quorum,
-    pub(crate) presence: &'a Presence,
-    pub(crate) registry: &'a Registry,
-    pub(crate) supervisor: &'a Supervisor,
-    pub(crate) pulls: &'a Pulls,
+/// This node as a place where children run. The hub changes this state, and lends it to the deciding parts for reading.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Site {
+    pub(crate) membership: Membership,
+    pub(crate) registry: Registry,
+    pub(crate) sync: Synchronizer,
+    pub(crate) supervisor: Supervisor,
+    pub(crate) finishing: Finishing,
 }
 
-impl<'a> core::ops::Deref for Site<'a> {
-    type Target = Topology<'a>;
+impl core::ops::Deref for Site {
+    type Target = Membership;
 
-    fn deref(&self) -> &Topology<'a> {
-        &self.topology
+    fn deref(&self) -> &Membership {
+        &self.membership
     }
 }
 
-impl<'a> Site<'a> {
+impl Site {
     /// Whether the child exists in the registry and should run on this node.
     pub(crate) fn owns(&self, key: &Key) -> bool {
         let subject = self.registry.record(key).and_then(|record| record.placement_subject(key));
@@ -39,7 +38,7 @@ impl<'a> Site<'a> {
     /// Whether a member may know of a start, stop or pin of the child that this node has missed. The node then decides
     /// nothing for the child (rule H5 in `docs/internals/placement.md`).
     pub(crate) fn is_stale(&self, key: &Key) -> bool {
-        self.pulls.is_stale(self.view, key.hash)
+        self.sync.pulls().is_stale(&self.view, key.hash)
     }
 
     /// Returns the migration settings that apply to a child, such as whether it hands its state over.
@@ -48,18 +47,18 @@ impl<'a> Site<'a> {
     }
 
     pub(crate) fn move_settings_of<'r>(&self, record: impl FnOnce() -> Option<&'r Record>) -> MoveSettings {
-        let mut settings = self.config.migration.move_settings(|| record()?.winner().map(|start| &*start.spec));
+        let mut settings = self.config().migration.move_settings(|| record()?.winner().map(|start| &*start.spec));
         // Handover works only for children that run as a single copy. Enforce that here, since a custom migration
         // strategy cannot be validated in advance.
-        settings.hands_over &= self.config.redundancy == Redundancy::Singularity;
+        settings.hands_over &= self.config().redundancy == Redundancy::Singularity;
         settings
     }
 
     /// The first of the child's owners that has no remote copy, as far as this node knows.
-    pub(crate) fn owner_without_copy(&self, key: &Key) -> Option<&'a NodeId> {
+    pub(crate) fn owner_without_copy(&self, key: &Key) -> Option<&NodeId> {
         let record = self.registry.record(key)?;
         let owners = self.view.owners(&record.placement_subject(key)?);
-        let has = |node: &NodeId| record.peer_rows(self.registry).any(|row| self.registry.node_of(row) == node);
+        let has = |node: &NodeId| record.peer_rows(&self.registry).any(|row| self.registry.node_of(row) == node);
         owners.into_iter().find(|node| !has(node))
     }
 
@@ -80,7 +79,7 @@ impl<'a> Site<'a> {
 
     /// Whether other members already have as many copies of the child as are wanted, as they may after a partition.
     pub(crate) fn has_enough_remote_copies(&self, key: &Key) -> bool {
-        self.registry.peer_rows(key).count() >= self.view.copies() && self.config.migration != Migration::Autonomous
+        self.registry.peer_rows(key).count() >= self.view.copies() && self.config().migration != Migration::Autonomous
     }
 
     /// Whether a copy may be running that the registry does not show: either its start was granted and still pending
@@ -88,13 +87,13 @@ impl<'a> Site<'a> {
     pub(crate) fn may_run_unseen(&self, key: &Key) -> bool {
         let is_hidden = |row: &Row| !self.registry.is_visible(row.host);
         let has_hidden = || self.registry.record(key).is_some_and(|record| record.rows().iter().any(is_hidden));
-        !self.view.is_complete() && (self.view.is_possibly_running(key) || self.quorum.is_leased() && has_hidden())
+        !self.view.is_complete() && (self.view.is_possibly_running(key) || self.quorum().is_leased() && has_hidden())
     }
 
     /// Whether this node starts and ends its copies without grants, as under `Autonomous`. Never true with leases:
     /// fencing tokens are only sure to grow if a single member orders a child's starts.
     pub(crate) fn is_autonomous(&self) -> bool {
-        self.config.migration == Migration::Autonomous && !self.config.partition.is_leased()
+        self.config().migration == Migration::Autonomous && !self.config().partition.is_leased()
     }
 
     pub(crate) fn target(&self, row: &Row) -> InstanceRef {
@@ -131,7 +130,7 @@ impl<'a> Site<'a> {
     pub(crate) fn process_of(&self, node: &NodeId) -> Member {
         Member {
             node: node.clone(),
-            boot: self.peers.get(node).map_or(self.presence.pid_boot(), |peer| peer.pid_boot()),
+            boot: self.peers.get(node).map_or(self.presence().pid_boot(), |peer| peer.pid_boot()),
         }
     }
 

@@ -7,13 +7,13 @@ use smol_str::{SmolStr, format_smolstr};
 
 use super::{Calls, Routes};
 use crate::config::limits;
-use crate::coordinator::{Step, truncate_error};
 use crate::driver::{CallKey, Effect, QueuedMessage};
 use crate::id::{Boot, ChildId, Member, NodeId, Pid};
 use crate::peers::Topology;
 use crate::protocol::{HubMessage, RowState};
 use crate::registry::{Key, Record, Row};
 use crate::request::CallError;
+use crate::step::{Step, truncate_error};
 use crate::supervision::Supervisor;
 
 impl Calls {
@@ -30,9 +30,10 @@ impl Calls {
         sequence: u64,
         message: QueuedMessage,
     ) {
-        let running = routes.supervisor.get(sequence).is_some_and(|local| local.key.id == *id && local.stop.is_none());
+        let running =
+            routes.site.supervisor.get(sequence).is_some_and(|local| local.key.id == *id && local.stop.is_none());
         let up = |row: &Row| row.sequence == sequence && row.state == RowState::Running;
-        let serves = running && routes.registry.record(&Key::new(id)).and_then(Record::own_row).is_some_and(up);
+        let serves = running && routes.site.registry.record(&Key::new(id)).and_then(Record::own_row).is_some_and(up);
         let (call, cast) = (message.call.clone(), message.call.is_none().then(|| message.clone()));
         let delivered = if serves {
             self.deliver(step, routes, id, sequence, message)
@@ -40,7 +41,7 @@ impl Calls {
             Err(CallError::NotFound(id.clone()))
         };
         match (delivered, call, cast) {
-            (Err(error), Some(call), _) => self.reply(step, &routes.topology, &call, Err(error)),
+            (Err(error), Some(call), _) => self.reply(step, routes.site, &call, Err(error)),
             // The instance has gone while the cast was under way, and the sender has kept no copy.
             (Err(CallError::NotFound(_)), _, Some(cast)) => {
                 self.forward_cast(step, routes, &Key::new(id), sequence, cast)
@@ -118,19 +119,19 @@ impl Calls {
     ) {
         let Some(call) = &message.call else { return self.forward_cast(step, routes, key, sequence, message) };
         let not_found = Err(CallError::NotFound(key.id.clone()));
-        if call.caller.node == routes.topology.me.node {
+        if call.caller.node == routes.site.me.node {
             // This node sent the call to itself. Answer under the identity that it had then (`call.caller`), since it
             // may have raised its boot meanwhile.
             self.reply_arrived(step, routes, &call.caller, call.number, not_found);
         } else {
-            self.reply(step, &routes.topology, call, not_found);
+            self.reply(step, routes.site, call, not_found);
         }
     }
 
     pub(crate) fn child_replied(
         &mut self,
         step: &mut Step<'_>,
-        topology: &Topology<'_>,
+        topology: &Topology,
         supervisor: &Supervisor,
         sequence: u64,
         call: &CallKey,
@@ -153,7 +154,7 @@ impl Calls {
     pub(crate) fn child_refused(
         &mut self,
         step: &mut Step<'_>,
-        topology: &Topology<'_>,
+        topology: &Topology,
         supervisor: &Supervisor,
         sequence: u64,
         call: &CallKey,
@@ -179,7 +180,7 @@ impl Calls {
         sequence: u64,
         queued: Vec<QueuedMessage>,
     ) {
-        let Some(local) = routes.supervisor.get(sequence) else { return };
+        let Some(local) = routes.site.supervisor.get(sequence) else { return };
         for message in queued {
             if message.call.as_ref().is_none_or(|call| self.remove_delivered(sequence, call)) {
                 self.bounce(step, routes, &local.key, sequence, message);
@@ -188,7 +189,7 @@ impl Calls {
     }
 
     /// Fails the calls that an ended instance left unanswered. It may or may not have handled them.
-    pub(crate) fn child_ended(&mut self, step: &mut Step<'_>, topology: &Topology<'_>, sequence: u64, key: &Key) {
+    pub(crate) fn child_ended(&mut self, step: &mut Step<'_>, topology: &Topology, sequence: u64, key: &Key) {
         for call in self.delivered_to(sequence).cloned().collect::<Vec<_>>() {
             self.remove_delivered(sequence, &call);
             self.reply(step, topology, &call, Err(CallError::Gone(key.id.clone())));
@@ -199,7 +200,7 @@ impl Calls {
     pub(crate) fn reply(
         &mut self,
         step: &mut Step<'_>,
-        topology: &Topology<'_>,
+        topology: &Topology,
         call: &CallKey,
         reply: Result<Bytes, CallError>,
     ) {

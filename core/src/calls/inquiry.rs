@@ -11,13 +11,13 @@ use core::time::Duration;
 use super::callers::CallOutcome;
 use super::{Calls, Routes};
 use crate::config::limits;
-use crate::coordinator::Step;
 use crate::id::{Member, Pid};
 use crate::peers::Topology;
 use crate::protocol::{CallInquiry, CallReport, HubMessage};
 use crate::request::CallError;
 use crate::requests::Caller;
 use crate::small_map::SmallMap;
+use crate::step::Step;
 use crate::time::Time;
 
 /// The first protocol version in which a node can ask about its unanswered calls.
@@ -44,7 +44,7 @@ impl Calls {
 
     /// Asks `host` about the unanswered calls to it when a new link opens, since the old link may have lost calls or
     /// replies. A node of an older protocol version cannot be asked, so the calls to it fail at once.
-    pub(crate) fn inquire_after_reconnect(&mut self, step: &mut Step<'_>, topology: &Topology<'_>, host: &Member) {
+    pub(crate) fn inquire_after_reconnect(&mut self, step: &mut Step<'_>, topology: &Topology, host: &Member) {
         if topology.protocol_with(&host.node) >= INQUIRY_PROTOCOL {
             self.inquire(step, topology, host)
         } else {
@@ -53,13 +53,13 @@ impl Calls {
     }
 
     /// Asks a host about all calls that it has not answered.
-    pub(crate) fn inquire(&self, step: &mut Step<'_>, topology: &Topology<'_>, host: &Member) {
+    pub(crate) fn inquire(&self, step: &mut Step<'_>, topology: &Topology, host: &Member) {
         let its = self.possibly_lost(u64::MAX).filter(|(_, to)| *to == host);
         self.send_inquiry(step, topology, host, &its.map(|(number, _)| number).collect::<Vec<_>>(), false);
     }
 
     /// Asks each called node about the calls that have been unanswered for a whole interval.
-    pub(crate) fn inquire_slow(&mut self, step: &mut Step<'_>, topology: &Topology<'_>) {
+    pub(crate) fn inquire_slow(&mut self, step: &mut Step<'_>, topology: &Topology) {
         let upto = self.inquiry.take().map_or(0, |(_, upto)| upto);
         if self.possibly_lost(u64::MAX).next().is_some() {
             self.plan_inquiry(step.now);
@@ -73,7 +73,7 @@ impl Calls {
         }
     }
 
-    fn send_inquiry(&self, step: &mut Step<'_>, topology: &Topology<'_>, host: &Member, numbers: &[u64], repeat: bool) {
+    fn send_inquiry(&self, step: &mut Step<'_>, topology: &Topology, host: &Member, numbers: &[u64], repeat: bool) {
         if topology.protocol_with(&host.node) < INQUIRY_PROTOCOL || !topology.can_call(host) {
             return;
         }
@@ -120,7 +120,7 @@ impl Calls {
             }
         }
         answered.retain(|number| is_open(self, *number));
-        self.send_inquiry(step, &routes.topology, from, &answered, true);
+        self.send_inquiry(step, routes.site, from, &answered, true);
     }
 
     /// Resends a call that never reached the node that it was sent to. It goes to whichever copy serves now.

@@ -23,27 +23,23 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::config::{HubConfig, limits};
-use crate::coordinator::Step;
 use crate::driver::{CallKey, QueuedMessage, Reply, Trace, TraceContext};
 use crate::id::{Boot, ChildId, Member, Pid};
 use crate::migration::Buffers;
-use crate::peers::Topology;
 use crate::protocol::HubMessage;
-use crate::registry::{Key, Registry};
+use crate::registry::Key;
 use crate::request::CallError;
 use crate::requests::Caller;
 use crate::sabotage::InjectedDefect;
-use crate::supervision::Supervisor;
+use crate::site::Site;
+use crate::step::Step;
 use crate::time::Time;
 use callers::Callers;
 pub(crate) use send::local_receiver;
 
 /// The state of the hub that decides where a message goes.
 pub(crate) struct Routes<'a> {
-    pub(crate) topology: Topology<'a>,
-    pub(crate) registry: &'a Registry,
-    pub(crate) supervisor: &'a Supervisor,
-    pub(crate) is_locked: bool,
+    pub(crate) site: &'a Site,
     /// The number of open requests that are not calls. Calls share one limit with them.
     pub(crate) other_requests: usize,
     /// The only state of another part that calls change: a handover decides how long an instance's messages wait.
@@ -167,7 +163,7 @@ impl Calls {
             let call = reply.then(|| CallKey { caller: from.clone(), number });
             let message = QueuedMessage { call, payload, trace };
             match sequence {
-                Pid::SERVICES => self.deliver_to_service(step, &routes.topology, id, message),
+                Pid::SERVICES => self.deliver_to_service(step, routes.site, id, message),
                 _ => self.call_arrived(step, routes, &id, sequence, message),
             }
         }

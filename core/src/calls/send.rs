@@ -11,7 +11,6 @@ use smallvec::{SmallVec, smallvec};
 
 use super::{Call, Calls, Destination, Routes};
 use crate::config::limits;
-use crate::coordinator::Step;
 use crate::driver::{CallKey, QueuedMessage, Request, Trace, TraceContext};
 use crate::id::{ChildId, Member, Pid, RequestId};
 use crate::protocol::{HubMessage, Phase, RowState};
@@ -19,6 +18,7 @@ use crate::registry::{Key, ME, Record, Registry, Row};
 use crate::request::{CallError, Target};
 use crate::requests::Caller;
 use crate::spec::{ChildSpec, Role};
+use crate::step::Step;
 
 /// How long a cast waits for its child to come up before it is dropped.
 const CAST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -46,7 +46,7 @@ impl Calls {
         if len > limits::PAYLOAD {
             return call.answer(step, Err(CallError::TooLarge { len, limit: limits::PAYLOAD }));
         }
-        if routes.is_locked && call.node().is_none() {
+        if routes.site.quorum().is_locked() && call.node().is_none() {
             return call.answer(step, Err(CallError::Locked(step.hub.clone())));
         }
         if self.is_full(routes) {
@@ -54,7 +54,7 @@ impl Calls {
         }
         let driver = call.pid.as_ref().filter(|_| reply).and_then(Pid::driver);
         let number = self.insert(Box::new(call));
-        match driver.filter(|to| routes.topology.can_call(to)) {
+        match driver.filter(|to| routes.site.can_call(to)) {
             Some(to) => self.call_driver(step, &to, number),
             None => self.dispatch(step, routes, number),
         }
@@ -108,8 +108,8 @@ impl Calls {
         if self.is_full(routes) {
             return;
         }
-        let token = routes.registry.own_row(key).map_or(0, |row| row.token);
-        let sent = smallvec![Destination { to: routes.topology.me.clone(), sequence, token }];
+        let token = routes.site.registry.own_row(key).map_or(0, |row| row.token);
+        let sent = smallvec![Destination { to: routes.site.me.clone(), sequence, token }];
         let (key, deadline) = (key.clone(), step.now + CAST_TIMEOUT);
         let call = Call {
             caller: None,
@@ -129,9 +129,9 @@ impl Calls {
     /// Sends a message to a serving copy, or queues it until there is one.
     fn dispatch(&mut self, step: &mut Step<'_>, routes: &mut Routes<'_>, number: u64) {
         let Some(call) = self.open.get_mut(&number) else { return };
-        let Routes { topology, registry, .. } = *routes;
+        let (topology, registry) = (routes.site, &routes.site.registry);
         if let Some(node) = call.node().cloned() {
-            return self.call_node(step, &topology, &node, number);
+            return self.call_node(step, topology, &node, number);
         }
         let key = call.key.clone();
         let record = registry.record(&key);

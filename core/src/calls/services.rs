@@ -4,11 +4,11 @@
 use super::send::message;
 use super::{Call, Calls, Destination};
 use crate::config::limits;
-use crate::coordinator::Step;
 use crate::driver::{CallKey, Effect, QueuedMessage, Trace};
 use crate::id::{ChildId, NodeId, Pid};
 use crate::peers::Topology;
 use crate::request::CallError;
+use crate::step::Step;
 
 /// The first protocol version with services.
 const SERVICES_PROTOCOL: u16 = 5;
@@ -21,7 +21,7 @@ impl Call {
 }
 
 impl Calls {
-    pub(super) fn call_node(&mut self, step: &mut Step<'_>, topology: &Topology<'_>, node: &NodeId, number: u64) {
+    pub(super) fn call_node(&mut self, step: &mut Step<'_>, topology: &Topology, node: &NodeId, number: u64) {
         let Some(call) = self.open.get_mut(&number) else { return };
         let (id, payload, trace) = (call.key.id.clone(), call.payload.clone(), call.trace.clone());
         if *node == topology.me.node {
@@ -42,7 +42,7 @@ impl Calls {
     pub(super) fn deliver_to_service(
         &mut self,
         step: &mut Step<'_>,
-        topology: &Topology<'_>,
+        topology: &Topology,
         id: ChildId,
         message: QueuedMessage,
     ) {

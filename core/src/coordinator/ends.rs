@@ -2,16 +2,21 @@
 
 use alloc::vec::Vec;
 
-use crate::coordinator::{Hub, Step, truncate_error};
+use crate::coordinator::Hub;
 use crate::driver::{Effects, ExitReason, StopReason};
 use crate::id::{Boot, NodeId, Pid};
 use crate::monitor::EndReason;
+use crate::step::{Step, truncate_error};
 use crate::supervision::idle_starts;
 use crate::time::Time;
 
 impl Hub {
     pub(super) fn note_end(&mut self, now: Time, sequence: u64, stop: Option<StopReason>, exit: &ExitReason) {
-        let pid = Pid { node: self.me.node.clone(), boot: self.presence.pid_boot(), sequence };
+        let pid = Pid {
+            node: self.site.membership.topology.me.node.clone(),
+            boot: self.site.membership.presence.pid_boot(),
+            sequence,
+        };
         self.monitors.record_reason(now, &pid, self.ends.record(sequence, stop, exit));
     }
 
@@ -25,8 +30,8 @@ impl Hub {
 
     /// Sends the last reasons and answers all monitors, because this node has left.
     pub(crate) fn end_monitors(&mut self, now: Time, effects: &mut Effects) {
-        let step = &mut Step::new(self.config.id.clone(), now, effects);
-        self.ends.send(step, site!(self), usize::MAX);
+        let step = &mut Step::new(self.site.membership.config.id.clone(), now, effects);
+        self.ends.send(step, &self.site, usize::MAX);
         self.monitors.abandon(step);
     }
 
@@ -34,10 +39,10 @@ impl Hub {
         let is_busy = self.calls.delivered_to(sequence).next().is_some()
             || self.migrations.source(sequence).is_some()
             || self.placement.deferrals().is_busy(sequence);
-        if let Some(key) = self.supervisor.key_of(sequence).filter(|_| !is_busy)
-            && let Some(dots) = idle_starts(site!(self), &key)
+        if let Some(key) = self.site.supervisor.key_of(sequence).filter(|_| !is_busy)
+            && let Some(dots) = idle_starts(&self.site, &key)
         {
-            self.ends.note_idle(site!(self), &key.id, sequence);
+            self.ends.note_idle(&self.site, &key.id, sequence);
             self.retract_starts(step, &key, &dots);
         }
     }

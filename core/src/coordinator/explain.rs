@@ -13,15 +13,26 @@ use crate::steering::{Change, Copy, Explanation, Move, NodeSteering, Obstacle, P
 use crate::time::Time;
 use crate::view::{Members, View, ViewMember};
 
+/// The move that a child would make if the view changed from `before` to `after`; `None` if its owners stay the same.
+fn predicted_move(before: &View, after: &View, key: &Key, record: &Record) -> Option<Move> {
+    let subject = record.placement_subject(key)?;
+    let (from, to) = (before.owners(&subject), after.owners(&subject));
+    let mut sorted = (from.clone(), to.clone());
+    sorted.0.sort_unstable();
+    sorted.1.sort_unstable();
+    let names = |nodes: crate::view::Owners<'_>| nodes.into_iter().cloned().collect();
+    (sorted.0 != sorted.1).then(|| Move { id: key.id.clone(), from: names(from), to: names(to) })
+}
+
 impl Hub {
     /// Operators' placement settings, as this node knows them.
     #[must_use]
     pub fn steering(&self) -> Steering {
-        let nodes = self.view.members().iter().map(|(node, seat)| {
+        let nodes = self.site.membership.topology.view.members().iter().map(|(node, seat)| {
             let Attributes { weight, labels, cordoned, draining, .. } = seat.attributes.clone();
             (node.clone(), NodeSteering { weight, labels, cordoned, draining })
         });
-        Steering { paused: self.placement.is_paused(), nodes: nodes.collect() }
+        Steering { paused: self.site.membership.is_paused(), nodes: nodes.collect() }
     }
 
     /// Why a child is where it is, as this node sees it. Changes nothing.
@@ -30,14 +41,18 @@ impl Hub {
     /// [`SteerError::NotFound`] if the registry has neither a spec nor a running instance of the child.
     pub fn explain(&self, id: &ChildId) -> Result<Explanation, SteerError> {
         let key = Key::new(id);
-        let record = self.registry.record(&key).ok_or_else(|| SteerError::NotFound(id.clone()))?;
+        let record = self.site.registry.record(&key).ok_or_else(|| SteerError::NotFound(id.clone()))?;
         let owners = match record.placement_subject(&key) {
-            Some(subject) => self.view.owners(&subject).into_iter().cloned().collect(),
+            Some(subject) => self.site.membership.topology.view.owners(&subject).into_iter().cloned().collect(),
             None => Vec::new(),
         };
-        let seen = record.rows().iter().filter(|row| self.registry.is_visible(row.host) && !row.is_waiting());
+        let seen = record.rows().iter().filter(|row| self.site.registry.is_visible(row.host) && !row.is_waiting());
         let copies: Vec<Copy> = seen
-            .map(|row| Copy { pid: self.registry.pid(row), role: row.role, serves: row.state == RowState::Running })
+            .map(|row| Copy {
+                pid: self.site.registry.pid(row),
+                role: row.role,
+                serves: row.state == RowState::Running,
+            })
             .collect();
         let obstacles = self.obstacles(&key, record, &owners, &copies);
         Ok(Explanation { id: id.clone(), rule: self.placement_rule(&key, record), owners, copies, obstacles })
@@ -48,10 +63,10 @@ impl Hub {
         let assigned = assigned.filter(|assigned| !assigned.nodes.is_empty());
         let avoided = |node: &NodeId| {
             assigned.filter(|assigned| !assigned.nodes.contains(node))?;
-            Some((node.clone(), self.placement.failing_on(site!(self), node, key)?.reason().clone()))
+            Some((node.clone(), self.placement.failing_on(&self.site, node, key)?.reason().clone()))
         };
-        let avoided: Vec<_> = self.view.members().keys().filter_map(avoided).collect();
-        match (&self.config.distribution, assigned) {
+        let avoided: Vec<_> = self.site.membership.topology.view.members().keys().filter_map(avoided).collect();
+        match (&self.site.membership.config.distribution, assigned) {
             (_, Some(assigned)) if !avoided.is_empty() => {
                 Rule::Avoiding { nodes: assigned.nodes.clone(), by: assigned.by.clone(), avoided }
             }
@@ -75,7 +90,7 @@ impl Hub {
             copies.iter().map(|copy| &copy.pid.node).filter(|node| !owners.contains(node)).collect();
         let missing: Vec<&NodeId> =
             owners.iter().filter(|owner| !copies.iter().any(|copy| copy.serves && copy.pid.node == **owner)).collect();
-        if self.quorum.is_locked() {
+        if self.site.membership.quorum.is_locked() {
             obstacles.push(Obstacle::Locked);
         }
         if owners.is_empty() {
@@ -84,26 +99,36 @@ impl Hub {
         if misplaced.is_empty() && missing.is_empty() {
             return obstacles;
         }
-        if !self.view.is_complete() {
+        if !self.site.membership.topology.view.is_complete() {
             obstacles.push(Obstacle::ViewIncomplete(
-                self.view.awaited_members(&self.peers, &self.settings).cloned().collect(),
+                self.site
+                    .membership
+                    .topology
+                    .view
+                    .awaited_members(&self.site.membership.topology.peers, &self.site.membership.settings)
+                    .cloned()
+                    .collect(),
             ));
         }
-        if self.placement.is_paused() && !misplaced.is_empty() {
+        if self.site.membership.is_paused() && !misplaced.is_empty() {
             obstacles.push(Obstacle::Paused);
         }
-        let failed = self.supervisor.last_failure(key).filter(|(node, _)| self.view.members().contains_key(node));
+        let failed = self
+            .site
+            .supervisor
+            .last_failure(key)
+            .filter(|(node, _)| self.site.membership.topology.view.members().contains_key(node));
         let unable = missing.iter().copied().filter(|owner| failed.is_none_or(|(node, _)| node != *owner));
         let unable =
-            unable.filter_map(|owner| Some((owner, self.placement.unfit_on(site!(self), owner, key)?.reason())));
+            unable.filter_map(|owner| Some((owner, self.placement.unfit_on(&self.site, owner, key)?.reason())));
         for (node, reason) in failed.map(|(node, reason)| (node, reason)).into_iter().chain(unable) {
             obstacles.push(Obstacle::Failed { node: node.clone(), reason: reason.clone() });
         }
-        if let Some((to, reason)) = self.supervisor.failed_handover(key).filter(|(to, _)| missing.contains(&to)) {
+        if let Some((to, reason)) = self.site.supervisor.failed_handover(key).filter(|(to, _)| missing.contains(&to)) {
             obstacles.push(Obstacle::HandoverFailed { node: to.clone(), reason: reason.clone() });
         }
         obstacles.extend(misplaced.into_iter().cloned().map(Obstacle::Occupied));
-        if self.supervisor.is_backing_off(key) {
+        if self.site.supervisor.is_backing_off(key) {
             let runs = record.own_row().is_some_and(|mine| mine.state == RowState::Running);
             obstacles.push(if runs { Obstacle::Deferred } else { Obstacle::BackOff });
         } else if record.own_row().is_some_and(|mine| self.placement.delays_move(mine.sequence)) {
@@ -123,16 +148,18 @@ impl Hub {
     /// [`SteerError::NotAMember`] if the change adds a node that is already a member, or otherwise names a node that is
     /// not.
     pub fn plan(&self, change: &Change) -> Result<Plan, SteerError> {
-        let mut after = self.view.clone();
+        let mut after = self.site.membership.topology.view.clone();
         after.install(self.changed_members(change)?, Time::ZERO);
-        let ranges = match self.view.is_complete() {
-            true => after.set_complete(&self.registry.children(self.config.full_scan_limit())),
+        let ranges = match self.site.membership.topology.view.is_complete() {
+            true => after.set_complete(&self.site.registry.children(self.site.membership.config.full_scan_limit())),
             false => alloc::vec![(0, u64::MAX)],
         };
         let mut plan = Plan::default();
         for (from, to) in ranges {
-            for (key, record) in self.registry.range(&RangeStart::Hash(from), to) {
-                let Some(planned) = predicted_move(&self.view, &after, key, record) else { continue };
+            for (key, record) in self.site.registry.range(&RangeStart::Hash(from), to) {
+                let Some(planned) = predicted_move(&self.site.membership.topology.view, &after, key, record) else {
+                    continue;
+                };
                 plan.total += 1;
                 if plan.moves.len() < Plan::MOST {
                     plan.moves.push(planned);
@@ -143,7 +170,7 @@ impl Hub {
     }
 
     fn changed_members(&self, change: &Change) -> Result<Members, SteerError> {
-        let mut members = self.view.members().clone();
+        let mut members = self.site.membership.topology.view.members().clone();
         match change {
             Change::Join { node, weight, labels } => {
                 let attributes =
@@ -167,7 +194,10 @@ impl Hub {
     /// The member that chooses nodes for children, if there is one and all agree on it.
     #[must_use]
     pub fn leader(&self) -> Option<&NodeId> {
-        site!(self).balancer_options().and_then(|_| self.view.leader()).filter(|_| self.view.is_complete())
+        self.site
+            .balancer_options()
+            .and_then(|_| self.site.membership.topology.view.leader())
+            .filter(|_| self.site.membership.topology.view.is_complete())
     }
 
     /// The orders (grants) that this node would issue as the member that decides the child's placement; empty if
@@ -177,17 +207,6 @@ impl Hub {
     #[must_use]
     pub fn decides(&self, id: &ChildId) -> Option<Vec<crate::Grant>> {
         let key = Key::new(id);
-        site!(self).may_decide(&key).then(|| self.placement.decision(site!(self), &key).into_grants())
+        self.site.may_decide(&key).then(|| self.placement.decision(&self.site, &key).into_grants())
     }
-}
-
-/// The move that a child would make if the view changed from `before` to `after`; `None` if its owners stay the same.
-fn predicted_move(before: &View, after: &View, key: &Key, record: &Record) -> Option<Move> {
-    let subject = record.placement_subject(key)?;
-    let (from, to) = (before.owners(&subject), after.owners(&subject));
-    let mut sorted = (from.clone(), to.clone());
-    sorted.0.sort_unstable();
-    sorted.1.sort_unstable();
-    let names = |nodes: crate::view::Owners<'_>| nodes.into_iter().cloned().collect();
-    (sorted.0 != sorted.1).then(|| Move { id: key.id.clone(), from: names(from), to: names(to) })
 }

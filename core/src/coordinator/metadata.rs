@@ -1,18 +1,17 @@
 //! Carries out changes of metadata. No change concerns placement, so no child is reconciled.
 
-use crate::coordinator::{Hub, Step};
-use crate::protocol::VersionedMetadata;
-use crate::registry::{AttachOutcome, Dot, Key};
+use crate::coordinator::Hub;
+use crate::step::Step;
 
 impl Hub {
     /// Sends and answers a bounded number of the open changes.
     pub(super) fn advance_metadata(&mut self, step: &mut Step<'_>) {
-        for _ in 0..self.config.full_scan_limit() {
+        for _ in 0..self.site.membership.config.full_scan_limit() {
             if self.is_metadata_confirmed() {
-                self.metadata.confirm(step, &self.registry);
+                self.metadata.confirm(step, &self.site.registry);
             } else if !self.can_send_metadata() {
                 return;
-            } else if let Some((key, dot, metadata)) = self.metadata.proceed(step, site!(self), &mut self.outbox) {
+            } else if let Some((key, dot, metadata)) = self.metadata.proceed(step, &self.site, &mut self.outbox) {
                 self.merge_metadata(step, &key, dot, &metadata);
             }
         }
@@ -23,30 +22,15 @@ impl Hub {
     }
 
     fn can_send_metadata(&self) -> bool {
-        !self.metadata.is_empty() && self.metadata.can_proceed(site!(self)) && !self.is_congested()
+        !self.metadata.is_empty() && self.metadata.can_proceed(&self.site) && !self.is_congested()
     }
 
     /// Whether all members have the oldest sent change, and are a quorum where the hub needs one.
     fn is_metadata_confirmed(&self) -> bool {
         self.metadata.awaited_op().is_some_and(|op| {
-            !self.quorum.is_locked()
-                && topology!(self).is_acked_by_all(op)
-                && self.requests.is_replicated(cluster!(self), op)
+            !self.site.membership.quorum.is_locked()
+                && self.site.is_acked_by_all(op)
+                && self.requests.is_replicated(&self.site, op)
         })
-    }
-
-    /// Applies metadata that this node or another member has written.
-    pub(super) fn merge_metadata(
-        &mut self,
-        step: &mut Step<'_>,
-        key: &Key,
-        dot: Dot,
-        metadata: &VersionedMetadata,
-    ) -> AttachOutcome {
-        let taken = self.registry.merge_metadata(key, dot, metadata);
-        if taken == AttachOutcome::Applied {
-            self.emit_registry_changed(step, &key.id);
-        }
-        taken
     }
 }

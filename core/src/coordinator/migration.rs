@@ -5,11 +5,12 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use smol_str::SmolStr;
 
-use crate::coordinator::{Hub, Step};
+use crate::coordinator::Hub;
 use crate::driver::{Effect, QueuedMessage, StopReason};
 use crate::migration::{HandoverAction, InstanceRef, RETRY_BACKOFF, emit_serve};
 use crate::protocol::{Act, HubMessage, RowState};
 use crate::registry::Key;
+use crate::step::Step;
 use crate::supervision::announce_started;
 use crate::time::Time;
 
@@ -17,7 +18,7 @@ impl Hub {
     /// Makes the change to a local instance that its handover needs.
     pub(super) fn apply_handover_step(&mut self, step: &mut Step<'_>, sequence: u64, next: Option<HandoverAction>) {
         let Some(next) = next else { return };
-        let Some(key) = &self.supervisor.key_of(sequence) else { return };
+        let Some(key) = &self.site.supervisor.key_of(sequence) else { return };
         match next {
             HandoverAction::Wait => {}
             HandoverAction::Stop(why) => self.stop_instance(step, key, sequence, why),
@@ -34,10 +35,10 @@ impl Hub {
                 self.migrations.end_source(sequence);
             }
             HandoverAction::Release => self.drop_claim(step, sequence),
-            HandoverAction::BackOff => self.supervisor.back_off(key, step.now + RETRY_BACKOFF),
+            HandoverAction::BackOff => self.site.supervisor.back_off(key, step.now + RETRY_BACKOFF),
             HandoverAction::Thaw => self.thaw(step, key, sequence),
             HandoverAction::Retry(wait) => {
-                self.supervisor.back_off(key, step.now + wait);
+                self.site.supervisor.back_off(key, step.now + wait);
                 if !sabotaged!(self, StayFrozen) {
                     self.thaw(step, key, sequence);
                 }
@@ -45,7 +46,7 @@ impl Hub {
             HandoverAction::Resume { lost, backs_off } => self.resume(step, key, sequence, lost, backs_off),
             HandoverAction::Bounce(messages) => {
                 for message in messages {
-                    self.calls.bounce(step, routes!(self), key, sequence, message);
+                    self.reroute_message(step, key, sequence, message);
                 }
             }
             HandoverAction::Reclaim => self.start_from_kept_state(step, key, sequence),
@@ -79,7 +80,7 @@ impl Hub {
         state: Result<Bytes, SmolStr>,
         queued: Vec<QueuedMessage>,
     ) {
-        let Some(local) = self.supervisor.get(sequence) else { return };
+        let Some(local) = self.site.supervisor.get(sequence) else { return };
         let (key, ending) = (local.key.clone(), local.stop.is_some());
         for call in queued.iter().filter_map(|message| message.call.as_ref()) {
             self.calls.remove_delivered(sequence, call);
@@ -89,7 +90,7 @@ impl Hub {
             // The attempt was aborted meanwhile: deliver the returned messages again.
             for message in queued {
                 if ending {
-                    self.calls.bounce(step, routes!(self), &key, sequence, message)
+                    self.reroute_message(step, &key, sequence, message)
                 } else {
                     self.calls.put_in_mailbox(step, &key.id, sequence, message)
                 }
@@ -100,13 +101,13 @@ impl Hub {
         if self.migrations.is_saving(sequence) {
             self.reroute_buffered(step, &key, sequence);
         }
-        let next = self.migrations.snapshot_taken(step, site!(self), &key, sequence, state);
+        let next = self.migrations.snapshot_taken(step, &self.site, &key, sequence, state);
         self.apply_handover_step(step, sequence, next);
     }
 
     /// Lets a frozen copy serve again, and delivers its buffered messages.
     fn thaw(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        for message in self.migrations.unfreeze(step, site!(self), key, sequence) {
+        for message in self.migrations.unfreeze(step, &self.site, key, sequence) {
             self.calls.put_in_mailbox(step, &key.id, sequence, message);
         }
         step.queue_reconcile(key);
@@ -115,7 +116,9 @@ impl Hub {
     /// Resumes this node's copy with a new fencing token, because its successor was lost after `Commit` was sent.
     fn resume(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, lost: InstanceRef, backs_off: bool) {
         invariant!(
-            self.view.has(&lost.0) || !self.quorum.is_leased() || self.view.is_complete(),
+            self.site.membership.topology.view.has(&lost.0)
+                || !self.site.membership.quorum.is_leased()
+                || self.site.membership.topology.view.is_complete(),
             "[resume] a copy resumes while its lost successor's lease may last"
         );
         if !self.renew_token(step, key) {
@@ -123,36 +126,20 @@ impl Hub {
         }
         self.migrations.note_serving(key, sequence);
         reached!(FrozenCopyResumes);
-        reached!(ResumedUnderLeases, if self.quorum.is_leased());
+        reached!(ResumedUnderLeases, if self.site.membership.quorum.is_leased());
         self.migrations.abandon_standby(sequence, lost);
         if backs_off {
-            self.supervisor.back_off(key, step.now + RETRY_BACKOFF);
+            self.site.supervisor.back_off(key, step.now + RETRY_BACKOFF);
         }
         self.thaw(step, key, sequence);
         self.publish_row(key);
         self.emit_registry_changed(step, &key.id);
-        self.calls.retry_waiting(step, routes!(self), key);
-    }
-
-    /// Routes the buffered messages of an ending copy again.
-    pub(super) fn reroute_buffered(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        for message in self.migrations.close_buffer(step, &self.config, sequence) {
-            self.calls.bounce(step, routes!(self), key, sequence, message);
-        }
-    }
-
-    /// Keeps the state of an ended copy for the child's next owner, and announces the copy's registry row as `Kept`.
-    pub(super) fn keep_state(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        self.migrations.keep_state(step.now, site!(self), key, sequence);
-        self.supervisor.keep_state(sequence);
-        self.registry.edit_own_row(key, |row| row.state = RowState::Kept);
-        self.publish_row(key);
-        step.queue_reconcile(key);
+        self.retry_waiting_calls(step, key);
     }
 
     /// Starts a copy with the state that this node has kept.
     fn start_from_kept_state(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        if self.quorum.next_token().is_none() {
+        if self.site.membership.quorum.next_token().is_none() {
             // No fencing token can be issued until the members confirm the view again. Wait for that: without a token
             // the copy would not start, and the state would be lost.
             self.reopen_view(step);
@@ -161,7 +148,7 @@ impl Hub {
         let left = self.migrations.end_source(sequence);
         self.remove_instance(step, sequence);
         if let Some((begun, left)) = self.start_instance(step, key, &Act::StandBy { inherits: true }).zip(left) {
-            self.migrations.inherit(step.now, begun, (self.me.clone(), sequence), left);
+            self.migrations.inherit(step.now, begun, (self.site.membership.topology.me.clone(), sequence), left);
         }
         self.publish_row(key);
     }
@@ -172,24 +159,24 @@ impl Hub {
         // `Starting`, not `Standby`, until it serves.
         let is_sent = !self.migrations.inherits(sequence);
         if is_sent {
-            self.registry.edit_own_row(key, |row| row.state = RowState::Standby);
+            self.site.registry.edit_own_row(key, |row| row.state = RowState::Standby);
         }
         let Some(row) = self.publish_row(key) else { return };
-        announce_started(step, &self.registry, key, row.dot(), Ok(self.registry.pid(&row)));
+        announce_started(step, &self.site.registry, key, row.dot(), Ok(self.site.registry.pid(&row)));
         if is_sent {
-            let next = self.migrations.deliver_if_complete(step, site!(self), key, sequence);
+            let next = self.migrations.deliver_if_complete(step, &self.site, key, sequence);
             self.apply_handover_step(step, sequence, next);
         }
         step.queue_reconcile(key);
     }
 
     fn serve(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        invariant!(!self.quorum.is_locked(), "[lock] a standby serves in a locked hub");
+        invariant!(!self.site.membership.quorum.is_locked(), "[lock] a standby serves in a locked hub");
         invariant!(
             self.migrations.has_state_to_serve(sequence) || sabotaged!(self, ServeUnread),
             "[state-first] a standby serves without its state"
         );
-        let is_outdated = self.migrations.standby_view(sequence) != Some(self.view.serial());
+        let is_outdated = self.migrations.standby_view(sequence) != Some(self.site.membership.topology.view.serial());
         reached!(TokenRenewedToServe, if is_outdated);
         // If the view has changed since this copy's fencing token was issued, renew the token: another member may have
         // issued a higher one.
@@ -197,9 +184,9 @@ impl Hub {
             return;
         }
         self.migrations.standby_serves(key, sequence);
-        self.registry.edit_own_row(key, |row| row.state = RowState::Running);
+        self.site.registry.edit_own_row(key, |row| row.state = RowState::Running);
         let Some(row) = self.publish_row(key) else { return };
-        emit_serve(step, &self.registry, key);
+        emit_serve(step, &self.site.registry, key);
         self.child_is_up(step, key, &row);
         step.queue_reconcile(key);
     }
@@ -209,26 +196,26 @@ impl Hub {
         if sabotaged!(self, KeepStandby) {
             return;
         }
-        self.supervisor.back_off(key, step.now + RETRY_BACKOFF);
+        self.site.supervisor.back_off(key, step.now + RETRY_BACKOFF);
         self.stop_instance(step, key, sequence, StopReason::NotNeeded);
     }
 
     /// Answers the members' requests for this node's history, once all members have confirmed the current view. From
     /// then on, this node knows which instances and states those members have before it starts any child.
     pub(super) fn report_history(&mut self, step: &mut Step<'_>) {
-        for (to, since) in self.migrations.take_history_requests(site!(self)) {
-            let takeovers = self.migrations.takeovers(site!(self), &to.node, since);
+        for (to, since) in self.migrations.take_history_requests(&self.site) {
+            let takeovers = self.migrations.takeovers(&self.site, &to.node, since);
             if !takeovers.is_empty() {
                 self.stop_unneeded(step, takeovers);
-                self.migrations.history_asked(&to.node, self.view.id(), since);
+                self.migrations.history_asked(&to.node, self.site.membership.topology.view.id(), since);
                 continue;
             }
-            let history = self.migrations.history_for(site!(self), &to.node, since);
+            let history = self.migrations.history_for(&self.site, &to.node, since);
             // The report lists these standbys as never having served. Stop them, so that a `Commit` that is still on
             // its way cannot make them serve.
             let standbys = history.unserved.iter().copied().filter(|at| self.migrations.taker(*at).is_some());
             self.stop_unneeded(step, standbys.collect());
-            step.send(&to, HubMessage::History { view: self.view.id(), history });
+            step.send(&to, HubMessage::History { view: self.site.membership.topology.view.id(), history });
         }
     }
 

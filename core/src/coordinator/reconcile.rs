@@ -3,16 +3,16 @@
 
 use alloc::vec::Vec;
 
-use crate::config::{Distribution, limits};
-use crate::coordinator::work::{Job, Pass};
-use crate::coordinator::{Hub, Step};
+use crate::config::limits;
+use crate::coordinator::Hub;
 use crate::driver::StopReason;
-use crate::id::NodeId;
 use crate::migration::MoveBudget;
 use crate::placement::{Decision, disobeys};
-use crate::protocol::{Act, Assignment, RowState, WireGrant};
+use crate::protocol::{Act, RowState};
 use crate::registry::{Dot, HostIx, Key, Record, Row};
 use crate::spec::Role;
+use crate::step::Step;
+use crate::work::{Job, Pass};
 
 impl Hub {
     /// Reconciles all children that this step has queued so far.
@@ -24,31 +24,31 @@ impl Hub {
 
     /// Makes the placement decision for a child if this node is its home, then carries out this node's own action.
     fn reconcile(&mut self, step: &mut Step<'_>, key: &Key) {
-        let record = self.registry.record(key);
+        let record = self.site.registry.record(key);
         let winner = record.and_then(Record::winner).map(|start| start.dot);
         let mine = record.and_then(Record::own_row).cloned();
-        let is_concerned = || record.is_some_and(|record| self.placement.is_concerned(site!(self), key, record));
-        let is_stale = site!(self).is_stale(key);
+        let is_concerned = || record.is_some_and(|record| self.placement.is_concerned(&self.site, key, record));
+        let is_stale = self.site.is_stale(key);
         if is_stale && is_concerned() {
             self.work.postpone(key);
         }
-        if !self.view.is_complete() && is_concerned() {
+        if !self.site.membership.topology.view.is_complete() && is_concerned() {
             // Queue the child for when all members have confirmed the view. If the hash ring is the same by then, no
             // changed hash range would cause the child to be checked.
             self.work.await_view(key);
         }
 
-        let is_home = self.view.is_home(key.hash);
+        let is_home = self.site.membership.topology.view.is_home(key.hash);
         let mut act = if is_home {
-            let decision = self.placement.decision_for_record(site!(self), key, record);
+            let decision = self.placement.decision_for_record(&self.site, key, record);
             self.issue_grants(step, key, decision, is_stale)
         } else {
-            self.placement.granted_act(&self.view, key, winner, mine.as_ref())
+            self.placement.granted_act(&self.site.membership.topology.view, key, winner, mine.as_ref())
         };
-        if site!(self).is_autonomous() {
-            act = self.placement.autonomous_act(site!(self), &mut self.outbox, &mut self.work, key).or(act);
-        } else if !is_home && self.view.is_redistributing() {
-            self.placement.expect_grant(site!(self), key, mine.is_some() && act.is_none());
+        if self.site.is_autonomous() {
+            act = self.placement.autonomous_act(&self.site, &mut self.outbox, &mut self.work, key).or(act);
+        } else if !is_home && self.site.membership.topology.view.is_redistributing() {
+            self.placement.expect_grant(&self.site, key, mine.is_some() && act.is_none());
         }
 
         match (mine, act.filter(|_| !is_stale)) {
@@ -61,85 +61,57 @@ impl Hub {
     /// Carries out the placement decision for a child whose home is this node. Sends other members their orders, and
     /// returns the action for this node itself.
     fn issue_grants(&mut self, step: &mut Step<'_>, key: &Key, mut decision: Decision, is_stale: bool) -> Option<Act> {
-        if is_stale || self.migrations.awaits_return(site!(self), &mut self.work, key) {
+        if is_stale || self.migrations.awaits_return(&self.site, &mut self.work, key) {
             decision.postpone();
         }
-        if let Some(node) = decision.unseen_start_on(site!(self)) {
+        if let Some(node) = decision.unseen_start_on(&self.site) {
             reached!(StartUnseenByHome);
-            self.sync.compare_with(node);
+            self.site.sync.compare_with(node);
         }
-        if decision.is_provisional() && self.view.is_complete() && !is_stale {
-            if self
-                .placement
-                .nodes_to_pin(site!(self), key)
-                .and_then(|nodes| self.pin_child(step, key, nodes))
-                .is_some()
+        if decision.is_provisional() && self.site.membership.topology.view.is_complete() && !is_stale {
+            if self.placement.nodes_to_pin(&self.site, key).and_then(|nodes| self.pin_child(step, key, nodes)).is_some()
             {
                 return None;
             }
             self.work.keep_misplaced(key);
         }
-        self.placement.issue(site!(self), &mut self.outbox, key, decision)
-    }
-
-    /// Pins the child's current start to `nodes`, and broadcasts the assignment.
-    pub(super) fn pin_child(&mut self, step: &mut Step<'_>, key: &Key, nodes: Vec<NodeId>) -> Option<Assignment> {
-        let start = self.registry.winner(key)?;
-        let (dot, version) = (start.dot, start.pin().map_or(0, |assigned| assigned.version + 1));
-        let is_preference = self.config.distribution != Distribution::Guided;
-        let assignment = Assignment { version, by: self.me.node.clone(), nodes, is_preference };
-        self.outbox.advance_op();
-        self.outbox.add_pin(&self.registry, &key.id, dot, assignment.clone());
-        self.apply_pin(step, key, dot, assignment.clone());
-        Some(assignment)
-    }
-
-    /// Handles a grant for this node, or its withdrawal, that arrived in a member's stream of changes.
-    pub(super) fn receive_grant(&mut self, step: &mut Step<'_>, from: &NodeId, start: Dot, grant: &WireGrant) {
-        let key = Key::new(&grant.id);
-        // On a withdrawal, publish the state of this node's instance even if the sender's view differs: once the
-        // withdrawal is acknowledged, the sender assumes that it has seen every effect of the grant.
-        let is_news = |row: &Row| !row.published || row.state == RowState::Stopping;
-        if grant.act.is_none() && self.registry.own_row(&key).is_some_and(is_news) {
-            self.publish_row(&key);
-        }
-        self.placement.store_grant(step, &self.view, &key, from, start, grant);
+        self.placement.issue(&self.site, &mut self.outbox, key, decision)
     }
 
     /// Advances this node's instance of a child: carries out the ordered action `act`, or a step that needs no order.
     fn execute_grant(&mut self, step: &mut Step<'_>, key: &Key, winner: Option<Dot>, mine: &Row, act: Option<Act>) {
         let sequence = mine.sequence;
-        if disobeys(&self.config, winner, act.as_ref()) {
+        if disobeys(&self.site.membership.config, winner, act.as_ref()) {
             return;
         }
         if Some(mine.dot()) != winner {
-            let has_lost = self.registry.record(key).is_some_and(|record| record.has(mine.dot()));
+            let has_lost = self.site.registry.record(key).is_some_and(|record| record.has(mine.dot()));
             if mine.state == RowState::Kept && winner.is_some() {
-                if has_lost && (!self.view.is_complete() || site!(self).is_stale(key)) {
+                if has_lost && (!self.site.membership.topology.view.is_complete() || self.site.is_stale(key)) {
                     // The stop of the winning start may still be on its way, and the state is then needed again.
                     return;
                 }
-                self.migrations.report_lost(step, site!(self), key, "another start of the child has replaced its own");
+                self.migrations.report_lost(step, &self.site, key, "another start of the child has replaced its own");
             }
             let why = if has_lost { StopReason::Superseded } else { StopReason::Stopped };
             return self.stop_instance(step, key, sequence, why);
         }
         let next = self
             .migrations
-            .drop_handover(step, site!(self), key, mine)
-            .or_else(|| self.migrations.check_freshness(step, site!(self), key, sequence));
+            .drop_handover(step, &self.site, key, mine)
+            .or_else(|| self.migrations.check_freshness(step, &self.site, key, sequence));
         if next.is_some() {
             return self.apply_handover_step(step, sequence, next);
         }
-        let act = act.filter(|act| !self.migrations.yields_to_ending_copy(site!(self), key, mine, act));
-        let act = act.filter(|act| !self.migrations.awaits_taker(site!(self), key, mine, act));
+        let act = act.filter(|act| !self.migrations.yields_to_ending_copy(&self.site, key, mine, act));
+        let act = act.filter(|act| !self.migrations.awaits_taker(&self.site, key, mine, act));
         if self.migrations.source(sequence).is_some() {
-            let next = self.migrations.advance_source(step, site!(self), &mut self.work, key, sequence, act);
+            let next = self.migrations.advance_source(step, &self.site, &mut self.work, key, sequence, act);
             return self.apply_handover_step(step, sequence, next);
         }
         if mine.state == RowState::Running
-            && (self.placement.defers(step, site!(self), key, sequence, act.as_ref())
-                || self.placement.awaits_handlers(step.now, site!(self), key, sequence, act.as_ref()))
+            && (self.placement.defers(step, &self.site, key, sequence, act.as_ref())
+                || self.placement.awaits_handlers(step.now, &self.site, key, sequence, act.as_ref()))
         {
             return;
         }
@@ -149,7 +121,7 @@ impl Hub {
             (RowState::Running, Some(Act::Demote)) => self.change_role(step, key, Role::Passive),
             (RowState::Starting, _) if mine.is_waiting() => self.restart(step, key, sequence),
             (_, act) => {
-                let next = self.migrations.advance(step, site!(self), &mut self.work, key, mine, act);
+                let next = self.migrations.advance(step, &self.site, &mut self.work, key, mine, act);
                 self.apply_handover_step(step, sequence, next);
             }
         }
@@ -165,38 +137,40 @@ impl Hub {
             Act::StandBy { inherits: false } => Some(MoveBudget::StandBy),
             _ => return,
         };
-        if self.quorum.is_locked() || self.supervisor.is_backing_off(key) {
+        if self.site.membership.quorum.is_locked() || self.site.supervisor.is_backing_off(key) {
             return;
         }
-        if room.is_some_and(|room| !self.migrations.admit(&self.config, room, key)) {
+        if room.is_some_and(|room| !self.migrations.admit(&self.site.membership.config, room, key)) {
             reached!(GrantAwaitsRoom);
             return;
         }
         invariant!(
-            self.view.is_complete() || site!(self).is_autonomous() || site!(self).has_continuity(key),
+            self.site.membership.topology.view.is_complete()
+                || self.site.is_autonomous()
+                || self.site.has_continuity(key),
             "[granted] a copy starts in an incomplete view, without continuity"
         );
         self.start_instance(step, key, act);
     }
 
     fn stop_granted(&mut self, step: &mut Step<'_>, key: &Key, mine: &Row, why: StopReason) {
-        if (mine.state, why) == (RowState::Running, StopReason::Moved) && site!(self).moves_cold(key) {
-            if !self.migrations.admit(&self.config, MoveBudget::Leave, key) {
+        if (mine.state, why) == (RowState::Running, StopReason::Moved) && self.site.moves_cold(key) {
+            if !self.migrations.admit(&self.site.membership.config, MoveBudget::Leave, key) {
                 return;
             }
-            self.migrations.take_leave_slot(key, step.now + 2 * self.config.stop_timeout);
+            self.migrations.take_leave_slot(key, step.now + 2 * self.site.membership.config.stop_timeout);
         }
         self.stop_instance(step, key, mine.sequence, why);
     }
 
     /// Starts a reserved instance once its back-off is over, or drops the reservation if this node may not keep it.
     fn restart(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        if !self.placement.may_keep_claim(site!(self), key) {
+        if !self.placement.may_keep_claim(&self.site, key) {
             self.stop_instance(step, key, sequence, StopReason::NotNeeded);
-        } else if !self.supervisor.is_backing_off(key)
-            && !self.view.is_continuity_broken()
-            && !site!(self).may_run_unseen(key)
-            && !site!(self).is_stale(key)
+        } else if !self.site.supervisor.is_backing_off(key)
+            && !self.site.membership.topology.view.is_continuity_broken()
+            && !self.site.may_run_unseen(key)
+            && !self.site.is_stale(key)
         {
             self.start_instance(step, key, &Act::Run);
         }
@@ -205,7 +179,7 @@ impl Hub {
     /// Stops counting a child that has left this node against the limit on concurrent moves, if enough copies serve
     /// already. Otherwise the child counts until its next copy serves.
     fn free_move_slot(&mut self, key: &Key) {
-        if self.migrations.has_leave_slot(key) && self.placement.has_enough_copies(site!(self), key) {
+        if self.migrations.has_leave_slot(key) && self.placement.has_enough_copies(&self.site, key) {
             self.migrations.free_leave_slot(key);
         }
     }
@@ -218,7 +192,9 @@ impl Hub {
         self.migrations.expire_slots(step.now);
         for room in MoveBudget::ALL {
             for _ in 0..16 {
-                if !self.migrations.has_waiting_for(room) || !self.migrations.has_room_in(&self.config, room) {
+                if !self.migrations.has_waiting_for(room)
+                    || !self.migrations.has_room_in(&self.site.membership.config, room)
+                {
                     break;
                 }
                 self.migrations.next_waiting(room).inspect(|key| step.queue_reconcile(key));
@@ -234,7 +210,7 @@ impl Hub {
         if self.work.is_empty() || self.is_congested() || step.has_new_view {
             return;
         }
-        let mut left = self.config.rechecks_per_step();
+        let mut left = self.site.membership.config.rechecks_per_step();
         // Bound the number of ranges too, since thousands may be empty.
         for _ in 0..limits::PASS {
             let Some(pass) = self.work.next_pass() else { return };
@@ -250,12 +226,12 @@ impl Hub {
 
     fn reconcile_pass(&mut self, step: &mut Step<'_>, pass: Pass, most: usize) -> usize {
         let (mut looked, mut last, mut awaited) = (0, None, Vec::new());
-        for (key, record) in self.registry.range(&pass.from, pass.to).take(most) {
+        for (key, record) in self.site.registry.range(&pass.from, pass.to).take(most) {
             (looked, last) = (looked + 1, Some(key));
-            if self.placement.is_concerned(site!(self), key, record) {
+            if self.placement.is_concerned(&self.site, key, record) {
                 step.queue_reconcile(key);
             }
-            if self.requests.awaits_starts() && self.requests.awaits_winner(cluster!(self), record) {
+            if self.requests.awaits_starts() && self.requests.awaits_winner(&self.site, record) {
                 awaited.push(key.clone());
             }
         }
@@ -269,11 +245,11 @@ impl Hub {
     /// Removes from a range of the registry the hidden rows, such as those of lost members. Returns how many entries it
     /// visited.
     fn sweep_pass(&mut self, step: &mut Step<'_>, pass: Pass, host: HostIx, most: usize) -> usize {
-        if self.registry.is_visible(host) || self.registry.rows_of(host) == 0 {
+        if self.site.registry.is_visible(host) || self.site.registry.rows_of(host) == 0 {
             self.work.cancel_sweeps(host);
             return 0;
         }
-        let (rows, looked, resume) = self.registry.sweep(&pass.from, pass.to, most);
+        let (rows, looked, resume) = self.site.registry.sweep(&pass.from, pass.to, most);
         if let Some(key) = resume {
             self.work.resume(pass, key);
         }

@@ -1,45 +1,44 @@
 //! Repairs the registry from listings of declared children, which come from a comparison with a member or from a disk.
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use smallvec::SmallVec;
 
-use crate::coordinator::{Hub, Step};
+use crate::coordinator::Hub;
 use crate::id::{Boot, Member, NodeId};
 use crate::peers::incarnations::FORGOTTEN_WINDOW;
 use crate::peers::peer::Peer;
 use crate::protocol::{Phase, WireContext};
-use crate::registry::{ALL_STARTS, BUCKETS, Context, Dot, Key};
+use crate::registry::{ALL_STARTS, BUCKETS, Context, Dot};
 use crate::saved::{RestoreError, SavedPart, Saving};
+use crate::step::Step;
 use crate::sync::compare::{AppliedListing, Listing, compares_metadata, differing_ranges, list_range, repeat_removals};
 use crate::sync::outbox::resolve;
 use crate::sync::{save_part, whole_context};
-
-const LOG: &str = "process_hub_core::hub::repair";
 
 /// A restore advances the fencing token counter by this much, since tokens may have been issued after the last save.
 const RESTORE_TOKEN_GAP: u64 = 1 << 20;
 
 impl Hub {
-    /// Runs once per sync interval: plans comparisons, and drops old history.
-    pub(super) fn anti_entropy(&mut self, step: &mut Step<'_>) {
-        let late = self.inject_sync_defects(step);
-        self.sync.plan_comparisons(step.now, own!(self), &self.peers, late);
+    /// Runs once per sync interval: plans comparisons, and drops old history. The next run is delayed by `late`.
+    pub(super) fn anti_entropy(&mut self, step: &mut Step<'_>, late: Duration) {
+        self.site.sync.plan_comparisons(step.now, &self.site.membership, late);
         // Check the requests that wait for acknowledgements again: the quorum may have changed without any
         // acknowledgement arriving.
         self.requests.wake_unacked();
-        self.placement.prune_early_reports(site!(self));
+        self.placement.prune_early_reports(&self.site);
         self.compact_incarnations();
-        self.sync.prune(step.now);
+        self.site.sync.prune(step.now);
         self.calls.prune(step.now);
-        self.supervisor.prune(step.now, self.config.restart_window);
+        self.site.supervisor.prune(step.now, self.site.membership.config.restart_window);
     }
 
     pub(super) fn receive_pull_same(&mut self, step: &mut Step<'_>, from: &Member, round: u32, context: &WireContext) {
         let context = self.read_answer_context(&from.node, context);
-        let ranges = self.sync.pulls().dirty_ranges(&from.node);
-        if self.sync.pulls_mut().answered(step.now, &from.node, round, context, ranges) {
-            if let Some(peer) = self.peers.get_mut(&from.node) {
+        let ranges = self.site.sync.pulls().dirty_ranges(&from.node);
+        if self.site.sync.pulls_mut().answered(step.now, &from.node, round, context, ranges) {
+            if let Some(peer) = self.site.membership.topology.peers.get_mut(&from.node) {
                 peer.found_in_sync();
             }
             self.pull_next_range(step, from);
@@ -58,12 +57,13 @@ impl Hub {
             return;
         }
         let context = self.read_answer_context(&from.node, context);
-        let ranges = differing_ranges(&self.registry, theirs, compares_metadata(own!(self), &self.peers, &from.node));
-        let may_defer = self.serves_during_join_of(&from.node) && self.peers.is_large_hub(&self.config, step.now);
-        if may_defer && self.sync.pulls_mut().defer(&from.node, round, &ranges) {
+        let ranges = differing_ranges(&self.site.registry, theirs, compares_metadata(&self.site, &from.node));
+        let may_defer = self.serves_during_join_of(&from.node)
+            && self.site.membership.topology.peers.is_large_hub(&self.site.membership.config, step.now);
+        if may_defer && self.site.sync.pulls_mut().defer(&from.node, round, &ranges) {
             return;
         }
-        if self.sync.pulls_mut().answered(step.now, &from.node, round, context, ranges) {
+        if self.site.sync.pulls_mut().answered(step.now, &from.node, round, context, ranges) {
             self.pull_next_range(step, from);
         }
     }
@@ -71,36 +71,38 @@ impl Hub {
     /// Whether this node serves while `peer` joins. A large difference then means that the peer still fetches the
     /// children, and it would have to list them for each member.
     fn serves_during_join_of(&self, peer: &NodeId) -> bool {
-        let is_joining = self.peers.get(peer).is_some_and(|peer| peer.phase() == Some(Phase::Joining));
-        is_joining && self.phase == Phase::Ready && !self.quorum.is_locked()
+        let is_joining =
+            self.site.membership.topology.peers.get(peer).is_some_and(|peer| peer.phase() == Some(Phase::Joining));
+        is_joining && self.site.membership.topology.phase == Phase::Ready && !self.site.membership.quorum.is_locked()
     }
 
     /// Begins the comparisons that are due.
     pub(super) fn begin_comparisons(&mut self, step: &mut Step<'_>) {
-        let is_due = |hub: &Self| hub.sync.pulls().deferred().find(|peer| !hub.serves_during_join_of(peer)).cloned();
+        let is_due =
+            |hub: &Self| hub.site.sync.pulls().deferred().find(|peer| !hub.serves_during_join_of(peer)).cloned();
         while let Some(peer) = is_due(self) {
-            self.sync.pulls_mut().resume(&peer);
+            self.site.sync.pulls_mut().resume(&peer);
         }
-        self.sync.begin_pull(step, own!(self), &self.peers, &self.presence);
+        self.site.sync.begin_pull(step, &self.site.membership, &self.site.registry);
     }
 
     /// Requests the next hash range that differs. After the last range, merges the peer's context and ends the
     /// comparison.
     fn pull_next_range(&mut self, step: &mut Step<'_>, from: &Member) {
-        let seen = self.sync.end_comparison(step.now, &from.node);
+        let seen = self.site.sync.end_comparison(step.now, &from.node);
         self.resume_postponed();
         let Some(seen) = seen else {
-            return self.sync.send_next_request(step, own!(self), &self.peers, &self.presence, &from.node);
+            return self.site.sync.send_next_request(step, &self.site.membership, &self.site.registry, &from.node);
         };
-        self.registry.join_context(&seen);
+        self.site.registry.join_context(&seen);
         self.compact_incarnations();
-        self.peers.get_mut(&from.node).into_iter().for_each(Peer::end_comparison);
+        self.site.membership.topology.peers.get_mut(&from.node).into_iter().for_each(Peer::end_comparison);
         self.join(step);
     }
 
     /// Queues the postponed children for which this node is no longer stale.
     pub(super) fn resume_postponed(&mut self) {
-        self.work.resume_postponed(|hash| self.sync.pulls().is_stale(&self.view, hash));
+        self.work.resume_postponed(|hash| self.site.sync.pulls().is_stale(&self.site.membership.topology.view, hash));
     }
 
     pub(super) fn answer_pull_range(
@@ -114,36 +116,49 @@ impl Hub {
         if range.0 > range.1 {
             return;
         }
-        if self.quorum.is_locked() && self.peers.of(from).is_some_and(|peer| !peer.takes_part()) {
+        if self.site.membership.quorum.is_locked()
+            && self.site.membership.topology.peers.of(from).is_some_and(|peer| !peer.takes_part())
+        {
             // Without a quorum the asker stays joining. Only a comparison shows when it has all children, so that this
             // node may leave.
-            self.sync.compare_with(&from.node);
+            self.site.sync.compare_with(&from.node);
         }
         let asker = self.context_from_wire(asker);
-        step.send(from, list_range(&self.config, &self.presence, &self.registry, round, range, &asker));
+        step.send(
+            from,
+            list_range(
+                &self.site.membership.config,
+                &self.site.membership.presence,
+                &self.site.registry,
+                round,
+                range,
+                &asker,
+            ),
+        );
     }
 
     pub(super) fn receive_pull_listing(&mut self, step: &mut Step<'_>, from: &Member, round: u32, listing: Listing) {
         let (first, last) = listing.range;
-        if !self.sync.awaits_listing(&from.node, round, listing.range) {
+        if !self.site.sync.awaits_listing(&from.node, round, listing.range) {
             return;
         }
         let taken = self.apply_listing(step, first, last, &listing);
-        repeat_removals(&mut self.registry, &mut self.outbox, &listing);
-        if self.sync.listing_applied(&from.node, round, &listing, taken) {
+        repeat_removals(&mut self.site.registry, &mut self.outbox, &listing);
+        if self.site.sync.listing_applied(&from.node, round, &listing, taken) {
             self.pull_next_range(step, from);
         }
     }
 
     /// Applies a listing: adds the peer's starts in the range, and drops the starts that the peer has removed.
     fn apply_listing(&mut self, step: &mut Step<'_>, first: u64, last: u64, listing: &Listing) -> AppliedListing {
-        let origins = self.registry.intern_origins(&listing.origins);
+        let origins = self.site.registry.intern_origins(&listing.origins);
         let theirs = self.context_from_wire(&listing.context);
         let listed = listing.dots.iter().chain(listing.entries.iter().map(|entry| &entry.dot));
         let listed: Vec<Dot> = listed.filter_map(|dot| resolve(&origins, *dot)).collect();
-        let lacking = |hub: &Hub| listed.iter().filter(|dot| !hub.registry.context().covers(**dot)).count();
+        let lacking = |hub: &Hub| listed.iter().filter(|dot| !hub.site.registry.context().covers(**dot)).count();
         let before = lacking(self);
-        let (removed, to) = self.registry.removed_by_peer(first, last, &theirs, &listed, self.config.slice_len());
+        let (removed, to) =
+            self.site.registry.removed_by_peer(first, last, &theirs, &listed, self.site.membership.config.slice_len());
         removed.iter().for_each(|(key, dot)| self.warn_if_closed_unseen(&theirs, key, *dot));
         for starts in removed.chunk_by(|one, next| one.0 == next.0) {
             let dots: SmallVec<[Dot; 1]> = starts.iter().map(|(_, dot)| *dot).collect();
@@ -153,47 +168,44 @@ impl Hub {
         AppliedListing { to, unseen_before: before, still_unseen: lacking(self) }
     }
 
-    /// Warns if a start counts as removed only because other nodes have closed its incarnation. They may never have
-    /// seen the start: a node that takes part in a closing has closed the incarnation too.
-    pub(super) fn warn_if_closed_unseen(&self, theirs: &Context, key: &Key, dot: Dot) {
-        let Member { node, boot } = self.registry.origin_of(dot);
-        if theirs.closed(node) >= Some(*boot) && !self.registry.is_closed(dot) {
-            tracing::warn!(
-                target: LOG,
-                hub = %self.config.id, child = %key.id, declared_by = %node,
-                "the child is dropped, because other nodes count the run of the node that declared it as over: that \
-                 node's clock was set back, or this node was away for long; start the child again unless it was stopped"
-            );
-        }
-    }
-
     /// Decodes the answerer's context. Also records the incarnations that it lists, and which past incarnations it
     /// acknowledges.
     fn read_answer_context(&mut self, from: &NodeId, wire: &WireContext) -> Context {
-        let known = self.presence.incarnations().count();
-        self.presence.merge_incarnations(topology!(self), from, &wire.names);
-        let count = self.presence.incarnations().count();
-        if wire.names.len() >= FORGOTTEN_WINDOW && (count > known || self.sync.pulls().catches_up_with(from)) {
+        let known = self.site.membership.presence.incarnations().count();
+        self.site.membership.presence.merge_incarnations(&self.site.membership.topology, from, &wire.names);
+        let count = self.site.membership.presence.incarnations().count();
+        if wire.names.len() >= FORGOTTEN_WINDOW && (count > known || self.site.sync.pulls().catches_up_with(from)) {
             // The list of incarnations may be incomplete. Each further comparison brings its next part. An answer
             // without new names may only repeat the part that another peer has sent.
-            self.sync.pulls_mut().enqueue_series(from, count / FORGOTTEN_WINDOW + 1);
+            self.site.sync.pulls_mut().enqueue_series(from, count / FORGOTTEN_WINDOW + 1);
         }
-        self.presence.record_context_acks(&self.config, &self.registry, from, wire);
+        self.site.membership.presence.record_context_acks(
+            &self.site.membership.config,
+            &self.site.registry,
+            from,
+            wire,
+        );
         self.context_from_wire(wire)
     }
 
     /// Converts another member's context to the indices by which this node identifies incarnations.
-    pub(super) fn context_from_wire(&mut self, wire: &WireContext) -> Context {
+    fn context_from_wire(&mut self, wire: &WireContext) -> Context {
         let mut context = Context::default();
         for seen in &wire.seen {
             // Closing an incarnation closes all lower boots too. So move above an earlier incarnation even if it is
             // open here: an absent node may have closed it already.
-            let (boot, mine) = (seen.origin.boot, self.presence.start_boot());
+            let (boot, mine) = (seen.origin.boot, self.site.membership.presence.start_boot());
             let covers_mine = boot > mine || (boot == mine && seen.upto == ALL_STARTS);
-            if seen.origin.node == self.me.node && covers_mine && boot <= Boot::MAX {
+            if seen.origin.node == self.site.membership.topology.me.node && covers_mine && boot <= Boot::MAX {
                 self.reissue_starts_above(boot);
             }
-            self.sync.read_seen(&self.me, &self.presence, &mut self.registry, &mut context, seen);
+            self.site.sync.read_seen(
+                &self.site.membership.topology.me,
+                &self.site.membership.presence,
+                &mut self.site.registry,
+                &mut context,
+                seen,
+            );
         }
         context
     }
@@ -201,14 +213,21 @@ impl Hub {
     /// Starts a save of the declared children. Does not modify the hub.
     #[must_use]
     pub fn begin_saving(&self) -> Saving {
-        let by = Member { node: self.me.node.clone(), boot: self.presence.start_boot() };
-        Saving { writer: by, contexts: whole_context(&self.presence, &self.registry), next_hash: Some(0) }
+        let by = Member {
+            node: self.site.membership.topology.me.node.clone(),
+            boot: self.site.membership.presence.start_boot(),
+        };
+        Saving {
+            writer: by,
+            contexts: whole_context(&self.site.membership.presence, &self.site.registry),
+            next_hash: Some(0),
+        }
     }
 
     /// Returns the next part of the save, of about 200 KiB; `None` after the last. The hub may handle inputs between
     /// two parts. Does not modify the hub.
     pub fn save_part(&self, saving: &mut Saving) -> Option<SavedPart> {
-        save_part(own!(self), &self.presence, saving)
+        save_part(&self.site, &self.site.registry, saving)
     }
 
     /// Restores one saved part. A joining hub stays in the joining phase until it has restored the last part, or has
@@ -216,8 +235,8 @@ impl Hub {
     pub(super) fn restore(&mut self, step: &mut Step<'_>, part: SavedPart) -> Result<(), RestoreError> {
         let is_last = part.is_last();
         let restored = self.merge_saved_part(step, part);
-        if restored.is_ok() && !is_last && self.phase == Phase::Joining {
-            self.sync.await_part(step.now);
+        if restored.is_ok() && !is_last && self.site.membership.topology.phase == Phase::Joining {
+            self.site.sync.await_part(step.now);
         } else {
             self.end_restore(step);
         }
@@ -227,41 +246,50 @@ impl Hub {
     /// Stops waiting for saved parts, and sends a `Hello` to the members whose own `Hello` was dropped during the
     /// restore.
     pub(super) fn end_restore(&mut self, step: &Step<'_>) {
-        if self.sync.end_restore() && !self.peers.is_empty() {
-            self.presence.extend_search(step.now, self.phase);
-            self.peers.schedule_hellos(step.now);
+        if self.site.sync.end_restore() && !self.site.membership.topology.peers.is_empty() {
+            self.site.membership.presence.extend_search(step.now, self.site.membership.topology.phase);
+            self.site.membership.topology.peers.schedule_hellos(step.now);
         }
     }
 
     fn merge_saved_part(&mut self, step: &mut Step<'_>, part: SavedPart) -> Result<(), RestoreError> {
-        self.sync.accept_part(&self.config, &part)?;
+        self.site.sync.accept_part(&self.site.membership.config, &part)?;
         let (from, to) = part.range;
-        self.presence.exceed_saved_boots(&self.me, &part);
+        self.site.membership.presence.exceed_saved_boots(&self.site.membership.topology.me, &part);
         if from == 0 {
-            if part.by.node == self.me.node {
+            if part.by.node == self.site.membership.topology.me.node {
                 self.note_own_past_boot(part.writer_boot());
             }
-            self.quorum.saw_token(part.token.saturating_add(RESTORE_TOKEN_GAP).min(1 << 62));
-            self.quorum.saw_lineage(part.lineage);
+            self.site.membership.quorum.saw_token(part.token.saturating_add(RESTORE_TOKEN_GAP).min(1 << 62));
+            self.site.membership.quorum.saw_lineage(part.lineage);
         }
-        self.presence.merge_incarnations(topology!(self), &self.me.node, &part.context.names);
+        self.site.membership.presence.merge_incarnations(
+            &self.site.membership.topology,
+            &self.site.membership.topology.me.node,
+            &part.context.names,
+        );
         let last = part.is_last();
         if (!part.entries.is_empty() || !last)
-            && self.presence.await_recovery(step, &self.config, topology!(self), &self.registry)
+            && self.site.membership.presence.await_recovery(
+                step,
+                &self.site.membership.config,
+                &self.site.membership.topology,
+                &self.site.registry,
+            )
         {
-            self.phase = Phase::Joining;
+            self.site.membership.topology.phase = Phase::Joining;
             self.refresh_view(step);
         }
-        let listing = self.sync.open_part(part);
+        let listing = self.site.sync.open_part(part);
         let mut next = Some(from);
         while let Some(from) = next {
             next = self.apply_listing(step, from, to, &listing).to.checked_add(1).filter(|next| *next <= to);
         }
         if last {
             let seen = self.context_from_wire(&listing.context);
-            self.registry.join_context(&seen);
+            self.site.registry.join_context(&seen);
         } else {
-            self.sync.keep_context(listing);
+            self.site.sync.keep_context(listing);
         }
         Ok(())
     }
@@ -269,8 +297,11 @@ impl Hub {
     /// A digest of the state that a save would write, except for the token counter.
     #[must_use]
     pub fn saved_print(&self) -> u64 {
-        let lineage = u64::from(self.quorum.known().lineage).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        self.registry.digest(true) ^ self.registry.context().digest() ^ self.presence.incarnations().digest() ^ lineage
+        let lineage = u64::from(self.site.membership.quorum.known().lineage).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        self.site.registry.digest(true)
+            ^ self.site.registry.context().digest()
+            ^ self.site.membership.presence.incarnations().digest()
+            ^ lineage
     }
 }
 

@@ -6,29 +6,30 @@ use alloc::vec;
 use core::time::Duration;
 
 use crate::config::limits;
-use crate::coordinator::{Hub, Step};
+use crate::coordinator::Hub;
 use crate::driver::{CallKey, ExitReason};
-use crate::id::{ChildId, Member, NodeId};
+use crate::id::{ChildId, Member};
 use crate::protocol::{Assignment, Decision, Phase, RowState, WireGone};
 use crate::registry::{Dot, Key, Lookup, Row};
-use crate::request::{ChildFailure, StartOptions};
+use crate::request::StartOptions;
 use crate::requests::finishing::Finishing;
 use crate::requests::{Caller, RequestNumber, SliceKind};
 use crate::spec::ChildSpec;
+use crate::step::Step;
 use crate::supervision::is_final_exit;
 use crate::time::Time;
 
 impl Hub {
     /// Processes a bounded number of the open requests' children. Pauses while a member cannot keep up.
     pub(super) fn request_slice(&mut self, step: &mut Step<'_>) {
-        let mut left = self.config.slice_len();
-        while left > 0 && self.requests.can_proceed(cluster!(self)) && !self.is_congested() {
+        let mut left = self.site.membership.config.slice_len();
+        while left > 0 && self.requests.can_proceed(&self.site) && !self.is_congested() {
             let looked = match self.requests.next_slice() {
                 Some((number, _)) if self.has_lost_starter_role(number) => {
                     self.requests.retry_get_or_start(step, number);
                     1
                 }
-                Some((number, SliceKind::Check)) => self.requests.check_slice(step, cluster!(self), number, left),
+                Some((number, SliceKind::Check)) => self.requests.check_slice(step, &self.site, number, left),
                 Some((number, SliceKind::Start)) => self.issue_start_slice(step, number, left),
                 Some((number, SliceKind::Stop)) => self.stop_slice(step, number, left),
                 None => return,
@@ -44,14 +45,17 @@ impl Hub {
     }
 
     fn is_starter(&self, id: &ChildId) -> bool {
-        self.starter(id).is_some_and(|starter| starter.node == self.me.node)
+        self.starter(id).is_some_and(|starter| starter.node == self.site.membership.topology.me.node)
     }
 
     fn issue_start_slice(&mut self, step: &mut Step<'_>, number: RequestNumber, most: usize) -> usize {
-        let me = Member { node: self.me.node.clone(), boot: self.presence.start_boot() };
-        let Some(origin) = self.registry.intern_origin(&me) else { return most };
+        let me = Member {
+            node: self.site.membership.topology.me.node.clone(),
+            boot: self.site.membership.presence.start_boot(),
+        };
+        let Some(origin) = self.site.registry.intern_origin(&me) else { return most };
         self.rank_lone_starts(step.now, origin);
-        let specs = self.requests.take_specs(number, most, self.config.send_window());
+        let specs = self.requests.take_specs(number, most, self.site.membership.config.send_window());
         let count = specs.len();
         specs.into_iter().for_each(|spec| self.issue_start(step, number, origin, spec));
         self.requests.finish_start_slice(step, number);
@@ -60,32 +64,32 @@ impl Hub {
 
     fn issue_start(&mut self, step: &mut Step<'_>, number: RequestNumber, origin: u16, spec: ChildSpec) {
         let key = Key::new(&spec.id);
-        if !self.requests.may_declare(&self.registry, number, &key) {
+        if !self.requests.may_declare(&self.site.registry, number, &key) {
             return;
         }
         self.outbox.advance_op();
-        let dot = Dot::new(origin, self.sync.next_start_counter());
+        let dot = Dot::new(origin, self.site.sync.next_start_counter());
         let mut nodes = self.requests.await_start(number, &spec.id, dot, self.outbox.op());
-        if sabotaged!(self.config, OneOfMapping) {
+        if sabotaged!(self.site.membership.config, OneOfMapping) {
             nodes = nodes.map(|nodes| nodes.into_iter().take(1).collect());
         }
         let spec = Arc::new(spec);
-        let by = self.me.node.clone();
+        let by = self.site.membership.topology.me.node.clone();
         let assignment = nodes.map(|nodes| Assignment { version: 0, by, nodes, is_preference: false });
-        self.sync.repeat_stops(&self.registry, &mut self.outbox, &key);
+        self.site.sync.repeat_stops(&self.site.registry, &mut self.outbox, &key);
         if let Some(assignment) = assignment {
             // Queue the pin before the start, so that the start never arrives without it: a batch may end between the
             // two, and this node may crash before it sends the next batch.
-            self.outbox.add_pin(&self.registry, &key.id, dot, assignment.clone());
-            self.registry.assign(&key, dot, assignment);
+            self.outbox.add_pin(&self.site.registry, &key.id, dot, assignment.clone());
+            self.site.registry.assign(&key, dot, assignment);
         }
         // Queue the start before applying it, so that other members receive it before this node's row for the child.
-        self.outbox.add_start(&self.registry, dot, spec.clone());
+        self.outbox.add_start(&self.site.registry, dot, spec.clone());
         self.declare(step, &key, dot, spec);
         // If another member runs the child, its row brings the one acknowledgement that a start without leases needs.
         if !self.outbox.is_awaited()
             && self.requests.has_caller_waiting(number)
-            && (self.quorum.is_leased() || site!(self).owns(&key))
+            && (self.site.membership.quorum.is_leased() || self.site.owns(&key))
         {
             self.outbox.await_ack();
         }
@@ -95,72 +99,34 @@ impl Hub {
         let children = self.requests.take_stops(number, most);
         for (id, only) in &children {
             let key = Key::new(id);
-            if let Some((dots, awaited)) = self.requests.starts_to_stop(&self.registry, number, &key, *only) {
+            if let Some((dots, awaited)) = self.requests.starts_to_stop(&self.site.registry, number, &key, *only) {
                 self.retract_starts(step, &key, &dots);
-                self.requests.await_stopped(&self.registry, number, &key, awaited);
+                self.requests.await_stopped(&self.site.registry, number, &key, awaited);
             }
         }
         self.requests.finish_stop_slice(step, number, self.outbox.stop_op());
         children.len()
     }
 
-    /// Removes starts of a child and broadcasts the removal, on a user's request or because the child has finished.
-    pub(super) fn retract_starts(&mut self, step: &mut Step<'_>, key: &Key, dots: &[Dot]) {
-        self.outbox.advance_op();
-        self.outbox.add_stop(&self.registry, &key.id, dots);
-        for dot in dots {
-            self.requests.start_stopped(cluster!(self), *dot);
-        }
-        self.undeclare(step, key, dots);
-    }
-
-    pub(super) fn copy_is_up(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
-        if self.requests.copy_is_up(cluster!(self), key, row) {
-            self.retract_starts(step, key, &[row.dot()]);
-        }
-    }
-
-    /// Handles the failure of owner `node` to start a copy. Returns whether this node has removed the start for it.
-    pub(super) fn copy_failed(
-        &mut self,
-        step: &mut Step<'_>,
-        key: &Key,
-        dot: Dot,
-        node: NodeId,
-        why: ChildFailure,
-    ) -> bool {
-        let has_failed = self.requests.copy_failed(cluster!(self), key, dot, node, why);
-        if has_failed {
-            self.retract_starts(step, key, &[dot]);
-        }
-        has_failed
-    }
-
-    pub(super) fn recheck_start(&mut self, step: &mut Step<'_>, key: &Key) {
-        if let Some(dot) = self.requests.recheck_start(cluster!(self), key) {
-            self.retract_starts(step, key, &[dot]);
-        }
-    }
-
     pub(super) fn answer_requests(&mut self, step: &mut Step<'_>) {
-        while let Some(undo) = self.requests.answer_completed(step, cluster!(self)) {
-            self.stop_slice(step, undo, self.config.slice_len());
+        while let Some(undo) = self.requests.answer_completed(step, &self.site) {
+            self.stop_slice(step, undo, self.site.membership.config.slice_len());
         }
     }
 
     pub(super) fn expire_requests(&mut self, step: &mut Step<'_>) {
-        self.metadata.expire(step, site!(self), step.now, self.config.slice_len());
-        for _ in 0..self.config.slice_len() {
+        self.metadata.expire(step, &self.site, step.now, self.site.membership.config.slice_len());
+        for _ in 0..self.site.membership.config.slice_len() {
             let Some(number) = self.requests.next_expired(step.now) else { break };
-            if !self.requests.extend_remainder(step.now, cluster!(self), number) {
+            if !self.requests.extend_remainder(step.now, &self.site, number) {
                 self.expire_request(step, number);
             }
         }
     }
 
     pub(super) fn expire_request(&mut self, step: &mut Step<'_>, number: RequestNumber) {
-        if let Some(undo) = self.requests.expire(step, cluster!(self), number) {
-            self.stop_slice(step, undo, self.config.slice_len());
+        if let Some(undo) = self.requests.expire(step, &self.site, number, self.open_requests()) {
+            self.stop_slice(step, undo, self.site.membership.config.slice_len());
         }
     }
 
@@ -173,14 +139,24 @@ impl Hub {
     #[must_use]
     pub fn starter(&self, id: &ChildId) -> Option<Member> {
         let key = Key::new(id);
-        let has_copy = self.registry.peer_rows(&key).next().is_some();
-        if has_copy || site!(self).is_stale(&key) || self.phase == Phase::Joining || !self.view.is_complete() {
+        let has_copy = self.site.registry.peer_rows(&key).next().is_some();
+        if has_copy
+            || self.site.is_stale(&key)
+            || self.site.membership.topology.phase == Phase::Joining
+            || !self.site.membership.topology.view.is_complete()
+        {
             return None;
         }
         if sabotaged!(self, EveryStarter) {
-            return Some(self.me.clone());
+            return Some(self.site.membership.topology.me.clone());
         }
-        let (node, seat) = self.view.members().get_key_value(self.view.home(key.hash)?)?;
+        let (node, seat) = self
+            .site
+            .membership
+            .topology
+            .view
+            .members()
+            .get_key_value(self.site.membership.topology.view.home(key.hash)?)?;
         (seat.phase == Phase::Ready).then(|| Member { node: node.clone(), boot: seat.boot })
     }
 
@@ -188,25 +164,27 @@ impl Hub {
     /// [`Effect::RegistryChanged`](crate::driver::Effect::RegistryChanged) reports a change.
     #[must_use]
     pub fn is_running(&self, id: &ChildId) -> bool {
-        cluster!(self).is_running(id)
+        self.site.is_running(id)
     }
 
     /// The results of [`Registry::lookup`](crate::registry::Registry::lookup) and [`Hub::is_running`], from one search.
     #[doc(hidden)]
     #[must_use]
     pub fn lookup_running(&self, id: &ChildId) -> Option<(Lookup, bool)> {
-        let record = self.registry.record(&Key::new(id))?;
-        let lookup = self.registry.lookup_of(record)?;
-        let is_running = !lookup.placements.is_empty() && cluster!(self).runs(record);
+        let record = self.site.registry.record(&Key::new(id))?;
+        let lookup = self.site.registry.lookup_of(record)?;
+        let is_running = !lookup.placements.is_empty() && self.site.runs(record);
         Some((lookup, is_running))
     }
 
     /// Asks the child's starter for the start that a get-or-start needs, if it needs one.
     pub(super) fn ask_starter(&mut self, step: &mut Step<'_>, number: u64) {
-        let Some((spec, timeout)) = self.get_or_starts.attempt(step, cluster!(self), number) else { return };
+        let Some((spec, timeout)) = self.get_or_starts.attempt(step, &self.site, number) else { return };
         match self.starter(&spec.id) {
-            Some(starter) if starter.node == self.me.node => self.start_if_absent(step, number, spec, timeout),
-            Some(starter) if topology!(self).can_call(&starter) && self.open_requests() < limits::OPEN_REQUESTS => {
+            Some(starter) if starter.node == self.site.membership.topology.me.node => {
+                self.start_if_absent(step, number, spec, timeout)
+            }
+            Some(starter) if self.site.can_call(&starter) && self.open_requests() < limits::OPEN_REQUESTS => {
                 self.calls.forward_start(step, number, &starter, spec, timeout);
             }
             _ => step.push_start_decision(number, Decision::LookAgain),
@@ -226,7 +204,7 @@ impl Hub {
             return;
         }
         let is_starter = self.is_starter(&spec.id);
-        let is_member = self.view.has(&call.caller);
+        let is_member = self.site.membership.topology.view.has(&call.caller);
         let number = self.get_or_starts.insert_forwarded(call);
         if is_starter && is_member {
             self.start_if_absent(step, number, spec, timeout);
@@ -239,7 +217,7 @@ impl Hub {
     /// Makes an ordinary start request, which fails if the child already exists.
     fn start_if_absent(&mut self, step: &mut Step<'_>, number: u64, spec: Arc<ChildSpec>, timeout: Duration) {
         let (specs, options) = (vec![Arc::unwrap_or_clone(spec)], StartOptions { timeout, ..StartOptions::default() });
-        self.requests.start(step, cluster!(self), Caller::GetOrStart(number), specs, options);
+        self.requests.start(step, &self.site, Caller::GetOrStart(number), specs, options, self.open_requests());
     }
 
     /// Runs at the end of each step. Delivers the decisions on starts that the step has made or received, and answers
@@ -247,37 +225,42 @@ impl Hub {
     pub(super) fn advance_get_or_starts(&mut self, step: &mut Step<'_>) {
         for (number, decision) in core::mem::take(&mut step.start_decisions) {
             match self.get_or_starts.remove_forwarded(number) {
-                Some(call) => self.calls.reply(step, topology!(self), &call, Ok(decision.encode())),
-                None => self.get_or_starts.apply_decision(step, cluster!(self), number, decision),
+                Some(call) => self.calls.reply(step, &self.site.membership.topology, &call, Ok(decision.encode())),
+                None => self.get_or_starts.apply_decision(step, &self.site, number, decision),
             }
         }
-        self.get_or_starts.answer_changed(step, cluster!(self));
+        self.get_or_starts.answer_changed(step, &self.site);
     }
 
     pub(super) fn expire_get_or_starts(&mut self, step: &mut Step<'_>) {
-        for _ in 0..self.config.slice_len() {
+        for _ in 0..self.site.membership.config.slice_len() {
             let Some(number) = self.get_or_starts.next_due(step.now) else { break };
-            if !self.get_or_starts.try_answer(step, cluster!(self), number) {
+            if !self.get_or_starts.try_answer(step, &self.site, number) {
                 self.ask_starter(step, number);
             }
         }
     }
 
     pub(super) fn child_is_ending(&mut self, step: &mut Step<'_>, sequence: u64, reason: &ExitReason) {
-        let Some(key) = self.supervisor.key_of(sequence) else { return };
-        let mine = self.registry.own_row(&key);
+        let Some(key) = self.site.supervisor.key_of(sequence) else { return };
+        let mine = self.site.registry.own_row(&key);
         let finishes =
-            |row: &&Row| row.state == RowState::Running && is_final_exit(site!(self), &key, row.dot(), reason);
-        let Some(pid) = mine.filter(finishes).map(|row| self.registry.pid(row)) else { return };
-        if self.finishing.begin(step.now, sequence, pid) {
+            |row: &&Row| row.state == RowState::Running && is_final_exit(&self.site, &key, row.dot(), reason);
+        let Some(pid) = mine.filter(finishes).map(|row| self.site.registry.pid(row)) else { return };
+        if self.site.finishing.begin(step.now, sequence, pid) {
             self.emit_registry_changed(step, &key.id);
-            Finishing::warn_callers(step, topology!(self), &self.calls, WireGone { id: key.id, sequence });
+            Finishing::warn_callers(
+                step,
+                &self.site.membership.topology,
+                &self.calls,
+                WireGone { id: key.id, sequence },
+            );
         }
     }
 
     pub(super) fn finishing_arrived(&mut self, step: &mut Step<'_>, from: &Member, instances: &[WireGone]) {
         for instance in instances {
-            if self.finishing.record_announcement(&self.registry, from, instance) {
+            if self.site.finishing.record_announcement(&self.site.registry, from, instance) {
                 self.emit_registry_changed(step, &instance.id);
             }
         }
@@ -286,8 +269,8 @@ impl Hub {
     /// If this node has met no other node, ensures that its next child starts lose to conflicting starts from a
     /// cluster. In every release the start with the lowest counter wins, so this node skips to a high counter.
     fn rank_lone_starts(&mut self, now: Time, origin: u16) {
-        let Some(counter) = self.presence.lone_counter(now) else { return };
+        let Some(counter) = self.site.membership.presence.lone_counter(now) else { return };
         // Record the skipped counters as seen, so that the causal context has no gaps on any node.
-        self.registry.record_seen_upto(origin, self.sync.skip_counters_to(counter));
+        self.site.registry.record_seen_upto(origin, self.site.sync.skip_counters_to(counter));
     }
 }

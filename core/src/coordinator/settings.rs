@@ -4,11 +4,12 @@
 use alloc::vec::Vec;
 
 use crate::config::HubConfig;
-use crate::coordinator::{Delivery, Hub, Step};
+use crate::coordinator::Hub;
 use crate::hook::HookEvent;
 use crate::id::NodeId;
 use crate::protocol::{Hello, Phase, WireMemory};
 use crate::settings::{Difference, SettingsSwitch, SwitchScope};
+use crate::step::{Delivery, Step};
 
 impl Hub {
     /// Records the settings in a peer's hello, and adopts them if they outrank this node's.
@@ -22,32 +23,55 @@ impl Hub {
         hello: &Hello,
         delivery: Delivery,
     ) -> Result<(), Vec<Difference>> {
-        let (theirs, terms) = self.settings.read_hello(hello, &self.config);
-        let Some(peer) = self.peers.get(from) else { return Ok(()) };
+        let (theirs, terms) = self.site.membership.settings.read_hello(hello, &self.site.membership.config);
+        let Some(peer) = self.site.membership.topology.peers.get(from) else { return Ok(()) };
         // Ignore a relayed hello that is older than the known one. A direct hello always counts, because the known
         // version may have been forged.
         if delivery == Delivery::Relayed && peer.settings.as_ref().is_some_and(|known| known.is_newer_than(&terms)) {
             return peer.mismatch().cloned().map_or(Ok(()), Err);
         }
-        let had_my_rule = self.settings.has_my_quorum_rule(peer);
+        let had_my_rule = self.site.membership.settings.has_my_quorum_rule(peer);
         // An operator's new order to change a setting overrides the configured values of all current members, even
         // values that the ordering node did not know. `obeys` is whether this node is such a member.
-        let obeys = self.phase != Phase::Joining && self.view.has(&peer.member);
-        self.settings.note_peer_settings(&mut self.peers, &self.quorum, from, terms.clone());
+        let obeys = self.site.membership.topology.phase != Phase::Joining
+            && self.site.membership.topology.view.has(&peer.member);
+        self.site.membership.settings.note_peer_settings(
+            &mut self.site.membership.topology.peers,
+            &self.site.membership.quorum,
+            from,
+            terms.clone(),
+        );
         // Pass an empty `WireMemory`, so that the quorum's memory keeps its epoch. A new epoch would reset the memory
         // of a cluster that this node meets later.
-        self.switch_settings(step, self.settings.count_votes(topology!(self)), Some(&WireMemory::default()));
+        self.switch_settings(
+            step,
+            self.site.membership.settings.count_votes(&self.site.membership.topology),
+            Some(&WireMemory::default()),
+        );
 
-        let (switch, differences) =
-            self.settings.negotiate(&self.config, topology!(self), hello, theirs, &terms, obeys);
+        let (switch, differences) = self.site.membership.settings.negotiate(
+            &self.site.membership.config,
+            &self.site.membership.topology,
+            hello,
+            theirs,
+            &terms,
+            obeys,
+        );
         self.switch_settings(step, switch, Some(&hello.memory));
-        if let Some(peer) =
-            self.peers.get(from).filter(|peer| self.settings.has_my_quorum_rule(peer) && self.view.has(&peer.member))
-            && !had_my_rule
+        if let Some(peer) = self.site.membership.topology.peers.get(from).filter(|peer| {
+            self.site.membership.settings.has_my_quorum_rule(peer)
+                && self.site.membership.topology.view.has(&peer.member)
+        }) && !had_my_rule
         {
-            self.quorum.note_member_switched(&peer.member, step.now);
+            self.site.membership.quorum.note_member_switched(&peer.member, step.now);
         }
-        self.peers.get_mut(from).into_iter().for_each(|peer| self.settings.check_behind(peer));
+        self.site
+            .membership
+            .topology
+            .peers
+            .get_mut(from)
+            .into_iter()
+            .for_each(|peer| self.site.membership.settings.check_behind(peer));
         differences.map_or(Ok(()), Err)
     }
 
@@ -63,13 +87,18 @@ impl Hub {
         if pins_fallbacks {
             self.pin_fallbacks(step, &config);
         }
-        let Some(switched) = self.settings.switch(agreed, &config) else { return };
-        self.peers.values_mut().for_each(|peer| self.settings.check_behind(peer));
-        self.peers.schedule_hellos(step.now);
+        let Some(switched) = self.site.membership.settings.switch(agreed, &config) else { return };
+        self.site
+            .membership
+            .topology
+            .peers
+            .values_mut()
+            .for_each(|peer| self.site.membership.settings.check_behind(peer));
+        self.site.membership.topology.peers.schedule_hellos(step.now);
         if switched != SwitchScope::HelloOnly {
             self.apply_settings(step, config, switched, theirs);
         }
-        if self.settings.have_changed() {
+        if self.site.membership.settings.have_changed() {
             self.persist(step);
         }
     }
@@ -81,24 +110,29 @@ impl Hub {
         switched: SwitchScope,
         theirs: Option<&WireMemory>,
     ) {
-        let before = core::mem::replace(&mut self.config, config);
+        let before = core::mem::replace(&mut self.site.membership.config, config);
         if switched == SwitchScope::QuorumRule {
-            self.quorum.switch_rule(step.now, topology!(self), &self.config, theirs);
+            self.site.membership.quorum.switch_rule(
+                step.now,
+                &self.site.membership.topology,
+                &self.site.membership.config,
+                theirs,
+            );
         }
-        self.view.switch(&self.config);
-        self.placement.update_load_sampling(&self.config, step.now);
-        if self.config.synchronization.passes_on() && !before.synchronization.passes_on() {
+        self.site.membership.topology.view.switch(&self.site.membership.config);
+        self.placement.update_load_sampling(&self.site.membership.config, step.now);
+        if self.site.membership.config.synchronization.passes_on() && !before.synchronization.passes_on() {
             self.begin_gossip(step);
         }
-        if site!(self).is_autonomous() {
+        if self.site.is_autonomous() {
             self.work.reconcile_all();
         }
-        let fields = self.settings.effective().changes_since(&before);
+        let fields = self.site.membership.settings.effective().changes_since(&before);
         step.hook(HookEvent::SettingsChanged { fields });
         // Force a new view on all members. Each member announces that view only after all its actions under the old
         // settings.
-        self.attributes.version += 1;
-        self.outbox.set_attributes(self.attributes.clone());
+        self.site.membership.topology.attributes.version += 1;
+        self.outbox.set_attributes(self.site.membership.topology.attributes.clone());
         self.refresh_view(step);
     }
 
@@ -107,7 +141,7 @@ impl Hub {
     /// confirms the next view, so that every deciding member has them in time. The scan is therefore not spread over
     /// several steps.
     fn pin_fallbacks(&mut self, step: &mut Step<'_>, next: &HubConfig) {
-        for (key, nodes) in self.placement.pins_before_switch(site!(self), next) {
+        for (key, nodes) in self.placement.pins_before_switch(&self.site, next) {
             self.pin_child(step, &key, nodes);
         }
     }

@@ -14,17 +14,19 @@ use crate::peers::readiness::NotReady;
 use crate::peers::takeover::Mismatch;
 use crate::peers::{Peers, Presence};
 use crate::protocol::{Phase, RowState, Standing};
+use crate::quorum::margin::{Lock, Margin};
 use crate::registry::Key;
 use crate::steering::SharedSettings;
 use crate::supervision::Supervisor;
+use crate::time::Time;
 
 impl Hub {
     pub(crate) fn presence(&self) -> &Presence {
-        &self.presence
+        &self.site.membership.presence
     }
 
     pub(crate) fn peers(&self) -> &Peers {
-        &self.peers
+        &self.site.membership.topology.peers
     }
 
     /// Whether this node has joined the hub, has its registry, and is known to all other members. It can then accept
@@ -33,19 +35,28 @@ impl Hub {
     /// # Errors
     /// The reason why the node is not ready.
     pub fn readiness(&self) -> Result<(), NotReady> {
-        let readiness = self.presence.readiness(&self.config, topology!(self), &self.quorum);
-        readiness.map_err(|why| self.disk.explain_not_ready(why, self.quorum.standing() == Standing::Counted))
+        let readiness = self.site.membership.presence.readiness(
+            &self.site.membership.config,
+            &self.site.membership.topology,
+            &self.site.membership.quorum,
+        );
+        readiness.map_err(|why| {
+            self.site
+                .membership
+                .disk
+                .explain_not_ready(why, self.site.membership.quorum.standing() == Standing::Counted)
+        })
     }
 
     /// The number of the last write that the driver has confirmed with
     /// [`Input::Persisted`](crate::driver::Input::Persisted); 0 before the first.
     #[must_use]
     pub fn confirmed_write(&self) -> u64 {
-        self.disk.confirmed()
+        self.site.membership.disk.confirmed()
     }
 
     pub(crate) fn requested_write(&self) -> u64 {
-        self.disk.requested()
+        self.site.membership.disk.requested()
     }
 
     pub(crate) fn calls(&self) -> &Calls {
@@ -56,46 +67,75 @@ impl Hub {
     /// is lost already, or if all members are leaving.
     #[must_use]
     pub fn needed_for_quorum(&self) -> Option<NeededForQuorum> {
-        self.presence.needed_for_quorum(&self.config, topology!(self), &self.quorum)
+        self.site.membership.presence.needed_for_quorum(
+            &self.site.membership.config,
+            &self.site.membership.topology,
+            &self.site.membership.quorum,
+        )
     }
 
     /// Whether this node wishes to leave, and waits because the quorum needs it.
     #[must_use]
     pub fn waits_to_leave(&self) -> bool {
-        self.presence.wishes_to_leave()
-            && self.presence.needed_for_quorum(&self.config, topology!(self), &self.quorum).is_some()
+        self.site.membership.presence.wishes_to_leave()
+            && self
+                .site
+                .membership
+                .presence
+                .needed_for_quorum(
+                    &self.site.membership.config,
+                    &self.site.membership.topology,
+                    &self.site.membership.quorum,
+                )
+                .is_some()
     }
 
     /// Whether the quorum needs this node, or may need it because some members have not answered its wish to leave.
     pub(crate) fn awaits_turn_to_leave(&self) -> bool {
-        self.presence.leave_blocker(&self.config, topology!(self), &self.quorum, true).is_some()
+        self.site
+            .membership
+            .presence
+            .leave_blocker(
+                &self.site.membership.config,
+                &self.site.membership.topology,
+                &self.site.membership.quorum,
+                true,
+            )
+            .is_some()
     }
 
     /// Whether the declared children would be lost with this node: it has no disk, and no member stays or joins.
     pub(crate) fn would_lose_registry(&self) -> bool {
         let stays = |peer: &Peer| matches!(peer.phase(), Some(Phase::Joining | Phase::Ready));
-        !self.has_disk() && !self.registry.is_empty() && !self.peers.values().any(stays)
+        !self.has_disk() && !self.site.registry.is_empty() && !self.site.membership.topology.peers.values().any(stays)
     }
 
     /// Whether a former member is up, and has not reported yet whether it runs the hub.
     pub(crate) fn awaits_former_member(&self) -> bool {
         let is_silent = |peer: &&Peer| !peer.is_accepted() && peer.mismatch().is_none();
-        self.peers.values().filter(is_silent).any(|peer| self.presence.incarnations().get(&peer.member.node).is_some())
+        self.site
+            .membership
+            .topology
+            .peers
+            .values()
+            .filter(is_silent)
+            .any(|peer| self.site.membership.presence.incarnations().get(&peer.member.node).is_some())
     }
 
     pub(crate) fn has_margin(&self) -> bool {
-        self.quorum.has_margin()
+        self.site.membership.quorum.has_margin()
     }
 
     /// How many children run on this node and have no running copy on any node that is not leaving.
     pub(crate) fn last_copies(&self) -> u64 {
         let elsewhere = |key: &Key| {
-            self.registry
+            self.site
+                .registry
                 .peer_rows(key)
                 .filter(|row| row.state == RowState::Running)
-                .any(|row| !self.view.is_leaving(self.registry.node_of(row)))
+                .any(|row| !self.site.membership.topology.view.is_leaving(self.site.registry.node_of(row)))
         };
-        let here = self.supervisor.iter().filter(|(_, local)| !local.is_kept_state && !elsewhere(&local.key));
+        let here = self.site.supervisor.iter().filter(|(_, local)| !local.is_kept_state && !elsewhere(&local.key));
         here.count() as u64
     }
 
@@ -104,31 +144,31 @@ impl Hub {
     #[must_use]
     pub fn mismatches(&self) -> Vec<Mismatch> {
         let differing = |peer: &Peer| Some(Mismatch { fields: peer.mismatch()?.clone(), member: peer.member.clone() });
-        self.peers.values().filter_map(differing).collect()
+        self.site.membership.topology.peers.values().filter_map(differing).collect()
     }
 
     /// The size of this hub's history of nodes, if an operator should reduce it.
     #[must_use]
     pub fn crowded(&self) -> Option<Crowded> {
-        self.presence.crowded(topology!(self), &self.registry)
+        self.site.membership.presence.crowded(&self.site.membership.topology, &self.site.registry)
     }
 
     /// The number of forgotten names, if a new node needs several comparisons to fetch them.
     #[doc(hidden)]
     #[must_use]
     pub fn many_forgotten(&self) -> Option<usize> {
-        self.presence.incarnations().many_forgotten()
+        self.site.membership.presence.incarnations().many_forgotten()
     }
 
     /// The nodes that the hub has had and no operator has forgotten. Those that are down may return with any release.
     pub fn remembered_nodes(&self) -> impl Iterator<Item = &NodeId> {
-        self.presence.incarnations().names()
+        self.site.membership.presence.incarnations().names()
     }
 
     /// The highest protocol version that this node speaks.
     #[must_use]
     pub fn max_protocol(&self) -> u16 {
-        self.options.max_protocol
+        self.site.membership.topology.max_protocol
     }
 
     /// The protocol version that the hub uses: the highest that all members of the installed view speak.
@@ -136,35 +176,40 @@ impl Hub {
     /// Hellos carry the versions, so it rises as soon as the last older node leaves the view, and falls if one joins.
     #[must_use]
     pub fn protocol(&self) -> u16 {
-        topology!(self).protocol()
+        self.site.protocol()
     }
 
     /// The highest protocol version of each member of the installed view, and of this node.
     #[must_use]
     pub fn protocols(&self) -> BTreeMap<NodeId, u16> {
-        topology!(self).protocols()
+        self.site.protocols()
     }
 
     /// The configuration that this node asks for: the one that it opened the hub with, after applying operators'
     /// overrides. [`Hub::config`] is the effective configuration.
     #[must_use]
     pub fn wish(&self) -> &HubConfig {
-        self.settings.wish()
+        self.site.membership.settings.wish()
     }
 
     /// The effective values of the settings that members must agree on, and the values that members ask for but that
     /// are not in effect yet.
     #[must_use]
     pub fn settings(&self) -> SharedSettings {
-        self.settings.report(&self.config, topology!(self), &self.quorum, self.has_disk())
+        self.site.membership.settings.report(
+            &self.site.membership.config,
+            &self.site.membership.topology,
+            &self.site.membership.quorum,
+            self.has_disk(),
+        )
     }
 
     pub(crate) fn supervisor(&self) -> &Supervisor {
-        &self.supervisor
+        &self.site.supervisor
     }
 
     pub(crate) fn protocol_of(&self, node: &NodeId) -> u16 {
-        topology!(self).protocol_of(node)
+        self.site.protocol_of(node)
     }
 
     /// How many states this node has dropped although their children should still run. Each loss was reported by a
@@ -172,5 +217,23 @@ impl Hub {
     #[must_use]
     pub fn lost_states(&self) -> u64 {
         self.migrations.lost_states()
+    }
+
+    /// The time at which this node's lease (its right to serve) ends. `None` if it holds no lease.
+    #[must_use]
+    pub fn leased_until(&self) -> Option<Time> {
+        self.site.membership.quorum.leased_until()
+    }
+
+    /// The nodes on which the quorum depends. `None` under `divergence` or a custom partition strategy.
+    #[must_use]
+    pub fn margin(&self) -> Option<Margin> {
+        self.site.membership.quorum.margin(&self.site.membership.topology)
+    }
+
+    /// Why the hub is locked on this node; `None` if it is not.
+    #[must_use]
+    pub fn lock_cause(&self) -> Option<Lock> {
+        self.site.membership.quorum.lock_cause(&self.site.membership.topology)
     }
 }

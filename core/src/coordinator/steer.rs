@@ -1,11 +1,12 @@
 //! Routes operators' requests to the parts, and saves those that must outlast a restart.
 
-use crate::coordinator::{Hub, Step};
+use crate::coordinator::Hub;
 use crate::hashing::MAX_WEIGHT;
 use crate::id::RequestId;
 use crate::protocol::{Pause, Phase};
 use crate::spec::Labels;
 use crate::steering::{Steer, SteerError, Steered};
+use crate::step::Step;
 
 impl Hub {
     pub(super) fn steer(&mut self, step: &mut Step<'_>, id: RequestId, act: Steer) {
@@ -15,23 +16,23 @@ impl Hub {
         let done = match act {
             #[expect(deprecated, reason = "drivers of the frozen interface send it")]
             Steer::DeferMove { sequence, limit } => {
-                self.placement.set_deferral(step, &self.supervisor, sequence, limit);
+                self.placement.set_deferral(step, &self.site.supervisor, sequence, limit);
                 Ok(())
             }
-            _ if self.phase == Phase::Leaving => Err(SteerError::Leaving),
-            Steer::Migrate { .. } | Steer::Drain { .. } if self.quorum.is_locked() => {
-                Err(SteerError::Locked(self.config.id.clone()))
+            _ if self.site.membership.topology.phase == Phase::Leaving => Err(SteerError::Leaving),
+            Steer::Migrate { .. } | Steer::Drain { .. } if self.site.membership.quorum.is_locked() => {
+                Err(SteerError::Locked(self.site.membership.config.id.clone()))
             }
             // Reject these requests while joining. The node does not know the hub's current state yet, such as the
             // latest pause, so its change could lose to an earlier change with a higher version.
             Steer::Migrate { .. } | Steer::Pause | Steer::Resume | Steer::Set { .. } | Steer::Unset { .. }
-                if self.phase == Phase::Joining =>
+                if self.site.membership.topology.phase == Phase::Joining =>
             {
-                Err(SteerError::Joining(self.config.id.clone()))
+                Err(SteerError::Joining(self.site.membership.config.id.clone()))
             }
             Steer::Migrate { id: child, to, timeout } => {
                 let (deadline, open) = (step.now + timeout, self.open_requests());
-                match self.placement.migrate(step, site!(self), &mut self.outbox, id, &child, to, deadline, open) {
+                match self.placement.migrate(step, &self.site, &mut self.outbox, id, &child, to, deadline, open) {
                     Ok(()) => return,
                     Err(error) => Err(error),
                 }
@@ -53,18 +54,35 @@ impl Hub {
                 Ok(())
             }
             Steer::Weight(weight) => self.set_weight(step, weight),
-            Steer::Labels(labels) => self.replace_labels(step, &labels, self.disk.offered_labels().clone()),
+            Steer::Labels(labels) => {
+                self.replace_labels(step, &labels, self.site.membership.disk.offered_labels().clone())
+            }
             Steer::Offer { labels, on } => self.offer_labels(step, &labels, on),
             Steer::Set { name, value } => self
+                .site
+                .membership
                 .settings
-                .order_setting(&self.config, topology!(self), &self.quorum, &name, &value)
+                .order_setting(
+                    &self.site.membership.config,
+                    &self.site.membership.topology,
+                    &self.site.membership.quorum,
+                    &name,
+                    &value,
+                )
                 .map(|switch| self.switch_settings(step, switch, None)),
             Steer::Unset { name } => self
+                .site
+                .membership
                 .settings
-                .withdraw_order(&self.config, topology!(self), &self.quorum, &name)
+                .withdraw_order(
+                    &self.site.membership.config,
+                    &self.site.membership.topology,
+                    &self.site.membership.quorum,
+                    &name,
+                )
                 .map(|switch| self.switch_settings(step, switch, None)),
             Steer::Forget { node } => {
-                let forgotten = self.presence.forget_name(topology!(self), &node);
+                let forgotten = self.site.membership.presence.forget_name(&self.site.membership.topology, &node);
                 if forgotten.is_ok() {
                     self.compact_incarnations();
                 }
@@ -74,7 +92,7 @@ impl Hub {
             }
             #[expect(deprecated, reason = "drivers of the frozen interface send it")]
             Steer::Unreadable { id: child, reason } => {
-                self.placement.cannot_read(step, site!(self), &mut self.outbox, &child, reason)
+                self.placement.cannot_read(step, &self.site, &mut self.outbox, &child, reason)
             }
             Steer::Pause => {
                 self.set_pause(step, true);
@@ -88,7 +106,7 @@ impl Hub {
         match done {
             Ok(()) if lasts => {
                 let write = self.persist(step);
-                self.disk.answer_when_saved(step, id, Steered::Done, write);
+                self.site.membership.disk.answer_when_saved(step, id, Steered::Done, write);
             }
             done => step.answer_operator(id, done.map(|()| Steered::Done)),
         }
@@ -103,9 +121,13 @@ impl Hub {
     }
 
     fn offer_labels(&mut self, step: &mut Step<'_>, labels: &Labels, on: bool) -> Result<(), SteerError> {
-        let lasting = self.attributes.labels.without(self.disk.offered_labels());
-        let offered =
-            if on { self.disk.offered_labels().with(labels) } else { self.disk.offered_labels().without(labels) };
+        let lasting =
+            self.site.membership.topology.attributes.labels.without(self.site.membership.disk.offered_labels());
+        let offered = if on {
+            self.site.membership.disk.offered_labels().with(labels)
+        } else {
+            self.site.membership.disk.offered_labels().without(labels)
+        };
         self.replace_labels(step, &lasting, offered)
     }
 
@@ -114,13 +136,13 @@ impl Hub {
         if !labels.are_within_limits() {
             return Err(SteerError::BadLabels);
         }
-        self.disk.set_offered_labels(offered);
+        self.site.membership.disk.set_offered_labels(offered);
         self.change_attributes(step, |attributes| attributes.labels = labels);
         Ok(())
     }
 
     fn drain(&mut self, step: &mut Step<'_>) -> Result<(), SteerError> {
-        site!(self).check_drain()?;
+        self.site.check_drain()?;
         self.change_attributes(step, |attributes| attributes.draining = true);
         self.persist(step);
         Ok(())
@@ -128,43 +150,50 @@ impl Hub {
 
     /// Advances a few operator moves, and answers those that have finished.
     pub(super) fn advance_moves(&mut self, step: &mut Step<'_>, is_only_a_tick: bool) {
-        for dot in self.placement.moves_to_check(is_only_a_tick, self.config.full_scan_limit()) {
-            if let Some((key, nodes)) = self.placement.pin_when_probed(step, site!(self), dot)
+        for dot in self.placement.moves_to_check(is_only_a_tick, self.site.membership.config.full_scan_limit()) {
+            if let Some((key, nodes)) = self.placement.pin_when_probed(step, &self.site, dot)
                 && let Some(pin) = self.pin_child(step, &key, nodes)
             {
                 self.placement.record_move_pinned(dot, pin);
             }
-            self.placement.answer_move(step, &self.registry, dot);
+            self.placement.answer_move(step, &self.site.registry, dot);
         }
         self.answer_drains(step);
     }
 
     fn answer_drains(&mut self, step: &mut Step<'_>) {
-        let over =
-            !self.attributes.draining || (self.supervisor.is_empty() && self.view.is_complete() && self.work.is_done());
-        let left = self.supervisor.len() as u64;
+        let over = !self.site.membership.topology.attributes.draining
+            || (self.site.supervisor.is_empty()
+                && self.site.membership.topology.view.is_complete()
+                && self.work.is_done());
+        let left = self.site.supervisor.len() as u64;
         for caller in self.placement.end_drains(step.now, over) {
             let write = self.persist(step);
-            self.disk.answer_when_saved(step, caller, Steered::Drained(left), write);
+            self.site.membership.disk.answer_when_saved(step, caller, Steered::Drained(left), write);
         }
     }
 
     fn set_pause(&mut self, step: &mut Step<'_>, paused: bool) {
-        if self.placement.is_paused() == paused {
+        if self.site.membership.is_paused() == paused {
             return;
         }
-        let version = self.placement.pause().as_ref().map_or(0, |pause| pause.version + 1);
-        self.apply_pause(step, Pause { version, by: self.me.node.clone(), paused });
+        let version = self.site.membership.pause().as_ref().map_or(0, |pause| pause.version + 1);
+        self.apply_pause(step, Pause { version, by: self.site.membership.topology.me.node.clone(), paused });
         self.refresh_view(step);
     }
 
     /// Applies a pause or resume, and returns whether it is new, which changes the view. Each member rebroadcasts it
     /// once, since its author may fail before it reaches all.
     pub(super) fn apply_pause(&mut self, step: &mut Step<'_>, pause: Pause) -> bool {
-        let is_new = self.placement.merge_pause(&mut self.outbox, &mut self.work, pause);
-        if is_new {
-            self.persist(step);
+        if pause.version >= 1 << 48 || self.site.membership.pause.as_ref().is_some_and(|known| *known >= pause) {
+            return false;
         }
-        is_new
+        if pause.paused != self.site.membership.is_paused() {
+            self.work.reconcile_all();
+        }
+        self.outbox.set_pause(pause.clone());
+        self.site.membership.pause = Some(pause);
+        self.persist(step);
+        true
     }
 }

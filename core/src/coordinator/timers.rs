@@ -1,8 +1,9 @@
 //! The timers of a hub in one table: the purpose, deadline and expiry action of each.
 
-use crate::coordinator::{Hub, Step};
+use crate::coordinator::Hub;
 use crate::peers::peer::Peer;
 use crate::protocol::Phase;
+use crate::step::Step;
 use crate::time::{Time, earlier};
 
 /// A reason why the hub needs a tick.
@@ -119,34 +120,40 @@ impl Hub {
 
     #[inline(always)]
     fn due_at(&self, timer: Timer) -> Option<Time> {
-        let takes_part = self.phase != Phase::Joining;
+        let takes_part = self.site.membership.topology.phase != Phase::Joining;
         match timer {
-            Timer::Quorum => self.quorum.deadline(takes_part),
-            Timer::MarkHold => self.view.mark_held_until(),
-            Timer::Barrier => self.view.deadline().filter(|_| takes_part),
-            Timer::Sync => Some(self.sync.sync_at()),
+            Timer::Quorum => self.site.membership.quorum.deadline(takes_part),
+            Timer::MarkHold => self.site.membership.topology.view.mark_held_until(),
+            Timer::Barrier => self.site.membership.topology.view.deadline().filter(|_| takes_part),
+            Timer::Sync => Some(self.site.sync.sync_at()),
             Timer::Load => self.placement.sample_load_at(),
-            Timer::Comparison => self.sync.pulls().deadline(),
-            Timer::Retransmit => self.peers.values().map(Peer::deadline).fold(None, earlier),
-            Timer::Alter => self.supervisor.alter_deadline(),
+            Timer::Comparison => self.site.sync.pulls().deadline(),
+            Timer::Retransmit => self.site.membership.topology.peers.values().map(Peer::deadline).fold(None, earlier),
+            Timer::Alter => self.site.supervisor.alter_deadline(),
             Timer::Handover => self.migrations.deadline(),
             Timer::Request => earlier(self.requests.deadline(), self.metadata.deadline()),
             Timer::Call => self.calls.deadline(),
             Timer::CallInquiry => self.calls.inquiry_at(),
             Timer::GetOrStart => self.get_or_starts.deadline(),
-            Timer::Finishing => self.finishing.deadline(),
+            Timer::Finishing => self.site.finishing.deadline(),
             Timer::Monitors => earlier(self.monitors.deadline(), self.ends.deadline()),
-            Timer::BackOff => self.supervisor.deadline(),
+            Timer::BackOff => self.site.supervisor.deadline(),
             Timer::Deferral => self.placement.deferrals().deadline(),
             Timer::BeforeMove => self.placement.notices().deadline(),
-            Timer::Departure => self.presence.leave_intent_deadline(),
-            Timer::Restore => self.sync.restore_deadline(),
-            Timer::Join => self.presence.join_deadline(self.phase, &self.quorum).filter(|_| !self.sync.is_restoring()),
+            Timer::Departure => self.site.membership.presence.leave_intent_deadline(),
+            Timer::Restore => self.site.sync.restore_deadline(),
+            Timer::Join => self
+                .site
+                .membership
+                .presence
+                .join_deadline(self.site.membership.topology.phase, &self.site.membership.quorum)
+                .filter(|_| !self.site.sync.is_restoring()),
             Timer::Steering => self.placement.moves().deadline(),
-            Timer::Disk => self.disk.deadline(),
+            Timer::Disk => self.site.membership.disk.deadline(),
             Timer::Broadcast => earlier(
-                self.has_changes_to_send().then(|| self.sync.broadcast_at(&self.peers, &self.outbox)),
-                self.sync.acks_at(),
+                self.has_changes_to_send()
+                    .then(|| self.site.sync.broadcast_at(&self.site.membership.topology.peers, &self.outbox)),
+                self.site.sync.acks_at(),
             ),
         }
     }
@@ -156,46 +163,68 @@ impl Hub {
             Timer::Quorum => self.expire_quorum(step),
             Timer::MarkHold => self.release_mark(step),
             Timer::Barrier => self.expire_view(step),
-            Timer::Sync => self.anti_entropy(step),
-            Timer::Load => self.placement.ask_for_load(step, site!(self)),
-            Timer::Comparison => self.sync.repeat_pulls(step, own!(self), &self.peers, &self.presence),
+            Timer::Sync => {
+                let late = self.inject_sync_defects(step);
+                self.anti_entropy(step, late);
+            }
+            Timer::Load => self.placement.ask_for_load(step, &self.site),
+            Timer::Comparison => self.site.sync.repeat_pulls(step, &self.site.membership, &self.site.registry),
             Timer::Retransmit => self.retransmit_to_peers(step),
             Timer::Alter => self.expire_alters(step),
             Timer::Handover => {
                 self.end_successor_wait(step.now);
-                let (sources, takers) = self.migrations.due(step.now, self.config.slice_len());
+                let (sources, takers) = self.migrations.due(step.now, self.site.membership.config.slice_len());
                 for sequence in sources {
-                    let next = self.migrations.expire_source(step, site!(self), sequence);
+                    let next = self.migrations.expire_source(step, &self.site, sequence);
                     self.apply_handover_step(step, sequence, next);
                 }
                 for sequence in takers {
-                    let next = self.migrations.expire_taker(step, site!(self), sequence);
+                    let next = self.migrations.expire_taker(step, &self.site, sequence);
                     self.apply_handover_step(step, sequence, next);
                 }
             }
             Timer::Request => self.expire_requests(step),
-            Timer::Call => self.calls.expire(step, step.now, self.config.slice_len()),
-            Timer::CallInquiry => self.calls.inquire_slow(step, topology!(self)),
+            Timer::Call => self.calls.expire(step, step.now, self.site.membership.config.slice_len()),
+            Timer::CallInquiry => self.calls.inquire_slow(step, &self.site.membership.topology),
             Timer::GetOrStart => self.expire_get_or_starts(step),
-            Timer::Finishing => self.finishing.announce(step, topology!(self), &self.supervisor),
+            Timer::Finishing => {
+                self.site.finishing.announce(step, &self.site.membership.topology, &self.site.supervisor)
+            }
             Timer::Monitors => {
-                self.ends.send(step, site!(self), self.config.slice_len());
-                self.monitors.review(step, site!(self), &self.ends);
+                self.ends.send(step, &self.site, self.site.membership.config.slice_len());
+                self.monitors.review(step, &self.site, &self.ends);
             }
             Timer::BackOff => {
-                for _ in 0..self.config.rechecks_per_step() {
-                    let Some(key) = self.supervisor.next_due(step.now) else { break };
+                for _ in 0..self.site.membership.config.rechecks_per_step() {
+                    let Some(key) = self.site.supervisor.next_due(step.now) else { break };
                     step.queue_reconcile(&key);
                 }
             }
-            Timer::Deferral => self.placement.expire_deferrals(step, site!(self)),
-            Timer::BeforeMove => self.placement.expire_notices(step, site!(self)),
-            Timer::Disk => self.disk.answer_due(step, step.now),
-            Timer::Departure => self.presence.repeat_leave_intent(step, topology!(self)),
+            Timer::Deferral => self.placement.expire_deferrals(step, &self.site),
+            Timer::BeforeMove => self.placement.expire_notices(step, &self.site),
+            Timer::Disk => self.site.membership.disk.answer_due(step, step.now),
+            Timer::Departure => self.site.membership.presence.repeat_leave_intent(step, &self.site.membership.topology),
             Timer::Restore => self.end_restore(step),
             // These timers need no action here. Other inputs can end the same waits, so `finish` checks them at the end
             // of every step.
             Timer::Join | Timer::Steering | Timer::Broadcast => {}
         }
+    }
+
+    /// Whether the backlog has work that the next step can do right away.
+    fn has_work(&self) -> bool {
+        if sabotaged!(self, NeverRest) {
+            return true;
+        }
+        let waiting = !self.work.is_empty()
+            || self.requests.can_proceed(&self.site)
+            || self.migrations.has_moves_to_begin(&self.site.membership.config);
+        (self.site.sync.owes_acks() && self.outbox.is_empty())
+            || self.work.lock_cursor.is_some()
+            || self.site.membership.presence.incarnations().has_newly_forgotten()
+            || self.has_claims_to_publish()
+            || self.has_metadata_work()
+            || self.placement.moves().pending.has_unchecked_moves()
+            || (waiting && !self.is_congested())
     }
 }

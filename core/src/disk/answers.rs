@@ -2,10 +2,10 @@
 
 use core::time::Duration;
 
-use crate::coordinator::Step;
 use crate::driver::{Effect, Reply};
 use crate::id::RequestId;
 use crate::steering::{SteerError, Steered};
+use crate::step::Step;
 use crate::time::Time;
 
 /// How long the answer to an operator's command waits for the disk write before the command fails.

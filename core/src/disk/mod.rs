@@ -18,13 +18,13 @@ use alloc::vec::Vec;
 pub use state::SavedState;
 pub(crate) use state::Sections;
 
-use crate::coordinator::Step;
 use crate::driver::Effect;
 use crate::id::{HubId, Member};
 use crate::peers::readiness::NotReady;
 use crate::protocol::Attributes;
 use crate::saved::SavedPart;
 use crate::spec::Labels;
+use crate::step::Step;
 
 /// A hub's access to the driver's storage. The default has no storage.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

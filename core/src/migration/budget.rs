@@ -142,8 +142,8 @@ impl Migrations {
     }
 
     /// Counts a new instance against its budget. Unless it is a standby, it makes the states that others keep stale.
-    pub(crate) fn instance_starts(&mut self, now: Time, site: &Site<'_>, key: &Key, sequence: u64, act: &Act) {
-        let until = now + 2 * site.config.stop_timeout;
+    pub(crate) fn instance_starts(&mut self, now: Time, site: &Site, key: &Key, sequence: u64, act: &Act) {
+        let until = now + 2 * site.config().stop_timeout;
         match *act {
             Act::StandBy { inherits } => {
                 return self.add_taker(sequence, Taker::standby(key.clone(), inherits, site.view.serial(), until));

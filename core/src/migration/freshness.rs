@@ -9,15 +9,15 @@ use core::time::Duration;
 use super::history::{BaselineView, Evidence, Freshness, History, QuorumRule};
 use super::{HandoverAction, InstanceRef, Migrations, RESEND_INTERVAL};
 use crate::config::Migration;
-use crate::coordinator::Step;
-use crate::coordinator::work::Work;
 use crate::id::{Member, NodeId};
 use crate::protocol::{HubMessage, WireHistory};
 use crate::quorum::{Quorum, Verdict};
 use crate::registry::Key;
 use crate::site::Site;
 use crate::small_map::SmallMap;
+use crate::step::Step;
 use crate::time::Time;
+use crate::work::Work;
 
 /// The first protocol version in which members report their history.
 const HISTORY_PROTOCOL: u16 = 4;
@@ -105,7 +105,7 @@ fn leased_rule(quorum: &Quorum) -> Option<QuorumRule> {
 }
 
 /// The members of the view that can report their history, this node included.
-fn witnesses(site: &Site<'_>) -> BTreeSet<Member> {
+fn witnesses(site: &Site) -> BTreeSet<Member> {
     let speaks = |node: &&NodeId| site.protocol_with(node) >= HISTORY_PROTOCOL;
     site.view.members().keys().filter(speaks).map(|node| site.process_of(node)).collect()
 }
@@ -114,25 +114,25 @@ impl Migrations {
     /// Adds the current view to the history after this node has answered a lease request that asks to confirm a view
     /// (its `ballot` is above 0). The asking member may act on that view even if this node never sees all members
     /// acknowledge it.
-    pub(crate) fn note_confirming(&mut self, now: Time, site: &Site<'_>, asker: &Member, ballot: u64) {
-        let agrees = ballot > 0 && site.view.has(asker) && site.quorum.own_mark().is_some();
-        if agrees && site.quorum.verdict(now) == Verdict::Held {
+    pub(crate) fn note_confirming(&mut self, now: Time, site: &Site, asker: &Member, ballot: u64) {
+        let agrees = ballot > 0 && site.view.has(asker) && site.quorum().own_mark().is_some();
+        if agrees && site.quorum().verdict(now) == Verdict::Held {
             // Use the highest known ballot, since the asker's may be old. Otherwise a restarted node
             // would appear to have witnessed the later views.
-            self.record_view(site, ballot.max(site.quorum.known().ballot));
+            self.record_view(site, ballot.max(site.quorum().known().ballot));
         }
     }
 
     /// Records the current view once this node has seen all members acknowledge it.
-    pub(crate) fn note_complete_view(&mut self, site: &Site<'_>, work: &mut Work) {
+    pub(crate) fn note_complete_view(&mut self, site: &Site, work: &mut Work) {
         self.proof.last_complete_view = None;
         // Skip the record if this node has released its lease: it then accepts views without a quorum's confirmation,
         // and starts no children.
-        if !site.quorum.has_released() && self.record_view(site, site.quorum.ballot()) {
+        if !site.quorum().has_released() && self.record_view(site, site.quorum().ballot()) {
             let others = site.view.members().iter().filter(|(node, _)| **node != site.me.node);
             let others = others.map(|(node, seat)| (site.process_of(node), seat.attributes.term)).collect();
             self.proof.last_complete_view =
-                leased_rule(site.quorum).map(|rule| BaselineView { ballot: site.quorum.ballot(), rule, others });
+                leased_rule(site.quorum()).map(|rule| BaselineView { ballot: site.quorum().ballot(), rule, others });
             self.proof.history.complete();
         }
         self.review_outage(site, work);
@@ -140,22 +140,23 @@ impl Migrations {
 
     /// Adds the current view to the history. If the settings do not keep states through a loss of quorum, clears the
     /// history instead and returns false: the history would have a gap if the settings were changed back.
-    fn record_view(&mut self, site: &Site<'_>, ballot: u64) -> bool {
-        if let Some(restored) = site.quorum.restored_ballot()
+    fn record_view(&mut self, site: &Site, ballot: u64) -> bool {
+        if let Some(restored) = site.quorum().restored_ballot()
             && !core::mem::replace(&mut self.proof.is_restored, true)
         {
             self.proof.history.begin_after(restored);
         }
-        let hands_over = site.config.migration.hands_over() || matches!(site.config.migration, Migration::Custom(_));
+        let hands_over =
+            site.config().migration.hands_over() || matches!(site.config().migration, Migration::Custom(_));
         // A leaver that has released its lease still votes, and still reports the children that it has started.
-        if !hands_over || (leased_rule(site.quorum).is_none() && !site.quorum.has_released()) {
+        if !hands_over || (leased_rule(site.quorum()).is_none() && !site.quorum().has_released()) {
             (self.proof.history, self.proof.recorded_view) = Default::default();
             return false;
         }
         let view = (site.view.id(), ballot);
         if core::mem::replace(&mut self.proof.recorded_view, view) != view {
             let members = site.view.members();
-            let lacks_names = site.quorum.names().iter().any(|name| !members.contains_key(name));
+            let lacks_names = site.quorum().names().iter().any(|name| !members.contains_key(name));
             let members = members.keys().map(|node| site.process_of(node)).collect();
             self.proof.history.confirm(ballot, members, lacks_names);
         }
@@ -178,7 +179,7 @@ impl Migrations {
 
     /// Takes the requests for this node's history that it can answer now: each asker, with the ballot after which to
     /// report.
-    pub(crate) fn take_history_requests(&mut self, site: &Site<'_>) -> Vec<(Member, u64)> {
+    pub(crate) fn take_history_requests(&mut self, site: &Site) -> Vec<(Member, u64)> {
         if self.proof.history_requests.is_empty() || !site.view.is_complete() {
             return Vec::new();
         }
@@ -190,7 +191,7 @@ impl Migrations {
 
     /// The instances that are still starting here for children whose states `asker` holds. They must be stopped, and
     /// the report waits until each has ended, or has come up after all.
-    pub(crate) fn takeovers(&self, site: &Site<'_>, asker: &NodeId, since: u64) -> Vec<u64> {
+    pub(crate) fn takeovers(&self, site: &Site, asker: &NodeId, since: u64) -> Vec<u64> {
         let is_claimed = |key: &Key| {
             let mut rows = site.registry.peer_rows(key);
             rows.any(|row| *site.registry.node_of(row) == *asker) && site.move_settings(key).hands_over
@@ -201,7 +202,7 @@ impl Migrations {
         self.proof.history.started_without(&site.process_of(asker), since).filter(is_rival).collect()
     }
 
-    pub(crate) fn history_for(&self, site: &Site<'_>, asker: &NodeId, since: u64) -> WireHistory {
+    pub(crate) fn history_for(&self, site: &Site, asker: &NodeId, since: u64) -> WireHistory {
         let witnesses = witnesses(site);
         self.proof.history.report(&site.process_of(asker), since, |member| witnesses.contains(member))
     }
@@ -209,16 +210,16 @@ impl Migrations {
     /// Advances the recovery from a loss of quorum: the wait for missing members, and the
     /// proof of kept states. Called in each step, after the point at which the view may have become complete (confirmed
     /// by all members).
-    pub(crate) fn advance_recovery(&mut self, step: &mut Step<'_>, site: &Site<'_>, work: &mut Work) {
+    pub(crate) fn advance_recovery(&mut self, step: &mut Step<'_>, site: &Site, work: &mut Work) {
         self.advance_outage(step.now, site, work);
         self.adopt_quorum_epoch(site);
-        if self.proof.unproven.is_empty() || !site.view.is_complete() || site.quorum.is_locked() {
+        if self.proof.unproven.is_empty() || !site.view.is_complete() || site.quorum().is_locked() {
             self.proof.inquiry = None;
             return;
         }
         let (view, now) = (site.view.id(), step.now);
         let begun = self.proof.inquiry.take().filter(|inquiry| inquiry.view == view);
-        let until = now + site.config.stop_timeout + REPORT_TIMEOUT;
+        let until = now + site.config().stop_timeout + REPORT_TIMEOUT;
         let new = || HistoryInquiry { view, reports: SmallMap::new(), ask_at: now, until, evidence: None };
         let mut inquiry = begun.unwrap_or_else(new);
         if inquiry.evidence.is_none() {
@@ -232,11 +233,11 @@ impl Migrations {
 
     /// Carries the last complete view into a new epoch of the quorum, once all members have confirmed it there. A reset
     /// or a forgotten name changes no view, and a proof across epochs would need every member instead of a quorum.
-    fn adopt_quorum_epoch(&mut self, site: &Site<'_>) {
+    fn adopt_quorum_epoch(&mut self, site: &Site) {
         if let Some(last) =
-            self.proof.last_complete_view.as_mut().filter(|last| last.rule.quorum_epoch != site.quorum.known().epoch)
-            && let Some(rule) = leased_rule(site.quorum)
-            && site.quorum.view_shares_quorum_epoch(site)
+            self.proof.last_complete_view.as_mut().filter(|last| last.rule.quorum_epoch != site.quorum().known().epoch)
+            && let Some(rule) = leased_rule(site.quorum())
+            && site.quorum().view_shares_quorum_epoch(site)
         {
             last.rule = rule;
         }
@@ -244,9 +245,9 @@ impl Migrations {
 
     /// Asks the members that have not reported. Returns the evidence once all have reported, or empty evidence if
     /// the time is up or no proof is possible.
-    fn collect_reports(&self, step: &mut Step<'_>, site: &Site<'_>, inquiry: &mut HistoryInquiry) -> Option<Evidence> {
+    fn collect_reports(&self, step: &mut Step<'_>, site: &Site, inquiry: &mut HistoryInquiry) -> Option<Evidence> {
         let baseline = self.proof.baseline.as_ref().filter(|_| step.now < inquiry.until);
-        let Some((baseline, rule)) = baseline.zip(leased_rule(site.quorum)) else { return Some(Evidence::default()) };
+        let Some((baseline, rule)) = baseline.zip(leased_rule(site.quorum())) else { return Some(Evidence::default()) };
         let is_due = |member: &Member| member.node != site.me.node && !inquiry.reports.contains_key(member);
         let silent: Vec<Member> = witnesses(site).into_iter().filter(is_due).collect();
         if silent.is_empty() {
@@ -262,7 +263,7 @@ impl Migrations {
         None
     }
 
-    pub(crate) fn history_reported(&mut self, site: &Site<'_>, from: &NodeId, view: (u64, u64), history: WireHistory) {
+    pub(crate) fn history_reported(&mut self, site: &Site, from: &NodeId, view: (u64, u64), history: WireHistory) {
         let member = site.view.members().contains_key(from).then(|| site.process_of(from));
         let inquiry = self.proof.inquiry.as_mut();
         if let Some((inquiry, member)) = inquiry.filter(|it| it.view == view && it.evidence.is_none()).zip(member) {
@@ -275,7 +276,7 @@ impl Migrations {
     pub(crate) fn check_freshness(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         key: &Key,
         sequence: u64,
     ) -> Option<HandoverAction> {
@@ -296,7 +297,7 @@ impl Migrations {
             }
             Freshness::Delivered => {
                 step.handed_over.extend(committed.map(|(member, _)| (member.node, key.id.clone())));
-                return self.drop_state(step, site.config, sequence);
+                return self.drop_state(step, site.config(), sequence);
             }
             Freshness::CommitUnconfirmed if self.outage.is_ongoing() => return Some(HandoverAction::Wait),
             Freshness::CommitUnconfirmed => "its successor may have served, and that node is away",

@@ -7,7 +7,6 @@ use alloc::vec::Vec;
 use smol_str::SmolStr;
 
 use crate::config::{Partition, limits};
-use crate::coordinator::{Step, truncate_error};
 use crate::driver::{Effect, StopReason};
 use crate::id::{ChildId, Member};
 use crate::migration::outgoing::has_stale_token;
@@ -18,6 +17,7 @@ use crate::migration::{
 use crate::protocol::{Act, HandoverStep, HubMessage, RowState, StateUse};
 use crate::registry::{Key, Registry, Row};
 use crate::site::Site;
+use crate::step::{Step, truncate_error};
 use crate::view::View;
 
 /// The fields by which handover messages identify the transfer that they belong to.
@@ -54,7 +54,7 @@ pub(crate) fn emit_serve(step: &mut Step<'_>, registry: &Registry, key: &Key) {
 
 /// Ends a standby that its source has aborted. If the standby's token was too old, the replacement needs no back-off:
 /// this node has seen the source's token, and so issues a later one.
-fn aborted(site: &Site<'_>, key: &Key, header: Header<'_>) -> HandoverAction {
+fn aborted(site: &Site, key: &Key, header: Header<'_>) -> HandoverAction {
     let source = site.registry.peer_rows(key).find(|row| site.target(row) == header.sender());
     let is_outdated =
         site.registry.own_row(key).zip(source).is_some_and(|(mine, source)| has_stale_token(mine, source));
@@ -66,7 +66,7 @@ impl Migrations {
     pub(crate) fn receive(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         id: &ChildId,
         header: Header<'_>,
         received: HandoverStep,
@@ -111,7 +111,7 @@ impl Migrations {
                 }
             }
             HandoverStep::Commit => return self.commit_arrived(site, &key, header),
-            HandoverStep::Abort if sabotaged!(site.config, ReuseStandby) => {
+            HandoverStep::Abort if sabotaged!(site.config(), ReuseStandby) => {
                 if let Some(taker) = self.taker_mut(to) {
                     taker.transfer = None;
                 }
@@ -129,7 +129,7 @@ impl Migrations {
     fn state_offered(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         key: &Key,
         to: u64,
         offer: Offer,
@@ -159,7 +159,7 @@ impl Migrations {
             // The copy is being moved, and its snapshot would miss this merge. The source will repeat its offer.
             () if merge && self.source(header.to).is_some() => return None,
             // Only one merge runs at a time. Queue the offer, since the source may retransmit it too late.
-            () if merge && (busy || self.is_receiving(site.view, header.to)) => {
+            () if merge && (busy || self.is_receiving(&site.view, header.to)) => {
                 self.queue_offer(header.to, offer);
                 return None;
             }
@@ -182,7 +182,7 @@ impl Migrations {
         if let Some(taker) = self.taker_mut(header.to) {
             taker.transfer = None;
         }
-        if !self.may_receive(site.config, len) {
+        if !self.may_receive(site.config(), len) {
             if !standby {
                 self.end_taker(header.to);
             }
@@ -214,7 +214,7 @@ impl Migrations {
     pub(crate) fn ack_chunks(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         key: &Key,
         header: Header<'_>,
     ) -> Option<HandoverAction> {
@@ -231,7 +231,7 @@ impl Migrations {
     pub(crate) fn deliver_if_complete(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         key: &Key,
         sequence: u64,
     ) -> Option<HandoverAction> {
@@ -254,7 +254,7 @@ impl Migrations {
     pub(crate) fn child_state_taken(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         sequence: u64,
         result: Result<(), SmolStr>,
     ) -> Option<HandoverAction> {
@@ -269,7 +269,7 @@ impl Migrations {
     fn state_taken(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         sequence: u64,
         result: Result<(), SmolStr>,
     ) -> Option<HandoverAction> {
@@ -294,14 +294,14 @@ impl Migrations {
             commit_token: 0,
         };
         self.record_received(sequence, given);
-        if result.is_ok() && site.config.partition == Partition::Divergence {
+        if result.is_ok() && site.config().partition == Partition::Divergence {
             invariant!(
                 !merged || self.included_states.get(&sequence).is_none_or(|ids| !ids.contains(&id)),
                 "[merge-once] a state is merged twice"
             );
             self.record_included(sequence, &state);
         }
-        if from.0 != *site.me {
+        if from.0 != site.me {
             if result.is_ok() && stands_by {
                 self.proof.history.standby_accepted(sequence, &from.0.node);
             }
@@ -324,7 +324,7 @@ impl Migrations {
 
     /// Stops waiting for the remaining chunks of a state to merge, because its sender has been removed from the
     /// registry.
-    pub(crate) fn source_gone(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, from: &Member, row: &Row) {
+    pub(crate) fn source_gone(&mut self, step: &mut Step<'_>, site: &Site, key: &Key, from: &Member, row: &Row) {
         let Some(to) = site.registry.own_row(key).map(|row| row.sequence) else { return };
         let its = |transfer: &Transfer| {
             transfer.stage == TransferStage::Receiving && transfer.from.0 == *from && transfer.from.1 == row.sequence
@@ -337,7 +337,7 @@ impl Migrations {
     }
 
     /// Handles the source's `Abort` of a merge.
-    fn abort_merge(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, header: Header<'_>) {
+    fn abort_merge(&mut self, step: &mut Step<'_>, site: &Site, key: &Key, header: Header<'_>) {
         self.withdraw_offer(header.to, &header.sender());
         let receiving = |transfer: &mut Transfer| transfer.stage == TransferStage::Receiving;
         if self.transfer(header).is_some_and(receiving) {
@@ -346,14 +346,14 @@ impl Migrations {
     }
 
     /// Drops the present merge, and begins the next.
-    fn merge_next(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, sequence: u64) {
+    fn merge_next(&mut self, step: &mut Step<'_>, site: &Site, key: &Key, sequence: u64) {
         self.end_taker(sequence);
         self.process_queued_offers(step, site, key, sequence);
         step.queue_reconcile(key);
     }
 
     /// Processes queued offers until one of them begins a transfer.
-    fn process_queued_offers(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, sequence: u64) {
+    fn process_queued_offers(&mut self, step: &mut Step<'_>, site: &Site, key: &Key, sequence: u64) {
         while self.taker(sequence).is_none() {
             let Some(offer) = self.next_offer(sequence) else { return };
             let next = self.state_offered(step, site, key, sequence, offer);
@@ -363,18 +363,13 @@ impl Migrations {
 
     /// Whether this copy has accepted a state from a source that is now gone, or from one with a lower token than the
     /// instance that now offers another state (`by`).
-    fn is_source_superseded(&self, site: &Site<'_>, key: &Key, by: Header<'_>) -> bool {
+    fn is_source_superseded(&self, site: &Site, key: &Key, by: Header<'_>) -> bool {
         let taken = self.taker(by.to).and_then(|taker| taker.transfer.as_ref());
         let outdone = |taken: &Transfer| site.token_of(key, &by.sender()) > site.token_of(key, &taken.from);
         taken.filter(|taken| taken.stage == TransferStage::Finished(Ok(()))).is_some_and(outdone)
     }
 
-    pub(crate) fn expire_taker(
-        &mut self,
-        step: &mut Step<'_>,
-        site: &Site<'_>,
-        sequence: u64,
-    ) -> Option<HandoverAction> {
+    pub(crate) fn expire_taker(&mut self, step: &mut Step<'_>, site: &Site, sequence: u64) -> Option<HandoverAction> {
         let taker = self.taker(sequence)?;
         if taker.transfer.as_ref().is_some_and(|transfer| transfer.stage == TransferStage::Receiving) {
             // No chunk has arrived in time, so the sender is gone or has given up. Continue with the next queued merge.
@@ -386,12 +381,12 @@ impl Migrations {
     }
 
     /// Handles a standby whose predecessor is gone: it serves if it has the state, and is stopped otherwise.
-    pub(super) fn predecessor_gone(&self, site: &Site<'_>, sequence: u64) -> Option<HandoverAction> {
-        let taker = self.taker(sequence).filter(|_| !site.quorum.is_locked())?;
+    pub(super) fn predecessor_gone(&self, site: &Site, sequence: u64) -> Option<HandoverAction> {
+        let taker = self.taker(sequence).filter(|_| !site.quorum().is_locked())?;
         match taker.transfer.as_ref().map(|transfer| &transfer.stage) {
             Some(TransferStage::Delivering(_)) => None,
             Some(stage) if stage.is_accepted() => Some(HandoverAction::Serve),
-            _ if sabotaged!(site.config, ServeUnread) => Some(HandoverAction::Serve),
+            _ if sabotaged!(site.config(), ServeUnread) => Some(HandoverAction::Serve),
             // Without the state, the standby must not serve: it may have read a database that another copy has since
             // changed. The child's home starts a new copy.
             _ => Some(HandoverAction::Stop(StopReason::NotNeeded)),
@@ -400,7 +395,7 @@ impl Migrations {
 
     /// Handles `Commit`, the sender's signal that the standby may serve. The standby does not serve while a third copy
     /// exists, as can happen after a partition; the sender repeats `Commit` until that conflict is resolved.
-    fn commit_arrived(&mut self, site: &Site<'_>, key: &Key, header: Header<'_>) -> Option<HandoverAction> {
+    fn commit_arrived(&mut self, site: &Site, key: &Key, header: Header<'_>) -> Option<HandoverAction> {
         // If the sender's node has raised its boot since the offer, no `Commit` will match the transfer. Abort the
         // standby, so that the sender resumes.
         let from = self.taker(header.to).and_then(|taker| Some(&taker.transfer.as_ref()?.from));
@@ -414,8 +409,8 @@ impl Migrations {
         let waits = |row: &Row| matches!(row.state, RowState::Standby | RowState::Kept);
         let another = |row: &Row| !waits(row) && site.target(row) != header.sender();
         let record = site.registry.record(key)?;
-        let alone = !record.peer_rows(site.registry).any(another);
-        if taken && alone && self.is_standby(header.to) && !site.quorum.is_locked() {
+        let alone = !record.peer_rows(&site.registry).any(another);
+        if taken && alone && self.is_standby(header.to) && !site.quorum().is_locked() {
             self.record_commit(header.to, record.own_row().map_or(0, |row| row.token));
             return Some(HandoverAction::Serve);
         }
@@ -438,7 +433,7 @@ impl Migrations {
 
     /// Whether another member has a copy or a state that could replace this copy. The frozen predecessor does not
     /// count, although the registry still shows it as `Running`: only this node knows that the `Commit` has arrived.
-    fn has_competing_copy(&self, site: &Site<'_>, key: &Key, sequence: u64) -> bool {
+    fn has_competing_copy(&self, site: &Site, key: &Key, sequence: u64) -> bool {
         let goes_on = |row: &Row| {
             matches!(row.state, RowState::Running | RowState::Kept)
                 && !self.is_successor_of(sequence, &site.with_pid_boot(&site.target(row)), row.token)
@@ -448,7 +443,7 @@ impl Migrations {
 
     /// Whether an order would end a serving copy in favour of another copy that is itself ending. The home withdraws
     /// such an order when it sees the other copy end.
-    pub(crate) fn yields_to_ending_copy(&self, site: &Site<'_>, key: &Key, mine: &Row, act: &Act) -> bool {
+    pub(crate) fn yields_to_ending_copy(&self, site: &Site, key: &Key, mine: &Row, act: &Act) -> bool {
         matches!(act, Act::Keep { yields: true } | Act::End(StopReason::Superseded))
             && mine.state == RowState::Running
             && site.move_settings(key).hands_over

@@ -3,13 +3,13 @@
 use smol_str::SmolStr;
 
 use crate::config::HubConfig;
-use crate::coordinator::{Step, truncate_error};
 use crate::driver::StopReason;
 use crate::hook::HookEvent;
 use crate::migration::{HandoverAction, InstanceRef, Migrations, MoveBudget, Source, Stage, Transfer, TransferStage};
 use crate::protocol::{RowState, StateUse};
 use crate::registry::{Key, Row};
 use crate::site::Site;
+use crate::step::{Step, truncate_error};
 use crate::time::Time;
 
 impl Migrations {
@@ -33,15 +33,15 @@ impl Migrations {
     }
 
     /// Whether this node keeps the state of a copy that has just ended.
-    pub(crate) fn keeps_state(&self, site: &Site<'_>, key: &Key, sequence: u64) -> bool {
+    pub(crate) fn keeps_state(&self, site: &Site, key: &Key, sequence: u64) -> bool {
         let ending = self.source(sequence).is_some_and(|source| source.stage == Stage::Ending)
-            && !sabotaged!(site.config, ForgetState);
+            && !sabotaged!(site.config(), ForgetState);
         let Some(record) = site.registry.record(key).filter(|_| ending) else { return false };
         record.own_row().is_some_and(|mine| record.has(mine.dot()))
     }
 
     /// Begins to keep the state of an ended copy.
-    pub(crate) fn keep_state(&mut self, now: Time, site: &Site<'_>, key: &Key, sequence: u64) {
+    pub(crate) fn keep_state(&mut self, now: Time, site: &Site, key: &Key, sequence: u64) {
         let span = site.move_settings(key).state_ttl;
         let token = site.registry.own_row(key).map(|row| site.registry.token(row));
         if let Some(source) = self.source_mut(sequence) {
@@ -56,16 +56,16 @@ impl Migrations {
     pub(super) fn lose_state(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         key: &Key,
         sequence: u64,
         reason: &str,
     ) -> Option<HandoverAction> {
         self.report_lost(step, site, key, reason);
-        self.drop_state(step, site.config, sequence)
+        self.drop_state(step, site.config(), sequence)
     }
 
-    pub(crate) fn report_lost(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, reason: &str) {
+    pub(crate) fn report_lost(&mut self, step: &mut Step<'_>, site: &Site, key: &Key, reason: &str) {
         self.lost_states += 1;
         let node = site.successor(key).unwrap_or_else(|| site.me.node.clone());
         let reason = truncate_error(SmolStr::new(reason));
@@ -94,7 +94,7 @@ impl Migrations {
     pub(crate) fn drop_handover(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         key: &Key,
         mine: &Row,
     ) -> Option<HandoverAction> {
@@ -110,9 +110,9 @@ impl Migrations {
     }
 
     /// Decides whether a copy may start now with the state that this node has kept.
-    pub(super) fn may_reclaim(&mut self, site: &Site<'_>, key: &Key) -> Option<HandoverAction> {
-        let may_start = !site.quorum.is_locked() && !site.supervisor.is_backing_off(key);
-        (may_start && self.admit(site.config, MoveBudget::Inherit, key)).then_some(HandoverAction::Reclaim)
+    pub(super) fn may_reclaim(&mut self, site: &Site, key: &Key) -> Option<HandoverAction> {
+        let may_start = !site.quorum().is_locked() && !site.supervisor.is_backing_off(key);
+        (may_start && self.admit(site.config(), MoveBudget::Inherit, key)).then_some(HandoverAction::Reclaim)
     }
 
     /// Passes the kept state of an ended local copy to a new local copy, as a transfer that has already arrived.
@@ -126,7 +126,7 @@ impl Migrations {
 
     /// Handles a copy that was started with a state kept on this node, but ended before serving: the node keeps the
     /// state again if it can. Returns whether the state is kept.
-    pub(crate) fn keep_inherited_state(&mut self, site: &Site<'_>, key: &Key, sequence: u64) -> bool {
+    pub(crate) fn keep_inherited_state(&mut self, site: &Site, key: &Key, sequence: u64) -> bool {
         let inherited = self.taker_mut(sequence).and_then(|taker| taker.inherited.take());
         let Some(mut left) = inherited else { return false };
         left.stage = Stage::Ending;
@@ -145,13 +145,13 @@ impl Migrations {
     pub(super) fn serve_inherited(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         key: &Key,
         sequence: u64,
     ) -> Option<HandoverAction> {
         let taker = self.taker(sequence).filter(|taker| taker.inherited.is_some());
         let transfer = taker.and_then(|taker| taker.transfer.as_ref())?;
-        if site.supervisor.is_starting(sequence) || !site.view.is_complete() || site.quorum.is_locked() {
+        if site.supervisor.is_starting(sequence) || !site.view.is_complete() || site.quorum().is_locked() {
             return None;
         }
         match transfer.stage {

@@ -21,7 +21,7 @@ impl Migrations {
 
     /// Whether an order to end a serving copy must wait: the order would drop a state, and a member that stays may yet
     /// take that state. If a member takes other children, labels or a mapping tie this child to this node.
-    pub(crate) fn awaits_taker(&self, site: &Site<'_>, key: &Key, mine: &Row, act: &Act) -> bool {
+    pub(crate) fn awaits_taker(&self, site: &Site, key: &Key, mine: &Row, act: &Act) -> bool {
         let takes = |seat: &ViewMember| seat.can_own() && !seat.attributes.cordoned && seat.attributes.weight > 0;
         self.awaits_takers_until.is_some()
             && (mine.state, act) == (RowState::Running, &Act::End(StopReason::Leaving))

@@ -7,12 +7,12 @@ use bytes::Bytes;
 use smol_str::SmolStr;
 
 use crate::config::HubConfig;
-use crate::coordinator::Step;
 use crate::driver::{Effect, StopReason};
 use crate::migration::{HandoverAction, MAX_KEPT_BYTES, Migrations, Source, Stage};
 use crate::protocol::RowState;
 use crate::registry::Key;
 use crate::site::Site;
+use crate::step::Step;
 
 /// Stops an instance that was asked for its last snapshot. The instance gets only the remainder of `stop_timeout`,
 /// because the other members assume that it ends within that time after this node lost its quorum.
@@ -25,7 +25,7 @@ pub(super) fn stop_after_snapshot(step: &mut Step<'_>, config: &HubConfig, sourc
 impl Migrations {
     /// Called when the hub loses its quorum: cancels all transfers, and marks every state on this node as unproven
     /// (possibly no longer the newest).
-    pub(crate) fn suspend(&mut self, site: &Site<'_>) {
+    pub(crate) fn suspend(&mut self, site: &Site) {
         self.proof.quorum_lost();
         if let Some(last) = self.proof.last_complete_view() {
             self.outage.begin(last);
@@ -47,7 +47,7 @@ impl Migrations {
     pub(crate) fn lock_instance(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         key: &Key,
         sequence: u64,
     ) -> Option<HandoverAction> {
@@ -84,11 +84,11 @@ impl Migrations {
     fn take_last_snapshot(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         key: &Key,
         sequence: u64,
     ) -> Option<HandoverAction> {
-        let deadline = site.move_settings(key).query_timeout.min(site.config.stop_timeout / 2);
+        let deadline = site.move_settings(key).query_timeout.min(site.config().stop_timeout / 2);
         let is_asked = self.source(sequence).is_some();
         if !is_asked {
             let attempt = self.next_attempt();
@@ -110,7 +110,7 @@ impl Migrations {
     pub(super) fn last_snapshot_taken(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         key: &Key,
         sequence: u64,
         state: Result<Bytes, SmolStr>,
@@ -123,7 +123,7 @@ impl Migrations {
                 return self.lose_state(step, site, key, sequence, &reason);
             }
         };
-        self.end_saving(step, site.config, sequence);
+        self.end_saving(step, site.config(), sequence);
         self.store_snapshot(site, sequence, state);
         None
     }
@@ -140,7 +140,7 @@ impl Migrations {
     }
 
     /// Reports the loss if an instance has ended instead of giving its last snapshot.
-    pub(crate) fn saving_copy_exited(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, sequence: u64) {
+    pub(crate) fn saving_copy_exited(&mut self, step: &mut Step<'_>, site: &Site, key: &Key, sequence: u64) {
         let Some(source) = self.source(sequence).filter(|source| source.stage == Stage::Saving) else { return };
         let reason = match source.until {
             Some(_) => "it ended without giving its state when the hub locked",
@@ -151,7 +151,7 @@ impl Migrations {
 
     /// Called when the hub closes on this node: reports as lost each state that was kept through a loss of quorum and
     /// is not yet proven to be the newest.
-    pub(crate) fn report_unproven(&mut self, step: &mut Step<'_>, site: &Site<'_>) {
+    pub(crate) fn report_unproven(&mut self, step: &mut Step<'_>, site: &Site) {
         let keys = self.proof.unproven().filter_map(|sequence| site.supervisor.get(sequence));
         for key in keys.map(|local| local.key.clone()).collect::<Vec<_>>() {
             self.report_lost(step, site, &key, "its node has left before the hub had its quorum again");

@@ -6,12 +6,12 @@ use alloc::collections::BTreeMap;
 
 use super::Migrations;
 use super::history::BaselineView;
-use crate::coordinator::work::Work;
 use crate::id::{Member, NodeId};
 use crate::registry::{Dot, Key, Record, Row};
 use crate::site::Site;
 use crate::small_map::SmallMap;
 use crate::time::Time;
+use crate::work::Work;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Outage {
@@ -50,14 +50,14 @@ impl Outage {
 
 impl Migrations {
     /// Records that a lost member had an instance of a child, and so may still have the child's state.
-    pub(crate) fn note_lost_claim(&mut self, site: &Site<'_>, key: &Key, row: &Row) {
+    pub(crate) fn note_lost_claim(&mut self, site: &Site, key: &Key, row: &Row) {
         if (!site.view.is_complete() || self.outage.is_ongoing()) && site.move_settings(key).hands_over {
             self.outage.children.insert(key.clone(), (site.registry.node_of(row).clone(), row.dot()));
         }
     }
 
     /// Whether the start of a child that no current member has must wait for the member that ran it before the outage.
-    pub(crate) fn awaits_return(&mut self, site: &Site<'_>, work: &mut Work, key: &Key) -> bool {
+    pub(crate) fn awaits_return(&mut self, site: &Site, work: &mut Work, key: &Key) -> bool {
         let outage = &mut self.outage;
         let Some((node, dot)) = outage.children.get(key).filter(|_| outage.is_ongoing()) else { return false };
         let is_unclaimed = |record: &Record| {
@@ -76,7 +76,7 @@ impl Migrations {
 
     /// Called when all members have confirmed a view. Ends the wait if all members are back, or if one of them never
     /// lost its quorum. That member has already waited for the old leases to expire, as after any other loss of a node.
-    pub(super) fn review_outage(&mut self, site: &Site<'_>, work: &mut Work) {
+    pub(super) fn review_outage(&mut self, site: &Site, work: &mut Work) {
         let (seats, members) = (site.view.members(), &self.outage.members);
         let never_locked = |(member, term): (&Member, &u32)| {
             seats.get(&member.node).is_some_and(|seat| seat.attributes.term == *term)
@@ -89,11 +89,11 @@ impl Migrations {
 
     /// Starts the grace period (`recovery_grace`) when the hub regains its quorum, and ends the wait for missing
     /// members when that period is over.
-    pub(super) fn advance_outage(&mut self, now: Time, site: &Site<'_>, work: &mut Work) {
+    pub(super) fn advance_outage(&mut self, now: Time, site: &Site, work: &mut Work) {
         let outage = &mut self.outage;
-        if site.quorum.is_locked() {
+        if site.quorum().is_locked() {
             outage.until = None;
-        } else if outage.is_ongoing() && *outage.until.get_or_insert(now + site.config.recovery_grace) <= now {
+        } else if outage.is_ongoing() && *outage.until.get_or_insert(now + site.config().recovery_grace) <= now {
             self.end_outage(work);
         }
     }

@@ -8,8 +8,6 @@ use bytes::Bytes;
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::config::{HubConfig, limits};
-use crate::coordinator::work::Work;
-use crate::coordinator::{Step, truncate_error};
 use crate::driver::{Effect, QueuedMessage, StopReason};
 use crate::hook::HookEvent;
 use crate::id::{Member, NodeId};
@@ -22,8 +20,10 @@ use crate::migration::{
 use crate::protocol::{Act, HandoverStep, RowState, StateUse};
 use crate::registry::{Key, Registry, Row};
 use crate::site::Site;
+use crate::step::{Step, truncate_error};
 use crate::time::Time;
 use crate::view::View;
+use crate::work::Work;
 
 /// The progress of the instance that is to receive a state, judged by its node's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ enum ReceiverStatus {
     Gone,
 }
 
-fn receiver_status(site: &Site<'_>, key: &Key, sending: &Sending) -> ReceiverStatus {
+fn receiver_status(site: &Site, key: &Key, sending: &Sending) -> ReceiverStatus {
     let (member, sequence) = &sending.to;
     let Some(record) = site.registry.record(key) else { return ReceiverStatus::Gone };
     let its = |row: &&Row| row.sequence == *sequence && site.registry.host(row.host).member == *member;
@@ -48,8 +48,8 @@ fn receiver_status(site: &Site<'_>, key: &Key, sending: &Sending) -> ReceiverSta
             && Some(row.dot()) == start
             && (row.lineage, row.token) > sending.token
     };
-    reached!(SuccessorInDoubt, if !site.view.has(member) && site.quorum.is_leased() && !site.view.is_complete());
-    match record.peer_rows(site.registry).find(its).map(|row| row.state) {
+    reached!(SuccessorInDoubt, if !site.view.has(member) && site.quorum().is_leased() && !site.view.is_complete());
+    match record.peer_rows(&site.registry).find(its).map(|row| row.state) {
         _ if sending.served == Some(true) => ReceiverStatus::Served,
         Some(RowState::Running | RowState::Kept) => ReceiverStatus::Served,
         Some(RowState::Starting | RowState::Standby) => ReceiverStatus::Pending,
@@ -57,22 +57,22 @@ fn receiver_status(site: &Site<'_>, key: &Key, sending: &Sending) -> ReceiverSta
         Some(RowState::Stopping) => ReceiverStatus::Gone,
         // With leases, the lost member's instance is known to have ended only once all members confirm the new
         // view.
-        None if !site.view.has(member) && site.quorum.is_leased() && !site.view.is_complete() => {
+        None if !site.view.has(member) && site.quorum().is_leased() && !site.view.is_complete() => {
             ReceiverStatus::Pending
         }
         None if !site.view.has(member) => ReceiverStatus::Gone,
         // The receiver's node has not yet reported all its instances for the current view.
         None if !has_marked_view(site, &member.node) => ReceiverStatus::Pending,
         None if sending.served == Some(false) => ReceiverStatus::Gone,
-        None if sending.committed && record.peer_rows(site.registry).any(after) => ReceiverStatus::Replaced,
+        None if sending.committed && record.peer_rows(&site.registry).any(after) => ReceiverStatus::Replaced,
         None => ReceiverStatus::Gone,
     }
 }
 
 /// Whether a member has sent its mark of the current view. A member sends the mark after the records of all its
 /// instances, so this node then has them all.
-fn has_marked_view(site: &Site<'_>, node: &NodeId) -> bool {
-    site.peers.get(node).is_some_and(|peer| peer.mark_of(site.view).is_some())
+fn has_marked_view(site: &Site, node: &NodeId) -> bool {
+    site.peers.get(node).is_some_and(|peer| peer.mark_of(&site.view).is_some())
 }
 
 /// Whether a standby's fencing token is too old for it to succeed a copy, as when that copy has resumed since.
@@ -80,7 +80,7 @@ pub(super) fn has_stale_token(standby: &Row, copy: &Row) -> bool {
     standby.lineage == copy.lineage && standby.token <= copy.token
 }
 
-fn report_failed(step: &mut Step<'_>, site: &Site<'_>, key: &Key, reason: &'static str) {
+fn report_failed(step: &mut Step<'_>, site: &Site, key: &Key, reason: &'static str) {
     if let Some(node) = site.successor(key) {
         let (id, reason) = (key.id.clone(), SmolStr::new_static(reason));
         step.failed_handovers.push((key.clone(), node.clone(), reason.clone()));
@@ -93,7 +93,7 @@ impl Migrations {
     pub(crate) fn advance(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         work: &mut Work,
         key: &Key,
         mine: &Row,
@@ -117,15 +117,7 @@ impl Migrations {
 
     /// Asks a copy for its snapshot, and buffers its messages from now on. `yields` is true if the copy has lost a
     /// conflict with a duplicate, which is to merge its state.
-    fn freeze(
-        &mut self,
-        step: &mut Step<'_>,
-        site: &Site<'_>,
-        work: &mut Work,
-        key: &Key,
-        sequence: u64,
-        yields: bool,
-    ) {
+    fn freeze(&mut self, step: &mut Step<'_>, site: &Site, work: &mut Work, key: &Key, sequence: u64, yields: bool) {
         // A merge in progress would be missing from the snapshot, so the snapshot waits for it.
         let is_held = site.supervisor.is_backing_off(key) && !self.replacing_stale_standby.contains(&sequence);
         if is_held && !yields || self.taker(sequence).is_some() {
@@ -139,7 +131,7 @@ impl Migrations {
         if site.registry.peer_rows(key).any(merged) {
             return work.await_view(key);
         }
-        if !self.admit(site.config, if yields { MoveBudget::Yield } else { MoveBudget::Snapshot }, key) {
+        if !self.admit(site.config(), if yields { MoveBudget::Yield } else { MoveBudget::Snapshot }, key) {
             return;
         }
         self.replacing_stale_standby.remove(&sequence);
@@ -157,7 +149,7 @@ impl Migrations {
     fn eligible_standby(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         key: &Key,
         sequence: u64,
         named: (&NodeId, u64),
@@ -195,7 +187,7 @@ impl Migrations {
     pub(crate) fn snapshot_taken(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         key: &Key,
         sequence: u64,
         state: Result<Bytes, SmolStr>,
@@ -216,13 +208,13 @@ impl Migrations {
                     step.failed_handovers.push((key.clone(), node.clone(), why));
                     step.hook(HookEvent::MigrationDeferred { id, node, reason });
                 }
-                return self.abort_move(step.now, site.view, sequence);
+                return self.abort_move(step.now, &site.view, sequence);
             }
         }
         None
     }
 
-    pub(super) fn store_snapshot(&mut self, site: &Site<'_>, sequence: u64, state: Bytes) {
+    pub(super) fn store_snapshot(&mut self, site: &Site, sequence: u64, state: Bytes) {
         self.record_snapshot_size(state.len());
         let me = site.process_of(&site.me.node);
         let includes = self.included_states.get(&sequence).cloned().unwrap_or_default();
@@ -231,14 +223,14 @@ impl Migrations {
         source.identity = StateIdentity::of(&(me, sequence), source.checksum, includes);
     }
 
-    fn has_state(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, sequence: u64, state: Bytes) {
+    fn has_state(&mut self, step: &mut Step<'_>, site: &Site, key: &Key, sequence: u64, state: Bytes) {
         invariant!(self.taker(sequence).is_none(), "[merge-first] a snapshot is taken during a merge");
         self.store_snapshot(site, sequence, state);
         let until = site.move_settings(key).commit_timeout.map(|limit| step.now + limit);
         let Some(source) = self.source_mut(sequence) else { return };
         (source.stage, source.until) = (Stage::Frozen, until);
-        if sabotaged!(site.config, SnapshotBeforeFreeze) {
-            emit_serve(step, site.registry, key);
+        if sabotaged!(site.config(), SnapshotBeforeFreeze) {
+            emit_serve(step, &site.registry, key);
         }
         step.queue_reconcile(key);
     }
@@ -247,7 +239,7 @@ impl Migrations {
     pub(crate) fn advance_source(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         work: &mut Work,
         key: &Key,
         sequence: u64,
@@ -273,7 +265,7 @@ impl Migrations {
                 source.has_lost_conflict &= stage == Stage::Kept;
                 match self.eligible_standby(step, site, key, sequence, (&node, to)) {
                     Ok(to) => self.send_state(step, site, sequence, to, StateUse::Handover),
-                    Err(_) if stage == Stage::Frozen => return self.abort_move(step.now, site.view, sequence),
+                    Err(_) if stage == Stage::Frozen => return self.abort_move(step.now, &site.view, sequence),
                     Err(next) => return next,
                 }
             }
@@ -305,7 +297,7 @@ impl Migrations {
     fn advance_sending(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         work: &mut Work,
         key: &Key,
         sequence: u64,
@@ -336,12 +328,12 @@ impl Migrations {
             ReceiverStatus::Served | ReceiverStatus::Gone
                 if frozen && !sending.committed && site.serves_elsewhere(key) =>
             {
-                self.abort_sending(step, site.config, sequence);
+                self.abort_sending(step, site.config(), sequence);
                 step.queue_reconcile(key);
             }
             ReceiverStatus::Served | ReceiverStatus::Gone if frozen && !sending.committed => {
                 return if backs_off {
-                    self.abort_move(step.now, site.view, sequence)
+                    self.abort_move(step.now, &site.view, sequence)
                 } else {
                     Some(HandoverAction::Thaw)
                 };
@@ -361,7 +353,7 @@ impl Migrations {
 
     /// Records that the receiver serves, since its registry row may change again before this node next checks the
     /// child.
-    pub(crate) fn receiver_serves(&mut self, site: &Site<'_>, key: &Key, row: &Row) {
+    pub(crate) fn receiver_serves(&mut self, site: &Site, key: &Key, row: &Row) {
         if self.is_empty() {
             return;
         }
@@ -417,12 +409,12 @@ impl Migrations {
     pub(crate) fn unfreeze(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         key: &Key,
         sequence: u64,
     ) -> VecDeque<QueuedMessage> {
-        self.abort_sending(step, site.config, sequence);
-        emit_serve(step, site.registry, key);
+        self.abort_sending(step, site.config(), sequence);
+        emit_serve(step, &site.registry, key);
         self.end_source(sequence).map(|mut source| source.take_buffer(true)).unwrap_or_default()
     }
 
@@ -443,12 +435,7 @@ impl Migrations {
     }
 
     /// Handles the deadline of a migrating copy or kept state: its stage has timed out, or a retransmission is due.
-    pub(crate) fn expire_source(
-        &mut self,
-        step: &mut Step<'_>,
-        site: &Site<'_>,
-        sequence: u64,
-    ) -> Option<HandoverAction> {
+    pub(crate) fn expire_source(&mut self, step: &mut Step<'_>, site: &Site, sequence: u64) -> Option<HandoverAction> {
         let now = step.now;
         let source = self.source_mut(sequence)?;
         let (key, stage, committed) = (source.key.clone(), source.stage, source.is_committed());
@@ -461,14 +448,14 @@ impl Migrations {
             // Ignore the timeout: after a loss of quorum, a state does not expire until it is proven to be the newest.
             return None;
         }
-        if stage == Stage::Frozen && sabotaged!(site.config, EndOnUnknownOutcome) {
+        if stage == Stage::Frozen && sabotaged!(site.config(), EndOnUnknownOutcome) {
             return Some(HandoverAction::Stop(StopReason::Moved));
         }
         let source = self.source_mut(sequence)?;
         match stage {
             Stage::Freezing => {
                 report_failed(step, site, &key, "it did not give its state in time");
-                self.abort_move(step.now, site.view, sequence)
+                self.abort_move(step.now, &site.view, sequence)
             }
             Stage::Frozen if committed => {
                 reached!(CommitUnanswered);
@@ -478,11 +465,11 @@ impl Migrations {
             }
             Stage::Frozen => {
                 report_failed(step, site, &key, "its successor was not ready in time");
-                self.abort_move(step.now, site.view, sequence)
+                self.abort_move(step.now, &site.view, sequence)
             }
             // The snapshot may only be waiting in the driver's backlog, so it counts until the instance has ended.
             Stage::Saving => {
-                stop_after_snapshot(step, site.config, source, sequence);
+                stop_after_snapshot(step, site.config(), source, sequence);
                 None
             }
             Stage::Ending => None,
@@ -499,8 +486,8 @@ impl Migrations {
 
     /// The extended deadline of a kept state that no copy could take yet: its next owner is still busy with other
     /// children, or the view is waiting for old leases to expire (the fence).
-    fn extended_deadline(&self, now: Time, site: &Site<'_>, key: &Key, sequence: u64) -> Option<Time> {
-        if self.is_queued(key) || site.quorum.is_leased() && !site.view.is_complete() {
+    fn extended_deadline(&self, now: Time, site: &Site, key: &Key, sequence: u64) -> Option<Time> {
+        if self.is_queued(key) || site.quorum().is_leased() && !site.view.is_complete() {
             return Some(now + site.move_settings(key).state_ttl);
         }
         self.source(sequence).filter(|source| !source.has_successor_started)?;

@@ -3,12 +3,12 @@
 use smol_str::SmolStr;
 
 use crate::config::{HubConfig, Partition};
-use crate::coordinator::{Step, truncate_error};
 use crate::hook::HookEvent;
 use crate::migration::{HandoverAction, Header, InstanceRef, Migrations, RESEND_INTERVAL, Sending, Stage};
 use crate::protocol::{HandoverStep, HubMessage, StateUse};
 use crate::registry::{Key, Record, Row};
 use crate::site::Site;
+use crate::step::{Step, truncate_error};
 
 pub(super) fn send_step(
     step: &mut Step<'_>,
@@ -23,15 +23,15 @@ pub(super) fn send_step(
 }
 
 /// Whether this hub merges the states of duplicate copies, and protocol `version` identifies each state by an id.
-pub(super) fn merges_by_id(site: &Site<'_>, version: u16) -> bool {
-    site.config.partition == Partition::Divergence && version.min(site.max_protocol) >= 4
+pub(super) fn merges_by_id(site: &Site, version: u16) -> bool {
+    site.config().partition == Partition::Divergence && version.min(site.max_protocol) >= 4
 }
 
 impl Migrations {
     pub(super) fn send_state(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         sequence: u64,
         to: InstanceRef,
         why: StateUse,
@@ -58,7 +58,7 @@ impl Migrations {
         self.send_chunks(step, site, sequence, false);
     }
 
-    pub(super) fn send_chunks(&mut self, step: &mut Step<'_>, site: &Site<'_>, sequence: u64, again: bool) {
+    pub(super) fn send_chunks(&mut self, step: &mut Step<'_>, site: &Site, sequence: u64, again: bool) {
         let now = step.now;
         let wait = self.source(sequence).filter(|_| again).map(|source| {
             let kept_for = site.move_settings(&source.key).state_ttl;
@@ -77,7 +77,7 @@ impl Migrations {
         if let Some(lag) = lag.filter(|lag| *lag > RESEND_INTERVAL && !parts.is_empty()) {
             sending.resend_at = sending.resend_at.max(now + lag.min(site.move_settings(&key).state_ttl / 4));
         }
-        if again && sabotaged!(site.config, SayOnce) {
+        if again && sabotaged!(site.config(), SayOnce) {
             return;
         }
         for part in parts {
@@ -97,7 +97,7 @@ impl Migrations {
     pub(super) fn chunks_acknowledged(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         sequence: u64,
         upto: u64,
         granted: u64,
@@ -114,7 +114,7 @@ impl Migrations {
     pub(super) fn receiver_answered(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         sequence: u64,
         result: Result<(), SmolStr>,
     ) -> Option<HandoverAction> {
@@ -144,7 +144,7 @@ impl Migrations {
                 }
                 step.hook(HookEvent::MigrationFailed { id, node, reason: truncate_error(reason) });
                 match self.source_mut(sequence) {
-                    Some(source) if source.stage == Stage::Frozen => self.abort_move(step.now, site.view, sequence),
+                    Some(source) if source.stage == Stage::Frozen => self.abort_move(step.now, &site.view, sequence),
                     // Keep the state: the child's new owner starts another copy, which may accept it. If the state
                     // expires first, a copy starts without it.
                     Some(source) if handover => {

@@ -5,12 +5,12 @@ use alloc::vec::Vec;
 
 use super::END_REASONS_PROTOCOL;
 use crate::config::limits;
-use crate::coordinator::Step;
 use crate::driver::{ExitReason, StopReason};
 use crate::id::{Boot, ChildId, NodeId};
 use crate::monitor::EndReason;
 use crate::protocol::HubMessage;
 use crate::site::Site;
+use crate::step::Step;
 use crate::supervision::{Supervisor, describe_exit};
 use crate::time::Time;
 
@@ -63,15 +63,15 @@ impl EndReasons {
 
     /// Records an idle removal, and warns if a lost member may serve another copy. To refuse the removal would let idle
     /// children pile up after each crash of a node that never returns.
-    pub(crate) fn note_idle(&mut self, site: &Site<'_>, child: &ChildId, sequence: u64) {
+    pub(crate) fn note_idle(&mut self, site: &Site, child: &ChildId, sequence: u64) {
         self.idle.insert(sequence);
         if !self.has_warned
-            && !site.quorum.is_leased()
-            && let Some(lost) = site.quorum.lost_members().pop()
+            && !site.quorum().is_leased()
+            && let Some(lost) = site.quorum().lost_members().pop()
         {
             self.has_warned = true;
             tracing::warn!(
-                hub = %site.config.id, child = %child, lost = %lost.node,
+                hub = %site.config().id, child = %child, lost = %lost.node,
                 "idle children are removed while a member is lost, so busy copies behind a partition will stop when \
                  the sides meet: give the hub a majority quorum, or forget the member if it is gone for good"
             );
@@ -103,12 +103,12 @@ impl EndReasons {
     }
 
     /// Handles a [`HubMessage::Watch`].
-    pub(crate) fn watch_arrived(&mut self, site: &Site<'_>, from: &NodeId, boot: Boot, sequences: &[u64]) {
-        for &sequence in sequences.iter().filter(|_| boot == site.presence.pid_boot()) {
-            match self.reason(site.supervisor, sequence) {
+    pub(crate) fn watch_arrived(&mut self, site: &Site, from: &NodeId, boot: Boot, sequences: &[u64]) {
+        for &sequence in sequences.iter().filter(|_| boot == site.presence().pid_boot()) {
+            match self.reason(&site.supervisor, sequence) {
                 None => {
                     let watchers = self.watchers.entry(sequence).or_default();
-                    watchers.retain(|node| node != from && site.topology.peers.get(node).is_some());
+                    watchers.retain(|node| node != from && site.peers.get(node).is_some());
                     watchers.push(from.clone());
                 }
                 Some(_) if self.unsent.len() >= MAX_UNSENT_REASONS => {}
@@ -118,8 +118,8 @@ impl EndReasons {
     }
 
     /// Sends up to `most` reasons. A member that misses a reason asks again.
-    pub(crate) fn send(&mut self, step: &mut Step<'_>, site: &Site<'_>, most: usize) {
-        let (topology, boot) = (&site.topology, site.presence.pid_boot());
+    pub(crate) fn send(&mut self, step: &mut Step<'_>, site: &Site, most: usize) {
+        let (topology, boot) = (site, site.presence().pid_boot());
         let due: Vec<_> = core::iter::from_fn(|| self.unsent.pop_first()).take(most).collect();
         for part in due.chunk_by(|(a, _), (b, _)| a.0 == b.0).flat_map(|of_node| of_node.chunks(limits::FEW)) {
             let ((node, _), _) = &part[0];

@@ -12,7 +12,6 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::config::limits;
-use crate::coordinator::Step;
 use crate::driver::{Effect, Reply};
 use crate::id::{Boot, ChildId, Member, Pid, RequestId};
 use crate::monitor::{EndReason, MonitorError};
@@ -20,6 +19,7 @@ use crate::protocol::{HubMessage, RowState};
 use crate::registry::{Key, Record, Registry, Row};
 use crate::site::Site;
 use crate::small_map::SmallMap;
+use crate::step::Step;
 use crate::time::Time;
 pub(crate) use ends::EndReasons;
 
@@ -60,13 +60,13 @@ fn is_listed(registry: &Registry, key: &Key, pid: &Pid) -> bool {
 }
 
 impl Watched {
-    fn next_action<'a>(&self, site: &Site<'a>, ends: &EndReasons, pid: &Pid) -> WatchAction<'a> {
-        let (topology, is_listed) = (&site.topology, is_listed(site.registry, &self.key, pid));
+    fn next_action<'a>(&self, site: &'a Site, ends: &EndReasons, pid: &Pid) -> WatchAction<'a> {
+        let (topology, is_listed) = (site, is_listed(&site.registry, &self.key, pid));
         if let Some(reason) = &self.reason {
             return if is_listed { WatchAction::Wait } else { WatchAction::Report(reason.clone()) };
         }
-        if pid.node == topology.me.node && pid.boot == site.presence.pid_boot() {
-            return ends.reason(site.supervisor, pid.sequence).map_or(WatchAction::Wait, WatchAction::Report);
+        if pid.node == topology.me.node && pid.boot == site.presence().pid_boot() {
+            return ends.reason(&site.supervisor, pid.sequence).map_or(WatchAction::Wait, WatchAction::Report);
         }
         let is_in_view = is_listed || site.registry.shown().any(|it| it.node == pid.node && it.boot == pid.boot);
         match topology
@@ -126,9 +126,9 @@ impl Monitors {
     }
 
     /// Reviews a bounded number of the instances that are due.
-    pub(crate) fn review(&mut self, step: &mut Step<'_>, site: &Site<'_>, ends: &EndReasons) {
+    pub(crate) fn review(&mut self, step: &mut Step<'_>, site: &Site, ends: &EndReasons) {
         let mut questions: SmallMap<(&Member, Boot), Vec<u64>> = SmallMap::new();
-        for _ in 0..site.config.rechecks_per_step() {
+        for _ in 0..site.config().rechecks_per_step() {
             let Some(due) = self.due.first().filter(|(at, _)| *at <= step.now).cloned() else { break };
             let pid = &due.1;
             let Some(watched) = self.watched.get_mut(pid) else { break };

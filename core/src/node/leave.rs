@@ -28,7 +28,7 @@ impl Node {
         if self.leaving.is_none() && self.hubs.values().any(Hub::would_lose_registry) {
             // A restarted member may be running although it has not found this node yet.
             self.leave_delayed_until = Some(self.now + MAX_LEAVE_DELAY);
-            self.membership.dial_absent(self.now);
+            self.detector.dial_absent(self.now);
         }
         // Leave most of the time to the children.
         self.leave_delayed_until = self.leave_delayed_until.min(Some(self.now + deadline.since(self.now) / 3));
@@ -43,7 +43,7 @@ impl Node {
     /// Once that member has said hello, the hub itself waits for it.
     fn begin_leaves(&mut self, effects: &mut Effects) {
         let until = self.leave_delayed_until.take().filter(|until| *until > self.now);
-        let dials = self.membership.is_dialling_absent();
+        let dials = self.detector.is_dialling_absent();
         for hub in self.hubs.values_mut().filter(|hub| !hub.presence().is_leaving(hub.phase())) {
             if until.is_some() && hub.would_lose_registry() && (dials || hub.awaits_former_member()) {
                 self.leave_delayed_until = until;
@@ -150,7 +150,7 @@ impl Node {
                     has_closed = true;
                 }
                 let begin = effects.len();
-                self.with_membership(effects, |membership, now, facts| membership.leave(now, facts));
+                self.with_detector(effects, |detector, now, facts| detector.leave(now, facts));
                 let sends = effects.iter_mut_from(begin).filter_map(|effect| match effect {
                     Effect::Send { lane, .. } if has_closed => Some(lane),
                     _ => None,

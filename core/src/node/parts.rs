@@ -26,7 +26,7 @@ impl Node {
         let mut whole = self.partial_messages.remove(&from).filter(|_| offset > 0).unwrap_or_default();
         // If an earlier part is missing or the link is gone, drop the message. It is then lost like any other message
         // that a link drops.
-        if u32::try_from(whole.len()) != Ok(offset) || !self.membership.has_link(&from) {
+        if u32::try_from(whole.len()) != Ok(offset) || !self.detector.has_link(&from) {
             return;
         }
         if whole.len() + bytes.len() > limits::FRAME {

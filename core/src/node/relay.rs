@@ -19,7 +19,7 @@ impl Node {
         if matches!(body, HubMessage::CallReply { .. }) && sabotaged!(self, KeepAnswers) {
             return;
         }
-        let (to, message) = match self.membership.route(&to) {
+        let (to, message) = match self.detector.route(&to) {
             Route::Direct => (to, Message::Relayed { origin: from, hub, body }),
             Route::Via(_) | Route::Nowhere => (from, Message::RelayFailed { to }),
         };
@@ -37,10 +37,10 @@ impl Node {
                 // The hub repeats its hello when the link opens. A hub that knows only joiners cannot wait that long:
                 // its search would end, and the hub would found a second cluster.
                 let waits = matches!(body, HubMessage::Hello(hello) if hello.answer)
-                    && self.membership.expects_link(to)
+                    && self.detector.expects_link(to)
                     && !self.hubs.get(hub).is_some_and(|hub| hub.peers().is_hello_urgent(to, self.now));
                 if !waits
-                    && let Route::Via(relay) = self.membership.route_among(to, |relay| speaks(relay) >= body.since())
+                    && let Route::Via(relay) = self.detector.route_among(to, |relay| speaks(relay) >= body.since())
                 {
                     let target = mem::replace(to, relay);
                     if let Message::Hub { hub, body } = mem::replace(message, Message::Keepalive) {
@@ -49,7 +49,7 @@ impl Node {
                 }
             }
             if message.is_for_hubs() {
-                self.membership.frame_sent(self.now, to);
+                self.detector.frame_sent(self.now, to);
             }
         }
     }

@@ -11,9 +11,9 @@ use crate::protocol::Phase;
 impl Node {
     /// Precedes every step, because the step in which a hub loses its last peer may also found the cluster.
     pub(super) fn feed_search(&mut self, input: &Input) {
-        let (now, membership) = (self.now, &self.membership);
+        let (now, detector) = (self.now, &self.detector);
         let is_up =
-            |addr: &Addr| membership.members().iter().any(|info| info.addr == *addr && info.state == MemberState::Up);
+            |addr: &Addr| detector.members().iter().any(|info| info.addr == *addr && info.state == MemberState::Up);
         match input {
             Input::Search(event) => {
                 self.leads.report(now, event);
@@ -50,18 +50,18 @@ impl Node {
                 let members = hub.peers().accepted().filter(|peer| peer.has_declared_set());
                 members.for_each(|peer| contacts.record_registry(now, peer.member.clone(), &hub.config().id));
             }
-            contacts.observe(now, input, || self.membership.members());
+            contacts.observe(now, input, || self.detector.members());
         }
         if !contacts.is_due(now) {
             return;
         }
         contacts.keep_hubs(|id| searching().any(|hub| hub.config().id == *id));
-        let members = self.membership.members();
+        let members = self.detector.members();
         let mut reason = contacts.search_reason(now, &members).filter(|_| serves_alone);
         // Once the node has found its cluster, a stale address to join holds up none of its other hubs.
         if self.hubs.values().all(|hub| hub.phase() == Phase::Joining) {
             // One address whose handshakes keep breaking must not hold up the joiners that make a quorum anyway.
-            let has_peer = members.iter().any(|it| it.member != *self.membership.me() && it.state == MemberState::Up);
+            let has_peer = members.iter().any(|it| it.member != *self.detector.me() && it.state == MemberState::Up);
             let lead = if serves_alone || !has_peer {
                 self.leads.search_reason(now)
             } else {
@@ -84,7 +84,7 @@ impl Node {
         match event {
             SearchEvent::Unfinished => self.extend_search(),
             SearchEvent::NameTaken { holder, addr, by } => {
-                let is_accepted = self.membership.linked_members().next().is_some();
+                let is_accepted = self.detector.linked_members().next().is_some();
                 if !(is_accepted && NameConflict::keeps_name(self.member(), &holder, &by)) {
                     self.name_conflict.reject(self.now, addr);
                     self.extend_search();

@@ -22,8 +22,8 @@ impl Node {
     #[doc(hidden)]
     #[must_use]
     pub fn lend<T>(&mut self, shortcut: &mut Shortcut<T>) -> bool {
-        self.membership.has_link(shortcut.peer())
-            && !self.membership.is_checking_boot()
+        self.detector.has_link(shortcut.peer())
+            && !self.detector.is_checking_boot()
             && self.hubs.get_mut(shortcut.hub()).is_some_and(|hub| hub.lend(shortcut))
     }
 
@@ -38,7 +38,7 @@ impl Node {
         request: impl FnMut(T) -> RequestId,
     ) -> Vec<(T, Reply)> {
         if shortcut.sent() > 0 {
-            self.membership.frame_sent(now, shortcut.peer());
+            self.detector.frame_sent(now, shortcut.peer());
         }
         if let Some(hub) = self.hubs.get_mut(shortcut.hub()) {
             hub.recall(now, shortcut, request);

@@ -23,7 +23,7 @@ impl Presence {
     /// Merges another member's list of node incarnations. The list cannot retire a member that this node sees as up:
     /// only the membership protocol decides that. Nor can it change the boot that an accepted member uses in its start
     /// ids, unless that member sent the list.
-    pub(crate) fn merge_incarnations(&mut self, topology: &Topology<'_>, from: &NodeId, received: &[WireLife]) {
+    pub(crate) fn merge_incarnations(&mut self, topology: &Topology, from: &NodeId, received: &[WireLife]) {
         for WireLife { member: Member { node, boot }, mints, forgotten } in received {
             if *node == topology.me.node || (*boot).max(*mints) > Boot::MAX {
                 continue;

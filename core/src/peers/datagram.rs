@@ -4,15 +4,15 @@
 use bytes::Bytes;
 
 use crate::config::limits;
-use crate::coordinator::Step;
 use crate::id::NodeId;
 use crate::peers::Topology;
 use crate::protocol::HubMessage;
+use crate::step::Step;
 
 /// The first protocol version that has datagrams.
 const MIN_PROTOCOL: u16 = 4;
 
-impl<'a> Topology<'a> {
+impl Topology {
     pub(crate) fn send_datagram(&self, step: &mut Step<'_>, to: &NodeId, payload: Bytes) {
         if let Some(peer) = self.peers.get(to)
             && peer.protocol.min(self.max_protocol) >= MIN_PROTOCOL

@@ -11,7 +11,6 @@ use core::fmt;
 use core::time::Duration;
 
 use crate::config::HubConfig;
-use crate::coordinator::Step;
 use crate::id::{HubId, Member, NodeId};
 use crate::peers::flapping::BackOff;
 use crate::peers::peer::Peer;
@@ -21,6 +20,7 @@ use crate::protocol::{HubMessage, Phase};
 use crate::quorum::Quorum;
 use crate::quorum::margin::format_names;
 use crate::small_map::SmallMap;
+use crate::step::Step;
 use crate::time::Time;
 
 /// How often a node that waits to leave announces that again, since messages may be lost and members may join.
@@ -107,7 +107,7 @@ impl Presence {
     pub(crate) fn wish_to_leave(
         &mut self,
         step: &mut Step<'_>,
-        topology: &Topology<'_>,
+        topology: &Topology,
         quorum: &Quorum,
         ticket: Option<u64>,
     ) {
@@ -118,20 +118,20 @@ impl Presence {
         self.announce_departure(step, topology);
     }
 
-    pub(crate) fn repeat_leave_intent(&mut self, step: &mut Step<'_>, topology: &Topology<'_>) {
+    pub(crate) fn repeat_leave_intent(&mut self, step: &mut Step<'_>, topology: &Topology) {
         let Some(intent) = &mut self.departure.intent else { return };
         (intent.ask_at, intent.is_repeated) = (step.now + ANNOUNCE_INTERVAL, true);
         intent.answers.retain(|member, _| topology.peers.of(member).is_some());
         self.announce_departure(step, topology);
     }
 
-    fn announce_departure(&self, step: &mut Step<'_>, topology: &Topology<'_>) {
+    fn announce_departure(&self, step: &mut Step<'_>, topology: &Topology) {
         for peer in topology.peers.accepted() {
             self.send_departure(step, topology, &peer.member, self.departure.intent.is_some());
         }
     }
 
-    fn send_departure(&self, step: &mut Step<'_>, topology: &Topology<'_>, to: &Member, answer: bool) {
+    fn send_departure(&self, step: &mut Step<'_>, topology: &Topology, to: &Member, answer: bool) {
         let Departure { clock, intent } = &self.departure;
         let ticket =
             if self.is_leaving(topology.phase) { Some(0) } else { intent.as_ref().map(|intent| intent.ticket) };
@@ -143,7 +143,7 @@ impl Presence {
     pub(crate) fn receive_departure(
         &mut self,
         step: &mut Step<'_>,
-        topology: &Topology<'_>,
+        topology: &Topology,
         from: &Member,
         (ticket, clock): (Option<u64>, u64),
         answer: bool,
@@ -176,7 +176,7 @@ impl Presence {
     pub(crate) fn needed_for_quorum(
         &self,
         config: &HubConfig,
-        topology: &Topology<'_>,
+        topology: &Topology,
         quorum: &Quorum,
     ) -> Option<NeededForQuorum> {
         self.leave_blocker(
@@ -191,11 +191,12 @@ impl Presence {
     pub(crate) fn leave_blocker(
         &self,
         config: &HubConfig,
-        topology: &Topology<'_>,
+        topology: &Topology,
         quorum: &Quorum,
         needs_answers: bool,
     ) -> Option<NeededForQuorum> {
-        if topology.phase != Phase::Ready || self.is_leaving(topology.phase) || self.all_wish_to_leave(topology.peers) {
+        if topology.phase != Phase::Ready || self.is_leaving(topology.phase) || self.all_wish_to_leave(&topology.peers)
+        {
             return None;
         }
         let margin = quorum.margin(topology)?;

@@ -7,13 +7,13 @@
 use core::time::Duration;
 
 use crate::config::limits;
-use crate::coordinator::Step;
 use crate::id::{Boot, Member, NodeId};
 use crate::peers::peer::Peer;
 use crate::peers::{Peers, Presence, Topology};
 use crate::protocol::{HubMessage, Phase};
 use crate::quorum::Quorum;
 use crate::small_map::SmallMap;
+use crate::step::Step;
 use crate::time::{Time, earlier};
 
 /// The longest back-off, in fences.
@@ -98,7 +98,7 @@ impl Presence {
     }
 
     /// Asks a joining peer to back off, if it has crashed repeatedly and the hub serves without it.
-    pub(crate) fn ask_to_back_off(&self, step: &mut Step<'_>, topology: &Topology<'_>, quorum: &Quorum, to: &Member) {
+    pub(crate) fn ask_to_back_off(&self, step: &mut Step<'_>, topology: &Topology, quorum: &Quorum, to: &Member) {
         let Some(peer) = topology.peers.of(to).filter(|peer| peer.phase() == Some(Phase::Joining)) else { return };
         let until = peer.since + quorum.fence() * self.crashes.back_off(&to.node, peer.pid_boot, peer.since);
         let request = HubMessage::BackOff { span: until.since(step.now) };

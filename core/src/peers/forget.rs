@@ -4,7 +4,6 @@
 use alloc::vec::Vec;
 use core::fmt;
 
-use crate::coordinator::Step;
 use crate::hook::HookEvent;
 use crate::id::{Boot, Member, NodeId};
 use crate::peers::incarnations::Incarnation;
@@ -14,6 +13,7 @@ use crate::protocol::{Phase, WireLife};
 use crate::quorum::Quorum;
 use crate::registry::{MAX_ORIGINS, Registry};
 use crate::steering::SteerError;
+use crate::step::Step;
 
 /// With this many nodes that are neither up nor forgotten, a hub gets a `Crowded` warning: its operator probably never
 /// runs `forget` for nodes that are gone.
@@ -53,7 +53,7 @@ impl Presence {
     }
 
     /// Records an operator's declaration that the last incarnation of `node` will never return.
-    pub(crate) fn forget_name(&mut self, topology: &Topology<'_>, node: &NodeId) -> Result<(), SteerError> {
+    pub(crate) fn forget_name(&mut self, topology: &Topology, node: &NodeId) -> Result<(), SteerError> {
         if *node == topology.me.node || topology.peers.contains_key(node) {
             return Err(SteerError::StillHere(node.clone()));
         }
@@ -71,7 +71,7 @@ impl Presence {
     pub(crate) fn handle_rejection(
         &mut self,
         step: &mut Step<'_>,
-        topology: &Topology<'_>,
+        topology: &Topology,
         from: &NodeId,
         known: &WireLife,
     ) -> bool {
@@ -107,7 +107,7 @@ impl Presence {
     }
 
     /// See [`Hub::crowded`](crate::Hub::crowded).
-    pub(crate) fn crowded(&self, topology: &Topology<'_>, registry: &Registry) -> Option<Crowded> {
+    pub(crate) fn crowded(&self, topology: &Topology, registry: &Registry) -> Option<Crowded> {
         let (known, incarnations) = (self.incarnations(), registry.lives());
         let is_absent = |node: &&NodeId| **node != topology.me.node && !topology.peers.contains_key(*node);
         let absent: Vec<NodeId> = known.names().filter(is_absent).cloned().collect();

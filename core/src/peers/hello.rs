@@ -1,11 +1,11 @@
 //! Hello messages, with which two members check that their hubs are compatible, and exchange their positions in each
 //! other's streams of changes.
 
-use crate::coordinator::Delivery;
 use crate::peers::Presence;
 use crate::peers::incarnations::Incarnation;
 use crate::peers::peer::Peer;
 use crate::protocol::{Hello, Phase};
+use crate::step::Delivery;
 use crate::supervision::Supervisor;
 use crate::wire::version::OLDEST;
 

@@ -6,11 +6,11 @@ use super::peer::Peer;
 use super::readiness::{NotReady, WasReady};
 use super::{Peers, Presence, SEARCH_TIMEOUT, Topology};
 use crate::config::{HubConfig, Migration};
-use crate::coordinator::Step;
 use crate::id::NodeId;
 use crate::protocol::{Phase, Standing};
 use crate::quorum::Quorum;
 use crate::registry::Registry;
+use crate::step::Step;
 use crate::sync::outbox::Outbox;
 use crate::time::Time;
 
@@ -29,17 +29,17 @@ impl Presence {
         &mut self,
         now: Time,
         config: &HubConfig,
-        topology: &Topology<'_>,
+        topology: &Topology,
         quorum: &Quorum,
         outbox: &mut Outbox,
     ) -> bool {
-        if self.back_off.must_wait(now, topology.peers, quorum) || quorum.standing() != Standing::Counted {
+        if self.back_off.must_wait(now, &topology.peers, quorum) || quorum.standing() != Standing::Counted {
             return false;
         }
         let accepted = || topology.peers.accepted();
         let knowing = accepted().any(Peer::has_declared_set);
         let waited = self.searches_until.is_none_or(|until| until <= now)
-            && self.obstacle(config, topology.peers, quorum).is_none();
+            && self.obstacle(config, &topology.peers, quorum).is_none();
         let informed = if knowing {
             accepted().any(|peer| peer.is_compared && peer.has_declared_set())
         } else {
@@ -73,7 +73,7 @@ impl Presence {
 
     /// Whether this node has compared its restored registry with every node that any of the saved states mentions. If
     /// so, no newer saved state can appear, and the grace period after the restore would serve no purpose.
-    fn are_all_back(&self, topology: &Topology<'_>) -> bool {
+    fn are_all_back(&self, topology: &Topology) -> bool {
         let is_back = |node: &NodeId| {
             *node == topology.me.node
                 || topology.peers.get(node).is_some_and(|peer| peer.is_accepted() && peer.is_compared)
@@ -113,11 +113,11 @@ impl Presence {
         &mut self,
         now: Time,
         config: &HubConfig,
-        topology: &Topology<'_>,
+        topology: &Topology,
         quorum: &Quorum,
         obstacle: Option<NotReady>,
     ) {
-        if obstacle.is_none() && self.obstacle(config, topology.peers, quorum).is_some() {
+        if obstacle.is_none() && self.obstacle(config, &topology.peers, quorum).is_some() {
             self.extend_search(now, topology.phase);
         }
         self.obstacle = obstacle;
@@ -148,7 +148,7 @@ impl Presence {
         &mut self,
         step: &Step<'_>,
         config: &HubConfig,
-        topology: &Topology<'_>,
+        topology: &Topology,
         registry: &Registry,
     ) -> bool {
         self.grace_until = Some(step.now + config.recovery_grace);
@@ -165,7 +165,7 @@ impl Presence {
     }
 
     /// Records the time from which this node may have started children.
-    pub(crate) fn note_acting(&mut self, now: Time, config: &HubConfig, topology: &Topology<'_>) {
+    pub(crate) fn note_acting(&mut self, now: Time, config: &HubConfig, topology: &Topology) {
         let acts = topology.view.is_complete() || config.migration == Migration::Autonomous;
         if self.acts_since.is_none() && topology.phase != Phase::Joining && acts {
             self.acts_since = Some(now);

@@ -17,11 +17,11 @@ impl Presence {
     }
 
     /// Returns whether this node may begin to leave now.
-    pub(crate) fn begin_leave(&mut self, topology: &Topology<'_>, quorum: &Quorum, outbox: &Outbox) -> bool {
+    pub(crate) fn begin_leave(&mut self, topology: &Topology, quorum: &Quorum, outbox: &Outbox) -> bool {
         // Defer the leave while a joining node needs the list of children from this node. This node stays ready
         // meanwhile, and its children move like any others.
         self.leave_deferred =
-            topology.phase == Phase::Ready && self.is_needed_by_joiner(topology.peers, quorum, outbox);
+            topology.phase == Phase::Ready && self.is_needed_by_joiner(&topology.peers, quorum, outbox);
         if self.leave_deferred {
             reached!(LeaveDeferred);
             return false;
@@ -50,7 +50,7 @@ impl Presence {
     }
 
     /// Whether all other members of the view are leaving too. If so, no child can still start and then need a rollback.
-    pub(crate) fn all_view_peers_leave(&self, topology: &Topology<'_>) -> bool {
+    pub(crate) fn all_view_peers_leave(&self, topology: &Topology) -> bool {
         !self.lost_peer_while_leaving && topology.view_peers().all(|peer| peer.phase() == Some(Phase::Leaving))
     }
 

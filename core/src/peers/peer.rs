@@ -3,12 +3,12 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::coordinator::Step;
 use crate::hook::HookEvent;
 use crate::id::{Boot, Member};
 use crate::protocol::{Attributes, Mark, Phase};
 use crate::settings::Difference;
 use crate::settings::peer_settings::PeerSettings;
+use crate::step::Step;
 use crate::sync::Channel;
 use crate::sync::stream::{Inbound, Outbound};
 use crate::time::{Time, earlier};

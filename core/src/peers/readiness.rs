@@ -138,12 +138,7 @@ fn lacks_members(peers: &Peers, quorum: &Quorum) -> bool {
 
 impl Presence {
     /// See [`Hub::readiness`](crate::Hub::readiness).
-    pub(crate) fn readiness(
-        &self,
-        config: &HubConfig,
-        topology: &Topology<'_>,
-        quorum: &Quorum,
-    ) -> Result<(), NotReady> {
+    pub(crate) fn readiness(&self, config: &HubConfig, topology: &Topology, quorum: &Quorum) -> Result<(), NotReady> {
         if topology.phase == Phase::Leaving || self.leave_deferred || self.has_withdrawn {
             return Err(NotReady::Leaving);
         }
@@ -153,14 +148,14 @@ impl Presence {
         // Report a failure to find the cluster in preference to `Locked`, which would prompt the operator to start or
         // restart the next node.
         if let Some(obstacle) =
-            self.obstacle(config, topology.peers, quorum).filter(|_| topology.phase == Phase::Joining)
+            self.obstacle(config, &topology.peers, quorum).filter(|_| topology.phase == Phase::Joining)
         {
             return Err(obstacle);
         }
         if self.back_off.deadline().is_some() {
             return Err(NotReady::BackingOff);
         }
-        if quorum.is_locked() && (self.was_ready.0 || lacks_members(topology.peers, quorum)) {
+        if quorum.is_locked() && (self.was_ready.0 || lacks_members(&topology.peers, quorum)) {
             return Err(NotReady::Locked);
         }
         if self.was_ready.0 {
@@ -174,7 +169,7 @@ impl Presence {
     }
 
     /// Records whether this node has become ready.
-    pub(crate) fn note_readiness(&mut self, topology: &Topology<'_>, quorum: &Quorum) {
+    pub(crate) fn note_readiness(&mut self, topology: &Topology, quorum: &Quorum) {
         let serves = topology.phase == Phase::Ready && topology.view.is_complete() && !quorum.is_locked();
         // Once ready, this node stays ready: if a node with other settings comes later, that node is not ready.
         if serves && !self.was_ready.0 {

@@ -1,29 +1,29 @@
-//! This node among its peers, as the hub lends it to a part.
+//! This node among its peers.
 
 use alloc::collections::BTreeMap;
 
 use super::Peers;
 use super::peer::Peer;
-use crate::coordinator::Step;
 use crate::id::{Member, NodeId};
 use crate::protocol::{Attributes, HubMessage, Phase};
+use crate::step::Step;
 use crate::view::View;
 use crate::wire::version::OLDEST;
 
-/// This node, its peers and the installed view. Read-only.
-#[derive(Clone, Copy)]
-pub(crate) struct Topology<'a> {
-    pub(crate) me: &'a Member,
+/// This node, its peers and the installed view. Only the membership changes these.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Topology {
+    pub(crate) me: Member,
     pub(crate) phase: Phase,
-    pub(crate) attributes: &'a Attributes,
+    pub(crate) attributes: Attributes,
     pub(crate) max_protocol: u16,
-    pub(crate) peers: &'a Peers,
-    pub(crate) view: &'a View,
+    pub(crate) peers: Peers,
+    pub(crate) view: View,
 }
 
-impl<'a> Topology<'a> {
+impl Topology {
     /// The other members of the view, which excludes peers that were not admitted.
-    pub(crate) fn view_peers(&self) -> impl Iterator<Item = &'a Peer> {
+    pub(crate) fn view_peers(&self) -> impl Iterator<Item = &Peer> {
         self.peers.values().filter(|peer| peer.takes_part() && self.view.has(&peer.member))
     }
 

@@ -4,7 +4,6 @@
 use alloc::vec::Vec;
 
 use crate::config::{Distribution, LoadBalancer};
-use crate::coordinator::Step;
 use crate::driver::{Effect, LoadSample};
 use crate::hook::HookEvent;
 use crate::id::NodeId;
@@ -12,10 +11,11 @@ use crate::placement::Placement;
 use crate::protocol::HubMessage;
 use crate::registry::Key;
 use crate::site::Site;
+use crate::step::Step;
 
-impl<'a> Site<'a> {
+impl Site {
     pub(crate) fn balancer_options(&self) -> Option<LoadBalancer> {
-        match &self.config.distribution {
+        match &self.config().distribution {
             Distribution::CentralizedLoadBalancer(options) => Some(options.clone()),
             _ => None,
         }
@@ -38,7 +38,7 @@ impl<'a> Site<'a> {
 
 impl Placement {
     /// Asks the driver for this node's load, once per interval.
-    pub(crate) fn ask_for_load(&mut self, step: &mut Step<'_>, site: &Site<'_>) {
+    pub(crate) fn ask_for_load(&mut self, step: &mut Step<'_>, site: &Site) {
         let Some(at) = self.sample_load_at.filter(|at| *at <= step.now) else { return };
         if let Some(options) = site.balancer_options() {
             // After a long stall, skip the missed samples instead of catching up.
@@ -48,7 +48,7 @@ impl Placement {
     }
 
     /// Sends this node's load to all members, so that the next leader has it too.
-    pub(crate) fn broadcast_load(&mut self, step: &mut Step<'_>, site: &Site<'_>, sample: LoadSample) {
+    pub(crate) fn broadcast_load(&mut self, step: &mut Step<'_>, site: &Site, sample: LoadSample) {
         if site.balancer_options().is_none() {
             return;
         }
@@ -59,7 +59,7 @@ impl Placement {
     }
 
     /// Records a node's load sample. The leader also emits the updated scoreboard.
-    pub(crate) fn record_load(&mut self, step: &mut Step<'_>, site: &Site<'_>, node: &NodeId, sample: &LoadSample) {
+    pub(crate) fn record_load(&mut self, step: &mut Step<'_>, site: &Site, node: &NodeId, sample: &LoadSample) {
         let Some(options) = site.balancer_options() else { return };
         self.balancer.sample(node, sample, &options);
         if site.is_leader() {
@@ -73,7 +73,7 @@ impl Placement {
 
     /// Extends the child's list of owners to the wanted number of copies: first with nodes that already run it, then
     /// with nodes chosen by their load. `None` if no node could be added.
-    pub(super) fn balance(&mut self, site: &Site<'_>, key: &Key) -> Option<Vec<NodeId>> {
+    pub(super) fn balance(&mut self, site: &Site, key: &Key) -> Option<Vec<NodeId>> {
         let options = site.balancer_options().filter(|_| site.is_leader())?;
         let record = site.registry.record(key)?;
         let subject = record.placement_subject(key)?;
@@ -89,7 +89,7 @@ impl Placement {
         }
         let mut candidates = site.view.eligible_owners(&subject);
         // A leader without a quorum chooses no new node. It only assigns existing copies to the nodes where they run.
-        while nodes.len() < site.view.copies() && !site.quorum.is_locked() {
+        while nodes.len() < site.view.copies() && !site.quorum().is_locked() {
             candidates.retain(|candidate| !nodes.contains(candidate));
             let mut fit = candidates.clone();
             fit.retain(|node| self.unfit_on(site, node, key).is_none());

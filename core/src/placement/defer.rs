@@ -7,7 +7,6 @@ use core::time::Duration;
 use smol_str::SmolStr;
 
 use crate::config::{Migration, Model};
-use crate::coordinator::Step;
 use crate::driver::StopReason;
 use crate::hook::HookEvent;
 use crate::placement::Placement;
@@ -15,6 +14,7 @@ use crate::protocol::{Act, RowState};
 use crate::registry::Key;
 use crate::site::Site;
 use crate::spec::Role;
+use crate::step::Step;
 use crate::supervision::Supervisor;
 use crate::time::Time;
 
@@ -67,12 +67,12 @@ impl Deferrals {
     }
 }
 
-impl<'a> Site<'a> {
+impl Site {
     /// Whether the child's next copy waits for this node's to end, as in a plain cold swap. Otherwise another copy
     /// serves already.
     pub(crate) fn moves_cold(&self, key: &Key) -> bool {
         !self.move_settings(key).is_hot
-            && self.config.migration != Migration::Autonomous
+            && self.config().migration != Migration::Autonomous
             && !self.has_surplus_copies(key)
     }
 
@@ -81,7 +81,7 @@ impl<'a> Site<'a> {
         let claims = self.registry.record(key).map(|record| self.claims(record)).unwrap_or_default();
         let serving = || claims.iter().filter(|claim| claim.is_current_in(RowState::Running));
         let active = serving().filter(|claim| claim.stamp.role == Role::Active).count();
-        serving().count() > self.view.copies() || active > 1 && self.config.redundancy.model() == Model::ActivePassive
+        serving().count() > self.view.copies() || active > 1 && self.config().redundancy.model() == Model::ActivePassive
     }
 }
 
@@ -105,7 +105,7 @@ impl Placement {
     pub(crate) fn defers(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         key: &Key,
         sequence: u64,
         act: Option<&Act>,
@@ -136,8 +136,8 @@ impl Placement {
         true
     }
 
-    pub(crate) fn expire_deferrals(&mut self, step: &mut Step<'_>, site: &Site<'_>) {
-        for _ in 0..site.config.slice_len() {
+    pub(crate) fn expire_deferrals(&mut self, step: &mut Step<'_>, site: &Site) {
+        for _ in 0..site.config().slice_len() {
             let due = &mut self.deferrals.due;
             let Some((until, sequence)) = due.first().copied().filter(|(until, _)| *until <= step.now) else { return };
             due.remove(&(until, sequence));

@@ -40,7 +40,7 @@ impl Decision {
     }
 
     /// The member from which to fetch a start that this node lacks.
-    pub(crate) fn unseen_start_on(&self, site: &Site<'_>) -> Option<&NodeId> {
+    pub(crate) fn unseen_start_on(&self, site: &Site) -> Option<&NodeId> {
         self.unseen_start_on.as_ref().filter(|_| site.view.is_complete() && !site.is_autonomous())
     }
 
@@ -54,7 +54,7 @@ impl Decision {
     }
 }
 
-impl<'a> Site<'a> {
+impl Site {
     /// Whether this node can be sure, even in an incomplete view, that no other member has a grant to start the child
     /// ("continuity", rule H4 in `docs/internals/placement.md`).
     pub(crate) fn has_continuity(&self, key: &Key) -> bool {
@@ -62,10 +62,10 @@ impl<'a> Site<'a> {
     }
 
     pub(crate) fn may_decide(&self, key: &Key) -> bool {
-        self.view.is_complete() && self.view.is_home(key.hash) && !self.quorum.is_locked()
+        self.view.is_complete() && self.view.is_home(key.hash) && !self.quorum().is_locked()
     }
 
-    pub(super) fn claims(&self, record: &Record) -> ShortList<Claim<'a>> {
+    pub(super) fn claims(&self, record: &Record) -> ShortList<Claim<'_>> {
         let winner = record.winner().map(|start| start.dot);
         let claim = |row: &Row| Claim {
             node: self.registry.node_of(row),
@@ -73,10 +73,10 @@ impl<'a> Site<'a> {
             token: (row.lineage, row.token),
             backs_off: row.is_waiting(),
             outdated: Some(row.dot()) != winner,
-            started_alone: self.presence.started_alone(
-                self.config,
-                self.peers,
-                self.supervisor,
+            started_alone: self.presence().started_alone(
+                self.config(),
+                &self.peers,
+                &self.supervisor,
                 self.registry.node_of(row),
                 row,
             ),
@@ -89,16 +89,16 @@ impl<'a> Site<'a> {
         Policy {
             is_hot_swap: way.is_hot,
             hands_over: way.hands_over,
-            merges: self.config.partition == Partition::Divergence,
-            one_active: self.config.redundancy.model() == Model::ActivePassive,
-            leased: self.config.partition.is_leased(),
-            autonomous: self.config.migration == Migration::Autonomous,
+            merges: self.config().partition == Partition::Divergence,
+            one_active: self.config().redundancy.model() == Model::ActivePassive,
+            leased: self.config().partition.is_leased(),
+            autonomous: self.config().migration == Migration::Autonomous,
         }
     }
 }
 
 fn send_grant(
-    site: &Site<'_>,
+    site: &Site,
     outbox: &mut Outbox,
     key: &Key,
     start: Dot,
@@ -107,21 +107,15 @@ fn send_grant(
     act: Option<Act>,
 ) {
     outbox.advance_op();
-    let (id, view, number, token) = (key.id.clone(), site.view.id(), outbox.op(), site.quorum.token());
+    let (id, view, number, token) = (key.id.clone(), site.view.id(), outbox.op(), site.quorum().token());
     let grant = |dot| WireGrant { id, dot, to, view, number, token, claim, act };
-    outbox.add_grant(site.registry, &key.id, start, grant);
+    outbox.add_grant(&site.registry, &key.id, start, grant);
 }
 
 impl Placement {
     /// Sends other members the grants of a decision, after withdrawing those that contradict it. Returns this node's
     /// own action.
-    pub(crate) fn issue(
-        &mut self,
-        site: &Site<'_>,
-        outbox: &mut Outbox,
-        key: &Key,
-        mut decision: Decision,
-    ) -> Option<Act> {
+    pub(crate) fn issue(&mut self, site: &Site, outbox: &mut Outbox, key: &Key, mut decision: Decision) -> Option<Act> {
         if site.is_autonomous() {
             // Members start and end their copies without grants, so only role changes are granted.
             decision.grants.retain(|grant| matches!(grant.act, Act::Promote | Act::Demote));
@@ -149,7 +143,7 @@ impl Placement {
 
     /// Withdraws the pending grants that `decision` does not contain. Returns true if there are none: only then may the
     /// decision's grants be issued.
-    fn withdraw_others(&mut self, site: &Site<'_>, outbox: &mut Outbox, key: &Key, decision: &Decision) -> bool {
+    fn withdraw_others(&mut self, site: &Site, outbox: &mut Outbox, key: &Key, decision: &Decision) -> bool {
         let others = self.grants.contradicted_by(key, decision.start, &decision.grants);
         for (member, start, _) in others.iter().filter(|(.., withdrawn)| !withdrawn) {
             send_grant(site, outbox, key, *start, member.clone(), None, None);
@@ -160,8 +154,8 @@ impl Placement {
     }
 
     /// Whether this node is the child's home, and has decided to make its own copy active now.
-    pub(crate) fn promotes_itself(&self, site: &Site<'_>, key: &Key) -> bool {
-        if site.config.redundancy.model() != Model::ActivePassive || !site.may_decide(key) {
+    pub(crate) fn promotes_itself(&self, site: &Site, key: &Key) -> bool {
+        if site.config().redundancy.model() != Model::ActivePassive || !site.may_decide(key) {
             return false;
         }
         let decision = self.decision(site, key);
@@ -170,16 +164,16 @@ impl Placement {
     }
 
     /// Computes the placement decision for a child from this node's registry and view, as the child's home would.
-    pub(crate) fn decision(&self, site: &Site<'_>, key: &Key) -> Decision {
+    pub(crate) fn decision(&self, site: &Site, key: &Key) -> Decision {
         self.decision_for_record(site, key, site.registry.record(key))
     }
 
     /// Like [`Placement::decision`], for a caller that has the child's record already.
-    pub(crate) fn decision_for_record(&self, site: &Site<'_>, key: &Key, record: Option<&Record>) -> Decision {
+    pub(crate) fn decision_for_record(&self, site: &Site, key: &Key, record: Option<&Record>) -> Decision {
         let Some(record) = record else { return Decision::default() };
         let is_unknown = |row: &&Row| !record.has(row.dot()) && !site.registry.context().covers(row.dot());
         let unseen_start_on =
-            record.peer_rows(site.registry).find(is_unknown).map(|row| site.registry.node_of(row).clone());
+            record.peer_rows(&site.registry).find(is_unknown).map(|row| site.registry.node_of(row).clone());
         let Some(subject) = record.placement_subject(key) else {
             return Decision { unseen_start_on, ..Decision::default() };
         };
@@ -195,8 +189,8 @@ impl Placement {
         }
         let targets = targets(&wanted, &claims);
         let policy = site.policy(record);
-        let grants =
-            decide_wrongly(site.config, &claims, &wanted, policy).unwrap_or_else(|| decide(&claims, &targets, policy));
+        let grants = decide_wrongly(site.config(), &claims, &wanted, policy)
+            .unwrap_or_else(|| decide(&claims, &targets, policy));
         let is_displaced = targets != wanted.owners || !wanted.cordoned.is_empty();
         let is_provisional = is_displaced || targets.len() < wanted.copies || site.lacks_mapping(&subject);
         Decision { start: record.winner().map(|start| start.dot), grants, is_provisional, unseen_start_on }
@@ -204,7 +198,7 @@ impl Placement {
 
     pub(super) fn target_inputs<'a>(
         &self,
-        site: &Site<'a>,
+        site: &'a Site,
         subject: &Subject<'_>,
         claims: &[Claim<'_>],
     ) -> TargetInputs<'a> {
@@ -220,12 +214,12 @@ impl Placement {
             owners,
             cordoned,
             copies: site.view.copies(),
-            paused: self.is_paused(),
+            paused: site.is_paused(),
         }
     }
 
     /// Whether as many copies of a child serve as it has targets.
-    pub(crate) fn has_enough_copies(&self, site: &Site<'_>, key: &Key) -> bool {
+    pub(crate) fn has_enough_copies(&self, site: &Site, key: &Key) -> bool {
         let Some((record, subject)) = site.registry.record(key).and_then(|it| Some((it, it.placement_subject(key)?)))
         else {
             return false;

@@ -38,7 +38,6 @@ pub(crate) use unfit::{Cause, Report};
 use crate::config::{Distribution, HubConfig};
 use crate::hashing::Balancer;
 use crate::id::NodeId;
-use crate::protocol::Pause;
 use crate::time::Time;
 
 /// The placement state that is in neither the view nor the registry.
@@ -51,14 +50,11 @@ pub(crate) struct Placement {
     notices: notice::MoveNotices,
     balancer: Balancer,
     sample_load_at: Option<Time>,
-    pause: Option<Pause>,
 }
 
 impl Placement {
-    /// Creates the placement state. `pause` is the last pause or resume of rebalancing that this node knew of before it
-    /// restarted.
-    pub(crate) fn new(config: &HubConfig, pause: Option<Pause>, now: Time) -> Self {
-        let mut placement = Self { pause: pause.filter(|pause| pause.version < 1 << 48), ..Self::default() };
+    pub(crate) fn new(config: &HubConfig, now: Time) -> Self {
+        let mut placement = Self::default();
         placement.update_load_sampling(config, now);
         placement
     }
@@ -76,19 +72,9 @@ impl Placement {
         self.sample_load_at
     }
 
-    /// The last pause or resume of rebalancing.
-    pub(crate) fn pause(&self) -> &Option<Pause> {
-        &self.pause
-    }
-
     /// Drops the load samples of a member that is gone.
     pub(crate) fn forget_load(&mut self, node: &NodeId) {
         self.balancer.forget(node);
-    }
-
-    /// Whether rebalancing is paused, so that misplaced copies stay where they are.
-    pub(crate) fn is_paused(&self) -> bool {
-        self.pause.as_ref().is_some_and(|pause| pause.paused)
     }
 
     pub(crate) fn grants(&self) -> &grants::Grants {

@@ -5,7 +5,6 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::coordinator::Step;
 use crate::driver::{Effect, StopReason};
 use crate::hook::TopologyChange;
 use crate::id::{ChildId, NodeId};
@@ -14,6 +13,7 @@ use crate::protocol::Act;
 use crate::registry::Key;
 use crate::site::Site;
 use crate::small_map::SmallMap;
+use crate::step::Step;
 use crate::supervision::Supervisor;
 use crate::time::Time;
 
@@ -64,7 +64,7 @@ impl Placement {
     pub(crate) fn awaits_handlers(
         &mut self,
         now: Time,
-        site: &Site<'_>,
+        site: &Site,
         key: &Key,
         sequence: u64,
         act: Option<&Act>,
@@ -108,10 +108,10 @@ impl Placement {
         }
     }
 
-    pub(crate) fn expire_notices(&mut self, step: &mut Step<'_>, site: &Site<'_>) {
-        for _ in 0..site.config.slice_len() {
+    pub(crate) fn expire_notices(&mut self, step: &mut Step<'_>, site: &Site) {
+        for _ in 0..site.config().slice_len() {
             let Some(&(_, sequence)) = self.notices.due.first().filter(|(until, _)| *until <= step.now) else { return };
-            self.end_notice(step, site.supervisor, sequence);
+            self.end_notice(step, &site.supervisor, sequence);
         }
     }
 }

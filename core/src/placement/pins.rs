@@ -15,10 +15,10 @@ use crate::protocol::RowState;
 use crate::registry::{Key, RangeStart, Record};
 use crate::site::Site;
 
-impl<'a> Site<'a> {
+impl Site {
     /// Whether a child was declared before the hub switched to the guided distribution, and has no mapping yet.
     pub(super) fn lacks_mapping(&self, subject: &Subject<'_>) -> bool {
-        self.config.distribution == Distribution::Guided && subject.assigned.is_none_or(|pin| pin.is_preference)
+        self.config().distribution == Distribution::Guided && subject.assigned.is_none_or(|pin| pin.is_preference)
     }
 
     /// Chooses the nodes for a child that has no mapping under the guided distribution: first its pinned nodes, then
@@ -49,8 +49,8 @@ impl<'a> Site<'a> {
 
 impl Placement {
     /// As the child's home, chooses nodes for the copies that have none. The caller pins the child to them.
-    pub(crate) fn nodes_to_pin(&mut self, site: &Site<'_>, key: &Key) -> Option<Vec<NodeId>> {
-        match site.config.distribution {
+    pub(crate) fn nodes_to_pin(&mut self, site: &Site, key: &Key) -> Option<Vec<NodeId>> {
+        match site.config().distribution {
             Distribution::ConsistentHashing | Distribution::Custom(_) => self.owners_with_substitutes(site, key),
             Distribution::CentralizedLoadBalancer(_) => {
                 self.balance(site, key).or_else(|| self.owners_with_substitutes(site, key))
@@ -60,8 +60,8 @@ impl Placement {
     }
 
     /// The children to pin before a switch to `next`, each with its nodes.
-    pub(crate) fn pins_before_switch(&self, site: &Site<'_>, next: &HubConfig) -> Vec<(Key, Vec<NodeId>)> {
-        if !site.config.becomes_guided(next) || site.quorum.is_locked() || !site.registry.has_constrained_starts() {
+    pub(crate) fn pins_before_switch(&self, site: &Site, next: &HubConfig) -> Vec<(Key, Vec<NodeId>)> {
+        if !site.config().becomes_guided(next) || site.quorum().is_locked() || !site.registry.has_constrained_starts() {
             return Vec::new();
         }
         let fallback = |(key, record): (&Key, &Record)| {
@@ -75,7 +75,7 @@ impl Placement {
     }
 
     /// The child's owners, with substitutes for those that are cordoned or cannot run it.
-    fn owners_with_substitutes(&self, site: &Site<'_>, key: &Key) -> Option<Vec<NodeId>> {
+    fn owners_with_substitutes(&self, site: &Site, key: &Key) -> Option<Vec<NodeId>> {
         let record = site.registry.record(key)?;
         let (subject, claims) = (record.placement_subject(key)?, site.claims(record));
         let wanted = Some(self.target_inputs(site, &subject, &claims)).filter(|wanted| !wanted.cordoned.is_empty())?;

@@ -4,23 +4,23 @@
 use super::Placement;
 use super::grants::ReceivedGrant;
 use crate::config::Migration;
-use crate::coordinator::Step;
-use crate::coordinator::work::Work;
 use crate::id::NodeId;
 use crate::protocol::{Act, WireGrant};
 use crate::registry::{Dot, Key, Record, Row};
 use crate::site::Site;
+use crate::step::Step;
 use crate::sync::outbox::Outbox;
 use crate::view::View;
+use crate::work::Work;
 
-impl<'a> Site<'a> {
+impl Site {
     /// Whether a local restart could race with a second serving copy, started by the child's home. That matters with
     /// leases, where the later copy must have the higher fencing token.
     fn may_race_for_token(&self, key: &Key) -> bool {
         let way = self.move_settings(key);
-        let overlaps = way.is_hot && !way.hands_over || self.config.migration == Migration::Autonomous;
+        let overlaps = way.is_hot && !way.hands_over || self.config().migration == Migration::Autonomous;
         overlaps
-            && self.quorum.is_leased()
+            && self.quorum().is_leased()
             && self.view.copies() == 1
             && !self.may_decide(key)
             && !self.has_continuity(key)
@@ -29,7 +29,7 @@ impl<'a> Site<'a> {
 
 impl Placement {
     /// Whether this node may have to decide or to do something for a child.
-    pub(crate) fn is_concerned(&self, site: &Site<'_>, key: &Key, record: &Record) -> bool {
+    pub(crate) fn is_concerned(&self, site: &Site, key: &Key, record: &Record) -> bool {
         record.own_row().is_some()
             || site.view.is_or_was_home(key.hash)
             || self.grants.received(key).is_some()
@@ -74,7 +74,7 @@ impl Placement {
 
     /// Tracks whether this node still expects a grant for a child, so that the hooks for the end of a redistribution
     /// follow those for the moved children. `is_waiting` means that it has a copy, but no grant.
-    pub(crate) fn expect_grant(&mut self, site: &Site<'_>, key: &Key, is_waiting: bool) {
+    pub(crate) fn expect_grant(&mut self, site: &Site, key: &Key, is_waiting: bool) {
         let is_expected = is_waiting && self.decision(site, key).act_of(&site.me.node).is_some();
         self.grants.set_expected(key, is_expected);
     }
@@ -82,14 +82,14 @@ impl Placement {
     /// The action that this node chooses for a child when it acts without grants.
     pub(crate) fn autonomous_act(
         &mut self,
-        site: &Site<'_>,
+        site: &Site,
         outbox: &mut Outbox,
         work: &mut Work,
         key: &Key,
     ) -> Option<Act> {
         let owns = site.owns(key);
         let mine = site.registry.record(key)?.own_row().is_some();
-        if !mine && key.hash.is_multiple_of(8) && sabotaged!(site.config, FlipFlop) {
+        if !mine && key.hash.is_multiple_of(8) && sabotaged!(site.config(), FlipFlop) {
             return Some(Act::Run);
         }
         if owns == mine {
@@ -98,7 +98,7 @@ impl Placement {
         match self.decision(site, key).act_of(&site.me.node) {
             // While rebalancing is paused, start a copy only after all members have confirmed the view. Only then is it
             // known which copies stay where they are.
-            Some(Act::Run) if !self.is_paused() || site.view.is_complete() => Some(Act::Run),
+            Some(Act::Run) if !site.is_paused() || site.view.is_complete() => Some(Act::Run),
             Some(Act::End(why)) if !site.awaits_balancer(key) && site.default_mapping(key).is_none() => {
                 Some(Act::End(why))
             }
@@ -113,8 +113,8 @@ impl Placement {
 
     /// Whether this node may keep its claim on a child in order to restart it. Giving the claim up is always safe: the
     /// member that places the child has it started again if any node may take a new copy.
-    pub(crate) fn may_keep_claim(&self, site: &Site<'_>, key: &Key) -> bool {
-        !site.quorum.is_locked()
+    pub(crate) fn may_keep_claim(&self, site: &Site, key: &Key) -> bool {
+        !site.quorum().is_locked()
             && site.owns(key)
             && !site.has_enough_remote_copies(key)
             && !site.may_race_for_token(key)

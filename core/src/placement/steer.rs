@@ -1,24 +1,23 @@
-//! Operator requests: move a child, drain this node, pause rebalancing.
+//! Operator requests: move a child, or drain this node.
 
 use alloc::vec::Vec;
 
 use crate::config::{Distribution, limits};
-use crate::coordinator::Step;
-use crate::coordinator::work::Work;
 use crate::id::{ChildId, NodeId, RequestId};
 use crate::placement::Placement;
 use crate::placement::moves::{PendingMove, Stage};
-use crate::protocol::{Assignment, Pause, RowState};
+use crate::protocol::{Assignment, RowState};
 use crate::registry::{Dot, Key, Registry, Row};
 use crate::site::Site;
 use crate::steering::{SteerError, Steered};
+use crate::step::Step;
 use crate::sync::outbox::Outbox;
 use crate::time::Time;
 use crate::view::ViewMember;
 
 impl PendingMove {
     /// The nodes to pin the child to; `None` before the probe is answered, and after the pin is written.
-    pub(crate) fn nodes_to_pin(&self, now: Time, site: &Site<'_>) -> Result<Option<Vec<NodeId>>, SteerError> {
+    pub(crate) fn nodes_to_pin(&self, now: Time, site: &Site) -> Result<Option<Vec<NodeId>>, SteerError> {
         let Stage::Probing(probe) = self.stage else { return Ok(None) };
         let superseded = || SteerError::Superseded(self.key.id.clone());
         let record = site.registry.record(&self.key);
@@ -60,13 +59,13 @@ impl PendingMove {
     }
 }
 
-impl<'a> Site<'a> {
+impl Site {
     /// Checks that this node does not drain yet, and that another member would take its children.
     pub(crate) fn check_drain(&self) -> Result<(), SteerError> {
         if self.attributes.draining {
             return Err(SteerError::Draining);
         }
-        let by_weight = self.config.distribution == Distribution::ConsistentHashing;
+        let by_weight = self.config().distribution == Distribution::ConsistentHashing;
         let takes = |(node, seat): (&NodeId, &ViewMember)| {
             let share = !by_weight || seat.attributes.weight > 0;
             *node != self.me.node && seat.can_own() && !seat.attributes.cordoned && share
@@ -85,7 +84,7 @@ impl Placement {
     pub(crate) fn migrate(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         outbox: &mut Outbox,
         caller: RequestId,
         child: &ChildId,
@@ -121,12 +120,7 @@ impl Placement {
 
     /// The child of a move, and the nodes to pin it to, once all members have answered the probe. Fails the move if it
     /// cannot go on.
-    pub(crate) fn pin_when_probed(
-        &mut self,
-        step: &mut Step<'_>,
-        site: &Site<'_>,
-        dot: Dot,
-    ) -> Option<(Key, Vec<NodeId>)> {
+    pub(crate) fn pin_when_probed(&mut self, step: &mut Step<'_>, site: &Site, dot: Dot) -> Option<(Key, Vec<NodeId>)> {
         let moving = self.moves.pending.get_mut(dot)?;
         match moving.nodes_to_pin(step.now, site) {
             Ok(nodes) => nodes.map(|nodes| (moving.key.clone(), nodes)),
@@ -155,20 +149,6 @@ impl Placement {
         for caller in moving.chain(draining) {
             step.answer_operator(caller, Err(SteerError::Leaving));
         }
-    }
-
-    /// Records and broadcasts a pause or resume, if it is new. Returns whether it is.
-    pub(crate) fn merge_pause(&mut self, outbox: &mut Outbox, work: &mut Work, pause: Pause) -> bool {
-        if pause.version >= 1 << 48 || self.pause.as_ref().is_some_and(|known| *known >= pause) {
-            return false;
-        }
-        let was = self.is_paused();
-        outbox.set_pause(pause.clone());
-        self.pause = Some(pause);
-        if was != self.is_paused() {
-            work.reconcile_all();
-        }
-        true
     }
 
     /// The next few moves to check. Any input may unblock any move, so each schedules all moves for another check. A

@@ -20,7 +20,6 @@ use smol_str::SmolStr;
 use super::Placement;
 use super::decide::Claim;
 use crate::config::{Distribution, limits};
-use crate::coordinator::{Step, truncate_error};
 use crate::hashing::Subject;
 use crate::id::{ChildId, Member, NodeId};
 use crate::protocol::{Assignment, Phase, RowState};
@@ -28,6 +27,7 @@ use crate::registry::{Dot, Key, Registry, Row};
 use crate::site::Site;
 use crate::spec::Labels;
 use crate::steering::SteerError;
+use crate::step::{Step, truncate_error};
 use crate::sync::LocalState;
 use crate::sync::outbox::Outbox;
 use crate::view::Owners;
@@ -113,7 +113,7 @@ impl Unfit {
     }
 }
 
-impl<'a> Site<'a> {
+impl Site {
     fn winner_of(&self, key: &Key) -> Option<Dot> {
         self.registry.winner(key).map(|start| start.dot)
     }
@@ -121,7 +121,7 @@ impl<'a> Site<'a> {
     /// Whether failures move children. A guided child stays on its nodes, and an older home would never replace an
     /// owner that has given the child up.
     fn moves_failing_children(&self) -> bool {
-        self.config.distribution != Distribution::Guided && self.protocol() >= FAILING_PROTOCOL
+        self.config().distribution != Distribution::Guided && self.protocol() >= FAILING_PROTOCOL
     }
 }
 
@@ -130,7 +130,7 @@ impl Placement {
     pub(crate) fn cannot_read(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         outbox: &mut Outbox,
         id: &ChildId,
         reason: SmolStr,
@@ -145,7 +145,7 @@ impl Placement {
     pub(crate) fn report_unreadable(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         outbox: &mut Outbox,
         id: &ChildId,
         reason: SmolStr,
@@ -160,7 +160,7 @@ impl Placement {
     pub(crate) fn report_failing(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         outbox: &mut Outbox,
         key: &Key,
         reason: SmolStr,
@@ -176,7 +176,7 @@ impl Placement {
     pub(crate) fn cannot_run(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         outbox: &mut Outbox,
         key: &Key,
         reason: SmolStr,
@@ -198,7 +198,7 @@ impl Placement {
     }
 
     /// Repeats a first report that a new pin has overridden, if the two may have crossed.
-    pub(crate) fn renew_report(&mut self, step: &mut Step<'_>, site: &Site<'_>, outbox: &mut Outbox, key: &Key) {
+    pub(crate) fn renew_report(&mut self, step: &mut Step<'_>, site: &Site, outbox: &mut Outbox, key: &Key) {
         let Some(report) = self.failing_on(site, &site.me.node, key).filter(|report| report.may_race_pin) else {
             return;
         };
@@ -208,23 +208,16 @@ impl Placement {
         }
     }
 
-    fn record_own_unfit(
-        &mut self,
-        step: &mut Step<'_>,
-        site: &Site<'_>,
-        outbox: &mut Outbox,
-        key: &Key,
-        report: Report,
-    ) {
+    fn record_own_unfit(&mut self, step: &mut Step<'_>, site: &Site, outbox: &mut Outbox, key: &Key, report: Report) {
         self.unfit.mine.insert(key.clone(), report);
         self.announce_unfit(site, outbox, key);
         step.queue_reconcile(key);
     }
 
     /// Broadcasts this node's report of a child, if it has one.
-    pub(crate) fn announce_unfit(&self, site: &Site<'_>, outbox: &mut Outbox, key: &Key) {
+    pub(crate) fn announce_unfit(&self, site: &Site, outbox: &mut Outbox, key: &Key) {
         if let Some(report) = self.unfit.mine.get(key) {
-            report.send(site.registry, &site.attributes.labels, outbox, key);
+            report.send(&site.registry, &site.attributes.labels, outbox, key);
         }
     }
 
@@ -239,10 +232,10 @@ impl Placement {
     }
 
     /// Whether this node has reports that it did not send while it had the labels `before`, and that matter now.
-    pub(crate) fn has_unsent_reports(&self, site: &Site<'_>, before: &Labels) -> bool {
+    pub(crate) fn has_unsent_reports(&self, site: &Site, before: &Labels) -> bool {
         let is_unsent = |(key, report): (&Key, &Report)| {
-            report.should_send(site.registry, &site.attributes.labels, key)
-                && !report.should_send(site.registry, before, key)
+            report.should_send(&site.registry, &site.attributes.labels, key)
+                && !report.should_send(&site.registry, before, key)
         };
         *before != site.attributes.labels && self.unfit.mine.iter().any(is_unsent)
     }
@@ -251,7 +244,7 @@ impl Placement {
     pub(crate) fn record_peer_unfit(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         from: &NodeId,
         key: Key,
         report: Report,
@@ -269,7 +262,7 @@ impl Placement {
     }
 
     /// The report of `node`, a member of the view, that it cannot run the child's current start.
-    pub(crate) fn unfit_on(&self, site: &Site<'_>, node: &NodeId, key: &Key) -> Option<&Report> {
+    pub(crate) fn unfit_on(&self, site: &Site, node: &NodeId, key: &Key) -> Option<&Report> {
         let report = if *node == site.me.node {
             self.unfit.mine.get(key)?
         } else {
@@ -281,12 +274,12 @@ impl Placement {
     }
 
     /// The reason why `node` cannot read the child's current spec, if it has announced one.
-    pub(super) fn unreadable_on(&self, site: &Site<'_>, node: &NodeId, key: &Key) -> Option<&SmolStr> {
+    pub(super) fn unreadable_on(&self, site: &Site, node: &NodeId, key: &Key) -> Option<&SmolStr> {
         self.unfit_on(site, node, key).filter(|report| report.cause == Cause::Unreadable).map(Report::reason)
     }
 
     /// The report of `node` that the child's current start has failed there.
-    pub(crate) fn failing_on(&self, site: &Site<'_>, node: &NodeId, key: &Key) -> Option<&Report> {
+    pub(crate) fn failing_on(&self, site: &Site, node: &NodeId, key: &Key) -> Option<&Report> {
         self.unfit_on(site, node, key).filter(|report| report.cause != Cause::Unreadable)
     }
 
@@ -294,7 +287,7 @@ impl Placement {
     /// can be assigned to one.
     pub(super) fn skipped_owners<'a>(
         &self,
-        site: &Site<'_>,
+        site: &Site,
         subject: &Subject<'_>,
         owners: &Owners<'a>,
         claims: &[Claim<'_>],
@@ -322,7 +315,7 @@ impl Placement {
 
     /// Whether a member's claim keeps its place although the member is barred. A member on which the child fails must
     /// not hold it with a restart, a start that never ends, or a state that only waits there.
-    pub(super) fn keeps_place(&self, site: &Site<'_>, subject: &Subject<'_>, claim: &Claim<'_>) -> bool {
+    pub(super) fn keeps_place(&self, site: &Site, subject: &Subject<'_>, claim: &Claim<'_>) -> bool {
         let is_idle =
             !self.unfit.is_empty() && (claim.is_current_in(RowState::Starting) || claim.is_current_in(RowState::Kept));
         let report =
@@ -335,7 +328,7 @@ impl Placement {
     /// members that can run the child were there, so that its constraints hold.
     pub(super) fn substitutes<'a>(
         &self,
-        site: &Site<'a>,
+        site: &'a Site,
         key: &Key,
         subject: &Subject<'_>,
         owners: &Owners<'_>,
@@ -343,8 +336,8 @@ impl Placement {
     ) -> Owners<'a> {
         let members = site.view.members();
         let failing: Owners<'a> = members.keys().filter(|node| self.failing_on(site, node, key).is_some()).collect();
-        let is_custom = matches!(site.config.distribution, Distribution::Custom(_));
-        let mut nodes = match site.config.distribution {
+        let is_custom = matches!(site.config().distribution, Distribution::Custom(_));
+        let mut nodes = match site.config().distribution {
             Distribution::Custom(_) => {
                 let with = |retried: Option<&NodeId>| {
                     let admits = |node: &NodeId| Some(node) == retried || self.unfit_on(site, node, key).is_none();
@@ -382,7 +375,7 @@ impl Placement {
     }
 
     /// Whether this node is an owner that is skipped because it cannot run the child.
-    pub(super) fn is_skipped_owner(&self, site: &Site<'_>, key: &Key) -> bool {
+    pub(super) fn is_skipped_owner(&self, site: &Site, key: &Key) -> bool {
         let record = self.unfit_on(site, &site.me.node, key).and_then(|_| site.registry.record(key));
         let Some((record, subject)) = record.and_then(|record| Some((record, record.placement_subject(key)?))) else {
             return false;
@@ -395,7 +388,7 @@ impl Placement {
     }
 
     /// Drops the reports of a child that is not declared, except those of members for starts that may still arrive.
-    pub(crate) fn child_undeclared(&mut self, site: &Site<'_>, key: &Key) {
+    pub(crate) fn child_undeclared(&mut self, site: &Site, key: &Key) {
         self.unfit.mine.remove(key);
         let Some(reports) = self.unfit.theirs.get_mut(key) else { return };
         reports.retain(|(member, it)| site.peers.of(member).is_some() && !site.registry.context().covers(it.dot));
@@ -407,7 +400,7 @@ impl Placement {
     }
 
     /// Drops the reports whose starts will never arrive.
-    pub(crate) fn prune_early_reports(&mut self, site: &Site<'_>) {
+    pub(crate) fn prune_early_reports(&mut self, site: &Site) {
         core::mem::take(&mut self.unfit.early).iter().for_each(|key| self.child_undeclared(site, key));
     }
 }

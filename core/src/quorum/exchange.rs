@@ -5,12 +5,12 @@ use alloc::vec::Vec;
 
 use super::{Quorum, Verdict};
 use crate::config::{Partition, limits};
-use crate::coordinator::Step;
 use crate::id::{HubId, Member, NodeId};
 use crate::peers::Topology;
 use crate::peers::incarnations::Incarnations;
 use crate::protocol::{HubMessage, Known, Phase, Standing, WireLoss, WireMemory};
 use crate::request::ResetError;
+use crate::step::Step;
 use crate::time::Time;
 
 /// The epoch of a member's lease message, compared with this node's.
@@ -41,7 +41,7 @@ impl Quorum {
     pub(crate) fn check_quorum_epoch(
         &self,
         step: &mut Step<'_>,
-        topology: &Topology<'_>,
+        topology: &Topology,
         from: &Member,
         theirs: Known,
     ) -> QuorumEpochOrder {
@@ -61,7 +61,7 @@ impl Quorum {
     pub(crate) fn merge(
         &mut self,
         step: &mut Step<'_>,
-        topology: &Topology<'_>,
+        topology: &Topology,
         known: Known,
         names: Option<&[NodeId]>,
     ) -> MergeOutcome {
@@ -94,14 +94,14 @@ impl Quorum {
     }
 
     /// Whether `node` may be a member, if `beside` other new names are admitted together with it.
-    pub(crate) fn has_room_for(&self, topology: &Topology<'_>, node: &NodeId, beside: usize) -> bool {
+    pub(crate) fn has_room_for(&self, topology: &Topology, node: &NodeId, beside: usize) -> bool {
         self.has_place_for(node, beside) && !self.awaits_name_list(topology, node)
     }
 
     /// Whether `node` is missing from the quorum's names, and is admitted only once it sends a list of names from the
     /// current epoch that includes it. After the first epoch names may have been removed, and a running peer may not
     /// know that its own name was.
-    fn awaits_name_list(&self, topology: &Topology<'_>, node: &NodeId) -> bool {
+    fn awaits_name_list(&self, topology: &Topology, node: &NodeId) -> bool {
         let memory = &self.memory;
         memory.known().epoch > 0
             && self.admits_by_quorum()
@@ -112,7 +112,7 @@ impl Quorum {
     /// Adds the members of the view that count towards the quorum to the quorum's names. With `unlisted`, it also adds
     /// those that would otherwise have to wait (see `awaits_listing`). Returns whether this node's own name was newly
     /// added.
-    fn admit_members(&mut self, topology: &Topology<'_>, unlisted: bool) -> bool {
+    fn admit_members(&mut self, topology: &Topology, unlisted: bool) -> bool {
         let had_name = self.names().contains(&topology.me.node);
         for (node, _) in topology.view.members().iter().filter(|(_, seat)| seat.counts_for_quorum()) {
             let is_admitted = match *node == topology.me.node {
@@ -148,7 +148,7 @@ impl Quorum {
     }
 
     /// Merges the parts of a member's record that depend on the view: a full list of names, and the lost members.
-    pub(crate) fn merge_members(&mut self, now: Time, topology: &Topology<'_>, from: &NodeId, theirs: &WireMemory) {
+    pub(crate) fn merge_members(&mut self, now: Time, topology: &Topology, from: &NodeId, theirs: &WireMemory) {
         let most = self.max_merged_names();
         // Accept a full list of names only from a known member, since an outsider may wrongly consider itself a member.
         // Names of absent nodes are skipped.
@@ -182,7 +182,7 @@ impl Quorum {
     pub(crate) fn note_members(
         &mut self,
         step: &mut Step<'_>,
-        topology: &Topology<'_>,
+        topology: &Topology,
         incarnations: &Incarnations,
         lost: &[Member],
     ) -> bool {
@@ -206,7 +206,7 @@ impl Quorum {
     }
 
     /// Evaluates the user's custom partition rule on the members of the view and the lost members.
-    fn evaluate_custom_rule(&mut self, topology: &Topology<'_>) {
+    fn evaluate_custom_rule(&mut self, topology: &Topology) {
         let Partition::Custom(rule) = &self.partition else { return };
         let members = topology.view.members().iter().filter(|(_, seat)| seat.counts_for_quorum());
         let members: Vec<Member> = members.map(|(node, seat)| Member { node: node.clone(), boot: seat.boot }).collect();
@@ -223,7 +223,7 @@ impl Quorum {
     }
 
     /// Applies an operator's reset, and sends it to all peers.
-    pub(crate) fn reset(&mut self, step: &mut Step<'_>, topology: &Topology<'_>, size: u32) {
+    pub(crate) fn reset(&mut self, step: &mut Step<'_>, topology: &Topology, size: u32) {
         self.memory.reset(size);
         self.reset_by_operator = true;
         self.lease.discard_votes();
@@ -241,7 +241,7 @@ impl Quorum {
 
     /// Sends an operator's reset again to a peer that is still recovering, since the first message may have been lost.
     /// A later incarnation of that peer does not get it: it may have made promises after the reset.
-    pub(crate) fn repeat_reset(&self, step: &mut Step<'_>, topology: &Topology<'_>, to: &Member) {
+    pub(crate) fn repeat_reset(&self, step: &mut Step<'_>, topology: &Topology, to: &Member) {
         let Some((epoch, joining)) = &self.last_reset else { return };
         let is_joining = topology.peers.get(&to.node).is_some_and(|peer| peer.phase() == Some(Phase::Joining));
         if is_joining && *epoch == self.known().epoch && joining.contains(to) {

@@ -9,11 +9,11 @@ use alloc::vec::Vec;
 
 use super::Quorum;
 use super::switch::initial_size;
-use crate::coordinator::Step;
 use crate::id::{Boot, Member, NodeId};
 use crate::peers::Topology;
 use crate::peers::incarnations::Incarnations;
 use crate::protocol::HubMessage;
+use crate::step::Step;
 
 /// The incarnation in which each node has left. It has no more entries than the quorum has names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -47,7 +47,7 @@ impl Quorum {
     }
 
     /// Sends `to` the leavers and the size to shrink to, if there are any.
-    pub(crate) fn send_leavers(&self, step: &mut Step<'_>, topology: &Topology<'_>, to: &Member) {
+    pub(crate) fn send_leavers(&self, step: &mut Step<'_>, topology: &Topology, to: &Member) {
         let size = self.memory.shrinking.size;
         let message = HubMessage::Leavers { members: self.leavers(), epoch: self.known().epoch, size };
         if (size.is_some() || !self.leavers.boots.is_empty()) && topology.protocol_with(&to.node) >= message.since() {
@@ -57,7 +57,7 @@ impl Quorum {
 
     /// Forgets the leavers that are back or no longer count, and plans to remove the others as long as the cluster is
     /// larger than its configured size. Returns whether the list has changed, and so is to be saved.
-    pub(crate) fn review_leavers(&mut self, topology: &Topology<'_>, incarnations: &Incarnations) -> bool {
+    pub(crate) fn review_leavers(&mut self, topology: &Topology, incarnations: &Incarnations) -> bool {
         let configured = initial_size(&self.partition);
         for Member { node, boot } in self.leavers() {
             let size = self.memory.shrinking.size.unwrap_or(self.size());

@@ -190,7 +190,7 @@ impl Quorum {
     }
 
     /// The nodes on which the quorum depends. `None` under `divergence` or a custom partition strategy.
-    pub(crate) fn margin(&self, topology: &Topology<'_>) -> Option<Margin> {
+    pub(crate) fn margin(&self, topology: &Topology) -> Option<Margin> {
         if !self.has_margin() {
             return None;
         }
@@ -202,7 +202,7 @@ impl Quorum {
         let (counting, leaving) = (seated(Phase::Ready), seated(Phase::Leaving));
         let joiners =
             topology.peers.values().filter(|peer| peer.phase() == Some(Phase::Joining)).map(|peer| &peer.member);
-        let me = (topology.phase == Phase::Joining).then_some(topology.me);
+        let me = (topology.phase == Phase::Joining).then_some(&topology.me);
         let mut waiting: Vec<NodeId> = joiners.chain(me).map(|member| member.node.clone()).collect();
         waiting.sort_unstable();
         let is_absent =
@@ -217,11 +217,11 @@ impl Quorum {
     }
 
     /// Why the hub is locked on this node; `None` if it is not.
-    pub(crate) fn lock_cause(&self, topology: &Topology<'_>) -> Option<Lock> {
+    pub(crate) fn lock_cause(&self, topology: &Topology) -> Option<Lock> {
         if !self.locked {
             return None;
         }
-        if let Some(lock) = self.startup_lock(topology.peers) {
+        if let Some(lock) = self.startup_lock(&topology.peers) {
             return Some(lock);
         }
         let Some(mut margin) = self.margin(topology) else { return Some(Lock::CustomRule) };

@@ -3,11 +3,11 @@
 use alloc::vec::Vec;
 
 use super::{LeaseAnswer, Quorum, Recovery, RoundPurpose, Verdict, ViewConfirmation, tokens};
-use crate::coordinator::Step;
 use crate::id::{Member, NodeId};
 use crate::peers::Topology;
 use crate::peers::peer::Peer;
 use crate::protocol::{HubMessage, Known, Phase, Standing};
+use crate::step::Step;
 use crate::time::Time;
 
 /// The progress that a round has made, beyond extending the lease.
@@ -32,7 +32,7 @@ pub(crate) struct PreparedAnswer {
 impl Quorum {
     /// Begins a round of requests: asks the view's members for a lease or, while this node recovers from a restart,
     /// asks all peers for their record of the cluster's history.
-    pub(crate) fn begin_round(&mut self, step: &mut Step<'_>, topology: &Topology<'_>) {
+    pub(crate) fn begin_round(&mut self, step: &mut Step<'_>, topology: &Topology) {
         invariant!(
             self.standing != Standing::Waiting,
             "[restart-wait] a round begins while leases from before the restart may be valid"
@@ -52,7 +52,7 @@ impl Quorum {
     }
 
     /// Sends the current round's request to `node`, unless it has answered or takes no part in the round.
-    pub(crate) fn ask_member(&self, step: &mut Step<'_>, topology: &Topology<'_>, node: &NodeId) {
+    pub(crate) fn ask_member(&self, step: &mut Step<'_>, topology: &Topology, node: &NodeId) {
         let Some(peer) = topology.peers.get(node).filter(|peer| peer.is_accepted()) else { return };
         let lease = &self.lease;
         if lease.awaits(node) && (self.standing != Standing::Counted || topology.view.has(&peer.member)) {
@@ -63,7 +63,7 @@ impl Quorum {
 
     /// If any member has rejected this newcomer, releases the places among the allowed node names that other members
     /// promised it, so that another newcomer can get them.
-    fn give_places_back(&self, step: &mut Step<'_>, topology: &Topology<'_>) {
+    fn give_places_back(&self, step: &mut Step<'_>, topology: &Topology) {
         let answers = self.lease.answers();
         if !answers.values().any(|answer| answer.standing == Standing::Waiting) {
             return;
@@ -77,7 +77,7 @@ impl Quorum {
     }
 
     /// Evaluates the answers that the current round has received so far.
-    pub(crate) fn tally(&mut self, now: Time, topology: &Topology<'_>) -> Option<RoundOutcome> {
+    pub(crate) fn tally(&mut self, now: Time, topology: &Topology) -> Option<RoundOutcome> {
         match self.standing {
             Standing::Waiting => None,
             Standing::Waited => self.recover(topology),
@@ -85,20 +85,20 @@ impl Quorum {
         }
     }
 
-    fn renew_lease(&mut self, now: Time, topology: &Topology<'_>) -> Option<RoundOutcome> {
+    fn renew_lease(&mut self, now: Time, topology: &Topology) -> Option<RoundOutcome> {
         let members = topology.view.members();
         let counts = |voter: &Member| {
             members.get(&voter.node).is_some_and(|seat| seat.boot == voter.boot && seat.counts_for_quorum())
         };
         let witnesses = self.lease.voters().filter(|voter| counts(voter)).count();
         self.witnesses_needed.take_if(|needed| witnesses >= *needed as usize);
-        let (needed, own) = (self.votes_needed().unwrap_or(u32::MAX), self.votes_for(topology.me));
+        let (needed, own) = (self.votes_needed().unwrap_or(u32::MAX), self.votes_for(&topology.me));
         self.lease.renew(needed, own, counts);
         (self.lease.is_held(now) && !core::mem::replace(&mut self.has_held_quorum, true))
             .then_some(RoundOutcome::FirstLease)
     }
 
-    fn recover(&mut self, topology: &Topology<'_>) -> Option<RoundOutcome> {
+    fn recover(&mut self, topology: &Topology) -> Option<RoundOutcome> {
         let accepted = topology.peers.accepted().map(|peer| &peer.member.node);
         let before_me: Vec<&NodeId> = accepted.take_while(|node| **node < topology.me.node).collect();
         let recovery = self.possible_recovery(&topology.me.node, &before_me)?;
@@ -119,13 +119,13 @@ impl Quorum {
 
     /// The view epoch and token parts that a lease round must confirm for the current view. `None` if the view is
     /// already complete, or if some member has not yet marked it.
-    fn required_confirmation(&self, topology: &Topology<'_>) -> Option<ViewConfirmation> {
+    fn required_confirmation(&self, topology: &Topology) -> Option<ViewConfirmation> {
         if topology.view.is_complete() {
             return None;
         }
         let mut ballot = self.own_mark?.ballot;
         for node in topology.view.members().keys().filter(|node| **node != topology.me.node) {
-            ballot = ballot.max(topology.peers.get(node)?.mark_of(topology.view)?.ballot);
+            ballot = ballot.max(topology.peers.get(node)?.mark_of(&topology.view)?.ballot);
         }
         let lineage = self.known().lineage;
         // Never choose a ballot below the one in the highest fencing token seen.
@@ -140,7 +140,7 @@ impl Quorum {
     }
 
     /// The confirmation to seek for the view; `None` if its members hold no quorum, or have not all marked it.
-    pub(crate) fn confirmation_to_seek(&self, now: Time, topology: &Topology<'_>) -> Option<ViewConfirmation> {
+    pub(crate) fn confirmation_to_seek(&self, now: Time, topology: &Topology) -> Option<ViewConfirmation> {
         // A recovering node confirms no view: if it tried, each answer would begin another round.
         self.required_confirmation(topology)
             .filter(|_| self.verdict(now) == Verdict::Held && self.renews_lease(topology.phase))
@@ -153,7 +153,7 @@ impl Quorum {
 
     /// Whether the current round has found all members still in the view, and its ballot recorded by a quorum. If so,
     /// this node's fencing tokens have that ballot from now on.
-    pub(crate) fn confirm(&mut self, topology: &Topology<'_>, confirm: ViewConfirmation) -> bool {
+    pub(crate) fn confirm(&mut self, topology: &Topology, confirm: ViewConfirmation) -> bool {
         // The round may have locked or unlocked the hub and changed the view with it.
         if self.locked || self.required_confirmation(topology) != Some(confirm) || !self.is_confirming(confirm) {
             return false;
@@ -174,7 +174,7 @@ impl Quorum {
                 self.lease.grantees().all(is_covered) || sabotaged!(self.defect, ForgetGrants),
                 "[fence] a view is confirmed while an outsider's lease may last"
             );
-            let mut marks = topology.view_peers().map(|peer| peer.mark_of(topology.view)).chain([self.own_mark]);
+            let mut marks = topology.view_peers().map(|peer| peer.mark_of(&topology.view)).chain([self.own_mark]);
             invariant!(
                 marks.all(|mark| mark.is_some_and(|mark| mark.ballot.min(tokens::MAX_BALLOT) < confirm.ballot)),
                 "[ballot] a view is confirmed without a ballot above all its marks"
@@ -186,7 +186,7 @@ impl Quorum {
     }
 
     /// Whether the view is complete, and all members have answered from within it in this epoch.
-    pub(crate) fn view_shares_quorum_epoch(&self, topology: &Topology<'_>) -> bool {
+    pub(crate) fn view_shares_quorum_epoch(&self, topology: &Topology) -> bool {
         let epoch = self.known().epoch;
         let all_know = self.lease.answers().values().all(|answer| answer.known.epoch == epoch);
         !self.locked && topology.view.is_complete() && all_know && self.view_has_recorded(topology, |_| true)
@@ -194,10 +194,10 @@ impl Quorum {
 
     /// Whether all members have answered from within the installed view, and a quorum of them has recorded a state that
     /// satisfies `has_recorded`.
-    pub(super) fn view_has_recorded(&self, topology: &Topology<'_>, has_recorded: impl Fn(Known) -> bool) -> bool {
-        let mut votes = usize::from(self.votes_for(topology.me) && has_recorded(self.reported_state()));
+    pub(super) fn view_has_recorded(&self, topology: &Topology, has_recorded: impl Fn(Known) -> bool) -> bool {
+        let mut votes = usize::from(self.votes_for(&topology.me) && has_recorded(self.reported_state()));
         for (node, seat) in topology.view.members().iter().filter(|(node, _)| **node != topology.me.node) {
-            let marked = topology.peers.get(node).is_some_and(|peer| peer.mark_of(topology.view).is_some());
+            let marked = topology.peers.get(node).is_some_and(|peer| peer.mark_of(&topology.view).is_some());
             let answer = self.lease.answers().get(node);
             let Some(answer) =
                 answer.filter(|answer| marked && answer.granted && answer.marked_epoch == topology.view.epoch())
@@ -234,7 +234,7 @@ impl Quorum {
     pub(crate) fn prepare_answer(
         &mut self,
         now: Time,
-        topology: &Topology<'_>,
+        topology: &Topology,
         to: &Member,
         round: u64,
     ) -> Option<PreparedAnswer> {
@@ -268,7 +268,7 @@ impl Quorum {
     pub(crate) fn send_answer(
         &mut self,
         step: &mut Step<'_>,
-        topology: &Topology<'_>,
+        topology: &Topology,
         to: &Member,
         prepared: PreparedAnswer,
     ) {
@@ -306,7 +306,7 @@ impl Quorum {
     /// The `Standing` that this node reports to a node that asks for a lease: `Counted` only if the asker has or gets a
     /// place among the allowed node names. Newcomers are ordered by name, so that all members promise the last place to
     /// the same newcomer.
-    fn standing_for(&mut self, topology: &Topology<'_>, from: &Member, round: u64) -> Standing {
+    fn standing_for(&mut self, topology: &Topology, from: &Member, round: u64) -> Standing {
         let wants = |peer: &&Peer| peer.phase() == Some(Phase::Joining) && peer.member.node < from.node;
         let memory = &self.memory;
         let behind = topology.peers.values().filter(wants).filter(|peer| !memory.has_place(&peer.member.node)).count();
@@ -342,7 +342,7 @@ impl Quorum {
     }
 
     /// Releases this node's lease for good, so that the other members need not wait for it to expire.
-    pub(crate) fn release(&mut self, step: &mut Step<'_>, topology: &Topology<'_>) {
+    pub(crate) fn release(&mut self, step: &mut Step<'_>, topology: &Topology) {
         invariant!(topology.phase == Phase::Leaving, "a node that stays releases its lease");
         topology.send_to_all(step, &HubMessage::LeaseRelease { round: self.lease.release() });
     }

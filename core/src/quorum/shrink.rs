@@ -8,12 +8,12 @@
 use alloc::collections::BTreeSet;
 
 use super::Quorum;
-use crate::coordinator::Step;
 use crate::id::NodeId;
 use crate::peers::Topology;
 use crate::peers::incarnations::Incarnations;
 use crate::protocol::{HubMessage, Known, Phase, Standing};
 use crate::small_map::SmallMap;
+use crate::step::Step;
 use crate::time::Time;
 
 /// The work that is left to make the cluster smaller. The first member of a view does this work, but every member keeps
@@ -52,7 +52,7 @@ impl Quorum {
     pub(crate) fn retire_forgotten(
         &mut self,
         step: &mut Step<'_>,
-        topology: &Topology<'_>,
+        topology: &Topology,
         incarnations: &Incarnations,
         node: &NodeId,
     ) -> bool {
@@ -75,20 +75,20 @@ impl Quorum {
 
     /// Handles a member's request to remove a node's name from the quorum. A request from another epoch is ignored,
     /// since that node may have rejoined in between.
-    pub(crate) fn receive_retire(&mut self, topology: &Topology<'_>, epoch: u32, node: &NodeId) {
+    pub(crate) fn receive_retire(&mut self, topology: &Topology, epoch: u32, node: &NodeId) {
         if epoch == self.known().epoch && self.is_removable(topology, node) {
             self.plan_removal(node, false, 1);
         }
     }
 
-    pub(super) fn is_removable(&self, topology: &Topology<'_>, node: &NodeId) -> bool {
+    pub(super) fn is_removable(&self, topology: &Topology, node: &NodeId) -> bool {
         let is_here = *node == topology.me.node || topology.peers.contains_key(node);
         !is_here && self.votes_needed().is_some() && self.memory.has_place(node)
     }
 
     /// Drops the pending removals that are done or whose node is back. Sends the members a new request for each
     /// remaining removal that the operator ordered at this node.
-    pub(super) fn repeat_retirements(&mut self, step: &mut Step<'_>, topology: &Topology<'_>) {
+    pub(super) fn repeat_retirements(&mut self, step: &mut Step<'_>, topology: &Topology) {
         self.prune_removals(topology);
         let memory = &self.memory;
         for node in memory.shrinking.operator_removals() {
@@ -101,7 +101,7 @@ impl Quorum {
         }
     }
 
-    fn prune_removals(&mut self, topology: &Topology<'_>) {
+    fn prune_removals(&mut self, topology: &Topology) {
         let mut shrinking = core::mem::take(&mut self.memory.shrinking);
         let memory = &self.memory;
         let is_back = |node: &NodeId| topology.peers.get(node).is_some_and(|peer| peer.is_accepted());
@@ -115,7 +115,7 @@ impl Quorum {
 
     /// Takes the next step in shrinking the cluster, if one is pending and this node is the view's first ready member.
     /// Returns whether it took one.
-    pub(crate) fn shrink(&mut self, step: &mut Step<'_>, topology: &Topology<'_>) -> bool {
+    pub(crate) fn shrink(&mut self, step: &mut Step<'_>, topology: &Topology) -> bool {
         let shrinking = &self.memory.shrinking;
         if shrinking.names.is_empty() && shrinking.size.is_none() {
             return false;
@@ -151,7 +151,7 @@ impl Quorum {
 
     /// Adopts the epoch, size and node names that result from one or more steps by which other members shrank the
     /// cluster.
-    pub(super) fn follow_shrink_step(&mut self, now: Time, topology: &Topology<'_>, theirs: Known, names: &[NodeId]) {
+    pub(super) fn follow_shrink_step(&mut self, now: Time, topology: &Topology, theirs: Known, names: &[NodeId]) {
         let names: BTreeSet<NodeId> = names.iter().take(self.max_merged_names()).cloned().collect();
         let mut size = theirs.size;
         if theirs.epoch - 1 == self.known().epoch && self.tracks_max_size() {
@@ -169,14 +169,7 @@ impl Quorum {
         self.apply_shrink_step(now, topology, theirs.epoch, size, names);
     }
 
-    fn apply_shrink_step(
-        &mut self,
-        now: Time,
-        topology: &Topology<'_>,
-        epoch: u32,
-        size: u32,
-        names: BTreeSet<NodeId>,
-    ) {
+    fn apply_shrink_step(&mut self, now: Time, topology: &Topology, epoch: u32, size: u32, names: BTreeSet<NodeId>) {
         invariant!(epoch > self.known().epoch, "[shrink] a step does not begin a new epoch");
         invariant!(
             self.standing != Standing::Counted || names.contains(&topology.me.node),

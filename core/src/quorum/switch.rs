@@ -20,7 +20,7 @@ use crate::time::Time;
 impl Quorum {
     /// The reason why the hub cannot switch to `partition`, if any: the present members would lack a quorum, or would
     /// exceed the rule's limit on node names.
-    pub(crate) fn switch_hindrance(&self, topology: &Topology<'_>, partition: &Partition) -> Option<Hindrance> {
+    pub(crate) fn switch_hindrance(&self, topology: &Topology, partition: &Partition) -> Option<Hindrance> {
         if *partition == self.partition {
             return None;
         }
@@ -50,7 +50,7 @@ impl Quorum {
 
     /// The names to carry over to the next rule. With leases these include absent nodes, which may be part of a quorum
     /// under the current rule.
-    fn names_that_stay(&self, topology: &Topology<'_>) -> BTreeSet<NodeId> {
+    fn names_that_stay(&self, topology: &Topology) -> BTreeSet<NodeId> {
         if self.votes_needed().is_some() {
             return self.memory.places().cloned().collect();
         }
@@ -69,7 +69,7 @@ impl Quorum {
     pub(crate) fn switch_rule(
         &mut self,
         now: Time,
-        topology: &Topology<'_>,
+        topology: &Topology,
         config: &HubConfig,
         theirs: Option<&WireMemory>,
     ) {

@@ -3,43 +3,42 @@
 use core::time::Duration;
 
 use crate::config::HubConfig;
-use crate::coordinator::Step;
 use crate::driver::Reply;
 use crate::peers::peer::Peer;
 use crate::protocol::Phase;
 use crate::request::{OnFailure, StartError, StartOutcome, StopError};
-use crate::requests::{Cluster, OpenRequest, RequestNumber, Requests, StopRequest};
+use crate::requests::{OpenRequest, RequestNumber, Requests, StopRequest};
+use crate::site::Site;
+use crate::step::Step;
 use crate::time::Time;
 
 impl Requests {
     /// Answers the requests that have completed. Stops early to return a rollback that has starts to remove.
-    pub(crate) fn answer_completed(&mut self, step: &mut Step<'_>, cluster: &Cluster<'_>) -> Option<RequestNumber> {
+    pub(crate) fn answer_completed(&mut self, step: &mut Step<'_>, site: &Site) -> Option<RequestNumber> {
         while let Some(number) = self.touched.pop_first() {
             match self.open.get(&number) {
                 Some(OpenRequest::Start(start))
-                    if start.is_resolved()
-                        && start.uncertain_outcomes > 0
-                        && !cluster.topology.is_acked_by_all(start.op) =>
+                    if start.is_resolved() && start.uncertain_outcomes > 0 && !site.is_acked_by_all(start.op) =>
                 {
                     self.await_ack(number);
                 }
                 Some(OpenRequest::Start(start)) if start.is_resolved() => {
                     let rollback = start.on_failure == OnFailure::Rollback && start.has_failed();
-                    let recorded = start.reply.is_none() || self.is_replicated(cluster, start.op);
+                    let recorded = start.reply.is_none() || self.is_replicated(site, start.op);
                     match (rollback, recorded) {
                         (true, _) => {
-                            if let Some(undo) = self.roll_back(step.now, cluster, number) {
+                            if let Some(undo) = self.roll_back(step.now, site, number) {
                                 return Some(undo);
                             }
                         }
-                        (false, true) => self.answer_start(step, cluster.config, number),
+                        (false, true) => self.answer_start(step, site.config(), number),
                         (false, false) => self.await_ack(number),
                     }
                 }
                 Some(OpenRequest::Stop(stop)) if stop.is_resolved() => {
-                    if !stop.is_confirmed(cluster) {
+                    if !stop.is_confirmed(site) {
                         self.await_ack(number);
-                    } else if !self.recheck_stop(cluster, number) {
+                    } else if !self.recheck_stop(site, number) {
                         self.answer_stop(step, number, true);
                     }
                 }
@@ -51,19 +50,19 @@ impl Requests {
 
     /// Whether operation `op` would survive the loss of this node. Another member, if there is one, must have
     /// acknowledged it. With leases, a quorum must have it.
-    pub(crate) fn is_replicated(&self, cluster: &Cluster<'_>, op: u64) -> bool {
-        if sabotaged!(cluster.config, AnswerAlone) {
+    pub(crate) fn is_replicated(&self, site: &Site, op: u64) -> bool {
+        if sabotaged!(site.config(), AnswerAlone) {
             return true;
         }
-        if let Some(needed) = cluster.quorum.votes_needed().filter(|_| cluster.quorum.is_leased()) {
-            let others = cluster.topology.view_peers();
+        if let Some(needed) = site.quorum().votes_needed().filter(|_| site.quorum().is_leased()) {
+            let others = site.view_peers();
             let have = others.filter(|peer| peer.acked_op() >= op).count();
             return have + 1 >= needed as usize;
         }
         // Prefer ready members: a change that only leaving members hold may vanish with them.
         let stays = |peer: &&Peer| peer.phase() == Some(Phase::Ready);
-        let some_stay = cluster.topology.view_peers().any(|peer| stays(&peer));
-        let mut others = cluster.topology.view_peers().filter(|peer| !some_stay || stays(peer)).peekable();
+        let some_stay = site.view_peers().any(|peer| stays(&peer));
+        let mut others = site.view_peers().filter(|peer| !some_stay || stays(peer)).peekable();
         others.peek().is_none() || others.any(|peer| peer.acked_op() >= op)
     }
 
@@ -80,9 +79,9 @@ impl Requests {
 
     /// Undoes a whole start request that has partly failed. The caller is answered once none of its children runs.
     /// Returns the number of the stop that does so, if it has starts to remove.
-    fn roll_back(&mut self, now: Time, cluster: &Cluster<'_>, number: RequestNumber) -> Option<RequestNumber> {
+    fn roll_back(&mut self, now: Time, site: &Site, number: RequestNumber) -> Option<RequestNumber> {
         let Some(OpenRequest::Start(mut start)) = self.remove(number) else { return None };
-        if !start.has_failed() && !self.is_replicated(cluster, start.op) {
+        if !start.has_failed() && !self.is_replicated(site, start.op) {
             start.time_out_unreplicated();
         }
         // The rollback shares the request's deadline. Children that have not ended by then are still stopped.
@@ -93,29 +92,29 @@ impl Requests {
 
     /// Fails all requests of a node that leaves before it has joined. It lacks the hub's list of children, so it cannot
     /// carry them out.
-    pub(crate) fn reject_all(&mut self, step: &mut Step<'_>, cluster: &Cluster<'_>) {
+    pub(crate) fn reject_all(&mut self, step: &mut Step<'_>, site: &Site) {
         while let Some(number) = self.next_unprocessed() {
-            self.expire_untouched(step, cluster, number);
+            self.expire_untouched(step, site, number, self.len());
         }
     }
 
     /// Fails a request that was never begun, because this node is joining, locked, leaving or congested.
-    fn expire_untouched(&mut self, step: &mut Step<'_>, cluster: &Cluster<'_>, number: RequestNumber) {
-        let (hub, open) = (cluster.config.id.clone(), self.len() + cluster.other_requests);
+    fn expire_untouched(&mut self, step: &mut Step<'_>, site: &Site, number: RequestNumber, open: usize) {
+        let hub = site.config().id.clone();
         let (id, reply) = match self.remove(number) {
             Some(OpenRequest::Start(start)) => {
-                let error = match cluster.topology.phase {
+                let error = match site.phase {
                     Phase::Joining => StartError::Joining(hub),
-                    Phase::Ready if cluster.quorum.is_locked() => StartError::Locked(hub),
+                    Phase::Ready if site.quorum().is_locked() => StartError::Locked(hub),
                     Phase::Leaving => StartError::Leaving,
                     Phase::Ready => StartError::Overloaded(open),
                 };
                 (start.reply, Reply::Start(Err(error)))
             }
             Some(OpenRequest::Stop(stop)) => {
-                let error = match cluster.topology.phase {
+                let error = match site.phase {
                     Phase::Joining => StopError::Joining(hub),
-                    Phase::Ready if cluster.quorum.is_locked() => StopError::Locked(hub),
+                    Phase::Ready if site.quorum().is_locked() => StopError::Locked(hub),
                     Phase::Leaving => StopError::Leaving,
                     Phase::Ready => StopError::Overloaded(open),
                 };
@@ -130,9 +129,8 @@ impl Requests {
 
     /// Queues the unprocessed children of an expired request, unless this node is leaving or locked: after a lock, a
     /// late stop could remove a newer start. A rollback names the exact starts to remove, so it always continues.
-    fn queue_remainder(&mut self, cluster: &Cluster<'_>, number: RequestNumber) {
-        let continues =
-            self.is_rolling_back(number) || (cluster.topology.phase != Phase::Leaving && !cluster.quorum.is_locked());
+    fn queue_remainder(&mut self, site: &Site, number: RequestNumber) {
+        let continues = self.is_rolling_back(number) || (site.phase != Phase::Leaving && !site.quorum().is_locked());
         if continues && let Some(rest) = self.open.get(&number).and_then(OpenRequest::remainder) {
             self.insert_first(rest);
         }
@@ -140,9 +138,9 @@ impl Requests {
 
     /// Extends the deadline of the rest of an expired request, whose caller already has its answer, until its children
     /// are processed. Returns false for any other request.
-    pub(crate) fn extend_remainder(&mut self, now: Time, cluster: &Cluster<'_>, number: RequestNumber) -> bool {
+    pub(crate) fn extend_remainder(&mut self, now: Time, site: &Site, number: RequestNumber) -> bool {
         let Some(open) = self.open.get_mut(&number).filter(|open| open.has_work()) else { return false };
-        let is_locked = cluster.quorum.is_locked();
+        let is_locked = site.quorum().is_locked();
         let deadline = match open {
             OpenRequest::Start(start)
                 if start.reply.is_none() && start.on_failure == OnFailure::Continue && !is_locked =>
@@ -163,35 +161,36 @@ impl Requests {
     pub(crate) fn expire(
         &mut self,
         step: &mut Step<'_>,
-        cluster: &Cluster<'_>,
+        site: &Site,
         number: RequestNumber,
+        open_requests: usize,
     ) -> Option<RequestNumber> {
         match self.open.get(&number) {
-            Some(open) if open.is_untouched() => self.expire_untouched(step, cluster, number),
+            Some(open) if open.is_untouched() => self.expire_untouched(step, site, number, open_requests),
             Some(OpenRequest::Start(start)) if start.checked.is_none() && start.on_failure == OnFailure::Rollback => {
-                if start.is_resolved() && !start.has_failed() && self.is_replicated(cluster, start.op) {
+                if start.is_resolved() && !start.has_failed() && self.is_replicated(site, start.op) {
                     // The request completed in the same step in which it expired.
-                    self.answer_start(step, cluster.config, number);
+                    self.answer_start(step, site.config(), number);
                 } else {
-                    return self.roll_back(step.now, cluster, number);
+                    return self.roll_back(step.now, site, number);
                 }
             }
             Some(OpenRequest::Start(start)) => {
-                let recorded = self.is_replicated(cluster, start.op);
-                self.queue_remainder(cluster, number);
+                let recorded = self.is_replicated(site, start.op);
+                self.queue_remainder(site, number);
                 if let Some(OpenRequest::Start(start)) = self.open.get_mut(&number)
                     && !recorded
                 {
                     reached!(StartUnrecorded);
                     start.time_out_unreplicated();
                 }
-                self.answer_start(step, cluster.config, number);
+                self.answer_start(step, site.config(), number);
             }
             Some(OpenRequest::Stop(stop)) => {
-                let confirmed = stop.is_confirmed(cluster);
-                self.queue_remainder(cluster, number);
+                let confirmed = stop.is_confirmed(site);
+                self.queue_remainder(site, number);
                 // Check the stop again: a member may have reported a new instance after the last known one ended.
-                self.recheck_stop(cluster, number);
+                self.recheck_stop(site, number);
                 self.answer_stop(step, number, confirmed);
             }
             None => {}

@@ -6,82 +6,76 @@ use crate::id::{NodeId, Pid};
 use crate::protocol::RowState;
 use crate::registry::{Dot, Key, Record, Row};
 use crate::request::ChildFailure;
-use crate::requests::{Cluster, Outcome, Requests};
+use crate::requests::{Outcome, Requests};
+use crate::site::Site;
 
 impl Requests {
     /// Resolves the start request for a copy that has come up, unless the request waits for more copies. Returns
     /// whether the start has failed, and must be removed.
     #[must_use]
-    pub(crate) fn copy_is_up(&mut self, cluster: &Cluster<'_>, key: &Key, row: &Row) -> bool {
-        self.take_superseded(cluster, row.dot());
-        if cluster.is_mine(row.dot()) {
-            self.record_run(row.dot().counter(), || cluster.registry.pid(row));
+    pub(crate) fn copy_is_up(&mut self, site: &Site, key: &Key, row: &Row) -> bool {
+        self.take_superseded(site, row.dot());
+        if site.is_mine(row.dot()) {
+            self.record_run(row.dot().counter(), || site.registry.pid(row));
         }
-        if !cluster.config.redundancy.is_several() {
-            self.resolve_with_copy(cluster, row);
+        if !site.config().redundancy.is_several() {
+            self.resolve_with_copy(site, row);
             return false;
         }
-        self.awaits(cluster, row.dot()) && self.settle_start(cluster, key, row.dot())
+        self.awaits(site, row.dot()) && self.settle_start(site, key, row.dot())
     }
 
     /// Handles the failure of owner `node` to start a copy. Returns whether the start must be removed, because a
     /// request was waiting and no copy comes up.
     #[must_use]
-    pub(crate) fn copy_failed(
-        &mut self,
-        cluster: &Cluster<'_>,
-        key: &Key,
-        dot: Dot,
-        node: NodeId,
-        why: ChildFailure,
-    ) -> bool {
-        if !self.awaits(cluster, dot) {
+    pub(crate) fn copy_failed(&mut self, site: &Site, key: &Key, dot: Dot, node: NodeId, why: ChildFailure) -> bool {
+        if !self.awaits(site, dot) {
             // The caller of a superseded start (one that lost to a concurrent start of the same child) has already
             // received an error. If that start later fails as well, this node must remove it, since no other node will.
-            let rows = cluster.registry.record(key).map_or(&[][..], Record::rows);
+            let rows = site.registry.record(key).map_or(&[][..], Record::rows);
             let is_up = rows.iter().any(|row| row.dot() == dot && row.state == RowState::Running);
-            return self.take_superseded(cluster, dot) && !is_up;
+            return self.take_superseded(site, dot) && !is_up;
         }
-        if cluster.config.redundancy.is_several() {
+        if site.config().redundancy.is_several() {
             self.record_failure(dot.counter(), node, why);
-            return self.settle_start(cluster, key, dot);
+            return self.settle_start(site, key, dot);
         }
-        self.resolve(cluster, dot, || Outcome::Failed(Some(node), why));
+        self.resolve(site, dot, || Outcome::Failed(Some(node), why));
         true
     }
 
     /// Records that a start has come up or never will. Returns whether it was a start of this node that had been
     /// answered with `Superseded`.
-    pub(super) fn take_superseded(&mut self, cluster: &Cluster<'_>, dot: Dot) -> bool {
-        cluster.is_mine(dot) && self.superseded.remove(&dot.counter())
+    pub(super) fn take_superseded(&mut self, site: &Site, dot: Dot) -> bool {
+        site.is_mine(dot) && self.superseded.remove(&dot.counter())
     }
 
     /// Whether a local request waits for this start.
-    pub(super) fn awaits(&self, cluster: &Cluster<'_>, dot: Dot) -> bool {
-        cluster.is_mine(dot) && self.by_dot.contains_key(&dot.counter())
+    pub(super) fn awaits(&self, site: &Site, dot: Dot) -> bool {
+        site.is_mine(dot) && self.by_dot.contains_key(&dot.counter())
     }
 
     /// Whether a local request waits for the child's winning start: the one that takes precedence if the child was
     /// declared more than once.
-    pub(crate) fn awaits_winner(&self, cluster: &Cluster<'_>, record: &Record) -> bool {
-        record.winner().is_some_and(|start| self.awaits(cluster, start.dot))
+    pub(crate) fn awaits_winner(&self, site: &Site, record: &Record) -> bool {
+        record.winner().is_some_and(|start| self.awaits(site, start.dot))
     }
 
     /// Checks a waiting start again, since the child's owners may have changed. Returns the start if it must be
     /// removed.
     #[must_use]
-    pub(crate) fn recheck_start(&mut self, cluster: &Cluster<'_>, key: &Key) -> Option<Dot> {
-        let dot = cluster.registry.record(key)?.winner()?.dot;
-        (self.awaits(cluster, dot) && self.settle_start(cluster, key, dot)).then_some(dot)
+    pub(crate) fn recheck_start(&mut self, site: &Site, key: &Key) -> Option<Dot> {
+        let dot = site.registry.record(key)?.winner()?.dot;
+        (self.awaits(site, dot) && self.settle_start(site, key, dot)).then_some(dot)
     }
 
     /// Fails the requests whose starts of this child have lost to a concurrent start. Returns whether there were any.
-    pub(crate) fn supersede(&mut self, cluster: &Cluster<'_>, key: &Key) -> bool {
-        let Some(record) = cluster.registry.record(key) else { return false };
+    pub(crate) fn supersede(&mut self, site: &Site, key: &Key) -> bool {
+        let Some(record) = site.registry.record(key) else { return false };
         let mut has_failed = false;
         for loser in record.starts().iter().skip(1).map(|start| start.dot) {
             let is_up = record.rows().iter().any(|row| row.dot() == loser && row.state == RowState::Running);
-            let was_awaited = self.resolve(cluster, loser, || Outcome::Failed(None, ChildFailure::Superseded));
+            let was_awaited = self.resolve(site, loser, || Outcome::Failed(None, ChildFailure::Superseded));
             if was_awaited && !is_up {
                 self.superseded.insert(loser.counter());
             }
@@ -91,59 +85,58 @@ impl Requests {
     }
 
     /// Fails the request that waits for a start which is removed.
-    pub(crate) fn start_stopped(&mut self, cluster: &Cluster<'_>, dot: Dot) {
-        self.resolve(cluster, dot, || Outcome::Failed(None, ChildFailure::Stopped));
+    pub(crate) fn start_stopped(&mut self, site: &Site, dot: Dot) {
+        self.resolve(site, dot, || Outcome::Failed(None, ChildFailure::Stopped));
     }
 
     /// Resolves a start as successful with this one copy.
-    pub(crate) fn resolve_with_copy(&mut self, cluster: &Cluster<'_>, row: &Row) {
-        self.resolve(cluster, row.dot(), || Outcome::Started(smallvec![cluster.registry.pid(row)]));
+    pub(crate) fn resolve_with_copy(&mut self, site: &Site, row: &Row) {
+        self.resolve(site, row.dot(), || Outcome::Started(smallvec![site.registry.pid(row)]));
     }
 
     /// Resolves a start once each owner's copy is up or has failed. Returns true if none is up.
-    fn settle_start(&mut self, cluster: &Cluster<'_>, key: &Key, dot: Dot) -> bool {
-        let Some(up) = cluster.registry.record(key).and_then(|record| self.copies_up(cluster, record, key, dot)) else {
+    fn settle_start(&mut self, site: &Site, key: &Key, dot: Dot) -> bool {
+        let Some(up) = site.registry.record(key).and_then(|record| self.copies_up(site, record, key, dot)) else {
             return false;
         };
         if !up.is_empty() {
             self.clear_failures(dot.counter(), &up);
-            self.resolve(cluster, dot, || Outcome::Started(up));
+            self.resolve(site, dot, || Outcome::Started(up));
             return false;
         }
         let first = self.failed_copies(dot.counter()).first().cloned();
         let (node, why) = first.map_or((None, ChildFailure::NotFound), |(node, why)| (Some(node), why));
-        self.resolve(cluster, dot, || Outcome::Failed(node, why));
+        self.resolve(site, dot, || Outcome::Failed(node, why));
         true
     }
 
     /// The running copies of a start, in owner order. `None` while an owner's copy is still pending, or if no copy has
     /// either come up or failed.
-    fn copies_up(&self, cluster: &Cluster<'_>, record: &Record, key: &Key, dot: Dot) -> Option<SmallVec<[Pid; 1]>> {
+    fn copies_up(&self, site: &Site, record: &Record, key: &Key, dot: Dot) -> Option<SmallVec<[Pid; 1]>> {
         record.winner().filter(|start| start.dot == dot)?;
-        let owners = cluster.topology.view.owners(&record.placement_subject(key)?);
+        let owners = site.view.owners(&record.placement_subject(key)?);
         let is_up =
-            |row: &&Row| row.state == RowState::Running && row.dot() == dot && cluster.registry.is_visible(row.host);
-        if cluster.is_paused {
+            |row: &&Row| row.state == RowState::Running && row.dot() == dot && site.registry.is_visible(row.host);
+        if site.is_paused() {
             // While rebalancing is paused, a new owner starts no copy if enough copies already run.
-            let up: SmallVec<[Pid; 1]> =
-                record.rows().iter().filter(is_up).map(|row| cluster.registry.pid(row)).collect();
-            if up.len() >= cluster.topology.view.copies() {
+            let up: SmallVec<[Pid; 1]> = record.rows().iter().filter(is_up).map(|row| site.registry.pid(row)).collect();
+            if up.len() >= site.view.copies() {
                 return Some(up);
             }
         }
         let failed = self.failed_copies(dot.counter());
         let spared = |node: &NodeId| {
-            let begun = record.rows().iter().any(|row| cluster.registry.node_of(row) == node);
+            let begun = record.rows().iter().any(|row| site.registry.node_of(row) == node);
             !begun
                 && record
                     .placement_subject(key)
-                    .is_some_and(|subject| cluster.topology.view.is_blocked_by_cordon(node, &subject, &owners))
+                    .is_some_and(|subject| site.view.is_blocked_by_cordon(node, &subject, &owners))
         };
         let mut up = SmallVec::new();
         for owner in &owners {
-            let serves = |row: &&Row| is_up(row) && cluster.registry.node_of(row) == *owner;
+            let serves = |row: &&Row| is_up(row) && site.registry.node_of(row) == *owner;
             match record.rows().iter().find(serves) {
-                Some(row) => up.push(cluster.registry.pid(row)),
+                Some(row) => up.push(site.registry.pid(row)),
                 None if failed.iter().any(|(node, _)| node == *owner) || spared(owner) => {}
                 None => return None,
             }

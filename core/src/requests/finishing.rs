@@ -10,11 +10,11 @@ use core::time::Duration;
 
 use crate::calls::Calls;
 use crate::config::limits;
-use crate::coordinator::Step;
 use crate::id::{Member, Pid};
 use crate::peers::Topology;
 use crate::protocol::{HubMessage, WireGone};
 use crate::registry::{Key, Record, Registry, Row};
+use crate::step::Step;
 use crate::supervision::Supervisor;
 use crate::time::Time;
 
@@ -47,14 +47,14 @@ impl Finishing {
     }
 
     /// Announces a finishing instance to the members whose calls it has not answered.
-    pub(crate) fn warn_callers(step: &mut Step<'_>, topology: &Topology<'_>, calls: &Calls, instance: WireGone) {
+    pub(crate) fn warn_callers(step: &mut Step<'_>, topology: &Topology, calls: &Calls, instance: WireGone) {
         for caller in calls.delivered_to(instance.sequence).map(|call| &call.caller).collect::<BTreeSet<_>>() {
             send(step, topology, caller, core::slice::from_ref(&instance));
         }
     }
 
     /// Announces to all members which of this node's instances are finishing but have not exited yet.
-    pub(crate) fn announce(&mut self, step: &mut Step<'_>, topology: &Topology<'_>, supervisor: &Supervisor) {
+    pub(crate) fn announce(&mut self, step: &mut Step<'_>, topology: &Topology, supervisor: &Supervisor) {
         let some = self.unannounced.drain(..self.unannounced.len().min(limits::FEW));
         let alive = |sequence| Some(WireGone { id: supervisor.get(sequence)?.key.id.clone(), sequence });
         let instances: Vec<WireGone> = some.filter_map(alive).collect();
@@ -83,7 +83,7 @@ impl Finishing {
     }
 }
 
-fn send(step: &mut Step<'_>, topology: &Topology<'_>, to: &Member, instances: &[WireGone]) {
+fn send(step: &mut Step<'_>, topology: &Topology, to: &Member, instances: &[WireGone]) {
     let body = HubMessage::Finishing { instances: instances.to_vec() };
     if topology.can_call(to) && topology.protocol_with(&to.node) >= body.since() {
         step.send(to, body);

@@ -12,14 +12,14 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::config::limits;
-use crate::coordinator::Step;
 use crate::driver::{CallKey, Effect, Reply};
 use crate::id::{ChildId, Kind, RequestId};
 use crate::protocol::{Decision, RowState};
 use crate::registry::{Key, Record};
 use crate::request::{ChildFailure, GetOrStartError, GetOrStartOutcome, StartError, StartOutcome};
-use crate::requests::Cluster;
+use crate::site::Site;
 use crate::spec::ChildSpec;
+use crate::step::Step;
 use crate::time::Time;
 
 /// How long a caller waits for a child that it has started to appear in its node's registry. A short job may end before
@@ -147,13 +147,13 @@ impl GetOrStarts {
     pub(crate) fn attempt(
         &mut self,
         step: &mut Step<'_>,
-        cluster: &Cluster<'_>,
+        site: &Site,
         number: u64,
     ) -> Option<(Arc<ChildSpec>, Duration)> {
         let getter = self.open.get(&number)?;
-        let is_declared = cluster.registry.declared(&getter.spec.id).next().is_some();
-        if getter.started || is_declared || cluster.quorum.is_locked() {
-            self.answer_or_back_off(step, cluster, number);
+        let is_declared = site.registry.declared(&getter.spec.id).next().is_some();
+        if getter.started || is_declared || site.quorum().is_locked() {
+            self.answer_or_back_off(step, site, number);
             return None;
         }
         let (spec, timeout) = (getter.spec.clone(), getter.deadline.since(step.now));
@@ -167,26 +167,20 @@ impl GetOrStarts {
     }
 
     /// Answers the get-or-starts whose children have changed in this step.
-    pub(crate) fn answer_changed(&mut self, step: &mut Step<'_>, cluster: &Cluster<'_>) {
+    pub(crate) fn answer_changed(&mut self, step: &mut Step<'_>, site: &Site) {
         // Limit the work per step. The get-or-starts beyond this budget are answered when their back-off ends.
-        let mut budget = cluster.config.slice_len();
+        let mut budget = site.config().slice_len();
         for id in core::mem::take(&mut step.awaited_changes) {
             let waiting: Vec<u64> = self.by_child.get(&id).into_iter().flatten().copied().take(budget).collect();
             budget -= waiting.len();
             for number in waiting {
-                self.try_answer(step, cluster, number);
+                self.try_answer(step, site, number);
             }
         }
     }
 
     /// Applies the starter's decision on the start that a get-or-start has asked for.
-    pub(crate) fn apply_decision(
-        &mut self,
-        step: &mut Step<'_>,
-        cluster: &Cluster<'_>,
-        number: u64,
-        decision: Decision,
-    ) {
+    pub(crate) fn apply_decision(&mut self, step: &mut Step<'_>, site: &Site, number: u64, decision: Decision) {
         let Some(getter) = self.open.get_mut(&number) else { return };
         match decision {
             Decision::Started => {
@@ -198,12 +192,12 @@ impl GetOrStarts {
                 return self.answer(step, number, Err(error));
             }
         }
-        self.answer_or_back_off(step, cluster, number);
+        self.answer_or_back_off(step, site, number);
     }
 
     /// Answers a get-or-start if it has an outcome, and returns whether it had. At its deadline it always has one.
-    pub(crate) fn try_answer(&mut self, step: &mut Step<'_>, cluster: &Cluster<'_>, number: u64) -> bool {
-        let Some(outcome) = self.outcome(step.now, cluster, number) else { return false };
+    pub(crate) fn try_answer(&mut self, step: &mut Step<'_>, site: &Site, number: u64) -> bool {
+        let Some(outcome) = self.outcome(step.now, site, number) else { return false };
         self.answer(step, number, outcome);
         true
     }
@@ -224,25 +218,25 @@ impl GetOrStarts {
         self.answer(step, number, Err(GetOrStartError::Timeout(id)));
     }
 
-    fn answer_or_back_off(&mut self, step: &mut Step<'_>, cluster: &Cluster<'_>, number: u64) {
-        if !self.try_answer(step, cluster, number) {
+    fn answer_or_back_off(&mut self, step: &mut Step<'_>, site: &Site, number: u64) {
+        if !self.try_answer(step, site, number) {
             self.back_off(number, step.now);
         }
     }
 
     /// The answer to the open get-or-start with this number; `None` while it has to wait.
-    fn outcome(&self, now: Time, cluster: &Cluster<'_>, number: u64) -> Option<Outcome> {
+    fn outcome(&self, now: Time, site: &Site, number: u64) -> Option<Outcome> {
         let getter = self.open.get(&number)?;
         let id = &getter.spec.id;
-        if cluster.quorum.is_locked() {
-            return Some(Err(GetOrStartError::Locked(cluster.config.id.clone())));
+        if site.quorum().is_locked() {
+            return Some(Err(GetOrStartError::Locked(site.config().id.clone())));
         }
-        let record = cluster.registry.record(&Key::new(id));
+        let record = site.registry.record(&Key::new(id));
         let kind = record.and_then(Record::winner).map(|start| &start.spec.kind);
         if let Some(kind) = kind.filter(|kind| **kind != getter.spec.kind) {
             return Some(Err(GetOrStartError::OtherKind(id.clone(), kind.clone())));
         }
-        let runs = record.is_some_and(|record| cluster.runs_with_kind(record, &getter.spec.kind));
+        let runs = record.is_some_and(|record| site.runs_with_kind(record, &getter.spec.kind));
         let is_over = now >= getter.deadline;
         match (getter.started, runs) {
             (true, _) if runs || is_over => Some(Ok(GetOrStartOutcome::Started)),
@@ -261,7 +255,7 @@ impl GetOrStarts {
     }
 }
 
-impl Cluster<'_> {
+impl Site {
     /// Whether a get-or-start of this child would find it at once.
     pub(crate) fn is_running(&self, id: &ChildId) -> bool {
         self.registry.record(&Key::new(id)).is_some_and(|record| self.runs(record))
@@ -274,13 +268,13 @@ impl Cluster<'_> {
     /// Whether a declared start of this kind has a running copy, and no copy is ending the child. An instance of a
     /// stopped start does not count: it may stay in this node's registry after the stop, and may be of any kind.
     fn runs_with_kind(&self, record: &Record, kind: &Kind) -> bool {
-        if sabotaged!(self.config, FindEarly) {
+        if sabotaged!(self.config(), FindEarly) {
             return record.is_declared();
         }
         let is_wanted = |dot| record.starts().iter().any(|start| start.dot == dot && start.spec.kind == *kind);
         let running = record.rows().iter().filter(|row| row.state == RowState::Running);
         let mut copies = running.filter(|row| self.registry.is_visible(row.host) && is_wanted(row.dot())).peekable();
-        copies.peek().is_some() && !copies.any(|row| self.finishing.has(self.registry, row))
+        copies.peek().is_some() && !copies.any(|row| self.finishing.has(&self.registry, row))
     }
 }
 

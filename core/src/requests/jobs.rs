@@ -11,22 +11,23 @@ use smallvec::smallvec;
 use crate::id::Pid;
 use crate::protocol::RowState;
 use crate::registry::{Dot, Key, Record};
-use crate::requests::{Cluster, OpenRequest, Outcome, Requests};
+use crate::requests::{OpenRequest, Outcome, Requests};
+use crate::site::Site;
 
 impl Requests {
     /// Handles the removal of a declared start. Returns true for a job that a request waits for, and that this node has
     /// not seen run. The removal must then be broadcast again, and its operation passed to
     /// [`Requests::add_uncertain_start`].
     #[must_use]
-    pub(crate) fn start_removed(&mut self, cluster: &Cluster<'_>, key: &Key, dot: Dot, is_job: bool) -> bool {
-        self.take_superseded(cluster, dot);
-        if !is_job || !self.awaits(cluster, dot) {
+    pub(crate) fn start_removed(&mut self, site: &Site, key: &Key, dot: Dot, is_job: bool) -> bool {
+        self.take_superseded(site, dot);
+        if !is_job || !self.awaits(site, dot) {
             return false;
         }
-        let rows = cluster.registry.record(key).map_or(&[][..], Record::rows);
+        let rows = site.registry.record(key).map_or(&[][..], Record::rows);
         let running = rows.iter().find(|row| row.dot() == dot && row.state == RowState::Running);
         if let Some(row) = running {
-            self.resolve_with_copy(cluster, row);
+            self.resolve_with_copy(site, row);
         }
         running.is_none()
     }

@@ -6,7 +6,6 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::config::limits;
-use crate::coordinator::Step;
 use crate::driver::{Effect, Reply};
 use crate::id::{ChildId, RequestId};
 use crate::metadata::{MetadataChange, MetadataError};
@@ -14,6 +13,7 @@ use crate::protocol::{Phase, VersionedMetadata};
 use crate::registry::{Dot, Key, Registry};
 use crate::requests::RequestNumber;
 use crate::site::Site;
+use crate::step::Step;
 use crate::sync::outbox::Outbox;
 use crate::time::Time;
 use crate::wire::version::METADATA_SINCE;
@@ -47,16 +47,16 @@ pub(crate) struct MetadataChanges {
 }
 
 /// Why this node can change no metadata, however long a request waits.
-fn refusal(site: &Site<'_>) -> Option<MetadataError> {
+fn refusal(site: &Site) -> Option<MetadataError> {
     if site.phase == Phase::Leaving {
         return Some(MetadataError::Leaving);
     }
-    (site.phase == Phase::Ready && site.quorum.is_locked()).then(|| MetadataError::Locked(site.config.id.clone()))
+    (site.phase == Phase::Ready && site.quorum().is_locked()).then(|| MetadataError::Locked(site.config().id.clone()))
 }
 
 /// Fails unless all remembered nodes can keep changed metadata.
-fn check_protocols(site: &Site<'_>) -> Result<(), MetadataError> {
-    let incarnations = site.presence.incarnations();
+fn check_protocols(site: &Site) -> Result<(), MetadataError> {
+    let incarnations = site.presence().incarnations();
     let older = incarnations.names().filter(|node| {
         let protocol = if **node == site.me.node { Some(site.max_protocol) } else { incarnations.protocol_of(node) };
         // An earlier change vouches for the absent nodes that this node has never met.
@@ -68,7 +68,7 @@ fn check_protocols(site: &Site<'_>) -> Result<(), MetadataError> {
 
 impl OpenChange {
     /// The start to change, and its metadata with this change.
-    fn decide(&self, site: &Site<'_>) -> Result<(Dot, VersionedMetadata), MetadataError> {
+    fn decide(&self, site: &Site) -> Result<(Dot, VersionedMetadata), MetadataError> {
         let (start, not_found) = (site.registry.winner(&self.key), || MetadataError::NotFound(self.key.id.clone()));
         match &self.stage {
             Stage::Requested(change) => {
@@ -113,7 +113,7 @@ impl MetadataChanges {
     }
 
     /// Whether the first queued change can be sent or refused now.
-    pub(crate) fn can_proceed(&self, site: &Site<'_>) -> bool {
+    pub(crate) fn can_proceed(&self, site: &Site) -> bool {
         let Some(first) = self.queued.first().and_then(|number| self.open.get(number)) else { return false };
         refusal(site).is_some() || (site.phase == Phase::Ready && !site.is_stale(&first.key))
     }
@@ -122,7 +122,7 @@ impl MetadataChanges {
     pub(crate) fn proceed(
         &mut self,
         step: &mut Step<'_>,
-        site: &Site<'_>,
+        site: &Site,
         outbox: &mut Outbox,
     ) -> Option<(Key, Dot, VersionedMetadata)> {
         let number = self.queued.pop_first()?;
@@ -135,7 +135,7 @@ impl MetadataChanges {
         }
         let open = self.open.get_mut(&number)?;
         outbox.advance_op();
-        outbox.add_metadata(site.registry, &open.key.id, dot, metadata.clone().into());
+        outbox.add_metadata(&site.registry, &open.key.id, dot, metadata.clone().into());
         open.stage = Stage::Applied { dot, op: outbox.op() };
         self.sent.insert(outbox.op(), number);
         Some((open.key.clone(), dot, metadata))
@@ -161,12 +161,12 @@ impl MetadataChanges {
     }
 
     /// Fails up to `most` changes whose deadlines are not after `now`.
-    pub(crate) fn expire(&mut self, step: &mut Step<'_>, site: &Site<'_>, now: Time, most: usize) {
+    pub(crate) fn expire(&mut self, step: &mut Step<'_>, site: &Site, now: Time, most: usize) {
         for _ in 0..most {
             let Some(&(_, number)) = self.deadlines.first().filter(|(deadline, _)| *deadline <= now) else { return };
             self.answer(step, number, |open| match open.stage {
                 Stage::Requested(_) => {
-                    Err(refusal(site).unwrap_or_else(|| MetadataError::Busy(site.config.id.clone())))
+                    Err(refusal(site).unwrap_or_else(|| MetadataError::Busy(site.config().id.clone())))
                 }
                 Stage::Applied { .. } => Err(MetadataError::Unconfirmed(open.key.id)),
             });

@@ -17,14 +17,11 @@ use alloc::vec::Vec;
 
 use smallvec::SmallVec;
 
-use crate::config::HubConfig;
-use crate::id::{Boot, ChildId, NodeId, Pid, RequestId};
-use crate::peers::Topology;
-use crate::quorum::Quorum;
-use crate::registry::{Dot, Key, Registry};
+use crate::id::{ChildId, NodeId, Pid, RequestId};
+use crate::registry::{Dot, Key};
 use crate::request::{ChildFailure, OnFailure};
+use crate::site::Site;
 use crate::time::Time;
-use finishing::Finishing;
 pub(crate) use get_or_start::GetOrStarts;
 pub(crate) use metadata::MetadataChanges;
 use open::{OpenRequest, Outcome, StartRequest, StopRequest, StopSlot};
@@ -40,26 +37,11 @@ pub(crate) enum Caller {
     GetOrStart(u64),
 }
 
-/// The cluster as this node knows it, which decides whether a request is accepted and when it is complete. Read-only.
-pub(crate) struct Cluster<'a> {
-    pub(crate) config: &'a HubConfig,
-    pub(crate) topology: Topology<'a>,
-    pub(crate) registry: &'a Registry,
-    pub(crate) quorum: &'a Quorum,
-    pub(crate) finishing: &'a Finishing,
-    /// The boot in the ids of this node's starts.
-    pub(crate) start_boot: Boot,
-    /// Whether rebalancing is paused.
-    pub(crate) is_paused: bool,
-    /// The number of open calls and operators' commands. Starts and stops share one limit with them.
-    pub(crate) other_requests: usize,
-}
-
-impl Cluster<'_> {
+impl Site {
     /// Whether this node has issued the start.
     pub(crate) fn is_mine(&self, dot: Dot) -> bool {
         let origin = self.registry.origin_of(dot);
-        origin.boot == self.start_boot && origin.node == self.topology.me.node
+        origin.boot == self.presence().start_boot() && origin.node == self.me.node
     }
 }
 
@@ -221,8 +203,8 @@ impl Requests {
     }
 
     /// Records the outcome of a start. Returns whether a request waited for it.
-    fn resolve(&mut self, cluster: &Cluster<'_>, dot: Dot, outcome: impl FnOnce() -> Outcome) -> bool {
-        let awaited = cluster.is_mine(dot).then(|| self.by_dot.remove(&dot.counter()));
+    fn resolve(&mut self, site: &Site, dot: Dot, outcome: impl FnOnce() -> Outcome) -> bool {
+        let awaited = site.is_mine(dot).then(|| self.by_dot.remove(&dot.counter()));
         let Some((number, at)) = awaited.flatten() else { return false };
         if let Some(OpenRequest::Start(start)) = self.open.get_mut(&number) {
             start.resolve(at, outcome());

@@ -5,26 +5,28 @@ use alloc::vec::Vec;
 use smol_str::format_smolstr;
 
 use crate::config::{Distribution, limits};
-use crate::coordinator::Step;
 use crate::driver::Reply;
 use crate::id::{ChildId, NodeId};
 use crate::protocol::{Decision, Phase};
 use crate::registry::{Dot, Key, Record, Registry};
 use crate::request::{ChildFailure, ChildMapping, StartError, StartOptions, StartOutcome};
-use crate::requests::{Caller, Cluster, OpenRequest, RequestNumber, Requests, StartRequest};
+use crate::requests::{Caller, OpenRequest, RequestNumber, Requests, StartRequest};
+use crate::site::Site;
 use crate::spec::ChildSpec;
+use crate::step::Step;
 
 impl Requests {
     pub(crate) fn start(
         &mut self,
         step: &mut Step<'_>,
-        cluster: &Cluster<'_>,
+        site: &Site,
         caller: Caller,
         children: Vec<ChildSpec>,
         options: StartOptions,
+        open_requests: usize,
     ) {
-        let accepted = self.may_accept(cluster, &children);
-        if let Err(error) = accepted.and_then(|()| check_mapping(cluster, &children, options.child_mapping.as_ref())) {
+        let accepted = self.may_accept(site, &children, open_requests);
+        if let Err(error) = accepted.and_then(|()| check_mapping(site, &children, options.child_mapping.as_ref())) {
             return step.reply(caller, Reply::Start(Err(error)));
         }
         let deadline = step.now + options.timeout;
@@ -35,17 +37,16 @@ impl Requests {
         self.insert(OpenRequest::Start(request));
     }
 
-    fn may_accept(&self, cluster: &Cluster<'_>, children: &[ChildSpec]) -> Result<(), StartError> {
+    fn may_accept(&self, site: &Site, children: &[ChildSpec], open: usize) -> Result<(), StartError> {
         if children.is_empty() {
             return Err(StartError::NoChildren);
         }
-        if cluster.topology.phase == Phase::Leaving {
+        if site.phase == Phase::Leaving {
             return Err(StartError::Leaving);
         }
-        if cluster.quorum.is_locked() {
-            return Err(StartError::Locked(cluster.config.id.clone()));
+        if site.quorum().is_locked() {
+            return Err(StartError::Locked(site.config().id.clone()));
         }
-        let open = self.len() + cluster.other_requests;
         if open >= limits::OPEN_REQUESTS {
             return Err(StartError::Overloaded(open));
         }
@@ -54,9 +55,9 @@ impl Requests {
 
     /// Whether an open request can proceed. A joining node processes none, since its start could supersede a child that
     /// it does not know yet. A locked hub processes only rollbacks.
-    pub(crate) fn can_proceed(&self, cluster: &Cluster<'_>) -> bool {
-        let may = |number| !cluster.quorum.is_locked() || self.is_rolling_back(number);
-        cluster.topology.phase != Phase::Joining && self.next_unprocessed().is_some_and(may)
+    pub(crate) fn can_proceed(&self, site: &Site) -> bool {
+        let may = |number| !site.quorum().is_locked() || self.is_rolling_back(number);
+        site.phase != Phase::Joining && self.next_unprocessed().is_some_and(may)
     }
 
     /// The child that a request has yet to declare for a get-or-start.
@@ -82,16 +83,16 @@ impl Requests {
     pub(crate) fn check_slice(
         &mut self,
         step: &mut Step<'_>,
-        cluster: &Cluster<'_>,
+        site: &Site,
         number: RequestNumber,
         most: usize,
     ) -> usize {
         let Some(OpenRequest::Start(start)) = self.open.get_mut(&number) else { return 0 };
         let from = start.checked.unwrap_or(0);
         let upto = (from + most).min(start.todo.len());
-        cluster.registry.prefetch(start.todo.range(from..upto).map(|spec| &spec.id));
+        site.registry.prefetch(start.todo.range(from..upto).map(|spec| &spec.id));
         for spec in start.todo.range(from..upto) {
-            if cluster.registry.record(&Key::new(&spec.id)).is_some_and(|record| record.is_declared()) {
+            if site.registry.record(&Key::new(&spec.id)).is_some_and(|record| record.is_declared()) {
                 start.existing.push(spec.id.clone());
             }
         }
@@ -175,22 +176,18 @@ pub(super) fn check_size(spec: &ChildSpec) -> Result<(), StartError> {
 }
 
 /// Validates the caller's mapping of children to nodes against the hub's distribution and redundancy.
-fn check_mapping(
-    cluster: &Cluster<'_>,
-    children: &[ChildSpec],
-    mapping: Option<&ChildMapping>,
-) -> Result<(), StartError> {
-    let guided = cluster.config.distribution == Distribution::Guided;
+fn check_mapping(site: &Site, children: &[ChildSpec], mapping: Option<&ChildMapping>) -> Result<(), StartError> {
+    let guided = site.config().distribution == Distribution::Guided;
     let mapping = match mapping {
-        None if guided => return Err(StartError::MissingChildMapping(cluster.config.id.clone())),
+        None if guided => return Err(StartError::MissingChildMapping(site.config().id.clone())),
         None => return Ok(()),
         Some(_) if !guided => {
-            let why = format_smolstr!("hub `{}` does not place children by a mapping: give none", cluster.config.id);
+            let why = format_smolstr!("hub `{}` does not place children by a mapping: give none", site.config().id);
             return Err(StartError::InvalidChildMapping(why));
         }
         Some(mapping) => mapping,
     };
-    let copies = cluster.topology.view.copies();
+    let copies = site.view.copies();
     for spec in children {
         let nodes = mapping.get(&spec.id).ok_or_else(|| StartError::ChildMappingMismatch(spec.id.clone()))?;
         if nodes.len() != copies {

@@ -6,23 +6,24 @@ use alloc::vec::Vec;
 use smallvec::SmallVec;
 
 use crate::config::limits;
-use crate::coordinator::Step;
 use crate::driver::{Effect, Reply};
 use crate::id::{ChildId, NodeId, RequestId};
 use crate::peers::Topology;
 use crate::protocol::Phase;
 use crate::registry::{Dot, Key, Registry, Row};
 use crate::request::{ChildFailure, StartOutcome, StopError, StopOptions, StopOutcome};
-use crate::requests::{Caller, Cluster, OpenRequest, RequestNumber, Requests, StopRequest, StopSlot};
+use crate::requests::{Caller, OpenRequest, RequestNumber, Requests, StopRequest, StopSlot};
+use crate::site::Site;
+use crate::step::Step;
 
 type Dots = SmallVec<[Dot; 1]>;
 
 impl StopRequest {
     /// Whether every node that could start the stopped children knows of the stop. Under leases that takes a complete
     /// view: until then a lost node may still hold its lease.
-    pub(super) fn is_confirmed(&self, cluster: &Cluster<'_>) -> bool {
-        let may_miss = cluster.quorum.is_leased() && !cluster.topology.view.is_complete() && !self.is_rollback;
-        cluster.topology.is_acked_by_all(self.op) && !(may_miss && self.slots.iter().any(|slot| slot.failure.is_none()))
+    pub(super) fn is_confirmed(&self, site: &Site) -> bool {
+        let may_miss = site.quorum().is_leased() && !site.view.is_complete() && !self.is_rollback;
+        site.is_acked_by_all(self.op) && !(may_miss && self.slots.iter().any(|slot| slot.failure.is_none()))
     }
 }
 
@@ -30,15 +31,16 @@ impl Requests {
     pub(crate) fn stop(
         &mut self,
         step: &mut Step<'_>,
-        cluster: &Cluster<'_>,
+        site: &Site,
         id: RequestId,
         ids: Vec<ChildId>,
         options: StopOptions,
+        open_requests: usize,
     ) {
-        let refused = match (ids.is_empty(), cluster.topology.phase, self.len() + cluster.other_requests) {
+        let refused = match (ids.is_empty(), site.phase, open_requests) {
             (true, _, _) => Some(StopError::NoChildren),
             (_, Phase::Leaving, _) => Some(StopError::Leaving),
-            _ if cluster.quorum.is_locked() => Some(StopError::Locked(cluster.config.id.clone())),
+            _ if site.quorum().is_locked() => Some(StopError::Locked(site.config().id.clone())),
             (_, _, open) if open >= limits::OPEN_REQUESTS => Some(StopError::Overloaded(open)),
             _ => None,
         };
@@ -105,14 +107,14 @@ impl Requests {
     /// Makes open stops also wait for a copy of an already removed start, whose row has arrived only now.
     /// A member reports such rows before it acknowledges the stop, so later starts of the child cannot prolong the wait
     /// without end.
-    pub(crate) fn await_late_row(&mut self, cluster: &Cluster<'_>, from: &NodeId, key: &Key, dot: Dot) {
+    pub(crate) fn await_late_row(&mut self, site: &Site, from: &NodeId, key: &Key, dot: Dot) {
         for (number, at) in self.stops_of(key) {
-            let is_declared = cluster.registry.record(key).is_some_and(|record| record.has(dot));
-            if is_declared || !cluster.registry.context().covers(dot) {
+            let is_declared = site.registry.record(key).is_some_and(|record| record.has(dot));
+            if is_declared || !site.registry.context().covers(dot) {
                 return;
             }
             let Some(OpenRequest::Stop(stop)) = self.open.get_mut(&number) else { continue };
-            let is_unacked = cluster.topology.peers.get(from).is_some_and(|peer| peer.acked_op() < stop.op);
+            let is_unacked = site.peers.get(from).is_some_and(|peer| peer.acked_op() < stop.op);
             let dots = &mut stop.slots[at].dots;
             // A new stream repeats `dots` as one list.
             if is_unacked && !stop.is_rollback && dots.len() < limits::BATCH && !dots.contains(&dot) {
@@ -130,12 +132,12 @@ impl Requests {
     }
 
     /// Updates the stop requests that wait for an instance which is now gone.
-    pub(crate) fn note_stopped(&mut self, cluster: &Cluster<'_>, key: &Key, row: &Row, confirmed: bool) {
-        if sabotaged!(cluster.config, KeepStopsOpen) {
+    pub(crate) fn note_stopped(&mut self, site: &Site, key: &Key, row: &Row, confirmed: bool) {
+        if sabotaged!(site.config(), KeepStopsOpen) {
             return;
         }
         for (number, at) in self.stops_of(key) {
-            let node = cluster.registry.host(row.host).member.node.clone();
+            let node = site.registry.host(row.host).member.node.clone();
             let Some(OpenRequest::Stop(stop)) = self.open.get_mut(&number) else { continue };
             let Some(slot) = stop.slots.get_mut(at).filter(|slot| slot.dots.contains(&row.dot())) else { continue };
             if confirmed {
@@ -145,7 +147,7 @@ impl Requests {
                 slot.failure = Some((Some(node), ChildFailure::NodeDown));
             }
             // The slot stays indexed, and records any further instances that end before the request is answered.
-            if !is_claimed(cluster.registry, key, &slot.dots) && core::mem::take(&mut slot.pending) {
+            if !is_claimed(&site.registry, key, &slot.dots) && core::mem::take(&mut slot.pending) {
                 stop.pending -= 1;
                 if stop.is_resolved() {
                     self.touched.insert(number);
@@ -158,7 +160,7 @@ impl Requests {
     /// dropped and may have missed them. A member that can own children might start any of the stopped children, so
     /// then all of them report it, not only those that it ran. Call this while the installed view still contains the
     /// member.
-    pub(crate) fn fail_unacked_stops(&mut self, topology: &Topology<'_>, node: &NodeId) {
+    pub(crate) fn fail_unacked_stops(&mut self, topology: &Topology, node: &NodeId) {
         let Some(peer) = topology.peers.get(node) else { return };
         let (acked, may_own) = (peer.acked_op(), peer.phase() == Some(Phase::Ready) && topology.view.has(&peer.member));
         self.edit_all(|open| {
@@ -172,11 +174,11 @@ impl Requests {
 
     /// Makes a stop request wait again for the children on which members have new claims, and returns whether there
     /// were any. New claims can appear until every member knows of the stop.
-    pub(super) fn recheck_stop(&mut self, cluster: &Cluster<'_>, number: RequestNumber) -> bool {
+    pub(super) fn recheck_stop(&mut self, site: &Site, number: RequestNumber) -> bool {
         let Some(OpenRequest::Stop(stop)) = self.open.get_mut(&number) else { return false };
         let before = stop.pending;
         for slot in stop.slots.iter_mut().filter(|slot| !slot.pending && slot.failure.is_none()) {
-            slot.pending = is_claimed(cluster.registry, &Key::new(&slot.id), &slot.dots);
+            slot.pending = is_claimed(&site.registry, &Key::new(&slot.id), &slot.dots);
             stop.pending += usize::from(slot.pending);
         }
         reached!(StopReopened, if stop.pending > before);

@@ -27,7 +27,7 @@ impl Settings {
     pub(crate) fn negotiate(
         &self,
         current: &HubConfig,
-        topology: &Topology<'_>,
+        topology: &Topology,
         hello: &Hello,
         mut theirs: Agreement,
         terms: &PeerSettings,
@@ -90,7 +90,7 @@ impl Settings {
 
     /// Until any member has been ready, proposes this node's wish if more nodes wish for those settings than for the
     /// present ones.
-    pub(crate) fn count_votes(&self, topology: &Topology<'_>) -> Option<SettingsSwitch> {
+    pub(crate) fn count_votes(&self, topology: &Topology) -> Option<SettingsSwitch> {
         let Settings { agreed, wished_shared: wished, .. } = self;
         let wishes = || topology.peers.values().filter_map(|peer| Some(&peer.settings.as_ref()?.wished));
         let is_contested = *wished != agreed.shared || wishes().any(|wish| wish != wished);
@@ -124,7 +124,7 @@ impl Settings {
     pub(crate) fn follow_wishes(
         &mut self,
         current: &HubConfig,
-        topology: &Topology<'_>,
+        topology: &Topology,
         quorum: &Quorum,
         is_ready: bool,
     ) -> Option<SettingsSwitch> {
@@ -145,8 +145,8 @@ impl Settings {
     }
 
     /// The reason, if any, why this node's wish cannot take effect now.
-    pub(super) fn hindrance(&self, current: &HubConfig, topology: &Topology<'_>, quorum: &Quorum) -> Option<Hindrance> {
-        let others = peers_with(topology.peers, |terms| terms.wished != self.wished_shared);
+    pub(super) fn hindrance(&self, current: &HubConfig, topology: &Topology, quorum: &Quorum) -> Option<Hindrance> {
+        let others = peers_with(&topology.peers, |terms| terms.wished != self.wished_shared);
         if !others.is_empty() {
             return Some(Hindrance::OtherWishes(others));
         }
@@ -169,11 +169,11 @@ impl Settings {
     /// The reason why this node cannot switch to `config`, if there is one.
     pub(super) fn switch_hindrance(
         &self,
-        topology: &Topology<'_>,
+        topology: &Topology,
         quorum: &Quorum,
         config: &HubConfig,
     ) -> Option<Hindrance> {
-        let mut fixed = peers_with(topology.peers, |terms| terms.is_fixed);
+        let mut fixed = peers_with(&topology.peers, |terms| terms.is_fixed);
         fixed.extend(topology.has_fixed_settings().then(|| topology.me.node.clone()));
         if !fixed.is_empty() {
             Some(Hindrance::OlderRelease(fixed))

@@ -25,7 +25,7 @@ impl Settings {
     pub(crate) fn order_setting(
         &self,
         current: &HubConfig,
-        topology: &Topology<'_>,
+        topology: &Topology,
         quorum: &Quorum,
         name: &str,
         value: &str,
@@ -45,11 +45,13 @@ impl Settings {
         let Settings { agreed, wished_shared: wished, .. } = self;
         if differs(&agreed.shared)
             || differs(wished)
-            || !peers_with(topology.peers, |terms| differs(&terms.wished)).is_empty()
+            || !peers_with(&topology.peers, |terms| differs(&terms.wished)).is_empty()
         {
             let mut next = self.next_generation(quorum, &config);
             next.ordered_setting = Some(name.into());
-            self.configured_values(topology.peers, name).iter().for_each(|configured| next.add_order(name, configured));
+            self.configured_values(&topology.peers, name)
+                .iter()
+                .for_each(|configured| next.add_order(name, configured));
             return Ok(self.write_generation(next, config));
         }
         Ok(None)
@@ -59,7 +61,7 @@ impl Settings {
     pub(crate) fn withdraw_order(
         &self,
         current: &HubConfig,
-        topology: &Topology<'_>,
+        topology: &Topology,
         quorum: &Quorum,
         name: &str,
     ) -> Result<Option<SettingsSwitch>, SteerError> {
@@ -83,7 +85,7 @@ impl Settings {
 
     /// The reason why orders cannot be withdrawn now, if any. A member whose protocol version does not forward orders
     /// cannot forward their withdrawal either.
-    fn withdrawal_hindrance(&self, current: &HubConfig, topology: &Topology<'_>, quorum: &Quorum) -> Option<Hindrance> {
+    fn withdrawal_hindrance(&self, current: &HubConfig, topology: &Topology, quorum: &Quorum) -> Option<Hindrance> {
         let older = topology.protocols().into_iter().filter(|(_, version)| *version < MIN_ORDERS_PROTOCOL);
         let older: Vec<NodeId> = older.map(|(node, _)| node).collect();
         if older.is_empty() {
@@ -99,7 +101,7 @@ impl Settings {
     pub(super) fn renew_generation(
         &self,
         current: &HubConfig,
-        topology: &Topology<'_>,
+        topology: &Topology,
         quorum: &Quorum,
     ) -> Option<SettingsSwitch> {
         let Settings { agreed, overridden, .. } = self;
@@ -107,7 +109,7 @@ impl Settings {
         let is_needless = |name: &&SmolStr| {
             overridden.iter().all(|(other, _)| other != *name)
                 && self
-                    .configured_values(topology.peers, name)
+                    .configured_values(&topology.peers, name)
                     .iter()
                     .all(|value| Some(value) == agreed.shared.get(name))
                 && self.withdrawal_hindrance(current, topology, quorum).is_none()

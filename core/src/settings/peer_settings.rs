@@ -27,7 +27,7 @@ pub(crate) struct PeerSettings {
 
 impl Settings {
     /// The configuration digest and the settings to put in a hello to a peer.
-    pub(crate) fn for_hello(&self, topology: &Topology<'_>, peer: Option<&PeerSettings>) -> (u64, WireTerms) {
+    pub(crate) fn for_hello(&self, topology: &Topology, peer: Option<&PeerSettings>) -> (u64, WireTerms) {
         let (all, digest) = self.fields_and_digest.clone();
         let Agreement { generation, peak_members: reach, votes, ordered_setting: ordered, shared, orders } =
             &self.agreed;

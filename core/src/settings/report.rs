@@ -13,7 +13,7 @@ impl Settings {
     pub(crate) fn report(
         &self,
         current: &HubConfig,
-        topology: &Topology<'_>,
+        topology: &Topology,
         quorum: &Quorum,
         is_saved: bool,
     ) -> SharedSettings {

@@ -5,10 +5,10 @@ use alloc::sync::Arc;
 use core::time::Duration;
 
 use crate::config::limits;
-use crate::coordinator::Step;
 use crate::driver::Effect;
 use crate::registry::Registry;
 use crate::spec::ChildSpec;
+use crate::step::Step;
 use crate::supervision::Supervisor;
 use crate::time::Time;
 

@@ -5,12 +5,12 @@ use alloc::vec::Vec;
 use smol_str::SmolStr;
 
 use crate::config::HubConfig;
-use crate::coordinator::Step;
 use crate::driver::Effect;
 use crate::hook::{HookEvent, StartedChild};
 use crate::id::{ChildId, NodeId, Pid};
 use crate::registry::{Dot, Key, Registry, Row};
 use crate::site::Site;
+use crate::step::Step;
 use crate::supervision::Supervisor;
 
 impl Supervisor {
@@ -67,7 +67,7 @@ pub(crate) fn emit_role(step: &mut Step<'_>, registry: &Registry, key: &Key, row
     });
 }
 
-pub(crate) fn note_moving(step: &mut Step<'_>, site: &Site<'_>, key: &Key) {
+pub(crate) fn note_moving(step: &mut Step<'_>, site: &Site, key: &Key) {
     let Some(owner) = site.successor(key) else { return };
     if step.moving.is_empty() {
         // Read the topology change now, not when the hooks are emitted: the redistribution may end later in this

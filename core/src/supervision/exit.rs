@@ -3,13 +3,13 @@
 use smol_str::SmolStr;
 
 use crate::config::HubConfig;
-use crate::coordinator::{Step, truncate_error};
 use crate::driver::{ExitReason, StopReason};
 use crate::hook::HookEvent;
 use crate::protocol::RowState;
 use crate::registry::{Dot, Key, Row};
 use crate::site::Site;
 use crate::spec::Restart;
+use crate::step::{Step, truncate_error};
 use crate::supervision::{LocalInstance, Supervisor};
 
 /// Describes an exit reason for operators.
@@ -33,7 +33,7 @@ impl Supervisor {
 }
 
 /// Whether the exit of an instance that is not a standby ends its child for good.
-pub(crate) fn ends_child(site: &Site<'_>, local: &LocalInstance, reason: &ExitReason) -> bool {
+pub(crate) fn ends_child(site: &Site, local: &LocalInstance, reason: &ExitReason) -> bool {
     let key = &local.key;
     // A child may finish or fail by itself just as this node stops it, because the child moves, the hub locks or
     // the node leaves. Such an exit can still end the child.
@@ -53,12 +53,12 @@ pub(crate) fn ends_child(site: &Site<'_>, local: &LocalInstance, reason: &ExitRe
 }
 
 /// Whether this exit ends the child for good, according to its restart rule.
-pub(crate) fn is_final_exit(site: &Site<'_>, key: &Key, dot: Dot, reason: &ExitReason) -> bool {
+pub(crate) fn is_final_exit(site: &Site, key: &Key, dot: Dot, reason: &ExitReason) -> bool {
     let Some(start) = site.registry.start(key, dot) else { return false };
     match start.spec.restart {
         Restart::Permanent => false,
         Restart::Transient => matches!(reason, ExitReason::Normal | ExitReason::Shutdown),
-        Restart::Temporary if sabotaged!(site.config, RestartTemporary) => false,
+        Restart::Temporary if sabotaged!(site.config(), RestartTemporary) => false,
         Restart::Temporary => true,
     }
 }

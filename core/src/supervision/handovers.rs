@@ -4,9 +4,9 @@ use core::time::Duration;
 
 use smol_str::SmolStr;
 
-use crate::coordinator::{Step, truncate_error};
 use crate::id::NodeId;
 use crate::registry::Key;
+use crate::step::{Step, truncate_error};
 use crate::supervision::Supervisor;
 use crate::supervision::failing::LastFailures;
 use crate::time::Time;

@@ -94,7 +94,7 @@ fn foca_config(config: &MembershipConfig) -> Config {
         max_packet_size: non_zero(MAX_DATAGRAM_LEN),
         notify_down_members: true,
         periodic_announce: Some(PeriodicParams { frequency: config.suspicion * 5, num_members: non_zero(1) }),
-        // `Membership` dials down members itself, and `beat` announces this node to those with an open link.
+        // `FailureDetector` dials down members itself, and `beat` announces this node to those with an open link.
         periodic_announce_to_down_members: None,
         periodic_gossip: Some(PeriodicParams { frequency: config.probe_period / 3, num_members: non_zero(3) }),
     }

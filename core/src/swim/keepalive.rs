@@ -8,7 +8,7 @@
 
 use alloc::vec::Vec;
 
-use super::{Due, Fact, Membership};
+use super::{Due, Fact, FailureDetector};
 use crate::id::Member;
 use crate::protocol::Message;
 use crate::time::Time;
@@ -18,7 +18,7 @@ pub(super) const MAX_KEEPALIVE_LINKS: usize = 12;
 
 const REASON_SILENT: &str = "silent for three keep-alive periods";
 
-impl Membership {
+impl FailureDetector {
     /// Records that a hub has sent a message on the link to `to`.
     pub(crate) fn frame_sent(&mut self, now: Time, to: &Member) {
         if self.has_pinged

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::names::NodeRecord;
-use super::{Due, Fact, Membership};
+use super::{Due, Fact, FailureDetector};
 use crate::id::{Member, NodeId};
 use crate::time::Time;
 
@@ -44,7 +44,7 @@ impl NodeRecord {
     }
 }
 
-impl Membership {
+impl FailureDetector {
     /// Whether the link to a member that has just come up is probably about to open.
     pub(crate) fn expects_link(&self, member: &Member) -> bool {
         self.names.get(&member.node).is_some_and(|name| name.link_expected_since.is_some())

@@ -7,7 +7,7 @@ use foca::State;
 use smol_str::SmolStr;
 
 use super::identity::Id;
-use super::{Due, Fact, Membership};
+use super::{Due, Fact, FailureDetector};
 use crate::driver::{DialFailure, LinkEvent};
 use crate::id::{Addr, Boot, Member, NodeId};
 use crate::protocol::Message;
@@ -27,7 +27,7 @@ const BOOT_CHECK_DELAY: Duration = Duration::from_millis(100);
 pub(super) const REASON_BOOT_RAISED: &str = "one end of this link has raised its boot";
 pub(super) const REASON_SUPERSEDED: &str = "a later incarnation of this name is known";
 
-impl Membership {
+impl FailureDetector {
     /// Handles a link event from the driver, such as an opened or closed link or a failed dial.
     pub(crate) fn link(&mut self, now: Time, event: LinkEvent, facts: &mut Vec<Fact>) {
         self.advance_clock(now);
@@ -74,7 +74,7 @@ impl Membership {
         }
     }
 
-    /// Whether a dial of [`Membership::dial_absent`] has neither failed nor led to a link yet.
+    /// Whether a dial of [`FailureDetector::dial_absent`] has neither failed nor led to a link yet.
     pub(crate) fn is_dialling_absent(&self) -> bool {
         !self.pending_absent_dials.is_empty()
     }

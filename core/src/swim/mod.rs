@@ -72,7 +72,7 @@ pub(crate) enum Fact {
     Congested(Member),
     /// The link to a member is no longer congested.
     Drained(Member),
-    /// The result of [`Membership::members`] has changed.
+    /// The result of [`FailureDetector::members`] has changed.
     MembersChanged,
 }
 
@@ -127,12 +127,12 @@ pub(crate) fn is_goodbye(bytes: &[u8]) -> bool {
     Datagram::parse(bytes).is_ok_and(|datagram| identity::is_farewell(datagram.sender.generation))
 }
 
-/// The upper bound of `Membership::boot_stride`, the amount that a node adds when it raises its boot.
+/// The upper bound of `FailureDetector::boot_stride`, the amount that a node adds when it raises its boot.
 const MAX_BOOT_STRIDE: u64 = 1 << 20;
 
 /// One node's state of the cluster membership.
 #[derive(Debug)]
-pub(crate) struct Membership {
+pub(crate) struct FailureDetector {
     config: MembershipConfig,
     addr: Addr,
     me: Member,
@@ -144,7 +144,7 @@ pub(crate) struct Membership {
     names: NodeTable,
     dials: Dials,
     link_pace: LinkPace,
-    /// The addresses at which [`Membership::dial_absent`] has no outcome yet.
+    /// The addresses at which [`FailureDetector::dial_absent`] has no outcome yet.
     pending_absent_dials: BTreeSet<Addr>,
     timers: TimerQueue<Due>,
     /// The nodes that are currently suspect, sorted by name.
@@ -169,7 +169,7 @@ pub(crate) struct Membership {
     refused_datagrams: u64,
 }
 
-impl Membership {
+impl FailureDetector {
     /// Creates a membership that knows only this node, and schedules dials of the seeds.
     pub(crate) fn new(config: &NodeConfig, boot: Boot, seed: u64) -> Self {
         let me = Member { node: config.name.clone(), boot };
@@ -272,7 +272,7 @@ impl Membership {
     }
 
     /// Stops listing and dialling the absent members for which `is_forgotten` returns true, and resumes both for the
-    /// other absent members. Returns whether that changes [`Membership::members`].
+    /// other absent members. Returns whether that changes [`FailureDetector::members`].
     pub(crate) fn hide_forgotten(&mut self, is_forgotten: impl Fn(&Member) -> bool) -> bool {
         let mut changed = false;
         for (_, name) in self.names.iter_mut().filter(|(_, name)| name.up.is_none()) {
@@ -286,7 +286,7 @@ impl Membership {
         changed
     }
 
-    /// When to call [`Membership::tick`] next.
+    /// When to call [`FailureDetector::tick`] next.
     pub(crate) fn next_timeout(&self) -> Option<Time> {
         self.timers.next_deadline()
     }

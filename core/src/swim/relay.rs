@@ -2,7 +2,7 @@
 
 use core::time::Duration;
 
-use super::{Membership, Route};
+use super::{FailureDetector, Route};
 use crate::hashing::stable_hash;
 use crate::id::{Member, NodeId};
 use crate::time::Time;
@@ -10,14 +10,14 @@ use crate::time::Time;
 /// How long a relay is avoided after a failure.
 const RELAY_BACKOFF: Duration = Duration::from_secs(1);
 
-impl Membership {
+impl FailureDetector {
     /// How a message reaches `to`. The relay chosen for a member changes only when links open or close, or when a relay
     /// fails.
     pub(crate) fn route(&self, to: &Member) -> Route {
         self.route_among(to, |_| true)
     }
 
-    /// Like [`Membership::route`], but considers only the relays that `may_relay` accepts.
+    /// Like [`FailureDetector::route`], but considers only the relays that `may_relay` accepts.
     pub(crate) fn route_among(&self, to: &Member, may_relay: impl Fn(&NodeId) -> bool) -> Route {
         if self.names.has_link(to) {
             return Route::Direct;

@@ -9,7 +9,7 @@ use foca::{State, Timer};
 use super::datagram::{self, Datagram, RawUpdate};
 use super::identity::{FORGED_GENERATION, Id, is_farewell, is_forged};
 use super::names::{Link, NodeRecord};
-use super::{Due, Fact, FinalProbes, Membership};
+use super::{Due, Fact, FailureDetector, FinalProbes};
 use crate::config::MembershipConfig;
 use crate::id::{Boot, Member, NodeId};
 use crate::protocol::Message;
@@ -42,7 +42,7 @@ fn is_alive(name: &NodeRecord, boot: Boot, lately: Duration, now: Time) -> bool 
     link.is_some_and(|link| now.since(link.received_at) < lately)
 }
 
-impl Membership {
+impl FailureDetector {
     /// Inspects a datagram's updates to find those that must be discarded or disputed, and records new names.
     pub(super) fn inspect_updates(&mut self, datagram: &Datagram<'_>) -> Inspection {
         let mut sifted = Inspection::default();

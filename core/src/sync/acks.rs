@@ -5,12 +5,12 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::coordinator::Step;
 use crate::id::NodeId;
 use crate::ordered::OrderedSet;
 use crate::peers::Peers;
 use crate::peers::peer::Peer;
 use crate::protocol::{Batch, Phase, Prompt, WireAck};
+use crate::step::Step;
 use crate::sync::LocalState;
 use crate::sync::stream::RETRANSMIT_TIMEOUT;
 use crate::time::Time;

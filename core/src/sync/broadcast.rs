@@ -4,7 +4,6 @@
 use alloc::sync::Arc;
 
 use crate::config::HubConfig;
-use crate::coordinator::Step;
 use crate::id::{Member, NodeId};
 use crate::peers::Peers;
 use crate::peers::peer::Peer;
@@ -14,6 +13,7 @@ use crate::quorum::Quorum;
 use crate::registry::{Key, Registry};
 use crate::requests::{Change, RequestNumber, Requests};
 use crate::spec::Labels;
+use crate::step::Step;
 use crate::supervision::Supervisor;
 use crate::sync::gossip::spread;
 use crate::sync::outbox::Outbox;
@@ -24,17 +24,30 @@ use crate::view::View;
 
 /// The state of this node that its streams describe. Read-only.
 pub(crate) struct LocalState<'a> {
+    pub(crate) origin: StreamOrigin<'a>,
+    pub(crate) registry: &'a Registry,
+    pub(crate) supervisor: &'a Supervisor,
+    pub(crate) requests: &'a Requests,
+    pub(crate) placement: &'a Placement,
+}
+
+/// This node as the sender of a stream: its membership without the peers, whose channels the streams change.
+pub(crate) struct StreamOrigin<'a> {
     pub(crate) config: &'a HubConfig,
     pub(crate) me: &'a Member,
     pub(crate) phase: Phase,
     pub(crate) max_protocol: u16,
     pub(crate) view: &'a View,
     pub(crate) quorum: &'a Quorum,
-    pub(crate) registry: &'a Registry,
-    pub(crate) supervisor: &'a Supervisor,
-    pub(crate) requests: &'a Requests,
-    pub(crate) placement: &'a Placement,
     pub(crate) labels: &'a Labels,
+}
+
+impl<'a> core::ops::Deref for LocalState<'a> {
+    type Target = StreamOrigin<'a>;
+
+    fn deref(&self) -> &StreamOrigin<'a> {
+        &self.origin
+    }
 }
 
 impl LocalState<'_> {

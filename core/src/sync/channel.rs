@@ -4,10 +4,10 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::coordinator::Step;
 use crate::id::Member;
 use crate::protocol::{Batch, Hello, HubMessage, Mark};
 use crate::registry::{HostIx, Registry};
+use crate::step::Step;
 use crate::sync::acks::RoundTrip;
 use crate::sync::stream::{Arrival, Inbound, Outbound};
 use crate::time::{Time, earlier};

@@ -5,15 +5,16 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::config::{HubConfig, limits};
-use crate::coordinator::Step;
 use crate::id::{Member, NodeId};
-use crate::peers::{Peers, Presence};
+use crate::membership::Membership;
+use crate::peers::Presence;
 use crate::protocol::{HubMessage, Phase, WireAttached, WireContext, WireDot, WireEntry};
 use crate::registry::{BUCKETS, Context, Key, Registry};
+use crate::step::Step;
+use crate::sync::Synchronizer;
 use crate::sync::context::{cover_starts_at, names_of, wire_context};
 use crate::sync::outbox::{OriginTable, Outbox, resolve};
 use crate::sync::recipients::choose;
-use crate::sync::{LocalState, Synchronizer};
 use crate::time::Time;
 use crate::wire::version::METADATA_SINCE;
 
@@ -48,8 +49,8 @@ pub(crate) struct AppliedListing {
 }
 
 /// Whether the digests that this node and `peer` compare include changed metadata.
-pub(crate) fn compares_metadata(own: &LocalState<'_>, peers: &Peers, peer: &NodeId) -> bool {
-    peers.get(peer).is_some_and(|peer| peer.protocol().min(own.max_protocol) >= METADATA_SINCE)
+pub(crate) fn compares_metadata(membership: &Membership, peer: &NodeId) -> bool {
+    membership.peers.get(peer).is_some_and(|peer| peer.protocol().min(membership.max_protocol) >= METADATA_SINCE)
 }
 
 pub(crate) fn answer_pull(
@@ -145,62 +146,56 @@ pub(crate) fn repeat_removals(registry: &mut Registry, outbox: &mut Outbox, list
 impl Synchronizer {
     /// Queues a comparison with every member in a small hub, or with a few members in a large one. The next round is
     /// due one sync interval and `late` from now.
-    pub(crate) fn plan_comparisons(&mut self, now: Time, own: &LocalState<'_>, peers: &Peers, late: Duration) {
+    pub(crate) fn plan_comparisons(&mut self, now: Time, membership: &Membership, late: Duration) {
         // Enforce a minimum interval: a custom strategy may return zero even though it passed validation.
-        let sync_interval = own.config.synchronization.sync_interval().max(Duration::from_millis(1));
+        let sync_interval = membership.config().synchronization.sync_interval().max(Duration::from_millis(1));
         self.sync_at = now + sync_interval + late;
-        let accepted = peers.iter().filter(|(_, peer)| peer.is_accepted()).map(|(node, _)| (node.clone(), ()));
+        let accepted =
+            membership.peers.iter().filter(|(_, peer)| peer.is_accepted()).map(|(node, _)| (node.clone(), ()));
         let mut accepted: Vec<(NodeId, ())> = accepted.collect();
-        let recipients = own.config.synchronization.recipients();
+        let recipients = membership.config().synchronization.recipients();
         if recipients.is_none() && accepted.len() > MAX_COMPARISONS {
             // Take the members in rotation, so that none is left out: the records of past incarnations can be compacted
             // only after a comparison with every member.
             let turn = u128::from(now.0) / sync_interval.as_micros() * MAX_COMPARISONS as u128;
-            let first = accepted.partition_point(|(node, ())| *node < own.me.node) as u128 + turn;
+            let first = accepted.partition_point(|(node, ())| *node < membership.me.node) as u128 + turn;
             let first = usize::try_from(first % accepted.len() as u128).unwrap_or(0);
             accepted.rotate_left(first);
             accepted.truncate(MAX_COMPARISONS);
         }
-        for (node, ()) in choose(accepted, &own.me.node, now.0, recipients.unwrap_or(usize::MAX)) {
+        for (node, ()) in choose(accepted, &membership.me.node, now.0, recipients.unwrap_or(usize::MAX)) {
             self.pulls.enqueue(&node);
         }
     }
 
     /// Begins the queued comparisons that are due.
-    pub(crate) fn begin_pull(&mut self, step: &mut Step<'_>, own: &LocalState<'_>, peers: &Peers, presence: &Presence) {
-        while let Some(peer) = self.pulls.begin(step.now, own.phase != Phase::Joining) {
-            self.send_next_request(step, own, peers, presence, &peer);
+    pub(crate) fn begin_pull(&mut self, step: &mut Step<'_>, membership: &Membership, registry: &Registry) {
+        while let Some(peer) = self.pulls.begin(step.now, membership.phase != Phase::Joining) {
+            self.send_next_request(step, membership, registry, &peer);
         }
     }
 
     /// Repeats the requests whose answers are overdue.
-    pub(crate) fn repeat_pulls(
-        &mut self,
-        step: &mut Step<'_>,
-        own: &LocalState<'_>,
-        peers: &Peers,
-        presence: &Presence,
-    ) {
+    pub(crate) fn repeat_pulls(&mut self, step: &mut Step<'_>, membership: &Membership, registry: &Registry) {
         self.pulls
             .retry_overdue(step.now)
             .iter()
-            .for_each(|peer| self.send_next_request(step, own, peers, presence, peer));
+            .for_each(|peer| self.send_next_request(step, membership, registry, peer));
     }
 
     /// Sends the next request of the comparison with a peer: first for its digests, then for each range that differs.
     pub(crate) fn send_next_request(
         &mut self,
         step: &mut Step<'_>,
-        own: &LocalState<'_>,
-        peers: &Peers,
-        presence: &Presence,
+        membership: &Membership,
+        registry: &Registry,
         peer: &NodeId,
     ) {
-        let to = peers.get(peer).filter(|peer| peer.is_accepted());
+        let to = membership.peers.get(peer).filter(|peer| peer.is_accepted());
         let (Some(to), Some(round)) = (to, self.pulls.comparison_with(peer)) else {
             return self.pulls.forget(peer);
         };
-        let width = (u64::MAX / own.registry.len().max(1) as u64).saturating_mul(CHILDREN_PER_REQUEST);
+        let width = (u64::MAX / registry.len().max(1) as u64).saturating_mul(CHILDREN_PER_REQUEST);
         let span = round.ranges.front().map(|&(from, to)| {
             let near = round.ranges.iter().take_while(|range| range.1.saturating_sub(from) <= width);
             (from, near.last().map_or(to, |range| range.1))
@@ -208,15 +203,21 @@ impl Synchronizer {
         let body = match (round.number, span) {
             _ if round.is_parked => return,
             (round, None) => {
-                let root = own.registry.digest(compares_metadata(own, peers, peer));
-                HubMessage::Pull { round, root, lives: presence.incarnations().digest() }
+                let root = registry.digest(compares_metadata(membership, peer));
+                HubMessage::Pull { round, root, lives: membership.presence().incarnations().digest() }
             }
             (round, Some((from, to))) => {
-                let is_referenced = |incarnation| own.registry.is_referenced(incarnation);
-                let mut context =
-                    wire_context(presence, own.registry, round, is_referenced, names_of(own.registry, is_referenced));
-                cover_starts_at(own.registry, &mut context, from);
-                let context = if sabotaged!(own.config, ForgetRemoval) { WireContext::default() } else { context };
+                let is_referenced = |incarnation| registry.is_referenced(incarnation);
+                let mut context = wire_context(
+                    membership.presence(),
+                    registry,
+                    round,
+                    is_referenced,
+                    names_of(registry, is_referenced),
+                );
+                cover_starts_at(registry, &mut context, from);
+                let context =
+                    if sabotaged!(membership.config(), ForgetRemoval) { WireContext::default() } else { context };
                 HubMessage::PullRange { round, from, to, context }
             }
         };

@@ -11,11 +11,11 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use crate::config::Synchronization;
-use crate::coordinator::Step;
 use crate::id::{Member, NodeId};
 use crate::peers::Peers;
 use crate::peers::peer::Peer;
 use crate::protocol::{Batch, HubMessage};
+use crate::step::Step;
 use crate::sync::recipients::{Reached, choose};
 use crate::sync::stream::{Arrival, Outbound};
 use crate::sync::{Channel, LocalState, Synchronizer};

@@ -22,7 +22,7 @@ use crate::id::NodeId;
 use crate::protocol::WireSeen;
 use crate::registry::{Dot, Key, Registry};
 use crate::time::Time;
-pub(crate) use broadcast::LocalState;
+pub(crate) use broadcast::{LocalState, StreamOrigin};
 pub(crate) use channel::Channel;
 pub(crate) use context::whole_context;
 pub(crate) use gossip::receive_rumor;

@@ -4,13 +4,14 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::config::HubConfig;
+use crate::membership::Membership;
 use crate::peers::Presence;
 use crate::protocol::WireContext;
 use crate::registry::{Context, Registry};
 use crate::saved::{RestoreError, SavedPart, Saving};
 use crate::sync::compare::{LISTING_BYTES, Listing};
 use crate::sync::outbox::OriginTable;
-use crate::sync::{LocalState, Synchronizer, whole_context};
+use crate::sync::{Synchronizer, whole_context};
 use crate::time::Time;
 
 /// How long a joining hub waits for the next part of a restore before it assumes that the driver (the code that reads
@@ -18,25 +19,28 @@ use crate::time::Time;
 const NEXT_PART_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// See [`Hub::save_part`](crate::Hub::save_part).
-pub(crate) fn save_part(own: &LocalState<'_>, presence: &Presence, saving: &mut Saving) -> Option<SavedPart> {
+pub(crate) fn save_part(membership: &Membership, registry: &Registry, saving: &mut Saving) -> Option<SavedPart> {
     let from = saving.next_hash?;
     // If the context needs several parts, those parts are saved ahead of the declared starts.
     let (context, to) = match saving.contexts.len() {
         0 | 1 => (saving.contexts.front().cloned().unwrap_or_default(), u64::MAX),
         _ => (saving.contexts.pop_front().unwrap_or_default(), from),
     };
-    let context =
-        if sabotaged!(own.config, ClaimLater) { inject_claim_later(presence, own.registry, context) } else { context };
-    let listing = own.registry.listing(from, to, &Context::default(), LISTING_BYTES, own.config.saved_part_len());
+    let context = if sabotaged!(membership.config(), ClaimLater) {
+        inject_claim_later(membership.presence(), registry, context)
+    } else {
+        context
+    };
+    let listing = registry.listing(from, to, &Context::default(), LISTING_BYTES, membership.config().saved_part_len());
     saving.next_hash = listing.to.checked_add(1);
     let mut table = OriginTable::default();
-    let entries = listing.unseen.into_iter().map(|start| table.entry(own.registry, start)).collect();
-    let assigns = table.attached(own.registry, listing.assigned, listing.metadata);
+    let entries = listing.unseen.into_iter().map(|start| table.entry(registry, start)).collect();
+    let assigns = table.attached(registry, listing.assigned, listing.metadata);
     Some(SavedPart {
-        hub: own.config.id.clone(),
+        hub: membership.config().id.clone(),
         by: saving.writer.clone(),
-        token: own.quorum.token(),
-        lineage: own.quorum.known().lineage,
+        token: membership.quorum().token(),
+        lineage: membership.quorum().known().lineage,
         range: (from, listing.to),
         context,
         origins: table.into_members(),

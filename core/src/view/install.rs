@@ -5,7 +5,6 @@
 use alloc::vec::Vec;
 
 use crate::config::HubConfig;
-use crate::coordinator::Step;
 use crate::hook::{HookEvent, TopologyChange};
 use crate::id::{Member, NodeId};
 use crate::peers::peer::Peer;
@@ -13,13 +12,14 @@ use crate::peers::{Peers, Topology};
 use crate::protocol::{Pause, Phase};
 use crate::quorum::Quorum;
 use crate::settings::Settings;
+use crate::step::Step;
 use crate::time::Time;
 use crate::view::barrier::Barrier;
 use crate::view::mark_hold::{HoldTimes, JoinStage};
 use crate::view::{MAX_EPOCH, MarkedEpochs, Members, View, ViewMember};
 
 /// The members that a view would have now: this node, and the peers that take part and that the quorum admits.
-pub(crate) fn eligible_members(topology: &Topology<'_>, quorum: &Quorum) -> Members {
+pub(crate) fn eligible_members(topology: &Topology, quorum: &Quorum) -> Members {
     let mut members = Members::new();
     let mut new = 0;
     for peer @ Peer { member, .. } in topology.peers.values().filter(|peer| peer.takes_part()) {

@@ -39,8 +39,8 @@ impl RemoteCopy {
 impl Calls {
     /// See [`Node::lend`](crate::Node::lend).
     pub(crate) fn lend<T>(&mut self, routes: &Routes<'_>, shortcut: &mut Shortcut<T>) -> bool {
-        let (topology, peer) = (&routes.topology, &shortcut.peer);
-        let is_ready = topology.phase == Phase::Ready && !routes.is_locked;
+        let (topology, peer) = (routes.site, &shortcut.peer);
+        let is_ready = topology.phase == Phase::Ready && !routes.site.quorum().is_locked();
         // The shortcuts share one half of the limit on open requests, for as long as the core needs only the other.
         let half = limits::OPEN_REQUESTS / 2;
         let has_room = self.len() + routes.other_requests < half && self.next_number < u64::MAX / 2;
@@ -64,7 +64,7 @@ impl Calls {
     pub(crate) fn recall<T>(
         &mut self,
         now: Time,
-        topology: &Topology<'_>,
+        topology: &Topology,
         shortcut: &mut Shortcut<T>,
         mut request: impl FnMut(T) -> RequestId,
     ) {

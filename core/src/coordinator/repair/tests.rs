@@ -101,7 +101,7 @@ fn invalid_parts_are_rejected_without_effect() {
     // An invalid boot is ignored, and the starts are still restored.
     let by = Member { boot: Boot(u64::MAX), ..part.by.clone() };
     assert_eq!(restore(&mut later, &SavedPart { by, ..part }), Ok(()));
-    assert_eq!((later.registry().len(), later.presence.clone().take_boot_to_exceed()), (1, None));
+    assert_eq!((later.registry().len(), later.site.presence().clone().take_boot_to_exceed()), (1, None));
 }
 
 /// Restoring must apply all removals, even if there are more than one step normally handles.
@@ -139,7 +139,7 @@ fn large_contexts_span_several_parts() {
     let few = (0..9_000).map(|at| seen(at, 3, Vec::from([5, 7])));
     let seen = few.chain([seen(9_000, 1, (3..4_000).step_by(2).collect())]).collect();
     let context = hub.context_from_wire(&WireContext { seen, ..WireContext::default() });
-    hub.registry.join_context(&context);
+    hub.site.registry.join_context(&context);
     let mut saving = hub.begin_saving();
     let parts: Vec<SavedPart> = core::iter::from_fn(|| hub.save_part(&mut saving)).collect();
     assert!(parts.len() > 2 && parts.windows(2).all(|pair| pair[1].follows(&pair[0])));
@@ -150,10 +150,13 @@ fn large_contexts_span_several_parts() {
         assert_eq!(restore(&mut later, &SavedPart::decode(&bytes).unwrap()), Ok(()));
     }
     let context_of = |hub: &Hub| {
-        whole_context(&hub.presence, &hub.registry).into_iter().flat_map(|part| part.seen).collect::<Vec<_>>()
+        whole_context(hub.site.presence(), &hub.site.registry)
+            .into_iter()
+            .flat_map(|part| part.seen)
+            .collect::<Vec<_>>()
     };
     assert_eq!(context_of(&later), context_of(&hub));
-    assert_eq!(later.sync.restored_context(), []);
+    assert_eq!(later.site.sync.restored_context(), []);
 }
 
 /// The hub keeps running between two parts. A child stopped meanwhile is restored only if an earlier part has it,
@@ -253,7 +256,7 @@ fn new_stream_requires_a_new_comparison() {
     let batch = Batch { snapshot: Snapshot::Last, phase: Some(Phase::Ready), ..Batch::default() };
     let next = feed(&mut hub, from_peer(HubMessage::Batch { epoch: 1, number: 0, batch: Arc::new(batch) })).unwrap();
     feed(&mut hub, same(first));
-    assert!(hub.sync.pulls().has_gap(&hub.view));
+    assert!(hub.site.sync.pulls().has_gap(&hub.site.view));
     assert_eq!(feed(&mut hub, same(next)), None, "one more comparison, and no third");
-    assert!(!hub.sync.pulls().has_gap(&hub.view));
+    assert!(!hub.site.sync.pulls().has_gap(&hub.site.view));
 }

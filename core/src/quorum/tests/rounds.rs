@@ -1,13 +1,13 @@
 //! Tests of lease rounds on one node, `a`: inputs, and the exact messages that they cause.
 
 use super::*;
-use crate::coordinator::Step;
 use crate::driver::{Effect, Effects, Packet};
 use crate::peers::incarnations::Incarnations;
 use crate::peers::peer::Peer;
 use crate::peers::{Peers, Topology};
 use crate::protocol::{Attributes, HubMessage, Message, Phase};
 use crate::registry::ME;
+use crate::step::Step;
 use crate::view::{ChildSummary, View, ViewMember};
 use crate::wire::version::PROTOCOL;
 
@@ -38,10 +38,10 @@ impl Node {
         node
     }
 
-    fn with<T>(&mut self, act: impl FnOnce(&mut Quorum, &mut Step<'_>, &Topology<'_>) -> T) -> T {
-        let (me, peers, view) = (&member("a"), &self.peers, &self.view);
+    fn with<T>(&mut self, act: impl FnOnce(&mut Quorum, &mut Step<'_>, &Topology) -> T) -> T {
+        let (me, peers, view) = (member("a"), self.peers.clone(), self.view.clone());
         let topology =
-            Topology { me, phase: self.phase, attributes: &Attributes::default(), max_protocol: PROTOCOL, peers, view };
+            Topology { me, phase: self.phase, attributes: Attributes::default(), max_protocol: PROTOCOL, peers, view };
         act(&mut self.quorum, &mut Step::new(HubId::new("h").unwrap(), self.now, &mut self.effects), &topology)
     }
 
@@ -92,7 +92,7 @@ impl Node {
     fn asked_by(&mut self, asker: &str) -> (bool, Standing) {
         self.with(|quorum, step, topology| {
             let ruling = quorum.prepare_answer(step.now, topology, &member(asker), 1).unwrap();
-            if quorum.update_promises(topology.me) {
+            if quorum.update_promises(&topology.me) {
                 quorum.write_requested(1);
             }
             quorum.send_answer(step, topology, &member(asker), ruling);

@@ -16,7 +16,7 @@ use crate::driver::{DialFailure, LinkEvent};
 use crate::id::{Boot, Member};
 use crate::protocol;
 use crate::swim::datagram::{self, Datagram};
-use crate::swim::{Fact, Membership};
+use crate::swim::{Fact, FailureDetector};
 
 fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
@@ -35,7 +35,7 @@ fn busy_machine_causes_no_false_deaths() {
     for seed in 0..seeds() {
         let cluster = starved(seed);
         assert_eq!(cluster.deaths(), 0, "seed {seed}");
-        assert!(cluster.machines.iter().any(|machine| machine.membership.timeout_factor() > 1));
+        assert!(cluster.machines.iter().any(|machine| machine.detector.timeout_factor() > 1));
     }
 }
 
@@ -55,7 +55,7 @@ fn detection_speed_recovers_after_overload() {
         let mut cluster = starved(seed);
         (0..5).for_each(|at| cluster.starve(at, None));
         cluster.run(secs(10));
-        assert!(cluster.machines.iter().all(|machine| machine.membership.timeout_factor() == 1), "seed {seed}");
+        assert!(cluster.machines.iter().all(|machine| machine.detector.timeout_factor() == 1), "seed {seed}");
         cluster.silence(3);
         let took = cluster.run_until(secs(10), "the silence to be known", Cluster::agree);
         assert!(took <= Duration::from_millis(3_800), "seed {seed}: {took:?}");
@@ -67,17 +67,17 @@ fn member(node: usize) -> Member {
     Member { node: name(node), boot: Boot(1) }
 }
 
-fn alone_with(node: usize) -> Membership {
-    let mut membership = Membership::new(&NodeConfig::new(name(1), "host1:7400"), Boot(1), 1);
-    membership.link(at(0), link_knowing_boot(node, 1, &alloc::format!("host{node}:7400"), None), &mut Vec::new());
-    membership
+fn alone_with(node: usize) -> FailureDetector {
+    let mut detector = FailureDetector::new(&NodeConfig::new(name(1), "host1:7400"), Boot(1), 1);
+    detector.link(at(0), link_knowing_boot(node, 1, &alloc::format!("host{node}:7400"), None), &mut Vec::new());
+    detector
 }
 
 /// Fires all timers on time up to `end` milliseconds, and returns the facts.
-fn run_timers(membership: &mut Membership, end: u64) -> Vec<Fact> {
+fn run_timers(detector: &mut FailureDetector, end: u64) -> Vec<Fact> {
     let mut facts = Vec::new();
-    while let Some(now) = membership.next_timeout().filter(|now| *now <= at(end)) {
-        membership.tick(now, &mut facts);
+    while let Some(now) = detector.next_timeout().filter(|now| *now <= at(end)) {
+        detector.tick(now, &mut facts);
     }
     facts
 }
@@ -85,11 +85,11 @@ fn run_timers(membership: &mut Membership, end: u64) -> Vec<Fact> {
 #[test]
 fn late_answers_stretch_the_timeouts() {
     for (late, factor) in [(1, 1), (119, 1), (130, 2), (250, 3)] {
-        let mut membership = alone_with(2);
+        let mut detector = alone_with(2);
         let (mut now, mut probe) = (0, None);
         while probe.is_none() {
-            now = membership.next_timeout().unwrap().0 / 1_000;
-            let facts = run_timers(&mut membership, now);
+            now = detector.next_timeout().unwrap().0 / 1_000;
+            let facts = run_timers(&mut detector, now);
             probe = facts.iter().find_map(|fact| match fact {
                 Fact::Send { message: protocol::Message::Swim(bytes), .. } => {
                     Datagram::parse(bytes).unwrap().ping_number()
@@ -97,10 +97,10 @@ fn late_answers_stretch_the_timeouts() {
                 _ => None,
             });
         }
-        run_timers(&mut membership, now + late);
+        run_timers(&mut detector, now + late);
         let answer = datagram::make(&id("n002", 1, 0), &id("n001", 1, 0), Message::Ack(probe.unwrap()), None);
-        membership.receive_datagram(at(now + late), &member(2), &answer, &mut Vec::new());
-        assert_eq!(membership.timeout_factor(), factor, "{late} ms");
+        detector.receive_datagram(at(now + late), &member(2), &answer, &mut Vec::new());
+        assert_eq!(detector.timeout_factor(), factor, "{late} ms");
     }
 }
 
@@ -109,19 +109,19 @@ fn late_answers_stretch_the_timeouts() {
 #[test]
 fn refusal_proves_death_only_after_remote_close() {
     for (closed, at_once) in [(true, true), (false, false)] {
-        let mut membership = alone_with(2);
+        let mut detector = alone_with(2);
         let mut facts = Vec::new();
         if closed {
-            membership.link(at(0), LinkEvent::Down { member: member(2) }, &mut facts);
+            detector.link(at(0), LinkEvent::Down { member: member(2) }, &mut facts);
         } else {
-            facts = run_timers(&mut membership, 1_750);
+            facts = run_timers(&mut detector, 1_750);
             assert!(facts.iter().any(|fact| matches!(fact, Fact::Hangup { .. })), "{facts:?}");
         }
-        let now = membership.now;
+        let now = detector.now;
         let addr = crate::id::Addr::new("host2:7400");
-        membership.link(now, LinkEvent::Failed { addr, reason: DialFailure::Refused, node: None }, &mut facts);
+        detector.link(now, LinkEvent::Failed { addr, reason: DialFailure::Refused, node: None }, &mut facts);
         assert_eq!(facts.contains(&Fact::MemberDown(member(2))), at_once);
-        let later = run_timers(&mut membership, 5_000);
+        let later = run_timers(&mut detector, 5_000);
         assert!(at_once || later.contains(&Fact::MemberDown(member(2))), "an unreachable member ends up down");
     }
 }

@@ -57,7 +57,7 @@ fn chaos(seed: u64) -> Duration {
     for at in cluster.running() {
         assert_eq!(cluster.machines[at].history, []);
         for other in cluster.running().filter(|other| *other != at) {
-            assert_eq!(cluster.machines[at].membership.route(&cluster.member(other)), Route::Direct);
+            assert_eq!(cluster.machines[at].detector.route(&cluster.member(other)), Route::Direct);
         }
     }
     took

@@ -1,4 +1,4 @@
-//! Runs `Membership` without hubs on the simulated network.
+//! Runs `FailureDetector` without hubs on the simulated network.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -14,14 +14,14 @@ use crate::driver::{Input, LinkEvent, Packet};
 use crate::hashing::stable_hash;
 use crate::id::{Addr, Boot, Member, NodeId};
 use crate::protocol::Message;
-use crate::swim::{Fact, Membership};
+use crate::swim::{Fact, FailureDetector};
 use crate::time::Time;
 
 pub(super) type Cluster = Network<Detector>;
 
-/// A `Membership`, with the state needed to check every fact that it reports.
+/// A `FailureDetector`, with the state needed to check every fact that it reports.
 pub(super) struct Detector {
-    pub(super) membership: Membership,
+    pub(super) detector: FailureDetector,
     up: BTreeMap<NodeId, Boot>,
     linked: BTreeSet<Member>,
     dialling: BTreeSet<Addr>,
@@ -49,7 +49,7 @@ impl Detector {
         let mut config = NodeConfig::new(name(at), addr(at));
         config.join = alloc::vec![addr(0)];
         Self {
-            membership: Membership::new(&config, Boot(boot), seed),
+            detector: FailureDetector::new(&config, Boot(boot), seed),
             up: BTreeMap::new(),
             linked: BTreeSet::new(),
             dialling: BTreeSet::new(),
@@ -61,9 +61,9 @@ impl Detector {
         }
     }
 
-    fn input(&mut self, now: Time, run: impl FnOnce(&mut Membership, Time, &mut Vec<Fact>)) {
+    fn input(&mut self, now: Time, run: impl FnOnce(&mut FailureDetector, Time, &mut Vec<Fact>)) {
         let mut facts = Vec::new();
-        run(&mut self.membership, now, &mut facts);
+        run(&mut self.detector, now, &mut facts);
         if let Some(trace) = &mut self.trace {
             *trace = stable_hash(format!("{trace} {now} {facts:?}").as_bytes());
         }
@@ -71,7 +71,7 @@ impl Detector {
     }
 
     fn carry_out(&mut self, now: Time, fact: Fact) {
-        let me = self.membership.me();
+        let me = self.detector.me();
         match fact {
             Fact::MemberUp(ref member) => {
                 assert_ne!(member.node, me.node);
@@ -106,33 +106,33 @@ impl Detector {
 
 impl Machine for Detector {
     fn member(&self) -> &Member {
-        self.membership.me()
+        self.detector.me()
     }
 
     fn known_boot(&self, node: &NodeId) -> Option<Boot> {
-        self.membership.known_boot(node)
+        self.detector.known_boot(node)
     }
 
     fn next_timeout(&self) -> Option<Time> {
-        self.membership.next_timeout()
+        self.detector.next_timeout()
     }
 
     fn handle(&mut self, now: Time, input: Input) {
         if let Input::Link(LinkEvent::Up { addr, .. } | LinkEvent::Failed { addr, .. }) = &input {
             self.dialling.remove(addr);
         }
-        self.input(now, |membership, now, facts| match input {
+        self.input(now, |detector, now, facts| match input {
             Input::Tick => {
-                membership.tick(now, facts);
-                assert!(membership.next_timeout().is_none_or(|next| next > now), "a tick leaves nothing that is due");
+                detector.tick(now, facts);
+                assert!(detector.next_timeout().is_none_or(|next| next > now), "a tick leaves nothing that is due");
             }
-            Input::Link(event) => membership.link(now, event, facts),
+            Input::Link(event) => detector.link(now, event, facts),
             Input::Message { from, message: Packet(message) } => {
-                membership.frame_received(now, &from, &message);
+                detector.frame_received(now, &from, &message);
                 match message {
-                    Message::Swim(bytes) => membership.receive_datagram(now, &from, &bytes, facts),
-                    Message::Ping => membership.answer_ping(&from, facts),
-                    Message::Refused { member } => membership.on_refusal_report(now, &from, &member, facts),
+                    Message::Swim(bytes) => detector.receive_datagram(now, &from, &bytes, facts),
+                    Message::Ping => detector.answer_ping(&from, facts),
+                    Message::Refused { member } => detector.on_refusal_report(now, &from, &member, facts),
                     _ => {}
                 }
             }
@@ -175,12 +175,12 @@ impl Cluster {
         self.replace(at, machine);
     }
 
-    pub(super) fn input(&mut self, at: usize, run: impl FnOnce(&mut Membership, Time, &mut Vec<Fact>)) {
+    pub(super) fn input(&mut self, at: usize, run: impl FnOnce(&mut FailureDetector, Time, &mut Vec<Fact>)) {
         self.with(at, |machine, now| machine.input(now, run));
     }
 
     pub(super) fn leave(&mut self, at: usize) {
-        self.input(at, Membership::leave);
+        self.input(at, FailureDetector::leave);
     }
 
     pub(super) fn forget_history(&mut self) {
@@ -192,7 +192,7 @@ impl Cluster {
     }
 
     pub(super) fn sees(&self, at: usize, other: usize) -> bool {
-        self.machines[at].membership.is_up(&self.member(other))
+        self.machines[at].detector.is_up(&self.member(other))
     }
 
     /// Whether every running node considers exactly the running nodes up.

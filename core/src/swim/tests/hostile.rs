@@ -14,18 +14,18 @@ use crate::id::{Addr, Boot, Member, NodeId};
 use crate::node::MemberState;
 use crate::swim::datagram::{self, Codec, Datagram};
 use crate::swim::identity::Id;
-use crate::swim::{Fact, Membership, Route};
+use crate::swim::{Fact, FailureDetector, Route};
 use crate::time::Time;
 
 pub(super) fn id(node: &str, boot: u64, generation: u32) -> Id {
     Id { node: NodeId::new(node).unwrap(), boot: Boot(boot), generation, addr: Addr::new("host:1") }
 }
 
-pub(super) fn linked() -> (Membership, Member) {
-    let mut membership = Membership::new(&NodeConfig::new(name(0), "host0:7400"), Boot(1), 1);
+pub(super) fn linked() -> (FailureDetector, Member) {
+    let mut detector = FailureDetector::new(&NodeConfig::new(name(0), "host0:7400"), Boot(1), 1);
     let member = Member { node: name(1), boot: Boot(5) };
-    membership.link(Time::ZERO, up(&member), &mut Vec::new());
-    (membership, member)
+    detector.link(Time::ZERO, up(&member), &mut Vec::new());
+    (detector, member)
 }
 
 fn up(member: &Member) -> LinkEvent {
@@ -34,7 +34,7 @@ fn up(member: &Member) -> LinkEvent {
 
 #[test]
 fn damaged_datagrams_are_refused_or_harmless() {
-    let (mut membership, from) = linked();
+    let (mut detector, from) = linked();
     let mut rng = ChaCha8Rng::seed_from_u64(1);
     let mut now = Time::ZERO;
     let update = foca::Member::new(id("other", 3, 0), 1, State::Suspect);
@@ -53,34 +53,34 @@ fn damaged_datagrams_are_refused_or_harmless() {
             }
             now += Duration::from_millis(1);
             let mut facts = Vec::new();
-            if membership.route(&from) != Route::Direct {
+            if detector.route(&from) != Route::Direct {
                 // A corrupted datagram raised a boot, which closed the link. Reopen it.
-                membership.link(now, up(&from), &mut facts);
+                detector.link(now, up(&from), &mut facts);
             }
-            membership.frame_received(now, &from, &crate::protocol::Message::Keepalive);
-            membership.receive_datagram(now, &from, &bytes, &mut facts);
-            membership.tick(now, &mut facts);
+            detector.frame_received(now, &from, &crate::protocol::Message::Keepalive);
+            detector.receive_datagram(now, &from, &bytes, &mut facts);
+            detector.tick(now, &mut facts);
         }
     }
-    assert!(membership.refused_datagrams() > 1_000);
-    assert!(membership.members().len() <= limits::MEMBERS);
+    assert!(detector.refused_datagrams() > 1_000);
+    assert!(detector.members().len() <= limits::MEMBERS);
 }
 
 #[test]
 fn datagram_sender_must_match_the_link() {
-    let (mut membership, from) = linked();
+    let (mut detector, from) = linked();
     let update = foca::Member::new(id("other", 3, 0), 0, State::Alive);
     for sender in [id("n002", 5, 0), id("n001", 4, 0)] {
         let bytes = datagram::make(&sender, &id("n000", 1, 0), Message::Gossip, Some(update.clone()));
-        membership.receive_datagram(Time::ZERO, &from, &bytes, &mut Vec::new());
+        detector.receive_datagram(Time::ZERO, &from, &bytes, &mut Vec::new());
     }
-    assert_eq!(membership.refused_datagrams(), 2);
-    assert_eq!(membership.members().len(), 2);
+    assert_eq!(detector.refused_datagrams(), 2);
+    assert_eq!(detector.members().len(), 2);
     // A sender with the peer's name and a higher boot is plausible: the peer raised its boot while the link was being
     // opened. So the node closes the link.
     let bytes = datagram::make(&id("n001", 6, 0), &id("n000", 1, 0), Message::Announce, None);
     let mut facts = Vec::new();
-    membership.receive_datagram(Time::ZERO, &from, &bytes, &mut facts);
+    detector.receive_datagram(Time::ZERO, &from, &bytes, &mut facts);
     assert!(matches!(&facts[0], Fact::Hangup { member, .. } if *member == from), "{facts:?}");
 }
 
@@ -92,7 +92,7 @@ fn out_of_range_boots_are_rejected() {
     assert_eq!(refused.field, "boot");
     assert!(crate::Node::new(config, Boot::MAX, 1).is_ok());
 
-    let (mut membership, from) = linked();
+    let (mut detector, from) = linked();
     let [above, highest] = [Boot(Boot::MAX.0 + 1), Boot::MAX];
     for (boot, known) in
         [(above, None), (Boot(u64::MAX), None), (Boot(7), Some(above)), (Boot(7), Some(Boot(u64::MAX)))]
@@ -100,7 +100,7 @@ fn out_of_range_boots_are_rejected() {
         let member = Member { node: name(2), boot };
         let addr = Addr::new("host2:7400");
         let mut facts = Vec::new();
-        membership.link(Time::ZERO, LinkEvent::Up { member: member.clone(), addr, dialled: None, known }, &mut facts);
+        detector.link(Time::ZERO, LinkEvent::Up { member: member.clone(), addr, dialled: None, known }, &mut facts);
         assert!(matches!(&facts[..], [Fact::Hangup { member: whose, .. }] if *whose == member), "{facts:?}");
     }
     // Datagrams with an out-of-range boot are rejected too, whether the boot is in an update or in the header.
@@ -109,17 +109,17 @@ fn out_of_range_boots_are_rejected() {
     for of in ["n000", "n002"] {
         let update = foca::Member::new(id(of, above.0, 0), 0, State::Alive);
         let bytes = datagram::make(&other, &me, Message::Gossip, Some(update));
-        membership.receive_datagram(Time::ZERO, &from, &bytes, &mut Vec::new());
+        detector.receive_datagram(Time::ZERO, &from, &bytes, &mut Vec::new());
     }
     let bytes = datagram::make(&other, &id("n000", u64::MAX, 0), Message::Announce, None);
-    membership.receive_datagram(Time::ZERO, &from, &bytes, &mut Vec::new());
-    assert_eq!(membership.refused_datagrams(), 3);
-    assert_eq!((membership.members().len(), membership.me().boot), (2, Boot(1)), "nothing was learned of them");
+    detector.receive_datagram(Time::ZERO, &from, &bytes, &mut Vec::new());
+    assert_eq!(detector.refused_datagrams(), 3);
+    assert_eq!((detector.members().len(), detector.me().boot), (2, Boot(1)), "nothing was learned of them");
 
     // The highest boot is valid. The node cannot raise its own boot above it, so it does not try.
     let mut facts = Vec::new();
-    membership.on_superseded(Time::ZERO, highest, &mut facts);
-    assert_eq!((membership.me().boot, facts), (Boot(1), Vec::new()));
+    detector.on_superseded(Time::ZERO, highest, &mut facts);
+    assert_eq!((detector.me().boot, facts), (Boot(1), Vec::new()));
 }
 
 /// A dial that reaches an unacceptable peer counts as failed, so the node neither waits for its timeout nor redials in
@@ -135,15 +135,15 @@ fn refused_each_time(member: &Member, known: Option<Boot>) {
     let mut config = NodeConfig::new(name(0), "host0:7400");
     config.join.push("seed:1".into());
     let (longest, mut dialled) = (config.membership.redial_max, 0);
-    let mut membership = Membership::new(&config, Boot(1), 1);
+    let mut detector = FailureDetector::new(&config, Boot(1), 1);
     let mut now = Time::ZERO;
     while now < Time::ZERO + longest * 4 {
         let mut facts = Vec::new();
-        membership.tick(now, &mut facts);
+        detector.tick(now, &mut facts);
         for _ in facts.iter().filter(|fact| matches!(fact, Fact::Dial { .. })) {
             dialled += 1;
             let (member, addr, dialled) = (member.clone(), Addr::new("seed:1"), Some(Addr::new("seed:1")));
-            membership.link(now, LinkEvent::Up { member, addr, dialled, known }, &mut Vec::new());
+            detector.link(now, LinkEvent::Up { member, addr, dialled, known }, &mut Vec::new());
         }
         now += Duration::from_millis(50);
     }
@@ -153,13 +153,13 @@ fn refused_each_time(member: &Member, known: Option<Boot>) {
 /// A burst of changes must not leave a backlog of announcements.
 #[test]
 fn burst_of_rejoins_is_announced_once() {
-    let (mut membership, from) = linked();
+    let (mut detector, from) = linked();
     for generation in 0..1_000 {
         let bytes = datagram::make(&id("n001", 5, 0), &id("n000", 1, generation), Message::TurnUndead, None);
-        membership.receive_datagram(Time::ZERO, &from, &bytes, &mut Vec::new());
+        detector.receive_datagram(Time::ZERO, &from, &bytes, &mut Vec::new());
     }
     let mut facts = Vec::new();
-    (1..100).for_each(|round| membership.tick(Time::from_millis(round * 10), &mut facts));
+    (1..100).for_each(|round| detector.tick(Time::from_millis(round * 10), &mut facts));
     let announces = |fact: &&Fact| match fact {
         Fact::Send { message: crate::protocol::Message::Swim(bytes), .. } => {
             Datagram::parse(bytes).is_ok_and(|datagram| datagram.sender.generation == 1_000 && bytes.ends_with(&[6]))
@@ -173,43 +173,43 @@ fn burst_of_rejoins_is_announced_once() {
 /// must close the link.
 #[test]
 fn superseded_incarnation_must_reconnect() {
-    let (mut membership, from) = linked();
+    let (mut detector, from) = linked();
     let other = Member { node: name(2), boot: Boot(1) };
-    membership.link(Time::ZERO, up(&other), &mut Vec::new());
+    detector.link(Time::ZERO, up(&other), &mut Vec::new());
     let later = foca::Member::new(id("n001", 9, 0), 0, State::Alive);
     let bytes = datagram::make(&id("n002", 1, 0), &id("n000", 1, 0), Message::Gossip, Some(later));
-    membership.receive_datagram(Time::ZERO, &other, &bytes, &mut Vec::new());
+    detector.receive_datagram(Time::ZERO, &other, &bytes, &mut Vec::new());
     let bytes = datagram::make(&id("n001", 5, 0), &id("n000", 1, 0), Message::Gossip, None);
     let mut facts = Vec::new();
-    membership.receive_datagram(Time::ZERO, &from, &bytes, &mut facts);
+    detector.receive_datagram(Time::ZERO, &from, &bytes, &mut facts);
     assert!(matches!(&facts[0], Fact::Hangup { member, .. } if *member == from), "{facts:?}");
     assert!(!facts.iter().any(|fact| matches!(fact, Fact::Send { .. })), "{facts:?}");
-    assert_eq!(membership.known_boot(&name(1)), Some(Boot(9)), "the next handshake reports this boot");
+    assert_eq!(detector.known_boot(&name(1)), Some(Boot(9)), "the next handshake reports this boot");
 }
 /// A suspicion is reported as one change of the members.
 #[test]
 fn suspicion_reports_one_change() {
-    let (mut membership, member) = linked();
-    let changes = |membership: &mut Membership, event| {
+    let (mut detector, member) = linked();
+    let changes = |detector: &mut FailureDetector, event| {
         let mut facts = Vec::new();
-        membership.link(Time::from_millis(1), event, &mut facts);
+        detector.link(Time::from_millis(1), event, &mut facts);
         facts.iter().filter(|fact| matches!(fact, Fact::MembersChanged)).count()
     };
-    changes(&mut membership, LinkEvent::Down { member });
+    changes(&mut detector, LinkEvent::Down { member });
     let unreachable =
         || LinkEvent::Failed { addr: Addr::new("host1:7400"), reason: DialFailure::Unreachable, node: None };
-    assert_eq!(changes(&mut membership, unreachable()), 1);
-    assert_eq!(changes(&mut membership, unreachable()), 0);
+    assert_eq!(changes(&mut detector, unreachable()), 1);
+    assert_eq!(changes(&mut detector, unreachable()), 0);
 }
 
 #[test]
 fn local_stall_does_not_close_links() {
     let hung_up = |facts: &[Fact]| facts.iter().any(|fact| matches!(fact, Fact::Hangup { .. }));
     for (step, silent) in [(100, true), (10_000, false)] {
-        let (mut membership, _) = linked();
+        let (mut detector, _) = linked();
         let mut facts = Vec::new();
-        membership.tick(Time::ZERO, &mut facts);
-        (1..=10_000 / step).for_each(|round| membership.tick(Time::from_millis(round * step), &mut facts));
+        detector.tick(Time::ZERO, &mut facts);
+        (1..=10_000 / step).for_each(|round| detector.tick(Time::from_millis(round * step), &mut facts));
         assert_eq!(hung_up(&facts), silent, "{facts:?}");
     }
 }
@@ -219,16 +219,16 @@ fn local_stall_does_not_close_links() {
 fn dials(join: &[&str], answer: impl Fn(&str) -> Option<DialFailure>) -> Vec<(Time, Addr)> {
     let mut config = NodeConfig::new(name(0), "host0:7400");
     config.join = join.iter().map(Addr::new).collect();
-    let mut membership = Membership::new(&config, Boot(1), 1);
+    let mut detector = FailureDetector::new(&config, Boot(1), 1);
     let mut dialled = Vec::new();
     let mut facts = Vec::new();
-    while let Some(now) = membership.next_timeout().filter(|now| *now < Time::from_millis(600_000)) {
-        membership.tick(now, &mut facts);
+    while let Some(now) = detector.next_timeout().filter(|now| *now < Time::from_millis(600_000)) {
+        detector.tick(now, &mut facts);
         for fact in core::mem::take(&mut facts) {
             let Fact::Dial { addr } = fact else { continue };
             dialled.push((now, addr.clone()));
             if let Some(reason) = answer(&addr) {
-                membership.link(now, LinkEvent::Failed { addr, reason, node: None }, &mut facts);
+                detector.link(now, LinkEvent::Failed { addr, reason, node: None }, &mut facts);
             }
         }
     }
@@ -256,20 +256,20 @@ fn alias_is_redialled_only_after_link_loss() {
     for by_dialling in [true, false] {
         let mut config = NodeConfig::new(name(0), "host0:7400");
         config.join.push(Addr::new("alias:1"));
-        let mut membership = Membership::new(&config, Boot(1), 1);
+        let mut detector = FailureDetector::new(&config, Boot(1), 1);
         let member = Member { node: name(1), boot: Boot(5) };
         let mut facts = Vec::new();
         let mut dialled = Vec::new();
         let mut lost = false;
-        while let Some(now) = membership.next_timeout().filter(|now| *now < Time::from_millis(300_000)) {
+        while let Some(now) = detector.next_timeout().filter(|now| *now < Time::from_millis(300_000)) {
             if now >= Time::from_millis(200_000) && !core::mem::replace(&mut lost, true) {
                 let before = dialled.iter().filter(|addr| **addr == Addr::new("alias:1")).count();
                 assert!(before <= 2, "{before} dials of another name for a member with a link");
-                membership.link(now, LinkEvent::Down { member: member.clone() }, &mut facts);
+                detector.link(now, LinkEvent::Down { member: member.clone() }, &mut facts);
                 dialled.clear();
             }
-            membership.frame_received(now, &member, &crate::protocol::Message::Keepalive);
-            membership.tick(now, &mut facts);
+            detector.frame_received(now, &member, &crate::protocol::Message::Keepalive);
+            detector.tick(now, &mut facts);
             for fact in core::mem::take(&mut facts) {
                 let Fact::Dial { addr } = fact else { continue };
                 dialled.push(addr.clone());
@@ -281,11 +281,11 @@ fn alias_is_redialled_only_after_link_loss() {
                     known: None,
                 };
                 if dialled.len() == 1 && !lost {
-                    membership.link(now, up, &mut facts);
+                    detector.link(now, up, &mut facts);
                 }
                 if !by_dialling || lost {
                     let (reason, node) = (DialFailure::Duplicate, Some(name(1)).filter(|_| !lost));
-                    membership.link(now, LinkEvent::Failed { addr, reason, node }, &mut facts);
+                    detector.link(now, LinkEvent::Failed { addr, reason, node }, &mut facts);
                 }
             }
         }
@@ -296,65 +296,65 @@ fn alias_is_redialled_only_after_link_loss() {
 #[test]
 #[ignore = "long"]
 fn forged_names_are_bounded_and_evicted() {
-    let (mut membership, from) = linked();
+    let (mut detector, from) = linked();
     let mut facts = Vec::new();
     for number in 0..5_000_u64 {
         let invented = foca::Member::new(id(&format!("phantom{number}"), number, 0), 0, State::Down);
         let bytes = datagram::make(&id("n001", 5, 0), &id("n000", 1, 0), Message::Gossip, Some(invented));
-        membership.receive_datagram(Time::from_millis(number), &from, &bytes, &mut facts);
+        detector.receive_datagram(Time::from_millis(number), &from, &bytes, &mut facts);
         facts.clear();
     }
-    assert_eq!(membership.members().len(), limits::MEMBERS);
+    assert_eq!(detector.members().len(), limits::MEMBERS);
     let real = Member { node: name(7), boot: Boot(1) };
     let up = LinkEvent::Up { member: real.clone(), addr: Addr::new("host7:7400"), dialled: None, known: None };
-    membership.link(Time::from_millis(6_000), up, &mut facts);
-    assert!(membership.is_up(&real));
-    assert_eq!(membership.members().len(), limits::MEMBERS);
+    detector.link(Time::from_millis(6_000), up, &mut facts);
+    assert!(detector.is_up(&real));
+    assert_eq!(detector.members().len(), limits::MEMBERS);
 }
 
 /// In a full table the second new member of a datagram must not evict the first.
 #[test]
 fn full_table_admits_several_new_members() {
-    let (mut membership, from) = linked();
+    let (mut detector, from) = linked();
     let (mut facts, mut others) = (Vec::new(), Vec::new());
-    let mut receive_gossip = |membership: &mut Membership, millis: u64, all: &[(String, State)]| {
+    let mut receive_gossip = |detector: &mut FailureDetector, millis: u64, all: &[(String, State)]| {
         let mut bytes = datagram::make(&id("n001", 5, 0), &id("n000", 1, 0), Message::Gossip, None);
         bytes.extend(u16::try_from(all.len()).unwrap().to_be_bytes());
         for (name, state) in all {
             Codec.encode_member(&foca::Member::new(id(name, 1, 0), 0, *state), &mut bytes).unwrap();
         }
-        membership.receive_datagram(Time::from_millis(millis), &from, &bytes, &mut facts);
+        detector.receive_datagram(Time::from_millis(millis), &from, &bytes, &mut facts);
     };
     // This member is up, though its link is lost for the moment, so it must not be evicted.
     let early = Member { node: name(2), boot: Boot(1) };
-    membership.link(Time::ZERO, up(&early), &mut others);
-    membership.link(Time::ZERO, LinkEvent::Down { member: early.clone() }, &mut others);
+    detector.link(Time::ZERO, up(&early), &mut others);
+    detector.link(Time::ZERO, LinkEvent::Down { member: early.clone() }, &mut others);
     // Fill the table with nodes that once had a link and are now down.
     for number in 0..1_100 {
         let (now, node) = (Time::from_millis(number), format!("phantom{number}"));
         let member = Member { node: NodeId::new(&node).unwrap(), boot: Boot(1) };
-        membership.link(now, up(&member), &mut others);
-        membership.link(now, LinkEvent::Down { member }, &mut others);
-        receive_gossip(&mut membership, number, &[(node, State::Down)]);
+        detector.link(now, up(&member), &mut others);
+        detector.link(now, LinkEvent::Down { member }, &mut others);
+        receive_gossip(&mut detector, number, &[(node, State::Down)]);
     }
     let new: Vec<(String, State)> = (0..5).map(|number| (format!("new{number}"), State::Alive)).collect();
-    receive_gossip(&mut membership, 2_000, &new);
-    let up = membership.members().into_iter().filter(|info| info.member.node.as_str().starts_with("new"));
+    receive_gossip(&mut detector, 2_000, &new);
+    let up = detector.members().into_iter().filter(|info| info.member.node.as_str().starts_with("new"));
     assert!(up.filter(|info| info.state == MemberState::Up).count() == 5);
-    assert!(membership.is_up(&early));
-    assert_eq!(membership.members().len(), limits::MEMBERS);
+    assert!(detector.is_up(&early));
+    assert_eq!(detector.members().len(), limits::MEMBERS);
 }
 
 /// An update that reports a member as alive in the generation that means "has left" is forged. If foca applied it, it
 /// would keep the name even after the table of names has evicted it.
 #[test]
 fn alive_update_after_goodbye_is_ignored() {
-    let (mut membership, from) = linked();
+    let (mut detector, from) = linked();
     let invented = foca::Member::new(id("phantom", 1, u32::MAX), 0, State::Alive);
     let bytes = datagram::make(&id("n001", 5, 0), &id("n000", 1, 0), Message::Gossip, Some(invented));
-    membership.receive_datagram(Time::from_millis(1), &from, &bytes, &mut Vec::new());
-    assert_eq!(membership.members().len(), 2);
-    assert!(membership.swim.active(&NodeId::new("phantom").unwrap()).is_none());
+    detector.receive_datagram(Time::from_millis(1), &from, &bytes, &mut Vec::new());
+    assert_eq!(detector.members().len(), 2);
+    assert!(detector.swim.active(&NodeId::new("phantom").unwrap()).is_none());
 }
 
 /// Forged updates with very high generations must do no lasting harm. `u32::MAX` marks an incarnation that has left.
@@ -379,7 +379,7 @@ fn cluster_survives_forged_generations() {
             let from = Id::new(&liar, &Addr::new("host1:7400"));
             let bytes = datagram::make(&from, &to, Message::Gossip, Some(wild.clone()));
             let from = liar.clone();
-            cluster.input(at, |membership, now, facts| membership.receive_datagram(now, &from, &bytes, facts));
+            cluster.input(at, |detector, now, facts| detector.receive_datagram(now, &from, &bytes, facts));
         }
         cluster.run(Duration::from_secs(10));
         assert!(cluster.agree(), "{generation}: {}", cluster.report());

@@ -91,9 +91,9 @@ fn broken_link_is_bypassed_soon_after_its_first_use() {
         let mut cluster = linked(NODES, 1);
         cluster.cut_one_way(from, to);
         let peer = cluster.member(7);
-        cluster.input(3, |membership, now, _| membership.frame_sent(now, &peer));
+        cluster.input(3, |detector, now, _| detector.frame_sent(now, &peer));
         cluster.run(secs(2));
-        assert!(matches!(cluster.machines[3].membership.route(&peer), Route::Via(_)), "{from} to {to}");
+        assert!(matches!(cluster.machines[3].detector.route(&peer), Route::Via(_)), "{from} to {to}");
         assert_eq!(cluster.deaths(), 0);
     }
 }
@@ -111,7 +111,7 @@ fn with_a_small_node() -> Cluster {
 fn ends_of_a_link_may_disagree_on_the_size() {
     let mut cluster = with_a_small_node();
     let ages = |cluster: &Cluster| {
-        let links = cluster.machines[NODES - 1].membership.names.linked().filter_map(|(_, name)| name.link.as_ref());
+        let links = cluster.machines[NODES - 1].detector.names.linked().filter_map(|(_, name)| name.link.as_ref());
         links.map(|link| (link.since, link.pinged_at.is_some(), link.peer_pings)).collect::<Vec<_>>()
     };
     let before = ages(&cluster);
@@ -146,5 +146,5 @@ fn links_from_nodes_that_do_not_ping_are_always_watched() {
     let mut cluster = with_a_small_node();
     cluster.cut_one_way(NODES - 1, 3);
     cluster.run(secs(5) / 2);
-    assert!(!cluster.machines[3].membership.has_link(&cluster.member(NODES - 1)));
+    assert!(!cluster.machines[3].detector.has_link(&cluster.member(NODES - 1)));
 }

@@ -151,7 +151,7 @@ fn relay_bypasses_a_cut_link() {
         assert_eq!(cluster.deaths(), 0, "seed {seed}");
         let route = |cluster: &Cluster, from: usize, to: usize| {
             let to = cluster.member(to);
-            cluster.machines[from].membership.route(&to)
+            cluster.machines[from].detector.route(&to)
         };
         assert_eq!(route(&cluster, 1, 2), Route::Direct);
         let Route::Via(first) = route(&cluster, 1, 3) else { panic!("no relay") };
@@ -161,7 +161,7 @@ fn relay_bypasses_a_cut_link() {
         let index = |cluster: &Cluster, relay| (0..5).find(|index| cluster.member(*index) == relay).unwrap();
         cluster.cut(index(&cluster, first.clone()), 3);
         cluster.run(secs(5));
-        cluster.machines[1].membership.relay_failed(cluster.now, &first, &to);
+        cluster.machines[1].detector.relay_failed(cluster.now, &first, &to);
         let Route::Via(second) = route(&cluster, 1, 3) else { panic!("no second relay") };
         assert_ne!(first, second);
         cluster.run(secs(2));
@@ -169,7 +169,7 @@ fn relay_bypasses_a_cut_link() {
         assert_ne!(first, second, "a relay that failed is still avoided");
         cluster.cut(index(&cluster, second.clone()), 3);
         cluster.run(secs(5));
-        cluster.machines[1].membership.relay_failed(cluster.now, &second, &to);
+        cluster.machines[1].detector.relay_failed(cluster.now, &second, &to);
         cluster.run(secs(2));
         let is_third = matches!(route(&cluster, 1, 3), Route::Via(third) if third != first && third != second);
         assert!(is_third, "others are tried in turn");
@@ -186,9 +186,9 @@ fn the_only_working_relay_is_found_after_one_failure() {
         (2..7).for_each(|other| cluster.cut(0, other));
         cluster.run(secs(10));
         let (now, dead_end, relay, to) = (cluster.now, cluster.member(5), cluster.member(1), cluster.member(0));
-        cluster.machines[6].membership.relay_failed(now, &dead_end, &to);
+        cluster.machines[6].detector.relay_failed(now, &dead_end, &to);
         cluster.run_until(secs(10), "the relay", |cluster| {
-            cluster.machines[6].membership.route(&to) == Route::Via(relay.clone())
+            cluster.machines[6].detector.route(&to) == Route::Via(relay.clone())
         });
     }
 }
@@ -200,8 +200,8 @@ fn one_way_cut_is_relayed_both_ways() {
         cluster.cut_one_way(1, 3);
         cluster.run(secs(5));
         let (one, three) = (cluster.member(1), cluster.member(3));
-        assert!(matches!(cluster.machines[1].membership.route(&three), Route::Via(_)));
-        assert!(matches!(cluster.machines[3].membership.route(&one), Route::Via(_)));
+        assert!(matches!(cluster.machines[1].detector.route(&three), Route::Via(_)));
+        assert!(matches!(cluster.machines[3].detector.route(&one), Route::Via(_)));
         cluster.run(secs(60));
         assert_eq!(cluster.deaths(), 0, "seed {seed}");
     }
@@ -282,7 +282,7 @@ fn goodbye_is_reported_promptly_as_left() {
         let left = Fact::MemberLeft(Member { node: name(4), boot: Boot(1_004) });
         for at in cluster.running() {
             assert_eq!(cluster.machines[at].history.last().map(|(_, fact)| fact), Some(&left));
-            let members = cluster.machines[at].membership.members();
+            let members = cluster.machines[at].detector.members();
             assert_eq!(members[4].state, MemberState::Left);
         }
         // The node can rejoin even if it restarts with the same boot that it had when it left.
@@ -300,7 +300,7 @@ fn fifty_simultaneous_joiners_converge() {
     cluster.run(secs(20));
     assert_eq!(cluster.deaths(), 0);
     let unlinked = (0..50).flat_map(|at| (0..50).map(move |other| (at, other))).filter(|(at, other)| {
-        at != other && cluster.machines[*at].membership.route(&cluster.member(*other)) != Route::Direct
+        at != other && cluster.machines[*at].detector.route(&cluster.member(*other)) != Route::Direct
     });
     assert_eq!(unlinked.count(), 0);
 }
@@ -408,7 +408,7 @@ fn addresses_of_departed_members_are_forgotten() {
     });
     for gone in last.collect::<Vec<_>>() {
         let dialled = |at: &usize| {
-            let dials = alloc::format!("{:?}", cluster.machines[*at].membership.dials);
+            let dials = alloc::format!("{:?}", cluster.machines[*at].detector.dials);
             dials.contains(&alloc::format!("host{gone}:"))
         };
         assert_eq!((0..3).filter(dialled).collect::<Vec<_>>(), [0; 0], "of host{gone}");

@@ -1,4 +1,4 @@
-//! Tests of a single `Membership`, input by input, for details that the cluster tests do not check.
+//! Tests of a single `FailureDetector`, input by input, for details that the cluster tests do not check.
 
 use alloc::string::String;
 use alloc::vec;
@@ -17,7 +17,7 @@ use crate::swim::datagram::{self, Codec, Datagram, MAX_DATAGRAM_LEN};
 use crate::swim::dials::Dials;
 use crate::swim::identity::Id;
 use crate::swim::queue::TimerQueue;
-use crate::swim::{Due, Fact, Membership, Route};
+use crate::swim::{Due, Fact, FailureDetector, Route};
 use crate::time::Time;
 
 pub(super) fn at(millis: u64) -> Time {
@@ -25,20 +25,20 @@ pub(super) fn at(millis: u64) -> Time {
 }
 
 /// Delivers gossip from the linked member `n002` that `about` is in `state`, and returns the facts.
-pub(super) fn gossip_from_peer(membership: &mut Membership, about: Id, incarnation: u16, state: State) -> Vec<Fact> {
+pub(super) fn gossip_from_peer(detector: &mut FailureDetector, about: Id, incarnation: u16, state: State) -> Vec<Fact> {
     let update = foca::Member::new(about, incarnation, state);
-    let me = Id::new(membership.me(), &Addr::new("host:1"));
+    let me = Id::new(detector.me(), &Addr::new("host:1"));
     let bytes = datagram::make(&id("n002", 5, 0), &me, Message::Gossip, Some(update));
     let mut facts = Vec::new();
-    membership.receive_datagram(Time::ZERO, &Member { node: name(2), boot: Boot(5) }, &bytes, &mut facts);
+    detector.receive_datagram(Time::ZERO, &Member { node: name(2), boot: Boot(5) }, &bytes, &mut facts);
     facts
 }
 
 /// The membership of node `n001`, with a link to `n002`.
-pub(super) fn linked_to_n002() -> Membership {
-    let mut membership = Membership::new(&NodeConfig::new(name(1), "host1:7400"), Boot(1), 1);
-    membership.link(Time::ZERO, link_knowing_boot(2, 5, "host2:7400", None), &mut Vec::new());
-    membership
+pub(super) fn linked_to_n002() -> FailureDetector {
+    let mut detector = FailureDetector::new(&NodeConfig::new(name(1), "host1:7400"), Boot(1), 1);
+    detector.link(Time::ZERO, link_knowing_boot(2, 5, "host2:7400", None), &mut Vec::new());
+    detector
 }
 
 /// The event for a new link to a member. `known` is the boot that the member knows for this node's name.
@@ -48,11 +48,11 @@ pub(super) fn link_knowing_boot(node: usize, boot: u64, addr: &str, known: Optio
 }
 
 /// Fires all timers up to `end` milliseconds, and returns the facts with their times.
-fn run_timers(membership: &mut Membership, end: u64) -> Vec<(Time, Fact)> {
+fn run_timers(detector: &mut FailureDetector, end: u64) -> Vec<(Time, Fact)> {
     let mut reported = Vec::new();
-    while let Some(now) = membership.next_timeout().filter(|now| *now <= at(end)) {
+    while let Some(now) = detector.next_timeout().filter(|now| *now <= at(end)) {
         let mut facts = Vec::new();
-        membership.tick(now, &mut facts);
+        detector.tick(now, &mut facts);
         reported.extend(facts.into_iter().map(|fact| (now, fact)));
     }
     reported
@@ -65,40 +65,40 @@ fn raised(facts: &[Fact]) -> Option<Boot> {
 #[test]
 fn member_list_reflects_gossiped_states() {
     use MemberState::{Down, Left, Suspect, Up};
-    let mut membership = linked_to_n002();
-    let states = |membership: &Membership| membership.members().iter().map(|of| of.state).collect::<Vec<_>>();
-    assert!(gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Suspect).contains(&Fact::MembersChanged));
-    assert_eq!(states(&membership), [Up, Up, Suspect]);
-    gossip_from_peer(&mut membership, id("n004", 1, 0), 0, State::Down);
-    gossip_from_peer(&mut membership, id("n005", 1, u32::MAX), 0, State::Down);
-    gossip_from_peer(&mut membership, id("n000", 1, 0), 0, State::Alive);
-    assert_eq!(states(&membership), [Up, Up, Up, Suspect, Down, Left]);
-    assert!(gossip_from_peer(&mut membership, id("n003", 1, 0), 1, State::Alive).contains(&Fact::MembersChanged));
-    assert_eq!(states(&membership), [Up, Up, Up, Up, Down, Left]);
-    let me = membership.me().clone();
-    assert!(membership.is_up(&me) && !membership.is_up(&Member { node: name(9), boot: Boot(1) }));
-    membership.leave(Time::ZERO, &mut Vec::new());
-    assert!(!membership.is_up(&me) && states(&membership)[1] == Left && membership.next_timeout().is_none());
+    let mut detector = linked_to_n002();
+    let states = |detector: &FailureDetector| detector.members().iter().map(|of| of.state).collect::<Vec<_>>();
+    assert!(gossip_from_peer(&mut detector, id("n003", 1, 0), 0, State::Suspect).contains(&Fact::MembersChanged));
+    assert_eq!(states(&detector), [Up, Up, Suspect]);
+    gossip_from_peer(&mut detector, id("n004", 1, 0), 0, State::Down);
+    gossip_from_peer(&mut detector, id("n005", 1, u32::MAX), 0, State::Down);
+    gossip_from_peer(&mut detector, id("n000", 1, 0), 0, State::Alive);
+    assert_eq!(states(&detector), [Up, Up, Up, Suspect, Down, Left]);
+    assert!(gossip_from_peer(&mut detector, id("n003", 1, 0), 1, State::Alive).contains(&Fact::MembersChanged));
+    assert_eq!(states(&detector), [Up, Up, Up, Up, Down, Left]);
+    let me = detector.me().clone();
+    assert!(detector.is_up(&me) && !detector.is_up(&Member { node: name(9), boot: Boot(1) }));
+    detector.leave(Time::ZERO, &mut Vec::new());
+    assert!(!detector.is_up(&me) && states(&detector)[1] == Left && detector.next_timeout().is_none());
     assert!(
-        gossip_from_peer(&mut membership, id("n006", 1, 0), 0, State::Alive).is_empty(),
+        gossip_from_peer(&mut detector, id("n006", 1, 0), 0, State::Alive).is_empty(),
         "input is ignored after leaving"
     );
 }
 
 #[test]
 fn datagrams_without_a_link_are_ignored() {
-    let (mut membership, _) = linked();
-    assert!(gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Alive).is_empty());
-    assert_eq!((membership.members().len(), membership.refused_datagrams()), (2, 0));
+    let (mut detector, _) = linked();
+    assert!(gossip_from_peer(&mut detector, id("n003", 1, 0), 0, State::Alive).is_empty());
+    assert_eq!((detector.members().len(), detector.refused_datagrams()), (2, 0));
 }
 
 #[test]
 fn smaller_name_dials_first() {
-    let mut membership = linked_to_n002();
+    let mut detector = linked_to_n002();
     for (node, addr) in [("n000", "host0:7400"), ("n003", "host3:7400")] {
-        gossip_from_peer(&mut membership, Id { addr: Addr::new(addr), ..id(node, 1, 0) }, 0, State::Alive);
+        gossip_from_peer(&mut detector, Id { addr: Addr::new(addr), ..id(node, 1, 0) }, 0, State::Alive);
     }
-    let dials = run_timers(&mut membership, 400).into_iter().filter_map(|(now, fact)| match fact {
+    let dials = run_timers(&mut detector, 400).into_iter().filter_map(|(now, fact)| match fact {
         Fact::Dial { addr } => Some((now, addr)),
         _ => None,
     });
@@ -123,9 +123,9 @@ fn links_require_valid_name_boot_and_address() {
         (link_knowing_boot(1, 1, "a\n:1", None), 1, false),
     ];
     for (event, boot, welcome) in cases {
-        let mut membership = Membership::new(&NodeConfig::new(name(0), "host0:7400"), Boot(boot), 1);
+        let mut detector = FailureDetector::new(&NodeConfig::new(name(0), "host0:7400"), Boot(boot), 1);
         let mut facts = Vec::new();
-        membership.link(Time::ZERO, event.clone(), &mut facts);
+        detector.link(Time::ZERO, event.clone(), &mut facts);
         assert_eq!(facts.iter().any(|fact| matches!(fact, Fact::LinkUp(_))), welcome, "{event:?}");
     }
 }
@@ -133,20 +133,20 @@ fn links_require_valid_name_boot_and_address() {
 #[test]
 fn only_latest_incarnation_links_and_sets_address() {
     for (boot, latest) in [(8, false), (9, true), (10, true)] {
-        let mut membership = linked_to_n002();
-        gossip_from_peer(&mut membership, id("n003", 9, 0), 0, State::Alive);
+        let mut detector = linked_to_n002();
+        gossip_from_peer(&mut detector, id("n003", 9, 0), 0, State::Alive);
         let mut facts = Vec::new();
-        membership.link(Time::ZERO, link_knowing_boot(3, boot, "elsewhere:1", None), &mut facts);
+        detector.link(Time::ZERO, link_knowing_boot(3, boot, "elsewhere:1", None), &mut facts);
         assert_eq!(facts.iter().any(|fact| matches!(fact, Fact::LinkUp(_))), latest);
-        assert_eq!(membership.members()[2].addr == Addr::new("elsewhere:1"), latest);
+        assert_eq!(detector.members()[2].addr == Addr::new("elsewhere:1"), latest);
     }
 }
 
 #[test]
 fn dead_later_incarnation_is_never_up() {
-    let mut membership = linked_to_n002();
-    gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Alive);
-    let mut facts = gossip_from_peer(&mut membership, id("n003", 2, 0), 0, State::Down);
+    let mut detector = linked_to_n002();
+    gossip_from_peer(&mut detector, id("n003", 1, 0), 0, State::Alive);
+    let mut facts = gossip_from_peer(&mut detector, id("n003", 2, 0), 0, State::Down);
     facts.retain(|fact| matches!(fact, Fact::MemberUp(_) | Fact::MemberDown(_)));
     assert_eq!(facts, [Fact::MemberDown(Member { node: name(3), boot: Boot(1) })]);
 }
@@ -154,51 +154,51 @@ fn dead_later_incarnation_is_never_up() {
 #[test]
 fn node_outranks_its_gossiped_generation() {
     for (boot, gossiped, goes_on) in [(1, 3, 4), (2, 3, 0), (1, 0, 0)] {
-        let mut membership = linked_to_n002();
-        gossip_from_peer(&mut membership, id("n001", boot, gossiped), 0, State::Alive);
-        let me = membership.swim.id();
+        let mut detector = linked_to_n002();
+        gossip_from_peer(&mut detector, id("n001", boot, gossiped), 0, State::Alive);
+        let me = detector.swim.id();
         assert_eq!((me.generation, &me.addr), (goes_on, &Addr::new("host1:7400")));
     }
 }
 
 #[test]
 fn full_table_keeps_live_members() {
-    let mut membership = linked_to_n002();
-    gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Alive);
+    let mut detector = linked_to_n002();
+    gossip_from_peer(&mut detector, id("n003", 1, 0), 0, State::Alive);
     for number in 0..limits::MEMBERS {
-        gossip_from_peer(&mut membership, id(&alloc::format!("phantom{number}"), 1, 0), 0, State::Down);
+        gossip_from_peer(&mut detector, id(&alloc::format!("phantom{number}"), 1, 0), 0, State::Down);
     }
-    assert_eq!(membership.members().len(), limits::MEMBERS);
+    assert_eq!(detector.members().len(), limits::MEMBERS);
     assert!(
-        [(2, 5), (3, 1)].into_iter().all(|(at, boot)| membership.is_up(&Member { node: name(at), boot: Boot(boot) }))
+        [(2, 5), (3, 1)].into_iter().all(|(at, boot)| detector.is_up(&Member { node: name(at), boot: Boot(boot) }))
     );
 }
 
 #[test]
 fn failed_relay_is_avoided_for_a_second() {
-    let mut membership = linked_to_n002();
-    gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Alive);
-    let reported = run_timers(&mut membership, 400);
+    let mut detector = linked_to_n002();
+    gossip_from_peer(&mut detector, id("n003", 1, 0), 0, State::Alive);
+    let reported = run_timers(&mut detector, 400);
     assert!(!reported.iter().any(|(_, fact)| matches!(fact, Fact::Send { to, .. } if to.node == name(3))));
     let [relay, target] = [(2, 5), (3, 1)].map(|(at, boot)| Member { node: name(at), boot: Boot(boot) });
-    assert_eq!(membership.route(&target), Route::Via(relay.clone()));
-    membership.relay_failed(at(400), &relay, &target);
+    assert_eq!(detector.route(&target), Route::Via(relay.clone()));
+    detector.relay_failed(at(400), &relay, &target);
     for (now, route) in [(1_399, Route::Nowhere), (1_400, Route::Via(relay.clone()))] {
-        membership.now = at(now);
-        assert_eq!(membership.route(&target), route);
+        detector.now = at(now);
+        assert_eq!(detector.route(&target), route);
     }
 }
 
 /// A stall of the process postpones all timers by its length.
 #[test]
 fn stall_postpones_pending_timers() {
-    let mut membership = linked_to_n002();
-    membership.tick(Time::ZERO, &mut Vec::new());
-    gossip_from_peer(&mut membership, id("n000", 1, 0), 0, State::Alive);
+    let mut detector = linked_to_n002();
+    detector.tick(Time::ZERO, &mut Vec::new());
+    gossip_from_peer(&mut detector, id("n000", 1, 0), 0, State::Alive);
     let mut facts = Vec::new();
-    membership.tick(at(10_000), &mut facts);
+    detector.tick(at(10_000), &mut facts);
     assert!(!facts.iter().any(|fact| matches!(fact, Fact::Dial { .. })));
-    facts.extend(run_timers(&mut membership, 10_400).into_iter().map(|(_, fact)| fact));
+    facts.extend(run_timers(&mut detector, 10_400).into_iter().map(|(_, fact)| fact));
     assert!(facts.iter().any(|fact| matches!(fact, Fact::Dial { .. })));
     assert!(!facts.iter().any(|fact| matches!(fact, Fact::Hangup { .. })), "a stall does not count as silence");
 }
@@ -207,18 +207,18 @@ fn stall_postpones_pending_timers() {
 fn linked_and_departed_members_are_not_dialled() {
     let mut config = NodeConfig::new(name(1), "host1:7400");
     config.join = ["host1:7400", "host2:7400", "host5:7400"].map(Addr::new).to_vec();
-    let mut membership = Membership::new(&config, Boot(1), 1);
-    membership.link(Time::ZERO, link_knowing_boot(2, 5, "host2:7400", None), &mut Vec::new());
+    let mut detector = FailureDetector::new(&config, Boot(1), 1);
+    detector.link(Time::ZERO, link_knowing_boot(2, 5, "host2:7400", None), &mut Vec::new());
     let listens = |node: &str, generation| Id {
         addr: Addr::new(["host", &node[3..], ":7400"].concat()),
         ..id(node, 1, generation)
     };
-    gossip_from_peer(&mut membership, listens("n003", 0), 0, State::Alive);
-    gossip_from_peer(&mut membership, listens("n004", 0), 0, State::Alive);
-    gossip_from_peer(&mut membership, listens("n004", u32::MAX), 0, State::Down);
+    gossip_from_peer(&mut detector, listens("n003", 0), 0, State::Alive);
+    gossip_from_peer(&mut detector, listens("n004", 0), 0, State::Alive);
+    gossip_from_peer(&mut detector, listens("n004", u32::MAX), 0, State::Down);
     let mut dialled = |host: usize| {
         let mut facts = Vec::new();
-        membership.dial(&Addr::new(alloc::format!("host{host}:7400")), &mut facts);
+        detector.dial(&Addr::new(alloc::format!("host{host}:7400")), &mut facts);
         !facts.is_empty()
     };
     assert_eq!([1, 2, 3, 4, 5].map(&mut dialled), [false, false, true, false, true]);
@@ -227,34 +227,34 @@ fn linked_and_departed_members_are_not_dialled() {
 #[test]
 fn own_address_is_not_redialled() {
     for (reason, again) in [(DialFailure::Myself, false), (DialFailure::Rejected, true)] {
-        let mut membership = linked_to_n002();
+        let mut detector = linked_to_n002();
         let addr = Addr::new("host3:7400");
-        gossip_from_peer(&mut membership, Id { addr: addr.clone(), ..id("n003", 1, 0) }, 0, State::Alive);
+        gossip_from_peer(&mut detector, Id { addr: addr.clone(), ..id("n003", 1, 0) }, 0, State::Alive);
         let dial = Fact::Dial { addr: addr.clone() };
         let dialled = |reported: Vec<(Time, Fact)>| reported.iter().any(|(_, fact)| *fact == dial);
-        assert!(dialled(run_timers(&mut membership, 0)));
-        membership.link(Time::ZERO, LinkEvent::Failed { addr, reason, node: None }, &mut Vec::new());
-        assert_eq!(dialled(run_timers(&mut membership, 10_000)), again);
+        assert!(dialled(run_timers(&mut detector, 0)));
+        detector.link(Time::ZERO, LinkEvent::Failed { addr, reason, node: None }, &mut Vec::new());
+        assert_eq!(dialled(run_timers(&mut detector, 10_000)), again);
     }
 }
 
 /// A dead member's address passes to a node that is linked already. The address must then be dialled only rarely.
 #[test]
 fn reassigned_address_is_dialled_rarely() {
-    let mut membership = linked_to_n002();
+    let mut detector = linked_to_n002();
     let addr = Addr::new("host3:7400");
     let member = Member { node: name(3), boot: Boot(1) };
-    membership.link(Time::ZERO, link_knowing_boot(3, 1, "host3:7400", None), &mut Vec::new());
-    membership.link(Time::ZERO, LinkEvent::Down { member }, &mut Vec::new());
+    detector.link(Time::ZERO, link_knowing_boot(3, 1, "host3:7400", None), &mut Vec::new());
+    detector.link(Time::ZERO, LinkEvent::Down { member }, &mut Vec::new());
     let mut dials = 0;
-    while let Some(now) = membership.next_timeout().filter(|now| *now <= at(300_000)) {
+    while let Some(now) = detector.next_timeout().filter(|now| *now <= at(300_000)) {
         let mut facts = Vec::new();
-        membership.frame_received(now, &Member { node: name(2), boot: Boot(5) }, &crate::protocol::Message::Keepalive);
-        membership.tick(now, &mut facts);
+        detector.frame_received(now, &Member { node: name(2), boot: Boot(5) }, &crate::protocol::Message::Keepalive);
+        detector.tick(now, &mut facts);
         for _ in facts.iter().filter(|fact| **fact == Fact::Dial { addr: addr.clone() }) {
             dials += 1;
             let (addr, reason) = (addr.clone(), DialFailure::Duplicate);
-            membership.link(now, LinkEvent::Failed { addr, reason, node: Some(name(2)) }, &mut Vec::new());
+            detector.link(now, LinkEvent::Failed { addr, reason, node: Some(name(2)) }, &mut Vec::new());
         }
     }
     assert!(dials <= 12, "{dials}");
@@ -262,16 +262,16 @@ fn reassigned_address_is_dialled_rarely() {
 
 #[test]
 fn unreachable_host_makes_only_its_member_suspect() {
-    let mut membership = linked_to_n002();
+    let mut detector = linked_to_n002();
     for node in [3, 4] {
         let addr = alloc::format!("host{node}:7400");
-        membership.link(Time::ZERO, link_knowing_boot(node, 1, &addr, None), &mut Vec::new());
+        detector.link(Time::ZERO, link_knowing_boot(node, 1, &addr, None), &mut Vec::new());
         let member = Member { node: name(node), boot: Boot(1) };
-        membership.link(Time::ZERO, LinkEvent::Down { member }, &mut Vec::new());
+        detector.link(Time::ZERO, LinkEvent::Down { member }, &mut Vec::new());
     }
     let (addr, reason) = (Addr::new("host3:7400"), DialFailure::Unreachable);
-    membership.link(Time::ZERO, LinkEvent::Failed { addr, reason, node: None }, &mut Vec::new());
-    let states: Vec<MemberState> = membership.members().iter().map(|of| of.state).collect();
+    detector.link(Time::ZERO, LinkEvent::Failed { addr, reason, node: None }, &mut Vec::new());
+    let states: Vec<MemberState> = detector.members().iter().map(|of| of.state).collect();
     assert_eq!(states, [MemberState::Up, MemberState::Up, MemberState::Suspect, MemberState::Up]);
 }
 
@@ -286,32 +286,32 @@ fn silent_link_closes_after_three_periods() {
 /// stretches the timeouts, here fourfold, so a silent link is still closed.
 #[test]
 fn silent_link_closes_despite_late_timers() {
-    let (mut membership, mut facts) = (linked_to_n002(), Vec::new());
+    let (mut detector, mut facts) = (linked_to_n002(), Vec::new());
     while !facts.iter().any(|fact| matches!(fact, Fact::Hangup { .. })) {
-        let now = membership.next_timeout().unwrap() + Duration::from_millis(400);
+        let now = detector.next_timeout().unwrap() + Duration::from_millis(400);
         assert!(now < at(4 * 1_500 + 1_000), "{facts:?}");
-        membership.tick(now, &mut facts);
+        detector.tick(now, &mut facts);
     }
 }
 
 #[test]
 fn boot_is_raised_above_known_incarnations() {
-    let alone = || Membership::new(&NodeConfig::new(name(0), "host0:7400"), Boot(1), 1);
-    let above = |membership: &Membership, known: u64| Some(Boot(known + 1 + membership.boot_stride));
+    let alone = || FailureDetector::new(&NodeConfig::new(name(0), "host0:7400"), Boot(1), 1);
+    let above = |detector: &FailureDetector, known: u64| Some(Boot(known + 1 + detector.boot_stride));
     for (known, rises) in [(None, false), (Some(0), false), (Some(2), true), (Some(7), true)] {
-        let (mut membership, mut facts) = (alone(), Vec::new());
-        membership.link(Time::ZERO, link_knowing_boot(1, 1, "a:1", known), &mut facts);
-        assert_eq!(raised(&facts), known.filter(|_| rises).and_then(|known| above(&membership, known)));
-        let later: Vec<Fact> = run_timers(&mut membership, 200).into_iter().map(|(_, fact)| fact).collect();
+        let (mut detector, mut facts) = (alone(), Vec::new());
+        detector.link(Time::ZERO, link_knowing_boot(1, 1, "a:1", known), &mut facts);
+        assert_eq!(raised(&facts), known.filter(|_| rises).and_then(|known| above(&detector, known)));
+        let later: Vec<Fact> = run_timers(&mut detector, 200).into_iter().map(|(_, fact)| fact).collect();
         assert_eq!(raised(&later), None, "{known:?} needs no boot check");
     }
     for (known, rises) in [(0, false), (1, true), (2, true)] {
-        let (mut membership, mut facts) = (alone(), Vec::new());
-        membership.on_superseded(Time::ZERO, Boot(known), &mut facts);
-        assert_eq!(raised(&facts), Some(known).filter(|_| rises).and_then(|known| above(&membership, known)));
-        membership.leave(Time::ZERO, &mut Vec::new());
+        let (mut detector, mut facts) = (alone(), Vec::new());
+        detector.on_superseded(Time::ZERO, Boot(known), &mut facts);
+        assert_eq!(raised(&facts), Some(known).filter(|_| rises).and_then(|known| above(&detector, known)));
+        detector.leave(Time::ZERO, &mut Vec::new());
         facts.clear();
-        membership.on_superseded(Time::ZERO, Boot(1 << 40), &mut facts);
+        detector.on_superseded(Time::ZERO, Boot(1 << 40), &mut facts);
         assert_eq!(facts, []);
     }
 }
@@ -321,28 +321,28 @@ fn boot_is_raised_above_known_incarnations() {
 #[test]
 fn reused_boot_is_detected_and_raised() {
     for (others, rises) in [(false, true), (true, false)] {
-        let mut membership = Membership::new(&NodeConfig::new(name(0), "host0:7400"), Boot(1), 1);
-        membership.link(Time::ZERO, link_knowing_boot(1, 1, "a:1", Some(1)), &mut Vec::new());
-        let early = run_timers(&mut membership, 99);
+        let mut detector = FailureDetector::new(&NodeConfig::new(name(0), "host0:7400"), Boot(1), 1);
+        detector.link(Time::ZERO, link_knowing_boot(1, 1, "a:1", Some(1)), &mut Vec::new());
+        let early = run_timers(&mut detector, 99);
         assert!(!early.iter().any(|(_, fact)| matches!(fact, Fact::BootRaised(_))));
         if others {
-            membership.link(at(99), link_knowing_boot(2, 1, "b:1", None), &mut Vec::new());
+            detector.link(at(99), link_knowing_boot(2, 1, "b:1", None), &mut Vec::new());
         }
-        let facts: Vec<Fact> = run_timers(&mut membership, 100).into_iter().map(|(_, fact)| fact).collect();
-        assert_eq!(raised(&facts), Some(Boot(2 + membership.boot_stride)).filter(|_| rises));
+        let facts: Vec<Fact> = run_timers(&mut detector, 100).into_iter().map(|(_, fact)| fact).collect();
+        assert_eq!(raised(&facts), Some(Boot(2 + detector.boot_stride)).filter(|_| rises));
     }
 }
 
 #[test]
 fn unanimous_recent_refusals_declare_a_member_down() {
     for (later, down) in [(999, true), (1_000, false)] {
-        let mut membership = linked_to_n002();
-        membership.link(Time::ZERO, link_knowing_boot(3, 1, "host3:7400", None), &mut Vec::new());
-        gossip_from_peer(&mut membership, id("n004", 1, 0), 0, State::Alive);
+        let mut detector = linked_to_n002();
+        detector.link(Time::ZERO, link_knowing_boot(3, 1, "host3:7400", None), &mut Vec::new());
+        gossip_from_peer(&mut detector, id("n004", 1, 0), 0, State::Alive);
         let gone = Member { node: name(4), boot: Boot(1) };
         let mut reported = |now, from: (usize, u64), member: &Member| {
             let (mut facts, from) = (Vec::new(), Member { node: name(from.0), boot: Boot(from.1) });
-            membership.on_refusal_report(at(now), &from, member, &mut facts);
+            detector.on_refusal_report(at(now), &from, member, &mut facts);
             facts.contains(&Fact::MemberDown(gone.clone()))
         };
         assert!(!reported(0, (2, 5), &gone), "only one of two witnesses");

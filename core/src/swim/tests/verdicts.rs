@@ -15,16 +15,16 @@ use crate::node::MemberState;
 use crate::protocol;
 use crate::swim::datagram::{self, Codec, Datagram};
 use crate::swim::identity::Id;
-use crate::swim::{Fact, Membership};
+use crate::swim::{Fact, FailureDetector};
 use crate::time::Time;
 
 fn member(node: usize, boot: u64) -> Member {
     Member { node: name(node), boot: Boot(boot) }
 }
 
-fn link(membership: &mut Membership, event: LinkEvent) -> Vec<Fact> {
+fn link(detector: &mut FailureDetector, event: LinkEvent) -> Vec<Fact> {
     let mut facts = Vec::new();
-    membership.link(Time::ZERO, event, &mut facts);
+    detector.link(Time::ZERO, event, &mut facts);
     facts
 }
 
@@ -38,23 +38,23 @@ fn failed(node: usize, reason: DialFailure) -> LinkEvent {
 }
 
 /// Opens and loses a link to a member, and fails the redial as unreachable.
-fn lose(membership: &mut Membership, node: usize) {
+fn lose(detector: &mut FailureDetector, node: usize) {
     for event in [up(node), LinkEvent::Down { member: member(node, 1) }, failed(node, DialFailure::Unreachable)] {
-        link(membership, event);
+        link(detector, event);
     }
 }
 
 /// Fires all timers up to `end` milliseconds while frames keep arriving on all links. Returns the facts with their
 /// times.
-fn run_timers(membership: &mut Membership, end: u64) -> Vec<(Time, Fact)> {
+fn run_timers(detector: &mut FailureDetector, end: u64) -> Vec<(Time, Fact)> {
     let mut reported = Vec::new();
-    while let Some(now) = membership.next_timeout().filter(|now| *now <= at(end)) {
-        let linked = membership.names.linked().map(|(_, name)| name.id.member());
+    while let Some(now) = detector.next_timeout().filter(|now| *now <= at(end)) {
+        let linked = detector.names.linked().map(|(_, name)| name.id.member());
         for member in linked.collect::<Vec<_>>() {
-            membership.frame_received(now, &member, &crate::protocol::Message::Keepalive);
+            detector.frame_received(now, &member, &crate::protocol::Message::Keepalive);
         }
         let mut facts = Vec::new();
-        membership.tick(now, &mut facts);
+        detector.tick(now, &mut facts);
         reported.extend(facts.into_iter().map(|fact| (now, fact)));
     }
     reported
@@ -95,12 +95,12 @@ fn is_denied(facts: &[Fact]) -> bool {
 #[test]
 fn recent_frame_overrides_a_death_report() {
     for (received_at, now, alive) in [(0, 1, false), (1, 1_000, true), (1, 1_001, false)] {
-        let mut membership = linked_to_n002();
-        link(&mut membership, up(3));
-        membership.frame_received(at(received_at), &member(3, 1), &crate::protocol::Message::Keepalive);
-        membership.now = at(now);
-        let facts = gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Down);
-        assert_eq!((is_contested(&facts, &member(3, 1)), membership.is_up(&member(3, 1))), (alive, alive));
+        let mut detector = linked_to_n002();
+        link(&mut detector, up(3));
+        detector.frame_received(at(received_at), &member(3, 1), &crate::protocol::Message::Keepalive);
+        detector.now = at(now);
+        let facts = gossip_from_peer(&mut detector, id("n003", 1, 0), 0, State::Down);
+        assert_eq!((is_contested(&facts, &member(3, 1)), detector.is_up(&member(3, 1))), (alive, alive));
     }
 }
 
@@ -114,22 +114,22 @@ fn stale_death_reports_are_not_contested() {
         (1, Suspect, false, true),
         (u32::MAX, Down, false, false),
     ] {
-        let mut membership = linked_to_n002();
-        link(&mut membership, self::up(3));
-        gossip_from_peer(&mut membership, id("n003", 1, 1), 0, State::Alive);
-        membership.frame_received(at(1), &member(3, 1), &crate::protocol::Message::Keepalive);
-        let facts = gossip_from_peer(&mut membership, id("n003", 1, generation), 0, state);
-        assert_eq!((is_contested(&facts, &member(3, 1)), membership.is_up(&member(3, 1))), (contested, up));
+        let mut detector = linked_to_n002();
+        link(&mut detector, self::up(3));
+        gossip_from_peer(&mut detector, id("n003", 1, 1), 0, State::Alive);
+        detector.frame_received(at(1), &member(3, 1), &crate::protocol::Message::Keepalive);
+        let facts = gossip_from_peer(&mut detector, id("n003", 1, generation), 0, state);
+        assert_eq!((is_contested(&facts, &member(3, 1)), detector.is_up(&member(3, 1))), (contested, up));
     }
 }
 
 #[test]
 fn a_death_is_contested_once_a_period() {
-    let mut membership = linked_to_n002();
-    link(&mut membership, up(3));
+    let mut detector = linked_to_n002();
+    link(&mut detector, up(3));
     let contested = [1, 500, 501].map(|now| {
-        membership.frame_received(at(now), &member(3, 1), &crate::protocol::Message::Keepalive);
-        is_contested(&gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Down), &member(3, 1))
+        detector.frame_received(at(now), &member(3, 1), &crate::protocol::Message::Keepalive);
+        is_contested(&gossip_from_peer(&mut detector, id("n003", 1, 0), 0, State::Down), &member(3, 1))
     });
     assert_eq!(contested, [true, false, true]);
 }
@@ -137,13 +137,13 @@ fn a_death_is_contested_once_a_period() {
 #[test]
 fn down_notices_to_relays_are_rate_limited() {
     let gone = |state| {
-        let mut membership = linked_to_n002();
-        gossip_from_peer(&mut membership, id("n003", 1, 0), 0, state);
-        membership
+        let mut detector = linked_to_n002();
+        gossip_from_peer(&mut detector, id("n003", 1, 0), 0, state);
+        detector
     };
-    let reported = |membership: &mut Membership, now, boot| {
+    let reported = |detector: &mut FailureDetector, now, boot| {
         let mut facts = Vec::new();
-        membership.relayed_from_down(at(now), &member(2, 5), &member(3, boot), &mut facts);
+        detector.relayed_from_down(at(now), &member(2, 5), &member(3, boot), &mut facts);
         is_denied(&facts)
     };
     let mut down = gone(State::Down);
@@ -161,31 +161,31 @@ fn down_notices_to_relays_are_rate_limited() {
 fn gossip_reviving_past_incarnations_is_denied() {
     let cases = [(1, 2, 1, true), (1, 2, 0, true), (1, 1, 9, true), (1, 2, 2, false), (1, 3, 0, false)];
     for (ended, boot, generation, denied) in cases.into_iter().chain([(u32::MAX, 2, 1, false)]) {
-        let mut membership = linked_to_n002();
-        gossip_from_peer(&mut membership, id("n003", 2, ended), 0, State::Down);
-        let facts = gossip_from_peer(&mut membership, id("n003", boot, generation), 0, State::Alive);
+        let mut detector = linked_to_n002();
+        gossip_from_peer(&mut detector, id("n003", 2, ended), 0, State::Down);
+        let facts = gossip_from_peer(&mut detector, id("n003", boot, generation), 0, State::Alive);
         assert_eq!(is_denied(&facts), denied, "{ended} {boot} {generation}");
     }
 }
 
 #[test]
 fn lost_link_gets_four_indirect_probe_rounds() {
-    let mut membership = linked_to_n002();
-    lose(&mut membership, 3);
-    let reported = run_timers(&mut membership, 3_000);
+    let mut detector = linked_to_n002();
+    lose(&mut detector, 3);
+    let reported = run_timers(&mut detector, 3_000);
     assert_eq!(probe_requests(&reported), [0, 250, 500, 750].map(|now| (at(now), member(2, 5))));
     assert_eq!(died(&reported), [at(1_000)]);
 }
 
 #[test]
 fn indirect_probe_rounds_rotate_helpers() {
-    let mut membership = linked_to_n002();
+    let mut detector = linked_to_n002();
     for node in 3..34 {
-        link(&mut membership, up(node));
+        link(&mut detector, up(node));
     }
-    lose(&mut membership, 40);
+    lose(&mut detector, 40);
     let mut asked: Vec<Member> =
-        probe_requests(&run_timers(&mut membership, 999)).into_iter().map(|(_, helper)| helper).collect();
+        probe_requests(&run_timers(&mut detector, 999)).into_iter().map(|(_, helper)| helper).collect();
     asked.sort();
     asked.dedup();
     assert_eq!(asked.len(), 32);
@@ -194,13 +194,13 @@ fn indirect_probe_rounds_rotate_helpers() {
 #[test]
 fn vouched_suspect_gets_the_full_timeout() {
     for (boot, hurried) in [(1, false), (9, true)] {
-        let mut membership = linked_to_n002();
-        lose(&mut membership, 3);
-        run_timers(&mut membership, 100);
+        let mut detector = linked_to_n002();
+        lose(&mut detector, 3);
+        run_timers(&mut detector, 100);
         let ack = Message::ForwardedAck { origin: id("n003", boot, 0), probe_number: 0 };
         let bytes = datagram::make(&id("n002", 5, 0), &id("n001", 1, 0), ack, None);
-        membership.receive_datagram(at(100), &member(2, 5), &bytes, &mut Vec::new());
-        let died = died(&run_timers(&mut membership, 5_000));
+        detector.receive_datagram(at(100), &member(2, 5), &bytes, &mut Vec::new());
+        let died = died(&run_timers(&mut detector, 5_000));
         assert_eq!((died.len(), died[0] <= at(1_000), died[0] < at(2_000)), (1, hurried, hurried));
     }
 }
@@ -208,30 +208,30 @@ fn vouched_suspect_gets_the_full_timeout() {
 /// The indirect probes begun for the first suspicion must not end the second one early.
 #[test]
 fn a_refuted_suspicion_does_not_shorten_the_next() {
-    let mut membership = linked_to_n002();
-    lose(&mut membership, 3);
-    run_timers(&mut membership, 100);
-    gossip_from_peer(&mut membership, id("n003", 1, 0), 1, State::Alive);
-    gossip_from_peer(&mut membership, id("n003", 1, 0), 1, State::Suspect);
-    let died = died(&run_timers(&mut membership, 5_000));
+    let mut detector = linked_to_n002();
+    lose(&mut detector, 3);
+    run_timers(&mut detector, 100);
+    gossip_from_peer(&mut detector, id("n003", 1, 0), 1, State::Alive);
+    gossip_from_peer(&mut detector, id("n003", 1, 0), 1, State::Suspect);
+    let died = died(&run_timers(&mut detector, 5_000));
     assert!(died.len() == 1 && (at(2_100)..at(3_500)).contains(&died[0]), "{died:?}");
 }
 
 #[test]
 fn lost_link_causes_only_one_suspicion() {
-    let mut membership = linked_to_n002();
-    lose(&mut membership, 3);
-    gossip_from_peer(&mut membership, id("n003", 1, 0), 1, State::Alive);
-    link(&mut membership, failed(3, DialFailure::Unreachable));
-    assert_eq!(membership.members()[2].state, MemberState::Up);
+    let mut detector = linked_to_n002();
+    lose(&mut detector, 3);
+    gossip_from_peer(&mut detector, id("n003", 1, 0), 1, State::Alive);
+    link(&mut detector, failed(3, DialFailure::Unreachable));
+    assert_eq!(detector.members()[2].state, MemberState::Up);
 }
 
 #[test]
 fn live_suspect_is_reminded_and_stays_up() {
-    let mut membership = linked_to_n002();
-    link(&mut membership, up(3));
-    gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Suspect);
-    let reported = run_timers(&mut membership, 5_000);
+    let mut detector = linked_to_n002();
+    link(&mut detector, up(3));
+    gossip_from_peer(&mut detector, id("n003", 1, 0), 0, State::Suspect);
+    let reported = run_timers(&mut detector, 5_000);
     let reminded = |bytes| {
         Datagram::parse(bytes).unwrap().updates().any(|(_, of)| (of.id.node, of.state) == ("n003", State::Suspect))
     };
@@ -242,35 +242,35 @@ fn live_suspect_is_reminded_and_stays_up() {
 
 #[test]
 fn possibly_reachable_member_stays_up() {
-    let mut membership = linked_to_n002();
+    let mut detector = linked_to_n002();
     let listens = |node: &str, addr| Id { addr: Addr::new(addr), ..id(node, 1, 0) };
-    gossip_from_peer(&mut membership, listens("n003", "host3:7400"), 0, State::Alive);
-    gossip_from_peer(&mut membership, listens("n004", "host4:7400"), 0, State::Alive);
-    let refuses = |membership: &mut Membership| {
+    gossip_from_peer(&mut detector, listens("n003", "host3:7400"), 0, State::Alive);
+    gossip_from_peer(&mut detector, listens("n004", "host4:7400"), 0, State::Alive);
+    let refuses = |detector: &mut FailureDetector| {
         let mut facts = Vec::new();
-        membership.on_refusal_report(Time::ZERO, &member(2, 5), &member(3, 1), &mut facts);
+        detector.on_refusal_report(Time::ZERO, &member(2, 5), &member(3, 1), &mut facts);
         facts.contains(&Fact::MemberDown(member(3, 1)))
     };
-    link(&mut membership, failed(3, DialFailure::Refused));
-    assert!(!refuses(&mut membership), "the other was not refused");
-    link(&mut membership, failed(4, DialFailure::Refused));
-    assert!(refuses(&mut membership), "the other is gone, too");
+    link(&mut detector, failed(3, DialFailure::Refused));
+    assert!(!refuses(&mut detector), "the other was not refused");
+    link(&mut detector, failed(4, DialFailure::Refused));
+    assert!(refuses(&mut detector), "the other is gone, too");
 }
 
 #[test]
 fn refusal_report_about_its_sender_is_ignored() {
-    let mut membership = Membership::new(&NodeConfig::new(name(1), "host1:7400"), Boot(1), 1);
-    link(&mut membership, up(3));
-    link(&mut membership, LinkEvent::Down { member: member(3, 1) });
-    membership.on_refusal_report(Time::ZERO, &member(3, 1), &member(3, 1), &mut vec![]);
-    assert!(membership.is_up(&member(3, 1)));
+    let mut detector = FailureDetector::new(&NodeConfig::new(name(1), "host1:7400"), Boot(1), 1);
+    link(&mut detector, up(3));
+    link(&mut detector, LinkEvent::Down { member: member(3, 1) });
+    detector.on_refusal_report(Time::ZERO, &member(3, 1), &member(3, 1), &mut vec![]);
+    assert!(detector.is_up(&member(3, 1)));
 }
 
 #[test]
 fn later_incarnation_does_not_use_old_link() {
-    let mut membership = linked_to_n002();
-    link(&mut membership, up(3));
-    gossip_from_peer(&mut membership, id("n003", 2, 0), 0, State::Alive);
-    let reported = run_timers(&mut membership, 1_000);
+    let mut detector = linked_to_n002();
+    link(&mut detector, up(3));
+    gossip_from_peer(&mut detector, id("n003", 2, 0), 0, State::Alive);
+    let reported = run_timers(&mut detector, 1_000);
     assert!(!reported.iter().filter_map(|(_, fact)| sent(fact)).any(|(to, ..)| *to == member(3, 2)));
 }

@@ -39,7 +39,7 @@ pub(crate) struct Work {
     postponed: BTreeSet<usize>,
     /// Set while a locked hub stops its instances, which takes several steps. Instances whose sequence number is above
     /// this value are still to be stopped.
-    pub(super) lock_cursor: Option<u64>,
+    pub(crate) lock_cursor: Option<u64>,
 }
 
 /// The most children tracked individually in `awaiting_view` or `misplaced`. After an overflow, all children are

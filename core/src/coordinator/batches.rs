@@ -1,0 +1,231 @@
+//! Receives another member's stream of changes, and applies its batches in order.
+
+use alloc::collections::BTreeSet;
+use alloc::sync::Arc;
+
+use smallvec::SmallVec;
+
+use crate::coordinator::Hub;
+use crate::id::{ChildId, Member, NodeId};
+use crate::placement::{Cause, Report};
+use crate::protocol::{Batch, Phase, RowState, Snapshot, WireEntry, WireFailure, WireGrant};
+use crate::registry::{Dot, Key, Row};
+use crate::request::ChildFailure;
+use crate::step::{Step, truncate_error};
+use crate::sync::outbox::resolve;
+use crate::sync::stream::Arrival;
+use crate::sync::{Channel, receive_rumor};
+
+impl Hub {
+    /// Forwards a batch that came by gossip, and applies the batch.
+    pub(super) fn receive_gossip(
+        &mut self,
+        step: &mut Step<'_>,
+        from: &Member,
+        origin: &Member,
+        reached: (u64, &[u8]),
+        batch: &Arc<Batch>,
+    ) {
+        // No member applies the batch of a node that is not admitted, so the batch would circulate for ever.
+        if !self.site.membership.quorum.has_room_for(&self.site.membership.topology, &origin.node, 0) {
+            return;
+        }
+        let (_, own, peers, _) = self.stream_parts();
+        if let Some((epoch, number)) = receive_rumor(step, &own, peers, from, origin, reached, batch) {
+            self.receive_batch(step, &origin.node, epoch, number, batch);
+        }
+    }
+
+    pub(super) fn receive_batch(
+        &mut self,
+        step: &mut Step<'_>,
+        from: &NodeId,
+        epoch: u32,
+        number: u64,
+        batch: &Arc<Batch>,
+    ) {
+        // Drop the batches of a member that is not admitted yet. Once it is admitted, this node sends it a `Hello` that
+        // asks for them again.
+        if !self.site.membership.quorum.has_room_for(&self.site.membership.topology, from, 0) {
+            return self
+                .site
+                .membership
+                .topology
+                .peers
+                .channel_mut(from)
+                .into_iter()
+                .for_each(Channel::note_dropped_batch);
+        }
+        let Some(peer) = self.site.membership.topology.peers.get_mut(from) else { return };
+        match peer.channel.receive(step, epoch, number, batch) {
+            Arrival::Duplicate(_) if sabotaged!(self.site.membership.config, ApplyAgain) => {
+                return self.apply_batch(step, from, batch);
+            }
+            Arrival::Duplicate(upto) => return self.site.sync.acknowledge(peer, (epoch, upto)),
+            Arrival::Old | Arrival::Gap | Arrival::MissedBeginning => return,
+            Arrival::Begin => self.begin_listing(step, from, epoch),
+            Arrival::Next => {}
+        }
+        let mut next = Some((number, batch.clone()));
+        while let Some((number, batch)) = next {
+            let Some(peer) = self.site.membership.topology.peers.get_mut(from) else { return };
+            peer.channel.advance(step.now, (epoch, number), &batch);
+            if sabotaged!(self.site.membership.config, AnswerLate) && number % 8 == 7 {
+                return self.apply_batch(step, from, &batch);
+            }
+            if batch.prompt.includes(&self.site.membership.topology.me.node) {
+                self.site.sync.acknowledge(peer, (epoch, number));
+            } else {
+                self.site.sync.acknowledge_later(step.now, peer, (epoch, number));
+            }
+            self.apply_batch(step, from, &batch);
+            if let Some(ack) = batch.acks.iter().find(|ack| ack.to == self.site.membership.topology.me.node) {
+                self.receive_batch_ack(step, from, (ack.epoch, ack.number), (epoch, number + 1));
+            }
+            // Look the peer up again: applying the batch may have dropped it, or replaced it with a new incarnation.
+            next = self.site.membership.topology.peers.channel_mut(from).and_then(Channel::next_buffered);
+        }
+        self.propagate_acks(from);
+    }
+
+    /// Handles the beginning of a new stream from a member. The instances that it lists are stored separately from
+    /// those already known, until the listing is complete. Changes may have been missed, so a comparison of the
+    /// declared children is queued.
+    fn begin_listing(&mut self, step: &mut Step<'_>, from: &NodeId, epoch: u32) {
+        let Some(peer) = self.site.membership.topology.peers.get_mut(from) else { return };
+        let had_installed = peer.channel.inbound().last_mark.is_some();
+        let (member, minted) = (peer.member.clone(), peer.pid_boot());
+        let staged = self.site.registry.add_host(member.clone(), minted);
+        for gone in peer.channel.begin_listing(&self.site.registry, epoch, staged) {
+            self.hide_host_rows(gone, &member);
+        }
+        self.site.sync.pulls_mut().note_gap(step.now, from);
+        if had_installed {
+            self.break_continuity(step, from);
+        }
+        if had_installed || self.site.membership.topology.view.has(&member) {
+            let (sync, own, peers, outbox) = self.stream_parts();
+            sync.repeat_mark(step, &own, peers, outbox, from);
+        }
+        self.end_grants_with(step, from);
+    }
+
+    pub(super) fn apply_batch(&mut self, step: &mut Step<'_>, from: &NodeId, batch: &Batch) {
+        let (starts, rows) = (batch.starts.iter().map(|it| &it.spec.id), batch.rows.iter().map(|it| &it.id));
+        self.site.registry.prefetch(starts.chain(rows).chain(batch.gone.iter().map(|it| &it.id)));
+        let origins = self.site.registry.intern_origins(&batch.origins);
+        let stops = batch.stops.iter().filter(|_| !batch.starts.is_empty()).flat_map(|stop| &stop.dots);
+        let stopped: BTreeSet<Dot> = stops.filter_map(|dot| resolve(&origins, *dot)).collect();
+        // Skip starts that the same batch stops, so that they cannot supersede another start.
+        let is_over = |start: &&WireEntry| resolve(&origins, start.dot).is_some_and(|dot| stopped.contains(&dot));
+        let starts = batch.starts.iter().filter(|start| !is_over(start));
+        self.apply_starts(step, &origins, starts, &batch.assigns, &batch.metadata);
+        for stop in &batch.stops {
+            let key = Key::new(&stop.id);
+            let dots: SmallVec<[Dot; 1]> = stop.dots.iter().filter_map(|dot| resolve(&origins, *dot)).collect();
+            self.undeclare(step, &key, &dots);
+        }
+        // A member that is still joining runs nothing, so any rows that it sends are ignored.
+        let runs = |phase: Option<Phase>| matches!(phase, Some(Phase::Ready | Phase::Leaving));
+        let peer = self.site.membership.topology.peers.get(from).filter(|peer| runs(peer.phase().max(batch.phase)));
+        let is_behind = peer.is_some_and(|peer| peer.channel.inbound().is_stale_batch(batch));
+        if let Some(host) = peer.and_then(|peer| peer.channel.inbound().host()) {
+            let restarted: BTreeSet<u64> = batch.restarted.iter().copied().collect();
+            for row in &batch.rows {
+                if is_behind {
+                    reached!(RowBehindRumor);
+                    self.site.registry.keep_row(host, &Key::new(&row.id));
+                    continue;
+                }
+                let dot = resolve(&origins, row.dot);
+                if let Some(dot) = dot.filter(|_| self.site.registry.has_room_for_row(host, &row.id)) {
+                    self.apply_row(step, from, host, dot, row, restarted.contains(&row.sequence));
+                }
+            }
+            for gone in &batch.gone {
+                self.row_gone(step, from, &Key::new(&gone.id), Some(gone.sequence));
+            }
+        }
+        for failure in &batch.failures {
+            if let Some(dot) = resolve(&origins, failure.dot) {
+                self.remote_start_failed(step, from, &failure.id, dot, failure.reason.clone());
+            }
+        }
+        let unreadable = batch.unreadable.iter().map(|failure| (failure, Cause::Unreadable));
+        let failing = batch.failing.iter().map(|(failure, round)| (failure, Cause::Failing { round: *round }));
+        for (WireFailure { id, dot, reason }, cause) in unreadable.chain(failing) {
+            if let Some(dot) = resolve(&origins, *dot) {
+                self.placement.record_peer_unfit(
+                    step,
+                    &self.site,
+                    from,
+                    Key::new(id),
+                    Report::new(dot, cause, reason.clone()),
+                );
+            }
+        }
+        self.apply_peer_state(step, from, batch);
+        for grant in &batch.grants {
+            if let Some(dot) =
+                resolve(&origins, grant.dot).filter(|_| grant.to == self.site.membership.topology.me.node)
+            {
+                self.record_token(grant.token);
+                self.receive_grant(step, from, dot, grant);
+            }
+        }
+    }
+
+    fn apply_peer_state(&mut self, step: &mut Step<'_>, from: &NodeId, batch: &Batch) {
+        self.record_token(batch.token);
+        let paused = batch.pause.as_ref().is_some_and(|pause| self.apply_pause(step, pause.clone()));
+        let Some(peer) = self.site.membership.topology.peers.get_mut(from) else { return };
+        let (older, member) = (peer.channel.end_listing(batch), peer.member.clone());
+        older.into_iter().for_each(|replaced| self.hide_host_rows(replaced, &member));
+        let Some(peer) = self.site.membership.topology.peers.get_mut(from) else { return };
+        if batch.installed.is_some() {
+            peer.channel.replace_mark(batch.installed);
+        }
+        let described = batch.attributes.as_ref().is_some_and(|attributes| peer.update_attributes(attributes.clone()));
+        // A peer's phase only advances, since the initial listing of its stream may be older than a batch received by
+        // gossip. A peer that is already ready in that listing became ready before it knew of this node.
+        let knew = batch.snapshot == Snapshot::Not && self.site.membership.presence.is_known_to(peer);
+        let advanced = batch.phase.is_some_and(|phase| peer.advance_phase(phase, !knew));
+        if advanced && self.site.membership.topology.phase == Phase::Joining {
+            self.site.sync.restart_comparison(from);
+            self.site.sync.compare_with(from);
+        }
+        if described || advanced || paused {
+            self.refresh_view(step);
+        } else if batch.installed.is_some() {
+            self.follow_epoch(step);
+        }
+    }
+
+    /// Handles a grant for this node, or its withdrawal, that arrived in a member's stream of changes.
+    fn receive_grant(&mut self, step: &mut Step<'_>, from: &NodeId, start: Dot, grant: &WireGrant) {
+        let key = Key::new(&grant.id);
+        // On a withdrawal, publish the state of this node's instance even if the sender's view differs: once the
+        // withdrawal is acknowledged, the sender assumes that it has seen every effect of the grant.
+        let is_news = |row: &Row| !row.published || row.state == RowState::Stopping;
+        if grant.act.is_none() && self.site.registry.own_row(&key).is_some_and(is_news) {
+            self.publish_row(&key);
+        }
+        self.placement.store_grant(step, &self.site.membership.topology.view, &key, from, start, grant);
+    }
+
+    /// Another member failed to start a copy: records the reason, and passes it to the waiting request, if any.
+    fn remote_start_failed(
+        &mut self,
+        step: &mut Step<'_>,
+        from: &NodeId,
+        id: &ChildId,
+        dot: Dot,
+        reason: smol_str::SmolStr,
+    ) {
+        let (key, reason) = (Key::new(id), truncate_error(reason));
+        if self.site.registry.record(&key).is_some_and(|record| record.has(dot)) {
+            self.site.supervisor.note_failure(&key, from, reason.clone());
+        }
+        self.copy_failed(step, &key, dot, from.clone(), ChildFailure::StartFailed(reason));
+    }
+}

@@ -1,0 +1,178 @@
+//! The messages of other members: who may send each, and the method or part that handles it.
+
+use crate::coordinator::Hub;
+use crate::driver::{CallKey, Effect};
+use crate::id::Member;
+use crate::migration::Header;
+use crate::peers::peer::Peer;
+use crate::protocol::HubMessage;
+use crate::step::{Delivery, Step};
+use crate::sync::compare::{Listing, answer_pull, compares_metadata};
+
+impl Hub {
+    /// Checks the sender of a message, and routes the message.
+    pub(super) fn handle_message(&mut self, step: &mut Step<'_>, from: Member, body: HubMessage, delivery: Delivery) {
+        if sabotaged!(self, AcceptOldBoot) && self.applies_old_batches(step, &from, &body) {
+            return;
+        }
+        if sabotaged!(self, Hoard) {
+            self.defects.hoard.push(body.clone());
+        }
+        // Drop messages of other incarnations, and of members that are not up.
+        let Some(peer) = self.site.membership.topology.peers.of(&from) else {
+            // A leaver's goodbye takes another lane than its release, and may overtake it.
+            if let HubMessage::LeaseRelease { round } = body {
+                self.lease_released(step, &from, round);
+            }
+            return;
+        };
+        if self.site.membership.presence.incarnations().is_past(&from) {
+            reached!(PastIncarnationRejected);
+            return self.reject_past_incarnation(step, &from, &body);
+        }
+        let is_admitted = self.admits(peer, &body);
+        if self.site.membership.topology.view.is_progress(&body)
+            && let Some(peer) = self.site.membership.topology.peers.get_mut(&from.node)
+        {
+            peer.channel.note_progress(step.now);
+        }
+        if is_admitted {
+            self.route_message(step, from, body, delivery);
+        }
+    }
+
+    /// Whether this node acts on such a message from this peer.
+    fn admits(&self, peer: &Peer, body: &HubMessage) -> bool {
+        use HubMessage as M;
+        match body {
+            // The peer would compare its registry with half of this node's. `end_restore` greets the peer later.
+            M::Hello(_) => !self.site.sync.is_restoring(),
+            // These need no accepted hello, so that calls and monitors keep working while two members resynchronize.
+            M::Bye
+            | M::Call { .. }
+            | M::TracedCall { .. }
+            | M::CallReply { .. }
+            | M::CallInquiry(_)
+            | M::CallReport(_)
+            | M::StartOnce { .. }
+            | M::Finishing { .. }
+            | M::Watch { .. }
+            | M::Ended { .. }
+            | M::Datagram { .. } => true,
+            // A vote under another rule proves nothing under this node's rule.
+            _ if body.is_about_quorum() => peer.is_accepted() && self.site.membership.settings.has_my_quorum_rule(peer),
+            _ => peer.is_accepted(),
+        }
+    }
+
+    fn route_message(&mut self, step: &mut Step<'_>, from: Member, body: HubMessage, delivery: Delivery) {
+        match body {
+            HubMessage::Hello(hello) => {
+                self.receive_hello(step, &from.node, *hello, delivery);
+                // Ask the member about unanswered calls: it may have considered this node down, and dropped them
+                // meanwhile.
+                self.calls.inquire(step, &self.site.membership.topology, &from);
+            }
+            HubMessage::Bye => self.member_left(step, &from),
+            HubMessage::Call { .. }
+            | HubMessage::TracedCall { .. }
+            | HubMessage::CallReply { .. }
+            | HubMessage::CallInquiry(_)
+            | HubMessage::CallReport(_) => self.with_routes(|calls, routes| calls.receive(step, routes, &from, body)),
+            HubMessage::StartOnce { number, spec, timeout } => {
+                self.receive_forwarded_start(step, CallKey { caller: from, number }, spec, timeout);
+            }
+            HubMessage::Finishing { instances } => self.finishing_arrived(step, &from, &instances),
+            HubMessage::Watch { boot, sequences } => self.ends.watch_arrived(&self.site, &from.node, boot, &sequences),
+            HubMessage::Ended { boot, ends } => self.receive_end_reasons(step.now, &from.node, boot, ends),
+            HubMessage::Datagram { payload } => {
+                step.fx.push(Effect::Datagram { hub: step.hub.clone(), from: from.node, payload });
+            }
+            HubMessage::Batch { epoch, number, batch } => self.receive_batch(step, &from.node, epoch, number, &batch),
+            HubMessage::BatchAck { epoch, number, told: position } => {
+                self.receive_batch_ack(step, &from.node, (epoch, number), position)
+            }
+            HubMessage::Resync { epoch } => self.begin_stream(step, &from.node, epoch),
+            HubMessage::Pull { round, root, lives: incarnations } => {
+                self.site.membership.presence.ask_to_back_off(
+                    step,
+                    &self.site.membership.topology,
+                    &self.site.membership.quorum,
+                    &from,
+                );
+                self.site.membership.quorum.send_leavers(step, &self.site.membership.topology, &from);
+                let with_metadata = compares_metadata(&self.site, &from.node);
+                answer_pull(
+                    step,
+                    &self.site.membership.presence,
+                    &self.site.registry,
+                    &from,
+                    round,
+                    (root, incarnations),
+                    with_metadata,
+                )
+            }
+            HubMessage::Same { round, context } => self.receive_pull_same(step, &from, round, &context),
+            HubMessage::Digests { round, context, buckets } => {
+                self.receive_pull_digests(step, &from, round, &context, &buckets);
+            }
+            HubMessage::PullRange { round, from: first, to, context } => {
+                self.answer_pull_range(step, &from, round, (first, to), &context);
+            }
+            HubMessage::Listing { round, from: first, to, context, origins, dots, entries, assigns } => {
+                let listing = Listing { range: (first, to), context, origins, dots, entries, assigns };
+                self.receive_pull_listing(step, &from, round, listing);
+            }
+            HubMessage::Rumor { origin, view, told: sent_to, batch } => {
+                self.receive_gossip(step, &from, &origin, (view, &sent_to), &batch)
+            }
+            HubMessage::LeaseAsk { round, ballot, known } => {
+                self.lease_asked(step, &from, round, ballot, known);
+                self.migrations.note_confirming(step.now, &self.site, &from, ballot);
+            }
+            HubMessage::LeaseGrant { round, granted, mark, standing, known } => {
+                let answer = crate::quorum::LeaseAnswer { round, granted, marked_epoch: mark, standing, known };
+                self.lease_answered(step, &from, answer);
+            }
+            HubMessage::LeaseRelease { round } => self.lease_released(step, &from, round),
+            HubMessage::Memory(memory) => self.merge_quorum_memory(step, &from.node, &memory),
+            HubMessage::Reset(memory) => {
+                self.merge_quorum_memory(step, &from.node, &memory);
+                self.site.membership.quorum.note_reset(memory.known.epoch);
+            }
+            HubMessage::Departure { ticket, clock, answer } => {
+                self.site.membership.presence.receive_departure(
+                    step,
+                    &self.site.membership.topology,
+                    &from,
+                    (ticket, clock),
+                    answer,
+                );
+            }
+            HubMessage::Retire { epoch, node } => {
+                self.site.membership.quorum.receive_retire(&self.site.membership.topology, epoch, &node)
+            }
+            HubMessage::Leavers { members, epoch, size } => {
+                self.site.membership.quorum.merge_leavers(&members, epoch, size);
+                self.review_leavers(step);
+            }
+            HubMessage::BackOff { span } => self.site.membership.presence.back_off(
+                step.now,
+                self.site.membership.topology.phase,
+                &self.site.membership.quorum,
+                span,
+            ),
+            HubMessage::HistoryAsk { view, since } => self.migrations.history_asked(&from.node, view, since),
+            HubMessage::History { view, history } => {
+                self.migrations.history_reported(&self.site, &from.node, view, history)
+            }
+            HubMessage::Load(sample) => self.placement.record_load(step, &self.site, &from.node, &sample),
+            HubMessage::Handover { id, source, to, attempt, step: handover } => {
+                let header = Header { from: &from, source, to, attempt };
+                let sequence = header.local_instance(&handover);
+                let next = self.migrations.receive(step, &self.site, &id, header, handover);
+                self.apply_handover_step(step, sequence, next);
+            }
+        }
+    }
+}
