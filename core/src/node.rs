@@ -168,7 +168,7 @@ impl Node {
                     && !self.own_boots.contains(&boot)
                 {
                     self.earlier_boot = self.earlier_boot.max(Some(boot));
-                    self.hubs.values_mut().for_each(|hub| hub.note_own_past_boot(boot));
+                    self.hubs.values_mut().for_each(|hub| hub.membership_mut().note_own_past_boot(boot));
                 }
                 self.with_detector(effects, |detector, now, facts| detector.link(now, event, facts))
             }
@@ -277,7 +277,7 @@ impl Node {
             Message::Relayed { .. } => {}
             Message::RelayFailed { to } => {
                 self.detector.relay_failed(self.now, &from, &to);
-                self.hubs.values_mut().for_each(|hub| hub.relay_failed(self.now, &to));
+                self.hubs.values_mut().for_each(|hub| hub.membership_mut().relay_failed(self.now, &to));
             }
         }
     }
@@ -319,7 +319,7 @@ impl Node {
         if let Request::Steer { act: Steer::Forget { node }, .. } = &request
             && let Some((hub, member)) = self.hubs.get_mut(&hub).zip(self.detector.absent(node))
         {
-            hub.record_absent_member(&member);
+            hub.membership_mut().record_absent_member(&member);
         }
         match request {
             _ if !self.hubs.contains_key(&hub) => effects.push(Effect::Reply { id, reply: unknown(hub) }),
@@ -363,12 +363,12 @@ impl Node {
         let mut hub = Hub::create(config, me, self.attributes.clone(), alone, disk, self.now)?;
         options.max_protocol = options.max_protocol.min(self.max_protocol);
         hub.set_options(options);
-        self.earlier_boot.into_iter().for_each(|boot| hub.note_own_past_boot(boot));
+        self.earlier_boot.into_iter().for_each(|boot| hub.membership_mut().note_own_past_boot(boot));
         hub.step(self.now, HubInput::Tick, effects);
         for member in others {
             hub.step(self.now, HubInput::MemberUp(member), effects);
         }
-        hub.note_links(|member| self.detector.has_link(member));
+        hub.membership_mut().note_links(|member| self.detector.has_link(member));
         self.hubs.insert(id, hub);
         Ok(())
     }
@@ -388,7 +388,7 @@ impl Node {
     fn hub_message(&mut self, hub: HubId, message: HubInput, effects: &mut Effects) {
         if self.detector.is_checking_boot() {
             // The hub must not conclude from the silence that it is alone.
-            return self.hubs.get_mut(&hub).into_iter().for_each(|hub| hub.extend_search(self.now));
+            return self.hubs.get_mut(&hub).into_iter().for_each(|hub| hub.membership_mut().extend_search(self.now));
         }
         if self.hubs.contains_key(&hub) {
             return self.hub_input(&hub, message, effects);
@@ -401,7 +401,7 @@ impl Node {
     fn hub_input(&mut self, hub: &HubId, input: HubInput, effects: &mut Effects) {
         let Some(hub) = self.hubs.get_mut(hub) else { return };
         self.last_step_was_call = hub.run_step(self.now, [input], effects) == StepScope::CallsOnly;
-        if let Some(known) = hub.take_boot_to_exceed() {
+        if let Some(known) = hub.membership_mut().take_boot_to_exceed() {
             self.last_step_was_call = false;
             self.with_detector(effects, |detector, now, facts| detector.on_superseded(now, known, facts));
         }
@@ -410,7 +410,7 @@ impl Node {
     fn step_hubs(&mut self, known: &[HubInput], effects: &mut Effects) {
         for hub in self.hubs.values_mut() {
             hub.step_all(self.now, known.iter().cloned(), effects);
-            hub.note_links(|member| self.detector.has_link(member));
+            hub.membership_mut().note_links(|member| self.detector.has_link(member));
         }
     }
 

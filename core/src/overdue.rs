@@ -323,7 +323,7 @@ impl EffectTracker {
             if let (Awaited::Persist, Some(hub)) =
                 (overdue.effect, overdue.hub.as_ref().and_then(|id| hubs.get_mut(id)))
             {
-                hub.note_overdue_write();
+                hub.membership_mut().note_overdue_write();
             }
             self.log(&overdue);
             if self.late.keys().filter(|(effect, _)| *effect == overdue.effect).count() < CHECKS_PER_STEP {

@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use crate::coordinator::Hub;
 use crate::id::{ChildId, Member, NodeId};
 use crate::placement::{Cause, Report};
-use crate::protocol::{Batch, Phase, RowState, Snapshot, WireEntry, WireFailure, WireGrant};
+use crate::protocol::{Batch, Phase, RowState, WireEntry, WireFailure, WireGrant};
 use crate::registry::{Dot, Key, Row};
 use crate::request::ChildFailure;
 use crate::step::{Step, truncate_error};
@@ -27,7 +27,7 @@ impl Hub {
         batch: &Arc<Batch>,
     ) {
         // No member applies the batch of a node that is not admitted, so the batch would circulate for ever.
-        if !self.site.membership.quorum.has_room_for(&self.site.membership.topology, &origin.node, 0) {
+        if !self.site.quorum().has_room_for(&self.site, &origin.node, 0) {
             return;
         }
         let (_, own, peers, _) = self.stream_parts();
@@ -46,21 +46,19 @@ impl Hub {
     ) {
         // Drop the batches of a member that is not admitted yet. Once it is admitted, this node sends it a `Hello` that
         // asks for them again.
-        if !self.site.membership.quorum.has_room_for(&self.site.membership.topology, from, 0) {
+        if !self.site.quorum().has_room_for(&self.site, from, 0) {
             return self
                 .site
                 .membership
-                .topology
-                .peers
+                .peers_mut()
                 .channel_mut(from)
                 .into_iter()
                 .for_each(Channel::note_dropped_batch);
         }
-        let Some(peer) = self.site.membership.topology.peers.get_mut(from) else { return };
+        let (applies_again, answers_late) = (sabotaged!(self, ApplyAgain), sabotaged!(self, AnswerLate));
+        let Some(peer) = self.site.membership.peers_mut().get_mut(from) else { return };
         match peer.channel.receive(step, epoch, number, batch) {
-            Arrival::Duplicate(_) if sabotaged!(self.site.membership.config, ApplyAgain) => {
-                return self.apply_batch(step, from, batch);
-            }
+            Arrival::Duplicate(_) if applies_again => return self.apply_batch(step, from, batch),
             Arrival::Duplicate(upto) => return self.site.sync.acknowledge(peer, (epoch, upto)),
             Arrival::Old | Arrival::Gap | Arrival::MissedBeginning => return,
             Arrival::Begin => self.begin_listing(step, from, epoch),
@@ -68,22 +66,23 @@ impl Hub {
         }
         let mut next = Some((number, batch.clone()));
         while let Some((number, batch)) = next {
-            let Some(peer) = self.site.membership.topology.peers.get_mut(from) else { return };
+            let is_prompted = batch.prompt.includes(&self.site.me.node);
+            let Some(peer) = self.site.membership.peers_mut().get_mut(from) else { return };
             peer.channel.advance(step.now, (epoch, number), &batch);
-            if sabotaged!(self.site.membership.config, AnswerLate) && number % 8 == 7 {
+            if answers_late && number % 8 == 7 {
                 return self.apply_batch(step, from, &batch);
             }
-            if batch.prompt.includes(&self.site.membership.topology.me.node) {
+            if is_prompted {
                 self.site.sync.acknowledge(peer, (epoch, number));
             } else {
                 self.site.sync.acknowledge_later(step.now, peer, (epoch, number));
             }
             self.apply_batch(step, from, &batch);
-            if let Some(ack) = batch.acks.iter().find(|ack| ack.to == self.site.membership.topology.me.node) {
+            if let Some(ack) = batch.acks.iter().find(|ack| ack.to == self.site.me.node) {
                 self.receive_batch_ack(step, from, (ack.epoch, ack.number), (epoch, number + 1));
             }
             // Look the peer up again: applying the batch may have dropped it, or replaced it with a new incarnation.
-            next = self.site.membership.topology.peers.channel_mut(from).and_then(Channel::next_buffered);
+            next = self.site.membership.peers_mut().channel_mut(from).and_then(Channel::next_buffered);
         }
         self.propagate_acks(from);
     }
@@ -92,7 +91,7 @@ impl Hub {
     /// those already known, until the listing is complete. Changes may have been missed, so a comparison of the
     /// declared children is queued.
     fn begin_listing(&mut self, step: &mut Step<'_>, from: &NodeId, epoch: u32) {
-        let Some(peer) = self.site.membership.topology.peers.get_mut(from) else { return };
+        let Some(peer) = self.site.membership.peers_mut().get_mut(from) else { return };
         let had_installed = peer.channel.inbound().last_mark.is_some();
         let (member, minted) = (peer.member.clone(), peer.pid_boot());
         let staged = self.site.registry.add_host(member.clone(), minted);
@@ -101,9 +100,9 @@ impl Hub {
         }
         self.site.sync.pulls_mut().note_gap(step.now, from);
         if had_installed {
-            self.break_continuity(step, from);
+            self.site.membership.break_continuity(step, from);
         }
-        if had_installed || self.site.membership.topology.view.has(&member) {
+        if had_installed || self.site.view.has(&member) {
             let (sync, own, peers, outbox) = self.stream_parts();
             sync.repeat_mark(step, &own, peers, outbox, from);
         }
@@ -127,7 +126,7 @@ impl Hub {
         }
         // A member that is still joining runs nothing, so any rows that it sends are ignored.
         let runs = |phase: Option<Phase>| matches!(phase, Some(Phase::Ready | Phase::Leaving));
-        let peer = self.site.membership.topology.peers.get(from).filter(|peer| runs(peer.phase().max(batch.phase)));
+        let peer = self.site.peers.get(from).filter(|peer| runs(peer.phase().max(batch.phase)));
         let is_behind = peer.is_some_and(|peer| peer.channel.inbound().is_stale_batch(batch));
         if let Some(host) = peer.and_then(|peer| peer.channel.inbound().host()) {
             let restarted: BTreeSet<u64> = batch.restarted.iter().copied().collect();
@@ -166,38 +165,24 @@ impl Hub {
         }
         self.apply_peer_state(step, from, batch);
         for grant in &batch.grants {
-            if let Some(dot) =
-                resolve(&origins, grant.dot).filter(|_| grant.to == self.site.membership.topology.me.node)
-            {
-                self.record_token(grant.token);
+            if let Some(dot) = resolve(&origins, grant.dot).filter(|_| grant.to == self.site.me.node) {
+                self.site.membership.record_token(grant.token);
                 self.receive_grant(step, from, dot, grant);
             }
         }
     }
 
+    /// Applies the parts of a batch that describe its sender.
     fn apply_peer_state(&mut self, step: &mut Step<'_>, from: &NodeId, batch: &Batch) {
-        self.record_token(batch.token);
-        let paused = batch.pause.as_ref().is_some_and(|pause| self.apply_pause(step, pause.clone()));
-        let Some(peer) = self.site.membership.topology.peers.get_mut(from) else { return };
+        let Some(peer) = self.site.membership.peers_mut().get_mut(from) else { return };
         let (older, member) = (peer.channel.end_listing(batch), peer.member.clone());
         older.into_iter().for_each(|replaced| self.hide_host_rows(replaced, &member));
-        let Some(peer) = self.site.membership.topology.peers.get_mut(from) else { return };
-        if batch.installed.is_some() {
-            peer.channel.replace_mark(batch.installed);
-        }
-        let described = batch.attributes.as_ref().is_some_and(|attributes| peer.update_attributes(attributes.clone()));
-        // A peer's phase only advances, since the initial listing of its stream may be older than a batch received by
-        // gossip. A peer that is already ready in that listing became ready before it knew of this node.
-        let knew = batch.snapshot == Snapshot::Not && self.site.membership.presence.is_known_to(peer);
-        let advanced = batch.phase.is_some_and(|phase| peer.advance_phase(phase, !knew));
-        if advanced && self.site.membership.topology.phase == Phase::Joining {
+        let has_advanced =
+            self.update_membership(step, |membership, update| membership.apply_peer_state(update, from, batch));
+        // A joiner needs a comparison with a ready peer, and an earlier comparison does not count as one.
+        if has_advanced && self.site.phase == Phase::Joining {
             self.site.sync.restart_comparison(from);
             self.site.sync.compare_with(from);
-        }
-        if described || advanced || paused {
-            self.refresh_view(step);
-        } else if batch.installed.is_some() {
-            self.follow_epoch(step);
         }
     }
 
@@ -210,7 +195,7 @@ impl Hub {
         if grant.act.is_none() && self.site.registry.own_row(&key).is_some_and(is_news) {
             self.publish_row(&key);
         }
-        self.placement.store_grant(step, &self.site.membership.topology.view, &key, from, start, grant);
+        self.placement.store_grant(step, &self.site.view, &key, from, start, grant);
     }
 
     /// Another member failed to start a copy: records the reason, and passes it to the waiting request, if any.

@@ -13,7 +13,7 @@ use crate::time::Time;
 impl Hub {
     pub(super) fn with_routes<T>(&mut self, act: impl FnOnce(&mut Calls, &mut Routes<'_>) -> T) -> T {
         let other_requests = self.open_requests() - self.calls.len();
-        let buffers = self.migrations.buffers(self.site.membership.config.scaled_limit(limits::WAITING_MESSAGES));
+        let buffers = self.migrations.buffers(self.site.config().scaled_limit(limits::WAITING_MESSAGES));
         act(&mut self.calls, &mut Routes { site: &self.site, other_requests, buffers })
     }
 
@@ -28,11 +28,11 @@ impl Hub {
     }
 
     pub(crate) fn lend<T>(&mut self, shortcut: &mut Shortcut<T>) -> bool {
-        !self.site.membership.presence.incarnations().is_past(shortcut.peer())
+        !self.site.presence().incarnations().is_past(shortcut.peer())
             && self.with_routes(|calls, routes| calls.lend(routes, shortcut))
     }
 
     pub(crate) fn recall<T>(&mut self, now: Time, shortcut: &mut Shortcut<T>, request: impl FnMut(T) -> RequestId) {
-        self.calls.recall(now, &self.site.membership.topology, shortcut, request);
+        self.calls.recall(now, &self.site, shortcut, request);
     }
 }

@@ -81,7 +81,7 @@ impl Hub {
         if theirs.closed(node) >= Some(*boot) && !self.site.registry.is_closed(dot) {
             tracing::warn!(
                 target: LOG,
-                hub = %self.site.membership.config.id, child = %key.id, declared_by = %node,
+                hub = %self.site.config().id, child = %key.id, declared_by = %node,
                 "the child is dropped, because other nodes count the run of the node that declared it as over: that \
                  node's clock was set back, or this node was away for long; start the child again unless it was stopped"
             );
@@ -102,10 +102,10 @@ impl Hub {
         }
         if declared == DeclareOutcome::Concurrent
             && self.requests.supersede(&self.site, key)
-            && self.site.membership.topology.phase == Phase::Ready
+            && self.site.phase == Phase::Ready
         {
             // No row of the losing start will bring the acknowledgement that its answer waits for.
-            self.outbox.probe(self.site.membership.topology.phase);
+            self.outbox.probe(self.site.phase);
         }
         self.emit_registry_changed(step, &key.id);
         step.queue_reconcile(key);
@@ -170,9 +170,8 @@ impl Hub {
     pub(super) fn pin_child(&mut self, step: &mut Step<'_>, key: &Key, nodes: Vec<NodeId>) -> Option<Assignment> {
         let start = self.site.registry.winner(key)?;
         let (dot, version) = (start.dot, start.pin().map_or(0, |assigned| assigned.version + 1));
-        let is_preference = self.site.membership.config.distribution != Distribution::Guided;
-        let assignment =
-            Assignment { version, by: self.site.membership.topology.me.node.clone(), nodes, is_preference };
+        let is_preference = self.site.config().distribution != Distribution::Guided;
+        let assignment = Assignment { version, by: self.site.me.node.clone(), nodes, is_preference };
         self.outbox.advance_op();
         self.outbox.add_pin(&self.site.registry, &key.id, dot, assignment.clone());
         self.apply_pin(step, key, dot, assignment.clone());
@@ -236,7 +235,7 @@ impl Hub {
     }
 
     pub(super) fn emit_registry_changed(&self, step: &mut Step<'_>, id: &ChildId) {
-        step.fx.push(Effect::RegistryChanged { hub: self.site.membership.config.id.clone(), id: id.clone() });
+        step.fx.push(Effect::RegistryChanged { hub: self.site.config().id.clone(), id: id.clone() });
         if self.get_or_starts.has_waiter(id) {
             step.awaited_changes.push(id.clone());
         }

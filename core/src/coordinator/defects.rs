@@ -32,12 +32,12 @@ impl Node {
 
 impl Hub {
     pub(crate) fn is_sabotaged(&self, by: Sabotage) -> bool {
-        self.site.membership.config.is_sabotaged(by)
+        self.site.config().is_sabotaged(by)
     }
 
     /// Injects `RetractInsteadOfFilter`: resumes the stream of a member that has returned, without its former rows.
     pub(super) fn resume_retracted(&mut self, node: &NodeId) {
-        let Some(peer) = self.site.membership.topology.peers.get_mut(node) else { return };
+        let Some(peer) = self.site.membership.peers_mut().get_mut(node) else { return };
         let Some(inbound) = self.defects.lost_stream_positions.remove(&peer.member) else { return };
         peer.channel.skip_listing(inbound, self.site.registry.add_host(peer.member.clone(), peer.member.boot));
     }

@@ -12,11 +12,7 @@ use crate::time::Time;
 
 impl Hub {
     pub(super) fn note_end(&mut self, now: Time, sequence: u64, stop: Option<StopReason>, exit: &ExitReason) {
-        let pid = Pid {
-            node: self.site.membership.topology.me.node.clone(),
-            boot: self.site.membership.presence.pid_boot(),
-            sequence,
-        };
+        let pid = Pid { node: self.site.me.node.clone(), boot: self.site.presence().pid_boot(), sequence };
         self.monitors.record_reason(now, &pid, self.ends.record(sequence, stop, exit));
     }
 
@@ -30,7 +26,7 @@ impl Hub {
 
     /// Sends the last reasons and answers all monitors, because this node has left.
     pub(crate) fn end_monitors(&mut self, now: Time, effects: &mut Effects) {
-        let step = &mut Step::new(self.site.membership.config.id.clone(), now, effects);
+        let step = &mut Step::new(self.site.config().id.clone(), now, effects);
         self.ends.send(step, &self.site, usize::MAX);
         self.monitors.abandon(step);
     }

@@ -26,16 +26,11 @@ impl Hub {
             ChildEvent::Started => self.child_started(step, sequence),
             ChildEvent::StartFailed { reason } => self.child_start_failed(step, sequence, truncate_error(reason)),
             ChildEvent::Exited { reason } => self.child_exited(step, sequence, &reason),
-            ChildEvent::Replied { call, reply } => self.calls.child_replied(
-                step,
-                &self.site.membership.topology,
-                &self.site.supervisor,
-                sequence,
-                &call,
-                reply,
-            ),
+            ChildEvent::Replied { call, reply } => {
+                self.calls.child_replied(step, &self.site, &self.site.supervisor, sequence, &call, reply)
+            }
             ChildEvent::Refused { call } => {
-                self.calls.child_refused(step, &self.site.membership.topology, &self.site.supervisor, sequence, &call)
+                self.calls.child_refused(step, &self.site, &self.site.supervisor, sequence, &call)
             }
             ChildEvent::Unhandled { queued } => {
                 self.with_routes(|calls, routes| calls.child_left_messages(step, routes, sequence, untraced(queued)))
@@ -72,9 +67,9 @@ impl Hub {
             (site.owns(&key), standby || site.move_settings(&key).is_hot || !site.has_enough_remote_copies(&key));
         // An owner that starts children without another member's permission (`is_autonomous`) keeps the instance even in
         // an incomplete view. Otherwise it would claim the child again at once, and run the handlers over and over.
-        let is_wanted = self.site.membership.topology.view.is_complete()
-            || owns && (site.is_autonomous() || !self.site.membership.topology.view.is_continuity_broken());
-        if room && is_wanted && !self.site.membership.quorum.is_locked() {
+        let is_wanted =
+            self.site.view.is_complete() || owns && (site.is_autonomous() || !self.site.view.is_continuity_broken());
+        if room && is_wanted && !self.site.quorum().is_locked() {
             return self.site.supervisor.start_altered(step, &self.site.registry, sequence, answer, standby);
         }
         self.stop_instance(step, &key, sequence, if owns { StopReason::Superseded } else { StopReason::Moved });
@@ -114,7 +109,7 @@ impl Hub {
         step.queue_reconcile(&key);
         let pid = self.site.registry.pid(&row);
         announce_started(step, &self.site.registry, &key, row.dot(), Ok(pid.clone()));
-        if changed || self.site.membership.config.redundancy.signals(row.role) {
+        if changed || self.site.config().redundancy.signals(row.role) {
             emit_role(step, &self.site.registry, &key, &row);
         }
         self.child_is_up(step, &key, &row);
@@ -135,7 +130,7 @@ impl Hub {
             step.moved.push((node, key.id.clone()));
         }
         if stood_by && !stopped {
-            self.site.supervisor.plan_restart(step, &self.site.membership.config, &key, dot);
+            self.site.supervisor.plan_restart(step, self.site.membership.config(), &key, dot);
         }
         match (reason, dot) {
             _ if stopped || is_over => {}
@@ -156,13 +151,13 @@ impl Hub {
         if self.migrations.keeps_state(&self.site, &key, sequence)
             || self.migrations.keep_inherited_state(&self.site, &key, sequence)
         {
-            self.calls.child_ended(step, &self.site.membership.topology, sequence, &key);
+            self.calls.child_ended(step, &self.site, sequence, &key);
             return self.keep_state(step, &key, sequence);
         }
         if !(is_over || stopped || stood_by || given) {
             self.end_failed_instance(step, &key, sequence);
-            self.site.supervisor.note_failure(&key, &self.site.membership.topology.me.node, describe_exit(reason));
-            return self.site.supervisor.plan_restart(step, &self.site.membership.config, &key, dot);
+            self.site.supervisor.note_failure(&key, &self.site.membership.me.node, describe_exit(reason));
+            return self.site.supervisor.plan_restart(step, self.site.membership.config(), &key, dot);
         }
         let Some((_, row)) = self.end_instance(step, sequence) else { return };
         // The exit of a standby, or of a copy that was frozen to hand over its state, does not end the child.

@@ -28,11 +28,11 @@ impl Hub {
     /// Operators' placement settings, as this node knows them.
     #[must_use]
     pub fn steering(&self) -> Steering {
-        let nodes = self.site.membership.topology.view.members().iter().map(|(node, seat)| {
+        let nodes = self.site.view.members().iter().map(|(node, seat)| {
             let Attributes { weight, labels, cordoned, draining, .. } = seat.attributes.clone();
             (node.clone(), NodeSteering { weight, labels, cordoned, draining })
         });
-        Steering { paused: self.site.membership.is_paused(), nodes: nodes.collect() }
+        Steering { paused: self.site.is_paused(), nodes: nodes.collect() }
     }
 
     /// Why a child is where it is, as this node sees it. Changes nothing.
@@ -43,7 +43,7 @@ impl Hub {
         let key = Key::new(id);
         let record = self.site.registry.record(&key).ok_or_else(|| SteerError::NotFound(id.clone()))?;
         let owners = match record.placement_subject(&key) {
-            Some(subject) => self.site.membership.topology.view.owners(&subject).into_iter().cloned().collect(),
+            Some(subject) => self.site.view.owners(&subject).into_iter().cloned().collect(),
             None => Vec::new(),
         };
         let seen = record.rows().iter().filter(|row| self.site.registry.is_visible(row.host) && !row.is_waiting());
@@ -65,8 +65,8 @@ impl Hub {
             assigned.filter(|assigned| !assigned.nodes.contains(node))?;
             Some((node.clone(), self.placement.failing_on(&self.site, node, key)?.reason().clone()))
         };
-        let avoided: Vec<_> = self.site.membership.topology.view.members().keys().filter_map(avoided).collect();
-        match (&self.site.membership.config.distribution, assigned) {
+        let avoided: Vec<_> = self.site.view.members().keys().filter_map(avoided).collect();
+        match (&self.site.config().distribution, assigned) {
             (_, Some(assigned)) if !avoided.is_empty() => {
                 Rule::Avoiding { nodes: assigned.nodes.clone(), by: assigned.by.clone(), avoided }
             }
@@ -90,7 +90,7 @@ impl Hub {
             copies.iter().map(|copy| &copy.pid.node).filter(|node| !owners.contains(node)).collect();
         let missing: Vec<&NodeId> =
             owners.iter().filter(|owner| !copies.iter().any(|copy| copy.serves && copy.pid.node == **owner)).collect();
-        if self.site.membership.quorum.is_locked() {
+        if self.site.quorum().is_locked() {
             obstacles.push(Obstacle::Locked);
         }
         if owners.is_empty() {
@@ -99,25 +99,16 @@ impl Hub {
         if misplaced.is_empty() && missing.is_empty() {
             return obstacles;
         }
-        if !self.site.membership.topology.view.is_complete() {
+        if !self.site.view.is_complete() {
             obstacles.push(Obstacle::ViewIncomplete(
-                self.site
-                    .membership
-                    .topology
-                    .view
-                    .awaited_members(&self.site.membership.topology.peers, &self.site.membership.settings)
-                    .cloned()
-                    .collect(),
+                self.site.view.awaited_members(&self.site.peers, self.site.settings()).cloned().collect(),
             ));
         }
-        if self.site.membership.is_paused() && !misplaced.is_empty() {
+        if self.site.is_paused() && !misplaced.is_empty() {
             obstacles.push(Obstacle::Paused);
         }
-        let failed = self
-            .site
-            .supervisor
-            .last_failure(key)
-            .filter(|(node, _)| self.site.membership.topology.view.members().contains_key(node));
+        let failed =
+            self.site.supervisor.last_failure(key).filter(|(node, _)| self.site.view.members().contains_key(node));
         let unable = missing.iter().copied().filter(|owner| failed.is_none_or(|(node, _)| node != *owner));
         let unable =
             unable.filter_map(|owner| Some((owner, self.placement.unfit_on(&self.site, owner, key)?.reason())));
@@ -148,18 +139,16 @@ impl Hub {
     /// [`SteerError::NotAMember`] if the change adds a node that is already a member, or otherwise names a node that is
     /// not.
     pub fn plan(&self, change: &Change) -> Result<Plan, SteerError> {
-        let mut after = self.site.membership.topology.view.clone();
+        let mut after = self.site.view.clone();
         after.install(self.changed_members(change)?, Time::ZERO);
-        let ranges = match self.site.membership.topology.view.is_complete() {
-            true => after.set_complete(&self.site.registry.children(self.site.membership.config.full_scan_limit())),
+        let ranges = match self.site.view.is_complete() {
+            true => after.set_complete(&self.site.registry.children(self.site.config().full_scan_limit())),
             false => alloc::vec![(0, u64::MAX)],
         };
         let mut plan = Plan::default();
         for (from, to) in ranges {
             for (key, record) in self.site.registry.range(&RangeStart::Hash(from), to) {
-                let Some(planned) = predicted_move(&self.site.membership.topology.view, &after, key, record) else {
-                    continue;
-                };
+                let Some(planned) = predicted_move(&self.site.view, &after, key, record) else { continue };
                 plan.total += 1;
                 if plan.moves.len() < Plan::MOST {
                     plan.moves.push(planned);
@@ -170,7 +159,7 @@ impl Hub {
     }
 
     fn changed_members(&self, change: &Change) -> Result<Members, SteerError> {
-        let mut members = self.site.membership.topology.view.members().clone();
+        let mut members = self.site.view.members().clone();
         match change {
             Change::Join { node, weight, labels } => {
                 let attributes =
@@ -194,10 +183,7 @@ impl Hub {
     /// The member that chooses nodes for children, if there is one and all agree on it.
     #[must_use]
     pub fn leader(&self) -> Option<&NodeId> {
-        self.site
-            .balancer_options()
-            .and_then(|_| self.site.membership.topology.view.leader())
-            .filter(|_| self.site.membership.topology.view.is_complete())
+        self.site.balancer_options().and_then(|_| self.site.view.leader()).filter(|_| self.site.view.is_complete())
     }
 
     /// The orders (grants) that this node would issue as the member that decides the child's placement; empty if

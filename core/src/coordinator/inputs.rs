@@ -8,6 +8,7 @@ use smol_str::SmolStr;
 use crate::coordinator::Hub;
 use crate::driver::{ChildEvent, Effect, LoadSample, Reply, Request};
 use crate::id::{ChildId, Member, NodeId, RequestId};
+use crate::membership::Membership;
 use crate::protocol::HubMessage;
 use crate::registry::Key;
 use crate::requests::Caller;
@@ -138,22 +139,24 @@ impl Hub {
         match input {
             HubInput::Tick => self.tick(step),
             HubInput::MemberUp(member) => self.member_up(step, member),
-            HubInput::MemberDown(member) => self.member_down(step, &member),
-            HubInput::MemberLeft(member) => self.member_left(step, &member),
+            HubInput::MemberDown(member) => {
+                self.update_membership(step, |membership, update| membership.member_down(update, &member))
+            }
+            HubInput::MemberLeft(member) => {
+                self.update_membership(step, |membership, update| membership.member_left(update, &member))
+            }
             HubInput::Reachable(member) => self.peer_reachable(step, &member),
-            HubInput::Raised(me) => self.boot_raised(step, me),
+            HubInput::Raised(me) => {
+                self.site.registry.rename_me(me.clone());
+                self.update_membership(step, |membership, update| membership.boot_raised(update, me));
+            }
             HubInput::Message { from, body } => self.handle_message(step, from, body, Delivery::Direct),
             HubInput::Relayed { origin, body } => self.handle_message(step, origin, body, Delivery::Relayed),
             HubInput::Request { id, request } => self.handle_request(step, id, request),
             HubInput::Child { sequence, event } => self.handle_child_event(step, sequence, event),
             HubInput::Load(sample) => self.placement.broadcast_load(step, &self.site, sample),
-            HubInput::Leave => self.leave(step),
-            HubInput::WishToLeave(ticket) => self.site.membership.presence.wish_to_leave(
-                step,
-                &self.site.membership.topology,
-                &self.site.membership.quorum,
-                ticket,
-            ),
+            HubInput::Leave => self.update_membership(step, Membership::leave),
+            HubInput::WishToLeave(ticket) => self.site.membership.wish_to_leave(step, ticket),
             HubInput::Close => self.close(step),
             HubInput::Congested(member) => self.link_congested(&member),
             HubInput::Drained(member) => self.link_drained(step, &member),
@@ -175,7 +178,9 @@ impl Hub {
                 self.get_or_starts.cancel(step, id);
                 self.monitors.cancel(step, id);
             }
-            HubInput::Persisted(number) => self.confirm_write(step, number),
+            HubInput::Persisted(number) => {
+                self.update_membership(step, |membership, update| membership.confirm_write(update, number))
+            }
             HubInput::Datagram { to, payload } => self.site.send_datagram(step, &to, payload),
         }
     }
@@ -197,7 +202,9 @@ impl Hub {
                 self.with_routes(|calls, routes| calls.request(step, routes, id, request));
             }
             Request::Monitor { id: child, pid, .. } => self.monitors.open(step, &self.site.registry, id, &child, pid),
-            Request::ResetClusterSize { size, .. } => self.reset_cluster_size(step, id, size),
+            Request::ResetClusterSize { size, .. } => {
+                self.update_membership(step, |membership, update| membership.reset_cluster_size(update, id, size))
+            }
             Request::ChangeMetadata { id: child, change, timeout, .. } => {
                 self.metadata.open(step, id, &child, change, timeout)
             }
@@ -209,7 +216,7 @@ impl Hub {
                 step.fx.push(Effect::Reply { id, reply: Reply::Planned(self.plan(&change)) });
             }
             Request::Restore { part, .. } => {
-                self.site.membership.disk.note_restore(&part, &self.site.membership.topology.me);
+                self.site.membership.note_restore(&part);
                 let restored = self.restore(step, *part);
                 step.fx.push(Effect::Reply { id, reply: Reply::Restored(restored) });
             }

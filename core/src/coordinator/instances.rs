@@ -38,8 +38,8 @@ impl Hub {
             }
         };
         self.migrations.instance_starts(step.now, &self.site, key, sequence, act);
-        let mut row = Row::new(ME, dot, sequence, self.site.membership.quorum.lineage(), token);
-        let (role, standby) = (self.site.membership.config.redundancy.first_role(), matches!(act, Act::StandBy { .. }));
+        let mut row = Row::new(ME, dot, sequence, self.site.quorum().lineage(), token);
+        let (role, standby) = (self.site.config().redundancy.first_role(), matches!(act, Act::StandBy { .. }));
         row.role = role;
         let (pid, token) = (self.site.registry.pid(&row), self.site.registry.token(&row));
         self.site.registry.put_row(key, row);
@@ -48,29 +48,15 @@ impl Hub {
             self.child_start_failed(step, sequence, SmolStr::new_static(reason));
             return None;
         }
-        step.queue_start(Effect::Start {
-            hub: self.site.membership.config.id.clone(),
-            spec,
-            pid,
-            token,
-            role,
-            standby,
-        });
+        step.queue_start(Effect::Start { hub: self.site.config().id.clone(), spec, pid, token, role, standby });
         self.inject_start_defects(step, key);
         Some(sequence)
     }
 
-    /// Issues the next fencing token. `None` if this node's ballot or lineage is outdated: the child then waits until
-    /// the view is confirmed again.
+    /// Issues a fencing token for a child. Without one, the child waits until the view is confirmed again.
     fn take_token(&mut self, step: &Step<'_>, key: &Key) -> Option<u64> {
-        invariant!(!self.site.membership.quorum.is_locked(), "[lock] a locked hub issues a token");
-        invariant!(
-            !self.site.membership.quorum.must_confirm() || self.leased_until() > Some(step.now),
-            "[lock] a token is issued without a lease"
-        );
-        let token = self.site.membership.quorum.issue_token();
+        let token = self.site.membership.issue_token(step);
         if token.is_none() {
-            self.reopen_view(step);
             self.work.await_view(key);
         }
         token
@@ -79,7 +65,7 @@ impl Hub {
     /// Gives this node's copy of a child the next fencing token. Returns false if the copy has to wait for a token.
     pub(super) fn renew_token(&mut self, step: &Step<'_>, key: &Key) -> bool {
         let Some(token) = self.take_token(step, key) else { return false };
-        let lineage = self.site.membership.quorum.lineage();
+        let lineage = self.site.quorum().lineage();
         self.site.registry.edit_own_row(key, |row| (row.token, row.lineage) = (token, lineage));
         true
     }
@@ -104,7 +90,7 @@ impl Hub {
     /// Sets the role in this node's registry entry for a child. Returns false if a promotion has to wait for its new
     /// fencing token.
     pub(super) fn set_local_role(&mut self, step: &Step<'_>, key: &Key, role: Role) -> bool {
-        let may = role == Role::Passive || !self.site.membership.quorum.is_locked() && self.renew_token(step, key);
+        let may = role == Role::Passive || !self.site.quorum().is_locked() && self.renew_token(step, key);
         may && self.site.registry.edit_own_row(key, |row| row.role = role).is_some()
     }
 
@@ -113,8 +99,7 @@ impl Hub {
             return self.drop_claim(step, sequence);
         }
         if self.begin_to_stop(step, key, sequence, why) {
-            let (hub, id, deadline) =
-                (self.site.membership.config.id.clone(), key.id.clone(), self.site.membership.config.stop_timeout);
+            let (hub, id, deadline) = (self.site.config().id.clone(), key.id.clone(), self.site.config().stop_timeout);
             step.fx.push(Effect::Stop { hub, id, sequence, why, deadline });
         }
     }
@@ -126,7 +111,7 @@ impl Hub {
             return false;
         }
         // Emit pending starts first, in case this instance starts and stops in the same step.
-        self.site.supervisor.announce_starts(step, &self.site.membership.config);
+        self.site.supervisor.announce_starts(step, self.site.membership.config());
         let was_up = self.site.registry.own_row(key).is_some_and(|row| row.state == RowState::Running);
         match why {
             StopReason::Superseded => announce_superseded(step, &self.site.registry, key),
@@ -157,11 +142,7 @@ impl Hub {
 
     /// Reports that a local instance no longer serves, although it may not have ended yet.
     pub(super) fn report_not_serving(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        let pid = Pid {
-            node: self.site.membership.topology.me.node.clone(),
-            boot: self.site.membership.presence.pid_boot(),
-            sequence,
-        };
+        let pid = Pid { node: self.site.me.node.clone(), boot: self.site.presence().pid_boot(), sequence };
         self.emit_registry_changed(step, &key.id);
         step.hook(HookEvent::ChildUnregistered { id: key.id.clone(), pid });
     }
@@ -195,14 +176,9 @@ impl Hub {
     /// Claims a child for an instance that is not started yet. The new row replaces the previous instance's row, so
     /// other members never see the child unclaimed.
     fn reserve_claim(&mut self, key: &Key, dot: Dot) {
-        let mut row = Row::new(
-            ME,
-            dot,
-            self.site.supervisor.reserve(key.clone()),
-            self.site.membership.quorum.lineage(),
-            Row::NO_TOKEN,
-        );
-        row.role = self.site.membership.config.redundancy.first_role();
+        let mut row =
+            Row::new(ME, dot, self.site.supervisor.reserve(key.clone()), self.site.quorum().lineage(), Row::NO_TOKEN);
+        row.role = self.site.config().redundancy.first_role();
         self.site.registry.put_row(key, row);
         self.publish_row(key);
     }
@@ -223,7 +199,7 @@ impl Hub {
         self.migrations.forget(sequence);
         self.placement.instance_ended(sequence);
         let local = self.site.supervisor.remove(sequence)?;
-        self.calls.child_ended(step, &self.site.membership.topology, sequence, &key);
+        self.calls.child_ended(step, &self.site, sequence, &key);
         let row = self.site.registry.take_row(&key, ME, Some(sequence))?;
         if !row.published {
             // Publish the row although its instance has ended. The member that granted the start expects to see the
@@ -262,10 +238,10 @@ impl Hub {
             }
             return;
         }
-        self.site.supervisor.note_failure(&key, &self.site.membership.topology.me.node, reason.clone());
+        self.site.supervisor.note_failure(&key, &self.site.membership.me.node, reason.clone());
         let failure = ChildFailure::StartFailed(reason.clone());
         step.hook(HookEvent::ChildStartFailed { id: key.id.clone(), reason: failure.clone() });
-        self.site.supervisor.plan_restart(step, &self.site.membership.config, &key, Some(dot));
+        self.site.supervisor.plan_restart(step, self.site.membership.config(), &key, Some(dot));
         // The child's home may run an older release, which drops a report that overtakes its start.
         self.placement.announce_unfit(&self.site, &mut self.outbox, &key);
         self.count_failure(step, &key, dot, reason.clone());
@@ -273,7 +249,7 @@ impl Hub {
             // Only a standby failed. The child still runs or its state is kept, so the start has not failed.
             return;
         }
-        let node = self.site.membership.topology.me.node.clone();
+        let node = self.site.me.node.clone();
         if !self.copy_failed(step, &key, dot, node, failure) {
             self.outbox.add_failure(&self.site.registry, &key.id, dot, reason);
         }
@@ -285,9 +261,8 @@ impl Hub {
         let start = self.site.registry.winner(key).filter(|start| start.dot == dot);
         let limit = start.and_then(|start| self.move_after_failures.get(&start.spec.kind).copied());
         // A kind with only a precondition must not stay on a node that was tried as a last resort.
-        let limit = limit.or_else(|| {
-            start.and(self.placement.failing_on(&self.site, &self.site.membership.topology.me.node, key)).map(|_| 1)
-        });
+        let limit =
+            limit.or_else(|| start.and(self.placement.failing_on(&self.site, &self.site.me.node, key)).map(|_| 1));
         if limit.is_some_and(|limit| self.failure_streaks.record_failure(key, dot, step.now, limit)) {
             self.placement.report_failing(step, &self.site, &mut self.outbox, key, reason);
         }
@@ -304,7 +279,7 @@ impl Hub {
 
     /// Routes the buffered messages of an ending copy again.
     pub(super) fn reroute_buffered(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        for message in self.migrations.close_buffer(step, &self.site.membership.config, sequence) {
+        for message in self.migrations.close_buffer(step, self.site.config(), sequence) {
             self.reroute_message(step, key, sequence, message);
         }
     }

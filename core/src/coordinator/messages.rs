@@ -19,20 +19,22 @@ impl Hub {
             self.defects.hoard.push(body.clone());
         }
         // Drop messages of other incarnations, and of members that are not up.
-        let Some(peer) = self.site.membership.topology.peers.of(&from) else {
+        let Some(peer) = self.site.peers.of(&from) else {
             // A leaver's goodbye takes another lane than its release, and may overtake it.
             if let HubMessage::LeaseRelease { round } = body {
-                self.lease_released(step, &from, round);
+                self.update_membership(step, |membership, update| membership.lease_released(update, &from, round));
             }
             return;
         };
-        if self.site.membership.presence.incarnations().is_past(&from) {
+        if self.site.presence().incarnations().is_past(&from) {
             reached!(PastIncarnationRejected);
-            return self.reject_past_incarnation(step, &from, &body);
+            return self.update_membership(step, |membership, update| {
+                membership.reject_past_incarnation(update, &from, &body)
+            });
         }
         let is_admitted = self.admits(peer, &body);
-        if self.site.membership.topology.view.is_progress(&body)
-            && let Some(peer) = self.site.membership.topology.peers.get_mut(&from.node)
+        if self.site.view.is_progress(&body)
+            && let Some(peer) = self.site.membership.peers_mut().get_mut(&from.node)
         {
             peer.channel.note_progress(step.now);
         }
@@ -60,7 +62,7 @@ impl Hub {
             | M::Ended { .. }
             | M::Datagram { .. } => true,
             // A vote under another rule proves nothing under this node's rule.
-            _ if body.is_about_quorum() => peer.is_accepted() && self.site.membership.settings.has_my_quorum_rule(peer),
+            _ if body.is_about_quorum() => peer.is_accepted() && self.site.settings().has_my_quorum_rule(peer),
             _ => peer.is_accepted(),
         }
     }
@@ -71,9 +73,8 @@ impl Hub {
                 self.receive_hello(step, &from.node, *hello, delivery);
                 // Ask the member about unanswered calls: it may have considered this node down, and dropped them
                 // meanwhile.
-                self.calls.inquire(step, &self.site.membership.topology, &from);
+                self.calls.inquire(step, &self.site, &from);
             }
-            HubMessage::Bye => self.member_left(step, &from),
             HubMessage::Call { .. }
             | HubMessage::TracedCall { .. }
             | HubMessage::CallReply { .. }
@@ -94,17 +95,11 @@ impl Hub {
             }
             HubMessage::Resync { epoch } => self.begin_stream(step, &from.node, epoch),
             HubMessage::Pull { round, root, lives: incarnations } => {
-                self.site.membership.presence.ask_to_back_off(
-                    step,
-                    &self.site.membership.topology,
-                    &self.site.membership.quorum,
-                    &from,
-                );
-                self.site.membership.quorum.send_leavers(step, &self.site.membership.topology, &from);
+                self.site.membership.send_join_conditions(step, &from);
                 let with_metadata = compares_metadata(&self.site, &from.node);
                 answer_pull(
                     step,
-                    &self.site.membership.presence,
+                    self.site.presence(),
                     &self.site.registry,
                     &from,
                     round,
@@ -127,41 +122,22 @@ impl Hub {
                 self.receive_gossip(step, &from, &origin, (view, &sent_to), &batch)
             }
             HubMessage::LeaseAsk { round, ballot, known } => {
-                self.lease_asked(step, &from, round, ballot, known);
+                self.update_membership(step, |membership, update| {
+                    membership.lease_asked(update, &from, round, ballot, known)
+                });
                 self.migrations.note_confirming(step.now, &self.site, &from, ballot);
             }
-            HubMessage::LeaseGrant { round, granted, mark, standing, known } => {
-                let answer = crate::quorum::LeaseAnswer { round, granted, marked_epoch: mark, standing, known };
-                self.lease_answered(step, &from, answer);
+            HubMessage::Bye
+            | HubMessage::LeaseGrant { .. }
+            | HubMessage::LeaseRelease { .. }
+            | HubMessage::Memory(_)
+            | HubMessage::Reset(_)
+            | HubMessage::Departure { .. }
+            | HubMessage::Retire { .. }
+            | HubMessage::Leavers { .. }
+            | HubMessage::BackOff { .. } => {
+                self.update_membership(step, |membership, update| membership.receive(update, &from, body))
             }
-            HubMessage::LeaseRelease { round } => self.lease_released(step, &from, round),
-            HubMessage::Memory(memory) => self.merge_quorum_memory(step, &from.node, &memory),
-            HubMessage::Reset(memory) => {
-                self.merge_quorum_memory(step, &from.node, &memory);
-                self.site.membership.quorum.note_reset(memory.known.epoch);
-            }
-            HubMessage::Departure { ticket, clock, answer } => {
-                self.site.membership.presence.receive_departure(
-                    step,
-                    &self.site.membership.topology,
-                    &from,
-                    (ticket, clock),
-                    answer,
-                );
-            }
-            HubMessage::Retire { epoch, node } => {
-                self.site.membership.quorum.receive_retire(&self.site.membership.topology, epoch, &node)
-            }
-            HubMessage::Leavers { members, epoch, size } => {
-                self.site.membership.quorum.merge_leavers(&members, epoch, size);
-                self.review_leavers(step);
-            }
-            HubMessage::BackOff { span } => self.site.membership.presence.back_off(
-                step.now,
-                self.site.membership.topology.phase,
-                &self.site.membership.quorum,
-                span,
-            ),
             HubMessage::HistoryAsk { view, since } => self.migrations.history_asked(&from.node, view, since),
             HubMessage::History { view, history } => {
                 self.migrations.history_reported(&self.site, &from.node, view, history)

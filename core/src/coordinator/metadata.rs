@@ -6,7 +6,7 @@ use crate::step::Step;
 impl Hub {
     /// Sends and answers a bounded number of the open changes.
     pub(super) fn advance_metadata(&mut self, step: &mut Step<'_>) {
-        for _ in 0..self.site.membership.config.full_scan_limit() {
+        for _ in 0..self.site.config().full_scan_limit() {
             if self.is_metadata_confirmed() {
                 self.metadata.confirm(step, &self.site.registry);
             } else if !self.can_send_metadata() {
@@ -28,7 +28,7 @@ impl Hub {
     /// Whether all members have the oldest sent change, and are a quorum where the hub needs one.
     fn is_metadata_confirmed(&self) -> bool {
         self.metadata.awaited_op().is_some_and(|op| {
-            !self.site.membership.quorum.is_locked()
+            !self.site.quorum().is_locked()
                 && self.site.is_acked_by_all(op)
                 && self.requests.is_replicated(&self.site, op)
         })

@@ -116,9 +116,7 @@ impl Hub {
     /// Resumes this node's copy with a new fencing token, because its successor was lost after `Commit` was sent.
     fn resume(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, lost: InstanceRef, backs_off: bool) {
         invariant!(
-            self.site.membership.topology.view.has(&lost.0)
-                || !self.site.membership.quorum.is_leased()
-                || self.site.membership.topology.view.is_complete(),
+            self.site.view.has(&lost.0) || !self.site.quorum().is_leased() || self.site.view.is_complete(),
             "[resume] a copy resumes while its lost successor's lease may last"
         );
         if !self.renew_token(step, key) {
@@ -126,7 +124,7 @@ impl Hub {
         }
         self.migrations.note_serving(key, sequence);
         reached!(FrozenCopyResumes);
-        reached!(ResumedUnderLeases, if self.site.membership.quorum.is_leased());
+        reached!(ResumedUnderLeases, if self.site.quorum().is_leased());
         self.migrations.abandon_standby(sequence, lost);
         if backs_off {
             self.site.supervisor.back_off(key, step.now + RETRY_BACKOFF);
@@ -139,16 +137,16 @@ impl Hub {
 
     /// Starts a copy with the state that this node has kept.
     fn start_from_kept_state(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        if self.site.membership.quorum.next_token().is_none() {
+        if self.site.quorum().next_token().is_none() {
             // No fencing token can be issued until the members confirm the view again. Wait for that: without a token
             // the copy would not start, and the state would be lost.
-            self.reopen_view(step);
+            self.site.membership.reopen_view(step);
             return self.work.await_view(key);
         }
         let left = self.migrations.end_source(sequence);
         self.remove_instance(step, sequence);
         if let Some((begun, left)) = self.start_instance(step, key, &Act::StandBy { inherits: true }).zip(left) {
-            self.migrations.inherit(step.now, begun, (self.site.membership.topology.me.clone(), sequence), left);
+            self.migrations.inherit(step.now, begun, (self.site.me.clone(), sequence), left);
         }
         self.publish_row(key);
     }
@@ -171,12 +169,12 @@ impl Hub {
     }
 
     fn serve(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        invariant!(!self.site.membership.quorum.is_locked(), "[lock] a standby serves in a locked hub");
+        invariant!(!self.site.quorum().is_locked(), "[lock] a standby serves in a locked hub");
         invariant!(
             self.migrations.has_state_to_serve(sequence) || sabotaged!(self, ServeUnread),
             "[state-first] a standby serves without its state"
         );
-        let is_outdated = self.migrations.standby_view(sequence) != Some(self.site.membership.topology.view.serial());
+        let is_outdated = self.migrations.standby_view(sequence) != Some(self.site.view.serial());
         reached!(TokenRenewedToServe, if is_outdated);
         // If the view has changed since this copy's fencing token was issued, renew the token: another member may have
         // issued a higher one.
@@ -207,7 +205,7 @@ impl Hub {
             let takeovers = self.migrations.takeovers(&self.site, &to.node, since);
             if !takeovers.is_empty() {
                 self.stop_unneeded(step, takeovers);
-                self.migrations.history_asked(&to.node, self.site.membership.topology.view.id(), since);
+                self.migrations.history_asked(&to.node, self.site.view.id(), since);
                 continue;
             }
             let history = self.migrations.history_for(&self.site, &to.node, since);
@@ -215,7 +213,7 @@ impl Hub {
             // its way cannot make them serve.
             let standbys = history.unserved.iter().copied().filter(|at| self.migrations.taker(*at).is_some());
             self.stop_unneeded(step, standbys.collect());
-            step.send(&to, HubMessage::History { view: self.site.membership.topology.view.id(), history });
+            step.send(&to, HubMessage::History { view: self.site.view.id(), history });
         }
     }
 

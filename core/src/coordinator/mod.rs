@@ -1,21 +1,41 @@
 //! A hub: one named group of nodes and its children, as seen by one node. It is a state machine that turns inputs into
-//! effects.
+//! effects, and the only place where the parts meet.
+//!
+//! Read from the top. A file calls only into the files after it, and `.ci/house-rules` keeps it so.
+//!
+//! | files | their job |
+//! |---|---|
+//! | `step` | the phases of a step |
+//! | `inputs`, `messages`, `timers` | route an input |
+//! | `sabotage` | deliberate defects of inputs |
+//! | `steer`, `explain` | operators' requests |
+//! | `peers`, `batches`, `repair`, `incarnations` | hellos, changes and comparisons from other members |
+//! | `presence`, `settings`, `view`, `streams` | this node joins, leaves, switches settings, and sends its changes |
+//! | `facts`, `lock`, `claims` | act on a change of the membership |
+//! | `events`, `requests`, `metadata` | instances' reports and callers' requests |
+//! | `reconcile` | decides on each child that an input has queued |
+//! | `migration`, `instances`, `ends` | move, start and stop a local instance |
+//! | `rows`, `declarations` | change the registry |
+//! | `calls`, `defects`, `status` | routes of calls, defects of tables, and queries |
 
 mod batches;
 mod calls;
+mod claims;
 mod declarations;
 mod defects;
 mod ends;
 mod events;
 mod explain;
+mod facts;
+mod incarnations;
 mod inputs;
 mod instances;
+mod lock;
 mod messages;
 mod metadata;
 mod migration;
 mod peers;
 mod presence;
-mod quorum;
 mod reconcile;
 mod repair;
 mod requests;
@@ -166,13 +186,13 @@ impl Hub {
     /// fields](HubConfig::shared_fields) have the values that the hub's members have agreed on.
     #[must_use]
     pub fn config(&self) -> &HubConfig {
-        &self.site.membership.config
+        self.site.config()
     }
 
     /// Whether the driver stores this hub's [`SavedState`].
     #[must_use]
     pub fn has_disk(&self) -> bool {
-        self.site.membership.disk.is_present()
+        self.site.disk().is_present()
     }
 
     /// The declared children and their instances. Read-only.
@@ -184,28 +204,28 @@ impl Hub {
     /// The current view: the hub's members as this node sees them, sorted, and including this node.
     #[must_use]
     pub fn view(&self) -> Vec<Member> {
-        let members = self.site.membership.topology.view.members().iter();
+        let members = self.site.view.members().iter();
         members.map(|(node, seat)| Member { node: node.clone(), boot: seat.boot }).collect()
     }
 
     /// The members that can own children: they have joined, and neither drain nor leave.
     #[must_use]
     pub fn owning_nodes(&self) -> &[NodeId] {
-        self.site.membership.topology.view.ring().nodes()
+        self.site.view.ring().nodes()
     }
 
     /// A hash of the current view (the hub's members as this node sees them). It is equal on two nodes exactly if their
     /// views are.
     #[must_use]
     pub fn view_hash(&self) -> u64 {
-        self.site.membership.topology.view.hash()
+        self.site.view.hash()
     }
 
     /// Whether all members have confirmed the view, and this node has nothing left to move, start or stop.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         let waits = self.site.supervisor.backoff_count() > 0 || self.site.supervisor.alter_deadline().is_some();
-        self.site.membership.topology.view.is_complete()
+        self.site.view.is_complete()
             && self.work.is_done()
             && !waits
             && self.migrations.is_empty()
@@ -224,7 +244,7 @@ impl Hub {
     /// it.
     #[must_use]
     pub fn cluster_size(&self) -> u32 {
-        self.site.membership.quorum.size()
+        self.site.quorum().size()
     }
 
     /// Whether the hub is locked because this side of a partition has no quorum. A locked hub runs no children and
@@ -232,7 +252,7 @@ impl Hub {
     /// both sides keep serving.
     #[must_use]
     pub fn is_locked(&self) -> bool {
-        self.site.membership.quorum.is_locked()
+        self.site.quorum().is_locked()
     }
 
     /// The two most significant parts, `(lineage, ballot)`, of the fencing tokens that this node gives its children;
@@ -241,17 +261,13 @@ impl Hub {
     /// decreases.
     #[must_use]
     pub fn epoch(&self) -> Option<(u32, u64)> {
-        self.site
-            .membership
-            .quorum
-            .votes_needed()
-            .map(|_| (self.site.membership.quorum.lineage(), self.site.membership.quorum.ballot()))
+        self.site.quorum().votes_needed().map(|_| (self.site.quorum().lineage(), self.site.quorum().ballot()))
     }
 
     /// Whether this node is joining the hub, ready, or leaving.
     #[must_use]
     pub fn phase(&self) -> Phase {
-        self.site.membership.topology.phase
+        self.site.phase
     }
 
     /// The first of the nodes on which the child should run, given the current members; `None` if no member can own it.
@@ -266,14 +282,14 @@ impl Hub {
     pub fn owners(&self, id: &ChildId) -> Vec<&NodeId> {
         let key = Key::new(id);
         let declared = self.site.registry.record(&key).and_then(|record| record.placement_subject(&key));
-        self.site.membership.topology.view.owners(&declared.unwrap_or(Subject::undeclared(key.hash))).into_vec()
+        self.site.view.owners(&declared.unwrap_or(Subject::undeclared(key.hash))).into_vec()
     }
 
     /// How many copies of each child run in the installed view, given enough eligible members. A mapping under
     /// [`Distribution::Guided`](crate::config::Distribution::Guided) must name this many nodes for each child.
     #[must_use]
     pub fn copies(&self) -> usize {
-        self.site.membership.topology.view.copies()
+        self.site.view.copies()
     }
 
     /// The instances on this node that are starting, running or stopping, oldest first, each as its child's id and its
@@ -322,10 +338,7 @@ impl Hub {
     /// The number of open requests and calls from this node's callers.
     #[must_use]
     pub fn open_requests(&self) -> usize {
-        self.requests.len()
-            + self.calls.len()
-            + self.placement.moves().len()
-            + self.site.membership.disk.open_requests()
+        self.requests.len() + self.calls.len() + self.placement.moves().len() + self.site.disk().open_requests()
     }
 
     /// The largest backlogs: unacknowledged bytes sent to one member, and messages queued for one child. Bounded by
@@ -333,14 +346,7 @@ impl Hub {
     /// [`limits::WAITING_MESSAGES`](crate::config::limits::WAITING_MESSAGES).
     #[must_use]
     pub fn waiting(&self) -> (usize, usize) {
-        let unacknowledged = self
-            .site
-            .membership
-            .topology
-            .peers
-            .values()
-            .filter_map(|peer| peer.channel.outbound())
-            .map(Outbound::bytes);
+        let unacknowledged = self.site.peers.values().filter_map(|peer| peer.channel.outbound()).map(Outbound::bytes);
         (unacknowledged.max().unwrap_or(0), self.calls.longest_queue())
     }
 
@@ -356,20 +362,13 @@ impl Hub {
     #[cfg(feature = "buggify")]
     #[must_use]
     pub fn held_changes(&self) -> usize {
-        self.site.membership.topology.peers.values().map(|peer| peer.channel.inbound().buffered_changes()).sum()
+        self.site.peers.values().map(|peer| peer.channel.inbound().buffered_changes()).sum()
     }
 
     /// The number of batches of changes that were sent to other members and are not acknowledged yet.
     #[must_use]
     pub fn in_flight(&self) -> usize {
-        self.site
-            .membership
-            .topology
-            .peers
-            .values()
-            .filter_map(|peer| peer.channel.outbound())
-            .map(Outbound::in_flight)
-            .sum()
+        self.site.peers.values().filter_map(|peer| peer.channel.outbound()).map(Outbound::in_flight).sum()
     }
 
     /// Makes the deferred acknowledgements due now, for a model checker that lets no time pass.
@@ -382,28 +381,30 @@ impl Hub {
     /// [`VERSIONS`](crate::wire::VERSIONS).
     #[must_use]
     pub fn with_max_protocol(mut self, max_protocol: u16) -> Hub {
-        self.site.membership.topology.max_protocol = max_protocol.clamp(OLDEST, PROTOCOL);
+        self.site.membership.set_max_protocol(max_protocol.clamp(OLDEST, PROTOCOL));
         self
     }
 
     /// Sets the options of a new hub, for tests that drive it without a node.
     #[doc(hidden)]
     pub fn set_options(&mut self, options: HubOptions) {
-        if self.site.membership.topology.phase == Phase::Joining {
-            self.site.membership.quorum.require_startup(options.startup_nodes);
-        }
-        self.site.membership.topology.max_protocol = options.max_protocol;
+        self.site.membership.set_options(&options);
         self.move_after_failures = options.move_after_failures;
     }
 
     /// Whether new work should wait, because the outbox or a member's window is full. Slow members are ignored.
     pub(super) fn is_congested(&self) -> bool {
-        self.outbox.is_full() || self.site.membership.topology.peers.values().any(|peer| peer.channel.is_full())
+        self.outbox.is_full() || self.site.peers.values().any(|peer| peer.channel.is_full())
     }
 
     /// Whether anything waits to be sent to other members: changes, or the rest of a full listing of this node's
     /// instances.
     pub(super) fn has_changes_to_send(&self) -> bool {
-        !self.outbox.is_empty() || self.site.sync.has_rows_to_list(&self.site.membership.topology.peers)
+        !self.outbox.is_empty() || self.site.sync.has_rows_to_list(&self.site.peers)
+    }
+
+    /// For the node's reports that change no view.
+    pub(crate) fn membership_mut(&mut self) -> &mut Membership {
+        &mut self.site.membership
     }
 }

@@ -32,22 +32,22 @@ impl Hub {
         if is_stale && is_concerned() {
             self.work.postpone(key);
         }
-        if !self.site.membership.topology.view.is_complete() && is_concerned() {
+        if !self.site.view.is_complete() && is_concerned() {
             // Queue the child for when all members have confirmed the view. If the hash ring is the same by then, no
             // changed hash range would cause the child to be checked.
             self.work.await_view(key);
         }
 
-        let is_home = self.site.membership.topology.view.is_home(key.hash);
+        let is_home = self.site.view.is_home(key.hash);
         let mut act = if is_home {
             let decision = self.placement.decision_for_record(&self.site, key, record);
             self.issue_grants(step, key, decision, is_stale)
         } else {
-            self.placement.granted_act(&self.site.membership.topology.view, key, winner, mine.as_ref())
+            self.placement.granted_act(&self.site.view, key, winner, mine.as_ref())
         };
         if self.site.is_autonomous() {
             act = self.placement.autonomous_act(&self.site, &mut self.outbox, &mut self.work, key).or(act);
-        } else if !is_home && self.site.membership.topology.view.is_redistributing() {
+        } else if !is_home && self.site.view.is_redistributing() {
             self.placement.expect_grant(&self.site, key, mine.is_some() && act.is_none());
         }
 
@@ -68,7 +68,7 @@ impl Hub {
             reached!(StartUnseenByHome);
             self.site.sync.compare_with(node);
         }
-        if decision.is_provisional() && self.site.membership.topology.view.is_complete() && !is_stale {
+        if decision.is_provisional() && self.site.view.is_complete() && !is_stale {
             if self.placement.nodes_to_pin(&self.site, key).and_then(|nodes| self.pin_child(step, key, nodes)).is_some()
             {
                 return None;
@@ -81,13 +81,13 @@ impl Hub {
     /// Advances this node's instance of a child: carries out the ordered action `act`, or a step that needs no order.
     fn execute_grant(&mut self, step: &mut Step<'_>, key: &Key, winner: Option<Dot>, mine: &Row, act: Option<Act>) {
         let sequence = mine.sequence;
-        if disobeys(&self.site.membership.config, winner, act.as_ref()) {
+        if disobeys(self.site.config(), winner, act.as_ref()) {
             return;
         }
         if Some(mine.dot()) != winner {
             let has_lost = self.site.registry.record(key).is_some_and(|record| record.has(mine.dot()));
             if mine.state == RowState::Kept && winner.is_some() {
-                if has_lost && (!self.site.membership.topology.view.is_complete() || self.site.is_stale(key)) {
+                if has_lost && (!self.site.view.is_complete() || self.site.is_stale(key)) {
                     // The stop of the winning start may still be on its way, and the state is then needed again.
                     return;
                 }
@@ -137,17 +137,15 @@ impl Hub {
             Act::StandBy { inherits: false } => Some(MoveBudget::StandBy),
             _ => return,
         };
-        if self.site.membership.quorum.is_locked() || self.site.supervisor.is_backing_off(key) {
+        if self.site.quorum().is_locked() || self.site.supervisor.is_backing_off(key) {
             return;
         }
-        if room.is_some_and(|room| !self.migrations.admit(&self.site.membership.config, room, key)) {
+        if room.is_some_and(|room| !self.migrations.admit(self.site.config(), room, key)) {
             reached!(GrantAwaitsRoom);
             return;
         }
         invariant!(
-            self.site.membership.topology.view.is_complete()
-                || self.site.is_autonomous()
-                || self.site.has_continuity(key),
+            self.site.view.is_complete() || self.site.is_autonomous() || self.site.has_continuity(key),
             "[granted] a copy starts in an incomplete view, without continuity"
         );
         self.start_instance(step, key, act);
@@ -155,10 +153,10 @@ impl Hub {
 
     fn stop_granted(&mut self, step: &mut Step<'_>, key: &Key, mine: &Row, why: StopReason) {
         if (mine.state, why) == (RowState::Running, StopReason::Moved) && self.site.moves_cold(key) {
-            if !self.migrations.admit(&self.site.membership.config, MoveBudget::Leave, key) {
+            if !self.migrations.admit(self.site.config(), MoveBudget::Leave, key) {
                 return;
             }
-            self.migrations.take_leave_slot(key, step.now + 2 * self.site.membership.config.stop_timeout);
+            self.migrations.take_leave_slot(key, step.now + 2 * self.site.config().stop_timeout);
         }
         self.stop_instance(step, key, mine.sequence, why);
     }
@@ -168,7 +166,7 @@ impl Hub {
         if !self.placement.may_keep_claim(&self.site, key) {
             self.stop_instance(step, key, sequence, StopReason::NotNeeded);
         } else if !self.site.supervisor.is_backing_off(key)
-            && !self.site.membership.topology.view.is_continuity_broken()
+            && !self.site.view.is_continuity_broken()
             && !self.site.may_run_unseen(key)
             && !self.site.is_stale(key)
         {
@@ -192,9 +190,7 @@ impl Hub {
         self.migrations.expire_slots(step.now);
         for room in MoveBudget::ALL {
             for _ in 0..16 {
-                if !self.migrations.has_waiting_for(room)
-                    || !self.migrations.has_room_in(&self.site.membership.config, room)
-                {
+                if !self.migrations.has_waiting_for(room) || !self.migrations.has_room_in(self.site.config(), room) {
                     break;
                 }
                 self.migrations.next_waiting(room).inspect(|key| step.queue_reconcile(key));
@@ -210,7 +206,7 @@ impl Hub {
         if self.work.is_empty() || self.is_congested() || step.has_new_view {
             return;
         }
-        let mut left = self.site.membership.config.rechecks_per_step();
+        let mut left = self.site.config().rechecks_per_step();
         // Bound the number of ranges too, since thousands may be empty.
         for _ in 0..limits::PASS {
             let Some(pass) = self.work.next_pass() else { return };

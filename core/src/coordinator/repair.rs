@@ -7,6 +7,7 @@ use smallvec::SmallVec;
 
 use crate::coordinator::Hub;
 use crate::id::{Boot, Member, NodeId};
+use crate::membership::Membership;
 use crate::peers::incarnations::FORGOTTEN_WINDOW;
 use crate::peers::peer::Peer;
 use crate::protocol::{Phase, WireContext};
@@ -16,9 +17,6 @@ use crate::step::Step;
 use crate::sync::compare::{AppliedListing, Listing, compares_metadata, differing_ranges, list_range, repeat_removals};
 use crate::sync::outbox::resolve;
 use crate::sync::{save_part, whole_context};
-
-/// A restore advances the fencing token counter by this much, since tokens may have been issued after the last save.
-const RESTORE_TOKEN_GAP: u64 = 1 << 20;
 
 impl Hub {
     /// Runs once per sync interval: plans comparisons, and drops old history. The next run is delayed by `late`.
@@ -31,14 +29,14 @@ impl Hub {
         self.compact_incarnations();
         self.site.sync.prune(step.now);
         self.calls.prune(step.now);
-        self.site.supervisor.prune(step.now, self.site.membership.config.restart_window);
+        self.site.supervisor.prune(step.now, self.site.membership.config().restart_window);
     }
 
     pub(super) fn receive_pull_same(&mut self, step: &mut Step<'_>, from: &Member, round: u32, context: &WireContext) {
         let context = self.read_answer_context(&from.node, context);
         let ranges = self.site.sync.pulls().dirty_ranges(&from.node);
         if self.site.sync.pulls_mut().answered(step.now, &from.node, round, context, ranges) {
-            if let Some(peer) = self.site.membership.topology.peers.get_mut(&from.node) {
+            if let Some(peer) = self.site.membership.peers_mut().get_mut(&from.node) {
                 peer.found_in_sync();
             }
             self.pull_next_range(step, from);
@@ -58,8 +56,8 @@ impl Hub {
         }
         let context = self.read_answer_context(&from.node, context);
         let ranges = differing_ranges(&self.site.registry, theirs, compares_metadata(&self.site, &from.node));
-        let may_defer = self.serves_during_join_of(&from.node)
-            && self.site.membership.topology.peers.is_large_hub(&self.site.membership.config, step.now);
+        let may_defer =
+            self.serves_during_join_of(&from.node) && self.site.peers.is_large_hub(self.site.config(), step.now);
         if may_defer && self.site.sync.pulls_mut().defer(&from.node, round, &ranges) {
             return;
         }
@@ -71,9 +69,8 @@ impl Hub {
     /// Whether this node serves while `peer` joins. A large difference then means that the peer still fetches the
     /// children, and it would have to list them for each member.
     fn serves_during_join_of(&self, peer: &NodeId) -> bool {
-        let is_joining =
-            self.site.membership.topology.peers.get(peer).is_some_and(|peer| peer.phase() == Some(Phase::Joining));
-        is_joining && self.site.membership.topology.phase == Phase::Ready && !self.site.membership.quorum.is_locked()
+        let is_joining = self.site.peers.get(peer).is_some_and(|peer| peer.phase() == Some(Phase::Joining));
+        is_joining && self.site.phase == Phase::Ready && !self.site.quorum().is_locked()
     }
 
     /// Begins the comparisons that are due.
@@ -96,13 +93,8 @@ impl Hub {
         };
         self.site.registry.join_context(&seen);
         self.compact_incarnations();
-        self.site.membership.topology.peers.get_mut(&from.node).into_iter().for_each(Peer::end_comparison);
+        self.site.membership.peers_mut().get_mut(&from.node).into_iter().for_each(Peer::end_comparison);
         self.join(step);
-    }
-
-    /// Queues the postponed children for which this node is no longer stale.
-    pub(super) fn resume_postponed(&mut self) {
-        self.work.resume_postponed(|hash| self.site.sync.pulls().is_stale(&self.site.membership.topology.view, hash));
     }
 
     pub(super) fn answer_pull_range(
@@ -116,9 +108,7 @@ impl Hub {
         if range.0 > range.1 {
             return;
         }
-        if self.site.membership.quorum.is_locked()
-            && self.site.membership.topology.peers.of(from).is_some_and(|peer| !peer.takes_part())
-        {
+        if self.site.quorum().is_locked() && self.site.peers.of(from).is_some_and(|peer| !peer.takes_part()) {
             // Without a quorum the asker stays joining. Only a comparison shows when it has all children, so that this
             // node may leave.
             self.site.sync.compare_with(&from.node);
@@ -126,14 +116,7 @@ impl Hub {
         let asker = self.context_from_wire(asker);
         step.send(
             from,
-            list_range(
-                &self.site.membership.config,
-                &self.site.membership.presence,
-                &self.site.registry,
-                round,
-                range,
-                &asker,
-            ),
+            list_range(self.site.config(), self.site.presence(), &self.site.registry, round, range, &asker),
         );
     }
 
@@ -158,7 +141,7 @@ impl Hub {
         let lacking = |hub: &Hub| listed.iter().filter(|dot| !hub.site.registry.context().covers(**dot)).count();
         let before = lacking(self);
         let (removed, to) =
-            self.site.registry.removed_by_peer(first, last, &theirs, &listed, self.site.membership.config.slice_len());
+            self.site.registry.removed_by_peer(first, last, &theirs, &listed, self.site.config().slice_len());
         removed.iter().for_each(|(key, dot)| self.warn_if_closed_unseen(&theirs, key, *dot));
         for starts in removed.chunk_by(|one, next| one.0 == next.0) {
             let dots: SmallVec<[Dot; 1]> = starts.iter().map(|(_, dot)| *dot).collect();
@@ -171,20 +154,14 @@ impl Hub {
     /// Decodes the answerer's context. Also records the incarnations that it lists, and which past incarnations it
     /// acknowledges.
     fn read_answer_context(&mut self, from: &NodeId, wire: &WireContext) -> Context {
-        let known = self.site.membership.presence.incarnations().count();
-        self.site.membership.presence.merge_incarnations(&self.site.membership.topology, from, &wire.names);
-        let count = self.site.membership.presence.incarnations().count();
+        let known = self.site.presence().incarnations().count();
+        self.site.membership.merge_incarnations(&self.site.registry, from, wire);
+        let count = self.site.presence().incarnations().count();
         if wire.names.len() >= FORGOTTEN_WINDOW && (count > known || self.site.sync.pulls().catches_up_with(from)) {
             // The list of incarnations may be incomplete. Each further comparison brings its next part. An answer
             // without new names may only repeat the part that another peer has sent.
             self.site.sync.pulls_mut().enqueue_series(from, count / FORGOTTEN_WINDOW + 1);
         }
-        self.site.membership.presence.record_context_acks(
-            &self.site.membership.config,
-            &self.site.registry,
-            from,
-            wire,
-        );
         self.context_from_wire(wire)
     }
 
@@ -194,14 +171,14 @@ impl Hub {
         for seen in &wire.seen {
             // Closing an incarnation closes all lower boots too. So move above an earlier incarnation even if it is
             // open here: an absent node may have closed it already.
-            let (boot, mine) = (seen.origin.boot, self.site.membership.presence.start_boot());
+            let (boot, mine) = (seen.origin.boot, self.site.presence().start_boot());
             let covers_mine = boot > mine || (boot == mine && seen.upto == ALL_STARTS);
-            if seen.origin.node == self.site.membership.topology.me.node && covers_mine && boot <= Boot::MAX {
+            if seen.origin.node == self.site.me.node && covers_mine && boot <= Boot::MAX {
                 self.reissue_starts_above(boot);
             }
             self.site.sync.read_seen(
-                &self.site.membership.topology.me,
-                &self.site.membership.presence,
+                &self.site.membership.me,
+                self.site.membership.presence(),
                 &mut self.site.registry,
                 &mut context,
                 seen,
@@ -213,15 +190,8 @@ impl Hub {
     /// Starts a save of the declared children. Does not modify the hub.
     #[must_use]
     pub fn begin_saving(&self) -> Saving {
-        let by = Member {
-            node: self.site.membership.topology.me.node.clone(),
-            boot: self.site.membership.presence.start_boot(),
-        };
-        Saving {
-            writer: by,
-            contexts: whole_context(&self.site.membership.presence, &self.site.registry),
-            next_hash: Some(0),
-        }
+        let by = Member { node: self.site.me.node.clone(), boot: self.site.presence().start_boot() };
+        Saving { writer: by, contexts: whole_context(self.site.presence(), &self.site.registry), next_hash: Some(0) }
     }
 
     /// Returns the next part of the save, of about 200 KiB; `None` after the last. The hub may handle inputs between
@@ -235,7 +205,7 @@ impl Hub {
     pub(super) fn restore(&mut self, step: &mut Step<'_>, part: SavedPart) -> Result<(), RestoreError> {
         let is_last = part.is_last();
         let restored = self.merge_saved_part(step, part);
-        if restored.is_ok() && !is_last && self.site.membership.topology.phase == Phase::Joining {
+        if restored.is_ok() && !is_last && self.site.phase == Phase::Joining {
             self.site.sync.await_part(step.now);
         } else {
             self.end_restore(step);
@@ -246,39 +216,18 @@ impl Hub {
     /// Stops waiting for saved parts, and sends a `Hello` to the members whose own `Hello` was dropped during the
     /// restore.
     pub(super) fn end_restore(&mut self, step: &Step<'_>) {
-        if self.site.sync.end_restore() && !self.site.membership.topology.peers.is_empty() {
-            self.site.membership.presence.extend_search(step.now, self.site.membership.topology.phase);
-            self.site.membership.topology.peers.schedule_hellos(step.now);
+        if self.site.sync.end_restore() && !self.site.peers.is_empty() {
+            self.site.membership.extend_search(step.now);
+            self.site.membership.peers_mut().schedule_hellos(step.now);
         }
     }
 
     fn merge_saved_part(&mut self, step: &mut Step<'_>, part: SavedPart) -> Result<(), RestoreError> {
-        self.site.sync.accept_part(&self.site.membership.config, &part)?;
+        self.site.sync.accept_part(self.site.membership.config(), &part)?;
         let (from, to) = part.range;
-        self.site.membership.presence.exceed_saved_boots(&self.site.membership.topology.me, &part);
-        if from == 0 {
-            if part.by.node == self.site.membership.topology.me.node {
-                self.note_own_past_boot(part.writer_boot());
-            }
-            self.site.membership.quorum.saw_token(part.token.saturating_add(RESTORE_TOKEN_GAP).min(1 << 62));
-            self.site.membership.quorum.saw_lineage(part.lineage);
-        }
-        self.site.membership.presence.merge_incarnations(
-            &self.site.membership.topology,
-            &self.site.membership.topology.me.node,
-            &part.context.names,
-        );
         let last = part.is_last();
-        if (!part.entries.is_empty() || !last)
-            && self.site.membership.presence.await_recovery(
-                step,
-                &self.site.membership.config,
-                &self.site.membership.topology,
-                &self.site.registry,
-            )
-        {
-            self.site.membership.topology.phase = Phase::Joining;
-            self.refresh_view(step);
+        if self.site.membership.restore_part(step, &part, &self.site.registry) {
+            self.update_membership(step, Membership::refresh_view);
         }
         let listing = self.site.sync.open_part(part);
         let mut next = Some(from);
@@ -297,10 +246,10 @@ impl Hub {
     /// A digest of the state that a save would write, except for the token counter.
     #[must_use]
     pub fn saved_print(&self) -> u64 {
-        let lineage = u64::from(self.site.membership.quorum.known().lineage).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let lineage = u64::from(self.site.quorum().known().lineage).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         self.site.registry.digest(true)
             ^ self.site.registry.context().digest()
-            ^ self.site.membership.presence.incarnations().digest()
+            ^ self.site.presence().incarnations().digest()
             ^ lineage
     }
 }

@@ -22,7 +22,7 @@ use crate::time::Time;
 impl Hub {
     /// Processes a bounded number of the open requests' children. Pauses while a member cannot keep up.
     pub(super) fn request_slice(&mut self, step: &mut Step<'_>) {
-        let mut left = self.site.membership.config.slice_len();
+        let mut left = self.site.config().slice_len();
         while left > 0 && self.requests.can_proceed(&self.site) && !self.is_congested() {
             let looked = match self.requests.next_slice() {
                 Some((number, _)) if self.has_lost_starter_role(number) => {
@@ -45,17 +45,14 @@ impl Hub {
     }
 
     fn is_starter(&self, id: &ChildId) -> bool {
-        self.starter(id).is_some_and(|starter| starter.node == self.site.membership.topology.me.node)
+        self.starter(id).is_some_and(|starter| starter.node == self.site.me.node)
     }
 
     fn issue_start_slice(&mut self, step: &mut Step<'_>, number: RequestNumber, most: usize) -> usize {
-        let me = Member {
-            node: self.site.membership.topology.me.node.clone(),
-            boot: self.site.membership.presence.start_boot(),
-        };
+        let me = Member { node: self.site.me.node.clone(), boot: self.site.presence().start_boot() };
         let Some(origin) = self.site.registry.intern_origin(&me) else { return most };
         self.rank_lone_starts(step.now, origin);
-        let specs = self.requests.take_specs(number, most, self.site.membership.config.send_window());
+        let specs = self.requests.take_specs(number, most, self.site.config().send_window());
         let count = specs.len();
         specs.into_iter().for_each(|spec| self.issue_start(step, number, origin, spec));
         self.requests.finish_start_slice(step, number);
@@ -70,11 +67,11 @@ impl Hub {
         self.outbox.advance_op();
         let dot = Dot::new(origin, self.site.sync.next_start_counter());
         let mut nodes = self.requests.await_start(number, &spec.id, dot, self.outbox.op());
-        if sabotaged!(self.site.membership.config, OneOfMapping) {
+        if sabotaged!(self.site.config(), OneOfMapping) {
             nodes = nodes.map(|nodes| nodes.into_iter().take(1).collect());
         }
         let spec = Arc::new(spec);
-        let by = self.site.membership.topology.me.node.clone();
+        let by = self.site.me.node.clone();
         let assignment = nodes.map(|nodes| Assignment { version: 0, by, nodes, is_preference: false });
         self.site.sync.repeat_stops(&self.site.registry, &mut self.outbox, &key);
         if let Some(assignment) = assignment {
@@ -89,7 +86,7 @@ impl Hub {
         // If another member runs the child, its row brings the one acknowledgement that a start without leases needs.
         if !self.outbox.is_awaited()
             && self.requests.has_caller_waiting(number)
-            && (self.site.membership.quorum.is_leased() || self.site.owns(&key))
+            && (self.site.quorum().is_leased() || self.site.owns(&key))
         {
             self.outbox.await_ack();
         }
@@ -110,13 +107,13 @@ impl Hub {
 
     pub(super) fn answer_requests(&mut self, step: &mut Step<'_>) {
         while let Some(undo) = self.requests.answer_completed(step, &self.site) {
-            self.stop_slice(step, undo, self.site.membership.config.slice_len());
+            self.stop_slice(step, undo, self.site.config().slice_len());
         }
     }
 
     pub(super) fn expire_requests(&mut self, step: &mut Step<'_>) {
-        self.metadata.expire(step, &self.site, step.now, self.site.membership.config.slice_len());
-        for _ in 0..self.site.membership.config.slice_len() {
+        self.metadata.expire(step, &self.site, step.now, self.site.config().slice_len());
+        for _ in 0..self.site.config().slice_len() {
             let Some(number) = self.requests.next_expired(step.now) else { break };
             if !self.requests.extend_remainder(step.now, &self.site, number) {
                 self.expire_request(step, number);
@@ -126,7 +123,7 @@ impl Hub {
 
     pub(super) fn expire_request(&mut self, step: &mut Step<'_>, number: RequestNumber) {
         if let Some(undo) = self.requests.expire(step, &self.site, number, self.open_requests()) {
-            self.stop_slice(step, undo, self.site.membership.config.slice_len());
+            self.stop_slice(step, undo, self.site.config().slice_len());
         }
     }
 
@@ -140,23 +137,13 @@ impl Hub {
     pub fn starter(&self, id: &ChildId) -> Option<Member> {
         let key = Key::new(id);
         let has_copy = self.site.registry.peer_rows(&key).next().is_some();
-        if has_copy
-            || self.site.is_stale(&key)
-            || self.site.membership.topology.phase == Phase::Joining
-            || !self.site.membership.topology.view.is_complete()
-        {
+        if has_copy || self.site.is_stale(&key) || self.site.phase == Phase::Joining || !self.site.view.is_complete() {
             return None;
         }
         if sabotaged!(self, EveryStarter) {
-            return Some(self.site.membership.topology.me.clone());
+            return Some(self.site.me.clone());
         }
-        let (node, seat) = self
-            .site
-            .membership
-            .topology
-            .view
-            .members()
-            .get_key_value(self.site.membership.topology.view.home(key.hash)?)?;
+        let (node, seat) = self.site.view.members().get_key_value(self.site.view.home(key.hash)?)?;
         (seat.phase == Phase::Ready).then(|| Member { node: node.clone(), boot: seat.boot })
     }
 
@@ -181,9 +168,7 @@ impl Hub {
     pub(super) fn ask_starter(&mut self, step: &mut Step<'_>, number: u64) {
         let Some((spec, timeout)) = self.get_or_starts.attempt(step, &self.site, number) else { return };
         match self.starter(&spec.id) {
-            Some(starter) if starter.node == self.site.membership.topology.me.node => {
-                self.start_if_absent(step, number, spec, timeout)
-            }
+            Some(starter) if starter.node == self.site.me.node => self.start_if_absent(step, number, spec, timeout),
             Some(starter) if self.site.can_call(&starter) && self.open_requests() < limits::OPEN_REQUESTS => {
                 self.calls.forward_start(step, number, &starter, spec, timeout);
             }
@@ -204,7 +189,7 @@ impl Hub {
             return;
         }
         let is_starter = self.is_starter(&spec.id);
-        let is_member = self.site.membership.topology.view.has(&call.caller);
+        let is_member = self.site.view.has(&call.caller);
         let number = self.get_or_starts.insert_forwarded(call);
         if is_starter && is_member {
             self.start_if_absent(step, number, spec, timeout);
@@ -225,7 +210,7 @@ impl Hub {
     pub(super) fn advance_get_or_starts(&mut self, step: &mut Step<'_>) {
         for (number, decision) in core::mem::take(&mut step.start_decisions) {
             match self.get_or_starts.remove_forwarded(number) {
-                Some(call) => self.calls.reply(step, &self.site.membership.topology, &call, Ok(decision.encode())),
+                Some(call) => self.calls.reply(step, &self.site, &call, Ok(decision.encode())),
                 None => self.get_or_starts.apply_decision(step, &self.site, number, decision),
             }
         }
@@ -233,7 +218,7 @@ impl Hub {
     }
 
     pub(super) fn expire_get_or_starts(&mut self, step: &mut Step<'_>) {
-        for _ in 0..self.site.membership.config.slice_len() {
+        for _ in 0..self.site.config().slice_len() {
             let Some(number) = self.get_or_starts.next_due(step.now) else { break };
             if !self.get_or_starts.try_answer(step, &self.site, number) {
                 self.ask_starter(step, number);
@@ -249,12 +234,7 @@ impl Hub {
         let Some(pid) = mine.filter(finishes).map(|row| self.site.registry.pid(row)) else { return };
         if self.site.finishing.begin(step.now, sequence, pid) {
             self.emit_registry_changed(step, &key.id);
-            Finishing::warn_callers(
-                step,
-                &self.site.membership.topology,
-                &self.calls,
-                WireGone { id: key.id, sequence },
-            );
+            Finishing::warn_callers(step, &self.site, &self.calls, WireGone { id: key.id, sequence });
         }
     }
 
@@ -269,7 +249,7 @@ impl Hub {
     /// If this node has met no other node, ensures that its next child starts lose to conflicting starts from a
     /// cluster. In every release the start with the lowest counter wins, so this node skips to a high counter.
     fn rank_lone_starts(&mut self, now: Time, origin: u16) {
-        let Some(counter) = self.site.membership.presence.lone_counter(now) else { return };
+        let Some(counter) = self.site.presence().lone_counter(now) else { return };
         // Record the skipped counters as seen, so that the causal context has no gaps on any node.
         self.site.registry.record_seen_upto(origin, self.site.sync.skip_counters_to(counter));
     }

@@ -66,10 +66,7 @@ impl Hub {
         let key = Key::new(&received.id);
         let mut row = Row::new(host, dot, received.sequence, received.lineage, received.token);
         (row.role, row.state) = (received.role, received.state);
-        self.record_token(row.token);
-        if self.site.membership.quorum.votes_needed().is_none() {
-            self.site.membership.quorum.saw_lineage(row.lineage);
-        }
+        self.site.membership.record_row_token(row.lineage, row.token);
         // Remove the rows that the member wrote before it raised its boot number. Its pids are unchanged, and a pid
         // must be unregistered before it registers again.
         while let Some(former) = self.site.registry.take_earlier_boot_row(&key, host) {
@@ -93,7 +90,7 @@ impl Hub {
                 self.outbox.add_row(&self.site.registry, &key.id, &own);
             }
             if matches!(row.state, RowState::Running | RowState::Standby)
-                && let Some(peer) = self.site.membership.topology.peers.get_mut(from)
+                && let Some(peer) = self.site.membership.peers_mut().get_mut(from)
             {
                 peer.started_child(step.now);
             }
@@ -155,7 +152,7 @@ impl Hub {
     }
 
     pub(super) fn row_gone(&mut self, step: &mut Step<'_>, from: &NodeId, key: &Key, sequence: Option<u64>) {
-        let Some(peer) = self.site.membership.topology.peers.get(from) else { return };
+        let Some(peer) = self.site.peers.get(from) else { return };
         let (hosts, member): (SmallVec<[HostIx; 2]>, _) =
             (peer.channel.inbound().all_rows().collect(), peer.member.clone());
         for host in hosts {
@@ -178,8 +175,8 @@ impl Hub {
     pub(super) fn hide_host_rows(&mut self, host: HostIx, member: &Member) {
         self.site.registry.retire(host);
         if self.site.registry.rows_of(host) > 0 {
-            if self.site.registry.len() > self.site.membership.config.rechecks_per_step() {
-                self.work.add_ranges(self.site.membership.topology.view.arcs_of(&member.node), Job::Sweep(host));
+            if self.site.registry.len() > self.site.config().rechecks_per_step() {
+                self.work.add_ranges(self.site.view.arcs_of(&member.node), Job::Sweep(host));
             }
             self.work.add_ranges([(0, u64::MAX)], Job::Sweep(host));
         }
@@ -190,18 +187,12 @@ impl Hub {
         // If the member is still in the view, the record was removed because the member's newer list of instances
         // omitted it. That confirms that the instance has ended.
         let member = &self.site.registry.host(row.host).member;
-        let confirmed = self.site.membership.topology.view.has(member);
-        let has_ended = confirmed
-            && self
-                .site
-                .membership
-                .topology
-                .peers
-                .get(&member.node)
-                .is_some_and(|peer| peer.channel.inbound().has_listed());
+        let confirmed = self.site.view.has(member);
+        let has_ended =
+            confirmed && self.site.peers.get(&member.node).is_some_and(|peer| peer.channel.inbound().has_listed());
         self.claim_gone(step, key, row, confirmed);
-        if !has_ended && self.site.membership.quorum.is_leased() {
-            self.site.membership.topology.view.note_possibly_running(key);
+        if !has_ended && self.site.quorum().is_leased() {
+            self.site.membership.note_possibly_running(key);
             self.migrations.note_lost_claim(&self.site, key, row);
         }
         step.queue_reconcile(key);
@@ -241,13 +232,5 @@ impl Hub {
         if self.site.registry.own_row(key).is_some_and(|row| !row.published) {
             self.publish_row(key);
         }
-    }
-
-    /// Records a token, so that this node issues only higher ones.
-    pub(super) fn record_token(&mut self, token: u64) {
-        if sabotaged!(self, IgnoreTokens) {
-            return;
-        }
-        self.site.membership.quorum.saw_token(token.min(1 << 62));
     }
 }

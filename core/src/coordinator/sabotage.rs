@@ -15,7 +15,7 @@ impl Hub {
     /// incarnation's last instance records after the restart. Returns whether the message is consumed.
     pub(super) fn applies_old_batches(&mut self, step: &mut Step<'_>, from: &Member, body: &HubMessage) -> bool {
         let HubMessage::Batch { batch, .. } = body else { return false };
-        let Some(peer) = self.site.membership.topology.peers.get(&from.node) else {
+        let Some(peer) = self.site.peers.get(&from.node) else {
             return false;
         };
         if peer.member != *from {
@@ -38,11 +38,11 @@ impl Hub {
     /// Injects `Chatter`, `LookAround` or `Shout` on each tick.
     pub(super) fn inject_tick_defects(&mut self, step: &mut Step<'_>) {
         if sabotaged!(self, Chatter) {
-            let memory = HubMessage::Memory(self.site.membership.quorum.wire_memory(step.now));
+            let memory = HubMessage::Memory(self.site.quorum().wire_memory(step.now));
             (0..32).for_each(|_| self.site.send_to_all(step, &memory));
         }
         if sabotaged!(self, LookAround) {
-            self.site.membership.topology.peers.keys().for_each(|_| self.site.registry.iter().for_each(drop));
+            self.site.peers.keys().for_each(|_| self.site.registry.iter().for_each(drop));
         }
         if sabotaged!(self, Shout)
             && let Some(id) = self.local().next().map(|(id, _)| id.clone())

@@ -22,11 +22,11 @@ use crate::time::Time;
 
 impl Hub {
     pub(crate) fn presence(&self) -> &Presence {
-        &self.site.membership.presence
+        self.site.presence()
     }
 
     pub(crate) fn peers(&self) -> &Peers {
-        &self.site.membership.topology.peers
+        &self.site.peers
     }
 
     /// Whether this node has joined the hub, has its registry, and is known to all other members. It can then accept
@@ -35,28 +35,20 @@ impl Hub {
     /// # Errors
     /// The reason why the node is not ready.
     pub fn readiness(&self) -> Result<(), NotReady> {
-        let readiness = self.site.membership.presence.readiness(
-            &self.site.membership.config,
-            &self.site.membership.topology,
-            &self.site.membership.quorum,
-        );
-        readiness.map_err(|why| {
-            self.site
-                .membership
-                .disk
-                .explain_not_ready(why, self.site.membership.quorum.standing() == Standing::Counted)
-        })
+        let readiness = self.site.presence().readiness(self.site.config(), &self.site, self.site.quorum());
+        readiness
+            .map_err(|why| self.site.disk().explain_not_ready(why, self.site.quorum().standing() == Standing::Counted))
     }
 
     /// The number of the last write that the driver has confirmed with
     /// [`Input::Persisted`](crate::driver::Input::Persisted); 0 before the first.
     #[must_use]
     pub fn confirmed_write(&self) -> u64 {
-        self.site.membership.disk.confirmed()
+        self.site.disk().confirmed()
     }
 
     pub(crate) fn requested_write(&self) -> u64 {
-        self.site.membership.disk.requested()
+        self.site.disk().requested()
     }
 
     pub(crate) fn calls(&self) -> &Calls {
@@ -67,63 +59,39 @@ impl Hub {
     /// is lost already, or if all members are leaving.
     #[must_use]
     pub fn needed_for_quorum(&self) -> Option<NeededForQuorum> {
-        self.site.membership.presence.needed_for_quorum(
-            &self.site.membership.config,
-            &self.site.membership.topology,
-            &self.site.membership.quorum,
-        )
+        self.site.presence().needed_for_quorum(self.site.config(), &self.site, self.site.quorum())
     }
 
     /// Whether this node wishes to leave, and waits because the quorum needs it.
     #[must_use]
     pub fn waits_to_leave(&self) -> bool {
-        self.site.membership.presence.wishes_to_leave()
-            && self
-                .site
-                .membership
-                .presence
-                .needed_for_quorum(
-                    &self.site.membership.config,
-                    &self.site.membership.topology,
-                    &self.site.membership.quorum,
-                )
-                .is_some()
+        self.site.presence().wishes_to_leave()
+            && self.site.presence().needed_for_quorum(self.site.config(), &self.site, self.site.quorum()).is_some()
     }
 
     /// Whether the quorum needs this node, or may need it because some members have not answered its wish to leave.
     pub(crate) fn awaits_turn_to_leave(&self) -> bool {
-        self.site
-            .membership
-            .presence
-            .leave_blocker(
-                &self.site.membership.config,
-                &self.site.membership.topology,
-                &self.site.membership.quorum,
-                true,
-            )
-            .is_some()
+        self.site.presence().leave_blocker(self.site.config(), &self.site, self.site.quorum(), true).is_some()
     }
 
     /// Whether the declared children would be lost with this node: it has no disk, and no member stays or joins.
     pub(crate) fn would_lose_registry(&self) -> bool {
         let stays = |peer: &Peer| matches!(peer.phase(), Some(Phase::Joining | Phase::Ready));
-        !self.has_disk() && !self.site.registry.is_empty() && !self.site.membership.topology.peers.values().any(stays)
+        !self.has_disk() && !self.site.registry.is_empty() && !self.site.peers.values().any(stays)
     }
 
     /// Whether a former member is up, and has not reported yet whether it runs the hub.
     pub(crate) fn awaits_former_member(&self) -> bool {
         let is_silent = |peer: &&Peer| !peer.is_accepted() && peer.mismatch().is_none();
         self.site
-            .membership
-            .topology
             .peers
             .values()
             .filter(is_silent)
-            .any(|peer| self.site.membership.presence.incarnations().get(&peer.member.node).is_some())
+            .any(|peer| self.site.presence().incarnations().get(&peer.member.node).is_some())
     }
 
     pub(crate) fn has_margin(&self) -> bool {
-        self.site.membership.quorum.has_margin()
+        self.site.quorum().has_margin()
     }
 
     /// How many children run on this node and have no running copy on any node that is not leaving.
@@ -133,7 +101,7 @@ impl Hub {
                 .registry
                 .peer_rows(key)
                 .filter(|row| row.state == RowState::Running)
-                .any(|row| !self.site.membership.topology.view.is_leaving(self.site.registry.node_of(row)))
+                .any(|row| !self.site.view.is_leaving(self.site.registry.node_of(row)))
         };
         let here = self.site.supervisor.iter().filter(|(_, local)| !local.is_kept_state && !elsewhere(&local.key));
         here.count() as u64
@@ -144,31 +112,31 @@ impl Hub {
     #[must_use]
     pub fn mismatches(&self) -> Vec<Mismatch> {
         let differing = |peer: &Peer| Some(Mismatch { fields: peer.mismatch()?.clone(), member: peer.member.clone() });
-        self.site.membership.topology.peers.values().filter_map(differing).collect()
+        self.site.peers.values().filter_map(differing).collect()
     }
 
     /// The size of this hub's history of nodes, if an operator should reduce it.
     #[must_use]
     pub fn crowded(&self) -> Option<Crowded> {
-        self.site.membership.presence.crowded(&self.site.membership.topology, &self.site.registry)
+        self.site.presence().crowded(&self.site, &self.site.registry)
     }
 
     /// The number of forgotten names, if a new node needs several comparisons to fetch them.
     #[doc(hidden)]
     #[must_use]
     pub fn many_forgotten(&self) -> Option<usize> {
-        self.site.membership.presence.incarnations().many_forgotten()
+        self.site.presence().incarnations().many_forgotten()
     }
 
     /// The nodes that the hub has had and no operator has forgotten. Those that are down may return with any release.
     pub fn remembered_nodes(&self) -> impl Iterator<Item = &NodeId> {
-        self.site.membership.presence.incarnations().names()
+        self.site.presence().incarnations().names()
     }
 
     /// The highest protocol version that this node speaks.
     #[must_use]
     pub fn max_protocol(&self) -> u16 {
-        self.site.membership.topology.max_protocol
+        self.site.max_protocol
     }
 
     /// The protocol version that the hub uses: the highest that all members of the installed view speak.
@@ -189,19 +157,14 @@ impl Hub {
     /// overrides. [`Hub::config`] is the effective configuration.
     #[must_use]
     pub fn wish(&self) -> &HubConfig {
-        self.site.membership.settings.wish()
+        self.site.settings().wish()
     }
 
     /// The effective values of the settings that members must agree on, and the values that members ask for but that
     /// are not in effect yet.
     #[must_use]
     pub fn settings(&self) -> SharedSettings {
-        self.site.membership.settings.report(
-            &self.site.membership.config,
-            &self.site.membership.topology,
-            &self.site.membership.quorum,
-            self.has_disk(),
-        )
+        self.site.settings().report(self.site.config(), &self.site, self.site.quorum(), self.has_disk())
     }
 
     pub(crate) fn supervisor(&self) -> &Supervisor {
@@ -222,18 +185,18 @@ impl Hub {
     /// The time at which this node's lease (its right to serve) ends. `None` if it holds no lease.
     #[must_use]
     pub fn leased_until(&self) -> Option<Time> {
-        self.site.membership.quorum.leased_until()
+        self.site.quorum().leased_until()
     }
 
     /// The nodes on which the quorum depends. `None` under `divergence` or a custom partition strategy.
     #[must_use]
     pub fn margin(&self) -> Option<Margin> {
-        self.site.membership.quorum.margin(&self.site.membership.topology)
+        self.site.quorum().margin(&self.site)
     }
 
     /// Why the hub is locked on this node; `None` if it is not.
     #[must_use]
     pub fn lock_cause(&self) -> Option<Lock> {
-        self.site.membership.quorum.lock_cause(&self.site.membership.topology)
+        self.site.quorum().lock_cause(&self.site)
     }
 }

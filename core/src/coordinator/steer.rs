@@ -3,7 +3,7 @@
 use crate::coordinator::Hub;
 use crate::hashing::MAX_WEIGHT;
 use crate::id::RequestId;
-use crate::protocol::{Pause, Phase};
+use crate::protocol::Phase;
 use crate::spec::Labels;
 use crate::steering::{Steer, SteerError, Steered};
 use crate::step::Step;
@@ -19,16 +19,16 @@ impl Hub {
                 self.placement.set_deferral(step, &self.site.supervisor, sequence, limit);
                 Ok(())
             }
-            _ if self.site.membership.topology.phase == Phase::Leaving => Err(SteerError::Leaving),
-            Steer::Migrate { .. } | Steer::Drain { .. } if self.site.membership.quorum.is_locked() => {
-                Err(SteerError::Locked(self.site.membership.config.id.clone()))
+            _ if self.site.phase == Phase::Leaving => Err(SteerError::Leaving),
+            Steer::Migrate { .. } | Steer::Drain { .. } if self.site.quorum().is_locked() => {
+                Err(SteerError::Locked(self.site.config().id.clone()))
             }
             // Reject these requests while joining. The node does not know the hub's current state yet, such as the
             // latest pause, so its change could lose to an earlier change with a higher version.
             Steer::Migrate { .. } | Steer::Pause | Steer::Resume | Steer::Set { .. } | Steer::Unset { .. }
-                if self.site.membership.topology.phase == Phase::Joining =>
+                if self.site.phase == Phase::Joining =>
             {
-                Err(SteerError::Joining(self.site.membership.config.id.clone()))
+                Err(SteerError::Joining(self.site.config().id.clone()))
             }
             Steer::Migrate { id: child, to, timeout } => {
                 let (deadline, open) = (step.now + timeout, self.open_requests());
@@ -54,59 +54,44 @@ impl Hub {
                 Ok(())
             }
             Steer::Weight(weight) => self.set_weight(step, weight),
-            Steer::Labels(labels) => {
-                self.replace_labels(step, &labels, self.site.membership.disk.offered_labels().clone())
-            }
+            Steer::Labels(labels) => self.replace_labels(step, &labels, self.site.disk().offered_labels().clone()),
             Steer::Offer { labels, on } => self.offer_labels(step, &labels, on),
             Steer::Set { name, value } => self
                 .site
-                .membership
-                .settings
-                .order_setting(
-                    &self.site.membership.config,
-                    &self.site.membership.topology,
-                    &self.site.membership.quorum,
-                    &name,
-                    &value,
-                )
+                .settings()
+                .order_setting(self.site.config(), &self.site, self.site.quorum(), &name, &value)
                 .map(|switch| self.switch_settings(step, switch, None)),
             Steer::Unset { name } => self
                 .site
-                .membership
-                .settings
-                .withdraw_order(
-                    &self.site.membership.config,
-                    &self.site.membership.topology,
-                    &self.site.membership.quorum,
-                    &name,
-                )
+                .settings()
+                .withdraw_order(self.site.config(), &self.site, self.site.quorum(), &name)
                 .map(|switch| self.switch_settings(step, switch, None)),
             Steer::Forget { node } => {
-                let forgotten = self.site.membership.presence.forget_name(&self.site.membership.topology, &node);
+                let forgotten = self.site.membership.forget_name(&node);
                 if forgotten.is_ok() {
                     self.compact_incarnations();
                 }
                 // Succeed if the name could be removed from the quorum, even if `forget_name` failed: a name may count
                 // in the quorum although it was forgotten before, or never took part in the hub.
-                if self.retire_forgotten(step, &node) { Ok(()) } else { forgotten }
+                if self.site.membership.retire_forgotten(step, &node) { Ok(()) } else { forgotten }
             }
             #[expect(deprecated, reason = "drivers of the frozen interface send it")]
             Steer::Unreadable { id: child, reason } => {
                 self.placement.cannot_read(step, &self.site, &mut self.outbox, &child, reason)
             }
             Steer::Pause => {
-                self.set_pause(step, true);
+                self.update_membership(step, |membership, update| membership.set_pause(update, true));
                 Ok(())
             }
             Steer::Resume => {
-                self.set_pause(step, false);
+                self.update_membership(step, |membership, update| membership.set_pause(update, false));
                 Ok(())
             }
         };
         match done {
             Ok(()) if lasts => {
-                let write = self.persist(step);
-                self.site.membership.disk.answer_when_saved(step, id, Steered::Done, write);
+                let write = self.site.membership.persist(step);
+                self.site.membership.disk_mut().answer_when_saved(step, id, Steered::Done, write);
             }
             done => step.answer_operator(id, done.map(|()| Steered::Done)),
         }
@@ -121,12 +106,11 @@ impl Hub {
     }
 
     fn offer_labels(&mut self, step: &mut Step<'_>, labels: &Labels, on: bool) -> Result<(), SteerError> {
-        let lasting =
-            self.site.membership.topology.attributes.labels.without(self.site.membership.disk.offered_labels());
+        let lasting = self.site.attributes.labels.without(self.site.disk().offered_labels());
         let offered = if on {
-            self.site.membership.disk.offered_labels().with(labels)
+            self.site.disk().offered_labels().with(labels)
         } else {
-            self.site.membership.disk.offered_labels().without(labels)
+            self.site.disk().offered_labels().without(labels)
         };
         self.replace_labels(step, &lasting, offered)
     }
@@ -136,7 +120,7 @@ impl Hub {
         if !labels.are_within_limits() {
             return Err(SteerError::BadLabels);
         }
-        self.site.membership.disk.set_offered_labels(offered);
+        self.site.membership.disk_mut().set_offered_labels(offered);
         self.change_attributes(step, |attributes| attributes.labels = labels);
         Ok(())
     }
@@ -144,13 +128,13 @@ impl Hub {
     fn drain(&mut self, step: &mut Step<'_>) -> Result<(), SteerError> {
         self.site.check_drain()?;
         self.change_attributes(step, |attributes| attributes.draining = true);
-        self.persist(step);
+        self.site.membership.persist(step);
         Ok(())
     }
 
     /// Advances a few operator moves, and answers those that have finished.
     pub(super) fn advance_moves(&mut self, step: &mut Step<'_>, is_only_a_tick: bool) {
-        for dot in self.placement.moves_to_check(is_only_a_tick, self.site.membership.config.full_scan_limit()) {
+        for dot in self.placement.moves_to_check(is_only_a_tick, self.site.config().full_scan_limit()) {
             if let Some((key, nodes)) = self.placement.pin_when_probed(step, &self.site, dot)
                 && let Some(pin) = self.pin_child(step, &key, nodes)
             {
@@ -162,38 +146,12 @@ impl Hub {
     }
 
     fn answer_drains(&mut self, step: &mut Step<'_>) {
-        let over = !self.site.membership.topology.attributes.draining
-            || (self.site.supervisor.is_empty()
-                && self.site.membership.topology.view.is_complete()
-                && self.work.is_done());
+        let over = !self.site.attributes.draining
+            || (self.site.supervisor.is_empty() && self.site.view.is_complete() && self.work.is_done());
         let left = self.site.supervisor.len() as u64;
         for caller in self.placement.end_drains(step.now, over) {
-            let write = self.persist(step);
-            self.site.membership.disk.answer_when_saved(step, caller, Steered::Drained(left), write);
+            let write = self.site.membership.persist(step);
+            self.site.membership.disk_mut().answer_when_saved(step, caller, Steered::Drained(left), write);
         }
-    }
-
-    fn set_pause(&mut self, step: &mut Step<'_>, paused: bool) {
-        if self.site.membership.is_paused() == paused {
-            return;
-        }
-        let version = self.site.membership.pause().as_ref().map_or(0, |pause| pause.version + 1);
-        self.apply_pause(step, Pause { version, by: self.site.membership.topology.me.node.clone(), paused });
-        self.refresh_view(step);
-    }
-
-    /// Applies a pause or resume, and returns whether it is new, which changes the view. Each member rebroadcasts it
-    /// once, since its author may fail before it reaches all.
-    pub(super) fn apply_pause(&mut self, step: &mut Step<'_>, pause: Pause) -> bool {
-        if pause.version >= 1 << 48 || self.site.membership.pause.as_ref().is_some_and(|known| *known >= pause) {
-            return false;
-        }
-        if pause.paused != self.site.membership.is_paused() {
-            self.work.reconcile_all();
-        }
-        self.outbox.set_pause(pause.clone());
-        self.site.membership.pause = Some(pause);
-        self.persist(step);
-        true
     }
 }

@@ -4,6 +4,7 @@
 
 use crate::coordinator::{Hub, HubInput};
 use crate::driver::Effects;
+use crate::membership::Membership;
 use crate::protocol::Phase;
 use crate::step::Step;
 use crate::supervision::announce_moves;
@@ -60,10 +61,10 @@ impl Hub {
         inputs: impl IntoIterator<Item = HubInput>,
         effects: &mut Effects,
     ) -> StepScope {
-        let step = &mut Step::new(self.site.membership.config.id.clone(), now, effects);
+        let step = &mut Step::new(self.site.config().id.clone(), now, effects);
         let effects_before = step.fx.len();
         // The lease may have run out since the last step, and no input may be served without a lease.
-        self.review_quorum(step);
+        self.update_membership(step, Membership::review_quorum);
         let mut only_forwards_calls = self.is_steady() && step.fx.len() == effects_before;
         let mut kinds = InputKinds::default();
         for input in inputs {
@@ -86,9 +87,7 @@ impl Hub {
 
     /// Whether this node is ready, all members have confirmed the current view, and no child is moving.
     fn is_steady(&self) -> bool {
-        self.site.membership.topology.phase == Phase::Ready
-            && self.site.membership.topology.view.is_complete()
-            && self.migrations.is_empty()
+        self.site.phase == Phase::Ready && self.site.view.is_complete() && self.migrations.is_empty()
     }
 
     /// The phases that end a step. Any input can end any wait, so the waits are checked here and not by the inputs.
@@ -118,12 +117,8 @@ impl Hub {
     fn advance_membership(&mut self, step: &mut Step<'_>) {
         self.stop_locked_instances(step);
         self.join(step);
-        if self.site.membership.presence.may_resume_leave(
-            &self.site.membership.topology.peers,
-            &self.site.membership.quorum,
-            &self.outbox,
-        ) {
-            self.leave(step);
+        if self.site.presence().may_resume_leave(&self.site.peers, self.site.quorum(), &self.outbox) {
+            self.update_membership(step, Membership::leave);
         }
         self.continue_claiming(step);
         self.tabulate_ring();
@@ -145,24 +140,12 @@ impl Hub {
         self.complete_view(step);
         self.report_history(step);
         self.migrations.advance_recovery(step, &self.site, &mut self.work);
-        self.site.membership.presence.note_acting(
-            step.now,
-            &self.site.membership.config,
-            &self.site.membership.topology,
-        );
-        self.site.membership.presence.note_readiness(&self.site.membership.topology, &self.site.membership.quorum);
+        self.site.membership.review_readiness(step.now);
         // After readiness, which the choice of settings reads.
-        if self.site.membership.topology.view.is_complete() {
-            let switch = self.site.membership.settings.follow_wishes(
-                &self.site.membership.config,
-                &self.site.membership.topology,
-                &self.site.membership.quorum,
-                self.readiness().is_ok(),
-            );
-            self.switch_settings(step, switch, None);
-        }
-        if self.site.membership.disk.is_outdated() {
-            self.persist(step);
+        let switch = self.site.membership.follow_wishes();
+        self.switch_settings(step, switch, None);
+        if self.site.disk().is_outdated() {
+            self.site.membership.persist(step);
         }
     }
 
@@ -181,7 +164,7 @@ impl Hub {
 
     /// Emits the starts that the step has queued, and the hooks of starts and moves.
     fn announce_instances(&mut self, step: &mut Step<'_>) {
-        self.site.supervisor.announce_starts(step, &self.site.membership.config);
+        self.site.supervisor.announce_starts(step, self.site.membership.config());
         self.site.supervisor.note_failed_handovers(step);
         announce_moves(step);
         self.placement.emit_notices(step);
@@ -191,7 +174,7 @@ impl Hub {
         // Only a tick broadcasts. So a driver that handles many inputs before it ticks sends one batch for all.
         if inputs.has_tick {
             self.flush_streams(step);
-            self.announce_forgotten(step);
+            self.update_membership(step, Membership::announce_forgotten);
         }
         // After the flush: a node without peers gets no acknowledgement that would cause another step.
         self.send_goodbye();

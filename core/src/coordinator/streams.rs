@@ -14,13 +14,10 @@ impl Hub {
     /// listing of this node's reports and instances. The member fetches the other declared children by anti-entropy
     /// (a comparison).
     pub(super) fn begin_stream(&mut self, step: &mut Step<'_>, node: &NodeId, above: u32) {
-        let (phase, announced) = (
-            self.site.membership.topology.phase,
-            self.site.membership.presence.announced_phase(self.site.membership.topology.phase),
-        );
-        let mut opening = Outbox::of(&self.site.membership.config);
+        let (phase, announced) = (self.site.phase, self.site.presence().announced_phase(self.site.phase));
+        let mut opening = Outbox::of(self.site.config());
         opening.set_phase(announced);
-        opening.set_attributes(self.site.membership.topology.attributes.clone());
+        opening.set_attributes(self.site.attributes.clone());
         if let Some(pause) = self.site.pause() {
             opening.set_pause(pause.clone());
         }
@@ -43,7 +40,7 @@ impl Hub {
     }
 
     pub(super) fn restart_streams(&mut self, step: &mut Step<'_>) {
-        for node in self.site.membership.topology.peers.names(|peer| peer.channel.outbound().is_some()) {
+        for node in self.site.peers.names(|peer| peer.channel.outbound().is_some()) {
             self.begin_stream(step, &node, 0);
         }
     }
@@ -53,13 +50,15 @@ impl Hub {
     /// and the new stream may repeat an older report.
     pub(super) fn end_grants_with(&mut self, step: &mut Step<'_>, node: &NodeId) {
         if self.placement.grants().has_exchanged_with(node) {
-            self.renew_view(step, self.site.membership.topology.view.epoch() + 1);
+            self.update_membership(step, |membership, update| {
+                membership.renew_view(update, membership.view.epoch() + 1)
+            });
         }
     }
 
     /// Retransmits a member's oldest unacknowledged batches, or begins a new epoch if the stream is stuck.
     pub(super) fn retransmit(&mut self, step: &mut Step<'_>, node: &NodeId) {
-        if self.site.membership.topology.peers.channel_mut(node).is_some_and(|channel| !channel.retry(step)) {
+        if self.site.membership.peers_mut().channel_mut(node).is_some_and(|channel| !channel.retry(step)) {
             self.begin_stream(step, node, 0);
         }
     }
@@ -71,8 +70,8 @@ impl Hub {
         position: (u32, u64),
         sender_position: (u32, u64),
     ) {
-        let Some(peer) = self.site.membership.topology.peers.get_mut(from) else { return };
-        let is_progress = self.site.membership.topology.view.is_probe_ahead_of(peer);
+        let is_progress = self.site.peers.get(from).is_some_and(|peer| self.site.view.is_probe_ahead_of(peer));
+        let Some(peer) = self.site.membership.peers_mut().get_mut(from) else { return };
         if peer.channel.acknowledged(step, position, sender_position) {
             if is_progress {
                 peer.channel.note_progress(step.now);
@@ -84,11 +83,10 @@ impl Hub {
     /// Passes a member's acknowledgements on to the requests and placement orders that wait for them. An
     /// acknowledgement counts only once this node has applied all changes that the member sent before it.
     pub(super) fn propagate_acks(&mut self, from: &NodeId) {
-        if let Some((before, acked)) =
-            self.site.membership.topology.peers.channel_mut(from).and_then(Channel::settle_acks)
+        if let Some((before, acked)) = self.site.membership.peers_mut().channel_mut(from).and_then(Channel::settle_acks)
         {
             self.requests.wake_acked(before, acked);
-            self.site.membership.topology.view.check_probe(from, acked);
+            self.site.membership.note_acked(from, acked);
             let freed = self.placement.acknowledged(from, acked);
             self.work.add_ranges(freed.iter().map(|key| (key.hash, key.hash)), Job::Reconcile);
         }

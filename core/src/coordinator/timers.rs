@@ -1,6 +1,7 @@
 //! The timers of a hub in one table: the purpose, deadline and expiry action of each.
 
 use crate::coordinator::Hub;
+use crate::membership::Membership;
 use crate::peers::peer::Peer;
 use crate::protocol::Phase;
 use crate::step::Step;
@@ -120,15 +121,15 @@ impl Hub {
 
     #[inline(always)]
     fn due_at(&self, timer: Timer) -> Option<Time> {
-        let takes_part = self.site.membership.topology.phase != Phase::Joining;
+        let takes_part = self.site.phase != Phase::Joining;
         match timer {
-            Timer::Quorum => self.site.membership.quorum.deadline(takes_part),
-            Timer::MarkHold => self.site.membership.topology.view.mark_held_until(),
-            Timer::Barrier => self.site.membership.topology.view.deadline().filter(|_| takes_part),
+            Timer::Quorum => self.site.quorum().deadline(takes_part),
+            Timer::MarkHold => self.site.view.mark_held_until(),
+            Timer::Barrier => self.site.view.deadline().filter(|_| takes_part),
             Timer::Sync => Some(self.site.sync.sync_at()),
             Timer::Load => self.placement.sample_load_at(),
             Timer::Comparison => self.site.sync.pulls().deadline(),
-            Timer::Retransmit => self.site.membership.topology.peers.values().map(Peer::deadline).fold(None, earlier),
+            Timer::Retransmit => self.site.peers.values().map(Peer::deadline).fold(None, earlier),
             Timer::Alter => self.site.supervisor.alter_deadline(),
             Timer::Handover => self.migrations.deadline(),
             Timer::Request => earlier(self.requests.deadline(), self.metadata.deadline()),
@@ -140,19 +141,17 @@ impl Hub {
             Timer::BackOff => self.site.supervisor.deadline(),
             Timer::Deferral => self.placement.deferrals().deadline(),
             Timer::BeforeMove => self.placement.notices().deadline(),
-            Timer::Departure => self.site.membership.presence.leave_intent_deadline(),
+            Timer::Departure => self.site.presence().leave_intent_deadline(),
             Timer::Restore => self.site.sync.restore_deadline(),
             Timer::Join => self
                 .site
-                .membership
-                .presence
-                .join_deadline(self.site.membership.topology.phase, &self.site.membership.quorum)
+                .presence()
+                .join_deadline(self.site.phase, self.site.quorum())
                 .filter(|_| !self.site.sync.is_restoring()),
             Timer::Steering => self.placement.moves().deadline(),
-            Timer::Disk => self.site.membership.disk.deadline(),
+            Timer::Disk => self.site.disk().deadline(),
             Timer::Broadcast => earlier(
-                self.has_changes_to_send()
-                    .then(|| self.site.sync.broadcast_at(&self.site.membership.topology.peers, &self.outbox)),
+                self.has_changes_to_send().then(|| self.site.sync.broadcast_at(&self.site.peers, &self.outbox)),
                 self.site.sync.acks_at(),
             ),
         }
@@ -160,9 +159,9 @@ impl Hub {
 
     fn expire(&mut self, step: &mut Step<'_>, timer: Timer) {
         match timer {
-            Timer::Quorum => self.expire_quorum(step),
-            Timer::MarkHold => self.release_mark(step),
-            Timer::Barrier => self.expire_view(step),
+            Timer::Quorum => self.update_membership(step, Membership::expire_quorum),
+            Timer::MarkHold => self.update_membership(step, Membership::release_mark),
+            Timer::Barrier => self.update_membership(step, Membership::expire_view),
             Timer::Sync => {
                 let late = self.inject_sync_defects(step);
                 self.anti_entropy(step, late);
@@ -173,7 +172,7 @@ impl Hub {
             Timer::Alter => self.expire_alters(step),
             Timer::Handover => {
                 self.end_successor_wait(step.now);
-                let (sources, takers) = self.migrations.due(step.now, self.site.membership.config.slice_len());
+                let (sources, takers) = self.migrations.due(step.now, self.site.config().slice_len());
                 for sequence in sources {
                     let next = self.migrations.expire_source(step, &self.site, sequence);
                     self.apply_handover_step(step, sequence, next);
@@ -184,26 +183,24 @@ impl Hub {
                 }
             }
             Timer::Request => self.expire_requests(step),
-            Timer::Call => self.calls.expire(step, step.now, self.site.membership.config.slice_len()),
-            Timer::CallInquiry => self.calls.inquire_slow(step, &self.site.membership.topology),
+            Timer::Call => self.calls.expire(step, step.now, self.site.config().slice_len()),
+            Timer::CallInquiry => self.calls.inquire_slow(step, &self.site),
             Timer::GetOrStart => self.expire_get_or_starts(step),
-            Timer::Finishing => {
-                self.site.finishing.announce(step, &self.site.membership.topology, &self.site.supervisor)
-            }
+            Timer::Finishing => self.site.finishing.announce(step, &self.site.membership, &self.site.supervisor),
             Timer::Monitors => {
-                self.ends.send(step, &self.site, self.site.membership.config.slice_len());
+                self.ends.send(step, &self.site, self.site.config().slice_len());
                 self.monitors.review(step, &self.site, &self.ends);
             }
             Timer::BackOff => {
-                for _ in 0..self.site.membership.config.rechecks_per_step() {
+                for _ in 0..self.site.config().rechecks_per_step() {
                     let Some(key) = self.site.supervisor.next_due(step.now) else { break };
                     step.queue_reconcile(&key);
                 }
             }
             Timer::Deferral => self.placement.expire_deferrals(step, &self.site),
             Timer::BeforeMove => self.placement.expire_notices(step, &self.site),
-            Timer::Disk => self.site.membership.disk.answer_due(step, step.now),
-            Timer::Departure => self.site.membership.presence.repeat_leave_intent(step, &self.site.membership.topology),
+            Timer::Disk => self.site.membership.disk_mut().answer_due(step, step.now),
+            Timer::Departure => self.site.membership.repeat_leave_intent(step),
             Timer::Restore => self.end_restore(step),
             // These timers need no action here. Other inputs can end the same waits, so `finish` checks them at the end
             // of every step.
@@ -218,10 +215,10 @@ impl Hub {
         }
         let waiting = !self.work.is_empty()
             || self.requests.can_proceed(&self.site)
-            || self.migrations.has_moves_to_begin(&self.site.membership.config);
+            || self.migrations.has_moves_to_begin(self.site.config());
         (self.site.sync.owes_acks() && self.outbox.is_empty())
             || self.work.lock_cursor.is_some()
-            || self.site.membership.presence.incarnations().has_newly_forgotten()
+            || self.site.presence().incarnations().has_newly_forgotten()
             || self.has_claims_to_publish()
             || self.has_metadata_work()
             || self.placement.moves().pending.has_unchecked_moves()

@@ -1,29 +1,57 @@
-//! This node among the members of a hub.
+//! This node among the members of a hub: its peers, its presence, the view, the quorum and the shared settings.
+//!
+//! These five change each other, so one part owns them. The part knows no child. A change that concerns children takes
+//! an [`Update`], and reports [`Fact`]s into it. A file calls only into the files below it:
+//!
+//! | file | its job |
+//! |---|---|
+//! | `members` | a member comes, sends a hello or a message, or goes |
+//! | `presence` | this node joins, changes its attributes, and leaves |
+//! | `incarnations` | this node's boot, and the past incarnations of all nodes |
+//! | `settings` | the shared settings change |
+//! | `leases` | rounds of leases, and the quorum's memory |
+//! | `tokens` | fencing tokens |
+//! | `view` | a view is installed and marked; the hub locks and unlocks |
+//! | `peers` | one peer is greeted, reset or dropped |
+//! | `facts` | the results for the hub |
+
+mod facts;
+mod incarnations;
+mod leases;
+mod members;
+mod peers;
+mod presence;
+mod settings;
+mod tokens;
+mod view;
+
+pub(crate) use facts::{Fact, Update};
 
 use crate::config::{HubConfig, HubOptions};
-use crate::disk::{Disk, SavedState};
+use crate::disk::{Disk, SavedState, Sections};
 use crate::id::Member;
 use crate::peers::{Peers, Presence, Topology};
 use crate::protocol::{Attributes, Pause, Phase, Standing};
 use crate::quorum::Quorum;
 use crate::settings::Settings;
+use crate::step::Step;
 use crate::sync::StreamOrigin;
 use crate::time::Time;
 use crate::view::View;
 
-/// This node among the members of a hub.
+/// This node among the members of a hub. Readers see its [`Topology`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Membership {
     /// The effective configuration.
-    pub(crate) config: HubConfig,
-    pub(crate) topology: Topology,
-    pub(crate) presence: Presence,
-    pub(crate) quorum: Quorum,
-    pub(crate) settings: Settings,
+    config: HubConfig,
+    topology: Topology,
+    presence: Presence,
+    quorum: Quorum,
+    settings: Settings,
     /// The last pause or resume of rebalancing, which is part of a view.
-    pub(crate) pause: Option<Pause>,
+    pause: Option<Pause>,
     /// Saves those of the other fields that must outlast a restart.
-    pub(crate) disk: Disk,
+    disk: Disk,
 }
 
 impl core::ops::Deref for Membership {
@@ -97,5 +125,56 @@ impl Membership {
         let Topology { me, phase, attributes, max_protocol, peers, view } = &mut self.topology;
         let (config, quorum, labels) = (&self.config, &self.quorum, &attributes.labels);
         (StreamOrigin { config, me, phase: *phase, max_protocol: *max_protocol, view, quorum, labels }, peers)
+    }
+
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    pub(crate) fn disk(&self) -> &Disk {
+        &self.disk
+    }
+
+    /// Lends the disk for the operators' commands that wait for a write.
+    pub(crate) fn disk_mut(&mut self) -> &mut Disk {
+        &mut self.disk
+    }
+
+    /// Lends the peers for changes to their channels and comparisons. Only the membership adds, admits and drops a peer.
+    pub(crate) fn peers_mut(&mut self) -> &mut Peers {
+        &mut self.topology.peers
+    }
+
+    pub(crate) fn set_max_protocol(&mut self, max_protocol: u16) {
+        self.topology.max_protocol = max_protocol;
+    }
+
+    /// Applies the options of a new hub.
+    pub(crate) fn set_options(&mut self, options: &HubOptions) {
+        if self.topology.phase == Phase::Joining {
+            self.quorum.require_startup(options.startup_nodes);
+        }
+        self.topology.max_protocol = options.max_protocol;
+    }
+
+    /// Writes the state that this node keeps on its disk, if it has changed. Returns the number of the write that has
+    /// it.
+    pub(crate) fn persist(&mut self, step: &mut Step<'_>) -> u64 {
+        let sections = Sections {
+            pause: self.pause().clone(),
+            settings: self.settings.saved(),
+            quorum: self.quorum.promises(),
+            leavers: self.quorum.leavers(),
+            ..self.disk.sections_of(&self.topology.attributes)
+        };
+        self.disk.write(step, &self.topology.me, sections)
+    }
+
+    /// Writes the quorum's promises to the disk, if they have changed.
+    pub(super) fn save_promises(&mut self, step: &mut Step<'_>) {
+        if self.quorum.update_promises(&self.topology.me) {
+            let number = self.persist(step);
+            self.quorum.write_requested(number);
+        }
     }
 }

@@ -77,7 +77,7 @@ impl Node {
     }
 
     pub(super) fn extend_search(&mut self) {
-        self.hubs.values_mut().for_each(|hub| hub.extend_search(self.now));
+        self.hubs.values_mut().for_each(|hub| hub.membership_mut().extend_search(self.now));
     }
 
     pub(super) fn search_event(&mut self, event: SearchEvent) {
@@ -102,7 +102,7 @@ impl Node {
         let has_joined = self.hubs.values().any(|hub| hub.presence().has_joined());
         let obstacle = obstacles.strongest().filter(|_| !has_joined);
         for hub in self.hubs.values_mut() {
-            hub.set_obstacle(self.now, obstacle.map(|(why, _)| why));
+            hub.membership_mut().set_obstacle(self.now, obstacle.map(|(why, _)| why));
         }
         if let Some((why, addr)) = obstacle
             && self.hubs.values().map(Hub::readiness).any(|readiness| readiness == Err(why))

@@ -8,7 +8,6 @@ use smallvec::SmallVec;
 use crate::config::limits;
 use crate::driver::{Effect, Reply};
 use crate::id::{ChildId, NodeId, RequestId};
-use crate::peers::Topology;
 use crate::protocol::Phase;
 use crate::registry::{Dot, Key, Registry, Row};
 use crate::request::{ChildFailure, StartOutcome, StopError, StopOptions, StopOutcome};
@@ -156,13 +155,10 @@ impl Requests {
         }
     }
 
-    /// Makes the stops that member `node` has not acknowledged report `NodeDown`, because the member is about to be
-    /// dropped and may have missed them. A member that can own children might start any of the stopped children, so
-    /// then all of them report it, not only those that it ran. Call this while the installed view still contains the
-    /// member.
-    pub(crate) fn fail_unacked_stops(&mut self, topology: &Topology, node: &NodeId) {
-        let Some(peer) = topology.peers.get(node) else { return };
-        let (acked, may_own) = (peer.acked_op(), peer.phase() == Some(Phase::Ready) && topology.view.has(&peer.member));
+    /// Makes the stops after operation `acked` report `NodeDown`, because the member `node` is gone and may have missed
+    /// them. A member that could own children might start any of the stopped children, so then all of them report the
+    /// failure, not only those that the member ran.
+    pub(crate) fn fail_unacked_stops(&mut self, node: &NodeId, acked: u64, may_own: bool) {
         self.edit_all(|open| {
             let OpenRequest::Stop(stop) = open else { return };
             let unacked = stop.op > acked;

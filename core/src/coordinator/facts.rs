@@ -1,0 +1,122 @@
+//! The one place where a change of the membership reaches the other parts.
+
+use alloc::vec::Vec;
+
+use crate::coordinator::Hub;
+use crate::hashing::Ring;
+use crate::membership::{Fact, Membership, Update};
+use crate::peers::peer::Peer;
+use crate::step::Step;
+use crate::work::Job;
+
+impl Hub {
+    /// Changes the membership, and then acts on the facts of that change. The membership is consistent by then, and no
+    /// other code runs in between.
+    pub(super) fn update_membership<T>(
+        &mut self,
+        step: &mut Step<'_>,
+        change: impl FnOnce(&mut Membership, &mut Update<'_, '_>) -> T,
+    ) -> T {
+        let mut update = Update::new(step, &mut self.outbox, &self.site.supervisor);
+        let result = change(&mut self.site.membership, &mut update);
+        let facts = update.into_facts();
+        if !facts.is_empty() {
+            self.apply_facts(step, facts);
+        }
+        result
+    }
+
+    fn apply_facts(&mut self, step: &mut Step<'_>, facts: Vec<Fact>) {
+        let owes_mark = facts.iter().any(|fact| matches!(fact, Fact::EpochBegan));
+        for fact in facts {
+            self.apply_fact(step, fact);
+        }
+        // Last, because a mark must follow all that this node did in earlier epochs, such as the stops of a lock.
+        if owes_mark {
+            self.claim_starting(step);
+        }
+    }
+
+    fn apply_fact(&mut self, step: &mut Step<'_>, fact: Fact) {
+        match fact {
+            Fact::AcksEnded { node, acked_op, could_own } => {
+                self.requests.fail_unacked_stops(&node, acked_op, could_own)
+            }
+            Fact::PeerReset { member, inbound } => self.hide_peer_rows(&inbound, &member),
+            Fact::PeerDropped(peer) => self.peer_dropped(step, &peer),
+            Fact::ViewInstalled { previous_ring, has_lost_member } => {
+                self.view_installed(step, &previous_ring);
+                if has_lost_member {
+                    self.ends.member_down();
+                }
+            }
+            Fact::EpochBegan => self.end_grants(),
+            Fact::Locked => self.begin_to_lock(step),
+            Fact::Unlocked { in_complete_view } => {
+                self.work.lock_cursor = None;
+                // An incomplete view reconciles all children when it completes.
+                if in_complete_view {
+                    self.work.reconcile_all();
+                }
+            }
+            Fact::QuorumChanged => self.requests.wake_unacked(),
+            Fact::PauseToggled => self.work.reconcile_all(),
+            // These calls waited for the registry, which is whole now.
+            Fact::Joined => self.calls.reject_undeclared(step, &self.site.registry),
+            Fact::JoinAbandoned => self.requests.reject_all(step, &self.site),
+        }
+    }
+
+    /// Hides a dropped peer's instances, and ends all waits for the peer.
+    fn peer_dropped(&mut self, step: &mut Step<'_>, peer: &Peer) {
+        let (member, inbound) = (&peer.member, peer.channel.inbound());
+        if sabotaged!(self, RetractInsteadOfFilter) {
+            self.defects.lost_stream_positions.insert(member.clone(), inbound.clone());
+        }
+        self.hide_peer_rows(inbound, member);
+        if sabotaged!(self, CountBrokenOff) {
+            self.inject_count_broken_off(&member.node);
+        }
+        self.site.sync.forget(&member.node);
+        self.placement.forget_load(&member.node);
+        self.calls.member_down(step, member);
+        self.requests.wake_unacked();
+    }
+
+    fn view_installed(&mut self, step: &mut Step<'_>, previous_ring: &Ring) {
+        if self.site.is_autonomous() {
+            // Autonomous nodes act on the new placement at once. All others wait for `complete_view`.
+            self.tabulate_ring();
+            let children = self.site.registry.children(self.site.config().full_scan_limit());
+            self.work.add_ranges(self.site.view.moved_since(previous_ring, &children), Job::Reconcile);
+        }
+        step.has_new_view = true;
+        // Children and requests may have waited for a member that the view lacks.
+        self.resume_postponed();
+        self.requests.wake_unacked();
+    }
+
+    /// Cancels all grants. Their children are decided again once the view is complete.
+    fn end_grants(&mut self) {
+        for (key, may_have_started) in self.placement.end_view() {
+            self.work.await_view(&key);
+            if may_have_started {
+                reached!(ViewEndsGrantToRun);
+                self.site.membership.note_possibly_running(&key);
+            }
+        }
+    }
+
+    /// Queues the postponed children for which this node is no longer stale.
+    pub(super) fn resume_postponed(&mut self) {
+        self.work.resume_postponed(|hash| self.site.sync.pulls().is_stale(&self.site.view, hash));
+    }
+
+    /// Speeds up the ring of a view in which this node places children. A view whose mark is held will probably pass.
+    pub(super) fn tabulate_ring(&mut self) {
+        if !self.site.view.is_mark_held() || self.site.is_autonomous() {
+            let has_many_children = self.site.registry.len() > self.site.config().full_scan_limit();
+            self.site.membership.tabulate_ring(has_many_children);
+        }
+    }
+}

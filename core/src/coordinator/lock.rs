@@ -1,0 +1,50 @@
+//! Ends the instances of a hub that has lost its quorum.
+
+use alloc::vec::Vec;
+
+use crate::coordinator::Hub;
+use crate::driver::Effect;
+use crate::registry::Key;
+use crate::step::Step;
+
+impl Hub {
+    /// Begins to end all instances, and keeps the states that they hand over.
+    pub(super) fn begin_to_lock(&mut self, step: &mut Step<'_>) {
+        self.migrations.suspend(&self.site);
+        self.abandon_starts(step);
+        self.work.lock_cursor = Some(0);
+        self.stop_locked_instances(step);
+    }
+
+    /// Cancels the starts that this step has not emitted yet.
+    fn abandon_starts(&mut self, step: &mut Step<'_>) {
+        for effect in core::mem::take(&mut step.starting) {
+            if let Effect::Start { spec, pid, .. } = effect {
+                let key = Key::new(&spec.id);
+                if self.migrations.keep_inherited_state(&self.site, &key, pid.sequence) {
+                    self.keep_state(step, &key, pid.sequence);
+                } else {
+                    self.end_instance(step, pid.sequence);
+                }
+            }
+        }
+    }
+
+    /// Ends a bounded number of the instances of a locked hub.
+    pub(super) fn stop_locked_instances(&mut self, step: &mut Step<'_>) {
+        let Some(from) = self.work.lock_cursor else { return };
+        if sabotaged!(self, NeverLock) {
+            self.work.lock_cursor = None;
+            return;
+        }
+        let some = self.site.supervisor.instances_after(from).take(self.site.config().slice_len());
+        let some: Vec<(u64, Key)> = some.map(|(sequence, local)| (sequence, local.key.clone())).collect();
+        self.work.lock_cursor =
+            some.last().filter(|_| some.len() == self.site.config().slice_len()).map(|(sequence, _)| *sequence);
+        reached!(LockInSlices, if self.work.lock_cursor.is_some());
+        for (sequence, key) in some {
+            let next = self.migrations.lock_instance(step, &self.site, &key, sequence);
+            self.apply_handover_step(step, sequence, next);
+        }
+    }
+}
