@@ -418,14 +418,15 @@ impl Node {
         let mut facts = Vec::new();
         act(&mut self.detector, self.now, &mut facts);
         self.known_names_digest = self.known_names_digest.filter(|_| !facts.contains(&Fact::MembersChanged));
-        let known: Vec<HubInput> = facts.into_iter().filter_map(|fact| self.membership_fact(fact, effects)).collect();
+        let known: Vec<HubInput> =
+            facts.into_iter().filter_map(|fact| self.apply_detector_fact(fact, effects)).collect();
         if !known.is_empty() {
             self.step_hubs(&known, effects);
         }
     }
 
-    /// Turns an event (`Fact`) from the membership protocol into an effect, or into the input to pass to the hubs.
-    fn membership_fact(&mut self, fact: Fact, effects: &mut Effects) -> Option<HubInput> {
+    /// Turns a fact of the failure detector into an effect, or into the input to pass to the hubs.
+    fn apply_detector_fact(&mut self, fact: Fact, effects: &mut Effects) -> Option<HubInput> {
         let effect = match fact {
             Fact::MemberUp(member) => return Some(HubInput::MemberUp(member)),
             Fact::MemberDown(member) => return Some(HubInput::MemberDown(member)),

@@ -18,8 +18,8 @@ use crate::id::NodeId;
 /// A membership change that foca reports.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Event {
-    Up(Id),
-    Down(Id),
+    MemberUp(Id),
+    MemberDown(Id),
     Renamed(Id, Id),
     /// This node was declared down, and has rejoined with a new generation.
     Rejoined,
@@ -42,8 +42,8 @@ impl Outbox {
 impl foca::Runtime<Id> for Outbox {
     fn notify(&mut self, notification: Notification<'_, Id>) {
         self.events.push(match notification {
-            Notification::MemberUp(id) => Event::Up(id.clone()),
-            Notification::MemberDown(id) => Event::Down(id.clone()),
+            Notification::MemberUp(id) => Event::MemberUp(id.clone()),
+            Notification::MemberDown(id) => Event::MemberDown(id.clone()),
             Notification::Rename(old, new) => Event::Renamed(old.clone(), new.clone()),
             Notification::Rejoin(_) => Event::Rejoined,
             // Joining or being alone needs no action: dials and keep-alives continue in any case.

@@ -457,12 +457,12 @@ impl FailureDetector {
                 name.set_down(self.now);
                 facts.push(Fact::MemberDown(old.member()));
                 // If the new incarnation is down already, report no `MemberUp` for it, and so no second `MemberDown`.
-                if !matches!(next, Some(Event::Down(id)) if id == new) {
+                if !matches!(next, Some(Event::MemberDown(id)) if id == new) {
                     self.came_up(new, facts);
                 }
             }
-            Event::Up(id) => self.came_up(id, facts),
-            Event::Down(id) => self.went_down(id, facts),
+            Event::MemberUp(id) => self.came_up(id, facts),
+            Event::MemberDown(id) => self.went_down(id, facts),
             Event::Rejoined => self.announce_soon(),
         }
     }
