@@ -29,13 +29,13 @@ mod settings;
 mod shortcuts;
 mod spawn;
 mod start_cause;
+mod step;
 mod takeovers;
 mod unfit;
 
 use std::collections::VecDeque;
 use std::mem::take;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use process_hub_core::config::{HubOptions, limits};
@@ -57,6 +57,7 @@ use crate::event_loop::persisting::Persister;
 use crate::event_loop::restoring::Restores;
 use crate::event_loop::saving::Saver;
 use crate::event_loop::start_cause::UnseenChildren;
+use crate::event_loop::step::CallCaches;
 use crate::instance::yield_now;
 use crate::record::Recorder;
 use crate::saved::WriteResult;
@@ -72,11 +73,6 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the driver handles inputs before it checks timers and links. If probes and keep-alives waited for a whole
 /// burst of other work, peers would consider this node dead.
 const MAX_TURN_TIME: Duration = Duration::from_millis(5);
-
-/// How many times the driver reuses one reading of the clock while the core does nothing but forward calls.
-const MAX_CLOCK_REUSES: u8 = 8;
-/// How often the driver does its periodic work while it only forwards calls.
-const CHORES_PERIOD: Duration = Duration::from_millis(20);
 
 /// How often the driver reports to the core which peers have sent data, even if their messages are still queued.
 const LIVENESS_PERIOD: Duration = Duration::from_millis(100);
@@ -110,13 +106,7 @@ struct Driver {
     liveness_reported_at: Time,
     // When the driver last yielded its thread to other tasks.
     yielded_at: Time,
-    // The last reading of the clock, and how many more times it may be used.
-    cached_time: (Time, u8),
-    // When the periodic work is due. A step that does more than forward a call makes it due at once.
-    chores_at: Time,
-    // A cache of the core's next timeout; it may be too early, but never too late. It is cleared by each step of the
-    // core that does more than forward a call.
-    cached_timeout: Option<Option<Time>>,
+    caches: CallCaches,
     stopping: bool,
     /// The flight recorder, which records the core's inputs for replay. `None` if recording is off.
     recorder: Option<Recorder>,
@@ -196,9 +186,7 @@ impl Driver {
             maintained_at: Time::ZERO,
             liveness_reported_at: Time::ZERO,
             yielded_at: Time::ZERO,
-            cached_time: (Time::ZERO, 0),
-            chores_at: Time::ZERO,
-            cached_timeout: None,
+            caches: CallCaches::default(),
             stopping: false,
             recorder: None,
             restores: Restores::default(),
@@ -274,14 +262,13 @@ impl Driver {
             persister.retry_due(now);
         }
         self.maintained_at = self.recent_time();
-        if self.chores_at <= self.maintained_at {
+        if self.caches.take_due_chores(self.maintained_at) {
             self.do_chores(self.maintained_at);
         }
     }
 
     /// Publishes the node's state to handles, logs and metrics.
     fn do_chores(&mut self, now: Time) {
-        self.chores_at = now + CHORES_PERIOD;
         self.shared.stats.timeout_factor.set(self.node.timeout_factor().into());
         self.publish_readiness();
         self.journal.check_if_due(now, &self.node, &self.children);
@@ -294,15 +281,12 @@ impl Driver {
     }
 
     fn read_clock(&mut self) -> Time {
-        self.cached_time = (self.now(), MAX_CLOCK_REUSES);
-        self.cached_time.0
+        self.caches.keep_time(self.now())
     }
 
-    /// The current time, or a cached reading of the clock that has been reused at most `MAX_CLOCK_REUSES` times.
+    /// The current time, or a recent reading of the clock.
     fn recent_time(&mut self) -> Time {
-        let Some(uses) = self.cached_time.1.checked_sub(1) else { return self.read_clock() };
-        self.cached_time.1 = uses;
-        self.cached_time.0
+        self.caches.reuse_time().unwrap_or_else(|| self.read_clock())
     }
 
     /// Lets other tasks run. A task that the driver woke, such as a link's writer, may be scheduled next on this
@@ -351,11 +335,11 @@ impl Driver {
     /// Handles all inputs that the inbox has received.
     async fn handle_inbox(&mut self, inbox: &mut Inbox) {
         self.confirm_writes(take(&mut inbox.write_results));
-        let (mut news, mut reports, mut commands) =
+        let (mut events, mut reports, mut commands) =
             (take(&mut inbox.session_events), take(&mut inbox.reports), take(&mut inbox.commands));
-        for news in news.drain(..) {
+        for event in events.drain(..) {
             let now = self.maintain_and_yield(inbox).await;
-            self.handle_session_event(now, news);
+            self.handle_session_event(now, event);
         }
         for ChildReport { hub, sequence, report } in reports.drain(..) {
             // Run due timers before handling the report: handling it may drain the mailbox of a child that is frozen
@@ -381,7 +365,7 @@ impl Driver {
             self.command(now, command);
         }
         // Keep the buffers.
-        (inbox.session_events, inbox.reports, inbox.commands) = (news, reports, commands);
+        (inbox.session_events, inbox.reports, inbox.commands) = (events, reports, commands);
     }
 
     fn child_event(&mut self, now: Time, hub: HubId, sequence: u64, mut event: ChildEvent) {
@@ -403,7 +387,7 @@ impl Driver {
     }
 
     fn next_timeout(&mut self) -> Option<Time> {
-        *self.cached_timeout.get_or_insert_with(|| self.node.next_timeout())
+        self.caches.next_timeout(&self.node)
     }
 
     fn tick(&mut self, now: Time) {
@@ -498,55 +482,6 @@ impl Driver {
         }
     }
 
-    /// Runs one step of the core, then the follow-up steps that its effects cause.
-    fn handle(&mut self, now: Time, input: Input) {
-        self.step(now, input);
-        self.run_follow_ups(now);
-    }
-
-    fn step(&mut self, now: Time, mut input: Input) {
-        self.shared.witness.iter().for_each(|witness| witness.label(&mut input));
-        // The caller may have read the clock before a stall, and other steps may have run since.
-        let now = if now < self.node.now() { self.now() } else { now };
-        self.recall_for(now, &input);
-        self.shared.stats.inputs.increment();
-        let mut effects = take(&mut self.effects);
-        if let Some(recorder) = &mut self.recorder {
-            recorder.input(now, &input);
-        }
-        self.shared.witness.iter().for_each(|witness| witness.input(&input));
-        self.node.step(now, input, &mut effects);
-        self.shared.witness.iter().for_each(|witness| witness.effects(&self.node, &effects));
-        match self.node.call_timeout() {
-            Some(at) => {
-                self.cached_timeout = self.cached_timeout.map(|cached| Some(cached.map_or(at, |cached| cached.min(at))))
-            }
-            None => (self.cached_timeout, self.cached_time.1, self.chores_at) = (None, 0, Time::ZERO),
-        }
-        if let Some(recorder) = &mut self.recorder {
-            recorder.effects(&effects);
-        }
-        // The core raises this node's boot if it learns that peers know a later incarnation of its name. Publish the
-        // boot before applying the effects, because links that they open must use the new number.
-        self.shared.boot.store(self.node.member().boot.0, Ordering::Release);
-        self.shared.stats.effects.add(effects.len() as u64);
-        self.apply_effects(now, &mut effects);
-        self.effects = effects;
-        for (hub, sequence) in self.delivered_to.drain(..) {
-            if let Some(core) = self.node.hub(&hub) {
-                self.children.open_route(core, sequence);
-            }
-        }
-    }
-
-    /// Passes the queued follow-up inputs to the core.
-    fn run_follow_ups(&mut self, now: Time) {
-        // Follow-ups are answers to effects and rarely cause further follow-ups, so this loop ends.
-        while let Some(input) = self.follow_ups.pop_front() {
-            self.step(now, input);
-        }
-    }
-
     /// Kills the children, closes the links and the listener, and waits up to [`FLUSH_TIMEOUT`] for the last save and
     /// for queued messages to be written.
     async fn close(mut self, mut inbox: Inbox) {
@@ -573,8 +508,8 @@ impl Driver {
         }
         while (listening || !self.links.all_ended()) && self.now() < until {
             inbox.wait(&self.shared.runtime, self.now(), Some(until)).await;
-            for news in inbox.session_events.drain(..) {
-                match news {
+            for event in inbox.session_events.drain(..) {
+                match event {
                     SessionEvent::Down { link, member, .. } => drop(self.links.link_down(link, &member)),
                     SessionEvent::NotListening => listening = false,
                     _ => {}

@@ -158,7 +158,7 @@ impl Driver {
             self.next_request += 1;
             self.callers.insert(id, Caller::Handle(answer));
             // The call's deadline may be the core's next timeout.
-            self.cached_timeout = None;
+            self.caches.forget_timeout();
             id
         });
         failed.into_iter().for_each(|(answer, reply)| self.children.wakeups.reply(answer, reply));

@@ -26,7 +26,7 @@ use crate::session::outbox::Outbox;
 use crate::session::urgent::Urgent;
 use crate::session::{AcceptedSender, Dialled, LinkId, Opened, SessionEvent, SessionEventSender};
 use crate::shared::NodeShared;
-use crate::transport::{Listener, Peer, Transport};
+use crate::transport::{Channel, Listener, Peer, Transport};
 use crate::wait::{unless, within};
 
 /// The pause after a failed accept. The cause of the failure, such as a lack of file descriptors or memory, takes time
@@ -260,84 +260,94 @@ async fn authenticate<R: Runtime, T: Transport>(
     peer: Peer,
     ticket: &Ticket,
 ) -> Option<(T::Stream, Proved)> {
-    let Links { runtime, transport, limits, .. } = links;
-    let secured = within(runtime, limits.connect_timeout, transport.establish(incoming)).await;
+    let secured = within(&links.runtime, links.limits.connect_timeout, links.transport.establish(incoming)).await;
     let connection = match secured.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into())) {
         Ok(connection) => connection,
-        Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {
-            handle_silent_close(&peer, ticket);
-            return None;
-        }
         Err(error) => {
-            links.node.stats.handshakes_failed.increment();
-            // Warn about rejected certificates: they suggest misconfiguration, not a stray connection.
-            match error.kind() {
-                io::ErrorKind::PermissionDenied => {
-                    links.report(SearchEvent::RejectedIncoming { from: source(&peer) }).await;
-                    links.log_rejected(peer, &error.to_string());
-                }
-                _ => tracing::debug!(%peer, error = error.to_string(), "an incoming stream could not be secured"),
-            }
+            links.report_unsecured(peer, ticket, error).await;
             return None;
         }
     };
     let (mut stream, peer) = (connection.stream, connection.peer);
-    let is_member = AtomicBool::new(false);
-    let on_proof = || {
-        if !is_member.swap(true, Ordering::Relaxed) {
-            ticket.refund();
-        }
-    };
-    let outcome = {
-        let mut proof = pin!(handshake::respond(
-            runtime,
-            &links.credentials,
-            &links.node,
-            &mut stream,
-            connection.channel,
-            on_proof
-        ));
-        match within(runtime, limits.hello_timeout, proof.as_mut()).await {
-            // A member confirms its link from behind its driver's backlog, where a new dial would wait just as long.
-            None if is_member.load(Ordering::Relaxed) => within(runtime, limits.write_timeout, proof).await,
-            None => within(runtime, links.handshake_extension(), proof).await,
-            outcome => outcome,
-        }
-    };
-    match outcome {
+    match links.answer_handshake(&mut stream, connection.channel, ticket).await {
         Some(Ok(proved)) => return Some((stream, proved)),
-        Some(Err(Refusal::NotKept)) => tracing::debug!(%peer, "a member keeps another link"),
-        Some(Err(Refusal::Silent)) => handle_silent_close(&peer, ticket),
-        Some(Err(Refusal::Open(OpenError::Handshake(HandshakeError::Myself)))) => {}
-        Some(Err(Refusal::Open(OpenError::Handshake(HandshakeError::NameTaken { holder, addr, by })))) => {
-            links.report(SearchEvent::NameTaken { holder, addr, by }).await;
-        }
-        Some(Err(
-            why @ (Refusal::Open(OpenError::SecondProcess { .. })
-            | Refusal::Open(OpenError::Handshake(HandshakeError::SameName { .. }))),
-        )) => {
+        Some(Err(refusal)) => links.report_refusal(peer, ticket, refusal).await,
+        None => {
             links.node.stats.handshakes_failed.increment();
-            links.log_rejected(peer, &why.to_string());
-        }
-        failed => {
-            links.node.stats.handshakes_failed.increment();
-            match failed {
-                Some(Err(Refusal::Open(OpenError::Handshake(why @ HandshakeError::Version { .. })))) => {
-                    links.report(SearchEvent::RejectedIncoming { from: source(&peer) }).await;
-                    links.log_incompatible(&source(&peer), &why);
-                }
-                // The two nodes' settings differ. Warn here, because the peer does not receive the reason for the
-                // rejection: its log only refers the operator to this node's log.
-                Some(Err(Refusal::Open(OpenError::Handshake(why)))) if why.is_setting() => {
-                    links.report(SearchEvent::RejectedIncoming { from: source(&peer) }).await;
-                    links.log_rejected(peer, &why.to_string())
-                }
-                Some(Err(why)) => {
-                    tracing::debug!(%peer, why = why.to_string(), "an unauthenticated connection was rejected")
-                }
-                _ => tracing::debug!(%peer, "a connection took too long to authenticate"),
-            }
+            tracing::debug!(%peer, "a connection took too long to authenticate");
         }
     }
     None
+}
+
+impl<R: Runtime, T: Transport> Links<R, T> {
+    /// Runs the accepting side of a handshake. `None` if the handshake has timed out.
+    async fn answer_handshake(
+        &self,
+        stream: &mut T::Stream,
+        channel: Channel,
+        ticket: &Ticket,
+    ) -> Option<Result<Proved, Refusal>> {
+        let Self { runtime, limits, credentials, node, .. } = self;
+        let is_member = AtomicBool::new(false);
+        let on_proof = || {
+            if !is_member.swap(true, Ordering::Relaxed) {
+                ticket.refund();
+            }
+        };
+        let mut proof = pin!(handshake::respond(runtime, credentials, node, stream, channel, on_proof));
+        match within(runtime, limits.hello_timeout, proof.as_mut()).await {
+            // A member confirms its link from behind its driver's backlog, where a new dial would wait just as long.
+            None if is_member.load(Ordering::Relaxed) => within(runtime, limits.write_timeout, proof).await,
+            None => within(runtime, self.handshake_extension(), proof).await,
+            outcome => outcome,
+        }
+    }
+
+    async fn report_unsecured(&self, peer: Peer, ticket: &Ticket, error: io::Error) {
+        if error.kind() == io::ErrorKind::ConnectionAborted {
+            return handle_silent_close(&peer, ticket);
+        }
+        self.node.stats.handshakes_failed.increment();
+        // A rejected certificate suggests a wrong configuration, and not a stray connection.
+        if error.kind() == io::ErrorKind::PermissionDenied {
+            self.report(SearchEvent::RejectedIncoming { from: source(&peer) }).await;
+            self.log_rejected(peer, &error.to_string());
+        } else {
+            tracing::debug!(%peer, error = error.to_string(), "an incoming stream could not be secured");
+        }
+    }
+
+    /// Reports a handshake that has made no link. Only some such handshakes are failures.
+    async fn report_refusal(&self, peer: Peer, ticket: &Ticket, refusal: Refusal) {
+        match refusal {
+            Refusal::NotKept => tracing::debug!(%peer, "a member keeps another link"),
+            Refusal::Silent => handle_silent_close(&peer, ticket),
+            Refusal::Open(OpenError::Handshake(HandshakeError::Myself)) => {}
+            Refusal::Open(OpenError::Handshake(HandshakeError::NameTaken { holder, addr, by })) => {
+                self.report(SearchEvent::NameTaken { holder, addr, by }).await;
+            }
+            failure => self.report_failed_handshake(peer, failure).await,
+        }
+    }
+
+    /// Warns of a failure that an operator must mend. Any stranger can cause the other failures.
+    async fn report_failed_handshake(&self, peer: Peer, failure: Refusal) {
+        self.node.stats.handshakes_failed.increment();
+        match failure {
+            Refusal::Open(OpenError::SecondProcess { .. } | OpenError::Handshake(HandshakeError::SameName { .. })) => {
+                self.log_rejected(peer, &failure.to_string());
+            }
+            Refusal::Open(OpenError::Handshake(why @ HandshakeError::Version { .. })) => {
+                self.report(SearchEvent::RejectedIncoming { from: source(&peer) }).await;
+                self.log_incompatible(&source(&peer), &why);
+            }
+            // The peer does not receive the reason: its log only refers the operator to this node's log.
+            Refusal::Open(OpenError::Handshake(why)) if why.is_setting() => {
+                self.report(SearchEvent::RejectedIncoming { from: source(&peer) }).await;
+                self.log_rejected(peer, &why.to_string());
+            }
+            _ => tracing::debug!(%peer, why = failure.to_string(), "an unauthenticated connection was rejected"),
+        }
+    }
 }
