@@ -208,7 +208,7 @@ impl Pair {
             }
         }
         let states = self.hosts.iter().flat_map(|host| &host.states);
-        states.for_each(|state| assert_eq!(state, "state", "the state equals the snapshot (S16)"));
+        states.for_each(|state| assert_eq!(state, "state", "the state equals the snapshot (HANDOVER)"));
         if self.whole {
             let copies = self.hosts.iter().map(|host| host.copies(&self.child));
             let (serving, frozen) = copies.fold((0, 0), |all, here| (all.0 + here.0, all.1 + here.1));

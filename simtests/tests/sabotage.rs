@@ -17,7 +17,7 @@ const OF_RELEASE: [&str; 5] = ["CUT", "FRESH", "KEPT", "READY", "STOPPED"];
 
 /// The oracles that report no defect, because an earlier check ends each such run. Hand-made traces show that they
 /// fire.
-const PRECEDED: [&str; 5] = ["L9", "MIR", "S6", "STATE", "SURVIVES"];
+const PRECEDED: [&str; 5] = ["USABLE", "MIR", "LOCKED", "STATE", "SURVIVES"];
 
 /// The checks of features that are younger than the last defect. Hand-made histories in `checks/` show that they fire.
 const WITHOUT_DEFECT: [&str; 1] = ["MONITORS"];
@@ -76,9 +76,9 @@ macro_rules! defects {
 
 defects! {
     forgetting_a_removal_in_a_merge_is_caught: ForgetRemoval, "merging with a peer forgets that a start was removed", "small", Each(&["UNDONE"]);
-    a_ring_in_join_order_is_caught: RingInJoinOrder, "owners depend on the order in which members were met", "", Each(&["S20", "L1"]);
+    a_ring_in_join_order_is_caught: RingInJoinOrder, "owners depend on the order in which members were met", "", Each(&["OWNERS", "CONVERGED"]);
     a_row_of_an_old_boot_is_caught: AcceptOldBoot, "batches of an earlier incarnation are applied", "",
-        AnyOf(&["S9", "S10", "S11", "REST"]);
+        AnyOf(&["NEWEST", "OWNROWS", "INVIEW", "REST"]);
     retracting_instead_of_filtering_is_caught: RetractInsteadOfFilter, "rows of a member that is taken to be down are removed for good", "long-chain",
         Each(&["AGREE"]);
     early_compaction_is_caught: CompactEarly, "an incarnation's context is compacted although others saw more", "small",
@@ -86,51 +86,51 @@ defects! {
     a_snapshot_before_the_freeze_is_caught: SnapshotBeforeFreeze, "a copy goes on handling messages after its state was taken",
         "hot-handover planned", AnyOf(&["SINGLE", "COMMIT"]);
     ending_on_unknown_outcome_is_caught: EndOnUnknownOutcome, "the old copy is ended whatever became of the new one",
-        "hot-handover small", Each(&["S17"]);
+        "hot-handover small", Each(&["FROZEN"]);
     reused_standby_is_caught: ReuseStandby, "a copy that stood by is given the state of the next move",
         "hot-handover small", AnyOf(&["TRUTH", "STATE"]);
-    forgotten_state_is_caught: ForgetState, "a copy that has ended takes its state with it", "cold-handover small", Each(&["S16"]);
+    forgotten_state_is_caught: ForgetState, "a copy that has ended takes its state with it", "cold-handover small", Each(&["HANDOVER"]);
     flip_flopping_is_caught: FlipFlop, "a node starts again what it has just ended, and does not own", "autonomous",
-        AnyOf(&["TRUTH", "REST", "L2"]);
+        AnyOf(&["TRUTH", "REST", "PLACED"]);
     a_child_that_is_started_twice_is_caught: StartTwice, "a child is started twice on its node", "planned", Each(&["LOCAL", "PID"]);
     a_start_beside_other_copies_is_caught: IgnoreClaims, "an owner starts its copy whatever copies others have", "planned", Each(&["COLD"]);
-    a_copy_that_never_yields_is_caught: NeverYield, "a copy that belongs elsewhere is never ended", "", Each(&["REST", "L2"]);
-    restarted_temporary_child_is_caught: RestartTemporary, "a temporary child is restarted", "", Each(&["S25"]);
+    a_copy_that_never_yields_is_caught: NeverYield, "a copy that belongs elsewhere is never ended", "", Each(&["REST", "PLACED"]);
+    restarted_temporary_child_is_caught: RestartTemporary, "a temporary child is restarted", "", Each(&["SUPERVISED"]);
     half_a_quorum_is_caught: HalfAQuorum, "half of a quorum is enough", "static-quorum", Each(&["LEASE"]);
-    a_hub_that_stays_locked_is_caught: NeverUnlock, "a hub that has its quorum back stays locked", "majority-quorum", Each(&["L6"]);
+    a_hub_that_stays_locked_is_caught: NeverUnlock, "a hub that has its quorum back stays locked", "majority-quorum", Each(&["FINISHED"]);
     repeated_tokens_are_caught: RepeatTokens, "each copy is given the token of the one before", "majority-quorum planned", Each(&["TOKENS", "PID"]);
     an_early_promotion_is_caught: PromoteEarly, "a copy is promoted while another one is active", "active-passive majority-quorum small", Each(&["SINGLE"]);
     a_promotion_that_never_comes_is_caught: NeverPromote, "no copy is ever promoted", "active-passive planned", AnyOf(&["SINGLE", "REST"]);
-    a_mapping_that_is_ignored_is_caught: IgnoreMapping, "a child whose nodes were named goes where the ring says", "guided", Each(&["S19"]);
+    a_mapping_that_is_ignored_is_caught: IgnoreMapping, "a child whose nodes were named goes where the ring says", "guided", Each(&["GUIDED"]);
     unpublished_end_is_caught: SilentEnd, "the end of a copy is not published", "planned", Each(&["AGREE"]);
-    rows_of_lost_members_are_caught: ShowGone, "rows of members that are gone are shown", "", Each(&["S11"]);
-    older_rows_that_win_are_caught: OlderRowsWin, "what opens a stream replaces what is newer", "gossip", Each(&["S24"]);
-    republished_foreign_rows_are_caught: Parrot, "a node publishes rows of others as its own", "", Each(&["S10"]);
+    rows_of_lost_members_are_caught: ShowGone, "rows of members that are gone are shown", "", Each(&["INVIEW"]);
+    older_rows_that_win_are_caught: OlderRowsWin, "what opens a stream replaces what is newer", "gossip", Each(&["HOOKONCE"]);
+    republished_foreign_rows_are_caught: Parrot, "a node publishes rows of others as its own", "", Each(&["OWNROWS"]);
     stopping_unseen_starts_is_caught: StopUnseen, "a stop removes starts that it cannot have seen", "planned", Each(&["LISTED"]);
-    a_second_answer_is_caught: AnswerTwice, "a request is answered twice", "", Each(&["S21"]);
-    an_early_answer_is_caught: AnswerEarly, "a start is answered before the child is up", "planned", Each(&["STARTED", "S22"]);
-    a_hook_that_comes_late_is_caught: HookLate, "the hook before a start fires after it", "", Each(&["S23"]);
-    a_hook_that_comes_twice_is_caught: HookTwice, "the hook for a started child fires twice", "", Each(&["S24"]);
+    a_second_answer_is_caught: AnswerTwice, "a request is answered twice", "", Each(&["ANSWERED"]);
+    an_early_answer_is_caught: AnswerEarly, "a start is answered before the child is up", "planned", Each(&["STARTED", "HONEST"]);
+    a_hook_that_comes_late_is_caught: HookLate, "the hook before a start fires after it", "", Each(&["HOOKORDER"]);
+    a_hook_that_comes_twice_is_caught: HookTwice, "the hook for a started child fires twice", "", Each(&["HOOKONCE"]);
     ignored_stop_is_caught: NeverStop, "a child that was stopped goes on where it runs", "planned", Each(&["TRUTH"]);
     double_delivery_is_caught: DeliverTwice, "a message is handed to its child twice", "planned", Each(&["CALLS"]);
-    chatter_is_caught: Chatter, "a node sends its whole state on each tick", "", Each(&["L8"]);
-    a_step_without_bound_is_caught: Shout, "a tick sends one change thousands of times", "", Each(&["S26"]);
-    work_without_end_is_caught: NeverRest, "there is always something left to do", "", Each(&["S27"]);
-    full_registry_scan_is_caught: LookAround, "a tick scans the whole registry for each member", "gossip", Each(&["S27"]);
-    reapplied_batch_is_caught: ApplyAgain, "a duplicate batch is applied again", "small", Each(&["S9"]);
+    chatter_is_caught: Chatter, "a node sends its whole state on each tick", "", Each(&["QUIET"]);
+    a_step_without_bound_is_caught: Shout, "a tick sends one change thousands of times", "", Each(&["BOUNDED"]);
+    work_without_end_is_caught: NeverRest, "there is always something left to do", "", Each(&["ROBUST"]);
+    full_registry_scan_is_caught: LookAround, "a tick scans the whole registry for each member", "gossip", Each(&["ROBUST"]);
+    reapplied_batch_is_caught: ApplyAgain, "a duplicate batch is applied again", "small", Each(&["NEWEST"]);
     grants_that_are_forgotten_are_caught: ForgetGrants, "leases granted to lost members are forgotten at once", "static-quorum",
         Each(&["FENCE"]);
     ignored_lease_expiry_is_caught: NeverLock, "children keep running after the lease has expired", "static-quorum small",
-        AnyOf(&["COLD", "SINGLE", "LEASE", "S6"]);
+        AnyOf(&["COLD", "SINGLE", "LEASE", "LOCKED"]);
     leftover_standby_is_caught: KeepStandby, "a copy that stands by goes on doing so although its move was given up",
         "hot-handover small", Each(&["TRUTH"]);
     serving_stale_reads_is_caught: ServeUnread,
         "a copy that stood by serves with what it had read while its predecessor went on", "hot-handover", Each(&["READ"]);
     copy_left_frozen_is_caught: StayFrozen, "a copy stays frozen after its move has failed", "hot-handover small", Each(&["TRUTH"]);
     restlessness_is_caught: Unrest, "a node ends and starts a child now and then although nothing has changed", "", Each(&["REST"]);
-    unbounded_memory_is_caught: Hoard, "a node keeps everything it ever received", "", Each(&["L10"]);
+    unbounded_memory_is_caught: Hoard, "a node keeps everything it ever received", "", Each(&["MEMORY"]);
     nondeterminism_is_caught: OutsideState, "when a node compares depends on what others of its process have done", "",
-        Each(&["S28"]);
+        Each(&["REPLAY"]);
     a_member_with_other_settings_is_caught: LetIn, "a member with other settings counts in a complete view", "", Each(&["CFG"]);
     missing_state_retransmission_is_caught: SayOnce, "lost chunks of a state are not sent again", "cold-handover crashes", Each(&["MOVED"]);
     stuck_call_is_caught: KeepWaiting, "a call that waits for its child is not tried again when the child is there", "planned",
@@ -140,7 +140,7 @@ defects! {
     ending_the_last_copy_is_caught: EndUntaken, "a copy is ended although no node can take it", "", Each(&["LAST"]);
     a_change_that_is_not_acknowledged_is_caught: AnswerLate, "one change in eight is not acknowledged the first time", "", Each(&["TWICE"]);
     answer_before_replication_is_caught: AnswerAlone, "a start is answered before another member knows of it", "", Each(&["RECORDED"]);
-    a_node_that_is_not_emptied_is_caught: KeepDrained, "a node that drains keeps its children", "", Each(&["L2"]);
+    a_node_that_is_not_emptied_is_caught: KeepDrained, "a node that drains keeps its children", "", Each(&["PLACED"]);
     ignored_cordon_is_caught: IgnoreCordon, "a cordoned node starts new children", "", Each(&["PROMPT"]);
     shortened_lease_is_caught: ShortLease, "the fence omits a fifth of the lease", "majority-quorum",
         Each(&["FENCE"]);
@@ -154,9 +154,9 @@ defects! {
     unreplaced_leader_is_caught: MissLeader, "where the load balancer's leader is gone there is none until the next change",
         "load-balancer", Each(&["REST"]);
     a_stop_that_stays_open_is_caught: KeepStopsOpen, "a stop is not answered when its copy has ended", "", Each(&["PROMPT"]);
-    ignored_tokens_are_caught: IgnoreTokens, "a node ignores the tokens that others issue", "", Each(&["S5"]);
+    ignored_tokens_are_caught: IgnoreTokens, "a node ignores the tokens that others issue", "", Each(&["OUTRANK"]);
     truncated_mapping_is_caught: OneOfMapping, "of the nodes that were named for a child only the first counts",
-        "guided active-active", Each(&["S19"]);
+        "guided active-active", Each(&["GUIDED"]);
     inconsistent_save_is_caught: ClaimLater, "a save's last part claims starts seen since its first part", "gossip",
         Each(&["LISTED"]);
     counting_aborted_comparisons_is_caught: CountBrokenOff, "a member that is lost in the middle of a comparison counts as compared", "gossip",
@@ -190,10 +190,10 @@ fn table() -> String {
         "# Oracles and defects\n\nEach line is a defect that is built into the core on purpose (`--features sabotage`, in no release), and the\n\
          invariants by which the simulator finds it. `cargo test -p process-hub-simtests --features sabotage --test sabotage`\n\
          shows each, and holds this page to its table; `process-hub-sim sweep --seeds 0..100 --sabotage NAME`, built with that\n\
-         feature, does it by hand. Beside that each oracle fires on a trace that was made by hand (`checks/tests`, `simtests/src/proofs`, `simtests/src/oracles/tests`; S28, which compares\n\
+         feature, does it by hand. Beside that each oracle fires on a trace that was made by hand (`checks/tests`, `simtests/src/proofs`, `simtests/src/oracles/tests`; REPLAY, which compares\n\
          two runs, in `simtests/src/run/sweep.rs`). What they ask is in [the README](README.md#what-is-checked).\n\n\
          CUT, FRESH, KEPT, READY and STOPPED have no line here. Each has found a real defect, which `simtests/tests/regressions` keeps.\n\
-         L9, MIR, S6, STATE and SURVIVES have none, because earlier checks find their defects. Nor have most checks of proof steps.\n\n\
+         USABLE, MIR, LOCKED, STATE and SURVIVES have none, because earlier checks find their defects. Nor have most checks of proof steps.\n\n\
          | defect | what is wrong | strategy | found by |\n|---|---|---|---|\n",
     );
     for (defect, words, strategy, by) in DEFECTS.iter() {

@@ -1,5 +1,5 @@
-//! Counts the registry records and instances that a step visits. Simulations check the count against a bound (check S27
-//! in `simtests/README.md`). Without the `buggify` feature the counter is compiled out.
+//! Counts the registry records and instances that a step visits. Simulations check the count against a bound (check
+//! ROBUST in `simtests/README.md`). Without the `buggify` feature the counter is compiled out.
 
 #[cfg(feature = "buggify")]
 use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};

@@ -467,8 +467,8 @@ fn double_loss_locks_without_starting_children() {
     assert_eq!(started, []);
 }
 
-/// Invariant S19 in `simtests/README.md`: a child's mapping to nodes must arrive no later than its start. Otherwise, if
-/// the sender crashed between the two, the child would run nowhere.
+/// Invariant GUIDED in `simtests/README.md`: a child's mapping to nodes must arrive no later than its start. Otherwise,
+/// if the sender crashed between the two, the child would run nowhere.
 #[test]
 fn a_mapping_arrives_no_later_than_its_start() {
     // Each argument size puts the batch boundaries in different places.

@@ -200,8 +200,8 @@ fn finished_job_spares_a_later_start() {
     }
 }
 
-/// Invariant S8 in `simtests/README.md`: a node may learn of a running copy before it receives the start that declared
-/// the child. It must not then broadcast that start as stopped.
+/// Invariant LISTED in `simtests/README.md`: a node may learn of a running copy before it receives the start that
+/// declared the child. It must not then broadcast that start as stopped.
 #[test]
 fn unseen_start_is_not_considered_stopped() {
     let mut world = World::new(&["n1", "n2", "n3"]);

@@ -62,8 +62,8 @@ fn stop(world: &mut World, ids: Vec<ChildId>, wait: bool, timeout: u64) -> Reque
     world.request("n1", Request::Stop { hub: hub_id(), ids, options })
 }
 
-/// Invariant S7 in `simtests/README.md`: a stop is reported as done only once its children are no longer declared. If
-/// the node cannot begin the stop before the timeout, it fails with `Overloaded` and changes nothing.
+/// Invariant STOPPED in `simtests/README.md`: a stop is reported as done only once its children are no longer declared.
+/// If the node cannot begin the stop before the timeout, it fails with `Overloaded` and changes nothing.
 #[test]
 fn delayed_stop_reports_its_true_outcome() {
     let mut world = World::new(&["n1", "n2"]);

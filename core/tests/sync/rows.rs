@@ -110,7 +110,7 @@ fn new_token_in_listing_is_reported() {
     assert_eq!(changes(3, 2), 1, "registry mirrors must be notified");
 }
 
-/// Invariant S22 in `simtests/README.md`: a node restarts an instance before it receives the stop, and is then lost.
+/// Invariant HONEST in `simtests/README.md`: a node restarts an instance before it receives the stop, and is then lost.
 /// The end of the former instance must not confirm the stop.
 #[test]
 fn former_instances_end_confirms_no_stop() {

@@ -1,4 +1,4 @@
-//! Moves of children: invariants S17 and LAST of `simtests/README.md`.
+//! Moves of children: invariants FROZEN and LAST of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,7 +51,7 @@ impl Oracle for LastCopyStays {
     }
 }
 
-/// S17: a copy that was frozen (paused) for a move is ended only if another copy has begun to serve since.
+/// FROZEN: a copy that was frozen (paused) for a move is ended only if another copy has begun to serve since.
 #[derive(Debug, Default)]
 pub(super) struct FrozenNeedsSuccessor {
     frozen: BTreeMap<Key, u64>,
@@ -61,7 +61,7 @@ pub(super) struct FrozenNeedsSuccessor {
 
 impl Oracle for FrozenNeedsSuccessor {
     fn id(&self) -> &'static str {
-        "S17"
+        "FROZEN"
     }
 
     fn wants(&self) -> u32 {

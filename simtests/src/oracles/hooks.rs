@@ -1,4 +1,4 @@
-//! Hook events: invariants S23 and S24 of `simtests/README.md`.
+//! Hook events: invariants HOOKORDER and HOOKONCE of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,9 +28,9 @@ struct HookLog {
     stages: BTreeMap<(NodeId, bool), [u32; 4]>,
 }
 
-/// S23: hooks fire in order. For a start: pre_children_start, child_data_alter, post_children_start, child_registered.
-/// For a view change: pre_node, pre_redistribution, post_redistribution, post_node. Once the node is idle, every
-/// sequence that began has finished.
+/// HOOKORDER: hooks fire in order. For a start: pre_children_start, child_data_alter, post_children_start,
+/// child_registered. For a view change: pre_node, pre_redistribution, post_redistribution, post_node. Once the node is
+/// idle, every sequence that began has finished.
 #[derive(Debug, Default)]
 pub(super) struct HookOrder {
     logs: BTreeMap<HostId, HookLog>,
@@ -125,7 +125,7 @@ impl HookLog {
 
 impl Oracle for HookOrder {
     fn id(&self) -> &'static str {
-        "S23"
+        "HOOKORDER"
     }
 
     fn wants(&self) -> u32 {
@@ -169,7 +169,7 @@ struct HookState {
     has_registered: bool,
 }
 
-/// S24: each node emits every hook event once, and reports a handed-over state as delivered only after a copy has
+/// HOOKONCE: each node emits every hook event once, and reports a handed-over state as delivered only after a copy has
 /// adopted it. At the end, the events add up to the contents of the registry.
 #[derive(Debug, Default)]
 pub(super) struct HooksFireOnce {
@@ -233,7 +233,7 @@ impl HooksFireOnce {
 
 impl Oracle for HooksFireOnce {
     fn id(&self) -> &'static str {
-        "S24"
+        "HOOKONCE"
     }
 
     fn wants(&self) -> u32 {

@@ -1,4 +1,4 @@
-//! Checks that apply once the faults have ended: invariants L6, L8, L9 and L10 of `simtests/README.md`.
+//! Checks that apply once the faults have ended: invariants FINISHED, QUIET, USABLE and MEMORY of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,13 +9,13 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
 use crate::base::HostId;
 
-/// L6: after the faults, no move or request is left unfinished, and each hub's list of its instances is true.
+/// FINISHED: after the faults, no move or request is left unfinished, and each hub's list of its instances is true.
 #[derive(Debug)]
 pub(super) struct NothingOpen;
 
 impl Oracle for NothingOpen {
     fn id(&self) -> &'static str {
-        "L6"
+        "FINISHED"
     }
 
     fn wants(&self) -> u32 {
@@ -49,7 +49,7 @@ impl Oracle for NothingOpen {
     }
 }
 
-/// L8: after convergence, nodes send only failure-detection probes, keep-alives, lease renewals and the periodic
+/// QUIET: after convergence, nodes send only failure-detection probes, keep-alives, lease renewals and the periodic
 /// comparisons of their registries.
 #[derive(Debug, Default)]
 pub(super) struct QuietWhenConverged {
@@ -60,7 +60,7 @@ pub(super) struct QuietWhenConverged {
 
 impl Oracle for QuietWhenConverged {
     fn id(&self) -> &'static str {
-        "L8"
+        "QUIET"
     }
 
     fn wants(&self) -> u32 {
@@ -109,13 +109,13 @@ impl Oracle for QuietWhenConverged {
     }
 }
 
-/// L9: after any faults, a new node can join and a child can be started.
+/// USABLE: after any faults, a new node can join and a child can be started.
 #[derive(Debug)]
 pub(super) struct NewNodeJoins;
 
 impl Oracle for NewNodeJoins {
     fn id(&self) -> &'static str {
-        "L9"
+        "USABLE"
     }
 
     fn wants(&self) -> u32 {
@@ -153,7 +153,7 @@ impl Oracle for PromptReplies {
     }
 }
 
-/// L10: a node's memory grows with nodes and live children, not with history.
+/// MEMORY: a node's memory grows with nodes and live children, not with history.
 #[derive(Debug)]
 pub(super) struct BoundedMemory;
 
@@ -169,7 +169,7 @@ const MAX_TOMBSTONES: usize = 4_096;
 
 impl Oracle for BoundedMemory {
     fn id(&self) -> &'static str {
-        "L10"
+        "MEMORY"
     }
 
     fn wants(&self) -> u32 {

@@ -1,6 +1,7 @@
 //! The oracles. Each checks one invariant, using the simulator's events and the ground truth (the cluster's real
-//! state). The invariants have ids such as S1, L2 or DROP, which `simtests/README.md` lists.
+//! state). The invariants have names such as LOCKED or PLACED, which `simtests/README.md` lists.
 
+pub(crate) mod aliases;
 pub(crate) mod bounds;
 pub(crate) mod census;
 mod database;
@@ -64,9 +65,9 @@ struct OracleEntry {
 }
 
 /// The invariants that honest members keep even if a malicious member sends arbitrary messages.
-pub(crate) const DESPITE_INSIDER: [&str; 4] = ["LOCAL", "S10", "S26", "S27"];
+pub(crate) const DESPITE_INSIDER: [&str; 4] = ["LOCAL", "OWNROWS", "BOUNDED", "ROBUST"];
 /// Further invariants that hold if the malicious member does not impersonate others.
-pub(crate) const WITHOUT_IMPERSONATION: [&str; 4] = ["S9", "S11", "L1", "L6"];
+pub(crate) const WITHOUT_IMPERSONATION: [&str; 4] = ["NEWEST", "INVIEW", "CONVERGED", "FINISHED"];
 
 /// One of each oracle.
 fn all() -> Vec<Box<dyn Oracle>> {

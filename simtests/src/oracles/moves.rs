@@ -1,4 +1,4 @@
-//! Placement of children: invariants S19 and S20 of `simtests/README.md`.
+//! Placement of children: invariants GUIDED and OWNERS of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use super::ledger::version;
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
 
-/// S20: under consistent hashing, built-in or custom, a child's owners depend only on its id and the set of members.
+/// OWNERS: under consistent hashing, built-in or custom, a child's owners depend only on its id and the set of members.
 /// Children that an operator has pinned to a node are exempt. The shards of a durable kind must instead be spread
 /// evenly.
 #[derive(Debug, Default)]
@@ -81,8 +81,8 @@ impl DeterministicOwners {
     }
 }
 
-/// S19: under `Guided` distribution, a child runs only on the nodes that its caller or an operator chose for it. After
-/// convergence it runs on each of those nodes that is available.
+/// GUIDED: under `Guided` distribution, a child runs only on the nodes that its caller or an operator chose for it.
+/// After convergence it runs on each of those nodes that is available.
 #[derive(Debug, Default)]
 pub(super) struct Guided {
     /// The nodes that the caller chose for each start, keyed by the start's version.
@@ -121,7 +121,7 @@ impl Guided {
 
 impl Oracle for Guided {
     fn id(&self) -> &'static str {
-        "S19"
+        "GUIDED"
     }
 
     fn wants(&self) -> u32 {
@@ -157,7 +157,7 @@ impl Oracle for Guided {
 
 impl Oracle for DeterministicOwners {
     fn id(&self) -> &'static str {
-        "S20"
+        "OWNERS"
     }
 
     fn wants(&self) -> u32 {

@@ -1,4 +1,4 @@
-//! The state after convergence: invariants L1 and L2 of `simtests/README.md`.
+//! The state after convergence: invariants CONVERGED and PLACED of `simtests/README.md`.
 
 use std::collections::BTreeSet;
 
@@ -15,13 +15,13 @@ fn reference(truth: &Truth) -> Option<(&HostId, &Census)> {
     truth.census.first_key_value()
 }
 
-/// L1: the surviving hosts have one view, and agree on owners, dormant starts and the operators' orders.
+/// CONVERGED: the surviving hosts have one view, and agree on owners, dormant starts and the operators' orders.
 #[derive(Debug)]
 pub(super) struct Agreement;
 
 impl Oracle for Agreement {
     fn id(&self) -> &'static str {
-        "L1"
+        "CONVERGED"
     }
 
     fn wants(&self) -> u32 {
@@ -64,13 +64,13 @@ impl Oracle for Agreement {
     }
 }
 
-/// L2: every declared child has one copy on each node that it is assigned to and none elsewhere.
+/// PLACED: every declared child has one copy on each node that it is assigned to and none elsewhere.
 #[derive(Debug)]
 pub(super) struct Placed;
 
 impl Oracle for Placed {
     fn id(&self) -> &'static str {
-        "L2"
+        "PLACED"
     }
 
     fn wants(&self) -> u32 {

@@ -1,4 +1,4 @@
-//! Quorums and fencing tokens: invariants S5 and S6 of `simtests/README.md`.
+//! Quorums and fencing tokens: invariants OUTRANK and LOCKED of `simtests/README.md`.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
 use crate::base::HostId;
 
-/// S5: under every strategy, a copy that is started, promoted or ordered to serve has a higher token than any that its
-/// node knows.
+/// OUTRANK: under every strategy, a copy that is started, promoted or ordered to serve has a higher token than any that
+/// its node knows.
 #[derive(Debug, Default)]
 pub(super) struct TokenOrder {
     /// For each host and child, the highest token that the host's registry has listed for a copy on another node.
@@ -27,7 +27,7 @@ fn is_later(token: &Token, before: &Token) -> bool {
 
 impl Oracle for TokenOrder {
     fn id(&self) -> &'static str {
-        "S5"
+        "OUTRANK"
     }
 
     fn wants(&self) -> u32 {
@@ -73,8 +73,8 @@ impl Oracle for TokenOrder {
     }
 }
 
-/// S6: a node that does not see a quorum of members starts nothing, even in the step in which it loses the quorum. A
-/// hub that is locked by an expired lease or a custom partition rule starts nothing and stops its children.
+/// LOCKED: a node that does not see a quorum of members starts nothing, even in the step in which it loses the quorum.
+/// A hub that is locked by an expired lease or a custom partition rule starts nothing and stops its children.
 #[derive(Debug, Default)]
 pub(super) struct NoStartWhenLocked {
     /// For each host whose hub is locked, when the lock began. A pause of the host's process restarts this time.
@@ -108,7 +108,7 @@ impl NoStartWhenLocked {
 
 impl Oracle for NoStartWhenLocked {
     fn id(&self) -> &'static str {
-        "S6"
+        "LOCKED"
     }
 
     fn wants(&self) -> u32 {

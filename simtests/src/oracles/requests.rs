@@ -1,4 +1,4 @@
-//! Replies to requests: invariants S21 and S22 of `simtests/README.md`.
+//! Replies to requests: invariants ANSWERED and HONEST of `simtests/README.md`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use super::stops::ConfirmedStops;
 use super::truth::Truth;
 use crate::base::HostId;
 
-/// S21: each request is answered exactly once, by its deadline.
+/// ANSWERED: each request is answered exactly once, by its deadline.
 #[derive(Debug, Default)]
 pub(super) struct AnsweredOnce {
     open: BTreeMap<(HostId, RequestId), Deadline>,
@@ -80,7 +80,7 @@ impl AnsweredOnce {
 
 impl Oracle for AnsweredOnce {
     fn id(&self) -> &'static str {
-        "S21"
+        "ANSWERED"
     }
 
     fn wants(&self) -> u32 {
@@ -142,7 +142,7 @@ impl Oracle for AnsweredOnce {
     }
 }
 
-/// S22: replies are truthful. The instances in the reply to a start did run, and a confirmed stop has ended the
+/// HONEST: replies are truthful. The instances in the reply to a start did run, and a confirmed stop has ended the
 /// instance.
 #[derive(Debug, Default)]
 pub(super) struct TruthfulReplies {
@@ -200,7 +200,7 @@ impl TruthfulReplies {
 
 impl Oracle for TruthfulReplies {
     fn id(&self) -> &'static str {
-        "S22"
+        "HONEST"
     }
 
     fn wants(&self) -> u32 {

@@ -1,4 +1,4 @@
-//! Checks the restarts of instances that exit by themselves: invariant S25 of `simtests/README.md`.
+//! Checks the restarts of instances that exit by themselves: invariant SUPERVISED of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,8 +12,8 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
 use crate::base::HostId;
 
-/// S25: nodes honour each child's restart rule, the back-off between restarts, and the limit on restarts per time
-/// window.
+/// SUPERVISED: nodes honour each child's restart rule, the back-off between restarts, and the limit on restarts per
+/// time window.
 #[derive(Debug, Default)]
 pub(super) struct RestartRule {
     /// For each host, the starts that have ended there and must not restart.
@@ -85,7 +85,7 @@ impl RestartRule {
 
 impl Oracle for RestartRule {
     fn id(&self) -> &'static str {
-        "S25"
+        "SUPERVISED"
     }
 
     fn wants(&self) -> u32 {

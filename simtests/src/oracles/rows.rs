@@ -1,5 +1,5 @@
-//! Checks on the contents of registries and views (each node's list of members): invariants S9, S10, S11, MIR and CFG
-//! of `simtests/README.md`.
+//! Checks on the contents of registries and views (each node's list of members): invariants NEWEST, OWNROWS, INVIEW,
+//! MIR and CFG of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
 use crate::base::HostId;
 
-/// S9: while a node's view is unchanged, its registry never replaces a child's instance on a member with an older
+/// NEWEST: while a node's view is unchanged, its registry never replaces a child's instance on a member with an older
 /// instance. Until the node restarts, the cluster size that its hub assumes shrinks only on an operator's request, or
 /// after a node has left.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ pub(super) struct Monotonic {
 
 impl Oracle for Monotonic {
     fn id(&self) -> &'static str {
-        "S9"
+        "NEWEST"
     }
 
     fn wants(&self) -> u32 {
@@ -82,7 +82,7 @@ impl Oracle for Monotonic {
     }
 }
 
-/// S10: only a node itself reports that it runs a child, and only for instances that it really started.
+/// OWNROWS: only a node itself reports that it runs a child, and only for instances that it really started.
 #[derive(Debug, Default)]
 pub(super) struct OwnRows {
     relayed: BTreeMap<HostId, BTreeSet<Member>>,
@@ -111,7 +111,7 @@ impl OwnRows {
 
 impl Oracle for OwnRows {
     fn id(&self) -> &'static str {
-        "S10"
+        "OWNROWS"
     }
 
     fn wants(&self) -> u32 {
@@ -150,13 +150,13 @@ impl Oracle for OwnRows {
     }
 }
 
-/// S11: a lookup never answers with an instance on a member that is not in the local view.
+/// INVIEW: a lookup never answers with an instance on a member that is not in the local view.
 #[derive(Debug)]
 pub(super) struct NoPhantom;
 
 impl Oracle for NoPhantom {
     fn id(&self) -> &'static str {
-        "S11"
+        "INVIEW"
     }
 
     fn wants(&self) -> u32 {

@@ -1,4 +1,4 @@
-//! Checks that a handed-over state is not lost silently: invariant S16 of `simtests/README.md`.
+//! Checks that a handed-over state is not lost silently: invariant HANDOVER of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +36,7 @@ impl StateArrives {
 
 impl Oracle for StateArrives {
     fn id(&self) -> &'static str {
-        "S16"
+        "HANDOVER"
     }
 
     fn wants(&self) -> u32 {

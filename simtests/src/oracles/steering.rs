@@ -1,4 +1,4 @@
-//! Checks the final placement against cordons, drains, weights and labels: a part of invariant L2 of
+//! Checks the final placement against cordons, drains, weights and labels: a part of invariant PLACED of
 //! `simtests/README.md`.
 
 use process_hub_core::id::NodeId;

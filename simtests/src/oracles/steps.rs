@@ -1,4 +1,4 @@
-//! Limits on one step (S26, S27), the registry's counters (SELF), and needless retransmissions (TWICE).
+//! Limits on one step (BOUNDED, ROBUST), the registry's counters (SELF), and needless retransmissions (TWICE).
 //! `simtests/README.md` lists the invariants by these ids.
 
 use std::collections::BTreeMap;
@@ -12,8 +12,8 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
 use crate::base::HostId;
 
-/// S26: the effects of a step, the lists in a message, the open requests, and the queues for members and children are
-/// bounded.
+/// BOUNDED: the effects of a step, the lists in a message, the open requests, and the queues for members and children
+/// are bounded.
 #[derive(Debug)]
 pub(super) struct BoundedQueues;
 
@@ -30,7 +30,7 @@ fn longest(batch: &Batch) -> usize {
 
 impl Oracle for BoundedQueues {
     fn id(&self) -> &'static str {
-        "S26"
+        "BOUNDED"
     }
 
     fn wants(&self) -> u32 {
@@ -82,8 +82,8 @@ impl Oracle for BoundedQueues {
     }
 }
 
-/// S27: a node does not spin without time passing. The work of a step is proportional to its input and output, not to
-/// the total number of children. A panic is caught elsewhere and also counts as S27.
+/// ROBUST: a node does not spin without time passing. The work of a step is proportional to its input and output, not
+/// to the total number of children. A panic is caught elsewhere and also counts as ROBUST.
 #[derive(Debug)]
 pub(super) struct NoLoop;
 
@@ -97,7 +97,7 @@ const MAX_EXTRA_VISITS: usize = 300;
 
 impl Oracle for NoLoop {
     fn id(&self) -> &'static str {
-        "S27"
+        "ROBUST"
     }
 
     fn wants(&self) -> u32 {

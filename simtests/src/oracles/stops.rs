@@ -1,4 +1,4 @@
-//! Checks that a successful stop has really ended the child: a part of invariant S22 of `simtests/README.md`.
+//! Checks that a successful stop has really ended the child: a part of invariant HONEST of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

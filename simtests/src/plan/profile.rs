@@ -78,10 +78,12 @@ impl Profile {
     #[must_use]
     pub(crate) fn must_cover(self, oracle_or_fault: &str) -> bool {
         /// The oracles and faults that a cluster with the default strategies exercises.
-        const USUAL: &str = "CALLS LOCAL STARTED UNDONE LISTED AGREE TRUTH REST S9 S10 S11 S20 S21 S22 S23 S24 S25 S26 \
-            S27 S28 L1 L2 L6 L8 L9 L10 crash restart pause partition leave left roll_out aimed";
+        const USUAL: &str = "CALLS LOCAL STARTED UNDONE LISTED AGREE TRUTH REST NEWEST OWNROWS INVIEW OWNERS \
+            ANSWERED HONEST HOOKORDER HOOKONCE SUPERVISED BOUNDED ROBUST REPLAY CONVERGED PLACED FINISHED QUIET \
+            USABLE MEMORY crash restart pause partition leave left roll_out aimed";
         /// The checks that run only after convergence.
-        const AFTER_CONVERGENCE: &str = "AGREE TRUTH REST SURVIVES L1 L2 L6 L8 L9 L10 MIR PROMPT rests_steered";
+        const AFTER_CONVERGENCE: &str =
+            "AGREE TRUTH REST SURVIVES CONVERGED PLACED FINISHED QUIET USABLE MEMORY MIR PROMPT rests_steered";
         let is_in = |list: &str| list.split(' ').any(|name| name == oracle_or_fault);
         if EXPECTED_OF_INSIDERS.contains(&oracle_or_fault) {
             return self == Profile::Insider;
@@ -107,11 +109,12 @@ impl Profile {
                 let later = oracle_or_fault == "reset_size" || oracle_or_fault.starts_with("trial_");
                 !is_in(AFTER_CONVERGENCE) && !later
             }
-            // A calm run has no faults. So the oracle `S25` has no child restart to check, and the oracle `READY` has
-            // no rejected node to check. Monitors are drawn with the faults.
+            // A calm run has no faults. So the oracle `SUPERVISED` has no child restart to check, and the oracle
+            // `READY` has no rejected node to check. Monitors are drawn with the faults.
             Profile::Calm => {
                 let faults = [&EXPECTED[..], &EXPECTED_OF_STRATEGIES, &EXPECTED_IN_LONG_SWEEPS];
-                !faults.concat().contains(&oracle_or_fault) && !["S25", "READY", "MONITORS"].contains(&oracle_or_fault)
+                !faults.concat().contains(&oracle_or_fault)
+                    && !["SUPERVISED", "READY", "MONITORS"].contains(&oracle_or_fault)
             }
             // With a member that forges messages, only the oracles in these two lists apply.
             Profile::Insider => {
@@ -119,7 +122,7 @@ impl Profile {
             }
             // The steps of a small run are there for the oracles of quorums and handovers.
             Profile::Small | Profile::Chain | Profile::LongChain | Profile::Script => {
-                ["SINGLE", "TOKENS", "S6", "S16", "request_forget"].contains(&oracle_or_fault)
+                ["SINGLE", "TOKENS", "LOCKED", "HANDOVER", "request_forget"].contains(&oracle_or_fault)
             }
             Profile::Planned => ["left", "rolled_out"].contains(&oracle_or_fault),
             Profile::Crashes => ["STOPPED", "SINGLE", "crash"].contains(&oracle_or_fault),

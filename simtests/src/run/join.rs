@@ -1,4 +1,5 @@
-//! Checks that after any faults, a child can be started and a new node can join: invariant L9 of `simtests/README.md`.
+//! Checks that after any faults, a child can be started and a new node can join: invariant USABLE of
+//! `simtests/README.md`.
 
 use std::time::Duration;
 

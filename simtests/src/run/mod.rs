@@ -277,10 +277,10 @@ impl Run {
         }
     }
 
-    /// Executes the whole run. A node's panic counts as a violation of invariant `S27` (`simtests/README.md`).
+    /// Executes the whole run. A node's panic counts as a violation of invariant `ROBUST` (`simtests/README.md`).
     fn execute(&mut self) {
         if let Err(panic) = panics::catch_panic(|| self.run_stages()) {
-            self.world.observer.fail("S27", self.world.now, panic);
+            self.world.observer.fail("ROBUST", self.world.now, panic);
         }
     }
 
@@ -534,7 +534,7 @@ impl Run {
             self.world.run_until(self.world.now + 1_000);
         }
         if let Some(problem) = self.world.second_hub_problem(survivors) {
-            self.world.observer.fail("L1", self.world.now, format!("the second hub: {problem}"));
+            self.world.observer.fail("CONVERGED", self.world.now, format!("the second hub: {problem}"));
         }
         // Wait in a loop, because settled hubs can become busy again. A restarted node may have to wait before it
         // counts towards a quorum, and its admission then causes more work for the other nodes.

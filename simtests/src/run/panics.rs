@@ -53,7 +53,7 @@ mod tests {
     #[test]
     fn panics_are_distinguished_by_location() {
         remember_panics();
-        let found = |text| Violation { oracle: "S27", time: 0, host: None, child: None, text };
+        let found = |text| Violation { oracle: "ROBUST", time: 0, host: None, child: None, text };
         let [one, other] = [|| panic!("one"), || panic!("other")].map(|run: fn()| found(catch_panic(run).unwrap_err()));
         assert!(one.text.starts_with("panic at ") && one.text.ends_with(": one"), "{}", one.text);
         assert!(one.text.contains("panics.rs:") && is_same(&one, &one) && !is_same(&one, &other));

@@ -84,7 +84,7 @@ pub struct Summary {
 #[must_use]
 pub fn oracles() -> Vec<&'static str> {
     let mut oracles = Observer::ids();
-    oracles.push("S28");
+    oracles.push("REPLAY");
     oracles.extend(crate::proofs::STEPS);
     oracles.sort_unstable();
     oracles
@@ -128,13 +128,19 @@ pub(super) fn run_seed(options: &Options) -> Report {
     report
 }
 
-/// Checks that the same seed gives the same trace: invariant S28 of `simtests/README.md`.
+/// Checks that the same seed gives the same trace: invariant REPLAY of `simtests/README.md`.
 fn check_same_trace(report: &mut Report, again: &Report) {
-    *report.checked.entry("S28").or_default() += 1;
+    *report.checked.entry("REPLAY").or_default() += 1;
     if again.trace_hash != report.trace_hash {
         let text = format!("trace hash {} at first, then {}", report.trace_hash, again.trace_hash);
         let time = report.simulated;
-        report.violations.push(crate::oracles::seen::Violation { oracle: "S28", time, host: None, child: None, text });
+        report.violations.push(crate::oracles::seen::Violation {
+            oracle: "REPLAY",
+            time,
+            host: None,
+            child: None,
+            text,
+        });
     }
 }
 
@@ -210,13 +216,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn s28_catches_a_differing_second_trace() {
+    fn replay_catches_a_differing_second_trace() {
         // Use a hand-made report, because a real run would compile the whole simulator into the unit tests.
         let first = Report { trace_hash: "one".to_owned(), ..Report::default() };
         for (hash, found) in [(first.trace_hash.clone(), 0), ("another".to_owned(), 1)] {
             let mut report = first.clone();
             check_same_trace(&mut report, &Report { trace_hash: hash, ..first.clone() });
-            assert_eq!(report.violations.iter().filter(|violation| violation.oracle == "S28").count(), found);
+            assert_eq!(report.violations.iter().filter(|violation| violation.oracle == "REPLAY").count(), found);
         }
     }
 }

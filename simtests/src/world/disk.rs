@@ -106,7 +106,7 @@ impl World {
         let Some(hub) = self.hub(host) else { return false };
         if let Some(part) = hub.save_part(&mut unfinished.saving) {
             if !unfinished.parts.last().map_or(part.is_first(), |before| part.follows(before)) {
-                self.observer.fail("S27", self.now, "a saved part does not follow the one before it".to_owned());
+                self.observer.fail("ROBUST", self.now, "a saved part does not follow the one before it".to_owned());
             }
             unfinished.parts.push(part);
             self.hosts[host].pending_save = Some(unfinished);
@@ -216,7 +216,7 @@ impl World {
         if let Err(error) = SavedPart::decode(&bytes)
             && error.to_string().is_empty()
         {
-            self.observer.fail("S27", self.now, "an error without words".to_owned());
+            self.observer.fail("ROBUST", self.now, "an error without words".to_owned());
         }
         true
     }

@@ -162,12 +162,12 @@ impl World {
         match super::codec::round_trip(&message) {
             Ok(decoded) => {
                 if decoded != message {
-                    self.observer.fail("S27", self.now, "a message does not survive its encoding".to_owned());
+                    self.observer.fail("ROBUST", self.now, "a message does not survive its encoding".to_owned());
                 }
                 Some(decoded)
             }
             Err(error) => {
-                self.observer.fail("S27", self.now, format!("a message that was sent does not decode: {error}"));
+                self.observer.fail("ROBUST", self.now, format!("a message that was sent does not decode: {error}"));
                 None
             }
         }

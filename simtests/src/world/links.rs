@@ -127,7 +127,9 @@ impl World {
             }
         }) {
             Ok(_) => self.count("corruption_that_decodes"),
-            Err(error) if error.is_empty() => self.observer.fail("S27", self.now, "an error without words".to_owned()),
+            Err(error) if error.is_empty() => {
+                self.observer.fail("ROBUST", self.now, "an error without words".to_owned())
+            }
             Err(_) => {}
         }
         true

@@ -43,7 +43,7 @@ impl World {
         self.is_misdelivering = false;
         if self.is_up(host) && hubs(self) != before {
             let text = format!("n{} takes a message for somebody else for its own", host + 1);
-            self.observer.fail("S27", self.now, text);
+            self.observer.fail("ROBUST", self.now, text);
         }
     }
 }

@@ -55,7 +55,7 @@ impl World {
     pub(super) fn persist(&mut self, host: HostId, number: u64, state: &SavedState) {
         let mut bytes = Vec::new();
         if let Err(error) = state.encode(&mut bytes) {
-            return self.observer.fail("S27", self.now, format!("a durable state has no encoding: {error}"));
+            return self.observer.fail("ROBUST", self.now, format!("a durable state has no encoding: {error}"));
         }
         self.hosts[host].state.next = Some((number, bytes));
         if self.hosts[host].state.writing.is_none() {

@@ -3,7 +3,7 @@
 use process_hub_simtests::decisions::*;
 
 /// An operator moves a child, and minutes later a node joins, so the child needs a second copy. The finished move must
-/// not keep that copy from starting (invariant L9 in `simtests/README.md`).
+/// not keep that copy from starting (invariant USABLE in `simtests/README.md`).
 #[test]
 fn finished_move_does_not_block_a_joiner() {
     let mut script = Script::new(2089, 3);

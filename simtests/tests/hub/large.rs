@@ -78,7 +78,7 @@ fn f7_start_work_grows_linearly() {
     assert!(large.0 <= small.0 * 11 / 10 && large.1 <= small.1 * 11 / 10, "{small:?}, then {large:?}");
 }
 
-/// A step visits only the children that its input concerns, plus one slice of background work (S27 in
+/// A step visits only the children that its input concerns, plus one slice of background work (ROBUST in
 /// `simtests/README.md`). A slice is 16 children here, so the simulator would notice a step that visits all.
 #[test]
 #[ignore = "long"]

@@ -172,7 +172,7 @@ fn incarnation_with_older_clock_loses_nothing() {
     c.assert_converged();
 }
 
-/// Invariant L10 in `simtests/README.md`: after 10,000 children have been started and stopped (100,000 with
+/// Invariant MEMORY in `simtests/README.md`: after 10,000 children have been started and stopped (100,000 with
 /// `SIM_LONG=1`), each hub's state is at most 1.2 times as large as before.
 #[test]
 #[ignore = "long"]

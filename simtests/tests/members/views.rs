@@ -30,7 +30,8 @@ fn reset_applies_after_its_epoch_arrived() {
     script.assert_holds();
 }
 
-/// The last survivor may start children alone once an operator has reset the size to one (S6 in `simtests/README.md`).
+/// The last survivor may start children alone once an operator has reset the size to one (LOCKED in
+/// `simtests/README.md`).
 #[test]
 fn survivor_serves_after_a_reset_to_one() {
     let mut script = Script::new(1, 3);
@@ -41,10 +42,10 @@ fn survivor_serves_after_a_reset_to_one() {
     script.at(100_000_000).start("n1", &["c0"]).until(110_000_000);
     let report = process_hub_simtests::replay(script.decisions(), false).unwrap();
     assert_eq!(report.violations, []);
-    assert!(report.checked["S6"] > 0, "the child has not started");
+    assert!(report.checked["LOCKED"] > 0, "the child has not started");
 }
 
-/// Invariant S3 in `simtests/README.md`: two nodes that each ran the child meet again. A third node that does not
+/// Invariant REST in `simtests/README.md`: two nodes that each ran the child meet again. A third node that does not
 /// answer must not keep them from comparing their pins.
 #[test]
 fn silent_member_does_not_block_comparisons() {

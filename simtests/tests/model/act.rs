@@ -197,7 +197,7 @@ impl Cluster {
             let step = || host.step(&mut hub, now, input, |output, _| outputs.push(output));
             // A panic becomes a violation, so that the checker prints the actions that lead to it.
             if catch_unwind(AssertUnwindSafe(step)).is_err() {
-                state.broken.insert("LOCAL, S27");
+                state.broken.insert("LOCAL, ROBUST");
                 return;
             }
             self.carry_out(state, at, &hub, outputs);
@@ -233,7 +233,7 @@ impl Cluster {
                 Output::Send(to, body) => self.send(state, at, &to, body),
                 Output::Effect(Effect::Start { spec, pid, role, .. }, _) => {
                     if locked {
-                        state.broken.insert("S6");
+                        state.broken.insert("LOCKED");
                     }
                     self.begin_instance(state, at, (pid.sequence, &spec.id), role);
                 }
@@ -250,7 +250,7 @@ impl Cluster {
                     let answers = state.answers.entry(id.0).or_default();
                     *answers += 1;
                     if *answers > 1 {
-                        state.broken.insert("S21");
+                        state.broken.insert("ANSWERED");
                     }
                 }
                 _ => {}

@@ -13,8 +13,8 @@ use crate::state::{InstancePhase, LiveNode, PeerStatus, State};
 /// The properties of all scenarios.
 pub(crate) fn always() -> Vec<Property<Cluster>> {
     vec![
-        Property::always("LOCAL, S27 one instance a node, valid effects and no panic", |_, state: &State| {
-            !state.broken.contains("LOCAL, S27")
+        Property::always("LOCAL, ROBUST one instance a node, valid effects and no panic", |_, state: &State| {
+            !state.broken.contains("LOCAL, ROBUST")
         }),
         Property::always(
             "REST one copy, or as many as configured, among those that agree",
@@ -22,7 +22,9 @@ pub(crate) fn always() -> Vec<Property<Cluster>> {
                 !all_agree(state) || cluster.children.iter().all(|child| serving(state, child) <= cluster.copies())
             },
         ),
-        Property::always("S6 nothing starts where there is no quorum", |_, state: &State| !state.broken.contains("S6")),
+        Property::always("LOCKED nothing starts where there is no quorum", |_, state: &State| {
+            !state.broken.contains("LOCKED")
+        }),
         Property::always("UNDONE what is stopped stays stopped", |_, state: &State| !state.broken.contains("UNDONE")),
         Property::always("SINGLE one active copy", |cluster: &Cluster, state: &State| {
             let one = |child| active(state, child) <= 1;
@@ -30,7 +32,7 @@ pub(crate) fn always() -> Vec<Property<Cluster>> {
                 && (!cluster.has_one_active() || !all_agree(state) || cluster.children.iter().all(one))
         }),
         Property::always("COLD ended there before it starts here", |_, state: &State| !state.broken.contains("COLD")),
-        Property::always("S21 one answer a request", |_, state: &State| !state.broken.contains("S21")),
+        Property::always("ANSWERED one answer a request", |_, state: &State| !state.broken.contains("ANSWERED")),
         Property::always("AGREE, TRUTH, REST what is at rest is right", |cluster: &Cluster, state: &State| {
             !all_agree(state) || !is_quiet(state) || is_right(cluster, state)
         }),

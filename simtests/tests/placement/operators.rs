@@ -2,8 +2,9 @@
 
 use process_hub_simtests::decisions::*;
 
-/// Invariant L9 in `simtests/README.md`: under the guided distribution, callers map each child to its nodes. The hub's
-/// only remaining node was drained or given weight 0, and must still be able to run a child that is mapped to it later.
+/// Invariant USABLE in `simtests/README.md`: under the guided distribution, callers map each child to its nodes. The
+/// hub's only remaining node was drained or given weight 0, and must still be able to run a child that is mapped to it
+/// later.
 #[test]
 fn lone_drained_node_takes_mapped_children() {
     for empty in [Act::Drain { host: 0, deadline: 500_000 }, Act::Weight { host: 0, weight: 0 }] {

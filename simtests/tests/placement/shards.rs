@@ -1,4 +1,4 @@
-//! The shards of a durable kind stay evenly spread, which the oracle S20 checks whenever the cluster has converged.
+//! The shards of a durable kind stay evenly spread, which the oracle OWNERS checks whenever the cluster has converged.
 
 use std::time::Duration;
 

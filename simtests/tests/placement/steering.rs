@@ -29,7 +29,7 @@ fn move_target_waits_for_all_claims() {
     c.run_for(Duration::from_millis(20));
     assert_eq!(c.placed()["a"].len(), 1, "it runs at its owner, unknown to the target");
     let moved = c.ask(mover, migrate("a", heir));
-    // The simulator's check S14 (see `simtests/README.md`) fails the test if the two copies run at the same time.
+    // The simulator's check COLD (see `simtests/README.md`) fails the test if the two copies run at the same time.
     c.run_for(Duration::from_millis(200));
     c.heal();
     assert!(matches!(c.answer(mover, moved), Reply::Steered(Ok(Steered::Migrated(pid))) if pid.node.as_str() == heir));
@@ -63,7 +63,7 @@ fn meets_while_paused(migration: Migration, hub: &HubId) -> Cluster {
 }
 
 /// Comparing the two copies by node name favours one, and comparing them by fencing token favours the other. Still,
-/// only one copy may stay (S3 in `simtests/README.md`).
+/// only one copy may stay (REST in `simtests/README.md`).
 #[test]
 fn surplus_copy_ends_while_paused() {
     let hub = HubId::new("hub").expect("a name");

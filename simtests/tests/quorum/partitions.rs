@@ -1,5 +1,5 @@
 //! Partition tolerance: the scenarios of ProcessHub for Elixir, and known pitfalls of quorums. The oracles (invariant
-//! checks) S4, S5 and S6 of `simtests/README.md` apply in all of them.
+//! checks) SINGLE, OUTRANK and LOCKED of `simtests/README.md` apply in all of them.
 
 use std::sync::Arc;
 use std::time::Duration;

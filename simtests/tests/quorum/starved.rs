@@ -15,7 +15,7 @@ fn three(children: usize, slice: Option<usize>) -> Cluster {
         hub.migration = Migration::cold_swap().with_handover();
         hub.slice = slice;
     });
-    // These starts take no simulated time, and S27 limits the steps of one moment.
+    // These starts take no simulated time, and ROBUST limits the steps of one moment.
     for ids in (0..children).map(|number| format!("c{number}")).collect::<Vec<_>>().chunks(10_000) {
         c.start("n1", ids);
         c.settle();

@@ -33,7 +33,20 @@ fn random_decisions_exercise_oracles_and_faults() {
         checked.extend(report.checked.into_iter().filter(|(_, count)| *count > 0).map(|(oracle, _)| oracle));
         faults.extend(report.faults.into_keys());
     }
-    for oracle in ["LOCAL", "UNDONE", "STATE", "REST", "S6", "S9", "S16", "S19", "S21", "S23", "L1", "L2"] {
+    for oracle in [
+        "LOCAL",
+        "UNDONE",
+        "STATE",
+        "REST",
+        "LOCKED",
+        "NEWEST",
+        "HANDOVER",
+        "GUIDED",
+        "ANSWERED",
+        "HOOKORDER",
+        "CONVERGED",
+        "PLACED",
+    ] {
         assert!(checked.contains(oracle), "{oracle} has nothing to check: {checked:?}");
     }
     for fault in ["restart", "leave", "relayed_frame", "dial_timeout"] {

@@ -70,7 +70,7 @@ fn restoring_is_idempotent() {
     assert_eq!((later.registry().len(), later.saved_print()), (1, print));
 }
 
-/// A node must not return to a lineage that an operator's reset has replaced (check S5 in `simtests/README.md`).
+/// A node must not return to a lineage that an operator's reset has replaced (check OUTRANK in `simtests/README.md`).
 #[test]
 fn early_tokens_use_the_saved_lineage() {
     let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: false };

@@ -176,7 +176,7 @@ impl Cluster {
         }
         let open = |cluster: &Self| cluster.hosts().map(Host::open_requests).sum::<usize>();
         self.run_while(MAX_REQUEST_TIME, |cluster| open(cluster) > 0);
-        assert_eq!(open(self), 0, "each request is answered by its deadline (S21)");
+        assert_eq!(open(self), 0, "each request is answered by its deadline (ANSWERED)");
     }
 
     fn fault(&mut self, draw: &mut Draw<'_>, at: usize) {

@@ -53,13 +53,13 @@ impl Due {
 }
 
 /// One node and a model of its driver. The host panics unless all of these invariants hold after each step:
-/// - the effects and queues are bounded (S26), and the node does not ask for ticks without end;
-/// - a child has at most one instance here (LOCAL), and no instance starts while the hub lacks its quorum (S6) or after
-///   the child was stopped (UNDONE);
-/// - the registry never reverts to an older instance (S9), and shows only instances that really run here (S10) or are
-///   on other current members of the hub (S11);
+/// - the effects and queues are bounded (BOUNDED), and the node does not ask for ticks without end;
+/// - a child has at most one instance here (LOCAL), and no instance starts while the hub lacks its quorum (LOCKED) or
+///   after the child was stopped (UNDONE);
+/// - the registry never reverts to an older instance (NEWEST), and shows only instances that really run here (OWNROWS)
+///   or are on other current members of the hub (INVIEW);
 /// - the cluster size on which leases rest falls only through a message, an operator or a new partition rule (SIZE);
-/// - each reply answers an open request (S21), and each message that is sent decodes to itself.
+/// - each reply answers an open request (ANSWERED), and each message that is sent decodes to itself.
 ///
 /// Except for SIZE, the labels in parentheses are those of `simtests/README.md`.
 pub type Host = HostOf<Traffic, Reply>;
@@ -124,7 +124,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
     /// When a drawn request is still open after its deadline.
     pub fn finish(&mut self) {
         self.quiet(MAX_REQUEST_TIME);
-        assert_eq!(self.open_requests(), 0, "each request is answered by its deadline (S21)");
+        assert_eq!(self.open_requests(), 0, "each request is answered by its deadline (ANSWERED)");
     }
 
     /// A node that is in no hub yet.
@@ -279,7 +279,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
 
     fn check_start(&self, hub: &HubId, spec: &ChildSpec, pid: &Pid) {
         let id = &spec.id;
-        assert!(!self.node.hub(hub).is_some_and(|hub| hub.is_locked()), "{id} is started under a lock (S6)");
+        assert!(!self.node.hub(hub).is_some_and(|hub| hub.is_locked()), "{id} is started under a lock (LOCKED)");
         assert_eq!(pid.node, self.node.member().node);
         let stopped = version(spec).is_some_and(|version| self.stopped.contains(&version));
         assert!(!stopped, "{id} was stopped and is started again (UNDONE)");
@@ -287,7 +287,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
 
     fn answered(&mut self, id: RequestId, reply: Reply) {
         let stops = self.open_requests.remove(&id);
-        let stops = stops.unwrap_or_else(|| panic!("an answer to nothing that is open (S21): {reply:?}"));
+        let stops = stops.unwrap_or_else(|| panic!("an answer to nothing that is open (ANSWERED): {reply:?}"));
         self.reached.answered_calls += usize::from(matches!(reply, Reply::Call(Ok(_))));
         if let Reply::Stop(Ok(_)) = reply {
             self.stopped.extend(stops.into_iter().map(|(_, version)| version));
@@ -358,16 +358,16 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
             let within = bytes <= 2 * limits::WINDOW && messages <= limits::WAITING_MESSAGES;
             assert!(
                 within && open <= limits::OPEN_REQUESTS,
-                "{bytes} bytes, {messages} messages, {open} requests (S26)"
+                "{bytes} bytes, {messages} messages, {open} requests (BOUNDED)"
             );
             let view = hub.view();
             for (id, lookup) in hub.registry().iter() {
                 for placement in lookup.placements {
                     let pid = placement.pid;
-                    assert!(view.iter().any(|member| member.node == pid.node), "{pid} of {id} is not in view (S11)");
+                    assert!(view.iter().any(|member| member.node == pid.node), "{pid} of {id} is not in view (INVIEW)");
                     let key = (hub.config().id.clone(), pid.sequence);
                     let here = self.instances.all.get(&key).is_some_and(|instance| instance.pid == pid && instance.up);
-                    assert!(here || pid.node != self.node.member().node, "{pid} of {id} does not run here (S10)");
+                    assert!(here || pid.node != self.node.member().node, "{pid} of {id} does not run here (OWNROWS)");
                 }
             }
         }

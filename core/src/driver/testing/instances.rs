@@ -78,7 +78,10 @@ impl Instances {
                 let instance = self.instance(hub, id, *sequence);
                 assert!(instance.up, "{id} is given a state before it is up");
                 if *why == StateUse::Handover {
-                    assert!(!instance.serves && !instance.has_received_state, "{id} is given a second state (S16)");
+                    assert!(
+                        !instance.serves && !instance.has_received_state,
+                        "{id} is given a second state (HANDOVER)"
+                    );
                     instance.has_received_state = true;
                 }
                 return Some(Due::Give(hub.clone(), *sequence));

@@ -1,6 +1,6 @@
-//! Checks invariant S9 of `simtests/README.md`: while a hub's view is unchanged, the registry never reverts to an older
-//! instance of a child on the same member. Also checks that the cluster size on which leases rest shrinks only because
-//! of a message or an operator's request.
+//! Checks invariant NEWEST of `simtests/README.md`: while a hub's view is unchanged, the registry never reverts to an
+//! older instance of a child on the same member. Also checks that the cluster size on which leases rest shrinks only
+//! because of a message or an operator's request.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -68,7 +68,7 @@ impl Newest {
                         let before = self.rows.insert((id.clone(), child.clone(), pid.node.clone()), instance);
                         assert!(
                             before.is_none_or(|before| before <= instance),
-                            "{pid} of {child} after {before:?} (S9)"
+                            "{pid} of {child} after {before:?} (NEWEST)"
                         );
                     }
                 }

@@ -10,7 +10,7 @@ use super::*;
 use crate::oracles::seen::StepSize;
 
 #[test]
-fn s20_owners_differ_for_same_members() {
+fn owners_owners_differ_for_same_members() {
     let mut bench = Bench::settled(3);
     bench.run(2, 1, 10);
     let row = row(10, &[pid(2, 1)]);
@@ -18,11 +18,11 @@ fn s20_owners_differ_for_same_members() {
     bench.show(1, Some(&row), 2);
     bench.assert_quiet();
     bench.show(2, Some(&row), 0);
-    bench.assert_fired("S20");
+    bench.assert_fired("OWNERS");
 }
 
 #[test]
-fn s20_undeclared_child_has_custom_owner() {
+fn owners_undeclared_child_has_custom_owner() {
     let mut bench = Bench::settled(3);
     bench.watch.truth.bounds.by_recipe = true;
     let declared = row(10, &[pid(2, 1)]);
@@ -32,12 +32,12 @@ fn s20_undeclared_child_has_custom_owner() {
     bench.see(&Seen::Row { host: 0, id: &child(), lookup: Some(&ending), owners: &[] });
     bench.assert_quiet();
     bench.show(1, Some(&ending), 2);
-    bench.assert_fired("S20");
+    bench.assert_fired("OWNERS");
 }
 
 /// Each of two nodes has a share of 128 shards.
 #[test]
-fn s20_a_node_runs_too_many_shards() {
+fn owners_a_node_runs_too_many_shards() {
     for (shards, fires) in [(160, false), (161, true)] {
         let (mut bench, mut census) = (Bench::settled(2), census(&[], 0, &[]));
         for host in 0..2 {
@@ -49,23 +49,23 @@ fn s20_a_node_runs_too_many_shards() {
             census.rows.push((id, row(10, &[pid(0, number)]), vec![name(0)]));
         }
         bench.converged(&[census.clone(), census]);
-        assert_eq!(bench.fired().contains(&"S20"), fires, "{shards}");
+        assert_eq!(bench.fired().contains(&"OWNERS"), fires, "{shards}");
     }
 }
 
 #[test]
-fn s25_a_temporary_child_is_started_again() {
+fn supervised_a_temporary_child_is_started_again() {
     let mut bench = Bench::settled(2);
     bench.start_with(0, 1, 10, Restart::Temporary);
     bench.see(&Seen::Serving { host: 0, sequence: 1 });
     bench.exit(0, 1, ExitReason::Error("told to fail".into()));
     bench.assert_quiet();
     bench.start_with(0, 2, 10, Restart::Temporary);
-    bench.assert_fired("S25");
+    bench.assert_fired("SUPERVISED");
 }
 
 #[test]
-fn s25_frozen_temporary_child_may_restart() {
+fn supervised_frozen_temporary_child_may_restart() {
     let mut bench = Bench::settled(2);
     bench.start_with(0, 1, 10, Restart::Temporary);
     bench.see(&Seen::Serving { host: 0, sequence: 1 });
@@ -76,7 +76,7 @@ fn s25_frozen_temporary_child_may_restart() {
 }
 
 #[test]
-fn s25_more_restarts_than_allowed() {
+fn supervised_more_restarts_than_allowed() {
     let mut bench = Bench::settled(2);
     bench.watch.truth.bounds.restart_backoff = 500;
     for sequence in 1..=4 {
@@ -86,11 +86,11 @@ fn s25_more_restarts_than_allowed() {
     }
     bench.assert_quiet();
     bench.run(0, 5, 10);
-    bench.assert_fired("S25");
+    bench.assert_fired("SUPERVISED");
 }
 
 #[test]
-fn s25_a_restart_that_does_not_wait() {
+fn supervised_a_restart_that_does_not_wait() {
     // An instance that is frozen for a handover (`given`) is continued by its successor, so no restart back-off is
     // required when it fails.
     for (waits, given, fires) in [(SECOND / 10, false, false), (SECOND / 20, false, true), (SECOND / 20, true, false)] {
@@ -105,30 +105,30 @@ fn s25_a_restart_that_does_not_wait() {
         }
         bench.assert_quiet();
         bench.run(0, 3, 10);
-        assert_eq!(bench.fired().contains(&"S25"), fires, "after {waits} us");
+        assert_eq!(bench.fired().contains(&"SUPERVISED"), fires, "after {waits} us");
     }
 }
 
 #[test]
-fn s26_backlog_is_too_large() {
+fn bounded_backlog_is_too_large() {
     let size = StepSize { backlog: (2 * limits::WINDOW, limits::WAITING_MESSAGES), ..StepSize::default() };
     for waiting in [(size.backlog.0 + 1, 0), (0, size.backlog.1 + 1)] {
         let mut bench = Bench::settled(2);
         bench.see(&Seen::Step { host: 0, size });
         bench.assert_quiet();
         bench.see(&Seen::Step { host: 0, size: StepSize { backlog: waiting, ..size } });
-        bench.assert_fired("S26");
+        bench.assert_fired("BOUNDED");
     }
 }
 
 /// A smaller send window also lowers the limit on unacknowledged bytes.
 #[test]
-fn s26_backlog_exceeds_two_windows() {
+fn bounded_backlog_exceeds_two_windows() {
     for (bytes, fires) in [(20_000, false), (20_001, true)] {
         let mut bench = Bench::settled(2);
         bench.watch.truth.window = Some(10_000);
         bench.see(&Seen::Step { host: 0, size: StepSize { backlog: (bytes, 0), ..StepSize::default() } });
-        assert_eq!(bench.fired().contains(&"S26"), fires);
+        assert_eq!(bench.fired().contains(&"BOUNDED"), fires);
     }
 }
 
@@ -142,34 +142,34 @@ fn self_a_registry_that_miscounts() {
 }
 
 #[test]
-fn s26_too_many_effects_in_one_step() {
+fn bounded_too_many_effects_in_one_step() {
     let mut bench = Bench::settled(2);
     bench.watch.truth.max_slice = 10;
     let size = StepSize { input: 1, effects: 8 * 11 + 64 * 2, ..StepSize::default() };
     bench.see(&Seen::Step { host: 0, size });
     bench.assert_quiet();
     bench.see(&Seen::Step { host: 0, size: StepSize { effects: size.effects + 1, ..size } });
-    bench.assert_fired("S26");
+    bench.assert_fired("BOUNDED");
 }
 
 #[test]
-fn s27_a_node_that_spins() {
+fn robust_a_node_that_spins() {
     let mut bench = Bench::settled(2);
     for spins in 0..=20_000 {
         bench.see(&Seen::Step { host: 0, size: StepSize { spins, ..StepSize::default() } });
     }
-    bench.assert_fired("S27");
+    bench.assert_fired("ROBUST");
 }
 
 #[test]
-fn s27_step_visits_too_many_children() {
+fn robust_step_visits_too_many_children() {
     let mut bench = Bench::settled(2);
     bench.watch.truth.max_slice = 2;
     let size = StepSize { input: 10, effects: 5, output: 5, visited: 16 * 22 + 300, ..StepSize::default() };
     bench.see(&Seen::Step { host: 0, size });
     bench.assert_quiet();
     bench.see(&Seen::Step { host: 0, size: StepSize { visited: size.visited + 1, ..size } });
-    bench.assert_fired("S27");
+    bench.assert_fired("ROBUST");
 }
 
 #[test]

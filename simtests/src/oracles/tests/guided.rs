@@ -19,18 +19,18 @@ fn mapped() -> Bench {
 }
 
 #[test]
-fn s19_a_child_runs_off_its_nodes() {
+fn guided_a_child_runs_off_its_nodes() {
     let mut bench = mapped();
     bench.run(0, 1, 10);
     bench.assert_quiet();
     let mut bench = mapped();
     bench.run(1, 1, 10);
-    bench.assert_fired("S19");
+    bench.assert_fired("GUIDED");
 }
 
 /// Each mapped node must run a copy, unless it is absent or cordoned.
 #[test]
-fn s19_a_copy_is_missing_at_rest() {
+fn guided_a_copy_is_missing_at_rest() {
     for (away, spared, fires) in [(false, false, true), (true, false, false), (false, true, false)] {
         let mut bench = Bench::settled(2);
         (bench.watch.truth.bounds.guided, bench.watch.truth.bounds.copies) = (true, 2);
@@ -47,13 +47,14 @@ fn s19_a_copy_is_missing_at_rest() {
             held.steering.nodes.insert(name(host), node_steering);
         }
         bench.converged(&[held.clone(), Census { local: Vec::new(), ..held }]);
-        assert_eq!(bench.fired().contains(&"S19"), fires, "{:?}", bench.watch.violations);
+        assert_eq!(bench.fired().contains(&"GUIDED"), fires, "{:?}", bench.watch.violations);
     }
 }
 
-/// Operator actions that only restore defaults do not turn off S20, the check that all nodes compute the same owners.
+/// Operator actions that only restore defaults do not turn off OWNERS, the check that all nodes compute the same
+/// owners.
 #[test]
-fn s20_applies_after_noop_steering() {
+fn owners_applies_after_noop_steering() {
     let acts = [
         (vec![Steer::Undrain, Steer::Uncordon, Steer::Weight(1), Steer::Resume], true),
         (vec![Steer::Weight(2), Steer::Weight(1)], false),
@@ -67,15 +68,15 @@ fn s20_applies_after_noop_steering() {
         bench.show(1, Some(&row(10, &[])), 0);
         bench.assert_quiet();
         bench.show(2, Some(&row(10, &[])), 1);
-        assert_eq!(bench.fired().contains(&"S20"), nothing);
+        assert_eq!(bench.fired().contains(&"OWNERS"), nothing);
     }
 }
 
 #[test]
-fn s19_lets_an_operator_move_it() {
+fn guided_lets_an_operator_move_it() {
     let mut bench = mapped();
     let act = Steer::Migrate { id: child(), to: member(1).node, timeout: Duration::from_secs(10) };
     bench.input(0, &Input::Request { id: RequestId(2), request: Request::Steer { hub: hub_id(), act } });
     bench.run(1, 1, 10);
-    assert!(!bench.fired().contains(&"S19"));
+    assert!(!bench.fired().contains(&"GUIDED"));
 }

@@ -110,7 +110,7 @@ fn read_standby_serves_stale_data() {
 }
 
 #[test]
-fn s16_copy_moves_without_snapshot() {
+fn handover_copy_moves_without_snapshot() {
     for known in [false, true] {
         let mut bench = bench(cold);
         bench.run(0, 1, 10);
@@ -118,7 +118,7 @@ fn s16_copy_moves_without_snapshot() {
             bench.input(0, &Input::Child { hub: hub_id(), sequence: 1, event: ChildEvent::Started });
         }
         bench.end(0, 1, StopReason::Moved);
-        assert_eq!(bench.fired().contains(&"S16"), known);
+        assert_eq!(bench.fired().contains(&"HANDOVER"), known);
     }
 }
 
@@ -135,7 +135,7 @@ enum Fate {
 }
 
 #[test]
-fn s16_state_is_dropped_silently() {
+fn handover_state_is_dropped_silently() {
     use Fate::*;
     for fate in [Nothing, Taken, GivenUp, NodeDied, Locked, Stopped, StoppedBefore] {
         let mut bench = if fate == StoppedBefore { bench(cold) } else { ended_with_snapshot() };
@@ -163,7 +163,7 @@ fn s16_state_is_dropped_silently() {
         bench.see(&Seen::Healed { survivors: &[0, 1] });
         bench.see(&Seen::Converged);
         assert_eq!(
-            bench.fired().contains(&"S16"),
+            bench.fired().contains(&"HANDOVER"),
             matches!(fate, Nothing | Locked),
             "{fate:?}: {:?}",
             bench.watch.violations
@@ -174,7 +174,7 @@ fn s16_state_is_dropped_silently() {
 /// An unadopted state on a host that is cut off for good is no violation: the host keeps the state until it expires,
 /// and the other hosts cannot know of it.
 #[test]
-fn s16_exempts_permanently_isolated_nodes() {
+fn handover_exempts_permanently_isolated_nodes() {
     let mut bench = ended_with_snapshot();
     bench.see(&Seen::Healed { survivors: &[1] });
     bench.see(&Seen::Converged);
@@ -183,7 +183,7 @@ fn s16_exempts_permanently_isolated_nodes() {
 
 /// The copy on host 0 ends while host 1 already serves. The two states must be merged only under `Divergence`.
 #[test]
-fn s16_a_state_that_is_not_merged() {
+fn handover_a_state_that_is_not_merged() {
     for merges in [false, true] {
         let mut bench = bench(cold);
         bench.watch.truth.bounds.merges = merges;
@@ -195,12 +195,12 @@ fn s16_a_state_that_is_not_merged() {
         bench.exit(0, 1, ExitReason::Shutdown);
         bench.see(&Seen::Healed { survivors: &[0, 1] });
         bench.see(&Seen::Converged);
-        assert_eq!(bench.fired().contains(&"S16"), merges, "{:?}", bench.watch.violations);
+        assert_eq!(bench.fired().contains(&"HANDOVER"), merges, "{:?}", bench.watch.violations);
     }
 }
 
 #[test]
-fn s16_a_lock_asks_for_the_state_unless_the_copy_has_just_started() {
+fn handover_a_lock_asks_for_the_state_unless_the_copy_has_just_started() {
     for has_just_started in [false, true] {
         let mut bench = bench(cold);
         bench.run(0, 1, 10);
@@ -209,23 +209,23 @@ fn s16_a_lock_asks_for_the_state_unless_the_copy_has_just_started() {
             bench.input(0, &Input::Tick);
         }
         bench.end(0, 1, StopReason::Locked);
-        assert_eq!(bench.fired().contains(&"S16"), !has_just_started, "{:?}", bench.watch.violations);
+        assert_eq!(bench.fired().contains(&"HANDOVER"), !has_just_started, "{:?}", bench.watch.violations);
     }
 }
 
 #[test]
-fn s17_frozen_copy_ends_without_successor() {
+fn frozen_frozen_copy_ends_without_successor() {
     let mut bench = mid_handover();
     bench.end(0, 1, StopReason::Moved);
-    bench.assert_fired("S17");
+    bench.assert_fired("FROZEN");
 }
 
 #[test]
-fn l6_a_move_that_does_not_end() {
+fn finished_a_move_that_does_not_end() {
     let mut bench = bench(hot);
     let moving = Census { moves: 1, ..census(&[], 0, &[]) };
     bench.converged(&[moving, census(&[], 0, &[])]);
-    bench.assert_fired("L6");
+    bench.assert_fired("FINISHED");
 }
 
 #[test]

@@ -31,7 +31,7 @@ fn ask(bench: &mut Bench) {
 }
 
 #[test]
-fn s23_start_hooks_fire_in_order() {
+fn hookorder_start_hooks_fire_in_order() {
     let mut bench = Bench::settled(2);
     for step in [announce, ask, emit_start, posted] {
         step(&mut bench);
@@ -42,34 +42,34 @@ fn s23_start_hooks_fire_in_order() {
 }
 
 #[test]
-fn s23_a_start_that_was_not_announced() {
+fn hookorder_a_start_that_was_not_announced() {
     let mut bench = Bench::settled(1);
     emit_start(&mut bench);
-    bench.assert_fired("S23");
+    bench.assert_fired("HOOKORDER");
 }
 
 #[test]
-fn s23_altered_before_it_is_announced() {
+fn hookorder_altered_before_it_is_announced() {
     let mut bench = Bench::settled(1);
     ask(&mut bench);
-    bench.assert_fired("S23");
+    bench.assert_fired("HOOKORDER");
 }
 
 #[test]
-fn s23_registered_before_its_start_has_ended() {
+fn hookorder_registered_before_its_start_has_ended() {
     let mut bench = Bench::settled(1);
     announce(&mut bench);
     emit_start(&mut bench);
     registered(&mut bench, pid(0, 1));
-    bench.assert_fired("S23");
+    bench.assert_fired("HOOKORDER");
 }
 
 #[test]
-fn s23_a_start_that_ended_before_it_began() {
+fn hookorder_a_start_that_ended_before_it_began() {
     let mut bench = Bench::settled(1);
     announce(&mut bench);
     posted(&mut bench);
-    bench.assert_fired("S23");
+    bench.assert_fired("HOOKORDER");
 }
 
 fn redistribution(stages: &[usize]) -> Bench {
@@ -88,25 +88,25 @@ fn redistribution(stages: &[usize]) -> Bench {
 }
 
 #[test]
-fn s23_view_hooks_fire_in_order() {
+fn hookorder_view_hooks_fire_in_order() {
     redistribution(&[0, 1, 2, 3]).assert_quiet();
     for wrong in [&[1][..], &[0, 2], &[0, 1, 3], &[0, 1, 2, 2]] {
-        redistribution(wrong).assert_fired("S23");
+        redistribution(wrong).assert_fired("HOOKORDER");
     }
 }
 
 #[test]
-fn s24_event_is_emitted_twice() {
-    redistribution(&[0, 0]).assert_fired("S24");
+fn hookonce_event_is_emitted_twice() {
+    redistribution(&[0, 0]).assert_fired("HOOKONCE");
     let mut bench = Bench::settled(2);
     registered(&mut bench, pid(1, 1));
     bench.assert_quiet();
     registered(&mut bench, pid(1, 1));
-    bench.assert_fired("S24");
+    bench.assert_fired("HOOKONCE");
 }
 
 #[test]
-fn s24_delivery_reported_without_adoption() {
+fn hookonce_delivery_reported_without_adoption() {
     for taken in [true, false] {
         let mut bench = Bench::settled(2);
         bench.start(1, 1, 10);
@@ -120,23 +120,23 @@ fn s24_delivery_reported_without_adoption() {
             });
         }
         emit_hook(&mut bench, HookEvent::HandoverDelivered { node: name(1), children: vec![child()] });
-        assert_eq!(bench.fired().contains(&"S24"), !taken);
+        assert_eq!(bench.fired().contains(&"HOOKONCE"), !taken);
     }
 }
 
 #[test]
-fn s24_a_start_that_ended_twice() {
+fn hookonce_a_start_that_ended_twice() {
     let mut bench = Bench::settled(1);
     announce(&mut bench);
     emit_start(&mut bench);
     posted(&mut bench);
     bench.assert_quiet();
     posted(&mut bench);
-    bench.assert_fired("S24");
+    bench.assert_fired("HOOKONCE");
 }
 
 #[test]
-fn s24_events_match_the_registry() {
+fn hookonce_events_match_the_registry() {
     for is_emitted in [true, false] {
         let mut bench = Bench::settled(1);
         announce(&mut bench);
@@ -148,12 +148,12 @@ fn s24_events_match_the_registry() {
             emit_hook(&mut bench, HookEvent::ChildUnregistered { id: child(), pid: pid(0, 1) });
         }
         bench.see(&Seen::Census { host: 0, census: &census(&[(10, pid(0, 1))], 0, &[1]) });
-        assert_eq!(bench.fired().contains(&"S24"), !is_emitted);
+        assert_eq!(bench.fired().contains(&"HOOKONCE"), !is_emitted);
     }
 }
 
 #[test]
-fn s23_view_hooks_never_finish() {
+fn hookorder_view_hooks_never_finish() {
     let end = |stages: &[usize], settled: bool| {
         let mut bench = redistribution(stages);
         bench.see(&Seen::Census { host: 0, census: &Census { settled, ..census(&[], 0, &[]) } });
@@ -162,21 +162,21 @@ fn s23_view_hooks_never_finish() {
     end(&[0, 1, 2, 3], true).assert_quiet();
     for open in [&[0][..], &[0, 1], &[0, 1, 2]] {
         end(open, false).assert_quiet();
-        end(open, true).assert_fired("S23");
+        end(open, true).assert_fired("HOOKORDER");
     }
 }
 
 #[test]
-fn s23_an_announced_start_that_never_comes() {
+fn hookorder_an_announced_start_that_never_comes() {
     let mut bench = Bench::settled(1);
     announce(&mut bench);
     bench.assert_quiet();
     bench.see(&Seen::Census { host: 0, census: &census(&[], 0, &[]) });
-    bench.assert_fired("S23");
+    bench.assert_fired("HOOKORDER");
 }
 
 #[test]
-fn s23_post_start_hook_is_missing() {
+fn hookorder_post_start_hook_is_missing() {
     let ended = |is_emitted: bool| {
         let mut bench = Bench::settled(1);
         announce(&mut bench);
@@ -188,5 +188,5 @@ fn s23_post_start_hook_is_missing() {
         bench
     };
     ended(true).assert_quiet();
-    ended(false).assert_fired("S23");
+    ended(false).assert_fired("HOOKORDER");
 }

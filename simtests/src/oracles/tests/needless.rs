@@ -167,15 +167,15 @@ fn ready_allows_founding_without_peers() {
 }
 
 #[test]
-fn s22_a_stopped_child_serves_at_the_answer() {
+fn honest_a_stopped_child_serves_at_the_answer() {
     let mut bench = Bench::settled(2);
     bench.run(1, 1, 10);
     bench.confirm_stop();
-    bench.assert_fired("S22");
+    bench.assert_fired("HONEST");
 }
 
 #[test]
-fn s22_credits_a_removal_to_the_first_stop() {
+fn honest_credits_a_removal_to_the_first_stop() {
     for (answered, fires) in [(1, true), (2, false)] {
         let mut bench = Bench::settled(2);
         bench.show(0, Some(&row(10, &[])), 1);
@@ -185,15 +185,15 @@ fn s22_credits_a_removal_to_the_first_stop() {
         let result = StopResult { status: Status::Ok, stopped: vec![(child(), Vec::new())], errors: Vec::new() };
         bench.reply(0, answered, Reply::Stop(Ok(StopOutcome::Done(result))));
         bench.start(1, 1, 10);
-        assert_eq!(bench.fired().contains(&"S22"), fires, "{answered}");
+        assert_eq!(bench.fired().contains(&"HONEST"), fires, "{answered}");
     }
 }
 
 #[test]
-fn s22_a_member_starts_a_child_after_its_stop() {
+fn honest_a_member_starts_a_child_after_its_stop() {
     let mut bench = Bench::settled(2);
     bench.confirm_stop();
-    assert!(!bench.fired().contains(&"S22"));
+    assert!(!bench.fired().contains(&"HONEST"));
     bench.start(1, 1, 10);
-    bench.assert_fired("S22");
+    bench.assert_fired("HONEST");
 }

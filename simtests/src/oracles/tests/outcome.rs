@@ -33,41 +33,41 @@ fn correct_trace_has_no_violations() {
 }
 
 #[test]
-fn l1_owners_that_differ() {
+fn converged_owners_that_differ() {
     let mut bench = one_child();
     let [first, _] = good();
     bench.converged(&[first, census(&[(10, pid(0, 1))], 1, &[])]);
-    bench.assert_fired("L1");
+    bench.assert_fired("CONVERGED");
 }
 
 #[test]
-fn l1_steering_differs_between_nodes() {
+fn converged_steering_differs_between_nodes() {
     let mut bench = one_child();
     let [first, mut second] = good();
     second.steering.paused = true;
     bench.converged(&[first, second]);
-    bench.assert_fired("L1");
+    bench.assert_fired("CONVERGED");
 }
 
 #[test]
-fn l2_child_has_too_few_owners() {
+fn placed_child_has_too_few_owners() {
     let mut bench = one_child();
     let [mut first, second] = good();
     first.under_replicated = vec![(child(), 0, 1)];
     bench.converged(&[first, second]);
-    bench.assert_fired("L2");
+    bench.assert_fired("PLACED");
 }
 
 #[test]
-fn l6_a_request_that_is_open() {
+fn finished_a_request_that_is_open() {
     let mut bench = one_child();
     let [first, second] = good();
     bench.converged(&[Census { open_requests: 1, ..first }, second]);
-    bench.assert_fired("L6");
+    bench.assert_fired("FINISHED");
 }
 
 #[test]
-fn l8_chatter_after_convergence() {
+fn quiet_chatter_after_convergence() {
     let mut bench = one_child();
     bench.converged(&good());
     for _ in 0..500 {
@@ -75,15 +75,15 @@ fn l8_chatter_after_convergence() {
     }
     bench.wait(SECOND);
     bench.see(&Seen::Finished);
-    bench.assert_fired("L8");
+    bench.assert_fired("QUIET");
 }
 
 #[test]
-fn l10_state_that_grows_without_end() {
+fn memory_state_that_grows_without_end() {
     let mut bench = one_child();
     let [first, second] = good();
     bench.converged(&[Census { size: Some(10_000_000), ..first }, second]);
-    bench.assert_fired("L10");
+    bench.assert_fired("MEMORY");
 }
 
 #[test]
@@ -123,10 +123,10 @@ fn twice_batch_resent_without_faults() {
 }
 
 #[test]
-fn l9_new_node_cannot_join() {
+fn usable_new_node_cannot_join() {
     let mut bench = Bench::settled(3);
     bench.see(&Seen::Joined { host: 2, problem: None });
     bench.assert_quiet();
     bench.see(&Seen::Joined { host: 2, problem: Some("not all agree with a new node") });
-    bench.assert_fired("L9");
+    bench.assert_fired("USABLE");
 }

@@ -21,7 +21,7 @@ impl Bench {
 }
 
 #[test]
-fn s6_a_start_without_a_quorum() {
+fn locked_a_start_without_a_quorum() {
     let mut bench = Bench::quorate();
     bench.view(0, &[0, 1]);
     bench.start(0, 1, 10);
@@ -29,13 +29,13 @@ fn s6_a_start_without_a_quorum() {
     let mut bench = Bench::quorate();
     bench.view(0, &[0]);
     bench.start(0, 1, 10);
-    bench.assert_fired("S6");
+    bench.assert_fired("LOCKED");
 }
 
 /// A hub that has lost its quorum must stop its children within the stop timeout plus a margin, unless the host is
 /// stalled.
 #[test]
-fn s6_locked_hub_keeps_running_copy() {
+fn locked_locked_hub_keeps_running_copy() {
     for (is_stopped, stalled) in [(false, false), (true, false), (false, true)] {
         let mut bench = Bench::quorate();
         bench.run_with(0, 1, 0, 1);
@@ -50,12 +50,12 @@ fn s6_locked_hub_keeps_running_copy() {
             bench.stop(0, 1);
         }
         bench.wait(2 * SECOND);
-        assert_eq!(bench.fired().contains(&"S6"), !is_stopped && !stalled, "{:?}", bench.watch.violations);
+        assert_eq!(bench.fired().contains(&"LOCKED"), !is_stopped && !stalled, "{:?}", bench.watch.violations);
     }
 }
 
 #[test]
-fn s5_promotion_below_known_token() {
+fn outrank_promotion_below_known_token() {
     for counter in [7, 8] {
         let mut bench = Bench::settled(2);
         bench.watch.truth.bounds.one_active = true;
@@ -64,14 +64,14 @@ fn s5_promotion_below_known_token() {
         let token = Token { counter, ..token(&pid(0, 1)) };
         let (hub, id) = (hub_id(), child());
         bench.effect(0, &Effect::SetRole { hub, id, sequence: 1, role: Role::Active, token });
-        assert_eq!(bench.fired().contains(&"S5"), counter == 7);
+        assert_eq!(bench.fired().contains(&"OUTRANK"), counter == 7);
     }
 }
 
 /// Under every partition strategy, a node that knows the fencing token of a child's former owner must start the child
 /// with a higher token.
 #[test]
-fn s5_start_below_known_token() {
+fn outrank_start_below_known_token() {
     for (counter, altered) in [(6, false), (7, false), (8, false), (6, true)] {
         let mut bench = Bench::settled(2);
         bench.show(0, Some(&row(10, &[pid(1, 7)])), 1);
@@ -84,14 +84,14 @@ fn s5_start_below_known_token() {
         let (hub, spec) = (hub_id(), Arc::new(spec(10)));
         bench.announce(0);
         bench.effect(0, &Effect::Start { hub, spec, pid, token, role: Role::Active, standby: false });
-        assert_eq!(bench.fired().contains(&"S5"), counter < 8 && !altered, "{counter}");
+        assert_eq!(bench.fired().contains(&"OUTRANK"), counter < 8 && !altered, "{counter}");
     }
 }
 
 #[test]
-fn s6_a_start_under_a_lock() {
+fn locked_a_start_under_a_lock() {
     let mut bench = Bench::settled(2);
     bench.watch.truth.hosts[0].locked = true;
     bench.start(0, 1, 10);
-    bench.assert_fired("S6");
+    bench.assert_fired("LOCKED");
 }

@@ -7,7 +7,7 @@ use process_hub_core::internals::{Batch, HubMessage, Message, RowState, Snapshot
 use super::*;
 
 #[test]
-fn s9_a_row_that_goes_back() {
+fn newest_a_row_that_goes_back() {
     let mut bench = Bench::settled(2);
     bench.run(1, 1, 10);
     bench.exit(1, 1, ExitReason::Error("told to fail".into()));
@@ -16,21 +16,21 @@ fn s9_a_row_that_goes_back() {
     bench.show(0, Some(&row(10, &[pid(1, 2)])), 1);
     bench.assert_quiet();
     bench.show(0, Some(&row(10, &[pid(1, 1)])), 1);
-    bench.assert_fired("S9");
+    bench.assert_fired("NEWEST");
 }
 
 #[test]
-fn s10_an_instance_that_never_was() {
+fn ownrows_an_instance_that_never_was() {
     let mut bench = Bench::settled(2);
     bench.run(1, 1, 10);
     bench.show(0, Some(&row(10, &[pid(1, 1)])), 1);
     bench.assert_quiet();
     bench.show(0, Some(&row(10, &[pid(1, 7)])), 1);
-    bench.assert_fired("S10");
+    bench.assert_fired("OWNROWS");
 }
 
 #[test]
-fn s10_node_reports_nonexistent_instance() {
+fn ownrows_node_reports_nonexistent_instance() {
     let mut bench = Bench::settled(2);
     bench.run(0, 1, 10);
     let report = |sequence| {
@@ -44,22 +44,22 @@ fn s10_node_reports_nonexistent_instance() {
     bench.effect(0, &report(1));
     bench.assert_quiet();
     bench.effect(0, &report(2));
-    bench.assert_fired("S10");
+    bench.assert_fired("OWNROWS");
 }
 
 #[test]
-fn s11_row_from_outside_the_view() {
+fn inview_row_from_outside_the_view() {
     let mut bench = Bench::settled(2);
     bench.run(1, 1, 10);
     bench.show(0, Some(&row(10, &[pid(1, 1)])), 1);
     bench.assert_quiet();
     bench.view(0, &[0]);
     bench.show(0, Some(&row(10, &[pid(1, 1)])), 0);
-    bench.assert_fired("S11");
+    bench.assert_fired("INVIEW");
 }
 
 #[test]
-fn s11_allows_a_raised_boot() {
+fn inview_allows_a_raised_boot() {
     let mut bench = Bench::settled(2);
     bench.run(1, 1, 10);
     let raised = [member(0), member_with_boot(1, 9)];
@@ -107,11 +107,11 @@ fn a_member_with_another_encoding() {
 }
 
 #[test]
-fn s9_cluster_size_shrinks_unasked() {
+fn newest_cluster_size_shrinks_unasked() {
     let mut bench = Bench::settled(2);
     bench.see(&Seen::Size { host: 0, size: 3 });
     bench.see(&Seen::Size { host: 0, size: 3 });
     bench.assert_quiet();
     bench.see(&Seen::Size { host: 0, size: 2 });
-    bench.assert_fired("S9");
+    bench.assert_fired("NEWEST");
 }

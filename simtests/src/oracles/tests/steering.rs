@@ -15,7 +15,7 @@ fn steering_from(nodes: &[&str]) -> Steering {
     Steering { paused: false, nodes: nodes.iter().enumerate().map(node).collect() }
 }
 
-/// Whether L2 accepts a child that runs on `runs` and belongs to `owner`, given the steering keywords in `nodes`.
+/// Whether PLACED accepts a child that runs on `runs` and belongs to `owner`, given the steering keywords in `nodes`.
 fn is_accepted(nodes: &[&str], runs: Option<HostId>, owner: HostId) -> bool {
     let mut bench = Bench::settled(nodes.len());
     let host = runs.unwrap_or(0);
@@ -36,11 +36,11 @@ fn is_accepted(nodes: &[&str], runs: Option<HostId>, owner: HostId) -> bool {
     };
     let censuses: Vec<_> = (0..nodes.len()).map(census).collect();
     bench.converged(&censuses);
-    !bench.fired().contains(&"L2")
+    !bench.fired().contains(&"PLACED")
 }
 
 #[test]
-fn l2_child_must_use_eligible_node() {
+fn placed_child_must_use_eligible_node() {
     // The child runs on its owner, or elsewhere because the owner is cordoned.
     assert!(is_accepted(&["", "", ""], Some(0), 0));
     assert!(is_accepted(&["", "cordoned", ""], Some(0), 1));
@@ -53,7 +53,7 @@ fn l2_child_must_use_eligible_node() {
 }
 
 #[test]
-fn l2_pause_allows_any_node() {
+fn placed_pause_allows_any_node() {
     for (runs, content) in [(Some(1), true), (None, false)] {
         let mut bench = Bench::settled(2);
         bench.ask_start(0, 1, 10, false);
@@ -68,6 +68,6 @@ fn l2_pause_allows_any_node() {
             Census { steering, rows: vec![(child(), placed.clone(), vec![name(0)])], ..census(&[], 0, local) }
         };
         bench.converged(&[census(0), census(1)]);
-        assert_eq!(!bench.fired().contains(&"L2"), content);
+        assert_eq!(!bench.fired().contains(&"PLACED"), content);
     }
 }

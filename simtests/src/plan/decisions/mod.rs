@@ -26,6 +26,7 @@ pub struct Decisions {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub guards: String,
     /// The oracle that the run violates, if any.
+    #[serde(default, deserialize_with = "crate::oracles::aliases::deserialize")]
     pub violates: Option<String>,
     /// The simulated cluster and its settings.
     pub setup: Setup,
