@@ -19,13 +19,14 @@
 //!
 //! A check has no exemptions. Each [`Check`] names its premise: turn a check on only if the test's faults keep that
 //! premise, and if the test records the events that the check reads. Record events in the order in which they happened:
-//! a request before it is sent, and a reply after it has arrived.
+//! a request before it is sent, and a reply after it has arrived. [`contract`] selects the checks for a run.
 
 #![forbid(unsafe_code)]
 
 mod calls;
 mod check;
 mod checker;
+pub mod contract;
 mod event;
 mod instances;
 mod metadata;

@@ -1,5 +1,4 @@
-//! The strongest contract that a run has kept for a hub, and so the checks whose premises hold. The contracts are those
-//! of `docs/internals/checked-guarantees.md`.
+//! Reports a hub's faults and settings to [`process_hub_checks::contract`], which selects the checks that judge it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,6 +6,7 @@ use std::time::Duration;
 use driver::core::config::Model;
 use driver::{Distribution, HubConfig, Migration, Partition, Redundancy, Synchronization};
 use process_hub_checks::Check;
+use process_hub_checks::contract::{Faults, Memory, Premises};
 
 /// The shortest timeout of a call, and the shortest deadline of a leave, that counts as planned.
 pub(super) const MIN_PLANNED_TIMEOUT: Duration = Duration::from_secs(4);
@@ -23,17 +23,6 @@ pub(crate) enum ClusterFault {
     Resume(usize),
 }
 
-/// Each level allows the faults of the levels before it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum FaultLevel {
-    #[default]
-    Planned,
-    Crashes,
-    NoChangesLost,
-    ChangesMayBeLost,
-    Any,
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NodeStatus {
     Empty,
@@ -47,7 +36,7 @@ enum NodeStatus {
 pub(super) struct Contract {
     /// The settings of the first node that has opened the hub.
     config: Option<HubConfig>,
-    level: FaultLevel,
+    level: Faults,
     statuses: Vec<NodeStatus>,
     /// Whether all nodes have been ready with one registry, and none has gone since.
     is_converged: bool,
@@ -71,7 +60,7 @@ impl Contract {
         match act {
             ClusterFault::Disturbance => self.record_disturbance(),
             ClusterFault::DiskLoss => self.lacks_a_disk = true,
-            ClusterFault::ClockJump => self.weaken_to(FaultLevel::Any),
+            ClusterFault::ClockJump => self.weaken_to(Faults::Any),
             ClusterFault::Pause(machine) => {
                 self.paused_since.insert(machine, now);
                 self.record_disturbance();
@@ -87,15 +76,15 @@ impl Contract {
     pub(super) fn record_disturbance(&mut self) {
         // A leaver that is cut off takes its last changes with it.
         self.weaken_to(if self.statuses.contains(&NodeStatus::Leaving) {
-            FaultLevel::ChangesMayBeLost
+            Faults::Unforgotten
         } else {
-            FaultLevel::NoChangesLost
+            Faults::Remembered
         });
     }
 
     /// An operator changes the shared settings, resets the quorum, or forgets a node.
     pub(super) fn record_override(&mut self) {
-        (self.level, self.is_quorum_void) = (FaultLevel::Any, true);
+        (self.level, self.is_quorum_void) = (Faults::Any, true);
     }
 
     pub(super) fn hub_opened(&mut self, machine: usize, config: &HubConfig) {
@@ -137,7 +126,7 @@ impl Contract {
 
     pub(super) fn node_ended(&mut self, machine: usize, has_crashed: bool, now: Duration) {
         if has_crashed && self.statuses[machine] != NodeStatus::Empty {
-            self.weaken_to(FaultLevel::Crashes);
+            self.weaken_to(Faults::Crashes);
         }
         self.record_fault(ClusterFault::Resume(machine), now);
         self.remove_node(machine, NodeStatus::Empty);
@@ -151,22 +140,20 @@ impl Contract {
         }
         let staying = (0..self.statuses.len()).filter(|other| self.is_ready(*other)).count();
         // Only in a whole and healthy cluster do the others know all that the node knew.
-        if !std::mem::take(&mut self.is_converged) || self.level > FaultLevel::Crashes || staying == 0 {
-            self.weaken_to(FaultLevel::ChangesMayBeLost);
-        } else if staying < self.quorum().0.max(2) {
-            self.weaken_to(FaultLevel::NoChangesLost);
-        }
+        let is_shared = std::mem::take(&mut self.is_converged) && self.level <= Faults::Crashes && staying > 0;
+        let memory = if is_shared { Memory::Shared } else { Memory::Lost };
+        self.weaken_to(Faults::of_node_loss(memory, staying, self.quorum().0));
         self.is_quorum_void |= staying == 0 && self.lacks_a_disk;
         self.weaken_if_no_target();
     }
 
     fn weaken_if_no_target(&mut self) {
         if !(0..self.statuses.len()).any(|machine| self.is_ready(machine) && !self.cordoned.contains(&machine)) {
-            self.weaken_to(FaultLevel::NoChangesLost);
+            self.weaken_to(Faults::Remembered);
         }
     }
 
-    fn weaken_to(&mut self, level: FaultLevel) {
+    fn weaken_to(&mut self, level: Faults) {
         self.level = self.level.max(level);
     }
 
@@ -192,34 +179,29 @@ impl Contract {
     /// The checks whose premises have held until now.
     pub(super) fn checks(&self, now: Duration) -> Vec<Check> {
         let Some(config) = &self.config else { return Check::ALWAYS.to_vec() };
-        let is_healthy = self.level <= FaultLevel::Crashes
-            && !matches!(config.distribution, Distribution::Guided | Distribution::Custom(_))
-            && !matches!(config.synchronization, Synchronization::Custom(_))
-            && !matches!(config.partition, Partition::Custom(_));
         let is_alone = config.redundancy == Redundancy::Singularity;
         let has_one_active = is_alone
             || !matches!(config.redundancy, Redundancy::Custom(_)) && config.redundancy.model() == Model::ActivePassive;
-        let has_tokens = self.quorum().1 && !self.is_quorum_void && has_one_active;
-        let has_quorum = has_tokens && self.longest_pause(now) < config.pause_bound;
         let is_cold = matches!(config.migration, Migration::ColdSwap { .. });
         let hands_over = is_alone && config.migration.hands_over();
-        let is_single = (is_healthy || has_quorum) && has_one_active && (is_cold || hands_over);
-        // Other timeouts than the defaults may be too short for a move.
         let usual = if is_cold { Migration::cold_swap() } else { Migration::hot_swap() };
-        let has_time = is_healthy && config.migration.clone().with_handover() == usual.with_handover();
-        let holds = |check: &Check| match check {
-            Check::Listed => self.level <= FaultLevel::ChangesMayBeLost,
-            Check::Survives => self.level <= FaultLevel::NoChangesLost,
-            Check::Stopped => is_healthy || has_quorum && self.level <= FaultLevel::NoChangesLost,
-            Check::Single => is_single,
-            Check::Cold => is_single && is_alone && is_cold,
-            Check::Fresh => is_single && hands_over,
-            Check::Tokens => has_tokens,
-            Check::Moved => has_time && hands_over,
-            Check::Served => has_time && self.level == FaultLevel::Planned && !self.may_fail_messages,
-            other => Check::ALWAYS.contains(other),
-        };
-        Check::ALL.iter().copied().filter(holds).collect()
+        let mut premises = Premises::new(self.level);
+        premises.has_quorum = self.quorum().1 && !self.is_quorum_void && has_one_active;
+        premises.has_long_pauses = self.longest_pause(now) >= config.pause_bound;
+        // Nothing is known about a user's custom strategy.
+        premises.may_delay_children = matches!(config.distribution, Distribution::Guided | Distribution::Custom(_))
+            || matches!(config.synchronization, Synchronization::Custom(_))
+            || matches!(config.partition, Partition::Custom(_));
+        premises.has_replicas = !is_alone;
+        premises.has_active_replicas = !has_one_active;
+        premises.moves_overlap = !is_cold && !hands_over;
+        premises.moves_are_cold = is_cold;
+        premises.some_hand_over = hands_over;
+        premises.all_hand_over = hands_over;
+        // Other timeouts than the defaults may be too short for a move.
+        premises.moves_may_time_out = config.migration.clone().with_handover() != usual.with_handover();
+        premises.may_fail_messages = self.may_fail_messages;
+        premises.checks()
     }
 }
 

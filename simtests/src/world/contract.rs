@@ -1,5 +1,4 @@
-//! The contract of a run: the premises that its faults keep, and so the checks that judge it. Each contract is a
-//! sentence of `docs/reference/guarantees.md`.
+//! Reports a run's faults and settings to [`process_hub_checks::contract`], which selects the checks that judge it.
 //!
 //! A drawn run *signs* its contract, and the world then refuses every act that would break it. So a shrunk run keeps
 //! the premises too. A script signs none, and keeps the strongest contract that its acts allow.
@@ -7,6 +6,8 @@
 use std::collections::BTreeMap;
 
 use process_hub_checks::Check;
+pub use process_hub_checks::contract::Faults;
+use process_hub_checks::contract::{Memory, Premises};
 use process_hub_core::config::Partition;
 use process_hub_core::{Hub, Phase};
 use serde::{Deserialize, Serialize};
@@ -20,22 +21,6 @@ use crate::oracles::history::History;
 /// The shortest timeout of a call, and the shortest deadline of a leave, that counts as planned, in microseconds.
 pub(crate) const MIN_PLANNED_TIMEOUT: u64 = 5 * SECOND;
 
-/// The faults that a run may have. Each level allows those of the levels before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Faults {
-    /// Only planned acts, on a cluster that has formed.
-    Planned,
-    /// Connections break, and nodes crash one at a time.
-    Crashes,
-    /// Any fault, but a node loses its memory only while all others know what it knew.
-    Remembered,
-    /// Any fault, but operators forget no node whose knowledge is needed.
-    Unforgotten,
-    /// Any fault.
-    Any,
-}
-
 /// The premises of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Contract {
@@ -48,24 +33,17 @@ pub struct Contract {
 impl Contract {
     /// The checks whose premises this contract keeps, on `nodes` nodes with the settings that `bounds` describes.
     fn checks(self, bounds: &Bounds, nodes: usize) -> Vec<Check> {
-        let is_healthy = self.faults <= Faults::Crashes && !bounds.guided;
-        let stalls_too_long = bounds.tokens && !bounds.mutex;
-        let has_quorum = self.quorum && 2 * bounds.quorum > nodes && !stalls_too_long;
-        let is_alone = bounds.copies == 0;
-        let is_single = (is_healthy || has_quorum) && (is_alone || bounds.one_active) && !bounds.overlaps;
-        let holds = |check: &Check| match check {
-            Check::Listed => self.faults <= Faults::Unforgotten,
-            Check::Survives => self.faults <= Faults::Remembered,
-            Check::Stopped => is_healthy || has_quorum && self.faults <= Faults::Remembered,
-            Check::Single => is_single,
-            Check::Cold => is_single && is_alone && bounds.cold,
-            Check::Fresh => is_single && is_alone && bounds.hands_over,
-            Check::Tokens => self.quorum && bounds.tokens,
-            Check::Moved => is_healthy && bounds.all_hand_over,
-            Check::Served => is_healthy && self.faults == Faults::Planned,
-            _ => true,
-        };
-        Check::ALL.iter().copied().filter(holds).collect()
+        let mut premises = Premises::new(self.faults);
+        premises.has_quorum = self.quorum && 2 * bounds.quorum > nodes;
+        premises.has_long_pauses = bounds.tokens && !bounds.mutex;
+        premises.may_delay_children = bounds.guided;
+        premises.has_replicas = bounds.copies > 0;
+        premises.has_active_replicas = premises.has_replicas && !bounds.one_active;
+        premises.moves_overlap = bounds.overlaps;
+        premises.moves_are_cold = bounds.cold;
+        premises.some_hand_over = bounds.hands_over;
+        premises.all_hand_over = bounds.all_hand_over;
+        premises.checks()
     }
 
     fn with(self, faults: Faults) -> Self {
@@ -295,11 +273,14 @@ impl World {
         let staying = self.up().into_iter().filter(stays).count();
         let is_spare = self.is_expendable(host) || self.contract_state.is_whole && self.rollout.is_none();
         let is_saved = saves && self.observer.truth.has_disks;
-        let faults = match is_spare {
-            true if staying >= self.contract_state.bounds.quorum.max(2) => Faults::Planned,
-            _ if is_spare || is_saved && self.rollout.is_none() => Faults::Remembered,
-            _ => Faults::Unforgotten,
+        let memory = if is_spare {
+            Memory::Shared
+        } else if is_saved && self.rollout.is_none() {
+            Memory::Saved
+        } else {
+            Memory::Lost
         };
+        let faults = Faults::of_node_loss(memory, staying, self.contract_state.bounds.quorum);
         Contract { quorum: contract.quorum && (is_saved || staying > 0), ..contract.with(faults) }
     }
 }
