@@ -186,7 +186,7 @@ impl Contract {
         let hands_over = is_alone && config.migration.hands_over();
         let usual = if is_cold { Migration::cold_swap() } else { Migration::hot_swap() };
         let mut premises = Premises::new(self.level);
-        premises.has_quorum = self.quorum().1 && !self.is_quorum_void && has_one_active;
+        premises.has_quorum = self.quorum().1 && !self.is_quorum_void;
         premises.has_long_pauses = self.longest_pause(now) >= config.pause_bound;
         // Nothing is known about a user's custom strategy.
         premises.may_delay_children = matches!(config.distribution, Distribution::Guided | Distribution::Custom(_))
