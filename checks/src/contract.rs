@@ -11,9 +11,14 @@
 //! assert!(premises.checks().contains(&Check::Single));
 //! ```
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use crate::Check;
+
+/// The shortest timeout of a call, and the shortest deadline of a leave, that counts as planned.
+pub const MIN_PLANNED_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The faults that a run may have. Each level allows those of the levels before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

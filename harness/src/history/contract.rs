@@ -6,10 +6,7 @@ use std::time::Duration;
 use driver::core::config::Model;
 use driver::{Distribution, HubConfig, Migration, Partition, Redundancy, Synchronization};
 use process_hub_checks::Check;
-use process_hub_checks::contract::{Faults, Memory, Premises};
-
-/// The shortest timeout of a call, and the shortest deadline of a leave, that counts as planned.
-pub(super) const MIN_PLANNED_TIMEOUT: Duration = Duration::from_secs(4);
+use process_hub_checks::contract::{Faults, MIN_PLANNED_TIMEOUT, Memory, Premises};
 
 /// A fault that concerns all hubs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -10,9 +10,9 @@ use driver::core::id::RequestId;
 use driver::core::request::{CallError, GetOrStartOutcome};
 use driver::core::steering::Steer;
 use driver::{ChildId, ChildSpec, Target};
+use process_hub_checks::contract::MIN_PLANNED_TIMEOUT;
 use process_hub_checks::{Event, Outcome};
 
-use super::contract::MIN_PLANNED_TIMEOUT;
 use super::hub::{HubHistory, InstanceKey, node};
 use crate::world::World;
 

@@ -10,7 +10,7 @@ use crate::base::names::hub_id;
 use crate::base::random::{Random, Stream};
 use crate::world::NetFaults;
 use crate::world::child::ChildFaults;
-use crate::world::contract::MIN_PLANNED_TIMEOUT;
+use crate::world::contract::MIN_DRAWN_TIMEOUT;
 
 /// The strategies that a run may have, of the kinds of which some promise less. Repeated names are more likely.
 const STRATEGIES: [&[&str]; 3] = [
@@ -79,8 +79,8 @@ impl Plan {
             moves: 600_000,
             flurries: 30_000,
             storms: 0,
-            min_timeout: MIN_PLANNED_TIMEOUT,
-            timeout: 2 * MIN_PLANNED_TIMEOUT,
+            min_timeout: MIN_DRAWN_TIMEOUT,
+            timeout: 2 * MIN_DRAWN_TIMEOUT,
             ..plan.client
         };
         plan

@@ -7,19 +7,19 @@ use std::collections::BTreeMap;
 
 use process_hub_checks::Check;
 pub use process_hub_checks::contract::Faults;
-use process_hub_checks::contract::{Memory, Premises};
+use process_hub_checks::contract::{MIN_PLANNED_TIMEOUT, Memory, Premises};
 use process_hub_core::config::Partition;
 use process_hub_core::{Hub, Phase};
 use serde::{Deserialize, Serialize};
 
 use super::World;
 use super::act::{Act, Operation};
-use crate::base::{HostId, SECOND};
+use crate::base::{HostId, SECOND, micros};
 use crate::oracles::bounds::Bounds;
 use crate::oracles::history::History;
 
-/// The shortest timeout of a call, and the shortest deadline of a leave, that counts as planned, in microseconds.
-pub(crate) const MIN_PLANNED_TIMEOUT: u64 = 5 * SECOND;
+/// The shortest timeout or deadline that a drawn run gives a planned act, in microseconds. Traces depend on it.
+pub(crate) const MIN_DRAWN_TIMEOUT: u64 = 5 * SECOND;
 
 /// The premises of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -208,7 +208,9 @@ impl World {
                 contract.with(Faults::Unforgotten)
             }
             Act::Heal { .. } | Act::Cancel { .. } | Act::Explain { .. } | Act::Plan { .. } => contract,
-            Act::Call { host, timeout, .. } => planned_if(self.takes_requests(host) && timeout >= MIN_PLANNED_TIMEOUT),
+            Act::Call { host, timeout, .. } => {
+                planned_if(self.takes_requests(host) && self.is_planned_timeout(timeout))
+            }
             Act::Start { host, .. }
             | Act::GetOrStart { host, .. }
             | Act::Stop { host, .. }
@@ -251,13 +253,17 @@ impl World {
         }
     }
 
+    fn is_planned_timeout(&self, timeout: u64) -> bool {
+        timeout >= micros(MIN_PLANNED_TIMEOUT) && (!self.contract_state.is_enforced || timeout >= MIN_DRAWN_TIMEOUT)
+    }
+
     fn has_cut(&self) -> bool {
         let (truth, hosts) = (&self.observer.truth, 0..self.hosts.len());
         hosts.clone().any(|one| truth.hosts[one].stalled || hosts.clone().any(|other| truth.is_cut(one, other)))
     }
 
     fn after_leave(&self, host: HostId, deadline: u64) -> Contract {
-        let faults = if deadline < MIN_PLANNED_TIMEOUT { Faults::Remembered } else { Faults::Planned };
+        let faults = if self.is_planned_timeout(deadline) { Faults::Planned } else { Faults::Remembered };
         self.after_loss(host, false).with(faults)
     }
 

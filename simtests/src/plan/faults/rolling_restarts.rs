@@ -4,7 +4,7 @@ use super::Chaos;
 use crate::base::HostId;
 use crate::world::World;
 use crate::world::act::Act;
-use crate::world::contract::MIN_PLANNED_TIMEOUT;
+use crate::world::contract::MIN_DRAWN_TIMEOUT;
 
 impl Chaos {
     /// Has the hosts leave gracefully and restart, one by one. The next host leaves either when the previous one
@@ -23,7 +23,7 @@ impl Chaos {
 
     /// Restarts one host or several as an orchestrator does, with time enough to leave.
     pub(super) fn restart_gracefully(&mut self, world: &World, now: u64, host: HostId) {
-        let deadline = 3 * MIN_PLANNED_TIMEOUT;
+        let deadline = 3 * MIN_DRAWN_TIMEOUT;
         let leave = match self.random.below(4) {
             0 => Act::RollOut { order: self.shuffled_hosts(world), deadline, setting: None },
             1 => Act::Leave { host, deadline, hub_only: self.random.coin() },
@@ -31,7 +31,7 @@ impl Chaos {
         };
         self.at(now, leave);
         // A host ignores a boot while its process runs.
-        for latest in [MIN_PLANNED_TIMEOUT / 2, deadline] {
+        for latest in [MIN_DRAWN_TIMEOUT / 2, deadline] {
             let back = now + self.random.log_between(latest / 100, latest);
             self.restart(back, host);
         }
