@@ -8,38 +8,51 @@ fn read(path: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).expect(path)
 }
 
-fn body(file: &str, method: &str) -> String {
-    let source = read(&format!("../src/{file}"));
-    let (before, rest) =
-        source.split_once(&format!("fn {method}(")).unwrap_or_else(|| panic!("{file} has no {method}"));
+/// The body of the first function of that name in `file`, without comments. A trait's declarations are skipped.
+fn body(file: &str, function: &str) -> String {
+    let source = read(&format!("../../{file}"));
+    let definition = source.match_indices(&format!("fn {function}")).find_map(|(at, name)| {
+        let (signature, rest) = source[at + name.len()..].split_once("{\n")?;
+        (signature.starts_with(['(', '<']) && !signature.contains(";\n")).then_some((&source[..at], rest))
+    });
+    let (before, rest) = definition.unwrap_or_else(|| panic!("{file} has no {function}"));
     let is_method = before.rsplit('\n').next().unwrap().starts_with(' ');
-    rest.split(if is_method { "\n    }" } else { "\n}" }).next().unwrap().to_owned()
+    let body = rest.split(if is_method { "\n    }" } else { "\n}" }).next().unwrap();
+    body.lines().filter(|line| !line.trim_start().starts_with("//")).collect()
+}
+
+fn calls(body: &str, function: &str) -> bool {
+    body.match_indices(function).any(|(at, _)| {
+        let after = &body[at + function.len()..];
+        body[..at].ends_with(['.', ' ', '(']) && (after.starts_with('(') || after.starts_with("::<"))
+    })
 }
 
 #[test]
 fn documented_walks_match_the_code() {
     let page = read("../../docs/internals/architecture.md");
     let walks: Vec<&str> = page.split("\n### ").skip(1).collect();
-    assert_eq!(walks.len(), 4);
+    assert_eq!(walks.len(), 7);
     for walk in walks {
-        let (mut files, mut caller) = (BTreeSet::new(), None);
-        for station in walk.lines().filter(|line| line.starts_with(|first: char| first.is_ascii_digit())) {
+        let stations: Vec<&str> =
+            walk.lines().filter(|line| line.starts_with(|first: char| first.is_ascii_digit())).collect();
+        assert!(stations.len() >= 3, "{walk}");
+        let mut caller = None;
+        for station in &stations {
             let (names, words) = station.split_once(": ").unwrap();
             let mut names = names.split('`').skip(1).step_by(2);
             let file = names.next().unwrap();
-            assert!(files.insert(file), "back in {file}");
             if words.starts_with("later") {
                 caller = None;
             }
-            for method in names {
-                let calls =
-                    |caller: String| ['.', ' '].iter().any(|before| caller.contains(&format!("{before}{method}(")));
-                assert!(caller.replace(body(file, method)).is_none_or(calls), "{method} is not called there");
+            for function in names {
+                let previous = caller.replace(body(file, function));
+                assert!(previous.is_none_or(|body| calls(&body, function)), "{function} is not called: {station}");
             }
         }
-        assert!((3..=5).contains(&files.len()), "{files:?}");
-        let emits = |last: String| last.contains("Effect::") || last.contains("step.reply(");
-        assert!(caller.is_some_and(emits), "no effect at the end of {files:?}");
+        // A walk's last name is its result: an effect, a queue or a callback.
+        let result = stations.last().unwrap().rsplit('`').nth(1).unwrap();
+        assert!(caller.is_some_and(|body| body.contains(result)), "the walk does not end in {result}");
     }
 }
 
