@@ -196,7 +196,7 @@ impl Cluster {
     /// Waits until `done` returns true.
     ///
     /// # Panics
-    /// When `done` is still false after two simulated minutes. The panic message includes `what`.
+    /// When `done` is still false after two simulated minutes. The panic message includes `description`.
     pub async fn until(&self, description: &str, mut done: impl FnMut() -> bool) {
         let deadline = self.world.now() + TIMEOUT;
         while !done() {
@@ -220,7 +220,7 @@ impl Cluster {
     /// clock has set could be hours away.
     ///
     /// # Panics
-    /// When `done` is still false ten simulated minutes after the faults. The panic message includes `what`.
+    /// When `done` is still false ten simulated minutes after the faults. The panic message includes `description`.
     pub async fn until_async(&self, description: &str, mut done: impl AsyncFnMut() -> bool) {
         self.faults_over().await;
         #[cfg(feature = "durable")]

@@ -8,7 +8,7 @@ use crate::support::network::Network;
 use crate::support::process::Node;
 use crate::support::{until, when};
 
-/// Starts three nodes with the extra arguments `told`, each behind a proxy that can cut its links.
+/// Starts three nodes with the extra arguments `flags`, each behind a proxy that can cut its links.
 fn three(network: &Network, flags: &[&str]) -> [Node; 3] {
     let names = ["alpha", "bravo", "cedar"];
     let doors = names.map(|name| network.bind_proxy(name).unwrap());

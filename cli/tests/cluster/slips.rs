@@ -81,12 +81,12 @@ fn a_terminal_must_confirm_an_act_that_loses_states() {
         ("settings --set migration=hot", "turns `handover` off"),
         ("leave-hub n1", "no other node"),
     ] {
-        let (status, printed) = crate::whom_to_ask::at_a_terminal(&node, line, "");
+        let (status, printed) = crate::target_node::at_a_terminal(&node, line, "");
         assert!(status == 2 && printed.contains(words), "{line}: {printed}");
         assert_eq!(add(&node, "tied", 0), 7);
     }
-    assert_eq!(crate::whom_to_ask::at_a_terminal(&node, "set-labels --node n1 ssd gpu", "").0, 0);
-    assert_eq!(crate::whom_to_ask::at_a_terminal(&node, "leave-hub n1", "yes").0, 0);
+    assert_eq!(crate::target_node::at_a_terminal(&node, "set-labels --node n1 ssd gpu", "").0, 0);
+    assert_eq!(crate::target_node::at_a_terminal(&node, "leave-hub n1", "yes").0, 0);
 }
 
 #[test]

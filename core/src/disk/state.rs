@@ -23,7 +23,7 @@ use crate::wire::{DecodeError, EncodeError, bounded, record};
 /// Defines [`Sections`]. The name of each field is the name of its section on the disk.
 macro_rules! sections {
     ($($(#[$doc:meta])* $name:ident: $type:ty,)*) => {
-        /// The values that a node remembers across restarts. `Hub::persist` collects them.
+        /// The values that a node remembers across restarts. `Membership::persist` collects them.
         #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
         pub(crate) struct Sections {
             $($(#[$doc])* pub(crate) $name: $type,)*

@@ -110,7 +110,7 @@ impl Quorum {
     }
 
     /// Adds the members of the view that count towards the quorum to the quorum's names. With `unlisted`, it also adds
-    /// those that would otherwise have to wait (see `awaits_listing`). Returns whether this node's own name was newly
+    /// those that would otherwise have to wait (see `awaits_name_list`). Returns whether this node's own name was newly
     /// added.
     fn admit_members(&mut self, topology: &Topology, unlisted: bool) -> bool {
         let had_name = self.names().contains(&topology.me.node);

@@ -69,7 +69,7 @@ impl OriginTable {
 /// Translates a start id from a message into a `Dot` that uses the registry's indices. `None` if its incarnation index
 /// or counter is invalid.
 pub(crate) fn resolve(origins: &[Option<u16>], dot: WireDot) -> Option<Dot> {
-    // Reject impossible counters: they begin at 1, and no correct node reaches `Dot::END`.
+    // Reject impossible counters: they begin at 1, and no correct node reaches `Dot::COUNTER_END`.
     let plausible = dot.counter > 0 && dot.counter < Dot::COUNTER_END;
     let origin = *origins.get(usize::from(dot.origin))?;
     plausible.then_some(Dot::new(origin?, dot.counter))

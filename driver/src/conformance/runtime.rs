@@ -13,7 +13,8 @@ use super::{DUTY_TIMEOUT, DutyResult, Suite, Timer, ensure};
 use crate::runtime::Runtime;
 use crate::wait::unless;
 
-/// A wait by the executor's timer. A thousand times as much exceeds `LIMIT`, which shows a clock of nanoseconds.
+/// A wait by the executor's timer. A thousand times as much exceeds `DUTY_TIMEOUT`, which shows a clock of
+/// nanoseconds.
 const PAUSE: Duration = Duration::from_millis(200);
 
 pub(super) async fn check<R: Runtime>(suite: &mut Suite, runtime: &R) {

@@ -26,7 +26,7 @@ pub(super) struct Detector {
     linked: BTreeSet<Member>,
     dialling: BTreeSet<Addr>,
     traffic: Vec<Traffic>,
-    /// The reported `Up`, `Down` and `Left` facts, in order.
+    /// The reported `MemberUp`, `MemberDown` and `MemberLeft` facts, in order.
     pub(super) history: Vec<(Time, Fact)>,
     pub(super) raised: usize,
     /// How many frames this node has sent.
