@@ -32,12 +32,12 @@ impl Synchronize for ByZone {
         for member in open {
             zones.entry(zone(member)).or_default().push(member);
         }
-        let told = zones.into_iter().flat_map(|(name, members)| match name == zone(teller) {
+        let chosen = zones.into_iter().flat_map(|(name, members)| match name == zone(teller) {
             true => members,
             // Pick one node to forward the change within its zone. Rotate the choice to share the load.
             false => vec![members[change as usize % members.len()]],
         });
-        told.map(|member| member.node.clone()).collect()
+        chosen.map(|member| member.node.clone()).collect()
     }
 }
 

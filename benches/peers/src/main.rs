@@ -29,7 +29,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let result = match &args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        ["measure", what @ ..] => measure(what),
+        ["measure", measurement @ ..] => measure(measurement),
         options => turns::run(options),
     };
     result.inspect_err(|error| eprintln!("{error}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
@@ -37,8 +37,8 @@ fn main() -> ExitCode {
 
 /// Runs one measurement, or one of the processes that a measurement starts.
 #[tokio::main]
-async fn measure(what: &[&str]) -> Result<()> {
-    match *what {
+async fn measure(measurement: &[&str]) -> Result<()> {
+    match *measurement {
         ["local"] => calls::local().await,
         ["remote"] => calls::remote().await,
         ["serial"] => serial::remote_calls().await,
@@ -53,7 +53,7 @@ async fn measure(what: &[&str]) -> Result<()> {
         ["sweep"] => sweep::seeds(),
         ["node", name, ref join @ ..] => process::serve(process::node(name, join).await?).await,
         ["timed-node", name, join] => process::serve(serial::node(name, Some(join)).await?).await,
-        _ => Err(format!("there is no measurement `{}`", what.join(" ")).into()),
+        _ => Err(format!("there is no measurement `{}`", measurement.join(" ")).into()),
     }
 }
 

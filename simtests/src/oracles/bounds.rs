@@ -33,7 +33,7 @@ pub(crate) struct Bounds {
     /// Whether distribution is guided: callers name the nodes for each child, and the child waits for those nodes.
     pub(crate) guided: bool,
     /// Whether owners are computed from a child's spec, so that an undeclared child has none.
-    pub(crate) by_recipe: bool,
+    pub(crate) by_spec: bool,
     /// The time window in which restarts count towards `max_restarts`.
     pub(crate) restart_window: u64,
     /// The number of restarts allowed in `restart_window`.
@@ -187,7 +187,7 @@ pub(crate) fn bounds(
         },
         one_active: hub.redundancy.model() == Model::ActivePassive,
         guided: hub.distribution == Distribution::Guided,
-        by_recipe: matches!(hub.distribution, Distribution::Custom(_)),
+        by_spec: matches!(hub.distribution, Distribution::Custom(_)),
         restart_window: micros(hub.restart_window),
         max_restarts: hub.max_restarts,
         restart_backoff: micros(hub.restart_backoff),
@@ -270,7 +270,7 @@ impl Bounds {
         Self {
             copies: self.copies.max(other.copies),
             one_active: self.one_active && other.one_active,
-            by_recipe: self.by_recipe || other.by_recipe,
+            by_spec: self.by_spec || other.by_spec,
             quorum: self.quorum.min(other.quorum),
             tokens: self.tokens && other.tokens,
             mutex: self.mutex && other.mutex,

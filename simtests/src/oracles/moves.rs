@@ -62,7 +62,7 @@ impl DeterministicOwners {
     /// Checks that no node runs more of a kind's 256 shards than 1.25 times its share, or than its share rounded up.
     fn judge_shards(&self, truth: &Truth, verdict: &mut Verdict<'_>) {
         let Some((host, census)) = truth.census.first_key_value() else { return };
-        let is_by_hash = !(truth.bounds.guided || truth.bounds.by_recipe || self.has_pins || census.steering.paused);
+        let is_by_hash = !(truth.bounds.guided || truth.bounds.by_spec || self.has_pins || census.steering.paused);
         if !is_by_hash || truth.older_release || census.copies != 1 {
             return;
         }
@@ -181,7 +181,7 @@ impl Oracle for DeterministicOwners {
         if self.are_all_exempt || self.exempt.contains(id) || truth.has_mixed_settings {
             return;
         }
-        if truth.bounds.by_recipe && lookup.is_none_or(|row| row.spec.is_none()) {
+        if truth.bounds.by_spec && lookup.is_none_or(|row| row.spec.is_none()) {
             verdict.check(owners.is_empty(), host, id, || format!("it is not declared and belongs to {owners:?}"));
             return;
         }
@@ -200,7 +200,7 @@ impl Oracle for DeterministicOwners {
             }
             None => {
                 // One node more or less moves a child only to or from that node. A custom strategy need not do so.
-                for node in truth.names.iter().filter(|_| !truth.bounds.by_recipe && !id.as_str().contains(".shard.")) {
+                for node in truth.names.iter().filter(|_| !truth.bounds.by_spec && !id.as_str().contains(".shard.")) {
                     let mut others = names.clone();
                     match others.binary_search(node) {
                         Ok(at) => drop(others.remove(at)),

@@ -13,7 +13,7 @@ use super::truth::{Instance, Truth};
 /// no copy yet. While an eligible node exists, no draining node may keep a copy and all wanted copies must run, even if
 /// an operator has paused the hub. Guided and custom distributions are exempt.
 pub(super) fn misplaced(spec: &ChildSpec, places: &[&Instance], census: &Census, truth: &Truth) -> Option<String> {
-    if truth.bounds.guided || truth.bounds.by_recipe || census.locked {
+    if truth.bounds.guided || truth.bounds.by_spec || census.locked {
         return None;
     }
     let runs_on = |name: &NodeId| places.iter().any(|place| place.pid.node == *name);

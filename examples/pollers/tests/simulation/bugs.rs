@@ -103,7 +103,7 @@ fn with<C: Child<Args: Copy + Sync>>(ids: &'static [&str], args: C::Args, faults
 }
 
 /// Asserts that the failure is small, and that its report has these texts.
-fn assert_tells(failure: &Failure, texts: &[&str]) {
+fn assert_mentions(failure: &Failure, texts: &[&str]) {
     println!("{failure}");
     assert!(failure.events <= 3 && texts.iter().all(|text| failure.to_string().contains(text)));
 }
@@ -111,14 +111,14 @@ fn assert_tells(failure: &Failure, texts: &[&str]) {
 #[test]
 fn a_reading_that_is_lost_in_a_handover_is_found() {
     let failure = with::<Leaky>(&DEVICES, (), Faults::planned()).try_run(no_reading_is_lost).unwrap_err();
-    assert_tells(&failure, &["has counted", "hands its state over", "dropped unhandled"]);
+    assert_mentions(&failure, &["has counted", "hands its state over", "dropped unhandled"]);
 }
 
 #[test]
 fn a_missing_reconnect_is_found() {
     let faults = Faults::only([Fault::HostCut, Fault::HostSlow, Fault::HostRestart]);
     let failure = with::<Deaf>(&DEVICES, (), faults).try_run(reading_goes_on).unwrap_err();
-    assert_tells(&failure, &["is read again", "site"]);
+    assert_mentions(&failure, &["is read again", "site"]);
 }
 
 fn reporter(is_fenced: bool, faults: Faults) -> Simulation {
@@ -142,7 +142,7 @@ async fn no_report_is_stale(cluster: Arc<Cluster>) {
 fn an_unfenced_write_is_found_at_a_mark() {
     let pauses = Faults::only([Fault::Pause]);
     let failure = reporter(false, pauses.clone()).try_run(no_report_is_stale).unwrap_err();
-    assert_tells(&failure, &["has replaced", "reaches the mark \"counted, not yet reported\"", "is paused"]);
+    assert_mentions(&failure, &["has replaced", "reaches the mark \"counted, not yet reported\"", "is paused"]);
     reporter(true, pauses.clone()).case(&failure.case).run(no_report_is_stale);
     reporter(false, pauses.ignore_marks()).case(&failure.seed.to_string()).run(no_report_is_stale);
 }

@@ -239,7 +239,7 @@ async fn an_error_from_a_result_is_undone_and_retried() {
 }
 
 #[test]
-fn results_are_told_from_calls() {
+fn results_are_distinguished_from_calls() {
     let posted = serde_json::from_str(r#"{"posted":[null,{"Ok":null}]}"#).unwrap();
     assert!(Office::is_result(&posted) && !Office::is_result(&OfficeMessage::Pay));
 }

@@ -120,10 +120,10 @@ async fn proxy(listener: TcpListener, to: String, is_cut: watch::Receiver<bool>)
     }
 }
 
-pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+pub(crate) async fn until(description: &str, mut holds: impl AsyncFnMut() -> bool) {
     let began = Instant::now();
     while !holds().await {
-        assert!(began.elapsed() < TIMEOUT, "{what}");
+        assert!(began.elapsed() < TIMEOUT, "{description}");
         sleep(Duration::from_millis(200)).await;
     }
 }

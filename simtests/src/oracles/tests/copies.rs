@@ -24,7 +24,7 @@ fn owners_owners_differ_for_same_members() {
 #[test]
 fn owners_undeclared_child_has_custom_owner() {
     let mut bench = Bench::settled(3);
-    bench.watch.truth.bounds.by_recipe = true;
+    bench.watch.truth.bounds.by_spec = true;
     let declared = row(10, &[pid(2, 1)]);
     bench.run(2, 1, 10);
     bench.show(0, Some(&declared), 2);

@@ -45,7 +45,7 @@ fn bounds() -> Bounds {
         copies: 0,
         one_active: false,
         guided: false,
-        by_recipe: false,
+        by_spec: false,
         delay: 1_000,
         relays: 0,
         overlap: SECOND,
