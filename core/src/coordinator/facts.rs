@@ -31,7 +31,7 @@ impl Hub {
         for fact in facts {
             self.apply_fact(step, fact);
         }
-        // Last, because a mark must follow all that this node did in earlier epochs, such as the stops of a lock.
+        // Last and once, so that only the final epoch is marked, and no start is claimed that a lock has cancelled.
         if owes_mark {
             self.claim_starting(step);
         }

@@ -49,7 +49,7 @@ impl Hub {
         match body {
             // The peer would compare its registry with half of this node's. `end_restore` greets the peer later.
             M::Hello(_) => !self.site.sync.is_restoring(),
-            // These need no accepted hello, so that calls and monitors keep working while two members resynchronize.
+            // These do not depend on the stream, so they keep working while two members resynchronize.
             M::Bye
             | M::Call { .. }
             | M::TracedCall { .. }

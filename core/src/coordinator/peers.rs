@@ -120,7 +120,6 @@ impl Hub {
             self.update_membership(step, |membership, update| membership.send_hello(update, from, false));
         }
         self.repair_stream(step, from, &hello, stream);
-        // Last, because the mark of a new view travels in the stream.
         self.update_membership(step, |membership, update| membership.admit_peer(update, from, &hello));
     }
 

@@ -1,6 +1,6 @@
 //! One step of a hub: its inputs, and then a fixed list of phases.
 //!
-//! An input only changes tables, and queues the children that it concerns. `reconcile.rs` acts on those children.
+//! An input queues the children that it concerns. `reconcile.rs` acts on those children after each input.
 
 use crate::coordinator::{Hub, HubInput};
 use crate::driver::Effects;
@@ -63,7 +63,7 @@ impl Hub {
     ) -> StepScope {
         let step = &mut Step::new(self.site.config().id.clone(), now, effects);
         let effects_before = step.fx.len();
-        // The lease may have run out since the last step, and no input may be served without a lease.
+        // The lease may have run out since the last step, so lock before an input reaches or starts an instance.
         self.update_membership(step, Membership::review_quorum);
         let mut only_forwards_calls = self.is_steady() && step.fx.len() == effects_before;
         let mut kinds = InputKinds::default();
@@ -92,23 +92,24 @@ impl Hub {
 
     /// The phases that end a step. Any input can end any wait, so the waits are checked here and not by the inputs.
     fn finish(&mut self, step: &mut Step<'_>, inputs: InputKinds) {
-        // First, because other members wait: they take over from a locked node, and drop a node whose mark is late.
+        // First, because of deadlines: a lock must end its instances within the fence, and members drop a node whose
+        // mark is late.
         self.advance_membership(step);
         // Before the view is checked, because a redistribution is over only when the backlog is empty.
         self.work_on_backlog(step, inputs);
         // After the mark, which may be the last one that the view lacks.
         self.advance_view(step);
-        // After the backlog, whose ended moves make room for waiting ones.
+        // After the inputs and the backlog, which may have ended moves and so made room for waiting ones.
         self.reconcile_throttled(step);
-        // After the view and the backlog, because a leaving node needs its lease until both are done.
+        // After the view and the backlog, which show whether a leaving node still needs its lease.
         self.release_lease(step, Self::has_ended);
         // After the work, so that a request which this step completes is answered in this step.
         self.answer_callers(step, inputs);
-        // After the last reconciliation, so that one hook lists all starts of the step, and one all moves.
+        // After the last reconciliation, so that the queued starts share one hook, and the moves another.
         self.announce_instances(step);
         // After all changes, so that one batch carries them.
         self.send_to_peers(step, inputs);
-        // Last, because any phase can change a handover, and `next_timeout` reads the index.
+        // After all changes to handovers, because `next_timeout` reads the index.
         self.migrations.reindex_sources();
     }
 
@@ -171,7 +172,7 @@ impl Hub {
     }
 
     fn send_to_peers(&mut self, step: &mut Step<'_>, inputs: InputKinds) {
-        // Only a tick broadcasts. So a driver that handles many inputs before it ticks sends one batch for all.
+        // Changes wait for a tick. So a driver that handles many inputs before it ticks sends one batch for all.
         if inputs.has_tick {
             self.flush_streams(step);
             self.update_membership(step, Membership::announce_forgotten);

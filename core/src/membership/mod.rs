@@ -1,7 +1,7 @@
 //! This node among the members of a hub: its peers, its presence, the view, the quorum and the shared settings.
 //!
-//! These five change each other, so one part owns them. The part knows no child. A change that concerns children takes
-//! an [`Update`], and reports [`Fact`]s into it. A file calls only into the files below it:
+//! These five change each other, so one part owns them. The part starts and stops no child. A change that concerns
+//! children takes an [`Update`], and reports [`Fact`]s into it. A file calls only into the files below it:
 //!
 //! | file | its job |
 //! |---|---|

@@ -81,7 +81,8 @@ impl Membership {
         }
     }
 
-    /// Reports how far a peer has acknowledged. Call this while the peer is still in the view.
+    /// Reports how far a peer has acknowledged. `could_own` reads the installed view, so a displaced member is
+    /// reported before the next view.
     pub(super) fn report_end_of_acks(&self, update: &mut Update<'_, '_>, node: &NodeId) {
         let Some(peer) = self.topology.peers.get(node) else { return };
         let could_own = peer.phase() == Some(Phase::Ready) && self.topology.view.has(&peer.member);
