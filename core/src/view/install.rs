@@ -161,12 +161,8 @@ impl View {
         let joined: Vec<Member> = after.iter().filter(|member| !before.contains(member)).cloned().collect();
         let departed: Vec<Member> = before.iter().filter(|member| !after.contains(member)).cloned().collect();
 
-        for node in &joined {
-            step.hook(HookEvent::PreNodeJoin { node: node.clone() });
-        }
-        for node in &departed {
-            step.hook(HookEvent::PreNodeLeave { node: node.clone() });
-        }
+        let (join, leave) = (|node| HookEvent::PreNodeJoin { node }, |node| HookEvent::PreNodeLeave { node });
+        announce_owners(step, members, (&joined, join), (&departed, leave));
         for (event, nodes) in [(TopologyChange::NodeUp, &joined), (TopologyChange::NodeDown, &departed)] {
             if !nodes.is_empty() {
                 let nodes = names(nodes);
@@ -196,15 +192,25 @@ impl View {
                 step.hook(HookEvent::PostRedistribution { event, nodes: names(nodes) });
             }
         }
-        for node in joined {
-            step.hook(HookEvent::PostNodeJoin { node });
-        }
-        for node in departed {
-            step.hook(HookEvent::PostNodeLeave { node });
-        }
+        let (join, leave) = (|node| HookEvent::PostNodeJoin { node }, |node| HookEvent::PostNodeLeave { node });
+        announce_owners(step, self.members(), (&joined, join), (&departed, leave));
     }
 }
 
 fn names(members: &[Member]) -> Vec<NodeId> {
     members.iter().map(|member| member.node.clone()).collect()
+}
+
+/// Emits a hook for each owner that has joined or departed. A name can have done both, as in a restart. Its last hook
+/// then agrees with `members`, so that a handler can keep a set of names.
+fn announce_owners(
+    step: &mut Step<'_>,
+    members: &Members,
+    (joined, join): (&[Member], impl Fn(Member) -> HookEvent),
+    (departed, leave): (&[Member], impl Fn(Member) -> HookEvent),
+) {
+    let is_back = |member: &&Member| members.get(&member.node).is_some_and(ViewMember::can_own);
+    departed.iter().filter(is_back).for_each(|member| step.hook(leave(member.clone())));
+    joined.iter().for_each(|member| step.hook(join(member.clone())));
+    departed.iter().filter(|member| !is_back(member)).for_each(|member| step.hook(leave(member.clone())));
 }
