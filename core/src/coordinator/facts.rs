@@ -10,8 +10,8 @@ use crate::step::Step;
 use crate::work::Job;
 
 impl Hub {
-    /// Changes the membership, and then acts on the facts of that change. The membership is consistent by then, and no
-    /// other code runs in between.
+    /// Changes the membership, and then acts on the facts of that change. Each method that takes an [`Update`] is
+    /// called through here. The hub sees the membership after the whole change, so a fact carries any earlier value.
     pub(super) fn update_membership<T>(
         &mut self,
         step: &mut Step<'_>,
@@ -112,7 +112,7 @@ impl Hub {
         self.work.resume_postponed(|hash| self.site.sync.pulls().is_stale(&self.site.view, hash));
     }
 
-    /// Speeds up the ring of a view in which this node places children. A view whose mark is held will probably pass.
+    /// Speeds up the ring of a view in which this node places children. A view whose mark is held seldom lasts.
     pub(super) fn tabulate_ring(&mut self) {
         if !self.site.view.is_mark_held() || self.site.is_autonomous() {
             let has_many_children = self.site.registry.len() > self.site.config().full_scan_limit();

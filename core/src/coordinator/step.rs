@@ -28,14 +28,12 @@ struct InputKinds {
 
 impl InputKinds {
     fn add(&mut self, input: &HubInput) {
-        match input {
-            HubInput::Tick => return self.has_tick = true,
-            HubInput::Message { body, .. } | HubInput::Relayed { body, .. } => {
-                self.has_quorum_message |= body.is_about_quorum()
-            }
-            _ => {}
+        let is_tick = matches!(input, HubInput::Tick);
+        self.has_tick |= is_tick;
+        self.has_non_tick |= !is_tick;
+        if let HubInput::Message { body, .. } | HubInput::Relayed { body, .. } = input {
+            self.has_quorum_message |= body.is_about_quorum();
         }
-        self.has_non_tick = true;
     }
 }
 
@@ -47,8 +45,8 @@ impl Hub {
         self.step_all(now, [input], effects);
     }
 
-    /// Handles several inputs in one step. If two members go down together, this keeps the hub from reacting to the
-    /// first loss with a start that the second loss forbids.
+    /// Handles several inputs in one step. No view completes between the inputs. So if two members go down
+    /// together, the first loss causes no start that the second loss forbids.
     #[cfg_attr(not(feature = "internals"), doc(hidden))]
     pub fn step_all(&mut self, now: Time, inputs: impl IntoIterator<Item = HubInput>, effects: &mut Effects) {
         self.run_step(now, inputs, effects);
@@ -91,6 +89,9 @@ impl Hub {
     }
 
     /// The phases that end a step. Any input can end any wait, so the waits are checked here and not by the inputs.
+    ///
+    /// A wait that no input ends needs a tick: `has_work` asks for one at once, and a `Timer` at a deadline. `run_step`
+    /// skips the phases after `Close`, and after calls that have queued nothing in the step.
     fn finish(&mut self, step: &mut Step<'_>, inputs: InputKinds) {
         // First, because of deadlines: a lock must end its instances within the fence, and members drop a node whose
         // mark is late.
@@ -111,6 +112,7 @@ impl Hub {
         self.send_to_peers(step, inputs);
         // After all changes to handovers, because `next_timeout` reads the index.
         self.migrations.reindex_sources();
+        invariant!(!step.has_dirty() && step.starting.is_empty(), "a phase queues a child too late for this step");
     }
 
     /// Continues a lock, a join, a leave and the marking of a view. A join and a leave change the view, so they precede
