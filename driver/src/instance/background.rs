@@ -2,12 +2,13 @@
 
 use std::fmt;
 use std::future::poll_fn;
+use std::panic::AssertUnwindSafe;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{self, Poll};
 
 use smol_str::SmolStr;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use crate::child::Child;
 use crate::context::Context;
@@ -85,7 +86,11 @@ impl<C: Child> Background<C> {
     fn poll_timers_and_tasks(&mut self, runtime: &AnyRuntime, cx: &mut task::Context<'_>) -> Poll<Event<C>> {
         let Some(tasks) = &mut self.tasks else { return self.timers.poll_due(runtime, cx) };
         for timers in [self.is_timers_turn, !self.is_timers_turn] {
-            let polled = if timers { self.timers.poll_due(runtime, cx).map(Some) } else { tasks.events.poll_recv(cx) };
+            let polled = if timers {
+                self.timers.poll_due(runtime, cx).map(Some)
+            } else {
+                tasks.events.poll_recv(cx).map(|queued| queued.map(|(event, _)| event))
+            };
             if let Poll::Ready(Some(event)) = polled {
                 self.is_timers_turn = !timers;
                 return Poll::Ready(event);
@@ -103,21 +108,27 @@ impl<C: Child> Background<C> {
     }
 }
 
+/// A closure from a [`SelfSender`] holds a permit while it is queued. A task's result needs none: each task has only
+/// one, and a handover would miss a result that waited for room.
+type Queued<C> = (Event<C>, Option<OwnedSemaphorePermit>);
+
 /// The tasks that an instance has spawned. Dropping this cancels them.
 pub(crate) struct Tasks<C: Child> {
-    sender: mpsc::Sender<Event<C>>,
-    pub(super) events: mpsc::Receiver<Event<C>>,
+    sender: mpsc::UnboundedSender<Queued<C>>,
+    room: Arc<Semaphore>,
+    pub(super) events: mpsc::UnboundedReceiver<Queued<C>>,
     pub(crate) running: TaskCounter,
 }
 
 impl<C: Child> Tasks<C> {
     pub(crate) fn new(capacity: usize) -> Self {
-        let (sender, events) = mpsc::channel(capacity.min(tokio::sync::Semaphore::MAX_PERMITS));
-        Self { sender, events, running: TaskCounter::default() }
+        let (sender, events) = mpsc::unbounded_channel();
+        let room = Arc::new(Semaphore::new(capacity.min(Semaphore::MAX_PERMITS)));
+        Self { sender, room, events, running: TaskCounter::default() }
     }
 
     pub(crate) fn sender(&self) -> SelfSender<C> {
-        SelfSender(self.sender.clone())
+        SelfSender(self.sender.clone(), AssertUnwindSafe(self.room.clone()))
     }
 
     /// A task that runs `work` and sends its result to the instance.
@@ -127,7 +138,7 @@ impl<C: Child> Tasks<C> {
             let mut work = pin!(Some(work));
             let polled = poll_fn(|cx| poll_caught(work.as_mut(), cx));
             let unsent = match unless(sender.closed(), polled).await {
-                Ok(event) => sender.send(event).await.err(),
+                Ok(event) => sender.send((event, None)).err(),
                 Err(()) => None,
             };
             // Ignore panics while dropping `work` and its unsent result: either one is left over only if the instance
@@ -175,7 +186,7 @@ impl TaskCounter {
 }
 
 /// Runs closures on one instance from other tasks: see [`Context::self_sender`]. Cheap to clone.
-pub struct SelfSender<C: Child>(mpsc::Sender<Event<C>>);
+pub struct SelfSender<C: Child>(mpsc::UnboundedSender<Queued<C>>, AssertUnwindSafe<Arc<Semaphore>>);
 
 /// The instance has ended. The closure was not run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -189,13 +200,16 @@ impl<C: Child> SelfSender<C> {
     /// # Errors
     /// When the instance has ended. Closures that are still queued when it ends are dropped.
     pub async fn send(&self, run: impl FnOnce(&mut C, &mut Context<C>) + Send + 'static) -> Result<(), InstanceEnded> {
-        self.0.send(Event::Run(Box::new(run))).await.map_err(|_| InstanceEnded)
+        let Ok(Ok(permit)) = unless(self.0.closed(), self.1.clone().acquire_owned()).await else {
+            return Err(InstanceEnded);
+        };
+        self.0.send((Event::Run(Box::new(run)), Some(permit))).map_err(|_| InstanceEnded)
     }
 }
 
 impl<C: Child> Clone for SelfSender<C> {
     fn clone(&self) -> Self {
-        Self(self.0.clone())
+        Self(self.0.clone(), AssertUnwindSafe(self.1.clone()))
     }
 }
 

@@ -37,7 +37,7 @@ pub(super) async fn prepare<C: Child>(
     let prepared = match guarded_until(mailbox, &mut until, serving::detach(ctx)).await {
         Ok(Some(())) => {
             // The deadline does not cut these handlers short, because the instance may yet resume.
-            if ctx.used_sources().is_some()
+            if ctx.background.is_some()
                 && let Some(ended) = Box::pin(serving::drain(child, ctx, mailbox)).await
             {
                 return ended;

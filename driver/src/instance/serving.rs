@@ -86,7 +86,7 @@ impl<C: Child> Context<C> {
         self.background.get_or_insert_default().sources.get_or_insert_default()
     }
 
-    pub(super) fn used_sources(&mut self) -> Option<&mut Sources<Event<C>>> {
+    fn used_sources(&mut self) -> Option<&mut Sources<Event<C>>> {
         self.background.as_mut()?.sources.as_deref_mut()
     }
 
@@ -128,12 +128,12 @@ pub(super) async fn detach<C: Child>(ctx: &mut Context<C>) {
 
 /// Handles the closures and results that wait at this moment. Returns an outcome if one of them ends the instance.
 pub(super) async fn drain<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mailbox) -> Option<Outcome> {
-    let finished: Vec<_> = ctx.used_sources()?.finished().map(Some).collect();
+    let finished: Vec<_> = ctx.used_sources().map(|it| it.finished().map(Some).collect()).unwrap_or_default();
     // A task has sent its closures before it has finished.
     for task in std::iter::repeat_n(None, ctx.queued_results()).chain(finished) {
         let event = match task {
             Some(key) => ctx.used_sources()?.take_result(key),
-            None => ctx.background.as_mut()?.tasks.as_mut()?.events.try_recv().ok(),
+            None => ctx.background.as_mut()?.tasks.as_mut()?.events.try_recv().ok().map(|(event, _)| event),
         };
         let handled = match event {
             _ if mailbox.is_killed() => outcome(ctx, Some(Interruption::Killed { panicked: false })),

@@ -31,6 +31,8 @@ enum Behaviour {
     Huge,
     Stateless,
     Ticking,
+    /// Spawns this many tasks, each of which adds 1.
+    Spawning(u64),
 }
 
 impl Child for Sum {
@@ -43,6 +45,10 @@ impl Child for Sum {
         if behaviour == Behaviour::Ticking {
             ctx.interval(Duration::from_millis(10), || 1);
         }
+        if let Behaviour::Spawning(tasks) = behaviour {
+            (0..tasks).for_each(|_| ctx.spawn(async {}, |sum, (), _| sum.total += 1));
+            ctx.sleep(Duration::from_millis(10)).await;
+        }
         Ok(Sum { total: 0, behaviour })
     }
 
@@ -53,7 +59,7 @@ impl Child for Sum {
 
     async fn prepare_handover(&mut self, _: &mut Context<Self>) -> Result<Option<State>, ChildError> {
         match self.behaviour {
-            Behaviour::Willing | Behaviour::Ticking => State::of(&self.total).map(Some),
+            Behaviour::Willing | Behaviour::Ticking | Behaviour::Spawning(_) => State::of(&self.total).map(Some),
             Behaviour::Refusing => Err(ChildError::new("not now")),
             Behaviour::Panicking => panic!("no state"),
             Behaviour::Hanging => std::future::pending().await,
@@ -253,4 +259,16 @@ async fn a_kill_drops_a_handover_that_hangs() {
     tokio::time::sleep(Duration::from_millis(1)).await;
     assert_eq!(alone.event().await, ChildEvent::Exited { reason: ExitReason::Killed });
     assert_eq!(std::sync::Arc::strong_count(&mailbox), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn results_of_finished_tasks_reach_the_snapshot() {
+    // The second number exceeds the mailbox's capacity.
+    for tasks in [10, 3_000] {
+        let mut alone = DriverlessHub::new();
+        let mailbox = alone.run::<Sum>(1, Behaviour::Spawning(tasks));
+        freeze(&mailbox, 1);
+        assert_eq!(alone.event().await, Started);
+        assert_eq!(alone.event().await, prepared(1, Ok(tasks)));
+    }
 }
