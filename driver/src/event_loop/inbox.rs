@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use crate::runtime::AnyRuntime;
 use crate::saved::WriteResult;
 use crate::session::SessionEvent;
-use crate::shared::{ChildReport, Command};
+use crate::shared::{ChildReport, Command, Report};
 use crate::wakeups::Alarm;
 
 /// The most inputs taken from a channel at once. The links are flushed after each batch.
@@ -33,6 +33,8 @@ pub(crate) struct Inbox {
     pub(crate) write_results: Vec<WriteResult>,
     pub(crate) commands: Vec<Command>,
     pub(crate) reports: Vec<ChildReport>,
+    /// A burst of dropped monitors. No other input depends on these reports, so each wait passes on only one batch.
+    dropped_monitors: Vec<ChildReport>,
     pub(crate) session_events: Vec<SessionEvent>,
     pub(super) alarm: Alarm,
     /// Whether the last wait gave the thread to other tasks.
@@ -104,6 +106,7 @@ impl Inbox {
             write_results: Vec::new(),
             commands,
             reports,
+            dropped_monitors: Vec::new(),
             session_events: news,
             alarm: Alarm::default(),
             has_slept: false,
@@ -133,11 +136,17 @@ impl Inbox {
                 let cx = &mut Context::from_waker(waker);
                 let received = match source {
                     Source::Handles => self.from_handles.poll_recv_many(cx, &mut self.commands, MAX_BATCH),
-                    // Take all reports, not just one batch. Their number is bounded by the number of messages delivered
-                    // to children.
+                    // Take all reports, not just one batch. Apart from dropped monitors, their number is bounded by the
+                    // instances and the messages delivered to them.
                     Source::Children => {
                         let reports = self.from_children.len().max(1);
-                        self.from_children.poll_recv_many(cx, &mut self.reports, reports)
+                        let received = self.from_children.poll_recv_many(cx, &mut self.reports, reports);
+                        if received.is_ready() && reports > MAX_BATCH {
+                            let dropped =
+                                self.reports.extract_if(.., |it| matches!(it.report, Report::MonitorDropped(_)));
+                            self.dropped_monitors.extend(dropped);
+                        }
+                        received
                     }
                     Source::Links => self.from_links.poll_recv_many(cx, &mut self.session_events, MAX_BATCH),
                     Source::Store => self.from_store.poll_recv_many(cx, &mut self.write_results, MAX_BATCH),
@@ -146,6 +155,14 @@ impl Inbox {
                 if matches!(received, Poll::Ready(1..)) {
                     (any, self.unregistered) = (true, self.unregistered | source.bit());
                 }
+            }
+            if !self.dropped_monitors.is_empty() {
+                let rest = self.dropped_monitors.len().saturating_sub(MAX_BATCH);
+                self.reports.extend(self.dropped_monitors.drain(rest..));
+                if rest == 0 {
+                    self.dropped_monitors.shrink_to_fit();
+                }
+                any = true;
             }
             if any {
                 return Poll::Ready(WakeReason::Inputs);
@@ -156,5 +173,32 @@ impl Inbox {
             self.alarm.poll(cx).map(|()| WakeReason::Time)
         })
         .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use process_hub_core::id::{HubId, RequestId};
+
+    use super::*;
+    use crate::testing::TestRuntime;
+
+    #[tokio::test(start_paused = true)]
+    async fn other_inputs_overtake_a_burst_of_dropped_monitors() {
+        let ((commands, from_handles), (reports, from_children)) = (mpsc::channel(1), mpsc::unbounded_channel());
+        let mut inbox = Inbox::new(from_handles, from_children, mpsc::channel(1).1, mpsc::unbounded_channel().1);
+        let dropped = (0..3 * MAX_BATCH as u64).map(|id| Report::MonitorDropped(RequestId(id)));
+        for report in dropped.chain([Report::ShortcutUsed]) {
+            reports.send(ChildReport { hub: HubId::new("hub").unwrap(), sequence: 0, report }).unwrap();
+        }
+        commands.try_send(Command::Shutdown).unwrap();
+
+        let runtime = AnyRuntime::new(TestRuntime::current());
+        for expected in [(MAX_BATCH + 1, 1), (MAX_BATCH, 0), (MAX_BATCH, 0), (0, 0)] {
+            inbox.wait(&runtime, Time::ZERO, Some(Time::ZERO)).await;
+            assert_eq!((inbox.reports.len(), inbox.commands.len()), expected);
+            inbox.reports.clear();
+            inbox.commands.clear();
+        }
     }
 }
