@@ -97,6 +97,16 @@ class Chart(sandbox.Case):
         with self.assertRaisesRegex(RuntimeError, "would violate PodSecurity"):
             self.kubectl(*apply, stdin=render({"securityContext": {"allowPrivilegeEscalation": True}}))
 
+    def test_notes_mend_a_failed_first_install(self) -> None:
+        self.helm(extraArgs=["--mistyped"])
+        until("all pods have failed", lambda: len({exit[0] for exit in self.pods.exits}) >= 3)
+        self.helm(extraArgs=[])
+        notes = run("helm", "get", "notes", NAME, "--namespace", self.namespace)
+        [command] = [line for line in notes.splitlines() if "delete pods" in line]
+        run(*command.split())
+        self.kubectl("rollout", "status", f"statefulset/{NAME}")
+        self.client().await_nodes(3, True)
+
     def test_cluster_survives_rolls_and_scaling(self) -> None:
         with self.stage("first start"):
             self.helm()
