@@ -64,6 +64,7 @@ mod runtime;
 #[cfg(feature = "tls")]
 mod tls;
 mod transport;
+mod watchdog;
 
 pub use data::{DataDir, DataDirError};
 #[cfg(feature = "leave-on-signal")]

@@ -11,6 +11,7 @@ use process_hub_core::{LoadSample, Time};
 use tokio::runtime::Handle;
 
 use crate::load::LoadMeter;
+use crate::watchdog::Watchdog;
 
 /// A [`Runtime`] that uses tokio, the system clocks and the OS random source. Its time starts at zero on creation.
 #[derive(Clone, Debug)]
@@ -18,16 +19,23 @@ pub struct Tokio {
     handle: Handle,
     origin: Instant,
     meter: Arc<LoadMeter>,
+    _watchdog: Watchdog,
 }
 
 impl Tokio {
-    /// Uses the current tokio runtime.
+    /// Uses the current tokio runtime. If that has several workers, this starts a thread that keeps sockets and timers
+    /// working while one worker is blocked. The thread ends with the last clone.
     ///
     /// # Panics
     /// Outside of a tokio runtime.
     #[must_use]
     pub fn current() -> Self {
-        Self { handle: Handle::current(), origin: Instant::now(), meter: Arc::new(LoadMeter::new()) }
+        Self {
+            handle: Handle::current(),
+            origin: Instant::now(),
+            meter: Arc::new(LoadMeter::new()),
+            _watchdog: Watchdog::start(Handle::current()),
+        }
     }
 }
 

@@ -1,0 +1,67 @@
+//! Keeps sockets and timers working while user code blocks one of tokio's threads.
+//!
+//! Only one idle worker waits for sockets and timers. If that worker wakes and runs a task that blocks, the others
+//! sleep on. A task from outside wakes one of them, which then takes over the waiting.
+
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+
+/// The longest time for which no worker may poll. Each period costs an idle node two wake-ups.
+const PERIOD: Duration = Duration::from_millis(250);
+
+/// A thread that spawns an empty task once per [`PERIOD`]. It ends when the last clone is dropped.
+#[derive(Clone, Debug)]
+pub(crate) struct Watchdog {
+    _keep: mpsc::Sender<()>,
+}
+
+impl Watchdog {
+    /// Starts the thread, unless the runtime has no second worker to wake.
+    pub(crate) fn start(handle: Handle) -> Self {
+        let (keep, dropped) = mpsc::channel();
+        if handle.metrics().num_workers() > 1 {
+            let watch = move || {
+                while dropped.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout) {
+                    drop(handle.spawn(async {}));
+                }
+            };
+            if let Err(error) = std::thread::Builder::new().name("hub-watchdog".into()).spawn(watch) {
+                tracing::warn!(
+                    error = error.to_string(),
+                    "the watchdog's thread cannot start, so one blocking callback can stall this node: raise the limit on threads"
+                );
+            }
+        }
+        Self { _keep: keep }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+
+    #[test]
+    fn timers_fire_while_one_worker_is_blocked() {
+        for workers in [2, 8] {
+            let tokio =
+                tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build().unwrap();
+            let _runtime = tokio.block_on(async { crate::Tokio::current() });
+            let (release, released) = mpsc::channel();
+            let (block, blocks) = mpsc::channel();
+            let blocker = tokio.spawn(async move {
+                // The worker that waits for timers continues this task.
+                sleep(Duration::from_millis(50)).await;
+                block.send(()).unwrap();
+                released.recv_timeout(Duration::from_secs(60))
+            });
+            blocks.recv().unwrap();
+            tokio.block_on(async { sleep(Duration::from_millis(10)).await });
+            let _ = release.send(());
+            assert_eq!(tokio.block_on(blocker).unwrap(), Ok(()));
+        }
+    }
+}
