@@ -21,7 +21,8 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     /// The monotonic clock, in microseconds since an origin of the runtime's choosing.
     fn now(&self) -> Time;
 
-    /// Completes when [`Runtime::now`] has reached `at`, at once if that time has passed.
+    /// Completes when [`Runtime::now`] has reached `at`, at once if that time has passed. Timeouts poll their work
+    /// first, so this must complete even if that work always uses up the task's budget, on a runtime that has one.
     fn sleep_until(&self, at: Time) -> impl Future<Output = ()> + Send + 'static;
 
     /// The wall clock, in milliseconds since 1970; it may jump. Used to derive a node's incarnation number (`Boot`),

@@ -61,6 +61,7 @@ mod private;
 mod processors;
 mod record;
 mod runtime;
+mod timer;
 #[cfg(feature = "tls")]
 mod tls;
 mod transport;

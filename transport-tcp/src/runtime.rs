@@ -11,6 +11,7 @@ use process_hub_core::{LoadSample, Time};
 use tokio::runtime::Handle;
 
 use crate::load::LoadMeter;
+use crate::timer::Timer;
 use crate::watchdog::Watchdog;
 
 /// A [`Runtime`] that uses tokio, the system clocks and the OS random source. Its time starts at zero on creation.
@@ -54,7 +55,7 @@ impl Runtime for Tokio {
 
     fn sleep_until(&self, at: Time) -> impl Future<Output = ()> + Send + 'static {
         let at = tokio::time::Instant::from_std(self.origin) + Duration::from_micros(at.0.min(MAX_DEADLINE_MICROS));
-        tokio::time::sleep_until(at)
+        Timer::until(at)
     }
 
     fn wall_clock_ms(&self) -> u64 {
