@@ -10,7 +10,7 @@ use driver::{CallError, Child, ChildError, Context, Hub, NodeHandle, NodeOptions
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 
-use crate::support::{Counter, Network, TestRuntime, config, hub_with, node, options, until};
+use crate::support::{Counter, Network, TestRuntime, config, hub_with, log, node, options, until};
 
 /// Two nodes that each queue at most `outbound` bytes for the other, and have the given write timeout.
 async fn pair(network: &Network, outbound: usize, write_timeout: Duration) -> [(NodeHandle, Hub); 2] {
@@ -211,4 +211,26 @@ async fn slow_links_send_large_calls_in_parts() {
     };
     assert_eq!(tokio::join!(remote[1].call("x".repeat(500_000)), resume).0.unwrap(), 500_000);
     assert!(frames_of_a_large_call().await >= 8);
+}
+
+#[tokio::test(start_paused = true)]
+async fn mixed_up_clusters_warn_once_for_each_cause() {
+    log::listen();
+    // First one node dials three strangers, and then they dial that node.
+    let strangers = ["s1", "s2", "s3"];
+    let cases: [(&[&str], &[&str], &str); 2] =
+        [(&strangers, &[], "cannot be joined"), (&[], &["n1"], "from there was rejected")];
+    for (ours, theirs, text) in cases {
+        let network = Network::default();
+        let mut nodes = vec![node(&network, "n1", ours).await];
+        for name in strangers {
+            let mut options = options(name, theirs);
+            options.cookies = vec![driver::Cookie::new("the secret of the other cluster").unwrap()];
+            nodes.push(driver::start(options, TestRuntime::current(), network.clone()).await.unwrap());
+        }
+        tokio::time::sleep(Duration::from_secs(4)).await;
+        let lines = log::about(text);
+        assert!(lines.len() >= 3, "{lines:#?}");
+        assert_eq!(lines.iter().filter(|line| line.starts_with("WARN")).count(), 1, "{lines:#?}");
+    }
 }

@@ -53,6 +53,8 @@ pub(crate) struct Links<R, T> {
     pub(super) survey_wakeup: Notify,
     next_link: AtomicU64,
     failure_log: Mutex<Troubles>,
+    /// Rejections by their cause alone.
+    rejection_log: Mutex<Troubles>,
 }
 
 /// Dropping this stops the accept loop.
@@ -82,6 +84,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
             survey_wakeup: Notify::new(),
             next_link: AtomicU64::new(0),
             failure_log: Mutex::default(),
+            rejection_log: Mutex::default(),
         }
     }
 
@@ -108,6 +111,20 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         }
     }
 
+    /// Like [`Self::log_link_failure`], for a rejection by either side. All nodes of another cluster fail for the same
+    /// cause, so only one of their lines is a warning.
+    pub(super) fn log_rejection(&self, addr: &Addr, summary: &str, why: &str) {
+        let Some(times) = self.count_failure(addr, why) else { return tracing::debug!(%addr, why, "{summary}") };
+        // A handshake's error may begin with the peer's name, which is no part of the cause.
+        let cause = why.strip_prefix("node `").and_then(|rest| rest.split_once('`')).map_or(why, |(_, cause)| cause);
+        let (now, any) = (self.now(), &self.node.listen_addr);
+        if self.rejection_log.lock().unwrap_or_else(PoisonError::into_inner).happened(now, any, cause).is_some() {
+            tracing::warn!(%addr, why, times, "{summary}");
+        } else {
+            tracing::info!(%addr, why, times, "{summary}");
+        }
+    }
+
     /// Logs that the two nodes have no protocol version in common, which no setting can fix.
     pub(crate) fn log_incompatible(&self, addr: &Addr, why: &HandshakeError) {
         if self.count_failure(addr, &why.to_string()).is_some() {
@@ -117,7 +134,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
 
     /// Logs why an incoming connection was rejected.
     fn log_rejected(&self, peer: Peer, why: &str) {
-        self.log_link_failure(&source(&peer), "a node from there was rejected", why);
+        self.log_rejection(&source(&peer), "a node from there was rejected", why);
     }
 
     /// Counts a failure, and returns the count if it is time to log it.

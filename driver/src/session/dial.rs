@@ -224,7 +224,7 @@ async fn connect<R: Runtime, T: Transport>(
         None if is_silent.load(Ordering::Relaxed) => links.report_silent(named, at, TIMED_OUT_TEXT).await,
         Some(Err(ConnectError::Unreachable)) | None => NoLink::Unreachable,
         Some(Err(ConnectError::Other(error))) if is_rejection(&error) => {
-            links.log_link_failure(named, CANNOT_JOIN_TEXT, &error.to_string());
+            links.log_rejection(named, CANNOT_JOIN_TEXT, &error.to_string());
             NoLink::Rejected
         }
         Some(Err(ConnectError::Other(error))) if is_close(&error) => {
@@ -265,7 +265,7 @@ pub(super) async fn open<R: Runtime, T: Transport>(
         }
     };
     let rejected = |why: String| {
-        links.log_link_failure(&named, CANNOT_JOIN_TEXT, &why);
+        links.log_rejection(&named, CANNOT_JOIN_TEXT, &why);
         NoLink::Rejected
     };
     let unanswered = |why| links.report_unanswered(&named, at, has_answered, why);
