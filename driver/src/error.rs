@@ -209,6 +209,15 @@ pub enum CallError {
     /// A callback awaits a call to its own instance, or room in its own mailbox. The message was not sent.
     #[error("child `{0}` would wait for itself: call its method directly, or send the message from `ctx.spawn`")]
     SelfCall(ChildId),
+    /// The name belongs to a child of another kind than the handle's. The message was not sent.
+    #[error("child `{id}` is of kind `{found}`, but the handle is not: use another name, or a handle of that kind")]
+    #[non_exhaustive]
+    OtherKind {
+        /// The child.
+        id: ChildId,
+        /// The kind of the child.
+        found: Kind,
+    },
 }
 
 impl CallError {
@@ -218,6 +227,7 @@ impl CallError {
         match self {
             Self::Refused(why) => why.may_have_been_handled(),
             Self::Codec(CodecError::Encode(_) | CodecError::TooLarge { .. }) | Self::SelfCall(_) => false,
+            Self::OtherKind { .. } => false,
             Self::Codec(CodecError::Decode(_)) | Self::Closed(_) => true,
         }
     }

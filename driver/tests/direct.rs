@@ -129,7 +129,46 @@ async fn calls_end_with_the_node() {
 async fn a_message_of_another_kind_is_rejected() {
     let (_, hub, _) = routed().await;
     let error = hub.child(&id("p")).typed::<Counter>().call(Ask::Get).await.unwrap_err().to_string();
-    assert!(error.contains("does not fit kind `probe`"), "{error}");
+    assert!(error.contains("is of kind `probe`"), "{error}");
+}
+
+/// Another kind with the messages of [`Probe`].
+struct Twin;
+
+impl Child for Twin {
+    const KIND: &'static str = "twin";
+    type Args = ();
+    type Message = Do;
+    type Reply = u32;
+
+    async fn start((): (), _: &mut Context<Self>) -> Result<Self, ChildError> {
+        Ok(Twin)
+    }
+
+    async fn handle(&mut self, _: Do, _: &mut Context<Self>) -> u32 {
+        0
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handle_runs_no_method_of_another_kind() {
+    let nodes = cluster_of::<Probe>(&Network::default(), 2, config()).await;
+    for (_, hub) in &nodes {
+        let probe = hub.get_or_start::<Probe>("p", ()).await.unwrap();
+        until("this node knows the instance", || probe.pid().is_some()).await;
+        let twin = hub.child_ref::<Twin>("p").unwrap();
+        let twins = [twin.clone(), twin.clone().with_pid(probe.pid().unwrap()), ChildRef::with_backpressure(twin)];
+        // The later rounds find open routes.
+        for _ in 0..3 {
+            for twin in &twins {
+                for error in [twin.call(Do::Count(0)).await.unwrap_err(), twin.cast(Do::Count(0)).await.unwrap_err()] {
+                    assert!(matches!(error, driver::CallError::OtherKind { .. }), "{error}");
+                    assert!(!error.may_have_been_handled());
+                }
+            }
+            assert_eq!(probe.call(Do::Count(9)).await, Ok(0));
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

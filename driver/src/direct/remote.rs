@@ -12,7 +12,7 @@ use hashbrown::HashTable;
 use litemap::LiteMap;
 use process_hub_core::CallKey;
 use process_hub_core::driver::{ChildEvent, Input, Reply};
-use process_hub_core::id::{ChildId, HubId, Member};
+use process_hub_core::id::{ChildId, HubId, Kind, Member};
 use process_hub_core::request::Target;
 use process_hub_core::shortcut::{Outgoing, RemoteCopy, Shortcut};
 use tokio::sync::oneshot;
@@ -45,6 +45,7 @@ struct Shard {
 
 struct Route {
     id: ChildId,
+    kind: Kind,
     copy: RemoteCopy,
     shortcut: Arc<SharedShortcut>,
 }
@@ -97,12 +98,12 @@ impl Remote {
     }
 
     /// Opens or replaces the route to a child.
-    pub(crate) fn open_route(&self, id: ChildId, copy: RemoteCopy, shortcut: Arc<SharedShortcut>) {
+    pub(crate) fn open_route(&self, id: ChildId, kind: Kind, copy: RemoteCopy, shortcut: Arc<SharedShortcut>) {
         self.has_routes.store(true, Ordering::Relaxed);
         let (hash, shard) = self.shard(&id);
         let mut routes = shard.routes.write().unwrap_or_else(PoisonError::into_inner);
         let entry = routes.entry(hash, |route| route.id == id, |route| self.shard(&route.id).0);
-        entry.insert(Route { id, copy, shortcut });
+        entry.insert(Route { id, kind, copy, shortcut });
     }
 
     pub(crate) fn close_route(&self, id: &ChildId) {
@@ -149,18 +150,21 @@ impl SharedShortcut {
 }
 
 impl HubShared {
-    /// Sends a call through a shortcut, and returns the receiver of its reply. `None` if the call needs the driver.
+    /// Sends a call through a shortcut, and returns the receiver of its reply. `None` if the call needs the driver,
+    /// or if the child is not of the `expected` kind.
     pub(crate) fn call_remote(
         &self,
         to: &Target,
+        expected: Option<&str>,
         payload: &Bytes,
         timeout: Duration,
     ) -> Option<oneshot::Receiver<Reply>> {
         let (hash, shard) = self.remote.shard(to.id());
         let routes = shard.routes.read().unwrap_or_else(PoisonError::into_inner);
-        let Route { copy, shortcut, .. } = routes.find(hash, |route| route.id == *to.id())?;
+        let Route { kind, copy, shortcut, .. } = routes.find(hash, |route| route.id == *to.id())?;
         let now = self.node.runtime.now();
-        if is_held(&shard.call_tickets) || now >= self.routes.usable_until() {
+        let is_other_kind = expected.is_some_and(|expected| expected != kind.as_str());
+        if is_other_kind || is_held(&shard.call_tickets) || now >= self.routes.usable_until() {
             return None;
         }
         let (call, (answer, reply)) = (Outgoing { to, payload, trace: current_trace(), timeout }, oneshot::channel());

@@ -123,8 +123,9 @@ impl Driver {
             if let Some((peer, copy)) = self.node.remote_copy(&hub, &id)
                 && let Some((hub, shortcut)) = self.shortcuts.open.get(&(hub, peer.node.clone()))
                 && shortcut.peer == *peer
+                && let Some((spec, _)) = hub.shared().view.declared(&id)
             {
-                hub.shared().remote.open_route(id, copy, shortcut.clone());
+                hub.shared().remote.open_route(id, spec.kind.clone(), copy, shortcut.clone());
             }
         }
     }

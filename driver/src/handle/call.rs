@@ -42,7 +42,7 @@ impl Hub {
         let declared = cfg!(feature = "metrics").then(|| self.0.view.declared(to.id())).flatten();
         let kind = declared.as_ref().map_or("", |(spec, _)| spec.kind.as_str());
         let (now, id) = (self.runtime().now(), to.id().clone());
-        let result = self.call_target(to, payload, timeout, None).await;
+        let result = self.call_target(to, None, payload, timeout, None).await;
         self.0.timing.record_call(self.runtime(), now, kind, &id, result.as_ref().err());
         result
     }
@@ -84,10 +84,17 @@ impl Hub {
     ) -> Result<(), CallError> {
         let payload = codec::encode(&message, C::ENCODING)?;
         let Some((resend, timeout)) = resend else {
+            self.expect_kind(to.id(), C::KIND)?;
             return self.cast_by_driver(to, payload, current_trace(), ticket, false).await;
         };
         let sending = PendingSend { resend, to, payload, is_call: false, deadline: self.runtime().now() + timeout };
         Box::pin(sending.run::<C>(self, ticket)).await.map(drop)
+    }
+
+    /// Fails if this node knows the child as another kind. The sender must check, because an encoded message names
+    /// only its method, which another kind may have too. Open routes know their kinds, and need no lookup.
+    pub(super) fn expect_kind(&self, id: &ChildId, kind: &str) -> Result<(), CallError> {
+        self.0.view.other_kind(id, kind).map_or(Ok(()), |found| Err(CallError::OtherKind { id: id.clone(), found }))
     }
 
     /// Casts an encoded message, through the driver.
@@ -200,7 +207,7 @@ impl Hub {
     ) -> Result<C::Reply, CallError> {
         let (payload, timeout) = (codec::encode(&message, C::ENCODING)?, deadline.since(self.runtime().now()));
         let reply = match resend {
-            None => self.call_target(to, payload, timeout, ticket).await,
+            None => self.call_target(to, Some(C::KIND), payload, timeout, ticket).await,
             Some(resend) => {
                 Box::pin(PendingSend { resend, to, payload, is_call: true, deadline }.run::<C>(self, ticket)).await
             }
@@ -209,14 +216,19 @@ impl Hub {
     }
 
     /// Sends an encoded call straight to the link to its child's node if a route is open, and otherwise to the driver.
+    /// A typed handle passes its `kind`.
     pub(super) async fn call_target(
         &self,
         to: Target,
+        kind: Option<&str>,
         payload: Bytes,
         timeout: Duration,
         ticket: Option<Ticket>,
     ) -> Result<Bytes, CallError> {
-        let Some(reply) = self.0.call_remote(&to, &payload, timeout) else {
+        let Some(reply) = self.0.call_remote(&to, kind, &payload, timeout) else {
+            if let Some(kind) = kind {
+                self.expect_kind(to.id(), kind)?;
+            }
             return self.call_by_driver(to, payload, timeout, ticket).await;
         };
         drop(ticket);

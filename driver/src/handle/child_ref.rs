@@ -18,7 +18,7 @@ use crate::shared::Hub;
 
 /// Sends messages to one child, on any node. It stays valid when the child restarts or moves. Cheap to clone.
 ///
-/// The child must be of the kind `C`: a message that it cannot decode is an error.
+/// If this node knows the child as another kind than `C`, messages fail with [`CallError::OtherKind`].
 pub struct ChildRef<C> {
     pub(super) hub: Hub,
     id: ChildId,

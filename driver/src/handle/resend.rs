@@ -49,8 +49,8 @@ impl PendingSend<'_> {
             let (began, ticket) = (runtime.now(), ticket.take());
             let (to, payload, timeout) = (self.to.clone(), self.payload.clone(), self.deadline.since(began));
             let sent = match self.is_call {
-                true => hub.call_target(to, payload, timeout, ticket).await,
-                false => hub.offer(to, payload, timeout, ticket).await.map(|()| Bytes::new()),
+                true => hub.call_target(to, Some(C::KIND), payload, timeout, ticket).await,
+                false => hub.offer(to, C::KIND, payload, timeout, ticket).await.map(|()| Bytes::new()),
             };
             slowest = slowest.max(runtime.now().since(began));
             let may_repeat = match &sent {
@@ -86,11 +86,13 @@ impl Hub {
     async fn offer(
         &self,
         to: Target,
+        kind: &str,
         payload: Bytes,
         timeout: Duration,
         ticket: Option<Ticket>,
     ) -> Result<(), CallError> {
         let id = to.id().clone();
+        self.expect_kind(&id, kind)?;
         let pid = if let Target::Pid(_, pid) = &to { Some(pid.clone()) } else { self.0.view.pid(&id) };
         let Some(Pid { node, .. }) = pid.filter(|pid| pid.node != self.member().node && !self.is_locked()) else {
             return self.offer_locally(to, payload, current_trace(), ticket).await;
@@ -101,7 +103,7 @@ impl Hub {
             Ok(answer) => Ok(layer::decode::<Result<(), Refusal>>(&answer)??),
             // An older or embedded node takes no offers, but the reply to a call confirms the message too.
             Err(CallError::Refused(Refusal::NotFound(_) | Refusal::Failed(..) | Refusal::TooLarge { .. })) => {
-                self.call_target(to, payload, timeout, None).await.map(drop)
+                self.call_target(to, Some(kind), payload, timeout, None).await.map(drop)
             }
             // These errors name the service.
             Err(CallError::Refused(Refusal::Overloaded(_))) => Err(Refusal::Overloaded(id).into()),

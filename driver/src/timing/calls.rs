@@ -104,6 +104,6 @@ fn error_index(error: &CallError) -> usize {
         CallError::Refused(Refusal::Locked(_)) => 6,
         CallError::Codec(_) => 7,
         CallError::Refused(Refusal::UnknownHub(_)) | CallError::Closed(_) => 8,
-        CallError::Refused(_) | CallError::SelfCall(_) => 5,
+        CallError::Refused(_) | CallError::SelfCall(_) | CallError::OtherKind { .. } => 5,
     }
 }

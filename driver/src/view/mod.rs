@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 
 use process_hub_core::Mismatch;
-use process_hub_core::id::{ChildId, Member, NodeId, Pid, Token};
+use process_hub_core::id::{ChildId, Kind, Member, NodeId, Pid, Token};
 use process_hub_core::registry::{Lookup, Placement};
 use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::steering::{SharedSettings, Steering};
@@ -301,6 +301,14 @@ impl ReadView {
         let shard = self.read(hash);
         let row = shard.get(hash, id)?;
         Some((row.spec.clone()?, row.live().any(|placed| placed.counts_as_running)))
+    }
+
+    /// The kind of a declared child, unless that kind is `expected`.
+    pub(crate) fn other_kind(&self, id: &ChildId, expected: &str) -> Option<Kind> {
+        let hash = self.hash(id);
+        let shard = self.read(hash);
+        let kind = &shard.get(hash, id)?.spec.as_ref()?.kind;
+        (kind.as_str() != expected).then(|| kind.clone())
     }
 
     /// The member that runs or last ran the instance which a new instance on this node would replace.
