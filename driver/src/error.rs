@@ -206,6 +206,15 @@ pub enum CallError {
     /// The node was shut down.
     #[error(transparent)]
     Closed(#[from] Closed),
+    /// The handle could not start its [idle](crate::Child::IDLE_TIMEOUT) child again. The message was not handled.
+    #[error("child `{id}` could not be started again: {reason}")]
+    #[non_exhaustive]
+    StartFailed {
+        /// The child.
+        id: ChildId,
+        /// Why the start failed.
+        reason: String,
+    },
     /// A callback awaits a call to its own instance, or room in its own mailbox. The message was not sent.
     #[error("child `{0}` would wait for itself: call its method directly, or send the message from `ctx.spawn`")]
     SelfCall(ChildId),
@@ -227,7 +236,7 @@ impl CallError {
         match self {
             Self::Refused(why) => why.may_have_been_handled(),
             Self::Codec(CodecError::Encode(_) | CodecError::TooLarge { .. }) | Self::SelfCall(_) => false,
-            Self::OtherKind { .. } => false,
+            Self::OtherKind { .. } | Self::StartFailed { .. } => false,
             Self::Codec(CodecError::Decode(_)) | Self::Closed(_) => true,
         }
     }

@@ -50,6 +50,9 @@ impl Child for Desk {
 
     async fn start((): (), ctx: &mut Context<Self>) -> Result<Self, ChildError> {
         ctx.run_every(millis(700), |_, _| {});
+        if ctx.id().as_str() == "frail" && !ctx.resource::<Handled>().unwrap().0.lock().unwrap().is_empty() {
+            return Err(ChildError::new("the database is down"));
+        }
         if ctx.id().as_str() == "vain" {
             ctx.address().open(ctx.hub())?.call(Job::Work(0, 0)).await?;
         }
@@ -236,4 +239,16 @@ async fn a_callback_cannot_wait_for_its_own_instance_but_a_task_can() {
         let error = nodes[0].1.get_or_start::<Desk>("vain", ()).await.unwrap_err().to_string();
         assert!(error.contains("child `vain` would wait for itself"), "{error}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_caller_learns_why_an_idle_child_cannot_start_again() {
+    let node = node(&Network::default(), "n1", &[]).await;
+    let hub = node.hub(config()).child::<Desk>().resource(Handled::default()).start().await.unwrap();
+    let desk = hub.get_or_start::<Desk>("frail", ()).await.unwrap();
+    assert!(desk.call(Job::Work(0, 0)).await.is_ok());
+    until("it is removed", || hub.child(desk.id()).lookup().is_none()).await;
+    let error = desk.call(Job::Work(1, 0)).await.map(drop).unwrap_err();
+    assert_eq!(error.to_string(), "child `frail` could not be started again: the database is down");
+    assert!(!error.may_have_been_handled());
 }

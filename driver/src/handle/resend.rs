@@ -70,13 +70,19 @@ impl PendingSend<'_> {
     }
 
     /// Whether another instance is to come, after an attempt has found none. Starts the child if the handle may.
-    async fn expects_child<C: Child>(&self, hub: &Hub) -> Result<bool, Refusal> {
+    async fn expects_child<C: Child>(&self, hub: &Hub) -> Result<bool, CallError> {
         let Target::Child(id) = &self.to else { return Ok(false) };
         let Some(spec) = &self.resend.spec else {
             return Ok(hub.0.view.declared(id).is_some() || hub.readiness() == Err(NotReady::Joining));
         };
         match hub.get_or_start_spec::<C>(spec.clone(), self.deadline.since(hub.runtime().now())).await {
-            Err(GetOrStartError::Locked(hub)) => Err(Refusal::Locked(hub)),
+            Err(GetOrStartError::Locked(hub)) => Err(Refusal::Locked(hub).into()),
+            Err(GetOrStartError::OtherKind { id, found, .. }) => Err(CallError::OtherKind { id, found }),
+            Err(GetOrStartError::Failed { id, reason }) => Err(CallError::StartFailed { id, reason }),
+            Err(GetOrStartError::Timeout(id)) => {
+                let reason = "it did not come up in time; try again, or ask `explain` why".to_owned();
+                Err(CallError::StartFailed { id, reason })
+            }
             started => Ok(started.is_ok()),
         }
     }

@@ -96,7 +96,7 @@ impl Series {
 
 fn error_index(error: &CallError) -> usize {
     match error {
-        CallError::Refused(Refusal::NotFound(_)) => 0,
+        CallError::Refused(Refusal::NotFound(_)) | CallError::StartFailed { .. } => 0,
         CallError::Refused(Refusal::Overloaded(_)) => 1,
         CallError::Refused(Refusal::TooLarge { .. }) => 2,
         CallError::Refused(Refusal::Timeout(_)) => 3,
