@@ -163,6 +163,20 @@ async fn nodes_log_how_many_children_come_and_go() {
     assert!(lines.iter().any(|line| line.contains(&gone)), "{gone} is not in {lines:#?}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_kind_without_handover_is_logged_and_moves_no_state() {
+    log::listen();
+    let migration = driver::core::config::Migration::hot_swap().with_handover();
+    let nodes = cluster_with(&Network::default(), 2, HubConfig { migration, ..config() }).await;
+    run(&nodes[0].1, 20).await;
+    assert_eq!(nodes[1].0.leave(Duration::from_secs(10)).await.unwrap(), 0);
+    tokio::time::sleep(Duration::from_secs(15)).await;
+    let lines = log::about("");
+    let count = |words: &str| lines.iter().filter(|line| line.contains(words)).count();
+    assert_eq!(count("a kind has no handover"), 1, "{lines:#?}");
+    assert!(count("with_state=") >= 2 && count("with_state=") == count("with_state=0"), "{lines:#?}");
+}
+
 /// When the hub loses its quorum and locks, it logs that with the number of children that it stops. It also logs when
 /// it unlocks again.
 #[tokio::test(start_paused = true)]

@@ -164,6 +164,11 @@ impl Driver {
     }
 
     fn log_hook(&mut self, now: Time, hub: &HubId, event: &HookEvent) {
+        if let HookEvent::HandoverDelivered { children, .. } = event
+            && let Some(hub) = self.children.hub(hub)
+        {
+            self.journal.log_missing_handovers(hub.shared(), children);
+        }
         let has_no_state = matches!(event, HookEvent::MigrationFailed { id, .. } if self.is_stateless(hub, id));
         match self.node.hub(hub) {
             core if has_no_state => core.into_iter().for_each(|core| self.journal.skip_loss(core)),

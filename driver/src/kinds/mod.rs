@@ -33,6 +33,9 @@ pub(crate) trait AnyKind: Send + Sync {
     /// Whether the kind has its own [`Child::prepare_handover`].
     fn has_handover(&self) -> bool;
 
+    /// Whether the kind has fields, but no handover for them.
+    fn lacks_handover(&self) -> bool;
+
     /// The type that implements [`Child`].
     fn child_type(&self) -> TypeId;
 
@@ -60,6 +63,10 @@ impl<C: Child> AnyKind for Typed<C> {
 
     fn has_handover(&self) -> bool {
         crate::child::has_handover::<C>()
+    }
+
+    fn lacks_handover(&self) -> bool {
+        size_of::<C>() > 0 && !self.has_handover()
     }
 
     fn child_type(&self) -> TypeId {

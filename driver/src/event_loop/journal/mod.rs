@@ -6,13 +6,13 @@ mod failing;
 mod moving;
 mod stalls;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use litemap::LiteMap;
 use process_hub_core::driver::ChildEvent;
 use process_hub_core::hook::HookEvent;
-use process_hub_core::id::{ChildId, HubId, Member, NodeId};
+use process_hub_core::id::{ChildId, HubId, Kind, Member, NodeId};
 use process_hub_core::request::ChildFailure;
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{ExitReason, Hub, Node, Phase, StateUse, StopReason, Time};
@@ -25,6 +25,7 @@ use crate::event_loop::journal::failing::Failing;
 use crate::event_loop::journal::moving::MoveBatch;
 use crate::event_loop::journal::stalls::Stalls;
 use crate::log_backoff::Trouble;
+use crate::shared::HubShared;
 
 const LOG: &str = "process_hub::driver::journal";
 
@@ -54,6 +55,10 @@ struct HubLog {
     move_batch: Option<MoveBatch>,
     /// The time at which each instance was frozen for a handover, keyed by the instance's sequence number.
     paused_at: BTreeMap<u64, Time>,
+    /// The children whose last snapshot was empty. The core reports their handovers like any other.
+    empty_snapshots: BTreeSet<ChildId>,
+    /// The kinds whose lack of a handover the log has reported.
+    kinds_without_handover: BTreeSet<Kind>,
     counts: Counts,
     /// `logged_losses` is how many lost child states the log has reported. `last_loss` is the reason for the latest
     /// loss.
@@ -127,7 +132,10 @@ impl Journal {
                 hub_log.counts.moved_out += children.len() as u64;
                 hub_log.moves(now).record_move_out(now, node, children.len());
             }
-            HookEvent::HandoverDelivered { children, .. } => hub_log.moves(now).with_state += children.len(),
+            HookEvent::HandoverDelivered { children, .. } => {
+                let states = children.iter().filter(|child| !hub_log.empty_snapshots.remove(*child)).count();
+                hub_log.moves(now).with_state += states;
+            }
             HookEvent::PreNodeJoin { node } if node.node != me => {
                 tracing::info!(target: LOG, hub = %id, node = %node.node, nodes = hub.view().len(), "a node has joined the hub");
             }
@@ -161,6 +169,21 @@ impl Journal {
                 tracing::info!(target: LOG, hub = %id, nodes = members, "the hub is unlocked: it has its quorum, and its children start");
             }
             _ => {}
+        }
+    }
+
+    /// Warns once for each kind that has no handover, among children that the hub has handed over. Such a kind may need
+    /// none, so its states do not count as lost.
+    pub(super) fn log_missing_handovers(&mut self, hub: &HubShared, children: &[ChildId]) {
+        let hub_log = self.hub_log(&hub.config.id);
+        let empty = children.iter().filter(|child| hub_log.empty_snapshots.contains(*child));
+        for (spec, _) in empty.filter_map(|child| hub.view.declared(child)) {
+            if hub.kinds.get(&spec.kind).is_some_and(|kind| kind.lacks_handover())
+                && !hub.is_stateless(&spec)
+                && hub_log.kinds_without_handover.insert(spec.kind.clone())
+            {
+                tracing::warn!(target: LOG, hub = %hub.config.id, kind = spec.kind.as_str(), "a kind has no handover, so its children move without their states: if they need them, give its macro the option `handover`");
+            }
         }
     }
 
@@ -214,7 +237,13 @@ impl Journal {
                 }
             }
             ChildEvent::State { state: Ok(state), .. } | ChildEvent::TracedState { state: Ok(state), .. } => {
-                hub_log.counts.bytes_out += state.len() as u64
+                hub_log.counts.bytes_out += state.len() as u64;
+                let Some(child) = hub.child_of(sequence) else { return };
+                if state.is_empty() {
+                    hub_log.empty_snapshots.insert(child.clone());
+                } else {
+                    hub_log.empty_snapshots.remove(child);
+                }
             }
             _ => {}
         }
@@ -238,7 +267,7 @@ impl Journal {
     pub(super) fn record_state_received(&mut self, now: Time, hub: &HubId, bytes: usize, why: &StateUse) {
         let hub_log = self.hub_log(hub);
         hub_log.counts.bytes_in += bytes as u64;
-        if *why == StateUse::Handover {
+        if *why == StateUse::Handover && bytes > 0 {
             hub_log.moves(now).with_state += 1;
         }
     }
@@ -269,6 +298,7 @@ impl Journal {
     pub(super) fn forget(&mut self, hub: &HubId, child: &ChildId) {
         if let Some(hub_log) = self.hubs.get_mut(hub) {
             hub_log.failing.forget(child);
+            hub_log.empty_snapshots.remove(child);
         }
     }
 
