@@ -7,7 +7,7 @@ use driver::{NodeHandle, Restart, StopCause};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::support::{Network, cluster_of, config, id};
+use crate::support::{Network, cluster_of, config, id, log};
 
 /// Counts its messages. Its argument is how many milliseconds its `stop` takes.
 struct Room {
@@ -108,5 +108,19 @@ async fn messages_behind_the_end_go_to_the_next_instance() {
             child.cast(Order::Post).await.unwrap();
             assert_eq!(child.call(Order::Post).await, Ok(2));
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn restarts_after_a_stop_are_logged_once() {
+    log::listen();
+    let nodes = three().await;
+    for (name, restart, expected) in [("job", Restart::Transient, 0), ("lot", Restart::Permanent, 1)] {
+        for _ in 0..2 {
+            room(&nodes[0].1, name, restart, 0).await.call(Order::Close(0)).await.unwrap();
+            sleep(Duration::from_millis(200)).await;
+        }
+        let lines = log::about("has stopped itself");
+        assert_eq!(lines.len(), expected, "{lines:#?}");
     }
 }

@@ -14,7 +14,7 @@ use process_hub_core::driver::ChildEvent;
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, HubId, Kind, Member, NodeId};
 use process_hub_core::request::ChildFailure;
-use process_hub_core::spec::ChildSpec;
+use process_hub_core::spec::{ChildSpec, Restart};
 use process_hub_core::{ExitReason, Hub, Node, Phase, StateUse, StopReason, Time};
 use smol_str::{SmolStr, format_smolstr};
 
@@ -50,6 +50,8 @@ pub(super) struct Journal {
 #[derive(Default)]
 struct HubLog {
     failing: Failing,
+    /// Permanent children that stop themselves.
+    self_stops: Trouble,
     down_scan: DownScan,
     duplicates: Duplicates,
     move_batch: Option<MoveBatch>,
@@ -229,6 +231,9 @@ impl Journal {
             }
             ChildEvent::Exited { reason } => {
                 hub_log.paused_at.remove(&sequence);
+                if matches!(reason, ExitReason::Normal) {
+                    hub_log.log_self_stop(now, hub, sequence);
+                }
                 let ExitReason::Error(why) = reason else { return };
                 // `child_of` returns `None` for an instance that was being stopped anyway, so its failure is ignored.
                 if let Some(child) = hub.child_of(sequence).cloned() {
@@ -370,6 +375,16 @@ impl Journal {
 }
 
 impl HubLog {
+    /// Logs an instance that has ended normally by itself, if its rule restarts it.
+    fn log_self_stop(&mut self, now: Time, hub: &Hub, sequence: u64) {
+        if let Some(id) = hub.child_of(sequence)
+            && hub.registry().declared(id).next().is_some_and(|spec| spec.restart == Restart::Permanent)
+            && let Some(times) = self.self_stops.happened(now)
+        {
+            tracing::warn!(target: LOG, hub = %hub.config().id, id = id.as_str(), times, "a permanent child has stopped itself, and restarts: to let it end, give it the restart rule `transient`");
+        }
+    }
+
     /// Whether the core has counted a lost state whose event the journal has yet to see.
     fn has_unseen_loss(&self, hub: &Hub) -> bool {
         hub.lost_states() > self.seen_losses
