@@ -12,6 +12,10 @@ use crate::shared::api::{
     StoppedRow, hex_args,
 };
 
+/// How deep a child's value may be nested in a row. JSON parsers stop at about 128 levels, and a listing or an import
+/// adds levels of its own. So one deeper value would make the whole listing unreadable.
+const MAX_DEPTH: usize = 123;
+
 /// Converts the settings that differ between two nodes of a hub to JSON rows.
 pub(crate) fn differences(fields: &[Difference]) -> Vec<DifferenceRow> {
     let row = |(setting, here, there): &Difference| DifferenceRow {
@@ -46,20 +50,32 @@ pub(crate) fn child(hub: &Hub, lookup: &ChildLookup, exact: bool) -> ChildRow {
     }
 }
 
-/// Returns a child's arguments as JSON, or as hex bytes if this node cannot decode them. With `exact`, also uses hex if
-/// the JSON would not encode back to the same bytes.
+/// Returns a child's arguments as JSON, or as hex bytes if this node cannot decode them or they are nested too deep.
+/// With `exact`, also uses hex if the JSON would not encode back to the same bytes.
 fn args(hub: &Hub, spec: &ChildSpec, exact: bool) -> Value {
     let is_exact = |json: &Value| {
         hex_args(json).is_none() && hub.json().encode_args(&spec.kind, json).is_ok_and(|bytes| *bytes == *spec.args)
     };
-    let json = hub.json().decode_args(&spec.kind, &spec.args).ok().filter(|json| !exact || is_exact(json));
+    let json = hub.json().decode_args(&spec.kind, &spec.args).ok();
+    let json = json.filter(|json| fits_depth(json, MAX_DEPTH) && (!exact || is_exact(json)));
     json.unwrap_or_else(|| json!({ "hex": HEXLOWER.encode(&spec.args) }))
+}
+
+fn fits_depth(value: &Value, levels: usize) -> bool {
+    match value {
+        Value::Array(items) => levels > 0 && items.iter().all(|item| fits_depth(item, levels - 1)),
+        Value::Object(fields) => levels > 0 && fields.values().all(|field| fits_depth(field, levels - 1)),
+        _ => true,
+    }
 }
 
 fn metadata_out(metadata: &Metadata) -> Map<String, Value> {
     let entry = |value: &MetaValue| match value {
         MetaValue::Text(text) => Value::from(text.as_str()),
-        MetaValue::Json(text) => serde_json::from_str(text).unwrap_or_else(|_| Value::from(text.as_str())),
+        MetaValue::Json(text) => {
+            let json = serde_json::from_str::<Value>(text).ok().filter(|json| fits_depth(json, MAX_DEPTH));
+            json.unwrap_or_else(|| Value::from(text.as_str()))
+        }
     };
     metadata.iter().map(|(key, value)| (key.to_string(), entry(value))).collect()
 }
@@ -103,5 +119,21 @@ fn failure(failure: &Failure) -> FailureRow {
         id: failure.id.to_string(),
         node: failure.node.as_ref().map(ToString::to_string),
         reason: failure.reason.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deep_metadata_leaves_listings_and_imports_readable() {
+        for depth in 120..130 {
+            let value = (0..depth).fold(json!(1), |inner, _| json!([inner]));
+            let shown = metadata_out(&metadata_in(&Map::from_iter([("deep".to_owned(), value.clone())])));
+            assert_eq!(shown["deep"], if depth <= MAX_DEPTH { value } else { Value::from(value.to_string()) });
+            let import = json!({"children": [{"metadata": shown}]}).to_string();
+            assert!(serde_json::from_str::<Value>(&import).is_ok(), "{depth}");
+        }
     }
 }
