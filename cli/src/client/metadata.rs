@@ -7,7 +7,7 @@ use super::{none_if_unknown_route, print_json, resolve_hub, table};
 use crate::api::{ChildRow, MetadataBody};
 use crate::args::MetadataArgs;
 use crate::failure::{Failure, Outcome};
-use crate::output::line;
+use crate::output::{line, warn};
 
 /// How long the node waits for the other members.
 const WAIT: Duration = Duration::from_secs(10);
@@ -17,7 +17,11 @@ pub(crate) fn set_metadata(args: &MetadataArgs) -> Outcome {
     for pair in &args.pairs {
         let not_a_pair = || Failure::usage(format!("{pair}: not a pair")).hint("write tag=blue, or --remove tag");
         let (key, value) = pair.split_once('=').ok_or_else(not_a_pair)?;
+        warn_of_spaces(key, value);
         body.set.insert(key.to_owned(), value.into());
+    }
+    for (key, value) in args.remove.iter().filter_map(|key| key.split_once('=')) {
+        warn(format_args!("--remove takes all of `{key}={value}` as the key: to remove `{key}`, write --remove {key}"));
     }
     let path = format!("/children/{}/metadata", segment(&args.id));
     let row: ChildRow = none_if_unknown_route(resolve_hub(&args.at)?.post(&path, &body, WAIT))?
@@ -27,4 +31,12 @@ pub(crate) fn set_metadata(args: &MetadataArgs) -> Outcome {
     }
     line(format_args!("metadata  {}", table::metadata(&row.metadata)));
     Ok(())
+}
+
+/// Warns of a pair such as `tag = blue`, which is valid, but does not set the tag.
+pub(super) fn warn_of_spaces(key: &str, value: &str) {
+    let (bare_key, bare_value) = (key.trim(), value.trim());
+    if (bare_key, bare_value) != (key, value) {
+        warn(format_args!("the key `{key}` and its value `{value}` keep their spaces: write {bare_key}={bare_value}"));
+    }
 }

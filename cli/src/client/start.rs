@@ -9,6 +9,7 @@ use process_hub_core::spec::Restart;
 use serde_json::{Map, Value};
 
 use super::explain::explain_timeouts;
+use super::metadata::warn_of_spaces;
 use super::{
     HubClient, batch_outcome, from_json, parse_json_argument, print_json, print_unless_json, resolve_hub, table,
     to_json,
@@ -155,6 +156,7 @@ fn one_child(args: &StartArgs, id: &str, kind: &str) -> Outcome<Manifest> {
         let (key, value) = pair
             .split_once('=')
             .ok_or_else(|| Failure::usage(format!("--metadata {pair}: not a pair")).hint("--metadata tag=blue"))?;
+        warn_of_spaces(key, value);
         metadata.insert(key.to_owned(), Value::from(value));
     }
     let given = args.args.as_deref().map_or(Ok(Value::Null), |text| parse_json_argument("--args", text))?;

@@ -167,7 +167,7 @@ fn parse_export(text: &str) -> Result<Manifest, String> {
     of_entries(from_json::entries(text)?, values)
 }
 
-fn of_entries(entries: Vec<Entry>, values: Values) -> Result<Manifest, String> {
+fn of_entries(entries: Vec<Entry>, mut values: Values) -> Result<Manifest, String> {
     if entries.is_empty() {
         return Err("it has no entries".to_owned());
     }
@@ -177,6 +177,9 @@ fn of_entries(entries: Vec<Entry>, values: Values) -> Result<Manifest, String> {
     let mut seen = HashSet::new();
     for entry in entries {
         let line = entry.id.line;
+        if entry.metadata.get("tag").is_some_and(|tag| !tag.is_string()) {
+            values.warn(format_args!("line {line}: the tag is not text, so --tag misses it: give one tag, in quotes"));
+        }
         let nodes = entry.nodes.clone();
         for child in expand(entry)? {
             if !seen.insert(child.id.clone()) {
@@ -276,6 +279,14 @@ mod tests {
                  "metadata": {"tag": "x", "n": 3}, "requires": ["ssd"]}
             ])
         );
+    }
+
+    #[test]
+    fn a_tag_that_is_not_text_gets_a_warning() {
+        for (tag, warnings) in [("7", 1), ("['a', 'b']", 1), ("'7'", 0)] {
+            let manifest = parse(&format!("[[child]]\nid = 'a'\nkind = 'echo'\nmetadata.tag = {tag}\n")).unwrap();
+            assert_eq!(manifest.values.warnings("").len(), warnings, "{tag}");
+        }
     }
 
     #[test]

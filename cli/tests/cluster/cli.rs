@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::support::cluster::{agreed, cluster, start_counters};
-use crate::support::process::{Node, run, run_with};
+use crate::support::process::{Node, assert_prints, run, run_with};
 use crate::support::{until, when};
 
 /// Runs a client command against `node` and returns its exit status and standard output.
@@ -228,4 +228,12 @@ fn output_that_cannot_be_written_is_an_error() {
         assert_eq!(output.status.code(), Some(1), "{printed}");
         assert!(printed.contains("the output cannot be written"), "{printed}");
     }
+}
+
+#[test]
+fn metadata_arguments_that_miss_their_key_get_a_warning() {
+    let node = Node::start("n1", &[]);
+    assert_prints(&node, &["start", "c", "--kind", "counter", "--metadata", "tag= blue"], "write tag=blue");
+    assert_prints(&node, &["set-metadata", "c", "tag = blue"], "write tag=blue");
+    assert_prints(&node, &["set-metadata", "c", "--remove", "tag=blue"], "write --remove tag");
 }
