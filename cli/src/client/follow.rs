@@ -129,7 +129,14 @@ pub(crate) fn watch(args: &WatchArgs) -> Outcome {
         // Pause nine times as long as the read took, so the node spends at most a tenth of its time sending the
         // registry.
         pause = MIN_REFRESH_INTERVAL.max(began.elapsed() * 9);
-        rows.retain(|_, row| row.spec.is_some() && args.tag.as_ref().is_none_or(|tag| has_tag(row, tag)));
+        rows.retain(|_, row| row.spec.is_some());
+        rows.retain(|id, row| {
+            let is_selected = args.tag.as_ref().is_none_or(|tag| has_tag(row, tag));
+            if !is_selected && shown.remove(id).is_some() {
+                show(args, id, "untagged", &row.placements);
+            }
+            is_selected
+        });
         rows.retain(|_, row| !row.is_shard || args.at.client.json);
         let now: BTreeMap<_, _> = rows.into_iter().map(|(id, row)| (id, (row.stale, row.placements))).collect();
         for (id, (stale, places)) in now.iter().filter(|(id, child)| shown.get(*id) != Some(*child)) {

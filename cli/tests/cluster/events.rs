@@ -81,6 +81,19 @@ fn event_commands_stream_until_node_exits() {
 }
 
 #[test]
+fn watch_distinguishes_a_lost_tag_from_a_stop() {
+    let node = Node::start("n1", &[]);
+    assert_prints(&node, &["start", "c", "--kind", "counter", "--metadata", "tag=blue"], "1 started");
+    let watch = Follower::start(&node, &["watch", "--tag", "blue"]);
+    watch.prints("c running n1/");
+    assert_prints(&node, &["set-metadata", "c", "tag=green"], "tag=green");
+    // This start is an event, so the command reads the registry at once.
+    assert_prints(&node, &["start", "d", "--kind", "counter", "--metadata", "tag=blue"], "1 started");
+    watch.prints("c untagged n1/");
+    assert!(watch.prints("d running").iter().all(|line| !line.contains("stopped")));
+}
+
+#[test]
 fn streams_leave_room_for_other_requests() {
     let node = Node::start("n1", &[]);
     assert_eq!(client(&node, &["events", "--only", "lunch"]).0, 2);
