@@ -37,8 +37,29 @@ pub(super) fn entries(text: &str) -> Result<Vec<Entry>, String> {
     };
     let lines = Lines::of(text);
     let begins_at = |part: &str| lines.at((part.as_ptr() as usize).saturating_sub(text.as_ptr() as usize));
-    let parts = parts.map_err(|error| json_problem(text, &error))?;
+    let parts = parts.map_err(|error| syntax_problem(text, &error))?;
     parts.into_iter().map(|part| entry(part.get(), begins_at(part.get()))).collect()
+}
+
+/// How comments begin and end in the formats that resemble JSON.
+const COMMENTS: [(&str, &str); 3] = [("//", "\n"), ("#", "\n"), ("/*", "*/")];
+
+/// Skips leading comments and white space.
+pub(super) fn skip_comments(text: &str) -> &str {
+    let mut text = text.trim_start();
+    while let Some((_, rest)) = COMMENTS.iter().find_map(|&(begin, end)| text.strip_prefix(begin)?.split_once(end)) {
+        text = rest.trim_start();
+    }
+    text
+}
+
+fn syntax_problem(text: &str, error: &serde_json::Error) -> String {
+    let line = text.lines().nth(error.line().saturating_sub(1)).unwrap_or_default();
+    let rest = line.get(error.column().saturating_sub(1)..).unwrap_or_default();
+    if COMMENTS.iter().any(|&(begin, _)| rest.starts_with(begin)) {
+        return format!("line {}: JSON has no comments: remove this one, or write the manifest in TOML", error.line());
+    }
+    json_problem(text, error)
 }
 
 fn entry(text: &str, line: usize) -> Result<Entry, String> {

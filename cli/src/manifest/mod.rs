@@ -231,8 +231,8 @@ fn estimated_bytes(entry: &Entry) -> usize {
 
 /// Detects JSON. TOML never starts with `{`, and a leading `[` in TOML is never followed by `{` or `]`.
 fn is_json(text: &str) -> bool {
-    let text = text.trim_start();
-    let in_array = text.strip_prefix('[').map(str::trim_start);
+    let text = from_json::skip_comments(text);
+    let in_array = text.strip_prefix('[').map(from_json::skip_comments);
     text.starts_with('{') || in_array.is_some_and(|text| text.starts_with(['{', ']']))
 }
 
@@ -377,6 +377,9 @@ mod tests {
             (format!("{good}\n{{\"id\": \"b\"}}\n"), "line 2: missing field `kind`"),
             (format!("[{good},\n {{\n\"id\": 7,\n\"kind\": \"echo\"}}]"), "line 3: invalid type: integer `7`"),
             (format!("{good}\n\n{good}"), "line 3: the id `a` appears twice"),
+            (format!("// the children\n[{good}]"), "line 1: JSON has no comments"),
+            (format!("/* the\nchildren */\n# all\n{good}"), "line 1: JSON has no comments"),
+            (format!("[\n  // the first\n{good}]"), "line 2: JSON has no comments"),
             (format!("[{good},]"), "line 1 column"),
             (format!("{good}\n{{\"id\":\u{a0}\"b\"}}"), "line 2, column 7 has a no-break space"),
             (
