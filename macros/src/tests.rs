@@ -166,3 +166,19 @@ fn a_wrong_method_gets_one_error() {
         assert_refused(sort, r#"kind = "cart""#, &format!("impl Cart {{ {methods} }}"), words);
     }
 }
+
+#[test]
+fn typed_methods_have_the_doc_comment_without_its_code() {
+    let block = quote! {
+        impl Lot {
+            /// Places a bid.
+            /// ```
+            /// example();
+            /// ```
+            #[call]
+            fn bid(&mut self) {}
+        }
+    };
+    let code = crate::expand(MacroKind::Child, quote!(kind = "lot"), block).to_string();
+    assert!(code.contains(r"Places a bid.\n\nRuns `Lot::bid` on the child."), "{code}");
+}

@@ -79,7 +79,8 @@ pub(super) fn extension_trait<'a>(
         };
         let parameters = arguments.iter().map(|Argument { name, ty, .. }| quote!(#name: #ty));
         let signature = quote!(#(#conditions)* fn #ident(#receiver, #key #(#parameters),*) -> #output);
-        let documentation = format!("Runs `{kind}::{own}` on the child{manner}.");
+        let documentation = format!("{}\n\nRuns `{kind}::{own}` on the child{manner}.", prose(&method.description));
+        let documentation = documentation.trim_start();
         let for_callers = &method.caller_attributes;
         (
             quote!(#[doc = #documentation] #(#for_callers)* #signature;),
@@ -88,10 +89,23 @@ pub(super) fn extension_trait<'a>(
     };
     let (declarations, definitions): (Vec<_>, Vec<_>) = methods.map(item).unzip();
     let documentation = format!("The methods of the kind `{kind}`, on its handle.");
+    // Rustdoc checks each comment at the user's method. In the copy, a link to `Self` would be reported as broken.
+    let allow = quote!(#allow #[allow(rustdoc::broken_intra_doc_links, rustdoc::private_intra_doc_links)]);
     (
         quote!(#[doc = #documentation] #allow pub trait #name { #(#declarations)* }),
         quote!(impl #name for #handle #bound { #(#definitions)* }),
     )
+}
+
+/// A doc comment without its code blocks, which would run as tests once more for each trait.
+fn prose(comment: &str) -> String {
+    let mut in_code = false;
+    let lines = comment.lines().map(str::trim).filter(|line| {
+        let is_fence = line.starts_with("```") || line.starts_with("~~~");
+        in_code ^= is_fence;
+        !in_code && !is_fence
+    });
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 fn on_child_ref<'a>(enums: &Enums<'_>, method: &'a Method) -> TypedMethod<'a> {
