@@ -99,7 +99,7 @@ class Chart(sandbox.Case):
 
     def test_notes_mend_a_failed_first_install(self) -> None:
         self.helm(extraArgs=["--mistyped"])
-        until("all pods have failed", lambda: len({exit[0] for exit in self.pods.exits}) >= 3)
+        until("all pods have got the wrong flag", lambda: len(self.pods.running()) == 3)
         self.helm(extraArgs=[])
         notes = run("helm", "get", "notes", NAME, "--namespace", self.namespace)
         [command] = [line for line in notes.splitlines() if "delete pods" in line]
