@@ -131,12 +131,12 @@ fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
         maintenance: durables.maintenance().map(Into::into),
         rows_held_by,
         symptoms,
-        calls: layer.vitals().traffic(layer.now()).into_iter().map(|(kind, it)| (kind, recent(it))).collect(),
+        calls: layer.vitals().traffic(layer.now()).into_iter().map(|(kind, it)| (kind, recent_calls(it))).collect(),
         work: durables.workloads().into_iter().map(recent_work).collect(),
     }
 }
 
-fn recent(traffic: Traffic) -> RecentCalls {
+fn recent_calls(traffic: Traffic) -> RecentCalls {
     let sum = |periods| Sum::from_iter(traffic.periods.iter().take(periods));
     let enough = (Traffic::RECENT..MAX_PERIODS).find(|periods| sum(*periods).calls >= MIN_RECENT_CALLS);
     let Sum { calls, errors, .. } = sum(enough.unwrap_or(MAX_PERIODS));
@@ -144,7 +144,14 @@ fn recent(traffic: Traffic) -> RecentCalls {
 }
 
 fn recent_work(Workload { kind, sort, activity, traffic, waiting_ms, is_paused, .. }: Workload) -> RecentWork {
-    RecentWork { kind, sort, activity, recent: traffic.map(recent).unwrap_or_default(), waiting_ms, paused: is_paused }
+    RecentWork {
+        kind,
+        sort,
+        activity,
+        recent: traffic.map(recent_calls).unwrap_or_default(),
+        waiting_ms,
+        paused: is_paused,
+    }
 }
 
 fn millis(span: Duration) -> u64 {

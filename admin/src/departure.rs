@@ -21,19 +21,19 @@ use tokio::time::{sleep, timeout};
 const RESPONSE_PREFIX: &[u8] = b"HTTP/1.";
 /// How long a request keeps running after its client's input has ended. Quick requests therefore finish even if the
 /// client does not wait for the answer.
-const GRACE: Duration = Duration::from_secs(1);
+const INPUT_END_GRACE: Duration = Duration::from_secs(1);
 /// How often to check whether the client has closed its side, while unread input is pending.
-const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const CLIENT_CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The client of one connection.
 pub(crate) struct Client {
     input: OwnedReadHalf,
-    answer: Mutex<Answer>,
+    answer: Mutex<AnswerProgress>,
     input_ended: Notify,
 }
 
 #[derive(Default)]
-struct Answer {
+struct AnswerProgress {
     /// A request is being handled, and its answer has not begun.
     is_due: bool,
     /// hyper may still hold bytes of the previous answer.
@@ -73,13 +73,13 @@ impl Client {
     /// Completes when the client has gone. The task that writes to the [`Socket`] must poll this.
     pub(crate) async fn disconnected(&self) {
         while self.input.ready(Interest::READABLE).await.is_ok_and(|ready| !ready.is_read_closed()) {
-            sleep(CLOSE_POLL_INTERVAL).await;
+            sleep(CLIENT_CLOSE_POLL_INTERVAL).await;
         }
         self.input_ended.notify_one();
         // Send one byte at a time, over several rounds: the client may disconnect later, and a TCP proxy notices a
         // disconnected client only when it writes to that client.
         for round in 0..RESPONSE_PREFIX.len() {
-            if timeout(GRACE * (1 << round), self.input.ready(Interest::ERROR)).await.is_ok() {
+            if timeout(INPUT_END_GRACE * (1 << round), self.input.ready(Interest::ERROR)).await.is_ok() {
                 return;
             }
             if self.send_early().is_err_and(|error| error.kind() != ErrorKind::WouldBlock) {
@@ -99,7 +99,7 @@ impl Client {
         Ok(())
     }
 
-    fn answer(&self) -> MutexGuard<'_, Answer> {
+    fn answer(&self) -> MutexGuard<'_, AnswerProgress> {
         self.answer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -34,7 +34,7 @@ pub const LOBBY: usize = 256;
 /// is exempt.
 const MAX_PER_NETWORK: usize = 32;
 /// How long a new connection has to send its request before it may be closed to make room for another connection.
-const GRACE: Duration = Duration::from_millis(250);
+const EVICTION_GRACE: Duration = Duration::from_millis(250);
 
 /// The connections that do not hold a slot yet. Each holds a temporary lobby slot.
 pub(crate) struct Lobby {
@@ -62,7 +62,7 @@ pub(crate) struct OpenConnection {
     responses_left: AtomicU64,
     /// Each request or stream of the gateway holds a clone.
     #[cfg(feature = "gateway")]
-    uses: Arc<()>,
+    busy_guards: Arc<()>,
     evicted: Notify,
     slots: Arc<Slots>,
 }
@@ -82,7 +82,7 @@ impl Lobby {
     }
 
     /// Gives a new connection a slot in the lobby, closing another connection if the lobby is full. Waits for at most
-    /// about [`GRACE`].
+    /// about [`EVICTION_GRACE`].
     pub(crate) async fn enter(&mut self, from: SocketAddr) -> Arc<OpenConnection> {
         self.unauthenticated
             .retain(|connection| connection.upgrade().is_some_and(|connection| connection.is_unauthenticated()));
@@ -91,7 +91,7 @@ impl Lobby {
                 self.evict_one();
             }
             // `acquire_owned` cannot fail: the semaphore is never closed.
-            if let Ok(lobby_slot) = timeout(GRACE / 10, self.lobby_slots.clone().acquire_owned()).await {
+            if let Ok(lobby_slot) = timeout(EVICTION_GRACE / 10, self.lobby_slots.clone().acquire_owned()).await {
                 break lobby_slot.ok();
             }
         };
@@ -102,7 +102,7 @@ impl Lobby {
             state,
             responses_left: u64::MAX.into(),
             #[cfg(feature = "gateway")]
-            uses: Arc::default(),
+            busy_guards: Arc::default(),
             evicted: Notify::new(),
             slots: places,
         });
@@ -111,7 +111,7 @@ impl Lobby {
     }
 
     /// Closes the oldest connection of the network with the most entries in `unauthenticated`. Connections younger than
-    /// `GRACE` are skipped, unless their network is remote and has more than `MAX_PER_NETWORK` entries.
+    /// `EVICTION_GRACE` are skipped, unless their network is remote and has more than `MAX_PER_NETWORK` entries.
     fn evict_one(&self) {
         let strangers =
             Vec::from_iter(self.unauthenticated.iter().filter_map(Weak::upgrade).filter(|it| it.is_unauthenticated()));
@@ -120,7 +120,7 @@ impl Lobby {
         let crowd =
             |connection: &OpenConnection| crowds.get(&Peer::network(connection.from.ip())).copied().unwrap_or(0);
         let is_due = |it: &&Arc<OpenConnection>| {
-            it.opened_at.elapsed() >= GRACE || !is_loopback(&it.from) && crowd(it) > MAX_PER_NETWORK
+            it.opened_at.elapsed() >= EVICTION_GRACE || !is_loopback(&it.from) && crowd(it) > MAX_PER_NETWORK
         };
         if let Some(connection) = strangers.iter().filter(is_due).min_by_key(|connection| Reverse(crowd(connection))) {
             let mut state = locked(&connection.state);
@@ -147,13 +147,13 @@ impl OpenConnection {
     /// Keeps the connection from counting as idle, until the result is dropped.
     #[cfg(feature = "gateway")]
     pub(crate) fn busy_guard(&self) -> Arc<()> {
-        self.uses.clone()
+        self.busy_guards.clone()
     }
 
     /// Closes the connection and frees its slot, unless it is [busy](Self::busy_guard). Returns whether it did.
     #[cfg(feature = "gateway")]
     pub(crate) fn evict_if_idle(&self) -> bool {
-        let is_idle = Arc::strong_count(&self.uses) == 1;
+        let is_idle = Arc::strong_count(&self.busy_guards) == 1;
         if is_idle {
             *locked(&self.state) = SlotState::Evicted;
             self.evicted.notify_one();
@@ -270,7 +270,7 @@ mod tests {
         let waits = tokio::spawn(async move { waiting.acquire_slot().await });
         let began = Instant::now();
         let last = lobby.enter(at("::1")).await;
-        assert!(began.elapsed() >= GRACE && !candidate.is_unauthenticated() && !waits.is_finished());
+        assert!(began.elapsed() >= EVICTION_GRACE && !candidate.is_unauthenticated() && !waits.is_finished());
         assert_eq!(last.acquire_slot().await, None, "the last seat is kept for probes");
     }
 

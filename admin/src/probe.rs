@@ -25,7 +25,7 @@ const READY: &str = "/v1/ready";
 const DURABLE: &str = "/v1/ready/durable";
 
 /// If `/v1/ready` was not requested for this long, the node assumes that no load balancer depends on it.
-const RECENT_PROBE: Duration = Duration::from_secs(60);
+const RECENT_PROBE_WINDOW: Duration = Duration::from_secs(60);
 
 /// Makes `/v1/ready` fail, so that load balancers stop using a node before it leaves.
 #[derive(Debug, Default)]
@@ -40,7 +40,7 @@ impl Probes {
     pub fn leave(&self) -> bool {
         self.is_leaving.store(true, Ordering::Release);
         let asked = *self.probed_at.lock().unwrap_or_else(PoisonError::into_inner);
-        asked.is_some_and(|asked| asked.elapsed() < RECENT_PROBE)
+        asked.is_some_and(|asked| asked.elapsed() < RECENT_PROBE_WINDOW)
     }
 
     /// Undoes [`Probes::leave`].

@@ -26,7 +26,7 @@ use crate::shared::api::steering::{
     AvoidedRow, CopyRow, Done, DrainedRow, ExplanationRow, ForgetBody, LabelsBody, MigrateBody, MigratedRow, NodeRow,
     ObstacleRow, PlanBody, RuleRow, SettingBody, SettingsRow, SizeBody, SteeringRow, UnsetBody, WeightBody,
 };
-use crate::write::{Wait, closed, wait_of, wait_until_registered};
+use crate::write::{WaitParams, closed, wait_of, wait_until_registered};
 
 /// The default timeout of a migration request.
 const DEFAULT_MOVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -173,7 +173,7 @@ pub(crate) async fn forget(
 pub(crate) async fn cluster_size(
     State(node): State<NodeHandle>,
     path: HubPath,
-    query: Result<Query<Wait>, QueryRejection>,
+    query: Result<Query<WaitParams>, QueryRejection>,
     body: Body<SizeBody>,
 ) -> Result<Json<Done>, ApiError> {
     let (Path(name), Query(query), LimitedJson(body)) = (path?, query?, body?);
@@ -186,7 +186,7 @@ pub(crate) async fn cluster_size(
 pub(crate) async fn drain(
     State(node): State<NodeHandle>,
     path: HubPath,
-    wait: Result<Query<Wait>, QueryRejection>,
+    wait: Result<Query<WaitParams>, QueryRejection>,
 ) -> Result<Json<DrainedRow>, ApiError> {
     let (Path(name), Query(wait)) = (path?, wait?);
     let hub = hub(&node, &name)?;
@@ -197,7 +197,7 @@ pub(crate) async fn drain(
 pub(crate) async fn leave(
     State(node): State<NodeHandle>,
     path: HubPath,
-    wait: Result<Query<Wait>, QueryRejection>,
+    wait: Result<Query<WaitParams>, QueryRejection>,
 ) -> Result<Json<DrainedRow>, ApiError> {
     let (Path(name), Query(wait)) = (path?, wait?);
     let hub = hub(&node, &name)?;

@@ -35,7 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Query parameters of the stop, call, drain and leave routes.
 #[derive(Deserialize)]
-pub(crate) struct Wait {
+pub(crate) struct WaitParams {
     pub(crate) timeout_ms: Option<u64>,
     #[serde(rename = "await")]
     wait: Option<bool>,
@@ -96,7 +96,7 @@ pub(crate) async fn stop(
 pub(crate) async fn stop_one(
     State(node): State<NodeHandle>,
     path: Result<Path<(String, String)>, PathRejection>,
-    wait: Result<Query<Wait>, QueryRejection>,
+    wait: Result<Query<WaitParams>, QueryRejection>,
 ) -> Result<Response, ApiError> {
     let (Path((name, id)), Query(wait)) = (path?, wait?);
     let (hub, id) = (hub(&node, &name)?, child_id(&id)?);
@@ -113,7 +113,7 @@ pub(crate) async fn stop_one(
 pub(crate) async fn call(
     State(node): State<NodeHandle>,
     path: Result<Path<(String, String)>, PathRejection>,
-    wait: Result<Query<Wait>, QueryRejection>,
+    wait: Result<Query<WaitParams>, QueryRejection>,
     body: Result<Message, ApiError>,
 ) -> Result<Json<Value>, ApiError> {
     let prepared = async {
@@ -253,7 +253,7 @@ fn start_refused(error: &StartError) -> ApiError {
         StartError::Refused(why) => why,
         // Error `refused` (409): any other refusal, such as by a
         //   [custom distribution](../strategies/custom-strategies.md#setting-up-and-refusing-starts)
-        StartError::Distribution(_) => return ApiError::from_text(status_of("refused"), "refused", error),
+        StartError::Distribution(_) => return ApiError::from_text(http_status_of("refused"), "refused", error),
         _ => return closed(),
     };
     let code = match why {
@@ -279,7 +279,7 @@ fn start_refused(error: &StartError) -> ApiError {
         Why::TimedOut => "timeout",
         _ => "refused",
     };
-    ApiError::from_text(status_of(code), code, why)
+    ApiError::from_text(http_status_of(code), code, why)
 }
 
 fn stop_refused(error: &StopError) -> ApiError {
@@ -295,11 +295,11 @@ fn stop_refused(error: &StopError) -> ApiError {
         Why::TimedOut => "timeout",
         _ => "refused",
     };
-    ApiError::from_text(status_of(code), code, why)
+    ApiError::from_text(http_status_of(code), code, why)
 }
 
 /// The HTTP status for the error code of a rejected batch.
-fn status_of(code: &str) -> StatusCode {
+fn http_status_of(code: &str) -> StatusCode {
     match code {
         "no_children" | "too_large" => StatusCode::BAD_REQUEST,
         "missing_child_mapping" | "invalid_child_mapping" => StatusCode::BAD_REQUEST,

@@ -22,7 +22,7 @@ pub(crate) struct Target {
 }
 
 /// Parses a client's `--admin` value.
-pub(crate) fn target(text: &str) -> Outcome<Target> {
+pub(crate) fn parse_target(text: &str) -> Outcome<Target> {
     let wrong = |problem: &str| Failure::usage(format!("--admin {text}: {problem}")).hint(FORMS_HINT);
     if text.is_empty() {
         return Err(wrong("it is empty"));
@@ -112,7 +112,7 @@ mod tests {
             ("HTTP://127.0.0.1:7501/", "127.0.0.1:7501"),
         ] {
             assert_eq!(bind_address(text).unwrap().as_deref(), Some(host), "{text}");
-            let target = target(text).unwrap();
+            let target = parse_target(text).unwrap();
             assert_eq!((target.url, target.is_tls, target.port_is_guessed), (format!("http://{host}"), false, false));
         }
         assert_eq!(bind_address("off").unwrap(), None);
@@ -126,7 +126,7 @@ mod tests {
             ("http://hub.example/n1/", "http://hub.example/n1", false, false),
             ("hub.example", "http://hub.example", false, true),
         ] {
-            assert_eq!(target(text).unwrap(), Target { url: url.to_owned(), is_tls, port_is_guessed });
+            assert_eq!(parse_target(text).unwrap(), Target { url: url.to_owned(), is_tls, port_is_guessed });
         }
     }
 
@@ -154,7 +154,7 @@ mod tests {
             "http://",
             "a host:7501",
         ] {
-            let error_text = target(text).unwrap_err().to_string();
+            let error_text = parse_target(text).unwrap_err().to_string();
             assert!(error_text.contains("HOST:PORT"), "{text} said {error_text}");
         }
         for text in ["99999", "https://127.0.0.1:7501", "ftp://127.0.0.1:21"] {

@@ -22,16 +22,16 @@ use crate::watched::WatchedFile;
 /// The admin API's bound listener and its settings, before it serves requests.
 pub(crate) struct BoundApi {
     listener: TcpListener,
-    hosts: Vec<String>,
+    allowed_hosts: Vec<String>,
     token: Option<watch::Receiver<Secret>>,
-    recorder: Recorder,
+    metrics_recorder: Recorder,
     pub(crate) addr: SocketAddr,
 }
 
 /// A running API.
 pub(crate) struct RunningApi {
     pub(crate) server: AdminServer,
-    pub(crate) probes: Arc<Probes>,
+    pub(crate) readiness_probes: Arc<Probes>,
 }
 
 /// Binds the admin address, so that a port conflict is detected before the node starts. Returns `None` if the API is
@@ -68,24 +68,24 @@ pub(crate) async fn bind(args: &NodeArgs) -> Outcome<Option<BoundApi>> {
         );
     }
     if let Some((path, token)) = args.admin_token_file.as_deref().zip(token.as_ref()) {
-        check_strength(path, token, open)?;
+        check_token_strength(path, token, open)?;
     }
     let token = token.map(|token| {
         let (replace, current) = watch::channel(token);
         if let Some(file) = file {
-            tokio::spawn(follow_token(file, replace, open));
+            tokio::spawn(reload_token_on_change(file, replace, open));
         }
         current
     });
     let listener = TcpListener::bind(addrs.as_slice()).await.map_err(cannot)?;
     let addr = listener.local_addr().map_err(cannot)?;
     let recorder = Recorder::install()?;
-    Ok(Some(BoundApi { listener, hosts: args.admin_host.clone(), token, recorder, addr }))
+    Ok(Some(BoundApi { listener, allowed_hosts: args.admin_host.clone(), token, metrics_recorder: recorder, addr }))
 }
 
 /// Checks whether the token is easy to guess. A weak token is rejected if `open` is set (other machines can reach the
 /// API), and otherwise only logged as a warning.
-fn check_strength(path: &Path, token: &Secret, open: bool) -> Outcome {
+fn check_token_strength(path: &Path, token: &Secret, open: bool) -> Outcome {
     match secret::token_weakness(path, token) {
         Some(weakness) if open => {
             return Err(Failure::usage(weakness).hint("beyond loopback, the token must be hard to guess"));
@@ -98,10 +98,10 @@ fn check_strength(path: &Path, token: &Secret, open: bool) -> Outcome {
 
 /// Replaces the token whenever its file changes. Keeps the previous token if the new token fails the checks that apply
 /// at startup.
-async fn follow_token(mut file: WatchedFile, token: watch::Sender<Secret>, open: bool) {
+async fn reload_token_on_change(mut file: WatchedFile, token: watch::Sender<Secret>, open: bool) {
     loop {
         let path = file.changed().await;
-        match secret::token(&path).and_then(|new| check_strength(&path, &new, open).map(|()| new)) {
+        match secret::token(&path).and_then(|new| check_token_strength(&path, &new, open).map(|()| new)) {
             Ok(new) if new.expose() == token.borrow().expose() => {}
             Ok(new) => {
                 token.send_replace(new);
@@ -114,10 +114,10 @@ async fn follow_token(mut file: WatchedFile, token: watch::Sender<Secret>, open:
 
 /// Starts serving the admin API.
 pub(crate) fn serve(bound: BoundApi, node: NodeHandle) -> Outcome<RunningApi> {
-    let BoundApi { listener, hosts, token, recorder, .. } = bound;
+    let BoundApi { listener, allowed_hosts: hosts, token, metrics_recorder: recorder, .. } = bound;
     let mut admin = Admin::new(node).hosts(hosts).metrics(move || recorder.render());
     if let Some(token) = token {
         admin = admin.token_from(move || token.borrow().expose().to_owned());
     }
-    Ok(RunningApi { probes: admin.probes(), server: admin.serve(listener).map_err(Failure::failed)? })
+    Ok(RunningApi { readiness_probes: admin.probes(), server: admin.serve(listener).map_err(Failure::failed)? })
 }

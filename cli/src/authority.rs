@@ -23,8 +23,8 @@ use crate::input;
 use crate::output::line;
 
 /// The file names of the authority's certificate and key.
-pub(crate) const CERTIFICATE: &str = "authority.pem";
-pub(crate) const KEY: &str = "authority.key";
+pub(crate) const CERTIFICATE_FILE: &str = "authority.pem";
+pub(crate) const KEY_FILE: &str = "authority.key";
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 
 /// A certificate authority that signs the certificates of a cluster's nodes.
@@ -36,7 +36,7 @@ pub(crate) struct Authority {
 impl Authority {
     /// Loads the authority in `dir`. If there is none and `may_create` is set, creates one first.
     pub(crate) fn open(dir: &Path, may_create: bool) -> Outcome<Self> {
-        if !may_create && !has_any(dir) {
+        if !may_create && !has_authority_file(dir) {
             return Err(Failure::usage(format!("there is no authority in {}", dir.display()))
                 .hint("say where it is: --authority DIR; or, for a new cluster, have one made: --new-authority"));
         }
@@ -56,15 +56,16 @@ impl Authority {
                     .hint("an authority needs two files: its certificate and its signing key")
             })
         };
-        let (certificate, key) = (read(CERTIFICATE, pem_certificates)?, read(KEY, pem_key)?);
+        let (certificate, key) = (read(CERTIFICATE_FILE, pem_certificates)?, read(KEY_FILE, pem_key)?);
         let key = key_pair(&key).ok_or_else(|| {
-            let path = dir.join(KEY);
+            let path = dir.join(KEY_FILE);
             let path = path.display();
             Failure::usage(format!("{path} holds no key that can sign here: RSA, P-256, P-384 or Ed25519, in PEM"))
                 .hint(format!("check the key with: openssl pkey -in {path} -noout -text_pub"))
         })?;
-        let issuer = Issuer::from_ca_cert_pem(&certificate, key)
-            .map_err(|error| Failure::usage(format!("{} cannot be used: {error}", dir.join(CERTIFICATE).display())))?;
+        let issuer = Issuer::from_ca_cert_pem(&certificate, key).map_err(|error| {
+            Failure::usage(format!("{} cannot be used: {error}", dir.join(CERTIFICATE_FILE).display()))
+        })?;
         Ok(Self { certificate, issuer })
     }
 
@@ -87,9 +88,9 @@ impl Authority {
     }
 }
 
-const FILES: [&str; 2] = [CERTIFICATE, KEY];
+const FILES: [&str; 2] = [CERTIFICATE_FILE, KEY_FILE];
 
-fn has_any(dir: &Path) -> bool {
+fn has_authority_file(dir: &Path) -> bool {
     FILES.iter().any(|file| dir.join(file).exists())
 }
 
@@ -101,7 +102,7 @@ fn create(dir: &Path) -> Result<bool, Box<dyn Error>> {
     // lock directories, continue without the lock.
     let lock = File::open(dir);
     let _ = lock.as_ref().map(File::lock);
-    if has_any(dir) {
+    if has_authority_file(dir) {
         return Ok(false);
     }
     let key = KeyPair::generate()?;
@@ -114,10 +115,10 @@ fn create(dir: &Path) -> Result<bool, Box<dyn Error>> {
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     let certificate = params.self_signed(&key)?;
-    replace_atomically(&dir.join(KEY), &key.serialize_pem(), Access::Owner)?;
-    if let Err(error) = replace_atomically(&dir.join(CERTIFICATE), &certificate.pem(), Access::World) {
+    replace_atomically(&dir.join(KEY_FILE), &key.serialize_pem(), Access::Owner)?;
+    if let Err(error) = replace_atomically(&dir.join(CERTIFICATE_FILE), &certificate.pem(), Access::World) {
         // Remove the key again: without its certificate, it would block the next attempt to create the authority.
-        fs::remove_file(dir.join(KEY))?;
+        fs::remove_file(dir.join(KEY_FILE))?;
         return Err(error.into());
     }
     Ok(true)

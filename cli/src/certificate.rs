@@ -19,11 +19,11 @@ use crate::overwrite::{self, FileKind};
 
 /// The paths of the TLS files that this command writes in `dir`. The names differ from those that cert-manager uses, so
 /// its files are never overwritten.
-pub(crate) fn files(dir: &Path) -> TlsFiles {
+pub(crate) fn tls_file_paths(dir: &Path) -> TlsFiles {
     TlsFiles {
         certificate: dir.join("node.pem"),
         key: dir.join("node.key"),
-        authority: dir.join(authority::CERTIFICATE),
+        authority: dir.join(authority::CERTIFICATE_FILE),
     }
 }
 
@@ -41,8 +41,8 @@ pub(crate) fn run(args: &CertificateArgs) -> Outcome {
         Some(out) => out.clone(),
         None => name_as_path(&args.name)?,
     };
-    let files = files(&out);
-    let (trusted, adds) = with_authority(&files.authority, &authority.certificate)?;
+    let files = tls_file_paths(&out);
+    let (trusted, adds) = trust_bundle_with(&files.authority, &authority.certificate)?;
     let (list, signer) = (files.authority.display(), args.authority.display());
     if args.trust_only {
         if !files.authority.exists() {
@@ -71,7 +71,7 @@ pub(crate) fn run(args: &CertificateArgs) -> Outcome {
     // Verify the result: an authority created by another tool may issue certificates that nodes reject.
     Tls::new(files.clone(), identity.clone()).map_err(Failure::failed)?;
     line(format_args!("{}: {identity}, good for {} days", files.certificate.display(), args.days));
-    line(format_args!("signed by {}: keep {} there, away from nodes", args.authority.display(), authority::KEY));
+    line(format_args!("signed by {}: keep {} there, away from nodes", args.authority.display(), authority::KEY_FILE));
     let (name, cluster, out) = (&args.name, &args.cluster, out.display());
     line(format_args!("next: process-hub node --name {name} --cluster {cluster} --tls {out} ..."));
     Ok(())
@@ -80,7 +80,7 @@ pub(crate) fn run(args: &CertificateArgs) -> Outcome {
 /// Returns the text of the file of trusted authorities at `path`, with the certificate `signer` added if it is missing.
 /// No authority is ever dropped, since other nodes may still have certificates from it. The returned `bool` is true if
 /// `signer` was added to a file that already had other authorities.
-fn with_authority(path: &Path, signer: &str) -> Outcome<(String, bool)> {
+fn trust_bundle_with(path: &Path, signer: &str) -> Outcome<(String, bool)> {
     fn parse(text: &str) -> Result<Vec<CertificateDer<'static>>, pem::Error> {
         CertificateDer::pem_slice_iter(text.as_bytes()).collect()
     }

@@ -36,7 +36,7 @@ const DESCRIPTIONS: [(Type, &str); 4] = [
 ];
 
 /// Puts the real cause before a parser's `problem`, if the file has another type than `wanted`.
-pub(crate) fn explain(wanted: Type, text: &str, problem: String) -> String {
+pub(crate) fn explain_parse_error(wanted: Type, text: &str, problem: String) -> String {
     match describe_mismatch(wanted, text.as_bytes()) {
         Some(words) => format!("the file has the wrong type: {words}\n{problem}"),
         None => problem,

@@ -19,7 +19,7 @@ use crate::failure::{Failure, Outcome};
 use crate::file_type::{self, Type};
 use crate::tally::{Change, Question, Tally};
 use crate::watched::WatchedFile;
-use crate::written::{Role, Values};
+use crate::written::{Role, ValueResolver};
 use crate::{input, secret};
 
 #[derive(Deserialize)]
@@ -72,12 +72,12 @@ pub(crate) struct BoundGateway {
     tls: Option<Tls>,
 }
 
-fn invalid(path: &Path, problem: impl std::fmt::Display) -> Failure {
+fn invalid_file_error(path: &Path, problem: impl std::fmt::Display) -> Failure {
     Failure::usage(format!("{}: {problem}", path.display()))
 }
 
 fn read(path: &Path) -> Outcome<String> {
-    input::read(path).map_err(|problem| invalid(path, problem))
+    input::read(path).map_err(|problem| invalid_file_error(path, problem))
 }
 
 fn role(keys: &[&str]) -> Option<Role> {
@@ -89,16 +89,16 @@ fn role(keys: &[&str]) -> Option<Role> {
     })
 }
 
-fn parse(text: &str, values: &mut Values) -> Result<File, String> {
+fn parse(text: &str, values: &mut ValueResolver) -> Result<File, String> {
     // The error's usual form quotes its line, and its message a misplaced string. Either may be a token.
     let describe = |error: toml::de::Error| {
-        let line = error.span().map_or(1, |span| input::Lines::of(text).at(span.start));
+        let line = error.span().map_or(1, |span| input::LineIndex::of(text).line_number_at(span.start));
         let parts = error.message().split_once('"').zip(error.message().rsplit_once('"'));
         let (before, after) = parts.map_or((error.message(), ""), |(first, last)| (first.0.trim_end(), last.1));
-        format!("line {line}: {before}{after}{}", input::hint(text, line))
+        format!("line {line}: {before}{after}{}", input::lookalike_hint(text, line))
     };
     let mut document = DeTable::parse(text).map_err(describe)?;
-    values.document(text, document.get_mut(), &role)?;
+    values.resolve_document(text, document.get_mut(), &role)?;
     let mut file = File::deserialize(Deserializer::from(document.clone())).map_err(describe)?;
     file.fixed = Table::deserialize(Deserializer::from(document)).map_err(describe)?;
     file.fixed.remove("token");
@@ -115,9 +115,10 @@ fn parse(text: &str, values: &mut Values) -> Result<File, String> {
 
 /// Reads the file, and replaces the tokens by those that it lists.
 fn load(path: &Path, tokens: &Tokens) -> Outcome<File> {
-    let (text, mut values) = (read(path)?, Values::default());
+    let (text, mut values) = (read(path)?, ValueResolver::default());
     let file = parse(&text, &mut values);
-    let file = file.map_err(|problem| invalid(path, file_type::explain(Type::Gateway, &text, problem)))?;
+    let file = file
+        .map_err(|problem| invalid_file_error(path, file_type::explain_parse_error(Type::Gateway, &text, problem)))?;
     values.log(path.display());
     let allow = |grant: Grant, it: &Allowed| match (&it.id, &it.id_prefix) {
         (Some(id), _) => grant.allow_id(&it.kind, id, &it.verbs),
@@ -125,7 +126,7 @@ fn load(path: &Path, tokens: &Tokens) -> Outcome<File> {
         (None, None) => grant,
     };
     let grants = file.token.iter().map(|it| (&it.secret, it.allow.iter().fold(Grant::new(&it.principal), allow)));
-    tokens.replace(grants).map_err(|error| invalid(path, error))?;
+    tokens.replace(grants).map_err(|error| invalid_file_error(path, error))?;
     Ok(file)
 }
 
@@ -148,22 +149,22 @@ fn tls(file: &Path, TlsFiles { certificate, key }: &TlsFiles) -> Outcome<Tls> {
     let paths = [certificate, key].map(|path| file.parent().unwrap_or(file).join(path));
     let watched = paths.each_ref().map(|path| WatchedFile::new(path));
     secret::exposed(&paths[1]).into_iter().for_each(|exposed| tracing::warn!("{exposed}"));
-    let [chain, key] = read_pair(&paths)?;
-    let tls = Tls::new(chain.as_bytes(), key.as_bytes()).map_err(|error| invalid(&paths[0], error))?;
+    let [chain, key] = read_chain_and_key(&paths)?;
+    let tls = Tls::new(chain.as_bytes(), key.as_bytes()).map_err(|error| invalid_file_error(&paths[0], error))?;
     for file in watched {
         let (tls, paths) = (tls.clone(), paths.clone());
         reload_on_change(file, move || {
-            let [chain, key] = read_pair(&paths)?;
-            tls.renew(chain.as_bytes(), key.as_bytes()).map_err(|error| invalid(&paths[0], error))
+            let [chain, key] = read_chain_and_key(&paths)?;
+            tls.renew(chain.as_bytes(), key.as_bytes()).map_err(|error| invalid_file_error(&paths[0], error))
         });
     }
     Ok(tls)
 }
 
 /// Reads a chain and its key. An error names the file that is at fault.
-fn read_pair([chain, key]: &[PathBuf; 2]) -> Outcome<[String; 2]> {
-    let no_chain = |cause: &str| invalid(chain, format_args!("it holds no certificate: {cause}"));
-    let no_key = |cause: &str| invalid(key, format_args!("it holds no usable private key: {cause}"));
+fn read_chain_and_key([chain, key]: &[PathBuf; 2]) -> Outcome<[String; 2]> {
+    let no_chain = |cause: &str| invalid_file_error(chain, format_args!("it holds no certificate: {cause}"));
+    let no_key = |cause: &str| invalid_file_error(key, format_args!("it holds no usable private key: {cause}"));
     Ok([pem_certificates(read(chain)?.as_bytes()).map_err(no_chain)?, pem_key(read(key)?.as_bytes()).map_err(no_key)?])
 }
 
@@ -175,7 +176,7 @@ pub(crate) async fn bind(path: Option<&Path>, has_store: bool) -> Outcome<Option
     }
     let (watched, tokens) = (WatchedFile::new(path), Tokens::default());
     let file = load(path, &tokens)?;
-    file.origins.iter().try_for_each(|text| origin(text).map(drop)).map_err(|error| invalid(path, error))?;
+    file.origins.iter().try_for_each(|text| origin(text).map(drop)).map_err(|error| invalid_file_error(path, error))?;
     let tls = file.tls.as_ref().map(|files| tls(path, files)).transpose()?;
     let listener = TcpListener::bind(&file.listen).await.map_err(|error| {
         Failure::failed(format!("cannot serve the gateway at {}: {error}", file.listen))
@@ -183,7 +184,7 @@ pub(crate) async fn bind(path: Option<&Path>, has_store: bool) -> Outcome<Option
     })?;
     let is_local = listener.local_addr().is_ok_and(|addr| is_loopback(&addr));
     if !is_local && tls.is_none() && !file.accept_plaintext {
-        return Err(invalid(path, "other machines may reach the gateway, and could read its tokens")
+        return Err(invalid_file_error(path, "other machines may reach the gateway, and could read its tokens")
             .hint("set `tls`, or `accept_plaintext` if a proxy encrypts for it"));
     }
     #[cfg(unix)]

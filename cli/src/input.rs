@@ -28,24 +28,24 @@ pub(crate) fn read(path: &Path) -> Result<String, String> {
 }
 
 /// The name of an input in messages: its path, or "standard input" for `-`.
-pub(crate) fn name(path: &Path) -> String {
+pub(crate) fn display_name(path: &Path) -> String {
     if path == Path::new("-") { "standard input".to_owned() } else { path.display().to_string() }
 }
 
-/// Describes a TOML error, with its line and any [`hint`] about that line.
+/// Describes a TOML error, with its line and any [`lookalike_hint`] about that line.
 pub(crate) fn toml_problem(text: &str, error: &toml::de::Error) -> String {
-    let line = error.span().map_or(0, |span| Lines::of(text).at(span.start));
+    let line = error.span().map_or(0, |span| LineIndex::of(text).line_number_at(span.start));
     let mut error = error.clone();
     error.set_input(Some(text));
     // Normalize line ends: the error quotes the whole offending line, which ends with a carriage return in a file from
     // Windows.
     let problem = shortened(error.to_string().replace("\r\n", "\n").trim_end(), 2_000);
-    format!("{problem}{}", hint(text, line))
+    format!("{problem}{}", lookalike_hint(text, line))
 }
 
 /// Like [`toml_problem`], for JSON.
 pub(crate) fn json_problem(text: &str, error: &serde_json::Error) -> String {
-    format!("{error}{}", hint(text, error.line()))
+    format!("{error}{}", lookalike_hint(text, error.line()))
 }
 
 /// A TOML string, integer or boolean, as text.
@@ -68,22 +68,22 @@ impl TryFrom<toml::Value> for Scalar {
 }
 
 /// The byte offsets of the line ends in a text.
-pub(crate) struct Lines(Vec<usize>);
+pub(crate) struct LineIndex(Vec<usize>);
 
-impl Lines {
+impl LineIndex {
     pub(crate) fn of(text: &str) -> Self {
         Self(text.match_indices('\n').map(|(at, _)| at).collect())
     }
 
     /// The 1-based number of the line that contains the byte at `offset`.
-    pub(crate) fn at(&self, offset: usize) -> usize {
+    pub(crate) fn line_number_at(&self, offset: usize) -> usize {
         self.0.partition_point(|end| *end < offset) + 1
     }
 }
 
 /// Describes the first character on the line that is easily mistaken for plain ASCII, such as a typographic quote
 /// pasted from a web page or word processor, or else a placeholder outside quotes. Empty if there is none.
-pub(crate) fn hint(text: &str, line: usize) -> String {
+pub(crate) fn lookalike_hint(text: &str, line: usize) -> String {
     let line_text = line.checked_sub(1).and_then(|before| text.split('\n').nth(before)).unwrap_or_default();
     let found = line_text.chars().enumerate().find_map(|(at, c)| Some((at + 1, c, describe_lookalike(c)?)));
     let Some((column, c, (description, instead))) = found else {

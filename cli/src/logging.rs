@@ -17,7 +17,7 @@ use crate::output::escaped;
 /// Logs to standard error through a background thread, so that a stalled or closed reader cannot block or end the node.
 /// New lines are dropped while the queue (over 100,000 lines) is full. Dropping the returned guard flushes the queue.
 pub(crate) fn start(args: &NodeArgs) -> Outcome<WorkerGuard> {
-    let level = missing_level(args.log.trim());
+    let level = fallback_level(args.log.trim());
     let directives = level.map_or_else(|| args.log.clone(), |level| format!("{level},{}", args.log));
     let filter = EnvFilter::try_new(directives).map_err(|error| {
         Failure::usage(format!("--log {}: {error}", args.log))
@@ -47,7 +47,7 @@ pub(crate) fn start(args: &NodeArgs) -> Outcome<WorkerGuard> {
 
 /// The level to add to a filter that is one word but no level. Such a word selects only the module of that name, so the
 /// log would usually stay empty.
-fn missing_level(filter: &str) -> Option<&'static str> {
+fn fallback_level(filter: &str) -> Option<&'static str> {
     let is_word = !filter.contains([',', '=', ':', '[']) && !filter.starts_with("process_hub");
     if !is_word || filter.parse::<LevelFilter>().is_ok() {
         return None;

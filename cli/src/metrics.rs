@@ -39,13 +39,13 @@ impl Recorder {
     /// All metrics as text.
     pub(crate) fn render(&self) -> String {
         let mut text = self.handle.render();
-        process(&mut text, self.began_at);
+        append_process_metrics(&mut text, self.began_at);
         text
     }
 }
 
 /// Appends the process metrics, under the names that the official Prometheus client libraries use.
-fn process(text: &mut String, began: SystemTime) {
+fn append_process_metrics(text: &mut String, began: SystemTime) {
     let mut append = |name: &str, kind: &str, help: &str, value: f64| {
         // Writing into a string cannot fail.
         let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n\n");

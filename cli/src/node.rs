@@ -29,11 +29,11 @@ use crate::watched::WatchedFile;
 /// The hub that a node joins if none is configured.
 const DEFAULT_HUB: &str = "demo";
 /// How many children of a manifest are started at a time.
-const BATCH_SIZE: usize = 10_000;
+const START_BATCH_SIZE: usize = 10_000;
 /// How long to wait for one batch to start before logging its remaining children as late.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a node that is shutting down waits for the tasks that use its store of durable children.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+const STORE_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A manifest, with a watcher for edits to its file. There is no watcher if the manifest came from a pipe or standard
 /// input.
@@ -51,11 +51,11 @@ pub(crate) fn run(args: &NodeArgs) -> Outcome {
     let file = args.children.as_deref().and_then(WatchedFile::new);
     let children = args.children.as_deref().map(manifest::read_for_node).transpose()?.map(|read| (read, file));
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(Failure::failed)?;
-    let store = runtime.block_on(async { store::of(args) })?;
+    let store = runtime.block_on(async { store::configured_store(args) })?;
     let outcome = runtime.block_on(start_and_serve(args, store.as_ref(), children));
     // Wait for the runtime's tasks only if there is a store, because the store closes only once they have ended.
     // Otherwise do not wait: a pending read of standard input cannot be cancelled, and would delay the exit.
-    runtime.shutdown_timeout(if store.is_some() { CLOSE_TIMEOUT } else { Duration::ZERO });
+    runtime.shutdown_timeout(if store.is_some() { STORE_CLOSE_TIMEOUT } else { Duration::ZERO });
     outcome
 }
 
@@ -75,9 +75,9 @@ async fn start_and_serve(args: &NodeArgs, store: Option<&AnyStore>, children: Op
 /// A node that runs, with its admin API and its gateway.
 struct Running {
     node: NodeHandle,
-    serving: Option<admin::RunningApi>,
+    admin_server: Option<admin::RunningApi>,
     gateway: Option<AdminServer>,
-    probes: Arc<admin::Probes>,
+    readiness_probes: Arc<admin::Probes>,
     leave_timeout: Duration,
 }
 
@@ -90,7 +90,7 @@ async fn start_services(
     let programs = Programs::new(programs, args, &hubs)?;
     let leave_timeout = leaving::timeout(args.leave_timeout, programs.allowed());
     if let Some((hub, (manifest, _))) = hubs.first().zip(children.as_ref()) {
-        manifest.check_for(hub)?;
+        manifest.check_against_hub(hub)?;
     }
     let bound = admin::bind(args).await?;
     let gateway = gateway::bind(args.gateway.as_deref(), store.is_some()).await?;
@@ -107,7 +107,7 @@ async fn start_services(
     process_hub_admin::shared::answer_peers(&node);
     let addr = bound.as_ref().map(|bound| format!("http://{}", bound.addr));
     let serving = bound.map(|bound| admin::serve(bound, node.clone())).transpose()?;
-    let probes = serving.as_ref().map(|serving| serving.probes.clone()).unwrap_or_default();
+    let probes = serving.as_ref().map(|serving| serving.readiness_probes.clone()).unwrap_or_default();
     let gateway =
         gateway.zip(first.clone()).map(|(bound, hub)| gateway::serve(bound, hub, Arc::clone(&probes))).transpose()?;
     let member = node.member();
@@ -121,11 +121,11 @@ async fn start_services(
         let limit = (!args.join.is_empty()).then_some(args.join_timeout);
         tokio::spawn(start_children(node.clone(), hub, children, limit));
     }
-    Ok(Running { node, serving, gateway, probes, leave_timeout })
+    Ok(Running { node, admin_server: serving, gateway, readiness_probes: probes, leave_timeout })
 }
 
 async fn serve(args: &NodeArgs, running: Running, signals: Signals) -> Outcome {
-    let Running { node, serving, gateway, probes, leave_timeout } = running;
+    let Running { node, admin_server: serving, gateway, readiness_probes: probes, leave_timeout } = running;
     let outcome = leaving::until_left(&node, probes, args, leave_timeout, signals).await;
     for server in gateway.into_iter().chain(serving.map(|serving| serving.server)) {
         server.stop().await;
@@ -214,7 +214,7 @@ fn flags_hint(error: &StartError) -> Option<&'static str> {
 async fn start_children(node: NodeHandle, hub: Hub, manifest: Manifest, limit: Option<Duration>) {
     let find = async {
         let _ = hub.joined().await;
-        has_joined(&node, &hub).await;
+        until_peer_joined(&node, &hub).await;
     };
     if let Some(limit) = limit
         && tokio::time::timeout(limit, find).await.is_err()
@@ -245,7 +245,7 @@ async fn start_children(node: NodeHandle, hub: Hub, manifest: Manifest, limit: O
         }
     };
     let (mut started, mut existed, mut failed, mut late) = (0, 0, 0, 0);
-    for batch in specs.chunks(BATCH_SIZE) {
+    for batch in specs.chunks(START_BATCH_SIZE) {
         let mut start = hub
             .start_children(batch.iter().cloned())
             .check_existing(false)
@@ -279,12 +279,12 @@ async fn start_children(node: NodeHandle, hub: Hub, manifest: Manifest, limit: O
             }
         }
     }
-    manifest::fit::warn_of_changes(&hub, &specs);
+    manifest::fit::warn_of_differing_specs(&hub, &specs);
     tracing::info!(hub = %hub.id(), started, existed, failed, late, "the manifest's children were started");
 }
 
 /// Waits until another member is up and has joined the hub.
-async fn has_joined(node: &NodeHandle, hub: &Hub) {
+async fn until_peer_joined(node: &NodeHandle, hub: &Hub) {
     let mut members = node.watch_members();
     let me = node.member().clone();
     let other_is_up = |infos: &[process_hub_core::MemberInfo]| {

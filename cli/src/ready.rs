@@ -18,7 +18,7 @@ pub(crate) async fn announce(node: NodeHandle, admin: String) {
     let began = Instant::now();
     let mut locked = Vec::new();
     for hub in node.hubs() {
-        match settled(&hub, began).await {
+        match until_ready_or_blocked(&hub, began).await {
             Ok(()) => {}
             Err(NotReady::Locked) => locked.push(hub.id().to_string()),
             Err(_) => return,
@@ -41,7 +41,7 @@ pub(crate) async fn announce(node: NodeHandle, admin: String) {
 }
 
 /// Waits until the node is ready in the hub, has too few peers for a quorum (`Locked`), or is leaving.
-async fn settled(hub: &Hub, began: Instant) -> Result<(), NotReady> {
+async fn until_ready_or_blocked(hub: &Hub, began: Instant) -> Result<(), NotReady> {
     loop {
         let now = hub.readiness_when(|now| matches!(now, Ok(()) | Err(NotReady::Locked | NotReady::Leaving))).await;
         if now != Err(NotReady::Locked) {

@@ -32,11 +32,11 @@ struct ReplayResult {
     unreplayed_steps: usize,
     /// The number of steps after the replay first differed from the record. They are not replayed but still shown,
     /// because the difference may only mean that another release wrote the record.
-    after_divergence: u64,
+    steps_after_divergence: u64,
 }
 
 pub(crate) fn run(args: &ReplayArgs) -> Outcome {
-    let files = files(&args.paths)?;
+    let files = find_record_files(&args.paths)?;
     let done = replay(&files, args)?;
     show(&done, args);
     if let Some(recorder) = done.recorder {
@@ -71,7 +71,7 @@ fn write(path: &Path, sort: FileKind, text: &str) -> Outcome {
 }
 
 /// Expands the paths into flight record files. For a directory, selects the files of the node's most recent run.
-fn files(paths: &[PathBuf]) -> Outcome<Vec<PathBuf>> {
+fn find_record_files(paths: &[PathBuf]) -> Outcome<Vec<PathBuf>> {
     let mut files = Vec::new();
     for path in paths {
         if !path.is_dir() {
@@ -143,7 +143,7 @@ fn replay(files: &[PathBuf], args: &ReplayArgs) -> Outcome<ReplayResult> {
                     start: None,
                     end: 0,
                     unreplayed_steps: 0,
-                    after_divergence: 0,
+                    steps_after_divergence: 0,
                 };
                 let (replay, done) = under_way.insert((replay, done));
                 (replay, done)
@@ -153,8 +153,8 @@ fn replay(files: &[PathBuf], args: &ReplayArgs) -> Outcome<ReplayResult> {
         done.progress = replay.progress();
         // The replay counted the steps after its first difference from the record as missing. Count them as read but
         // not replayed (`unreplayed_steps`) instead.
-        done.progress.missing = done.progress.missing.saturating_sub(done.after_divergence);
-        done.progress.beyond += done.after_divergence;
+        done.progress.missing = done.progress.missing.saturating_sub(done.steps_after_divergence);
+        done.progress.beyond += done.steps_after_divergence;
         // Keep going after a torn file (one that ends in the middle of a write): after a failed write, the record
         // continues in the next file, following a gap.
         let is_torn = matches!(done.read_error, Some((_, RecordError::Torn { .. })));
@@ -197,7 +197,7 @@ fn replay_file(path: &Path, segment: Segment<'_>, replay: &mut Replay, done: &mu
         let item = match item {
             Recorded::Step(number, entry) if done.diverged.is_some() => {
                 watch(number, entry, None);
-                done.after_divergence += 1;
+                done.steps_after_divergence += 1;
                 Recorded::Gap { first: number, count: 1 }
             }
             item => item,

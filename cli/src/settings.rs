@@ -71,7 +71,7 @@ pub(crate) struct Settings {
 
 /// Builds the configuration from the flags and the file. The node joins the hubs that they name, or else `usual`.
 pub(crate) fn read(args: &NodeArgs, usual: &str) -> Outcome<Settings> {
-    let name = args.config.as_deref().map(input::name).unwrap_or_default();
+    let name = args.config.as_deref().map(input::display_name).unwrap_or_default();
     settings(&args.strategies, &args.file, &args.hub, usual).map_err(|problem| match problem {
         Problem::Arguments(problem) => Failure::usage(problem).hint("see process-hub node --help"),
         Problem::File(at, problem) => Failure::usage(format!("{name}: {at}: {problem}")).hint(LAYOUT_HINT),
@@ -99,7 +99,7 @@ fn settings(strategies: &Strategies, file: &File, named: &[String], usual: &str)
     let mut membership = MembershipConfig::default();
     apply_table("membership", &file.membership, |field, value| membership.set(field, value))?;
     let in_file = membership.check().err();
-    strategies.apply_pairs(true, |option, value| membership.set(option, value))?;
+    strategies.apply_set_options(true, |option, value| membership.set(option, value))?;
     membership.check().map_err(|error| match in_file {
         Some(before) if before == error => Problem::File("[membership]".to_owned(), error.to_string()),
         _ => Problem::Arguments(error.to_string()),
@@ -131,7 +131,7 @@ fn hub(strategies: &Strategies, file: &File, name: &str) -> Result<HubConfig, Pr
 
 impl Strategies {
     /// Passes the options of `--set` to `set`: either those of membership, or all others.
-    fn apply_pairs(
+    fn apply_set_options(
         &self,
         of_membership: bool,
         mut set: impl FnMut(&str, &str) -> Result<(), ConfigError>,
@@ -157,7 +157,7 @@ impl Strategies {
         config.migration = self.migration.clone().unwrap_or_else(|| config.migration.clone());
         config.synchronization = self.sync.clone().unwrap_or_else(|| config.synchronization.clone());
         config.partition = self.partition.clone().unwrap_or_else(|| config.partition.clone());
-        self.apply_pairs(false, |option, value| config.set(option, value))?;
+        self.apply_set_options(false, |option, value| config.set(option, value))?;
         if self.handover {
             config.migration = config.migration.clone().with_handover();
             if !config.migration.hands_over() {

@@ -11,39 +11,41 @@ use crate::args::NodeArgs;
 use crate::failure::{Failure, Outcome};
 use crate::file_type::{self, Type};
 use crate::tally::Tally;
-use crate::written::{self, Role, Values};
+use crate::written::{self, Role, ValueResolver};
 use crate::{input, secret};
 
-pub(crate) const VARIABLE: &str = "PROCESS_HUB_STORE";
+pub(crate) const URL_VARIABLE: &str = "PROCESS_HUB_STORE";
 
 /// The store that the flags or the environment name, if any.
-pub(crate) fn of(args: &NodeArgs) -> Outcome<Option<AnyStore>> {
+pub(crate) fn configured_store(args: &NodeArgs) -> Outcome<Option<AnyStore>> {
     let (source, url) = match (&args.store, &args.store_file) {
         (Some(url), _) => ("--store", url.expose().to_owned()),
         (None, Some(path)) => ("--store-file", read(path)?),
-        (None, None) => match std::env::var_os(VARIABLE).filter(|url| !url.is_empty()) {
-            Some(url) => (VARIABLE, url.into_string().map_err(|_| Failure::usage(format!("{VARIABLE} is not UTF-8")))?),
+        (None, None) => match std::env::var_os(URL_VARIABLE).filter(|url| !url.is_empty()) {
+            Some(url) => {
+                (URL_VARIABLE, url.into_string().map_err(|_| Failure::usage(format!("{URL_VARIABLE} is not UTF-8")))?)
+            }
             None => return Ok(None),
         },
     };
     // A pipe or standard input can be read only once.
     let store = match args.store_file.clone().filter(|path| path != Path::new("-") && path.is_file()) {
-        Some(path) => AnyStore::from_rotating_url(url.trim(), move || reread(&path)),
+        Some(path) => AnyStore::from_rotating_url(url.trim(), move || reread_url(&path)),
         None => AnyStore::from_url(url.trim()),
     };
     store.map(Some).map_err(|error| Failure::usage(error).with_context(source))
 }
 
 /// The URL that the file has now, for a new connection.
-fn reread(path: &Path) -> Option<String> {
-    let url = input::read(path).and_then(|text| url_in(&text, &mut Values::default()));
+fn reread_url(path: &Path) -> Option<String> {
+    let url = input::read(path).and_then(|text| url_in(&text, &mut ValueResolver::default()));
     if let Err(problem) = &url {
         tracing::warn!(?path, problem, "--store-file has no URL now, so the store keeps the previous one");
     }
     url.ok()
 }
 
-fn url_in(text: &str, values: &mut Values) -> Result<String, String> {
+fn url_in(text: &str, values: &mut ValueResolver) -> Result<String, String> {
     let text = text.trim();
     // No URL begins like one of those types.
     match file_type::describe_mismatch(Type::Other, text.as_bytes()) {
@@ -59,10 +61,10 @@ pub(crate) fn read(path: &Path) -> Outcome<String> {
         Failure::usage(format!("--store-file {}: {problem}", path.display())).hint("write the store's URL into it")
     };
     let text = input::read(path).map_err(|problem| failure(&problem))?;
-    let mut values = Values::default();
+    let mut values = ValueResolver::default();
     let url = url_in(&text, &mut values).map_err(|problem| failure(&problem))?;
     if let Some(file) = written::sqlite_file(&url) {
-        values.check_relative("the URL", file, path).map_err(|problem| failure(&problem))?;
+        values.check_relative_path("the URL", file, path).map_err(|problem| failure(&problem))?;
     }
     values.log(path.display());
     if let Some(exposed) = secret::exposed(path).filter(|_| secret::may_have_password(&text)) {

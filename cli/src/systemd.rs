@@ -8,7 +8,7 @@ use driver::{NodeHandle, NotReady};
 
 use crate::output::escaped;
 
-const SOCKET: &str = "NOTIFY_SOCKET";
+const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
 /// How often the node's readiness is checked, to keep the status text in systemd up to date.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -25,7 +25,7 @@ pub(crate) enum Notification<'a> {
 
 /// Notifies systemd, if `NOTIFY_SOCKET` is set.
 pub(crate) fn notify(word: Notification<'_>) {
-    let Some(socket) = std::env::var_os(SOCKET) else { return };
+    let Some(socket) = std::env::var_os(SOCKET_VARIABLE) else { return };
     let text = match word {
         Notification::Ready(status) => format!("READY=1\nSTATUS={}\n", escaped(status)),
         Notification::Status(status) => format!("STATUS={}\n", escaped(status)),
@@ -40,7 +40,7 @@ pub(crate) fn notify(word: Notification<'_>) {
 /// first announced: ready, or else locked.
 pub(crate) async fn report_readiness(node: NodeHandle, is_ready: bool) {
     let mut shown = if is_ready { Ok(()) } else { Err(NotReady::Locked) };
-    while std::env::var_os(SOCKET).is_some() && node.is_alive() {
+    while std::env::var_os(SOCKET_VARIABLE).is_some() && node.is_alive() {
         let now = node.readiness();
         // Skip `Leaving`: the code that decides on the leave notifies systemd itself.
         if now != shown && now != Err(NotReady::Leaving) {

@@ -69,7 +69,7 @@ pub struct Node {
     /// another incarnation.
     own_boots: [Boot; 3],
     /// The storage that the driver has announced for the hub that it opens next.
-    disk: Option<(HubId, Disk)>,
+    next_hub_disk: Option<(HubId, Disk)>,
     /// The attributes that this node announces in the hubs that it opens.
     attributes: Attributes,
     /// Whether any join address is configured. If so, the node waits for peers before it assumes that it is the first.
@@ -77,10 +77,10 @@ pub struct Node {
     /// Whether the join addresses include an address other than this node's own, so that this node has a peer to dial.
     has_other_seeds: bool,
     /// `None` once the node has joined or founded a hub.
-    obstacles: Option<Obstacles>,
+    founding_obstacles: Option<Obstacles>,
     /// `None` unless a hub is joining.
     contacts: Option<Contacts>,
-    leads: Leads,
+    search_leads: Leads,
     search_log: SearchLog,
     name_conflict: NameConflict,
     leaving: Option<Leaving>,
@@ -91,9 +91,9 @@ pub struct Node {
     /// A digest of the node names that the hubs knew when `hide_forgotten` last ran, so that it can skip its work if
     /// nothing has changed. `None` if membership has changed since.
     known_names_digest: Option<u64>,
-    /// Hubs that this node is leaving (`closing`) or has left (`closed`). This incarnation cannot rejoin them.
-    closing: SmallMap<HubId, Leaving>,
-    closed: BTreeSet<HubId>,
+    /// Hubs that this node is leaving or has left. This incarnation cannot rejoin them.
+    closing_hubs: SmallMap<HubId, Leaving>,
+    closed_hubs: BTreeSet<HubId>,
     /// A cap on [`HubOptions::max_protocol`], which only drivers of the deprecated interface (`compat`) lower.
     max_protocol: u16,
     effect_tracker: EffectTracker,
@@ -122,21 +122,21 @@ impl Node {
             hubs: SmallMap::new(),
             earlier_boot: None,
             own_boots: [boot; 3],
-            disk: None,
+            next_hub_disk: None,
             attributes: config.attributes(),
             has_seeds: !config.join.is_empty(),
             has_other_seeds: config.join.iter().any(|addr| *addr != config.advertise),
-            obstacles: Some(Obstacles::new(&config)),
+            founding_obstacles: Some(Obstacles::new(&config)),
             contacts: None,
-            leads: Leads::default(),
+            search_leads: Leads::default(),
             search_log: SearchLog::default(),
             name_conflict: NameConflict::new(&config.membership),
             leaving: None,
             leave_delayed_until: None,
             leave_attempts: Vec::new(),
             known_names_digest: None,
-            closing: SmallMap::new(),
-            closed: BTreeSet::new(),
+            closing_hubs: SmallMap::new(),
+            closed_hubs: BTreeSet::new(),
             max_protocol: version::PROTOCOL,
             effect_tracker: EffectTracker::default(),
             breaches: Vec::new(),
@@ -173,7 +173,7 @@ impl Node {
                 self.with_detector(effects, |detector, now, facts| detector.link(now, event, facts))
             }
             Input::Message { from, message: Packet(message) } => self.message(from, message, effects),
-            Input::Frame { from, bytes } => self.frame(from, &bytes, effects),
+            Input::Frame { from, bytes } => self.receive_frame(from, &bytes, effects),
             Input::Request { id, request } => self.request(id, request, effects),
             Input::Load { hub, sample } => self.hub_input(&hub, HubInput::Load(sample), effects),
             Input::Child { hub, sequence, event } => {
@@ -193,7 +193,7 @@ impl Node {
             Input::Cancel { hub, id } => self.hub_input(&hub, HubInput::Cancel(id), effects),
             Input::Disk { hub, last } => {
                 let disk = Disk::with_saved(last.map(|last| *last), &hub, self.member());
-                self.disk = Some((hub, disk));
+                self.next_hub_disk = Some((hub, disk));
             }
             Input::Persisted { hub, number } => self.hub_input(&hub, HubInput::Persisted(number), effects),
             Input::Datagram { hub, to, payload } => self.hub_input(&hub, HubInput::Datagram { to, payload }, effects),
@@ -201,17 +201,17 @@ impl Node {
                 self.hub_input(&hub, HubInput::DeferMove { sequence, limit }, effects)
             }
         }
-        let is_searching = self.obstacles.is_some() || self.contacts.is_some();
-        self.last_step_was_call &= self.leave_attempts.is_empty() && self.closing.is_empty() && !is_searching;
+        let is_searching = self.founding_obstacles.is_some() || self.contacts.is_some();
+        self.last_step_was_call &= self.leave_attempts.is_empty() && self.closing_hubs.is_empty() && !is_searching;
         if self.last_step_was_call {
-            return self.route(effects, begin);
+            return self.route_through_relays(effects, begin);
         }
         self.check_leave_attempts(effects);
         self.review_obstacles();
-        self.check_hubs_left(effects);
-        self.check_left(effects);
+        self.close_left_hubs(effects);
+        self.finish_leave_if_due(effects);
         self.hide_forgotten(effects);
-        self.route(effects, begin);
+        self.route_through_relays(effects, begin);
         self.effect_tracker.step(self.now, &effects.iter().as_slice()[begin..], &mut self.hubs);
     }
 
@@ -225,7 +225,7 @@ impl Node {
         }
     }
 
-    fn frame(&mut self, from: Member, bytes: &[u8], effects: &mut Effects) {
+    fn receive_frame(&mut self, from: Member, bytes: &[u8], effects: &mut Effects) {
         if let Some(max_protocol) = crate::compat::max_protocol(self.member(), &from, bytes) {
             self.max_protocol = max_protocol;
             return;
@@ -266,7 +266,7 @@ impl Node {
                     && origin != *self.member()
                     && !(body.is_farewell() && self.detector.route(&origin) == Route::Direct) =>
             {
-                self.detector.relayed(&from, &origin);
+                self.detector.record_relayed(&from, &origin);
                 if !self.detector.is_up(&origin) {
                     self.with_detector(effects, |detector, now, facts| {
                         detector.relayed_from_down(now, &from, &origin, facts);
@@ -317,7 +317,7 @@ impl Node {
         };
         let hub = hub.clone();
         if let Request::Steer { act: Steer::Forget { node }, .. } = &request
-            && let Some((hub, member)) = self.hubs.get_mut(&hub).zip(self.detector.absent(node))
+            && let Some((hub, member)) = self.hubs.get_mut(&hub).zip(self.detector.absent_incarnation(node))
         {
             hub.membership_mut().record_absent_member(&member);
         }
@@ -334,13 +334,14 @@ impl Node {
         mut options: HubOptions,
         effects: &mut Effects,
     ) -> Result<(), ConfigError> {
-        let disk = self.disk.take().filter(|(hub, _)| *hub == config.id).map(|(_, disk)| disk).unwrap_or_default();
+        let disk =
+            self.next_hub_disk.take().filter(|(hub, _)| *hub == config.id).map(|(_, disk)| disk).unwrap_or_default();
         options.check()?;
         let id = config.id.clone();
         if self.hubs.contains_key(&id) {
             return Err(ConfigError::new("id", id, "this node is in that hub already: choose another name"));
         }
-        if self.closed.contains(&id) {
+        if self.closed_hubs.contains(&id) {
             let problem = "this node has left that hub: restart the node, or choose another name";
             return Err(ConfigError::new("id", id, problem));
         }
@@ -375,7 +376,7 @@ impl Node {
 
     /// Removes from the member list the nodes that an operator has asked the hubs to forget, and stops dialling them.
     fn hide_forgotten(&mut self, effects: &mut Effects) {
-        let digest = forget::digest(self.hubs.values().map(Hub::presence));
+        let digest = forget::digest_known_names(self.hubs.values().map(Hub::presence));
         if self.known_names_digest.replace(digest) != Some(digest)
             && self
                 .detector
@@ -459,9 +460,9 @@ impl Node {
     pub fn next_timeout(&self) -> Option<Time> {
         let hubs = self.hubs.values().filter_map(Hub::next_timeout).min();
         let leaving = self.leaving.as_ref().filter(|leaving| !leaving.is_finished).map(|leaving| leaving.deadline);
-        let closing = self.closing.values().map(|closing| closing.deadline).min();
+        let closing = self.closing_hubs.values().map(|closing| closing.deadline).min();
         let attempts = self.leave_attempts.iter().map(|attempt| attempt.waits_until).min();
-        let search = self.obstacles.as_ref().and_then(Obstacles::deadline);
+        let search = self.founding_obstacles.as_ref().and_then(Obstacles::deadline);
         [self.detector.next_timeout(), hubs, leaving, self.leave_delayed_until, closing, attempts, search]
             .into_iter()
             .flatten()

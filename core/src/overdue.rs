@@ -141,7 +141,7 @@ pub(crate) struct EffectTracker {
     late_counts: SmallMap<Awaited, u64>,
     /// The limits of each hub's handlers, before starts and before moves.
     handler_timeouts: SmallMap<HubId, (Duration, Duration)>,
-    samples_at: Time,
+    next_sample_at: Time,
 }
 
 fn running<'a>(hubs: &'a Hubs, hub: &HubId, sequence: u64) -> Option<&'a ChildId> {
@@ -149,7 +149,7 @@ fn running<'a>(hubs: &'a Hubs, hub: &HubId, sequence: u64) -> Option<&'a ChildId
 }
 
 /// Describes a wait; `None` if the hubs' tables show that the wait is over.
-fn unanswered(hubs: &Hubs, (effect, subject): &Key, sign: &PendingEvidence) -> Option<Overdue> {
+fn describe_unanswered(hubs: &Hubs, (effect, subject): &Key, sign: &PendingEvidence) -> Option<Overdue> {
     let mut overdue = Overdue { effect: *effect, hub: None, instance: None, addr: None };
     let (id, sequence) = match subject {
         Subject::Addr(addr) => return Some(Overdue { addr: Some(addr.clone()), ..overdue }),
@@ -184,14 +184,14 @@ impl EffectTracker {
         // An effect that was never answered stays until the next sample, even if the hub has given up its instance.
         let is_open = |key, sign: &PendingEvidence| {
             matches!(sign, PendingEvidence::None | PendingEvidence::Cancelled(_))
-                || unanswered(hubs, key, sign).is_some()
+                || describe_unanswered(hubs, key, sign).is_some()
         };
         let others = self.late.iter().filter(|(key, (sign, _))| is_open(key, sign));
         stops.chain(others.map(|(_, (_, overdue))| overdue.clone())).collect()
     }
 
     /// Ends the wait that an input answers. The input's hub must be open.
-    pub(crate) fn input(&mut self, input: &Input) {
+    pub(crate) fn end_answered_wait(&mut self, input: &Input) {
         let key = match input {
             Input::Link(
                 LinkEvent::Up { dialled: Some(addr), .. }
@@ -225,8 +225,8 @@ impl EffectTracker {
         self.check(now, CHECKS_PER_STEP + effects.len(), hubs);
         effects.iter().for_each(|effect| self.record(now, effect));
         self.check_stops(now, CHECKS_PER_STEP + effects.len(), hubs);
-        if self.samples_at <= now {
-            self.samples_at = now + SAMPLE_PERIOD;
+        if self.next_sample_at <= now {
+            self.next_sample_at = now + SAMPLE_PERIOD;
             self.sample(now, hubs);
         }
     }
@@ -253,7 +253,7 @@ impl EffectTracker {
             Effect::BeforeMove { hub, instances, .. } => {
                 let due = now + limits(hub).1;
                 let keys = instances.iter().map(|(_, sequence)| (Awaited::BeforeMove, of(hub, *sequence)));
-                return keys.for_each(|key| self.expect(key, due, PendingEvidence::None));
+                return keys.for_each(|key| self.begin_wait(key, due, PendingEvidence::None));
             }
             Effect::Dial { addr } => ((Awaited::Dial, Subject::Addr(addr.clone())), now + LONG_TIMEOUT),
             Effect::SampleLoad { hub } => ((Awaited::SampleLoad, Subject::Hub(hub.clone())), now + SHORT_TIMEOUT),
@@ -268,11 +268,11 @@ impl EffectTracker {
             }
             _ => return,
         };
-        self.expect(key, due, PendingEvidence::None);
+        self.begin_wait(key, due, PendingEvidence::None);
     }
 
     /// Begins a wait, unless an earlier one for the same answer goes on.
-    fn expect(&mut self, key: Key, due: Time, sign: PendingEvidence) {
+    fn begin_wait(&mut self, key: Key, due: Time, sign: PendingEvidence) {
         if !self.waits.contains_key(&key) && !self.late.contains_key(&key) {
             self.deadlines.insert((due, key.clone()));
             self.waits.insert(key, (due, sign));
@@ -287,7 +287,7 @@ impl EffectTracker {
 
     fn sample(&mut self, now: Time, hubs: &Hubs) {
         let is_over = |sign: &PendingEvidence| matches!(sign, PendingEvidence::Cancelled(until) if *until <= now);
-        self.late.retain(|key, (sign, _)| !is_over(sign) && unanswered(hubs, key, sign).is_some());
+        self.late.retain(|key, (sign, _)| !is_over(sign) && describe_unanswered(hubs, key, sign).is_some());
         for (id, hub) in hubs {
             let (supervisor, of) = (hub.supervisor(), |sequence| Subject::Instance(id.clone(), sequence));
             let starts = supervisor.starting().take(SAMPLE_SIZE).filter(|sequence| !supervisor.is_altering(*sequence));
@@ -297,7 +297,7 @@ impl EffectTracker {
             let calls = calls.map(|(sequence, call)| {
                 ((Awaited::Deliver, of(*sequence)), LONG_TIMEOUT, PendingEvidence::Call(call.clone()))
             });
-            let write = (hub.confirmed_write() < hub.requested_write()).then(|| {
+            let write = (hub.confirmed_write() < hub.last_requested_write()).then(|| {
                 (
                     (Awaited::Persist, Subject::Hub(id.clone())),
                     SHORT_TIMEOUT,
@@ -305,10 +305,10 @@ impl EffectTracker {
                 )
             });
             for (key, span, sign) in starts.chain(calls).chain(write) {
-                if self.waits.get(&key).is_some_and(|(_, earlier)| unanswered(hubs, &key, earlier).is_none()) {
+                if self.waits.get(&key).is_some_and(|(_, earlier)| describe_unanswered(hubs, &key, earlier).is_none()) {
                     self.cancel(&key);
                 }
-                self.expect(key, now + span, sign);
+                self.begin_wait(key, now + span, sign);
             }
         }
     }
@@ -319,13 +319,13 @@ impl EffectTracker {
             let is_due = self.deadlines.first().is_some_and(|(due, _)| *due <= now);
             let Some((_, key)) = is_due.then(|| self.deadlines.pop_first()).flatten() else { return };
             let Some((_, sign)) = self.waits.remove(&key) else { continue };
-            let Some(overdue) = unanswered(hubs, &key, &sign) else { continue };
+            let Some(overdue) = describe_unanswered(hubs, &key, &sign) else { continue };
             if let (Awaited::Persist, Some(hub)) =
                 (overdue.effect, overdue.hub.as_ref().and_then(|id| hubs.get_mut(id)))
             {
                 hub.membership_mut().note_overdue_write();
             }
-            self.log(&overdue);
+            self.log_overdue(&overdue);
             if self.late.keys().filter(|(effect, _)| *effect == overdue.effect).count() < CHECKS_PER_STEP {
                 self.late.insert(key, (sign, overdue));
             }
@@ -333,7 +333,7 @@ impl EffectTracker {
     }
 
     /// Warns only of writes. A correct driver may wait for a slow child, handler or name server, and may skip a sample.
-    fn log(&mut self, overdue: &Overdue) {
+    fn log_overdue(&mut self, overdue: &Overdue) {
         let times = self.late_counts.entry(overdue.effect).or_default();
         *times += 1;
         match overdue.effect {

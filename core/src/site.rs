@@ -6,7 +6,7 @@ use crate::membership::Membership;
 use crate::migration::InstanceRef;
 use crate::protocol::RowState;
 use crate::registry::{Key, Record, Registry, Row};
-use crate::requests::finishing::Finishing;
+use crate::requests::finishing::FinishingInstances;
 use crate::supervision::Supervisor;
 use crate::sync::Synchronizer;
 
@@ -17,7 +17,7 @@ pub(crate) struct Site {
     pub(crate) registry: Registry,
     pub(crate) sync: Synchronizer,
     pub(crate) supervisor: Supervisor,
-    pub(crate) finishing: Finishing,
+    pub(crate) finishing: FinishingInstances,
 }
 
 impl core::ops::Deref for Site {
@@ -38,7 +38,7 @@ impl Site {
     /// Whether a member may know of a start, stop or pin of the child that this node has missed. The node then decides
     /// nothing for the child (rule H5 in `docs/internals/placement.md`).
     pub(crate) fn is_stale(&self, key: &Key) -> bool {
-        self.sync.pulls().is_stale(&self.view, key.hash)
+        self.sync.pulls().may_lack_changes_at(&self.view, key.hash)
     }
 
     /// Returns the migration settings that apply to a child, such as whether it hands its state over.
@@ -79,7 +79,8 @@ impl Site {
 
     /// Whether other members already have as many copies of the child as are wanted, as they may after a partition.
     pub(crate) fn has_enough_remote_copies(&self, key: &Key) -> bool {
-        self.registry.peer_rows(key).count() >= self.view.copies() && self.config().migration != Migration::Autonomous
+        self.registry.peer_rows(key).count() >= self.view.wanted_copy_count()
+            && self.config().migration != Migration::Autonomous
     }
 
     /// Whether a copy may be running that the registry does not show: either its start was granted and still pending
@@ -135,6 +136,6 @@ impl Site {
     }
 
     pub(crate) fn is_ending(&self, sequence: u64) -> bool {
-        self.supervisor.get(sequence).is_none_or(|local| local.stop.is_some())
+        self.supervisor.get(sequence).is_none_or(|local| local.stop_reason.is_some())
     }
 }

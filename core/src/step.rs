@@ -32,16 +32,16 @@ pub(crate) struct Step<'a> {
     pub(crate) starting: Vec<Effect>,
     /// Children of this node that have ended so that another node can start them.
     pub(crate) moved: Vec<(NodeId, ChildId)>,
-    /// Children that this step stops for a move. `moving_at` holds the index among the effects at which their hooks are
+    /// Children that this step stops for a move. `move_hook_index` is the index in the effects at which their hooks are
     /// inserted, and the topology change that those hooks report.
-    pub(crate) moving: Vec<(NodeId, ChildId)>,
-    pub(crate) moving_at: (usize, Option<TopologyChange>),
+    pub(crate) stopping_for_move: Vec<(NodeId, ChildId)>,
+    pub(crate) move_hook_index: (usize, Option<TopologyChange>),
     /// Children whose state has been handed over to a copy on another node.
     pub(crate) handed_over: Vec<(NodeId, ChildId)>,
     /// Children whose handover has failed, each with the node that was to get the state, and the reason.
     pub(crate) failed_handovers: Vec<(Key, NodeId, SmolStr)>,
     /// Children that were due to start here but got another owner before they were up.
-    pub(crate) forwarded: Vec<(NodeId, ChildId)>,
+    pub(crate) reassigned_starts: Vec<(NodeId, ChildId)>,
     /// Whether this step has switched to a new view of the hub's members.
     pub(crate) has_new_view: bool,
     /// The last member that has come up in this step, and so has been sent a hello.
@@ -64,11 +64,11 @@ impl<'a> Step<'a> {
             fx,
             starting: Vec::new(),
             moved: Vec::new(),
-            moving: Vec::new(),
-            moving_at: (0, None),
+            stopping_for_move: Vec::new(),
+            move_hook_index: (0, None),
             handed_over: Vec::new(),
             failed_handovers: Vec::new(),
-            forwarded: Vec::new(),
+            reassigned_starts: Vec::new(),
             has_new_view: false,
             last_member_up: None,
             start_decisions: Vec::new(),
@@ -90,12 +90,12 @@ impl<'a> Step<'a> {
         self.fx.push(Effect::Send { to: to.clone(), lane: Lane::Probe, message });
     }
 
-    pub(crate) fn hook(&mut self, event: HookEvent) {
+    pub(crate) fn emit_hook(&mut self, event: HookEvent) {
         self.fx.push(Effect::Hook { hub: self.hub.clone(), event });
     }
 
     /// Reports that a child's successor on `node` has not taken its state.
-    pub(crate) fn state_refused(&mut self, key: &Key, node: &NodeId, reason: &str) {
+    pub(crate) fn report_state_refused(&mut self, key: &Key, node: &NodeId, reason: &str) {
         let reason = smol_str::format_smolstr!("its successor refused the state: {reason}");
         self.failed_handovers.push((key.clone(), node.clone(), reason));
     }

@@ -36,7 +36,7 @@ pub(crate) struct Work {
     misplaced: BTreeSet<Key>,
     has_misplaced_overflow: bool,
     /// The buckets with children that wait for a comparison, because this node is stale there.
-    postponed: BTreeSet<usize>,
+    postponed_buckets: BTreeSet<usize>,
     /// Set while a locked hub stops its instances, which takes several steps. Instances whose sequence number is above
     /// this value are still to be stopped.
     pub(crate) lock_cursor: Option<u64>,
@@ -44,9 +44,9 @@ pub(crate) struct Work {
 
 /// The most children tracked individually in `awaiting_view` or `misplaced`. After an overflow, all children are
 /// reconciled.
-const MAX_WAITING: usize = 4_096;
+const MAX_TRACKED_CHILDREN: usize = 4_096;
 
-fn ranges(keys: &mut BTreeSet<Key>, many: &mut bool) -> Vec<(u64, u64)> {
+fn take_key_ranges(keys: &mut BTreeSet<Key>, many: &mut bool) -> Vec<(u64, u64)> {
     let keys = core::mem::take(keys);
     if core::mem::take(many) {
         return alloc::vec![(0, u64::MAX)];
@@ -61,23 +61,23 @@ impl Work {
 
     /// Whether no work is queued or postponed.
     pub(crate) fn is_done(&self) -> bool {
-        self.passes.is_empty() && self.postponed.is_empty()
+        self.passes.is_empty() && self.postponed_buckets.is_empty()
     }
 
     /// Records that a child must be reconciled once this node is no longer stale for it.
     pub(crate) fn postpone(&mut self, key: &Key) {
-        self.postponed.insert(Registry::bucket_of(key.hash));
+        self.postponed_buckets.insert(Registry::bucket_of(key.hash));
     }
 
     pub(crate) fn resume_postponed(&mut self, is_stale: impl Fn(u64) -> bool) {
-        let due = self.postponed.extract_if(.., |bucket| !is_stale(Registry::bucket_range(*bucket).0));
+        let due = self.postponed_buckets.extract_if(.., |bucket| !is_stale(Registry::bucket_range(*bucket).0));
         let due: Vec<(u64, u64)> = due.map(Registry::bucket_range).collect();
         self.add_ranges(due, Job::Reconcile);
     }
 
     /// Records that a child must be reconciled once the view is complete.
     pub(crate) fn await_view(&mut self, key: &Key) {
-        if self.awaiting_view.len() < MAX_WAITING {
+        if self.awaiting_view.len() < MAX_TRACKED_CHILDREN {
             self.awaiting_view.insert(key.clone());
         } else if !self.awaiting_view.contains(key) {
             self.has_awaiting_overflow = true;
@@ -86,7 +86,7 @@ impl Work {
 
     /// Records that a child's misplaced copy stays where it is until all members have confirmed the next view.
     pub(crate) fn keep_misplaced(&mut self, key: &Key) {
-        if self.misplaced.len() < MAX_WAITING {
+        if self.misplaced.len() < MAX_TRACKED_CHILDREN {
             self.misplaced.insert(key.clone());
         } else if !self.misplaced.contains(key) {
             self.has_misplaced_overflow = true;
@@ -95,13 +95,13 @@ impl Work {
 
     /// Removes and returns the hash ranges of the children that were waiting for all members to confirm the view.
     pub(crate) fn take_awaiting_view(&mut self) -> Vec<(u64, u64)> {
-        ranges(&mut self.awaiting_view, &mut self.has_awaiting_overflow)
+        take_key_ranges(&mut self.awaiting_view, &mut self.has_awaiting_overflow)
     }
 
     /// Removes and returns the hash ranges of the children recorded by `keep_misplaced`. Called once all members have
     /// confirmed a view.
     pub(crate) fn take_misplaced(&mut self) -> Vec<(u64, u64)> {
-        ranges(&mut self.misplaced, &mut self.has_misplaced_overflow)
+        take_key_ranges(&mut self.misplaced, &mut self.has_misplaced_overflow)
     }
 
     pub(crate) fn add_ranges(&mut self, ranges: impl IntoIterator<Item = (u64, u64)>, job: Job) {
@@ -113,7 +113,7 @@ impl Work {
     }
 
     /// Requeues an unfinished pass at the front, to continue after `key`.
-    pub(crate) fn resume(&mut self, pass: Pass, key: Key) {
+    pub(crate) fn requeue_pass(&mut self, pass: Pass, key: Key) {
         self.passes.push_front(Pass { from: RangeStart::After(key), ..pass });
     }
 

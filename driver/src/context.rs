@@ -279,7 +279,7 @@ impl<C: Child> Context<C> {
     }
 
     /// Reports the result of [`Child::defer_move`] to the driver, if it has changed.
-    pub(crate) fn report_deferral(&mut self, child: &C) {
+    pub(crate) fn report_move_deferral(&mut self, child: &C) {
         let limit = child.defer_move();
         let deferral = match limit {
             Some(_) => Some(self.background.get_or_insert_default().deferral.get_or_insert_default()),
@@ -295,7 +295,7 @@ impl<C: Child> Context<C> {
         self.end.is_none() && self.background.is_none()
     }
 
-    pub(crate) fn deferred(&self) -> Option<&DeferredReplies<C>> {
+    pub(crate) fn deferred_replies(&self) -> Option<&DeferredReplies<C>> {
         self.background.as_ref()?.deferred.as_deref()
     }
 

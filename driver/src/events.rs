@@ -42,7 +42,7 @@ pub enum HubEvent {
 pub struct Events {
     events: broadcast::Receiver<HubEvent>,
     node: mpsc::Sender<Command>,
-    phase: watch::Receiver<Option<Phase>>,
+    hub_phase: watch::Receiver<Option<Phase>>,
     /// Completes at the next event or at the end, while the stream has nothing to return.
     wake_up: Option<Pending<(), Closed>>,
 }
@@ -57,13 +57,13 @@ impl Events {
         node: mpsc::Sender<Command>,
         phase: watch::Receiver<Option<Phase>>,
     ) -> Self {
-        Self { events, node, phase, wake_up: None }
+        Self { events, node, hub_phase: phase, wake_up: None }
     }
 
     /// The next event; `None` once the node was shut down or has left the hub. Dropping the future loses nothing.
     pub async fn next(&mut self) -> Option<HubEvent> {
         // Any `Hub` handle keeps the sender alive, so the end of the hub or node must be detected separately.
-        let left = async { drop(self.phase.wait_for(Option::is_none).await) };
+        let left = async { drop(self.hub_phase.wait_for(Option::is_none).await) };
         let Ok(Ok(event)) = unless(self.node.closed(), unless(left, self.events.recv())).await else {
             return self.try_next();
         };
@@ -95,7 +95,7 @@ impl Stream for Events {
             }
             // A second receiver does the waiting, so that this one stays free for the other methods.
             let Some(wake_up) = &mut self.wake_up else {
-                let mut second = Self::new(self.events.resubscribe(), self.node.clone(), self.phase.clone());
+                let mut second = Self::new(self.events.resubscribe(), self.node.clone(), self.hub_phase.clone());
                 self.wake_up = Some(Pending::new(async move { second.next().await.map(drop).ok_or(Closed) }));
                 continue;
             };

@@ -275,7 +275,7 @@ impl Layer {
 
     /// Keeps this node from being [ready](Hub::readiness) in the hub, until this is called with `None`.
     pub fn hold_readiness(&self, why: Option<NotReady>) {
-        self.0.shared().change_obstacles(|obstacles| obstacles.extension = why);
+        self.0.shared().update_readiness(|obstacles| obstacles.extension = why);
     }
 
     /// Whether this node has begun to move its children away, or has left. A leave that still waits for extensions

@@ -4,7 +4,7 @@
 
 use driver::layer::{foreign, pem_certificates, pem_key};
 
-use super::value::{LITERAL, Role, resolve};
+use super::value::{LITERAL_PREFIX, Role, resolve};
 
 /// Checks one fuzz input.
 pub fn run(bytes: &[u8]) {
@@ -16,15 +16,15 @@ pub fn run(bytes: &[u8]) {
     }
     let text = String::from_utf8_lossy(bytes);
     for role in [Role::Setting, Role::Prefix, Role::Path, Role::DataDir, Role::Store, Role::Secret, Role::Data] {
-        let escaped = resolve(&format!("{LITERAL}{text}"), role, &|_| None).expect("the escape always works");
+        let escaped = resolve(&format!("{LITERAL_PREFIX}{text}"), role, &|_| None).expect("the escape always works");
         let prefix = match role {
             Role::Path | Role::DataDir if text.starts_with('~') => "./",
             // A secret that needs no escape may itself begin with that word.
-            Role::Secret if resolve(&text, role, &|_| None).is_ok() => LITERAL,
+            Role::Secret if resolve(&text, role, &|_| None).is_ok() => LITERAL_PREFIX,
             _ => "",
         };
         assert_eq!((escaped.text, escaped.has_suspect_placeholder), (format!("{prefix}{text}"), false));
-        if text.starts_with(LITERAL) {
+        if text.starts_with(LITERAL_PREFIX) {
             continue;
         }
         let unset = resolve(&text, role, &|_| None);
@@ -35,7 +35,7 @@ pub fn run(bytes: &[u8]) {
                 assert_eq!(meaning.text, same, "only a variable changes a value");
                 assert_eq!(unset, set, "an unset variable is never skipped");
             }
-            Err(problem) => assert!(role != Role::Data && problem.contains(LITERAL), "{role:?}: {problem}"),
+            Err(problem) => assert!(role != Role::Data && problem.contains(LITERAL_PREFIX), "{role:?}: {problem}"),
         }
     }
 }

@@ -13,7 +13,7 @@ use driver::{CallError, Child, ChildRef, ChildSpec, GetOrStartError, Hub, SpecEx
 use rand::RngExt;
 use serde::Serialize;
 
-use crate::cluster::{Cluster, TIMEOUT};
+use crate::cluster::{Cluster, WAIT_TIMEOUT};
 use crate::failure::{Promise, Violation};
 use crate::faults::DrawnEvent;
 use crate::log::{Event, format_value};
@@ -40,7 +40,7 @@ impl Cluster {
         times.sort();
         // If the time window for operations has already opened, shift it so that it opens now.
         let origin = self.began_at().max(self.world.now().saturating_sub(self.plan.window.start));
-        let kept = (first..).zip(times).filter(|(number, _)| self.plan.keeps(DrawnEvent::Operation(*number)));
+        let kept = (first..).zip(times).filter(|(number, _)| self.plan.keeps_event(DrawnEvent::Operation(*number)));
         let operation = &operation;
         run_staggered(
             &self.world,
@@ -85,7 +85,7 @@ impl Cluster {
     }
 
     /// The hub on a machine that lists this child, or else the first that has its kind.
-    fn hub_of<C: Child>(&self, index: usize, id: &ChildId) -> Option<Hub> {
+    fn hub_of_child<C: Child>(&self, index: usize, id: &ChildId) -> Option<Hub> {
         let hubs = self.latest_incarnation(index).hubs;
         let suitable = hubs.iter().filter(|hub| hub.kinds().any(|kind| kind.as_str() == C::KIND));
         suitable.min_by_key(|hub| hub.child(id).lookup().is_none()).cloned()
@@ -121,12 +121,13 @@ impl Cluster {
         let child = id.as_str();
         lock(&self.world.log).called_children.insert(id.clone());
         let mut via = rng_stream(self.world.seed, &format!("call {child} {text}")).random_range(0..self.size());
-        via += (self.plan.timing % self.size() as u64) as usize;
-        let (mut timeout, mut deadline, mut tried) = (FIRST_ATTEMPT_TIMEOUT, self.world.now() + TIMEOUT, Vec::new());
+        via += (self.plan.timing_seed % self.size() as u64) as usize;
+        let (mut timeout, mut deadline, mut tried) =
+            (FIRST_ATTEMPT_TIMEOUT, self.world.now() + WAIT_TIMEOUT, Vec::new());
         loop {
             let mut order = (1..=self.size()).map(|step| (via + step) % self.size());
-            via = order.find(|index| self.machines[*index].running().is_some()).unwrap_or(via);
-            let hub = self.hub_of::<C>(via, &id).unwrap_or_else(|| self.hub(via));
+            via = order.find(|index| self.machines[*index].running_node().is_some()).unwrap_or(via);
+            let hub = self.hub_of_child::<C>(via, &id).unwrap_or_else(|| self.hub(via));
             let first = tried.is_empty();
             tried.push(name(via));
             // The failure report lists only the first and the last attempt.
@@ -172,7 +173,7 @@ impl Cluster {
             };
             note(format!("{text} is not acknowledged: {problem}. The caller retries."));
             if self.has_faults() {
-                deadline = self.world.now() + TIMEOUT;
+                deadline = self.world.now() + WAIT_TIMEOUT;
             } else if self.world.now() > deadline {
                 self.world.fail(
                     Promise::Progress,
@@ -206,7 +207,7 @@ impl Cluster {
             None => return,
         };
         let place = Some(std::panic::Location::caller().to_string());
-        lock(&self.world.log).record_violation(Violation { promise, text: text.clone(), place });
+        lock(&self.world.log).record_violation(Violation { promise, text: text.clone(), source_location: place });
         panic!("{text}");
     }
 }

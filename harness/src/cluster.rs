@@ -20,7 +20,7 @@ use crate::platform::{Platform, name};
 use crate::world::{World, lock};
 
 /// How long a test may wait for a reply or a condition before it fails, in simulated time.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long [`Cluster::until_async`] waits: twice the longest pause between retries of a message or an activity.
 const UNTIL_ASYNC_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -59,8 +59,8 @@ impl Cluster {
 
     pub(crate) fn boot(world: Arc<World>, software: &Software, plan: Plan) -> Self {
         let machines: Vec<_> =
-            (0..world.size).map(|index| Machine::new(world.clone(), index, software.clone())).collect();
-        let hosts = software.hosts.iter().zip(world.size..);
+            (0..world.cluster_size).map(|index| Machine::new(world.clone(), index, software.clone())).collect();
+        let hosts = software.hosts.iter().zip(world.cluster_size..);
         let hosts: Vec<_> =
             hosts.map(|((_, program), machine)| HostMachine::new(&world, machine, program.clone())).collect();
         hosts.iter().for_each(HostMachine::boot);
@@ -185,7 +185,7 @@ impl Cluster {
     /// How often children and hook handlers have panicked so far, in all incarnations.
     #[must_use]
     pub fn panics(&self) -> u64 {
-        self.machines.iter().map(|machine| machine.panics()).sum()
+        self.machines.iter().map(|machine| machine.panic_count()).sum()
     }
 
     /// Waits for a span of simulated time.
@@ -198,7 +198,7 @@ impl Cluster {
     /// # Panics
     /// When `done` is still false after two simulated minutes. The panic message includes `description`.
     pub async fn until(&self, description: &str, mut done: impl FnMut() -> bool) {
-        let deadline = self.world.now() + TIMEOUT;
+        let deadline = self.world.now() + WAIT_TIMEOUT;
         while !done() {
             // If the run has already failed, stop now: `done` may never become true, for example if a node could not
             // start.
@@ -250,11 +250,11 @@ impl Cluster {
     /// When that takes more than two simulated minutes.
     pub async fn complete(&self, members: usize) {
         let is_whole = |hub: &Hub| {
-            let without = self.running().iter().filter(|it| it.hub_named(hub.id()).is_none()).count();
+            let without = self.running_nodes().iter().filter(|it| it.hub_named(hub.id()).is_none()).count();
             hub.members().len() + without == members
         };
         let complete = |machine: &Arc<Machine>| {
-            machine.process().is_none() || machine.running().is_some_and(|it| it.alive().all(is_whole))
+            machine.process().is_none() || machine.running_node().is_some_and(|it| it.alive().all(is_whole))
         };
         // Let the simulator end the tasks of a machine that was just killed.
         self.sleep(Duration::from_millis(1)).await;
@@ -278,8 +278,8 @@ impl Cluster {
         machines.iter().flat_map(|&one| others().flat_map(move |other| [(one, other), (other, one)])).collect()
     }
 
-    pub(crate) fn running(&self) -> Vec<Running> {
-        self.machines.iter().filter_map(|machine| machine.running()).collect()
+    pub(crate) fn running_nodes(&self) -> Vec<Running> {
+        self.machines.iter().filter_map(|machine| machine.running_node()).collect()
     }
 
     /// A hash of the nodes' counters, used to detect that two runs differ.
@@ -291,7 +291,7 @@ impl Cluster {
 
     pub(crate) fn log_manual_fault(&self, index: usize, verb: &str) -> &Arc<Machine> {
         let machine = self.machine(index);
-        *lock(&self.world.longest_wait) = None;
+        *lock(&self.world.max_durable_wait) = None;
         self.world.log(index, Event::Fault(format!("The test {verb} {}.", name(index))));
         machine
     }

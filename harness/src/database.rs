@@ -35,7 +35,7 @@ impl Database {
     /// When the stored value is not a `T`.
     pub async fn get<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
         self.world.sleep(ONE_WAY_DELAY).await;
-        let stored = lock(&self.world.rows).get(key).cloned();
+        let stored = lock(&self.world.database_rows).get(key).cloned();
         self.log(|who| {
             let value = stored.as_ref().map_or_else(|| "nothing".to_owned(), format_value);
             Event::Detail(format!("{who} reads \"{key}\" from the database: {value}."))
@@ -65,11 +65,11 @@ impl Database {
 
     async fn write(&self, key: &str, value: Value, condition: impl FnOnce(Option<Value>) -> bool) -> bool {
         self.world.sleep(ONE_WAY_DELAY).await;
-        let stored = lock(&self.world.rows).get(key).cloned();
+        let stored = lock(&self.world.database_rows).get(key).cloned();
         let accepted = condition(stored);
         if accepted {
             self.log(|who| Event::Note(format!("{who} writes \"{key}\" to the database: {}.", format_value(&value))));
-            lock(&self.world.rows).insert(key.to_owned(), value);
+            lock(&self.world.database_rows).insert(key.to_owned(), value);
         } else {
             self.log(|who| Event::Note(format!("{who} cannot write \"{key}\" to the database: its condition fails.")));
         }

@@ -35,7 +35,7 @@ pub(crate) enum LineKind {
 /// Returns the indexes of the lines that the report leaves out. The report keeps the lines that mention a name from the
 /// failure's `message`, the faults, the test's own notes and the last lines. It fills the remaining space with the
 /// lines nearest to those mentions.
-pub(crate) fn omitted(lines: &[(LineKind, &str)], message: &str, children: &BTreeSet<&str>) -> BTreeSet<usize> {
+pub(crate) fn omitted_lines(lines: &[(LineKind, &str)], message: &str, children: &BTreeSet<&str>) -> BTreeSet<usize> {
     let subject = subject_lines(lines, message, children);
     let distance = |at: usize| subject.iter().map(|line| line.abs_diff(at)).min().unwrap_or(lines.len() - at);
     let mut rest: Vec<usize> = (0..lines.len().saturating_sub(LAST_LINES)).filter(|at| !subject.contains(at)).collect();
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     fn kept(lines: &[(LineKind, &str)], message: &str) -> Vec<usize> {
-        let omitted = omitted(lines, message, &["rent"].into());
+        let omitted = omitted_lines(lines, message, &["rent"].into());
         (0..lines.len()).filter(|at| !omitted.contains(at)).collect()
     }
 

@@ -80,13 +80,13 @@ pub(crate) struct Violation {
     pub(crate) promise: Promise,
     pub(crate) text: String,
     /// The file and line of the assertion or panic.
-    pub(crate) place: Option<String>,
+    pub(crate) source_location: Option<String>,
 }
 
 impl Violation {
     /// Whether shrinking may treat both violations as the same failure.
     pub(crate) fn is_same_failure(&self, other: &Self) -> bool {
-        (self.promise, &self.place) == (other.promise, &other.place)
+        (self.promise, &self.source_location) == (other.promise, &other.source_location)
     }
 }
 
@@ -118,7 +118,7 @@ pub struct Failure {
     /// The checks from outside that have judged the run: see [`Cluster::checks`](crate::Cluster::checks).
     pub checks: Vec<&'static str>,
     /// The indexes of the lines in `story` that the report leaves out.
-    pub(crate) omitted: BTreeSet<usize>,
+    pub(crate) omitted_lines: BTreeSet<usize>,
     /// Whether the time limit has ended the shrinking.
     pub(crate) is_out_of_time: bool,
 }
@@ -145,7 +145,7 @@ impl fmt::Display for Failure {
             writeln!(f, "Shrinking ran out of time: raise `shrink_time`, or build with optimisation.")?;
         }
         let lines: Vec<_> =
-            self.story.iter().enumerate().map(|(at, line)| (self.omitted.contains(&at), line)).collect();
+            self.story.iter().enumerate().map(|(at, line)| (self.omitted_lines.contains(&at), line)).collect();
         for run in lines.chunk_by(|one, next| one.0 && next.0) {
             match run {
                 // Print a single omitted line anyway: the placeholder would take a line too.

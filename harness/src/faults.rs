@@ -139,7 +139,7 @@ pub struct Faults {
     keeps_migration_target: bool,
     follows_marks: bool,
     /// `None` unless durable children must not notice the faults.
-    longest_wait: Option<Duration>,
+    max_durable_wait: Option<Duration>,
     leave_timeout: Duration,
 }
 
@@ -162,7 +162,7 @@ impl Faults {
     /// Durable children must not notice these acts: see [`Promise::Unnoticed`](crate::Promise::Unnoticed).
     pub fn planned() -> Self {
         let acts = [Fault::Drain, Fault::Cordon, Fault::Migration, Fault::Settings, Fault::Upgrade, Fault::Backup];
-        Self { keeps_migration_target: true, longest_wait: Some(millis(5_000)), ..Self::only(acts) }
+        Self { keeps_migration_target: true, max_durable_wait: Some(millis(5_000)), ..Self::only(acts) }
     }
 
     /// No faults.
@@ -180,7 +180,7 @@ impl Faults {
             window,
             keeps_migration_target: false,
             follows_marks: true,
-            longest_wait: None,
+            max_durable_wait: None,
             leave_timeout,
         }
     }
@@ -217,7 +217,7 @@ impl Faults {
     /// How long a call, an alarm or a result of a durable child may wait under [`Faults::planned`]. Default 5 s. Raise it
     /// if your own callbacks take seconds. `None` switches [`Promise::Unnoticed`](crate::Promise::Unnoticed) off.
     pub fn longest_wait(mut self, limit: impl Into<Option<Duration>>) -> Self {
-        self.longest_wait = limit.into();
+        self.max_durable_wait = limit.into();
         self
     }
 
@@ -236,12 +236,18 @@ impl Faults {
 
     pub(crate) fn draw(&self, seed: u64, size: usize, has_hosts: bool) -> Plan {
         let mut rng = rng_stream(seed, "faults");
-        let Self { window, longest_wait, leave_timeout, keeps_migration_target: keeps_a_taker, follows_marks, .. } =
-            self.clone();
+        let Self {
+            window,
+            max_durable_wait: longest_wait,
+            leave_timeout,
+            keeps_migration_target: keeps_a_taker,
+            follows_marks,
+            ..
+        } = self.clone();
         let mut plan = Plan {
             spared_machine: rng.random_range(0..size),
             window,
-            longest_wait,
+            max_durable_wait: longest_wait,
             leave_timeout,
             keeps_migration_target: keeps_a_taker,
             follows_marks,
@@ -262,7 +268,7 @@ impl Faults {
             let (count, mut rng) =
                 if family == Fault::Move { (1, rng_stream(seed, "move")) } else { (2, rng_stream(seed, "backups")) };
             for _ in 0..count {
-                let copy = plan.draw_copy(family, size, &mut rng);
+                let copy = plan.draw_backup_or_move(family, size, &mut rng);
                 plan.store_faults.push(copy);
             }
         }
@@ -299,7 +305,7 @@ impl Faults {
             // Choose a duration that is shorter than the time needed to detect a failed node, about as long, or longer.
             let span = [20..500, 500..2_500, 2_500..6_000][rng.random_range(0..3)].clone();
             let span = millis(rng.random_range(span));
-            faults.push(PlannedFault { family, at, span, machine, peer, choice: rng.random() });
+            faults.push(PlannedFault { family, at, duration: span, machine, peer, detail_seed: rng.random() });
         }
         faults.sort_by_key(|fault| fault.at);
         faults
@@ -314,11 +320,11 @@ fn millis(count: u64) -> Duration {
 pub(crate) struct PlannedFault {
     pub(crate) family: Fault,
     pub(crate) at: Duration,
-    pub(crate) span: Duration,
+    pub(crate) duration: Duration,
     pub(crate) machine: usize,
     pub(crate) peer: usize,
     /// A random number that decides the details of the fault, such as the size of a partition or of a clock jump.
-    pub(crate) choice: u16,
+    pub(crate) detail_seed: u16,
 }
 
 /// An event that shrinking can remove from a run.
@@ -343,9 +349,9 @@ pub(crate) struct Plan {
     pub(crate) keeps_migration_target: bool,
     pub(crate) follows_marks: bool,
     /// A copy of `Case::timing`, the number that varies a run's delays. It also varies the nodes that callers use.
-    pub(crate) timing: u64,
+    pub(crate) timing_seed: u64,
     pub(crate) window: Range<Duration>,
-    pub(crate) longest_wait: Option<Duration>,
+    pub(crate) max_durable_wait: Option<Duration>,
     pub(crate) leave_timeout: Duration,
     /// The sorted events that take place, or `None` for all. Skipped events stay in the plan, because the times of
     /// other events depend on them.
@@ -362,9 +368,9 @@ impl Default for Plan {
             spared_machine: 0,
             keeps_migration_target: false,
             follows_marks: false,
-            timing: 0,
+            timing_seed: 0,
             window: Faults::none().window,
-            longest_wait: None,
+            max_durable_wait: None,
             leave_timeout: Faults::none().leave_timeout,
             kept_events: None,
         }
@@ -386,7 +392,7 @@ impl Plan {
         family.ends_one_node() || self.keeps_migration_target && matches!(family, Fault::Drain | Fault::Cordon)
     }
 
-    pub(crate) fn keeps(&self, event: DrawnEvent) -> bool {
+    pub(crate) fn keeps_event(&self, event: DrawnEvent) -> bool {
         self.kept_events.as_ref().is_none_or(|kept| kept.binary_search(&event).is_ok())
     }
 
@@ -395,17 +401,17 @@ impl Plan {
     }
 
     /// Draws a backup or a move. Most begin in the second half of another fault, when the nodes may have noticed that.
-    fn draw_copy(&self, family: Fault, size: usize, rng: &mut ChaCha8Rng) -> PlannedFault {
+    fn draw_backup_or_move(&self, family: Fault, size: usize, rng: &mut ChaCha8Rng) -> PlannedFault {
         let suits = |it: &&PlannedFault| family == Fault::Backup || matches!(it.family, Fault::Partition | Fault::Cut);
         let others: Vec<_> = self.faults.iter().filter(suits).collect();
         let at = if others.is_empty() || rng.random_bool(0.25) {
             self.random_time(rng)
         } else {
             let other = others[rng.random_range(0..others.len())];
-            other.at + rng.random_range(other.span / 2..other.span)
+            other.at + rng.random_range(other.duration / 2..other.duration)
         };
         let machine = rng.random_range(0..size);
-        PlannedFault { family, at, span: Duration::ZERO, machine, peer: machine, choice: 0 }
+        PlannedFault { family, at, duration: Duration::ZERO, machine, peer: machine, detail_seed: 0 }
     }
 
     /// Draws a start time for an operation. Half of all operations start just before a fault.

@@ -50,13 +50,13 @@ pub(crate) struct HostMachine {
     program: Program,
     process: Mutex<Option<Process>>,
     /// For each node, a gate that is closed while its link with the host is held.
-    links: Vec<Gate>,
+    link_gates: Vec<Gate>,
 }
 
 impl HostMachine {
     pub(crate) fn new(world: &Arc<World>, machine: usize, program: Program) -> Self {
-        let links = (0..world.size).map(|_| Gate::default()).collect();
-        Self { world: world.clone(), machine, program, process: Mutex::default(), links }
+        let links = (0..world.cluster_size).map(|_| Gate::default()).collect();
+        Self { world: world.clone(), machine, program, process: Mutex::default(), link_gates: links }
     }
 
     pub(crate) fn boot(&self) {
@@ -77,13 +77,13 @@ impl HostMachine {
     }
 
     pub(crate) fn is_cut(&self) -> bool {
-        self.links.iter().any(Gate::is_closed)
+        self.link_gates.iter().any(Gate::is_closed)
     }
 
     pub(crate) async fn inject_fault(
         &self,
         cause: Cause,
-        PlannedFault { family, span, machine: node, .. }: PlannedFault,
+        PlannedFault { family, duration: span, machine: node, .. }: PlannedFault,
     ) {
         let (host, seconds) = (self.name(), span.as_secs_f64());
         match family {
@@ -116,7 +116,7 @@ impl HostMachine {
     }
 
     fn hold_link(&self, cause: Cause, node: usize, is_held: bool) {
-        if self.links[node].set(cause, is_held) {
+        if self.link_gates[node].set(cause, is_held) {
             self.world.platform.hold(node, self.machine, is_held);
             self.world.log(node, Event::Cut(self.machine, is_held));
             self.world.log(self.machine, Event::Cut(node, is_held));
@@ -124,7 +124,7 @@ impl HostMachine {
     }
 
     fn hold_all_links(&self, cause: Cause, is_held: bool) {
-        (0..self.world.size).for_each(|node| self.hold_link(cause, node, is_held));
+        (0..self.world.cluster_size).for_each(|node| self.hold_link(cause, node, is_held));
     }
 
     fn name(&self) -> String {
@@ -162,7 +162,7 @@ impl Cluster {
     fn log_manual_host_fault(&self, name: &str, verb: &str) -> &HostMachine {
         let host = self.hosts.iter().find(|host| host.name() == name);
         let host = host.unwrap_or_else(|| panic!("there is no host \"{name}\": add it with `Simulation::host`"));
-        *lock(&self.world.longest_wait) = None;
+        *lock(&self.world.max_durable_wait) = None;
         host.log_fault(format!("The test {verb} {name}."));
         host
     }

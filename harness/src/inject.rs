@@ -28,12 +28,13 @@ const UNDO_ATTEMPTS: u32 = 120;
 pub(crate) async fn inject(cluster: &Cluster) {
     let mut all: Vec<_> = cluster.plan.events(cluster.uses_store()).enumerate().collect();
     all.sort_by_key(|(_, (_, fault))| fault.at);
-    let faults = all.into_iter().filter(|(_, (event, _))| cluster.plan.keeps(*event)).map(|(number, (_, fault))| {
-        let cause = Cause::Fault(number);
-        (cluster.began_at(), async move {
-            Injection { cluster, cause, fault: cluster.wait_for_trigger(cause, fault).await }.run().await
-        })
-    });
+    let faults =
+        all.into_iter().filter(|(_, (event, _))| cluster.plan.keeps_event(*event)).map(|(number, (_, fault))| {
+            let cause = Cause::Fault(number);
+            (cluster.began_at(), async move {
+                Injection { cluster, cause, fault: cluster.wait_for_trigger(cause, fault).await }.run().await
+            })
+        });
     run_staggered(&cluster.world, faults.collect()).await;
     complete_rollout(cluster).await;
 }
@@ -46,9 +47,9 @@ async fn complete_rollout(cluster: &Cluster) {
     for machine in &cluster.machines {
         let has = *lock(&machine.release);
         let lacks = Release {
-            upgraded: upgraded && !has.upgraded && machine.software.next_service.is_some(),
+            upgraded: upgraded && !has.upgraded && machine.software.upgraded_open_hubs.is_some(),
             reconfigured: reconfigured && !has.reconfigured && machine.software.next_settings.is_some(),
-            moved: *lock(&cluster.world.store_faults.moving) == Move::Finished,
+            uses_new_store: *lock(&cluster.world.store_faults.moving) == Move::Finished,
         };
         if lacks != Release::default() {
             // As an operator would, give the previously restarted node time to rejoin before restarting the next one.
@@ -60,12 +61,12 @@ async fn complete_rollout(cluster: &Cluster) {
 
 async fn redeploy(cluster: &Cluster, machine: &Arc<Machine>, change: Release) {
     // A machine that is down gets the new store too, because the former one takes no more calls.
-    lock(&machine.release).moved |= change.moved;
-    let Some(running) = machine.running() else { return };
+    lock(&machine.release).uses_new_store |= change.uses_new_store;
+    let Some(running) = machine.running_node() else { return };
     let log_fault =
         |text: &str| cluster.world.log(machine.index(), Event::Fault(format!("{} {text}.", name(machine.index()))));
     log_fault(match change {
-        Release { moved: true, .. } => "leaves the cluster for the new store",
+        Release { uses_new_store: true, .. } => "leaves the cluster for the new store",
         Release { upgraded: true, .. } => "leaves the cluster for an upgrade",
         _ => "leaves the cluster for new settings",
     });
@@ -114,7 +115,8 @@ struct Injection<'a> {
 
 impl Injection<'_> {
     async fn run(self) {
-        let Self { cluster, cause, fault: PlannedFault { family, machine: index, peer, choice, .. } } = self;
+        let Self { cluster, cause, fault: PlannedFault { family, machine: index, peer, detail_seed: choice, .. } } =
+            self;
         let (machine, node, other, store) = (self.machine(), name(index), name(peer), &cluster.world.store_faults);
         match family {
             Fault::Crash | Fault::Restart => self.crash().await,
@@ -131,22 +133,30 @@ impl Injection<'_> {
             }
             Fault::OneWayCut => self.cut(format!("Nothing that {node} sends reaches {other}"), &[(index, peer)]).await,
             Fault::Pause | Fault::Slow if machine.process().is_none() => {}
-            Fault::Pause => self.during(format!("{node} is paused"), |on| machine.pause(cause, on)).await,
-            Fault::Slow => self.slow().await,
+            Fault::Pause => self.hold_for_duration(format!("{node} is paused"), |on| machine.pause(cause, on)).await,
+            Fault::Slow => self.slow_down().await,
             Fault::Loss => {
                 let links: Vec<_> =
                     cluster.links_around(&[index]).iter().map(|(from, to)| cluster.world.link(*from, *to)).collect();
                 cluster.world.record_fault(ClusterFault::Disturbance);
                 links.iter().for_each(|link| link.reset());
                 let lossy = |on| links.iter().for_each(|link| _ = link.lossy.set(cause, on));
-                self.during(format!("The connections of {node} break, and its new ones lose packets"), lossy).await;
+                self.hold_for_duration(
+                    format!("The connections of {node} break, and its new ones lose packets"),
+                    lossy,
+                )
+                .await;
             }
             Fault::LostReplies => {
-                self.during("Replies to callers are lost".to_owned(), |on| _ = cluster.reply_gate.set(cause, on)).await;
+                self.hold_for_duration("Replies to callers are lost".to_owned(), |on| {
+                    _ = cluster.reply_gate.set(cause, on)
+                })
+                .await;
             }
             Fault::FullDisk => {
                 cluster.world.record_fault(ClusterFault::DiskLoss);
-                self.during(format!("The disk of {node} is full"), |on| _ = machine.disk.full.set(cause, on)).await
+                self.hold_for_duration(format!("The disk of {node} is full"), |on| _ = machine.disk.full.set(cause, on))
+                    .await
             }
             Fault::Deadline => unreachable!("the store begins this fault by itself"),
             #[cfg(feature = "durable")]
@@ -158,17 +168,24 @@ impl Injection<'_> {
             Fault::HostCut | Fault::HostSlow | Fault::HostRestart => {
                 cluster.hosts[usize::from(choice) % cluster.hosts.len()].inject_fault(cause, self.fault).await;
             }
-            Fault::Clock => self.skew(),
+            Fault::Clock => self.skew_clock(),
             Fault::Drain | Fault::Cordon | Fault::Migration => self.run_operator_command().await,
             Fault::Settings => redeploy(cluster, machine, Release { reconfigured: true, ..Release::default() }).await,
             Fault::Upgrade => redeploy(cluster, machine, Release { upgraded: true, ..Release::default() }).await,
-            Fault::StoreDown => self.during("The store is down".to_owned(), |on| _ = store.down.set(cause, on)).await,
-            Fault::StoreCut => {
-                self.during(format!("{node} cannot reach the store"), |on| _ = store.cut[index].set(cause, on)).await
+            Fault::StoreDown => {
+                self.hold_for_duration("The store is down".to_owned(), |on| _ = store.down.set(cause, on)).await
             }
-            Fault::StoreSlow => self.during("The store is slow".to_owned(), |on| _ = store.slow.set(cause, on)).await,
+            Fault::StoreCut => {
+                self.hold_for_duration(format!("{node} cannot reach the store"), |on| {
+                    _ = store.cut[index].set(cause, on)
+                })
+                .await
+            }
+            Fault::StoreSlow => {
+                self.hold_for_duration("The store is slow".to_owned(), |on| _ = store.slow.set(cause, on)).await
+            }
             Fault::StoreLoss => {
-                self.during("The store loses answers, and lands writes late or twice".to_owned(), |on| {
+                self.hold_for_duration("The store loses answers, and lands writes late or twice".to_owned(), |on| {
                     _ = store.lossy.set(cause, on)
                 })
                 .await;
@@ -185,13 +202,13 @@ impl Injection<'_> {
     }
 
     fn log_fault_with_span(&self, text: String) {
-        self.log_fault(format!("{text} for {:.2} s.", self.fault.span.as_secs_f64()));
+        self.log_fault(format!("{text} for {:.2} s.", self.fault.duration.as_secs_f64()));
     }
 
-    async fn during(&self, text: String, switch: impl Fn(bool)) {
+    async fn hold_for_duration(&self, text: String, switch: impl Fn(bool)) {
         self.log_fault_with_span(text);
         switch(true);
-        self.cluster.sleep(self.fault.span).await;
+        self.cluster.sleep(self.fault.duration).await;
         switch(false);
         let node = name(self.fault.machine);
         self.log_fault(match self.fault.family {
@@ -206,8 +223,10 @@ impl Injection<'_> {
     }
 
     async fn cut(&self, text: String, links: &[(usize, usize)]) {
-        self.during(text, |on| links.iter().for_each(|(from, to)| self.cluster.set_cut(self.cause, *from, *to, on)))
-            .await;
+        self.hold_for_duration(text, |on| {
+            links.iter().for_each(|(from, to)| self.cluster.set_cut(self.cause, *from, *to, on))
+        })
+        .await;
     }
 
     async fn crash(&self) {
@@ -219,14 +238,14 @@ impl Injection<'_> {
             self.log_fault(format!("{node} crashes and restarts at once."));
             return machine.boot();
         }
-        let wiped = machine.software.disks && self.fault.choice.is_multiple_of(4);
+        let wiped = machine.software.has_disks && self.fault.detail_seed.is_multiple_of(4);
         self.log_fault(format!("{node} crashes{}.", if wiped { " and loses its disk" } else { "" }));
         if wiped {
             self.cluster.world.record_fault(ClusterFault::DiskLoss);
             machine.disk.wipe();
         }
         machine.kill();
-        self.cluster.sleep(self.fault.span).await;
+        self.cluster.sleep(self.fault.duration).await;
         self.log_fault(format!("{node} restarts."));
         machine.boot();
     }
@@ -235,23 +254,23 @@ impl Injection<'_> {
         let spared = &self.cluster.machines[self.cluster.plan.spared_machine];
         let saved = self
             .cluster
-            .running()
+            .running_nodes()
             .iter()
             .flat_map(|it| it.hubs.iter())
             .all(|hub| spared.disk.children(hub.id()).into_iter().eq(hub.children().lookups().into_keys()));
-        if !saved || spared.running().is_none() {
+        if !saved || spared.running_node().is_none() {
             return;
         }
         self.log_fault("All nodes lose power.".to_owned());
         let killed: Vec<_> = self.cluster.machines.iter().filter(|machine| machine.kill()).collect();
-        self.cluster.sleep(self.fault.span).await;
+        self.cluster.sleep(self.fault.duration).await;
         self.log_fault("The nodes restart from their disks.".to_owned());
         killed.into_iter().for_each(Machine::boot);
     }
 
-    async fn slow(&self) {
+    async fn slow_down(&self) {
         self.log_fault_with_span(format!("{} is slow", name(self.fault.machine)));
-        let end = self.cluster.world.now() + self.fault.span;
+        let end = self.cluster.world.now() + self.fault.duration;
         while self.cluster.world.now() < end {
             for (paused, millis) in [(true, 90), (false, 10)] {
                 self.machine().pause(self.cause, paused);
@@ -260,8 +279,8 @@ impl Injection<'_> {
         }
     }
 
-    fn skew(&self) {
-        let jump = i64::from(self.fault.choice % 7_200) - 3_600;
+    fn skew_clock(&self) {
+        let jump = i64::from(self.fault.detail_seed % 7_200) - 3_600;
         // Use half of the permitted drift, because two clocks may drift in opposite directions.
         let hubs = self.cluster.latest_incarnation(self.fault.machine).hubs;
         let most = (hubs.iter().map(|hub| hub.config().clock_drift_ppm).min().unwrap_or(0) / 2).cast_signed();
@@ -276,8 +295,8 @@ impl Injection<'_> {
 
     /// The hub that an operator's command is for.
     fn target_hub(&self) -> Option<Hub> {
-        let hubs = self.machine().running()?.hubs;
-        Some(hubs[usize::from(self.fault.choice >> 8) % hubs.len()].clone())
+        let hubs = self.machine().running_node()?.hubs;
+        Some(hubs[usize::from(self.fault.detail_seed >> 8) % hubs.len()].clone())
     }
 
     /// Undoes a drain or a cordon. On a node with a disk both survive a restart, so this retries until the node is
@@ -289,7 +308,7 @@ impl Injection<'_> {
                 Some(hub) => hub.operator().uncordon().await.is_ok(),
                 None => false,
             };
-            if undone || !self.machine().software.disks {
+            if undone || !self.machine().software.has_disks {
                 return;
             }
             self.cluster.sleep(Duration::from_millis(500)).await;
@@ -300,7 +319,7 @@ impl Injection<'_> {
     /// faults; nothing changes then.
     async fn run_operator_command(&self) {
         let Some(hub) = self.target_hub() else { return };
-        let (node, span) = (&hub.member().node, self.fault.span);
+        let (node, span) = (&hub.member().node, self.fault.duration);
         let end = self.cluster.world.sleep(span);
         let has_several = self.cluster.latest_incarnation(self.fault.machine).hubs.len() > 1;
         let place = if has_several { format!("{node} in the hub {}", hub.id()) } else { node.to_string() };
@@ -324,7 +343,9 @@ impl Injection<'_> {
             }
             _ => {
                 let mut children = hub.children().lookups().into_keys();
-                let Some(child) = children.nth(usize::from(self.fault.choice) % children.len().max(1)) else { return };
+                let Some(child) = children.nth(usize::from(self.fault.detail_seed) % children.len().max(1)) else {
+                    return;
+                };
                 let here = hub.child(&child).pid().is_some_and(|pid| pid.node == *node);
                 let to = if here { self.cluster.hub(self.fault.peer).member().node.clone() } else { node.clone() };
                 self.log_fault(format!("An operator moves {child} to {to}."));

@@ -8,7 +8,7 @@ use driver::core::id::{ChildId, NodeId};
 use driver::{ChildLookup, Hub};
 use process_hub_checks::Part;
 
-use crate::cluster::{Cluster, TIMEOUT};
+use crate::cluster::{Cluster, WAIT_TIMEOUT};
 use crate::failure::Promise;
 use crate::machine::Running;
 use crate::network::Link;
@@ -49,7 +49,7 @@ impl Cluster {
                     }
                     last = Some(registry);
                 }
-                Err((promise, text)) if waited > TIMEOUT => {
+                Err((promise, text)) if waited > WAIT_TIMEOUT => {
                     self.world.fail(promise, format!("two simulated minutes after the last fault, {text}"));
                 }
                 Err(_) => last = None,
@@ -92,13 +92,13 @@ impl Cluster {
             );
         }
         for machine in self.machines.iter().filter(|machine| machine.process().is_some()) {
-            match machine.started().map(|started| started.node.failure()) {
+            match machine.started_node().map(|started| started.node.failure()) {
                 None => return unsettled(format!("{} has not started", name(machine.index()))),
                 Some(Some(failure)) => return unsettled(format!("{} is down: {failure}", name(machine.index()))),
                 Some(None) => {}
             }
         }
-        let nodes = self.running();
+        let nodes = self.running_nodes();
         // Do not require a running instance if children may still be failing: a child that keeps failing spends most of
         // its time waiting for a restart.
         let recent = |node: &Running| {
@@ -155,7 +155,7 @@ impl Cluster {
             part.expects(id, least..=most);
         }
         if let Some(history) = lock(&self.world.history).hub_history(first.id()) {
-            history.judge(&self.world, part, hubs, late)?;
+            history.judge_lookups(&self.world, part, hubs, late)?;
         }
         self.check_subscriptions(first)?;
         Ok(registry)

@@ -51,14 +51,14 @@ pub(crate) struct Log {
     /// number.
     pub(crate) operation_count: u64,
     /// How many idempotency keys have been generated for calls to durable children.
-    pub(crate) key_count: u64,
+    pub(crate) idempotency_key_count: u64,
     /// Whether the hub has durable children. Faults of the store happen only then.
     pub(crate) uses_store: bool,
     /// Whether a `Fault::Deadline` has found a deadline to outlast.
     pub(crate) had_outage: bool,
-    pub(crate) paths: PathCoverage,
+    pub(crate) path_coverage: PathCoverage,
     /// The marks that the run has reached.
-    pub(crate) marks: BTreeSet<&'static str>,
+    pub(crate) reached_marks: BTreeSet<&'static str>,
     /// The checks from outside that have judged a case, once the run has ended.
     pub(crate) exercised_checks: BTreeSet<Check>,
     /// Whether the scenario is polling, with queries that the story leaves out.

@@ -50,13 +50,13 @@ pub(crate) fn one_hub(kinds: fn(HubBuilder) -> HubBuilder) -> Service {
 /// The service, settings and resources that every machine boots with.
 #[derive(Clone)]
 pub(crate) struct Software {
-    pub(crate) service: Service,
+    pub(crate) open_hubs: Service,
     pub(crate) hosts: Vec<(String, Program)>,
     pub(crate) settings: fn(&mut HubConfig),
-    pub(crate) next_service: Option<Service>,
+    pub(crate) upgraded_open_hubs: Option<Service>,
     pub(crate) next_settings: Option<fn(&mut HubConfig)>,
     pub(crate) resources: Vec<Resources>,
-    pub(crate) disks: bool,
+    pub(crate) has_disks: bool,
     /// Whether all messages pass the core, as flight records need. Only a run that is explained writes those records.
     pub(crate) is_recorded: bool,
 }
@@ -72,13 +72,13 @@ impl Software {
 
     pub(crate) fn of(service: Service) -> Self {
         Self {
-            service,
+            open_hubs: service,
             hosts: Vec::new(),
             settings: |_| {},
-            next_service: None,
+            upgraded_open_hubs: None,
             next_settings: None,
             resources: Vec::new(),
-            disks: false,
+            has_disks: false,
             is_recorded: false,
         }
     }
@@ -89,7 +89,7 @@ impl Software {
 pub(crate) struct Release {
     pub(crate) upgraded: bool,
     pub(crate) reconfigured: bool,
-    pub(crate) moved: bool,
+    pub(crate) uses_new_store: bool,
 }
 
 /// A simulated machine. It is passed to the callback of [`Simulation::resources`](crate::Simulation::resources).
@@ -110,7 +110,7 @@ struct State {
     /// The latest incarnation of the node that has started its hub. It is kept even after that incarnation crashes.
     latest_incarnation: Option<Running>,
     /// The number of panics in the incarnations before `latest_incarnation`.
-    panics: u64,
+    earlier_panic_count: u64,
 }
 
 #[derive(Clone)]
@@ -136,7 +136,7 @@ impl Running {
         self.alive().all(|hub| hub.readiness().is_ok())
     }
 
-    fn panics(&self) -> u64 {
+    fn panic_count(&self) -> u64 {
         let stats = self.node.stats();
         stats.children_panicked + stats.hook_handlers_panicked
     }
@@ -175,18 +175,18 @@ impl Machine {
     }
 
     /// The current incarnation, once it has started its hub.
-    pub(crate) fn started(&self) -> Option<Running> {
+    pub(crate) fn started_node(&self) -> Option<Running> {
         self.latest_incarnation().filter(|running| !running.process.is_killed())
     }
 
-    /// Like `started`, but `None` once the node has left its hubs or shut down.
-    pub(crate) fn running(&self) -> Option<Running> {
-        self.started().filter(|running| running.alive().next().is_some())
+    /// Like `started_node`, but `None` once the node has left its hubs or shut down.
+    pub(crate) fn running_node(&self) -> Option<Running> {
+        self.started_node().filter(|running| running.alive().next().is_some())
     }
 
-    pub(crate) fn panics(&self) -> u64 {
+    pub(crate) fn panic_count(&self) -> u64 {
         let state = lock(&self.state);
-        state.panics + state.latest_incarnation.as_ref().map_or(0, Running::panics)
+        state.earlier_panic_count + state.latest_incarnation.as_ref().map_or(0, Running::panic_count)
     }
 
     /// Ends the process. Returns false if there was none.
@@ -233,19 +233,19 @@ impl Machine {
         let addr = |machine| format!("{}:{PORT}", ip(machine));
         let mut options = NodeOptions::new(NodeId::new(&name).expect("a name"), addr(self.index));
         options.join =
-            (0..self.world.size).filter(|other| *other != self.index).map(|other| addr(other).into()).collect();
+            (0..self.world.cluster_size).filter(|other| *other != self.index).map(|other| addr(other).into()).collect();
         options.cookies = vec![Cookie::new("only for simulations").expect("a cookie")];
         options.record =
             (software.is_recorded && lock(&self.world.log).keeps_events).then(|| Sink::new(process.clone()));
         let watcher = Arc::new(Watcher::new(&self, process.clone(), release));
         options.witness = Some(watcher.clone());
-        options.store = software.disks.then(|| Store::new(self.disk.clone()));
+        options.store = software.has_disks.then(|| Store::new(self.disk.clone()));
         if release.reconfigured && software.next_settings.is_none() {
             options.weight = 2;
         }
         let node = self.world.platform.start_node(NodeStart { options, process: process.clone() }).await;
         let node = node.unwrap_or_else(|error| panic!("{name} cannot start: {error}"));
-        let open = software.next_service.as_ref().filter(|_| release.upgraded).unwrap_or(&software.service);
+        let open = software.upgraded_open_hubs.as_ref().filter(|_| release.upgraded).unwrap_or(&software.open_hubs);
         let _service = open(node.clone()).await.unwrap_or_else(|error| panic!("{name} cannot start its hub: {error}"));
         let hubs: Arc<[Hub]> = watcher.end_set_up().iter().filter_map(|id| node.get_hub(id)).collect();
         let first = hubs.first();
@@ -255,18 +255,19 @@ impl Machine {
         {
             let running = Running { process, node: node.clone(), hub: hub.clone(), hubs: hubs.clone() };
             let mut state = lock(&self.state);
-            state.panics += state.latest_incarnation.replace(running).map_or(0, |before| before.panics());
+            state.earlier_panic_count +=
+                state.latest_incarnation.replace(running).map_or(0, |before| before.panic_count());
         }
         node.closed().await;
         lock(&self.world.history).node_ended(&self.world, self.index, "its node shuts down");
     }
 
     /// Applies the test's settings to a hub of the service.
-    pub(crate) fn configure(&self, config: &mut HubConfig, release: Release) {
+    pub(crate) fn configure_hub(&self, config: &mut HubConfig, release: Release) {
         (self.software.settings)(config);
         // `first_start` declares that the node was never a member. An operator sets it only for the first boot, so
         // clear it when a node with a disk restarts.
-        config.first_start &= !self.software.disks || lock(&self.state).incarnations == 1;
+        config.first_start &= !self.software.has_disks || lock(&self.state).incarnations == 1;
         if release.reconfigured {
             self.software.next_settings.unwrap_or(|config| config.concurrent_moves = 1)(config);
         }

@@ -34,17 +34,17 @@ impl PendingFault {
     /// Each fault takes only some of the marks. Otherwise a frequent mark would leave no fault for a rare mark, and
     /// none for the moments without a mark.
     fn is_triggered_by(&self, mark: &str, known: &BTreeSet<&str>) -> bool {
-        let hash = stable_hash(&[mark.as_bytes(), &self.fault.choice.to_le_bytes()].concat());
+        let hash = stable_hash(&[mark.as_bytes(), &self.fault.detail_seed.to_le_bytes()].concat());
         hash.is_multiple_of(known.len() as u64 + 1)
     }
 }
 
 /// Handles a call of `process_hub::mark`.
-pub(crate) fn reached(mark: &'static str) {
+pub(crate) fn on_mark_reached(mark: &'static str) {
     let Some(world) = notes::world() else { return };
-    let known = &mut lock(&world.log).marks;
+    let known = &mut lock(&world.log).reached_marks;
     known.insert(mark);
-    let Some(process) = notes::process().filter(|process| process.machine < world.size) else { return };
+    let Some(process) = notes::current_process().filter(|process| process.machine < world.cluster_size) else { return };
     let is_ready = |pending: &PendingFault| {
         pending.hit.is_none() && pending.earliest_at <= world.now() && pending.spared_machine != Some(process.machine)
     };
@@ -69,7 +69,7 @@ impl Cluster {
             due.await;
             return fault;
         }
-        let lead = fault.at.saturating_sub(plan.window.start) * u32::from(fault.choice.min(1 << 15)) / (1 << 15);
+        let lead = fault.at.saturating_sub(plan.window.start) * u32::from(fault.detail_seed.min(1 << 15)) / (1 << 15);
         let (from, spared) =
             (self.began_at() + fault.at - lead, plan.spares(fault.family).then_some(plan.spared_machine));
         let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;

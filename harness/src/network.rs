@@ -34,15 +34,15 @@ pub(crate) struct Link {
     pub(crate) simulator_cut: Gate,
     pub(crate) lossy: Gate,
     /// The share of packets that the link loses even without a fault.
-    pub(crate) loss: Mutex<f64>,
-    resets: AtomicU64,
+    pub(crate) base_loss_rate: Mutex<f64>,
+    reset_count: AtomicU64,
     rng: Mutex<ChaCha8Rng>,
 }
 
 impl Link {
     pub(crate) fn new(rng: ChaCha8Rng) -> Self {
         let (cut, cut_below, lossy, loss, resets) = Default::default();
-        Self { cut, simulator_cut: cut_below, lossy, loss, resets, rng: Mutex::new(rng) }
+        Self { cut, simulator_cut: cut_below, lossy, base_loss_rate: loss, reset_count: resets, rng: Mutex::new(rng) }
     }
 
     pub(crate) fn is_cut(&self) -> bool {
@@ -51,11 +51,11 @@ impl Link {
 
     /// Breaks the open connections. The bytes in flight are lost.
     pub(crate) fn reset(&self) {
-        self.resets.fetch_add(1, Ordering::Relaxed);
+        self.reset_count.fetch_add(1, Ordering::Relaxed);
     }
 
     fn loses_a_packet(&self) -> bool {
-        let share = lock(&self.loss).max(if self.lossy.is_closed() { LOSSY_LINK_RATE } else { 0.0 });
+        let share = lock(&self.base_loss_rate).max(if self.lossy.is_closed() { LOSSY_LINK_RATE } else { 0.0 });
         share > 0.0 && lock(&self.rng).random_bool(share)
     }
 }
@@ -73,13 +73,17 @@ impl<T: Transport> FaultyTransport<T> {
 
     /// The machine at an address. An unknown address maps to this machine, whose link to itself has no faults.
     fn machine_at(&self, addr: Option<IpAddr>) -> usize {
-        (0..self.world.size).find(|machine| Some(ip(*machine)) == addr).unwrap_or(self.machine)
+        (0..self.world.cluster_size).find(|machine| Some(ip(*machine)) == addr).unwrap_or(self.machine)
     }
 
     fn wrap(&self, Connection { stream, peer, channel }: Connection<T::Stream>) -> Connection<Stream<T::Stream>> {
         let (from, to, world) = (self.machine_at(peer.ip), self.machine, self.world.clone());
-        let resets = world.link(from, to).resets.load(Ordering::Relaxed);
-        Connection { stream: Stream { inner: stream, world, from, to, resets, stall: None }, peer, channel }
+        let resets = world.link(from, to).reset_count.load(Ordering::Relaxed);
+        Connection {
+            stream: Stream { inner: stream, world, from, to, resets_at_open: resets, stall: None },
+            peer,
+            channel,
+        }
     }
 }
 
@@ -112,7 +116,7 @@ pub(crate) struct Stream<S> {
     from: usize,
     to: usize,
     /// How often the link had been reset when the stream was opened. A later reset breaks the stream.
-    resets: u64,
+    resets_at_open: u64,
     stall: Option<Task>,
 }
 
@@ -125,7 +129,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Stream<S> {
             this.stall = None;
         }
         ready!(link.cut.poll_open(cx));
-        if link.resets.load(Ordering::Relaxed) != this.resets {
+        if link.reset_count.load(Ordering::Relaxed) != this.resets_at_open {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
         let read = ready!(Pin::new(&mut this.inner).poll_read(cx, buf));

@@ -23,7 +23,7 @@ thread_local! {
 /// this does nothing, so ordinary tests can use the same fake services.
 pub fn note(text: impl Display) {
     let Some(world) = world().filter(|world| lock(&world.log).keeps_events) else { return };
-    match process().map(|process| process.machine) {
+    match current_process().map(|process| process.machine) {
         Some(machine) => {
             world.log(machine, Event::Custom(LineKind::NodeNote, format!("{}: {text}", world.name(machine))))
         }
@@ -36,18 +36,18 @@ pub(crate) fn world() -> Option<Arc<World>> {
 }
 
 /// The process whose task is being polled.
-pub(crate) fn process() -> Option<Process> {
+pub(crate) fn current_process() -> Option<Process> {
     PROCESS.try_with(|process| process.borrow().clone()).ok()?
 }
 
 /// Sends this thread's notes and marks to `world`.
-pub(crate) fn open(world: &Arc<World>) {
+pub(crate) fn attach_world(world: &Arc<World>) {
     WORLD.set(Arc::downgrade(world));
-    driver::layer::watch_marks(crate::marks::reached);
+    driver::layer::watch_marks(crate::marks::on_mark_reached);
 }
 
 /// Discards this thread's further notes. A note needs the simulator's clock, which is about to become unavailable.
-pub(crate) fn close() {
+pub(crate) fn detach_world() {
     WORLD.set(Weak::new());
 }
 

@@ -17,8 +17,8 @@ use crate::world::{World, lock};
 pub(crate) type Payload = Box<dyn Any + Send>;
 
 /// Parts of tokio's panics about a missing driver, on turmoil and on madsim.
-const NO_DRIVER: [&str; 2] = ["but IO is disabled", "there is no reactor running"];
-const REAL_IO: &str = "a real socket or another part of the real tokio is used in a simulation: on madsim, depend on \
+const NO_DRIVER_MESSAGES: [&str; 2] = ["but IO is disabled", "there is no reactor running"];
+const REAL_IO_HINT: &str = "a real socket or another part of the real tokio is used in a simulation: on madsim, depend on \
                        `madsim-tokio` under the name `tokio`; on turmoil, take sockets from `process_hub::turmoil::net`. \
                        Run the other end with `Simulation::host`";
 
@@ -26,7 +26,7 @@ thread_local! {
     /// The panics that the story lacks, each with its machine. The hook cannot log them, because the log may be locked.
     static UNLOGGED: RefCell<Vec<(Option<usize>, Violation)>> = const { RefCell::new(Vec::new()) };
     static SILENT: Cell<bool> = const { Cell::new(false) };
-    /// Whether [`poll`] is running. It catches panics and returns them to its caller, so they are not counted in
+    /// Whether [`poll_catching_panic`] is running. It returns panics to its caller, so they are not counted in
     /// `STRAYS`.
     static POLLING: Cell<bool> = const { Cell::new(false) };
     static STRAYS: Cell<u64> = const { Cell::new(0) };
@@ -42,11 +42,12 @@ pub(crate) fn install_hook(silent: bool) {
         let former = take_hook();
         set_hook(Box::new(move |panic| {
             let noted = (text(panic.payload()), panic.location().map(ToString::to_string));
-            let is_real_io = noted.0 == REAL_IO && notes::world().is_some();
+            let is_real_io = noted.0 == REAL_IO_HINT && notes::world().is_some();
             if notes::world().is_some() {
-                let violation = Violation { promise: Promise::NoPanic, text: noted.0.clone(), place: noted.1.clone() };
-                let _ =
-                    UNLOGGED.try_with(|all| all.borrow_mut().push((notes::process().map(|it| it.machine), violation)));
+                let violation =
+                    Violation { promise: Promise::NoPanic, text: noted.0.clone(), source_location: noted.1.clone() };
+                let _ = UNLOGGED
+                    .try_with(|all| all.borrow_mut().push((notes::current_process().map(|it| it.machine), violation)));
             }
             // Ignore the result: `try_with` fails only while the thread is exiting.
             let _ = LAST.try_with(|last| last.replace(noted));
@@ -63,14 +64,14 @@ pub(crate) fn install_hook(silent: bool) {
 pub(crate) fn log(world: &World) {
     for (machine, panic) in UNLOGGED.take() {
         let on = machine.map(|machine| format!(" on {}", world.name(machine))).unwrap_or_default();
-        let at = panic.place.as_ref().map(|place| format!(" at {place}")).unwrap_or_default();
-        let does = if panic.text == REAL_IO {
+        let at = panic.source_location.as_ref().map(|place| format!(" at {place}")).unwrap_or_default();
+        let does = if panic.text == REAL_IO_HINT {
             format!("uses the real tokio{at}")
         } else {
             format!("panics{at}: {}", panic.text)
         };
         world.log(machine.unwrap_or(0), Event::Custom(LineKind::Failure, format!("A task{on} {does}.")));
-        if panic.text == REAL_IO {
+        if panic.text == REAL_IO_HINT {
             lock(&world.log).record_violation(panic);
         }
     }
@@ -78,7 +79,9 @@ pub(crate) fn log(world: &World) {
 
 /// Adds a panic that has ended the simulator to the story, at the time of the last event.
 pub(crate) fn log_fatal(log: &mut Log) {
-    for (_, Violation { text, place, .. }) in UNLOGGED.take().into_iter().filter(|(_, it)| it.text != REAL_IO) {
+    for (_, Violation { text, source_location: place, .. }) in
+        UNLOGGED.take().into_iter().filter(|(_, it)| it.text != REAL_IO_HINT)
+    {
         let line = format!("A task panics at {}: {text}.", place.unwrap_or_default());
         log.push(log.end, 0, Event::Custom(LineKind::Failure, line));
     }
@@ -94,10 +97,13 @@ pub(crate) fn spawned_task_panics() -> u64 {
 }
 
 pub(crate) fn violation(promise: Promise, panic: &Payload) -> Violation {
-    Violation { promise, text: text(&**panic), place: last().1 }
+    Violation { promise, text: text(&**panic), source_location: last().1 }
 }
 
-pub(crate) fn poll<F: Future>(future: Pin<&mut F>, cx: &mut Context<'_>) -> Poll<Result<F::Output, Payload>> {
+pub(crate) fn poll_catching_panic<F: Future>(
+    future: Pin<&mut F>,
+    cx: &mut Context<'_>,
+) -> Poll<Result<F::Output, Payload>> {
     let outer = POLLING.replace(true);
     let polled = catch_unwind(AssertUnwindSafe(|| future.poll(cx)));
     POLLING.set(outer);
@@ -107,5 +113,5 @@ pub(crate) fn poll<F: Future>(future: Pin<&mut F>, cx: &mut Context<'_>) -> Poll
 fn text(payload: &(dyn Any + Send)) -> String {
     let text = payload.downcast_ref::<String>().map(String::as_str).or_else(|| payload.downcast_ref().copied());
     let text = text.unwrap_or("a panic without a message");
-    if NO_DRIVER.iter().any(|part| text.contains(part)) { REAL_IO } else { text }.to_owned()
+    if NO_DRIVER_MESSAGES.iter().any(|part| text.contains(part)) { REAL_IO_HINT } else { text }.to_owned()
 }

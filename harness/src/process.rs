@@ -24,7 +24,7 @@ use crate::log::Event;
 use crate::notes;
 use crate::panics;
 use crate::platform::Task;
-use crate::world::{World, lock, micros, rng_stream};
+use crate::world::{World, lock, rng_stream, to_micros};
 
 /// The wall clock when a run begins, in milliseconds since 1970.
 const WALL_CLOCK_START_MS: u64 = 1_700_000_000_000;
@@ -44,9 +44,9 @@ pub(crate) struct Clock {
 impl Clock {
     fn reading(&self, now: Duration) -> u64 {
         if self.skewed_at == 0 {
-            return micros(now);
+            return to_micros(now);
         }
-        let passed = i128::from(micros(now).saturating_sub(self.skewed_at)) * self.rate() / MILLION;
+        let passed = i128::from(to_micros(now).saturating_sub(self.skewed_at)) * self.rate() / MILLION;
         self.reading_at_skew.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX))
     }
 
@@ -66,7 +66,7 @@ impl Clock {
 
     pub(crate) fn skew(&mut self, now: Duration, drift_ppm: i32, jump_ms: i64) {
         let wall_offset_ms = self.wall_offset_ms + jump_ms;
-        *self = Self { skewed_at: micros(now), reading_at_skew: self.reading(now), drift_ppm, wall_offset_ms };
+        *self = Self { skewed_at: to_micros(now), reading_at_skew: self.reading(now), drift_ppm, wall_offset_ms };
     }
 }
 
@@ -143,7 +143,7 @@ impl Process {
 /// The tasks of a process, by the order in which they were spawned.
 #[derive(Default)]
 struct Tasks {
-    spawned: u64,
+    spawn_count: u64,
     waiting: BTreeMap<u64, Task>,
 }
 
@@ -170,7 +170,7 @@ impl Future for Spawned {
         ready!(process.fault_gate.poll_open(cx));
         ready!(process.paused.poll_open(cx));
         let Some(mut task) = lock(&process.tasks).waiting.remove(number) else { return Poll::Ready(()) };
-        let polled = notes::with_process(process, || panics::poll(Pin::new(&mut task), cx));
+        let polled = notes::with_process(process, || panics::poll_catching_panic(Pin::new(&mut task), cx));
         panics::log(&process.world);
         match polled {
             Poll::Pending => {
@@ -206,8 +206,8 @@ impl Runtime for Process {
             return;
         }
         let mut tasks = lock(&self.tasks);
-        let number = tasks.spawned;
-        tasks.spawned += 1;
+        let number = tasks.spawn_count;
+        tasks.spawn_count += 1;
         tasks.waiting.insert(number, Box::pin(future));
         drop(tasks);
         self.world.platform.spawn(Box::pin(Spawned { process: self.clone(), number }));

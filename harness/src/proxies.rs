@@ -21,7 +21,7 @@ use crate::process::Process;
 use crate::world::{World, lock, rng_stream};
 
 /// The address of the balancer, and the source of all connections that nodes accept.
-const PROXY: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 1, 1));
+const PROXY_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 1, 1));
 const BALANCER: &str = "10.0.1.1:7400";
 /// How long the balancer avoids a node that has refused a connection.
 const AVOID_DURATION: Duration = Duration::from_secs(1);
@@ -51,16 +51,16 @@ pub(crate) fn install(world: &World) {
     let has_balancer = rng.random_bool(0.7);
     let has_sidecars = !has_balancer || rng.random_bool(0.5);
     let turn = rng.random_bool(0.5).then_some(0);
-    let (avoided, has_booted) = (vec![Duration::ZERO; world.size], vec![false; world.size]);
+    let (avoided, has_booted) = (vec![Duration::ZERO; world.cluster_size], vec![false; world.cluster_size]);
     let proxies = Proxies { rng, has_balancer, has_sidecars, last_picked: turn, avoided_until: avoided, has_booted };
     let _ = world.shared::<InstalledProxies>().0.set(Mutex::new(proxies));
     // Half-working links are no planned act.
-    *lock(&world.longest_wait) = None;
+    *lock(&world.max_durable_wait) = None;
 }
 
 impl Proxies {
     /// The machine that gets the balancer's next connection.
-    fn pick(&mut self, now: Duration) -> Option<usize> {
+    fn pick_machine(&mut self, now: Duration) -> Option<usize> {
         let pool: Vec<usize> =
             (0..self.avoided_until.len()).filter(|machine| self.avoided_until[*machine] <= now).collect();
         let first = *pool.first()?;
@@ -70,7 +70,7 @@ impl Proxies {
     }
 
     /// Draws the fault of a machine's links after a boot. The first boot has none.
-    fn boot(&mut self, machine: usize, now: Duration) -> Option<TruncationFault> {
+    fn draw_boot_fault(&mut self, machine: usize, now: Duration) -> Option<TruncationFault> {
         let is_restart = std::mem::replace(&mut self.has_booted[machine], true);
         (is_restart && self.rng.random_bool(0.5)).then(|| TruncationFault {
             until: now + Duration::from_millis(self.rng.random_range(0..MAX_TRUNCATION_MS)),
@@ -102,11 +102,11 @@ impl<T: Transport> ProxiedTransport<T> {
     pub(crate) fn new(inner: T, process: &Process, options: &mut NodeOptions) -> Self {
         let (world, machine) = (process.world.clone(), process.machine);
         let mut this = Self { inner, installed: world.shared(), world, fault: None };
-        if this.with(|proxies| proxies.has_balancer) == Some(true) {
+        if this.with_proxies(|proxies| proxies.has_balancer) == Some(true) {
             options.join = vec![Addr::new(BALANCER)];
         }
         let now = this.world.now();
-        this.fault = this.with(|proxies| proxies.boot(machine, now)).flatten();
+        this.fault = this.with_proxies(|proxies| proxies.draw_boot_fault(machine, now)).flatten();
         if let Some(TruncationFault { until, bytes, closes }) = this.fault {
             let (node, end, seconds) =
                 (name(machine), if closes { "closes" } else { "stalls" }, (until - now).as_secs_f64());
@@ -116,7 +116,7 @@ impl<T: Transport> ProxiedTransport<T> {
         this
     }
 
-    fn with<U>(&self, act: impl FnOnce(&mut Proxies) -> U) -> Option<U> {
+    fn with_proxies<U>(&self, act: impl FnOnce(&mut Proxies) -> U) -> Option<U> {
         self.installed.0.get().map(|proxies| act(&mut lock(proxies)))
     }
 
@@ -127,7 +127,7 @@ impl<T: Transport> ProxiedTransport<T> {
 
     /// Connects to a node, sometimes after a health check in the wrong protocol.
     async fn forward(&self, addr: &Addr) -> Result<Connection<Stream<T::Stream>>, ConnectError> {
-        if self.with(|proxies| proxies.rng.random_bool(STRAY_REQUEST_RATE)) == Some(true) {
+        if self.with_proxies(|proxies| proxies.rng.random_bool(STRAY_REQUEST_RATE)) == Some(true) {
             let mut stray = self.inner.connect(addr).await?.stream;
             // The node may close the connection at any point.
             let _ = stray.write_all(b"GET /health HTTP/1.0\r\n\r\n").await;
@@ -139,8 +139,8 @@ impl<T: Transport> ProxiedTransport<T> {
 }
 
 /// A connection that a proxy has accepted and closed, because no node is behind it.
-fn closed<S>(addr: &Addr) -> Connection<Stream<S>> {
-    let peer = Peer { addr: addr.clone(), ip: Some(PROXY) };
+fn closed_connection<S>(addr: &Addr) -> Connection<Stream<S>> {
+    let peer = Peer { addr: addr.clone(), ip: Some(PROXY_IP) };
     Connection { stream: Stream { inner: None, fault: None }, peer, channel: Channel::default() }
 }
 
@@ -151,21 +151,24 @@ impl<T: Transport> Transport for ProxiedTransport<T> {
 
     async fn listen(&self, addr: &Addr) -> io::Result<Self::Listener> {
         let inner = self.inner.listen(addr).await?;
-        Ok(ProxiedListener { inner, source: self.installed.0.get().map(|_| PROXY) })
+        Ok(ProxiedListener { inner, source: self.installed.0.get().map(|_| PROXY_IP) })
     }
 
     async fn connect(&self, addr: &Addr) -> Result<Connection<Self::Stream>, ConnectError> {
         if addr.as_str() != BALANCER {
-            let has_sidecar = self.with(|proxies| proxies.has_sidecars) == Some(true);
-            return self.forward(addr).await.or_else(|error| if has_sidecar { Ok(closed(addr)) } else { Err(error) });
+            let has_sidecar = self.with_proxies(|proxies| proxies.has_sidecars) == Some(true);
+            return self
+                .forward(addr)
+                .await
+                .or_else(|error| if has_sidecar { Ok(closed_connection(addr)) } else { Err(error) });
         }
-        let Some(machine) = self.with(|proxies| proxies.pick(self.world.now())).flatten() else {
-            return Ok(closed(addr));
+        let Some(machine) = self.with_proxies(|proxies| proxies.pick_machine(self.world.now())).flatten() else {
+            return Ok(closed_connection(addr));
         };
         let backend = Addr::new(format!("{}:{PORT}", ip(machine)));
         Ok(self.forward(&backend).await.unwrap_or_else(|_| {
-            self.with(|proxies| proxies.avoided_until[machine] = self.world.now() + AVOID_DURATION);
-            closed(addr)
+            self.with_proxies(|proxies| proxies.avoided_until[machine] = self.world.now() + AVOID_DURATION);
+            closed_connection(addr)
         }))
     }
 

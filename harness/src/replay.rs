@@ -15,14 +15,14 @@ use driver::core::{CallKey, ExitReason, Lane, Node, StateUse};
 use driver::record::Piece;
 use process_hub_viewer::{About, History, Recorder, Story, What};
 
-use crate::excerpt::{LineKind, omitted, printable};
+use crate::excerpt::{LineKind, omitted_lines, printable};
 use crate::failure::Failure;
 use crate::log::{Event, Log};
 use crate::platform::name;
 use crate::progress::test_name;
 use crate::run::Runner;
 use crate::transcript::Content;
-use crate::world::micros;
+use crate::world::to_micros;
 
 /// Fills in `failure.story`, and writes the run's HTML page into `dir` if one is given.
 pub(crate) fn add_story_and_page(failure: &mut Failure, log: &Log, runner: &Runner, dir: Option<&Path>) {
@@ -31,21 +31,35 @@ pub(crate) fn add_story_and_page(failure: &mut Failure, log: &Log, runner: &Runn
         title: format!("{test}, seed {}", failure.seed),
         key: failure.seed.to_string(),
         repeat: format!("SIM_CASE={}", failure.case),
-        about: format!("{} nodes. {}", runner.size, failure.size().unwrap_or_default()),
-        late_after: 2 * micros(runner.latency.end),
-        lanes: (0..runner.size).map(name).chain(runner.software.host_names()).map(|name| (name, false)).collect(),
+        about: format!("{} nodes. {}", runner.cluster_size, failure.size().unwrap_or_default()),
+        late_after: 2 * to_micros(runner.latency.end),
+        lanes: (0..runner.cluster_size)
+            .map(name)
+            .chain(runner.software.host_names())
+            .map(|name| (name, false))
+            .collect(),
         most_steps: About::MOST_STEPS,
     });
     let (story, sorts, nodes, instances, calls, in_flight) = Default::default();
-    let mut replay =
-        Replay { log, recorder, story, line_kinds: sorts, nodes, instances, calls, in_flight, t: 0, lane: 0 };
+    let mut replay = Replay {
+        log,
+        recorder,
+        story,
+        line_kinds: sorts,
+        nodes,
+        instances,
+        open_call_texts: calls,
+        in_flight,
+        t: 0,
+        lane: 0,
+    };
     if !log.events.iter().any(|(.., event)| matches!(event, Event::FlightRecord(_))) {
         replay
             .add_story_line("The nodes' own steps are not shown: this run has no flight records.", LineKind::Scenario);
     }
     for (at, machine, event) in &log.events {
-        (replay.t, replay.lane) = (micros(*at), lane(*machine));
-        replay.event(event);
+        (replay.t, replay.lane) = (to_micros(*at), lane(*machine));
+        replay.replay_event(event);
     }
     let Replay { mut recorder, mut story, line_kinds: sorts, t, .. } = replay;
     recorder.happens(t, 0, What::Other, "The test fails.", None);
@@ -53,7 +67,8 @@ pub(crate) fn add_story_and_page(failure: &mut Failure, log: &Log, runner: &Runn
     story.promise = failure.promise.to_string();
     failure.story = story.lines.iter().map(|line| format!("{:7.3} s  {}", line.t as f64 / 1e6, line.text)).collect();
     let lines: Vec<_> = sorts.into_iter().zip(story.lines.iter().map(|line| line.text.as_str())).collect();
-    failure.omitted = omitted(&lines, &failure.message, &log.called_children.iter().map(|id| id.as_str()).collect());
+    failure.omitted_lines =
+        omitted_lines(&lines, &failure.message, &log.called_children.iter().map(|id| id.as_str()).collect());
     failure.page = dir.map(|dir| {
         let file = format!("{}-{}.html", test.replace(|c: char| !c.is_alphanumeric(), "_"), failure.seed);
         write(dir, &file, &recorder.finish(t), &story).map_err(|error| {
@@ -90,7 +105,7 @@ struct Replay<'a> {
     nodes: BTreeMap<u32, Node>,
     instances: BTreeMap<(u32, HubId, u64), Instance>,
     /// The text of each message that awaits a reply.
-    calls: BTreeMap<(HubId, CallKey), String>,
+    open_call_texts: BTreeMap<(HubId, CallKey), String>,
     /// The messages that have not arrived, with their numbers, by sender, receiver and queue.
     in_flight: BTreeMap<(u32, u32, Lane), VecDeque<(u64, Packet)>>,
     /// The time of the current event. `lane` is the timeline row of its node.
@@ -99,7 +114,7 @@ struct Replay<'a> {
 }
 
 impl Replay<'_> {
-    fn event(&mut self, event: &Event) {
+    fn replay_event(&mut self, event: &Event) {
         match event {
             Event::FlightRecord(Piece::Beginning(it)) => {
                 self.nodes.extend(Node::new(it.config.clone(), it.boot, it.seed).map(|node| (self.lane, node)));
@@ -113,7 +128,7 @@ impl Replay<'_> {
                     );
                 }
             }
-            Event::FlightRecord(piece) => decode_steps(piece).for_each(|entry| self.step(entry)),
+            Event::FlightRecord(piece) => decode_steps(piece).for_each(|entry| self.replay_step(entry)),
             Event::Process(kind, text) => self.recorder.happens(self.t, self.lane, *kind, text, None),
             Event::Cut(to, cut) => self.recorder.cut(self.t, self.lane, lane(*to), *cut),
             Event::Fault(text) => self.add_story_line(text, LineKind::Fault),
@@ -138,27 +153,27 @@ impl Replay<'_> {
         self.line_kinds.push(sort);
     }
 
-    fn step(&mut self, RecordedStep { now, input, .. }: RecordedStep) {
+    fn replay_step(&mut self, RecordedStep { now, input, .. }: RecordedStep) {
         // The node's runtime generates a keep-alive input for each member from which it received data. Like a timer
         // tick, a keep-alive is shown only if it has an effect.
         let keepalive = matches!(&input, Input::Message { message, .. } if *message == Packet::KEEPALIVE);
         if let (Input::Message { from, message }, false) = (&input, keepalive) {
-            self.arrive(&from.node, message);
+            self.match_with_send(&from.node, message);
         }
         self.recorder.begin_step(self.t, self.lane, if keepalive { &Input::Tick } else { &input });
         if let Input::Child { hub, sequence, event } = &input {
-            self.report(hub, *sequence, event);
+            self.describe_child_event(hub, *sequence, event);
         }
         let mut effects = Effects::new();
         if let Some(node) = self.nodes.get_mut(&self.lane) {
             node.step(now, input, &mut effects);
         }
-        effects.into_iter().for_each(|effect| self.effect(effect));
+        effects.into_iter().for_each(|effect| self.describe_effect(effect));
         self.recorder.end(self.nodes.get(&self.lane));
     }
 
     /// Matches a received message with its send. Queues are FIFO, so earlier messages in the same queue were lost.
-    fn arrive(&mut self, from: &NodeId, message: &Packet) {
+    fn match_with_send(&mut self, from: &NodeId, message: &Packet) {
         let from = self.recorder.lane(from.as_str());
         for queue in [Lane::Probe, Lane::Bulk] {
             let queue = self.in_flight.entry((from, self.lane, queue)).or_default();
@@ -170,7 +185,7 @@ impl Replay<'_> {
         }
     }
 
-    fn effect(&mut self, effect: Effect) {
+    fn describe_effect(&mut self, effect: Effect) {
         self.recorder.add_effect(&effect);
         match effect {
             Effect::Send { message, .. } if message == Packet::KEEPALIVE => {}
@@ -189,9 +204,9 @@ impl Replay<'_> {
             }
             Effect::Deliver { hub, sequence, call, payload, .. } => {
                 let Some(it) = self.instances.get(&(self.lane, hub.clone(), sequence)) else { return };
-                let (spec, text) = (it.spec.clone(), decoded(&payload));
+                let (spec, text) = (it.spec.clone(), format_payload(&payload));
                 match call {
-                    Some(call) => drop(self.calls.insert((hub, call), text)),
+                    Some(call) => drop(self.open_call_texts.insert((hub, call), text)),
                     None => drop(self.describe_child(&spec, &format!("receives {text}"), LineKind::Step)),
                 }
             }
@@ -199,7 +214,7 @@ impl Replay<'_> {
         }
     }
 
-    fn report(&mut self, hub: &HubId, sequence: u64, event: &ChildEvent) {
+    fn describe_child_event(&mut self, hub: &HubId, sequence: u64, event: &ChildEvent) {
         let Some(it) = self.instances.get(&(self.lane, hub.clone(), sequence)) else { return };
         let does = match event {
             ChildEvent::Started if it.standby => "starts as a standby".to_owned(),
@@ -213,7 +228,7 @@ impl Replay<'_> {
                 "has no state to hand over".to_owned()
             }
             ChildEvent::State { state: Ok(state), .. } | ChildEvent::TracedState { state: Ok(state), .. } => {
-                format!("hands its state over (`prepare_handover`): {}", decoded(state))
+                format!("hands its state over (`prepare_handover`): {}", format_payload(state))
             }
             ChildEvent::State { state: Err(error), .. } | ChildEvent::TracedState { state: Err(error), .. } => {
                 format!("cannot hand its state over: {error}")
@@ -222,9 +237,10 @@ impl Replay<'_> {
             ChildEvent::StateTaken { result: Ok(()) } => "takes that state over (`accept_handover`)".to_owned(),
             ChildEvent::StateTaken { result: Err(error) } => format!("rejects that state: {error}"),
             ChildEvent::Replied { call, reply } => {
-                let message = self.calls.get(&(hub.clone(), call.clone())).map_or("a message", String::as_str);
+                let message =
+                    self.open_call_texts.get(&(hub.clone(), call.clone())).map_or("a message", String::as_str);
                 match reply {
-                    Ok(reply) => format!("answers {message} with {}", decoded(reply)),
+                    Ok(reply) => format!("answers {message} with {}", format_payload(reply)),
                     Err(error) => format!("cannot answer {message}: {error}"),
                 }
             }
@@ -270,6 +286,6 @@ fn decode_steps(piece: &Piece) -> impl Iterator<Item = RecordedStep> {
 }
 
 /// Formats a message, reply or state.
-fn decoded(bytes: &Bytes) -> String {
+fn format_payload(bytes: &Bytes) -> String {
     Content::of_bytes(bytes).text
 }

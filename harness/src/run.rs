@@ -38,9 +38,9 @@ pub(crate) type Scenario = Arc<dyn Fn(Arc<Cluster>) -> Pin<Box<dyn Future<Output
 pub(crate) struct Runner {
     pub(crate) simulator: fn(Setup, Main),
     pub(crate) software: Software,
-    pub(crate) size: usize,
+    pub(crate) cluster_size: usize,
     pub(crate) faults: Faults,
-    pub(crate) loss: f64,
+    pub(crate) packet_loss_rate: f64,
     pub(crate) proxies: bool,
     pub(crate) latency: Range<Duration>,
     pub(crate) may_panic: bool,
@@ -87,25 +87,25 @@ impl Runner {
     pub(crate) fn run(&self, scenario: &Scenario, case: &Case, purpose: Purpose) -> Outcome {
         let (runner, scenario, case) = (self.clone(), scenario.clone(), case.clone());
         // Use a new thread, because simulators and tests keep state in thread-locals.
-        let thread = std::thread::spawn(move || runner.run_here(scenario, case, purpose));
+        let thread = std::thread::spawn(move || runner.run_on_this_thread(scenario, case, purpose));
         thread.join().unwrap_or_else(|panic| resume_unwind(panic))
     }
 
     pub(crate) fn plan(&self, seed: u64) -> Plan {
-        self.faults.draw(seed, self.size, !self.software.hosts.is_empty())
+        self.faults.draw(seed, self.cluster_size, !self.software.hosts.is_empty())
     }
 
-    fn run_here(mut self, scenario: Scenario, case: Case, purpose: Purpose) -> Outcome {
+    fn run_on_this_thread(mut self, scenario: Scenario, case: Case, purpose: Purpose) -> Outcome {
         panics::install_hook(matches!(purpose, Purpose::Shrink | Purpose::Explain));
         self.software.is_recorded = case.is_recorded();
-        let plan = Plan { kept_events: case.kept_events.clone(), timing: case.timing, ..self.plan(case.seed) };
+        let plan = Plan { kept_events: case.kept_events.clone(), timing_seed: case.timing, ..self.plan(case.seed) };
         let (simulator, setup) = (self.simulator, self.setup(&case, &plan));
         let transcript = (purpose == Purpose::Compare).then(Transcript::default);
         let log = Arc::new(Mutex::new(Log { keeps_events: purpose == Purpose::Explain, transcript, ..Log::default() }));
         let ended = Rc::new(RefCell::new(None));
         let (shared_log, result) = (log.clone(), ended.clone());
         let main: Main = Box::new(move |platform| {
-            let world = World::new(platform, case.seed, self.size, self.software.host_names(), shared_log);
+            let world = World::new(platform, case.seed, self.cluster_size, self.software.host_names(), shared_log);
             Box::pin(async move { drop(result.replace(Some(self.main(world, plan, scenario).await))) })
         });
         let ended = catch_unwind(AssertUnwindSafe(|| simulator(setup, main)))
@@ -131,29 +131,30 @@ impl Runner {
         } else {
             self.latency.clone()
         };
-        Setup { seed, machines: self.size, hosts: self.software.host_names(), latency }
+        Setup { seed, machines: self.cluster_size, hosts: self.software.host_names(), latency }
     }
 
     async fn main(&self, world: Arc<World>, plan: Plan, scenario: Scenario) -> Result<Fingerprint, Payload> {
-        if !world.platform.lose_packets(self.loss) {
-            world.links().iter().for_each(|link| *lock(&link.loss) = self.loss);
+        if !world.platform.lose_packets(self.packet_loss_rate) {
+            world.links().iter().for_each(|link| *lock(&link.base_loss_rate) = self.packet_loss_rate);
         }
-        *lock(&world.longest_wait) = plan.longest_wait.filter(|_| !self.may_panic && self.loss == 0.0);
+        *lock(&world.max_durable_wait) =
+            plan.max_durable_wait.filter(|_| !self.may_panic && self.packet_loss_rate == 0.0);
         if self.proxies {
             crate::proxies::install(&world);
         }
-        if self.proxies || self.loss > 0.0 || self.latency.start.max(self.latency.end) > HEALTHY_LATENCY {
+        if self.proxies || self.packet_loss_rate > 0.0 || self.latency.start.max(self.latency.end) > HEALTHY_LATENCY {
             world.record_fault(ClusterFault::Disturbance);
         }
-        if !self.software.disks {
+        if !self.software.has_disks {
             world.record_fault(ClusterFault::DiskLoss);
         }
         lock(&world.history).judges_children = self.invariants;
-        notes::open(&world);
+        notes::attach_world(&world);
         let cluster = Arc::new(Cluster::boot(world.clone(), &self.software, plan));
         let mut test = pin!(self.test(&cluster, scenario));
-        let ended = poll_fn(|cx| panics::poll(test.as_mut(), cx)).await;
-        notes::close();
+        let ended = poll_fn(|cx| panics::poll_catching_panic(test.as_mut(), cx)).await;
+        notes::detach_world();
         if let Err(panic) = &ended {
             lock(&world.log).record_violation(panics::violation(Promise::Assertion, panic));
         }
@@ -173,14 +174,14 @@ impl Runner {
     }
 
     async fn test(&self, cluster: &Arc<Cluster>, scenario: Scenario) {
-        cluster.complete(self.size).await;
+        cluster.complete(self.cluster_size).await;
         let has_faults = cluster.plan.events(cluster.uses_store()).next().is_some();
         if has_faults {
-            cluster.until("all nodes are ready", || cluster.running().iter().all(Running::is_ready)).await;
+            cluster.until("all nodes are ready", || cluster.running_nodes().iter().all(Running::is_ready)).await;
             cluster.injecting.store(true, Ordering::Relaxed);
         }
         let began = cluster.began_at();
-        if let Some((at, choice)) = cluster.plan.outage.filter(|_| cluster.plan.keeps(DrawnEvent::Outage)) {
+        if let Some((at, choice)) = cluster.plan.outage.filter(|_| cluster.plan.keeps_event(DrawnEvent::Outage)) {
             cluster.world.store_faults.plan(Outage::Planned(began + at, began + cluster.plan.window.end * 2, choice));
         }
         let mut faults = pin!(inject(cluster));
@@ -222,7 +223,7 @@ impl Runner {
             lock(&cluster.world.log).record_violation(Violation {
                 promise: Promise::NoPanic,
                 text: text.clone(),
-                place,
+                source_location: place,
             });
             panic!("{text}");
         }

@@ -85,9 +85,9 @@ impl<S: Simulator> Simulation<S> {
         let runner = Runner {
             simulator: S::run,
             software: Software::of(service),
-            size: 3,
+            cluster_size: 3,
             faults: Faults::none(),
-            loss: 0.0,
+            packet_loss_rate: 0.0,
             proxies: false,
             latency: Duration::from_millis(1)..Duration::from_millis(10),
             may_panic: false,
@@ -112,7 +112,7 @@ impl<S: Simulator> Simulation<S> {
 
     /// The number of nodes, at most 250.
     pub fn nodes(mut self, nodes: usize) -> Self {
-        self.search.runner.size = nodes.clamp(1, 250);
+        self.search.runner.cluster_size = nodes.clamp(1, 250);
         self
     }
 
@@ -191,7 +191,7 @@ impl<S: Simulator> Simulation<S> {
     /// fault upgrades a node, the others are upgraded after the last fault. Default: the node restarts with the same
     /// kinds.
     pub fn upgrade(mut self, kinds: fn(HubBuilder) -> HubBuilder) -> Self {
-        self.search.runner.software.next_service = Some(one_hub(kinds));
+        self.search.runner.software.upgraded_open_hubs = Some(one_hub(kinds));
         self
     }
 
@@ -203,7 +203,7 @@ impl<S: Simulator> Simulation<S> {
     where
         F: Future<Output = Result<T, E>> + Send + 'static,
     {
-        self.search.runner.software.next_service = Some(service(open));
+        self.search.runner.software.upgraded_open_hubs = Some(service(open));
         self
     }
 
@@ -231,7 +231,7 @@ impl<S: Simulator> Simulation<S> {
 
     /// The share of packets that are lost, from 0 to 1. Streams send them again, so loss appears as delay.
     pub fn packet_loss(mut self, share: f64) -> Self {
-        self.search.runner.loss = share.clamp(0.0, 1.0);
+        self.search.runner.packet_loss_rate = share.clamp(0.0, 1.0);
         self
     }
 
@@ -314,7 +314,7 @@ impl<S: Simulator> Simulation<S> {
 impl<S> fmt::Debug for Simulation<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Search { runner, seeds, .. } = &self.search;
-        f.debug_struct("Simulation").field("nodes", &runner.size).field("seeds", seeds).finish_non_exhaustive()
+        f.debug_struct("Simulation").field("nodes", &runner.cluster_size).field("seeds", seeds).finish_non_exhaustive()
     }
 }
 
@@ -337,7 +337,7 @@ struct FailedRun {
 
 impl Search {
     fn run(mut self, scenario: Scenario) -> Result<Ran, (Box<Failure>, Payload)> {
-        self.runner.software.disks = self.disks.unwrap_or(self.runner.faults != Faults::none());
+        self.runner.software.has_disks = self.disks.unwrap_or(self.runner.faults != Faults::none());
         let only = self.case.as_deref().map(|text| {
             Case::parse(text).unwrap_or_else(|| {
                 panic!("\"{text}\" is no case: copy SIM_CASE from a failure report, such as 7 or 7:0:f1,o12")
@@ -346,9 +346,9 @@ impl Search {
         assert!(only.is_some() || !self.seeds.is_empty(), "there are no seeds to simulate with: nothing was tested");
         let mut summary = Summary::new(self.marks.clone());
         let searched = match only {
-            Some(case) => self.attempt(&scenario, case).map(|log| summary.add(log)),
+            Some(case) => self.run_case(&scenario, case).map(|log| summary.add(log)),
             None => {
-                let attempt = |seed| self.attempt(&scenario, Case::with_all_events(seed));
+                let attempt = |seed| self.run_case(&scenario, Case::with_all_events(seed));
                 self.budget.sweep(self.seeds.clone(), attempt, |log| summary.add(log))
             }
         };
@@ -366,7 +366,7 @@ impl Search {
     }
 
     /// Runs a case, and some cases twice.
-    fn attempt(&self, scenario: &Scenario, case: Case) -> Result<Log, Box<FailedRun>> {
+    fn run_case(&self, scenario: &Scenario, case: Case) -> Result<Log, Box<FailedRun>> {
         let purpose =
             if case.seed.is_multiple_of(DETERMINISM_CHECK_EVERY) { Purpose::Compare } else { Purpose::Search };
         let mut once = self.runner.run(scenario, &case, purpose);
@@ -379,7 +379,7 @@ impl Search {
         let Outcome { mut log, ended } = once;
         if let Some(Difference { sentence, .. }) = &difference {
             let text = format!("seed {} gives two different runs: {sentence}; {NONDETERMINISM_HINT}", case.seed);
-            log.record_violation(Violation { promise: Promise::Deterministic, text, place: None });
+            log.record_violation(Violation { promise: Promise::Deterministic, text, source_location: None });
         }
         let Some(violation) = log.violation.take() else { return Ok(log) };
         let panic = ended.err().unwrap_or_else(|| Box::new(violation.text.clone()));
@@ -461,12 +461,12 @@ impl Search {
             seed: case.seed,
             promise: violation.promise,
             message: violation.text,
-            place: violation.place,
+            place: violation.source_location,
             drawn,
             events: case.kept_events.as_ref().map_or(drawn, Vec::len),
             story: Vec::new(),
             checks: log.as_ref().unwrap_or(failed).exercised_checks.iter().map(|check| check.name()).collect(),
-            omitted: BTreeSet::new(),
+            omitted_lines: BTreeSet::new(),
             is_out_of_time: progress.is_out_of_time(),
             case: case.to_string(),
             page: self.record.as_ref().map(|_| Err("the run does not repeat".to_owned())),

@@ -13,9 +13,9 @@ use crate::platform::name;
 
 /// The first answer that any node has got to each question, by the question's hash, with that node's machine.
 #[derive(Default)]
-pub(crate) struct Answers(BTreeMap<u64, (String, usize)>);
+pub(crate) struct FirstAnswers(BTreeMap<u64, (String, usize)>);
 
-impl Answers {
+impl FirstAnswers {
     pub(crate) fn check(&mut self, machine: usize, question: &Question<'_>, answer: &dyn Debug) -> Verdict {
         let (key, answer) = (BuildHasherDefault::<DefaultHasher>::default().hash_one(question), format!("{answer:?}"));
         let (first, there) = self.0.entry(key).or_insert_with(|| (answer.clone(), machine));
@@ -35,7 +35,7 @@ impl Answers {
 pub(crate) fn panicked(machine: usize, question: &Question<'_>) -> Violation {
     let (message, place) = panics::last();
     let text = format!("{} panics on {} with \"{message}\"", method(question), name(machine));
-    Violation { promise: Promise::PureStrategies, text, place }
+    Violation { promise: Promise::PureStrategies, text, source_location: place }
 }
 
 fn method(Question { strategy, version, method, child, .. }: &Question<'_>) -> String {

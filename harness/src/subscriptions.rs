@@ -22,7 +22,7 @@ use crate::world::lock;
 const OVERDUE_AFTER: Duration = Duration::from_secs(1);
 
 /// Identifies a publisher.
-type Source = (Scope, ChildId);
+type PublisherId = (Scope, ChildId);
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Scope {
@@ -39,10 +39,10 @@ pub(crate) struct Oracle {
     clock: u64,
     /// The events of each child, by epoch and number. An epoch identifies one numbering of events: that of an instance,
     /// or of a durable child's record.
-    published: BTreeMap<Source, BTreeMap<(u64, u64), Published>>,
+    published: BTreeMap<PublisherId, BTreeMap<(u64, u64), Published>>,
     subscribers: Vec<Subscriber>,
     /// How many events precede the first of an epoch that a move has begun.
-    events_before_move: BTreeMap<(Source, u64), u64>,
+    events_before_move: BTreeMap<(PublisherId, u64), u64>,
 }
 
 struct Published {
@@ -52,7 +52,7 @@ struct Published {
 }
 
 struct Subscriber {
-    source: Source,
+    source: PublisherId,
     machine: usize,
     process: WeakProcess,
     /// The value of `Oracle::clock` when the subscriber subscribed, or was last notified of a gap. It must receive
@@ -71,27 +71,27 @@ impl Oracle {
         self.clock
     }
 
-    fn publish(&mut self, at: Duration, source: Source, position: Position, event: &Bytes) {
+    fn publish(&mut self, at: Duration, source: PublisherId, position: Position, event: &Bytes) {
         let published = Published { event: event.clone(), clock: self.tick(), at };
         self.published.entry(source).or_default().insert((position.epoch, position.number), published);
     }
 
     /// Records a durable child's event once the store has applied the write that contains it. The event's number is
     /// computed here, independently of the child.
-    pub(crate) fn stored(&mut self, at: Duration, kind: &str, id: &ChildId, epoch: u64, event: &Bytes) {
+    pub(crate) fn record_stored_event(&mut self, at: Duration, kind: &str, id: &ChildId, epoch: u64, event: &Bytes) {
         let source = (Scope::Kind(kind.to_owned()), id.clone());
         let number = self.count(&source, epoch) + 1;
         self.publish(at, source, Position { epoch, number }, event);
     }
 
     /// A move has given a durable child a new epoch, in which the numbers of its events go on.
-    pub(crate) fn moved(&mut self, kind: &str, id: &ChildId, former: u64, epoch: u64) {
+    pub(crate) fn record_store_move(&mut self, kind: &str, id: &ChildId, former: u64, epoch: u64) {
         let source = (Scope::Kind(kind.to_owned()), id.clone());
         let count = self.count(&source, former);
         self.events_before_move.insert((source, epoch), count);
     }
 
-    fn count(&self, source: &Source, epoch: u64) -> u64 {
+    fn count(&self, source: &PublisherId, epoch: u64) -> u64 {
         let last = self.published.get(source).and_then(|all| all.range((epoch, 0)..=(epoch, u64::MAX)).next_back());
         last.map(|((_, number), _)| number)
             .or(self.events_before_move.get(&(source.clone(), epoch)))
@@ -99,7 +99,7 @@ impl Oracle {
             .unwrap_or(0)
     }
 
-    fn polled(&mut self, subscription: usize, seen: Seen<'_>) -> Verdict {
+    fn record_poll(&mut self, subscription: usize, seen: Seen<'_>) -> Verdict {
         let clock = self.tick();
         let Some(subscriber) = self.subscribers.get_mut(subscription) else { return Ok(()) };
         subscriber.is_waiting = matches!(seen, Seen::Waiting);
@@ -208,7 +208,7 @@ impl Observer for Watcher {
 
     fn polled(&self, subscription: u64, seen: Seen<'_>) {
         let (world, subscription) = (&self.0.world, subscription as usize);
-        let verdict = lock(&world.subscriptions).polled(subscription, seen);
+        let verdict = lock(&world.subscriptions).record_poll(subscription, seen);
         if lock(&world.log).keeps_events {
             let got = match seen {
                 Seen::Event(position, event) => Some(format!("event {}, {}", position.number, format_encoded(event))),
@@ -246,10 +246,10 @@ mod tests {
                 is_waiting,
             }];
             let mut oracle = Oracle { subscribers, ..Oracle::default() };
-            (0..2).for_each(|_| oracle.stored(Duration::ZERO, "kind", &id, 1, &event));
+            (0..2).for_each(|_| oracle.record_stored_event(Duration::ZERO, "kind", &id, 1, &event));
             let verdict = numbers
                 .iter()
-                .try_for_each(|&number| oracle.polled(0, Seen::Event(Position { epoch: 1, number }, &event)));
+                .try_for_each(|&number| oracle.record_poll(0, Seen::Event(Position { epoch: 1, number }, &event)));
             assert_eq!(verdict.err().map(|(promise, _)| promise), (!is_right).then_some(Promise::EventsOrGap));
         }
     }

@@ -58,8 +58,8 @@ impl Budget {
 
 /// The sum of the seeds that have passed.
 pub(crate) struct Summary {
-    ran: Ran,
-    paths: PathCoverage,
+    seeds_run: Ran,
+    path_coverage: PathCoverage,
     unreached_marks: BTreeSet<&'static str>,
     exercised_checks: BTreeSet<Check>,
     printed_at: Instant,
@@ -69,8 +69,8 @@ impl Summary {
     pub(crate) fn new(marks: BTreeSet<&'static str>) -> Self {
         let (paths, judges) = Default::default();
         Self {
-            ran: Ran { seeds: 0, twice: 0 },
-            paths,
+            seeds_run: Ran { seeds: 0, twice: 0 },
+            path_coverage: paths,
             unreached_marks: marks,
             exercised_checks: judges,
             printed_at: Instant::now(),
@@ -78,30 +78,30 @@ impl Summary {
     }
 
     pub(crate) fn add(&mut self, log: Log) {
-        self.ran.seeds += 1;
-        self.ran.twice += u64::from(log.transcript.is_some());
-        self.paths.merge(log.paths);
-        self.unreached_marks.retain(|mark| !log.marks.contains(mark));
+        self.seeds_run.seeds += 1;
+        self.seeds_run.twice += u64::from(log.transcript.is_some());
+        self.path_coverage.merge(log.path_coverage);
+        self.unreached_marks.retain(|mark| !log.reached_marks.contains(mark));
         self.exercised_checks.extend(log.exercised_checks);
         if self.printed_at.elapsed() >= 2 * PRINT_INTERVAL {
             self.printed_at = Instant::now();
-            print(format_args!("{} seeds have passed", self.ran.seeds));
+            print(format_args!("{} seeds have passed", self.seeds_run.seeds));
         }
     }
 
     pub(crate) fn report(self, names_checks: bool) -> Ran {
-        let seeds = self.ran.seeds;
+        let seeds = self.seeds_run.seeds;
         if names_checks && !self.exercised_checks.is_empty() {
             let names = Vec::from_iter(self.exercised_checks.iter().map(|check| check.name())).join(", ");
             print(format_args!("{seeds} seeds have passed, judged by {names}"));
         }
-        if let Some(missed) = self.paths.missed() {
+        if let Some(missed) = self.path_coverage.missed() {
             print(format_args!("{seeds} seeds have passed, but none has run {}", printable(&missed)));
         }
         for mark in self.unreached_marks {
             print(format_args!("{seeds} seeds have passed, but none has reached the mark \"{}\"", printable(mark)));
         }
-        self.ran
+        self.seeds_run
     }
 }
 

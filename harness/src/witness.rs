@@ -25,7 +25,7 @@ pub(crate) struct Watcher {
     release: Release,
     is_recorded: bool,
     /// The service's hubs so far. `None` after its set-up: the harness leaves a scenario's own hubs alone.
-    opened: Mutex<Option<Vec<HubId>>>,
+    opened_hubs: Mutex<Option<Vec<HubId>>>,
 }
 
 impl Deref for Watcher {
@@ -39,16 +39,16 @@ impl Deref for Watcher {
 impl Watcher {
     pub(crate) fn new(machine: &Arc<Machine>, process: Process, release: Release) -> Self {
         let (owner, is_recorded) = (Arc::downgrade(machine), machine.software.is_recorded);
-        Self { process, owner, release, is_recorded, opened: Mutex::new(Some(Vec::new())) }
+        Self { process, owner, release, is_recorded, opened_hubs: Mutex::new(Some(Vec::new())) }
     }
 
     /// Returns the names of the service's hubs.
     pub(crate) fn end_set_up(&self) -> Vec<HubId> {
-        lock(&self.opened).take().unwrap_or_default()
+        lock(&self.opened_hubs).take().unwrap_or_default()
     }
 
     fn in_set_up(&self) -> Option<Arc<Machine>> {
-        self.owner.upgrade().filter(|_| lock(&self.opened).is_some())
+        self.owner.upgrade().filter(|_| lock(&self.opened_hubs).is_some())
     }
 
     fn record(&self, hub: &HubId, record: impl FnOnce(&mut HubHistory)) {
@@ -60,18 +60,18 @@ impl Watcher {
 
 impl Witness for Watcher {
     fn configure(&self, config: &mut HubConfig) {
-        self.in_set_up().iter().for_each(|machine| machine.configure(config, self.release));
+        self.in_set_up().iter().for_each(|machine| machine.configure_hub(config, self.release));
     }
 
     fn equip(&self, id: &HubId, mut hub: HubBuilder) -> HubBuilder {
         if let Some(machine) = self.in_set_up() {
-            lock(&self.opened).iter_mut().for_each(|opened| opened.push(id.clone()));
-            lock(&self.world.history).watch(id);
+            lock(&self.opened_hubs).iter_mut().for_each(|opened| opened.push(id.clone()));
+            lock(&self.world.history).watch_hub(id);
             hub =
                 machine.software.resources.iter().fold(hub.resource(machine.database()), |hub, add| add(hub, &machine));
             #[cfg(feature = "durable")]
             {
-                hub = crate::durable::attach(hub, self, self.release.moved);
+                hub = crate::durable::attach(hub, self, self.release.uses_new_store);
             }
             hub = crate::subscriptions::attach(hub, id, self);
         }
@@ -88,14 +88,14 @@ impl Witness for Watcher {
     }
 
     fn handles(&self, hub: &HubId, sequence: u64, call: Option<&CallKey>, trace: &Trace) {
-        self.record(hub, |history| history.handles(&self.world, (self.machine, sequence), call, trace));
+        self.record(hub, |history| history.record_handling(&self.world, (self.machine, sequence), call, trace));
     }
 
     fn input(&self, input: &Input) {
         if self.is_killed() {
             return;
         }
-        lock(&self.world.history).input(&self.world, self.machine, input);
+        lock(&self.world.history).observe_input(&self.world, self.machine, input);
         let Input::Child { hub, sequence, event } = input else { return };
         match event {
             ChildEvent::StartFailed { .. } | ChildEvent::Exited { reason: ExitReason::Error(_) } => {
@@ -116,7 +116,7 @@ impl Witness for Watcher {
 
     fn effects(&self, node: &Node, effects: &Effects) {
         if !self.is_killed() {
-            lock(&self.world.history).effects(&self.world, self.machine, node, effects);
+            lock(&self.world.history).observe_effects(&self.world, self.machine, node, effects);
         }
     }
 

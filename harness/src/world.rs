@@ -18,7 +18,7 @@ use crate::marks::PendingFaults;
 use crate::network::Link;
 use crate::platform::{Platform, Task, name};
 use crate::store_faults::StoreFaults;
-use crate::strategies::Answers;
+use crate::strategies::FirstAnswers;
 
 /// Locks a mutex even if it is poisoned. Poisoning is expected, because a scenario fails by panicking.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -33,27 +33,27 @@ pub(crate) fn rng_stream(seed: u64, purpose: &str) -> ChaCha8Rng {
     rng
 }
 
-pub(crate) fn micros(span: Duration) -> u64 {
+pub(crate) fn to_micros(span: Duration) -> u64 {
     u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
 }
 
 pub(crate) struct World {
     pub(crate) platform: Arc<dyn Platform>,
     pub(crate) seed: u64,
-    pub(crate) size: usize,
+    pub(crate) cluster_size: usize,
     /// The names of the machines outside the cluster.
-    pub(crate) hosts: Vec<String>,
+    pub(crate) host_names: Vec<String>,
     pub(crate) pending_faults: Mutex<PendingFaults>,
     pub(crate) log: Arc<Mutex<Log>>,
-    pub(crate) rows: Mutex<BTreeMap<String, Value>>,
+    pub(crate) database_rows: Mutex<BTreeMap<String, Value>>,
     #[cfg(feature = "durable")]
     pub(crate) store: crate::durable::Store,
     pub(crate) store_faults: StoreFaults,
     pub(crate) history: Mutex<History>,
-    pub(crate) strategy_answers: Mutex<Answers>,
+    pub(crate) strategy_answers: Mutex<FirstAnswers>,
     pub(crate) subscriptions: Mutex<crate::subscriptions::Oracle>,
     /// How long durable work may wait. `None` unless all faults so far are planned acts.
-    pub(crate) longest_wait: Mutex<Option<Duration>>,
+    pub(crate) max_durable_wait: Mutex<Option<Duration>>,
     links: Vec<Link>,
     shared: Mutex<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>,
 }
@@ -71,18 +71,18 @@ impl World {
         Arc::new(Self {
             platform,
             seed,
-            size,
-            hosts,
+            cluster_size: size,
+            host_names: hosts,
             pending_faults: aims,
             log,
-            rows,
+            database_rows: rows,
             #[cfg(feature = "durable")]
             store: crate::durable::Store::new(seed),
             store_faults: StoreFaults::new(size),
             history: Mutex::new(History::new(size)),
             strategy_answers: answers,
             subscriptions,
-            longest_wait: Mutex::default(),
+            max_durable_wait: Mutex::default(),
             links,
             shared,
         })
@@ -90,7 +90,7 @@ impl World {
 
     /// The name of a node or a host.
     pub(crate) fn name(&self, machine: usize) -> String {
-        machine.checked_sub(self.size).map_or_else(|| name(machine), |host| self.hosts[host].clone())
+        machine.checked_sub(self.cluster_size).map_or_else(|| name(machine), |host| self.host_names[host].clone())
     }
 
     pub(crate) fn now(&self) -> Duration {
@@ -102,7 +102,7 @@ impl World {
     }
 
     pub(crate) fn link(&self, from: usize, to: usize) -> &Link {
-        &self.links[from * self.size + to]
+        &self.links[from * self.cluster_size + to]
     }
 
     pub(crate) fn links(&self) -> &[Link] {
@@ -115,7 +115,7 @@ impl World {
 
     /// Marks the run as failed, unless it has failed already.
     pub(crate) fn record_violation(&self, promise: Promise, text: String) {
-        lock(&self.log).record_violation(Violation { promise, text, place: None });
+        lock(&self.log).record_violation(Violation { promise, text, source_location: None });
     }
 
     /// Marks the run as failed and ends the scenario.

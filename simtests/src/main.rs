@@ -305,7 +305,7 @@ fn main() -> ExitCode {
             let options = Options { profile: Profile::Chain, ..Options::default() };
             return print_verdict(run_sweep(part.clone(), &options, *jobs, false), false);
         }
-        Command::View { history, html } => return view(history, html),
+        Command::View { history, html } => return write_history_page(history, html),
         Command::Replay { file, json, trace, view } => return replay_file(file, *json, *trace, view),
     };
     let options = match fixed.options(0) {
@@ -322,7 +322,7 @@ fn main() -> ExitCode {
         Command::Sweep { seeds, jobs, json, .. } => (run_sweep(seeds, &options, jobs, json), json),
         Command::Shrink { seed, trace, out, .. } => {
             let decisions = match (seed, trace) {
-                (_, Some(file)) => read(&file),
+                (_, Some(file)) => read_decisions(&file),
                 (seed, None) => Ok(record(&Options { seed: seed.unwrap_or(0), ..options }).1),
             };
             return match decisions.and_then(|decisions| shrink_to_file(&decisions, &out)) {
@@ -359,7 +359,7 @@ fn usage_error(problem: impl Display) -> ExitCode {
     ExitCode::from(2)
 }
 
-fn read(file: &Path) -> Result<Decisions, String> {
+fn read_decisions(file: &Path) -> Result<Decisions, String> {
     let text = std::fs::read_to_string(file).map_err(|error| format!("{} cannot be read: {error}", file.display()))?;
     Decisions::from_json(&text).map_err(|error| format!("{}: {error}", file.display()))
 }
@@ -378,7 +378,7 @@ fn shrink_to_file(decisions: &Decisions, out: &Path) -> Result<(), String> {
 
 /// Repeats a run from the decisions (its settings, faults and requests) that are recorded in `file`.
 fn replay_file(file: &Path, json: bool, trace: bool, view: &HistoryArgs) -> ExitCode {
-    let report = read(file).and_then(|decisions| {
+    let report = read_decisions(file).and_then(|decisions| {
         if !view.is_wanted() {
             let report = replay(&decisions, trace)?;
             print(&report, json);
@@ -416,7 +416,7 @@ fn print_or_check(command: &str, shown: &str, check: Option<&Path>) -> ExitCode 
 }
 
 /// Reads a run's history from a JSON file, and writes it as an HTML page.
-fn view(history: &Path, html: &Path) -> ExitCode {
+fn write_history_page(history: &Path, html: &Path) -> ExitCode {
     let written = std::fs::read_to_string(history)
         .map_err(|error| format!("{} cannot be read: {error}", history.display()))
         .and_then(|text| History::read(&text).map_err(|error| format!("{}: {error}", history.display())))

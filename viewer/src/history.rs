@@ -372,7 +372,7 @@ impl History {
     pub fn parts_from(&self, other: &History) -> u64 {
         let first = self.first_step.max(other.first_step);
         let same = self.steps_from(first).zip(other.steps_from(first)).take_while(|(one, two)| one == two).count();
-        let sent = self.sent_from(first).zip(other.sent_from(first)).find(|(one, two)| one != two);
+        let sent = self.messages_from_step(first).zip(other.messages_from_step(first)).find(|(one, two)| one != two);
         let sent = sent.map_or(u64::MAX, |((one, ..), (two, ..))| one.min(two));
         sent.min(first + same as u64)
     }
@@ -382,7 +382,7 @@ impl History {
     }
 
     /// The messages sent from step `first` on, as (step, receiver, type, text).
-    fn sent_from(&self, first: u64) -> impl Iterator<Item = (u64, u32, &str, &str)> {
+    fn messages_from_step(&self, first: u64) -> impl Iterator<Item = (u64, u32, &str, &str)> {
         let sent = self.messages.iter().filter(|sent| sent.fate != Fate::Copy);
         let sent = sent.filter_map(|sent| Some((sent.step?, sent.to, sent.sort.as_str(), sent.text.as_str())));
         sent.skip_while(move |(step, ..)| *step < first)

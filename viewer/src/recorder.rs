@@ -4,7 +4,7 @@ use process_hub_core::Node;
 use process_hub_core::driver::{Effect, Input, Packet, Request};
 
 use crate::history::{Act, Fate, History, Instance, Lane, Phase, Pin, Sent, Step, What};
-use crate::state::{self, Changes, Touched, Values};
+use crate::state::{self, Changes, DisplayedValues, TouchedState};
 use crate::words;
 
 /// The metadata and settings of a new history.
@@ -36,7 +36,7 @@ impl About {
 #[derive(Debug)]
 struct OpenStep {
     step: Step,
-    touched: Touched,
+    touched: TouchedState,
     sent: bool,
     /// Events that happened to the same node from outside, such as a crash, during this step. They are recorded after
     /// the step.
@@ -47,12 +47,12 @@ struct OpenStep {
 #[derive(Debug)]
 pub struct Recorder {
     history: History,
-    values: Vec<Values>,
+    values: Vec<DisplayedValues>,
     /// The hub that each node opened first. Recorded steps and effects omit the name of this hub.
     first_hubs: Vec<String>,
     max_steps: usize,
-    open: Option<OpenStep>,
-    arriving: Option<u64>,
+    open_step: Option<OpenStep>,
+    arriving_message: Option<u64>,
 }
 
 impl Recorder {
@@ -71,9 +71,16 @@ impl Recorder {
             lanes: about.lanes.into_iter().map(lane).collect(),
             ..History::default()
         };
-        let values = vec![Values::new(); history.lanes.len()];
+        let values = vec![DisplayedValues::new(); history.lanes.len()];
         let first_hubs = vec![String::new(); history.lanes.len()];
-        Self { history, values, first_hubs, max_steps: about.most_steps.max(1), open: None, arriving: None }
+        Self {
+            history,
+            values,
+            first_hubs,
+            max_steps: about.most_steps.max(1),
+            open_step: None,
+            arriving_message: None,
+        }
     }
 
     /// Returns the lane of the named node. An unknown node gets a new lane that is marked `remote`: the node appears
@@ -82,7 +89,7 @@ impl Recorder {
         let lanes = &mut self.history.lanes;
         let at = lanes.iter().position(|lane| lane.name == name).unwrap_or_else(|| {
             lanes.push(Lane { name: name.to_owned(), remote: true, ..Lane::default() });
-            self.values.push(Values::new());
+            self.values.push(DisplayedValues::new());
             self.first_hubs.push(String::new());
             lanes.len() - 1
         });
@@ -92,7 +99,7 @@ impl Recorder {
     /// Appends a lane for a new node.
     pub fn join(&mut self, name: &str) {
         self.history.lanes.push(Lane { name: name.to_owned(), ..Lane::default() });
-        self.values.push(Values::new());
+        self.values.push(DisplayedValues::new());
         self.first_hubs.push(String::new());
     }
 
@@ -118,7 +125,7 @@ impl Recorder {
         let text = words::truncate(text.to_owned());
         let (hub, acts) = (String::new(), Vec::new());
         let step = Step { t, lane, what: kind, text, message: None, peer: None, hub, seq, acts, state };
-        match self.open.as_mut().filter(|open| open.step.lane == lane) {
+        match self.open_step.as_mut().filter(|open| open.step.lane == lane) {
             Some(open) => open.deferred_steps.push(step),
             None => self.push(step),
         }
@@ -138,7 +145,7 @@ impl Recorder {
     /// Records a sent message, as part of the sender's current step if there is one. Returns the message's number.
     pub fn add_packet(&mut self, t: u64, from: u32, to: u32, message: &Packet) -> u64 {
         let remote = self.history.lanes[to as usize].remote;
-        let step = self.open.as_mut().filter(|open| open.step.lane == from).map(|open| {
+        let step = self.open_step.as_mut().filter(|open| open.step.lane == from).map(|open| {
             open.sent = true;
             self.history.first_step + self.history.steps.len() as u64
         });
@@ -150,9 +157,9 @@ impl Recorder {
             fate: if remote { Fate::Unknown } else { Fate::UnderWay },
             until: remote.then_some(t),
             handled: None,
-            chatter: words::is_chatter(message),
+            chatter: words::is_liveness_message(message),
             sort: words::message_type(message),
-            text: words::message(message),
+            text: words::describe_message(message),
             why: None,
         });
         self.history.first_message + self.history.messages.len() as u64 - 1
@@ -172,13 +179,13 @@ impl Recorder {
 
     /// Marks this message as the one that the next step handles.
     pub fn arriving(&mut self, number: u64) {
-        self.arriving = Some(number);
+        self.arriving_message = Some(number);
     }
 
     /// Begins a step in which a node handles `input`.
     pub fn begin_step(&mut self, t: u64, lane: u32, input: &Input) {
-        let (kind, text) = words::input(input);
-        let message = self.arriving.take().and_then(|number| self.arrive(t, number, lane, input));
+        let (kind, text) = words::describe_input(input);
+        let message = self.arriving_message.take().and_then(|number| self.record_arrival(t, number, lane, input));
         let first = &mut self.first_hubs[lane as usize];
         if let Input::Request { request: Request::OpenHub(config, _), .. } = input
             && first.is_empty()
@@ -191,12 +198,13 @@ impl Recorder {
         };
         let (peer, acts, state) = (None, Vec::new(), Changes::new());
         let step = Step { t, lane, what: kind, text, message, peer, hub, seq, acts, state };
-        self.open = Some(OpenStep { step, touched: Touched::default(), sent: false, deferred_steps: Vec::new() });
+        self.open_step =
+            Some(OpenStep { step, touched: TouchedState::default(), sent: false, deferred_steps: Vec::new() });
     }
 
     /// Marks a message as handled by the new step, and returns its number. A message that was handled before is
     /// recorded again as a duplicate.
-    fn arrive(&mut self, t: u64, number: u64, lane: u32, input: &Input) -> Option<u64> {
+    fn record_arrival(&mut self, t: u64, number: u64, lane: u32, input: &Input) -> Option<u64> {
         let (step, late_after) = (self.next_step(), self.history.late_after);
         let copied = match self.message(number) {
             Some(sent) if !matches!(sent.fate, Fate::Arrived | Fate::Late | Fate::Copy) => {
@@ -221,7 +229,8 @@ impl Recorder {
     /// Builds the entry for a duplicate whose original was already dropped from the history.
     fn duplicate_of_dropped(t: u64, from: u32, to: u32, input: &Input) -> Option<Sent> {
         let Input::Message { message, .. } = input else { return None };
-        let (chatter, sort, text) = (words::is_chatter(message), words::message_type(message), words::message(message));
+        let (chatter, sort, text) =
+            (words::is_liveness_message(message), words::message_type(message), words::describe_message(message));
         let (fate, until, why) = (Fate::Copy, None, None);
         Some(Sent { t, from, to, step: None, fate, until, handled: None, chatter, sort, text, why })
     }
@@ -229,16 +238,16 @@ impl Recorder {
     /// Replaces the description of the current step. Use it when the caller knows more about the step than its input
     /// shows.
     pub fn describe(&mut self, text: &str) {
-        if let Some(open) = &mut self.open {
+        if let Some(open) = &mut self.open_step {
             open.step.text = words::truncate(text.to_owned());
         }
     }
 
     /// Adds an effect to the current step.
     pub fn add_effect(&mut self, effect: &Effect) {
-        if let Some(open) = &mut self.open {
-            open.touched.note(effect);
-            let mut act = words::effect(effect);
+        if let Some(open) = &mut self.open_step {
+            open.touched.note_effect(effect);
+            let mut act = words::describe_effect(effect);
             if let Some(Act::Start { hub, .. } | Act::Stop { hub, .. } | Act::Role { hub, .. }) = &mut act {
                 *hub = hub_unless_first(&self.first_hubs[open.step.lane as usize], std::mem::take(hub));
             }
@@ -248,7 +257,7 @@ impl Recorder {
 
     /// Ends the current step. A tick without effects is dropped.
     pub fn end(&mut self, node: Option<&Node>) {
-        let Some(OpenStep { mut step, touched, sent, deferred_steps: after }) = self.open.take() else { return };
+        let Some(OpenStep { mut step, touched, sent, deferred_steps: after }) = self.open_step.take() else { return };
         if let Some(node) = node {
             step.state = state::update(&mut self.values[step.lane as usize], node, touched);
         }

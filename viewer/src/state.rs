@@ -10,26 +10,26 @@ use process_hub_core::{Hub, Node};
 use crate::words;
 
 /// The displayed state of a node, as names and values.
-pub(crate) type Values = BTreeMap<String, String>;
-/// The entries of `Values` that changed. `None` marks a removed entry.
+pub(crate) type DisplayedValues = BTreeMap<String, String>;
+/// The entries of `DisplayedValues` that changed. `None` marks a removed entry.
 pub(crate) type Changes = BTreeMap<String, Option<String>>;
 
 /// The parts of a node's displayed state that a step may have changed. Values that are refreshed after every step are
 /// not tracked here.
 #[derive(Debug, Default)]
-pub(crate) struct Touched {
+pub(crate) struct TouchedState {
     members: bool,
     /// Whether the step closed a hub.
-    closed: bool,
+    has_closed_hub: bool,
     views: Vec<String>,
     rows: Vec<(String, ChildId)>,
 }
 
-impl Touched {
-    pub(crate) fn note(&mut self, effect: &Effect) {
+impl TouchedState {
+    pub(crate) fn note_effect(&mut self, effect: &Effect) {
         match effect {
             Effect::ViewChanged { hub: None } => self.members = true,
-            Effect::HubClosed { .. } => self.closed = true,
+            Effect::HubClosed { .. } => self.has_closed_hub = true,
             Effect::ViewChanged { hub: Some(hub) } => self.views.push(hub.as_str().to_owned()),
             Effect::RegistryChanged { hub, id } => self.rows.push((hub.as_str().to_owned(), id.clone())),
             _ => {}
@@ -38,12 +38,12 @@ impl Touched {
 }
 
 /// Updates `values` from the node after a step, and returns the changes.
-pub(crate) fn update(values: &mut Values, node: &Node, touched: Touched) -> Changes {
+pub(crate) fn update(values: &mut DisplayedValues, node: &Node, touched: TouchedState) -> Changes {
     let mut changes = Changes::new();
     // With several hubs, names are prefixed with the hub's id. Rebuild all entries when a second hub opens or a hub
     // closes.
     let several = node.hubs().nth(1).is_some();
-    let renamed = touched.closed || several && values.contains_key("quorum");
+    let renamed = touched.has_closed_hub || several && values.contains_key("quorum");
     if renamed {
         changes.extend(std::mem::take(values).into_keys().map(|name| (name, None)));
     }

@@ -79,8 +79,8 @@ pub(crate) fn role(role: Role) -> String {
     }
 }
 
-/// The kind and the description of an input. [`message`] describes the contents of a message.
-pub(crate) fn input(input: &Input) -> (What, String) {
+/// The kind and the description of an input. [`describe_message`] describes the contents of a message.
+pub(crate) fn describe_input(input: &Input) -> (What, String) {
     match input {
         Input::Tick => (What::Tick, "its timer ticks".to_owned()),
         Input::Message { from, message } => {
@@ -89,7 +89,7 @@ pub(crate) fn input(input: &Input) -> (What, String) {
         Input::Frame { from, bytes } => {
             (What::Message, format!("receives a frame of {} bytes from {}", bytes.len(), from.node))
         }
-        Input::Link(event) => (What::Link, link(event)),
+        Input::Link(event) => (What::Link, describe_link_event(event)),
         Input::Request { id, request } => (What::Request, format!("request {}: {}", id.0, describe_request(request))),
         Input::Child { sequence, event, .. } => {
             let description = match event {
@@ -103,7 +103,7 @@ pub(crate) fn input(input: &Input) -> (What, String) {
     }
 }
 
-fn link(event: &LinkEvent) -> String {
+fn describe_link_event(event: &LinkEvent) -> String {
     match event {
         LinkEvent::Up { member, .. } => format!("the link to {} opens", member.node),
         LinkEvent::Down { member } => format!("the link to {} closes", member.node),
@@ -209,7 +209,7 @@ fn describe_reply(reply: &Reply) -> String {
 }
 
 /// Describes an effect. Returns `None` for effects that are recorded as messages or state changes.
-pub(crate) fn effect(effect: &Effect) -> Option<Act> {
+pub(crate) fn describe_effect(effect: &Effect) -> Option<Act> {
     Some(match effect {
         Effect::Send { .. } | Effect::RegistryChanged { .. } | Effect::ViewChanged { .. } => return None,
         Effect::Start { hub, spec, pid, token, role: part, standby } => Act::Start {
@@ -226,15 +226,15 @@ pub(crate) fn effect(effect: &Effect) -> Option<Act> {
             why: describe_debug(why),
         },
         Effect::SetRole { hub, id, sequence, role: part, token } => {
-            role_change(hub, id, *sequence, role(*part), token.to_string())
+            describe_role_change(hub, id, *sequence, role(*part), token.to_string())
         }
         // `Serve` ends a handover's `frozen` or `standby` phase. Only children with a single copy have those phases, so
         // the new role is always active.
         Effect::Serve { hub, id, sequence, token } => {
-            role_change(hub, id, *sequence, role(Role::Active), token.to_string())
+            describe_role_change(hub, id, *sequence, role(Role::Active), token.to_string())
         }
         Effect::TakeState { hub, id, sequence, .. } => {
-            role_change(hub, id, *sequence, "frozen".to_owned(), String::new())
+            describe_role_change(hub, id, *sequence, "frozen".to_owned(), String::new())
         }
         Effect::Reply { id, reply } => Act::Reply { text: format!("request {}: {}", id.0, describe_reply(reply)) },
         Effect::Hook { event, .. } => Act::Hook { text: describe_debug(event) },
@@ -257,7 +257,7 @@ pub(crate) fn effect(effect: &Effect) -> Option<Act> {
     })
 }
 
-fn role_change(hub: &HubId, id: &ChildId, seq: u64, role: String, token: String) -> Act {
+fn describe_role_change(hub: &HubId, id: &ChildId, seq: u64, role: String, token: String) -> Act {
     Act::Role { hub: hub.as_str().to_owned(), child: id.as_str().to_owned(), seq, role, token }
 }
 
@@ -283,12 +283,12 @@ fn lowercase_name(debugged: &str) -> String {
 }
 
 /// Whether a message only keeps links and membership alive.
-pub(crate) fn is_chatter(message: &Packet) -> bool {
+pub(crate) fn is_liveness_message(message: &Packet) -> bool {
     matches!(message.contents(), Contents::Keepalive | Contents::Datagram(_))
 }
 
 /// Describes the contents of a message.
-pub(crate) fn message(message: &Packet) -> String {
+pub(crate) fn describe_message(message: &Packet) -> String {
     match message.contents() {
         Contents::Keepalive => String::new(),
         Contents::Datagram(len) => format!("{len} bytes"),

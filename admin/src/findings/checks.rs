@@ -30,19 +30,19 @@ pub fn check(nodes: &[Report], silent: &[Silence], without_admin: &[String]) -> 
         // Finding `no_answer` (error): if a node or an address was asked for its report in vain
         cluster.add(Error, "no_answer", format!("{name} was not checked: {problem}"), remedy);
     }
-    coverage(nodes, silent, without_admin, cluster);
-    identities(nodes, cluster);
-    versions(nodes, cluster);
-    clocks(nodes, cluster);
-    options(nodes, &mut findings);
+    check_coverage(nodes, silent, without_admin, cluster);
+    check_identities(nodes, cluster);
+    check_versions(nodes, cluster);
+    check_clocks(nodes, cluster);
+    check_options(nodes, &mut findings);
     for node in nodes {
         let name = Some(node.health.node.as_str());
         let about = &mut findings.about(None, name);
-        members(node, about);
+        check_members(node, about);
         match &node.checkup {
             Some(checkup) => {
-                security(checkup, about);
-                process(node, checkup, about);
+                check_security(checkup, about);
+                check_process(node, checkup, about);
             }
             // Finding `old_release` (warning): if a node's release does not report its certificate, disk and flags
             None => about.add(
@@ -64,7 +64,7 @@ pub fn check(nodes: &[Report], silent: &[Silence], without_admin: &[String]) -> 
     findings.sorted()
 }
 
-fn coverage(nodes: &[Report], silent: &[Silence], without_admin: &[String], about: &mut ScopedFindings<'_>) {
+fn check_coverage(nodes: &[Report], silent: &[Silence], without_admin: &[String], about: &mut ScopedFindings<'_>) {
     let up = nodes.iter().flat_map(|node| &node.members).filter(|member| member.state == MemberState::Up);
     let up = up.filter(|member| silent.iter().all(|it| it.name != member.name));
     let unasked = up.map(|member| &member.name).filter(|name| nodes.iter().all(|node| node.health.node != **name));
@@ -110,7 +110,7 @@ fn describe(groups: &BTreeMap<&str, Vec<&str>>) -> String {
     Vec::from_iter(groups.iter().map(|(key, names)| format!("{key} on {}", list(names)))).join("; ")
 }
 
-fn identities(nodes: &[Report], about: &mut ScopedFindings<'_>) {
+fn check_identities(nodes: &[Report], about: &mut ScopedFindings<'_>) {
     let clusters = grouped(nodes, |node| Some(&node.health.cluster));
     if clusters.len() > 1 {
         let message = format!("the nodes have different cluster names: {}", describe(&clusters));
@@ -128,7 +128,7 @@ fn identities(nodes: &[Report], about: &mut ScopedFindings<'_>) {
     }
 }
 
-fn versions(nodes: &[Report], about: &mut ScopedFindings<'_>) {
+fn check_versions(nodes: &[Report], about: &mut ScopedFindings<'_>) {
     let versions = grouped(nodes, |node| Some(node.checkup.as_ref().map_or("an older release", |it| &it.version)));
     if versions.len() > 1 {
         let message = format!("the nodes run different versions: {}", describe(&versions));
@@ -161,7 +161,7 @@ fn versions(nodes: &[Report], about: &mut ScopedFindings<'_>) {
 }
 
 /// Compares each option among the nodes that report it. A node reports no options for a kind that it lacks.
-fn options(nodes: &[Report], findings: &mut Findings) {
+fn check_options(nodes: &[Report], findings: &mut Findings) {
     let hubs = nodes.iter().filter_map(|node| node.checkup.as_ref()).flat_map(|checkup| &checkup.hubs);
     for (hub, name) in BTreeSet::from_iter(hubs.flat_map(|(hub, own)| own.options.keys().map(move |it| (hub, it)))) {
         let values = grouped(nodes, |node| Some(node.checkup.as_ref()?.hubs.get(hub)?.options.get(name)?));
@@ -179,7 +179,7 @@ fn options(nodes: &[Report], findings: &mut Findings) {
     }
 }
 
-fn clocks(nodes: &[Report], about: &mut ScopedFindings<'_>) {
+fn check_clocks(nodes: &[Report], about: &mut ScopedFindings<'_>) {
     let bounds = || nodes.iter().filter_map(|node| Some((node.ahead_ms?.map(i128::from), &node.health.node)));
     let ahead = bounds().map(|([least, _], name)| (least, name)).max();
     let behind = bounds().map(|([_, most], name)| (most, name)).min();
@@ -196,7 +196,7 @@ fn clocks(nodes: &[Report], about: &mut ScopedFindings<'_>) {
     }
 }
 
-fn members(node: &Report, about: &mut ScopedFindings<'_>) {
+fn check_members(node: &Report, about: &mut ScopedFindings<'_>) {
     let with = |state| list(node.members.iter().filter(|member| member.state == state).map(|member| &member.name));
     let (down, suspect) = (with(MemberState::Down), with(MemberState::Suspect));
     if !down.is_empty() {
@@ -211,7 +211,7 @@ fn members(node: &Report, about: &mut ScopedFindings<'_>) {
     }
 }
 
-fn security(checkup: &CheckupRow, about: &mut ScopedFindings<'_>) {
+fn check_security(checkup: &CheckupRow, about: &mut ScopedFindings<'_>) {
     const RENEW_REMEDY: &str =
         "write a new one into the node's --tls directory (`process-hub certificate`); no restart is needed";
     let is_reachable = checkup.listen.parse::<SocketAddr>().is_ok_and(|listen| !is_loopback(&listen));
@@ -257,7 +257,7 @@ fn security(checkup: &CheckupRow, about: &mut ScopedFindings<'_>) {
     }
 }
 
-fn process(node: &Report, checkup: &CheckupRow, about: &mut ScopedFindings<'_>) {
+fn check_process(node: &Report, checkup: &CheckupRow, about: &mut ScopedFindings<'_>) {
     if !checkup.joins && node.members.iter().any(|member| member.name != node.health.node) {
         // Finding `no_join` (warning): if a node knows other members, but has no address to join
         about.add(

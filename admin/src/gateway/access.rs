@@ -133,7 +133,7 @@ impl Grant {
     }
 
     /// The ids for which a route is allowed. Only calls and queries have a `name`.
-    fn ids(&self, kind: &str, verb: Verb, name: Option<&str>) -> impl Iterator<Item = &Ids<String>> {
+    fn allowed_ids(&self, kind: &str, verb: Verb, name: Option<&str>) -> impl Iterator<Item = &Ids<String>> {
         let covers = move |it: &&Permission| {
             it.kind == kind && it.verb == verb && (it.name.is_none() || it.name.as_deref() == name)
         };
@@ -141,17 +141,18 @@ impl Grant {
     }
 
     pub(super) fn has_all_calls_on_some_ids(&self, kind: &str) -> bool {
-        self.ids(kind, Verb::Call, None).any(|ids| !matches!(ids, Ids::Prefix(prefix) if prefix.is_empty()))
+        self.allowed_ids(kind, Verb::Call, None).any(|ids| !matches!(ids, Ids::Prefix(prefix) if prefix.is_empty()))
     }
 
     pub(super) fn prefixes(&self, kind: &str, verb: Verb, name: Option<&str>) -> impl Iterator<Item = &str> {
-        self.ids(kind, verb, name).filter_map(|ids| if let Ids::Prefix(it) = ids { Some(it.as_str()) } else { None })
+        self.allowed_ids(kind, verb, name)
+            .filter_map(|ids| if let Ids::Prefix(it) = ids { Some(it.as_str()) } else { None })
     }
 
     /// Checks an id, or the prefix of a search.
     pub(super) fn require(&self, kind: &str, verb: Verb, name: Option<&str>, id: &str) -> Result<(), ApiError> {
         let (mut prefixes, mut singles) = (Vec::new(), Vec::new());
-        for ids in self.ids(kind, verb, name) {
+        for ids in self.allowed_ids(kind, verb, name) {
             match ids {
                 Ids::Prefix(prefix) if id.starts_with(prefix.as_str()) => return Ok(()),
                 Ids::One(one) if id == one.as_str() => return Ok(()),
@@ -272,28 +273,28 @@ pub(super) struct Access {
 }
 
 /// The source of a request's grant.
-pub(super) enum Source {
+pub(super) enum GrantSource {
     Listed(watch::Receiver<Arc<Grant>>),
     Checked(Check, String),
 }
 
 impl Access {
-    pub(super) async fn grant(&self, token: Option<&str>) -> Result<(Arc<Grant>, Source), ApiError> {
+    pub(super) async fn grant(&self, token: Option<&str>) -> Result<(Arc<Grant>, GrantSource), ApiError> {
         let hint = "send `authorization: Bearer TOKEN` with a valid token";
         let refusal = |message| ApiError::new(StatusCode::UNAUTHORIZED, "unauthorized", message, hint);
         let token = token.filter(|token| !token.is_empty()).ok_or_else(|| refusal("the request has no token"))?;
         if let Some(listed) = self.tokens.get(token) {
             let grant = listed.borrow().clone();
-            return Ok((grant, Source::Listed(listed)));
+            return Ok((grant, GrantSource::Listed(listed)));
         }
         let unknown = || refusal("the token is unknown, or was revoked");
         let check = self.check.clone().ok_or_else(unknown)?;
         let grant = run_check(&check, token).await?.ok_or_else(unknown)?;
-        Ok((Arc::new(grant), Source::Checked(check, token.to_owned())))
+        Ok((Arc::new(grant), GrantSource::Checked(check, token.to_owned())))
     }
 }
 
-impl Source {
+impl GrantSource {
     /// Completes once the token no longer has this grant.
     pub(super) async fn revoked(self, grant: Arc<Grant>, recheck: Duration) {
         match self {

@@ -19,10 +19,10 @@ use crate::error::ApiError;
 use crate::shared::api::ErrorRow;
 
 /// The header of an answer that has only the `ok` or the `err` part of a reply. With it a client restores the reply.
-pub(super) const REPLY_PART: &str = "process-hub-reply";
+pub(super) const REPLY_PART_HEADER: &str = "process-hub-reply";
 
 /// A request that has passed all checks.
-pub(super) struct Admitted<'a> {
+pub(super) struct AdmittedRequest<'a> {
     pub(super) id: &'a str,
     pub(super) principal: &'a str,
     pub(super) key: Option<String>,
@@ -30,7 +30,7 @@ pub(super) struct Admitted<'a> {
 }
 
 /// Begins a call or a query.
-type Begin = Box<dyn Fn(&Hub, Admitted<'_>) -> Result<Reply, ApiError> + Send + Sync>;
+type Begin = Box<dyn Fn(&Hub, AdmittedRequest<'_>) -> Result<Reply, ApiError> + Send + Sync>;
 type Reply = BoxFuture<'static, Result<Response, ApiError>>;
 
 pub(super) struct Operation {
@@ -61,7 +61,7 @@ fn answer(status: StatusCode, value: impl Serialize, part: Option<&'static str>)
     let mut response = Some(Json(value).into_response()).filter(|json| json.status().is_success())?;
     *response.status_mut() = status;
     if let Some(part) = part {
-        response.headers_mut().insert(REPLY_PART, HeaderValue::from_static(part));
+        response.headers_mut().insert(REPLY_PART_HEADER, HeaderValue::from_static(part));
     }
     Some(response)
 }
@@ -88,7 +88,7 @@ fn with_principal<D: Durable>(child: DurableRef<D>, principal: &str) -> DurableR
 }
 
 /// The child's node reads the input again, after the check of the token. That node must get the same method and values.
-fn check_unchanged<D: Durable>(route: &str, input: &Input<D>) -> Result<(), ApiError> {
+fn check_input_round_trip<D: Durable>(route: &str, input: &Input<D>) -> Result<(), ApiError> {
     static WARNINGS: WarningThrottle = WarningThrottle::new();
     let distortion = match input {
         Input::Message(message) => Distortion::of(message),
@@ -115,9 +115,9 @@ impl Operation {
     ) -> Self {
         let Endpoint { verb, signature, build, split, .. } = endpoint;
         let (route, must_exist, is_call) = (signature.name.clone(), signature.must_exist, verb == Verb::Call);
-        let (split, part) = (Arc::new(split), signature.statuses.map(|_| "ok"));
+        let (split, part) = (Arc::new(split), signature.error_statuses.map(|_| "ok"));
         let bare_error = (is_call && part.is_none()).then(|| Arc::new((Once::new(), route.clone())));
-        let begin: Begin = Box::new(move |hub, Admitted { id, principal, key, body }| {
+        let begin: Begin = Box::new(move |hub, AdmittedRequest { id, principal, key, body }| {
             let mut child = hub.durable_ref::<D>(id).map_err(failed)?;
             if must_exist {
                 child = child.existing();
@@ -129,7 +129,7 @@ impl Operation {
                 child = child.for_request(&route, &json);
             }
             let (input, split) = (build(principal, body)?, Arc::clone(&split));
-            check_unchanged(&route, &input)?;
+            check_input_round_trip(&route, &input)?;
             let bare_error = bare_error.clone();
             Ok(Box::pin(async move {
                 let reply = match (input, key) {

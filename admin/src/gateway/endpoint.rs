@@ -31,7 +31,7 @@ pub(super) struct Signature {
     pub(super) must_exist: bool,
     pub(super) needs_body: bool,
     /// The statuses of the application's errors. `None` if a reply is sent whole, with 200.
-    pub(super) statuses: Option<&'static [u16]>,
+    pub(super) error_statuses: Option<&'static [u16]>,
     pub(super) body: Schema,
     /// The members of the body, and whether each is required. If there are any, they replace `body`. A member without
     /// a name is flattened.
@@ -101,7 +101,7 @@ impl<D: Durable, B, T: 'static, E: HttpStatus + 'static> Endpoint<D, B, Result<T
         let split: SplitReply<D::Reply, T, E> =
             Box::new(move |reply| Some(whole(reply)?.ok()?.map_err(|error| (error.status(), error))));
         // An earlier schema of the reply describes the whole `Result`.
-        let signature = Signature { statuses: Some(E::STATUSES), reply: Schema::default(), ..signature };
+        let signature = Signature { error_statuses: Some(E::STATUSES), reply: Schema::default(), ..signature };
         Endpoint { verb, signature, build, split, body }
     }
 }
@@ -195,7 +195,7 @@ impl<T> Field<T> {
     where
         T: DeserializeOwned,
     {
-        Self { is_required: T::deserialize(Omitted).is_err(), ..Self::required(name) }
+        Self { is_required: T::deserialize(OmittedField).is_err(), ..Self::required(name) }
     }
 
     /// A value whose own members stand in the body.
@@ -206,9 +206,9 @@ impl<T> Field<T> {
 }
 
 /// The input of a member that the body lacks.
-struct Omitted;
+struct OmittedField;
 
-impl<'de> Deserializer<'de> for Omitted {
+impl<'de> Deserializer<'de> for OmittedField {
     type Error = serde_json::Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> serde_json::Result<V::Value> {

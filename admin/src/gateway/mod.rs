@@ -167,7 +167,7 @@ impl Gateway {
         let (durables, mut paths) = (self.hub.durables(), BTreeSet::new());
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
         for route in &self.routes {
-            let statuses = route.signature().and_then(|signature| signature.statuses).unwrap_or_default();
+            let statuses = route.signature().and_then(|signature| signature.error_statuses).unwrap_or_default();
             let problem = if !durables.kinds().contains(&route.kind) {
                 "the hub lacks its kind: register that with `durable`"
             } else if route.name().is_some_and(|name| name.is_empty() || !name.bytes().all(is_plain)) {

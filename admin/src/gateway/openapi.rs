@@ -46,7 +46,7 @@ fn object(required: &[&str], properties: Value) -> Value {
 }
 
 /// An error, with the schema of the application's `detail` if it can have one.
-fn failure(detail: Option<Value>) -> Value {
+fn error_response(detail: Option<Value>) -> Value {
     let text = json!({"type": "string"});
     let mut error = json!({"code": text, "message": text, "hint": text, "may_have_been_handled": {"type": "boolean"}});
     if let Some(detail) = detail {
@@ -107,17 +107,17 @@ fn responses(success: Value, signature: Option<&Signature>, components: &mut Com
     if signature.must_exist {
         responses["404"] = refusal("The child does not exist.");
     }
-    if let Some(statuses) = signature.statuses {
+    if let Some(statuses) = signature.error_statuses {
         let description =
             "The child's own error, with the code `rejected` and a `detail`. Other codes have no `detail`.";
-        let rejected = content(description, &failure(Some(signature.error.add_to(components))));
+        let rejected = content(description, &error_response(Some(signature.error.add_to(components))));
         statuses.iter().for_each(|status| responses[status.to_string()] = rejected.clone());
     }
     responses
 }
 
 /// A program that has asked for schemas would otherwise not notice that some are missing.
-fn warn_of_untyped(route: &Route) {
+fn warn_of_missing_schemas(route: &Route) {
     let Some(signature) = route.signature().filter(|_| cfg!(feature = "schemas")) else { return };
     let fields = signature.fields.iter().map(|(.., schema)| schema);
     let schemas = [&signature.body, &signature.reply, &signature.error].into_iter().chain(fields);
@@ -128,7 +128,7 @@ fn warn_of_untyped(route: &Route) {
 }
 
 fn operation(route: &Route, components: &mut Components) -> Value {
-    warn_of_untyped(route);
+    warn_of_missing_schemas(route);
     let id = parameter(
         "id",
         "path",
@@ -207,7 +207,7 @@ pub(super) fn document(hub: &str, routes: &[Route]) -> Value {
         ("Search", search()),
         ("Hit", object(&["id", "values"], hit)),
         ("SearchPage", object(&["hits", "next", "partial"], page)),
-        ("Failure", failure(None)),
+        ("Failure", error_response(None)),
     ];
     let mut components = Components::from_iter(own.map(|(name, schema)| (name.to_owned(), schema)));
     let paths = Map::from_iter(routes.iter().map(|route| (route.path(), operation(route, &mut components))));

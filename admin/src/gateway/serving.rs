@@ -18,8 +18,8 @@ use process_hub_durable::{DurableError, DurableHub, ErrorKind, Search};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::access::{Access, Source};
-use super::calling::{Admitted, Operation, REPLY_PART};
+use super::access::{Access, GrantSource};
+use super::calling::{AdmittedRequest, Operation, REPLY_PART_HEADER};
 use super::connections::Connections;
 use super::exposed::{Follow, Route, Work};
 use super::limits::{Quota, WarningThrottle};
@@ -173,14 +173,14 @@ impl Service {
         let mut response = served.into_response();
         let is_busy = matches!(response.status(), StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
         // A repeat under the same key would get the child's own error again.
-        if is_busy && !response.headers().contains_key(REPLY_PART) {
+        if is_busy && !response.headers().contains_key(REPLY_PART_HEADER) {
             response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(1));
         }
         response
     }
 
     /// Checks the token, and lets the connection stay open.
-    async fn admit(&self, parts: &Parts, in_url: Option<&str>) -> Result<(Arc<Grant>, Source), ApiError> {
+    async fn admit(&self, parts: &Parts, in_url: Option<&str>) -> Result<(Arc<Grant>, GrantSource), ApiError> {
         let header = single_header(&parts.headers, AUTHORIZATION.as_str())?.and_then(|header| header.split_once(' '));
         let token = header.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, token)| token.trim());
         let (granted, visitor) =
@@ -241,7 +241,7 @@ impl Service {
                 Some(key) => Some(key.name_at(&self.hub.durables(), route.kind, id.as_str()).await.map_err(failed)?),
                 None => None,
             };
-            let admitted = Admitted { id: id.as_str(), principal: &grant.principal, key, body: &body };
+            let admitted = AdmittedRequest { id: id.as_str(), principal: &grant.principal, key, body: &body };
             (operation.begin)(&self.hub, admitted).map(|reply| (permit, reply))
         };
         let (_permit, reply) = begun.await.map_err(|error: ApiError| error.with_handled(false))?;

@@ -17,7 +17,7 @@ use crate::failure::{Failure, Outcome};
 use crate::file_type::{self, Type};
 use crate::input::{self, Scalar};
 use crate::programs::allowed::AllowList;
-use crate::written::{self, Role, Values};
+use crate::written::{self, Role, ValueResolver};
 use crate::{secret, store};
 
 /// The hint for any mistake in the file.
@@ -53,17 +53,18 @@ pub(super) fn expand(line: &mut Vec<OsString>) -> Outcome<File> {
     let Ok(given) = command.clone().try_get_matches_from(&line[1..]) else { return Ok(File::default()) };
     let Some(path) = given.get_one::<PathBuf>("config") else { return Ok(File::default()) };
     let refused = |problem: String| Failure::usage(format!("--config: {problem}")).hint(LAYOUT_HINT);
-    let name = input::name(path);
+    let name = input::display_name(path);
     let text = input::read(path).map_err(|problem| refused(format!("cannot read {name}: {problem}")))?;
-    let source = Source { path, text: &text, command: &command, given: &given };
-    source.add_to(line).map_err(|problem| refused(file_type::explain(Type::Config, &text, problem)))
+    let source = Source { path, text: &text, command: &command, given_args: &given };
+    source.add_to(line).map_err(|problem| refused(file_type::explain_parse_error(Type::Config, &text, problem)))
 }
 
 /// Logs the warnings about the file, and about its flags that can have no effect. Those are no errors, since several
 /// nodes may share one file.
 pub(crate) fn log_warnings(args: &NodeArgs) {
     args.file.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-    let has_store = args.store.is_some() || args.store_file.is_some() || std::env::var_os(store::VARIABLE).is_some();
+    let has_store =
+        args.store.is_some() || args.store_file.is_some() || std::env::var_os(store::URL_VARIABLE).is_some();
     for (flags, is_used, lack) in [
         (&["record-mb"][..], args.record.is_some(), "without `record`"),
         (&["join-timeout"][..], args.children.is_some() && !args.join.is_empty(), "without both `children` and `join`"),
@@ -82,12 +83,12 @@ struct Source<'a> {
     path: &'a Path,
     text: &'a str,
     command: &'a Command,
-    given: &'a ArgMatches,
+    given_args: &'a ArgMatches,
 }
 
 impl Source<'_> {
     fn add_to(&self, line: &mut Vec<OsString>) -> Result<File, String> {
-        let (name, mut values) = (input::name(self.path), Values::default());
+        let (name, mut values) = (input::display_name(self.path), ValueResolver::default());
         let (mut file, flags) = self.parse(&mut values)?;
         for (key, value) in flags {
             let wrong = |problem: &str| format!("{name}: {key}: {problem}");
@@ -103,13 +104,13 @@ impl Source<'_> {
                 Some(Role::Store) => value.as_str().and_then(written::sqlite_file),
                 _ => None,
             };
-            match path.map(|path| values.check_relative(&key, path, self.path)) {
+            match path.map(|path| values.check_relative_path(&key, path, self.path)) {
                 // A node creates this directory, so earlier builds have started with such a file.
                 Some(Err(problem)) if arg.get_long() == Some("record") => values.warn(problem),
                 Some(Err(problem)) => return Err(format!("{name}: {problem}")),
                 _ => {}
             }
-            line.splice(2..2, file.flag_arguments(arg, value, self.given).map_err(|problem| wrong(&problem))?);
+            line.splice(2..2, file.flag_arguments(arg, value, self.given_args).map_err(|problem| wrong(&problem))?);
             self.command
                 .clone()
                 .try_get_matches_from(&line[1..])
@@ -119,19 +120,23 @@ impl Source<'_> {
         Ok(file)
     }
 
-    fn parse(&self, values: &mut Values) -> Result<(File, Table), String> {
-        let (name, text) = (input::name(self.path), self.text);
+    fn parse(&self, values: &mut ValueResolver) -> Result<(File, Table), String> {
+        let (name, text) = (input::display_name(self.path), self.text);
         let invalid = |error: toml::de::Error| {
-            let line = error.span().map_or(1, |span| input::Lines::of(text).at(span.start));
+            let line = error.span().map_or(1, |span| input::LineIndex::of(text).line_number_at(span.start));
             // The usual description quotes the line.
             if text.lines().nth(line - 1).is_some_and(secret::may_have_password) {
-                return format!("{name} is invalid: line {line}: {}{}", error.message(), input::hint(text, line));
+                return format!(
+                    "{name} is invalid: line {line}: {}{}",
+                    error.message(),
+                    input::lookalike_hint(text, line)
+                );
             }
             format!("{name} is invalid: {}", input::toml_problem(text, &error))
         };
         let as_written: Table = toml::from_str(text).map_err(invalid)?;
         let mut document = DeTable::parse(text).map_err(invalid)?;
-        let resolved = values.document(text, document.get_mut(), &|keys| self.role(keys, &as_written));
+        let resolved = values.resolve_document(text, document.get_mut(), &|keys| self.role(keys, &as_written));
         resolved.map_err(|problem| format!("{name}: {problem}"))?;
         let (mut file, flags) = File::parse(document).map_err(invalid)?;
         let File { hub, hubs, membership, programs, warnings, .. } = &mut file;
@@ -152,7 +157,7 @@ impl Source<'_> {
     fn role(&self, keys: &[&str], as_written: &Table) -> Option<Role> {
         match *keys {
             ["programs", _, "command", "0"] | ["programs", _, "directory"] => Some(Role::Path),
-            ["programs", name, "command", at] if is_script(as_written, name, at) => None,
+            ["programs", name, "command", at] if is_shell_script(as_written, name, at) => None,
             ["programs", _, "command" | "env", _] => Some(Role::Data),
             ["hub" | "hubs" | "membership" | "programs", ..] => Some(Role::Setting),
             _ => self.role_of(self.flag(keys.first()?)?),
@@ -165,7 +170,7 @@ impl Source<'_> {
         match arg.get_long().unwrap_or_default() {
             "env" => Some(Role::Data),
             flag if ["set", "sync"].contains(&flag) || HubConfig::SETTINGS.contains(&flag) => Some(Role::Setting),
-            _ if is_given(arg, self.given) => None,
+            _ if is_given(arg, self.given_args) => None,
             "store" => Some(Role::Store),
             "data-dir" => Some(Role::DataDir),
             _ => Some(if is_path { Role::Path } else { Role::Setting }),
@@ -178,7 +183,7 @@ fn is_given(arg: &Arg, given: &ArgMatches) -> bool {
 }
 
 /// Whether the argument at this position follows a flag such as the `-c` of a shell, which expands it itself.
-fn is_script(file: &Table, program: &str, at: &str) -> bool {
+fn is_shell_script(file: &Table, program: &str, at: &str) -> bool {
     let before = || file.get("programs")?.get(program)?.get("command")?.get(at.parse::<usize>().ok()?.checked_sub(1)?);
     let flag = before().and_then(Value::as_str).and_then(|word| word.strip_prefix('-'));
     flag.is_some_and(|letters| letters.ends_with('c') && letters.bytes().all(|byte| byte.is_ascii_lowercase()))

@@ -11,7 +11,7 @@ use crate::failure::{Failure, Outcome};
 use crate::input;
 
 /// Builds a TLS configuration that trusts the authorities in `file`, or the system's if no file is given.
-pub(super) fn tls(file: Option<&Path>) -> Outcome<TlsConfig> {
+pub(super) fn client_tls_config(file: Option<&Path>) -> Outcome<TlsConfig> {
     let roots = match file {
         Some(path) => from_file(path)?,
         None => from_system()?,

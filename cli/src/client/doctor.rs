@@ -9,7 +9,7 @@ use process_hub_admin::shared::{Finding, Level, Silence, check, list};
 use serde_json::json;
 use ureq::http::Uri;
 
-use super::http::{Client, segment};
+use super::http::{Client, encode_segment};
 use super::{none_if_unknown_route, print_json};
 use crate::api::HubRow;
 use crate::api::checkup::{CheckupRow, HubReport, Report, Reports};
@@ -28,14 +28,18 @@ pub(crate) fn doctor(args: &DoctorArgs) -> Outcome {
     let others = args.others.iter().map(|address| first.for_peer(address));
     let named = std::iter::once(Ok(first.clone())).chain(others).collect::<Outcome<Vec<_>>>()?;
     let (mut nodes, mut failures) = (Vec::new(), Vec::new());
-    ask_all(&named, &mut nodes, &mut failures);
+    fetch_all_reports(&named, &mut nodes, &mut failures);
     if nodes.is_empty() {
         return Err(failures.swap_remove(0).1);
     }
-    let alive = named.iter().find(|client| failures.iter().all(|(address, _)| address != client.base()));
-    let (mut silent, without_admin) = add_peers(alive.unwrap_or(&first), &mut nodes)?;
+    let alive = named.iter().find(|client| failures.iter().all(|(address, _)| address != client.base_url()));
+    let (mut silent, without_admin) = add_peer_reports(alive.unwrap_or(&first), &mut nodes)?;
     if args.all {
-        ask_all(&members(&first, &nodes, &without_admin, &mut failures), &mut nodes, &mut failures);
+        fetch_all_reports(
+            &unanswered_member_clients(&first, &nodes, &without_admin, &mut failures),
+            &mut nodes,
+            &mut failures,
+        );
     }
     nodes.sort_by(|a, b| (&a.health.node, &a.health.boot).cmp(&(&b.health.node, &b.health.boot)));
     nodes.dedup_by(|a, b| (&a.health.node, &a.health.boot) == (&b.health.node, &b.health.boot));
@@ -51,7 +55,7 @@ pub(crate) fn doctor(args: &DoctorArgs) -> Outcome {
 
 /// Adds the reports that one node collects over its links. Returns the members that have not answered it, and
 /// those without an admin service.
-fn add_peers(client: &Client, nodes: &mut Vec<Report>) -> Outcome<(Vec<String>, Vec<String>)> {
+fn add_peer_reports(client: &Client, nodes: &mut Vec<Report>) -> Outcome<(Vec<String>, Vec<String>)> {
     let asked = SystemTime::now();
     let Reports { reports, silent, without_admin } =
         none_if_unknown_route(client.get("/v1/checkup/all"))?.unwrap_or_default();
@@ -66,26 +70,26 @@ fn add_peers(client: &Client, nodes: &mut Vec<Report>) -> Outcome<(Vec<String>, 
     Ok((silent, without_admin))
 }
 
-fn ask_all(clients: &[Client], nodes: &mut Vec<Report>, failures: &mut Failures) {
+fn fetch_all_reports(clients: &[Client], nodes: &mut Vec<Report>, failures: &mut Failures) {
     for clients in clients.chunks(MAX_CONCURRENT_REQUESTS) {
         thread::scope(|scope| {
-            let asked: Vec<_> = clients.iter().map(|client| (client, scope.spawn(|| ask(client)))).collect();
+            let asked: Vec<_> = clients.iter().map(|client| (client, scope.spawn(|| fetch_report(client)))).collect();
             for (client, answer) in asked {
                 match answer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
                     Ok(node) => nodes.push(node),
-                    Err(failure) => failures.push((client.base().to_owned(), failure)),
+                    Err(failure) => failures.push((client.base_url().to_owned(), failure)),
                 }
             }
         });
     }
 }
 
-fn ask(client: &Client) -> Outcome<Report> {
+fn fetch_report(client: &Client) -> Outcome<Report> {
     let health = client.health()?;
     let (asked, checkup) = (SystemTime::now(), none_if_unknown_route::<CheckupRow>(client.get("/v1/checkup"))?);
     let ahead_ms = checkup.as_ref().map(|checkup| checkup.ahead_ms(asked));
     let hub = |row: HubRow| {
-        let path = format!("/v1/hubs/{}", segment(&row.name));
+        let path = format!("/v1/hubs/{}", encode_segment(&row.name));
         let settings = none_if_unknown_route(client.get(&format!("{path}/settings")))?;
         Ok(HubReport { row, settings, steering: none_if_unknown_route(client.get(&format!("{path}/steering")))? })
     };
@@ -95,12 +99,17 @@ fn ask(client: &Client) -> Outcome<Report> {
 
 /// Clients of the members that are up and have not answered yet. Members do not announce their admin addresses, so
 /// this assumes that all use the scheme and port of `first`.
-fn members(first: &Client, nodes: &[Report], without_admin: &[String], failures: &mut Failures) -> Vec<Client> {
+fn unanswered_member_clients(
+    first: &Client,
+    nodes: &[Report],
+    without_admin: &[String],
+    failures: &mut Failures,
+) -> Vec<Client> {
     let known = nodes.iter().filter_map(|node| node.checkup.as_ref()).flat_map(|checkup| &checkup.addresses);
     let known = known.filter(|(name, _)| !without_admin.contains(name));
     let wanted: BTreeMap<_, _> =
         known.filter(|(name, _)| nodes.iter().all(|node| node.health.node != **name)).collect();
-    let uri = first.base().parse::<Uri>().unwrap_or_default();
+    let uri = first.base_url().parse::<Uri>().unwrap_or_default();
     let is_tls = uri.scheme_str() == Some("https");
     let port = uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
     let client = |address: &str| {

@@ -6,7 +6,7 @@ use process_hub_durable::Selector;
 use serde_json::{Value, json};
 
 use super::follow::print_events;
-use super::http::segment;
+use super::http::encode_segment;
 use super::{
     HubClient, durable_data, durable_export, durable_messages, durable_retries, durable_search, none_if_unknown_route,
     print_json, read_message, resolve_hub, selectors,
@@ -49,7 +49,8 @@ pub(crate) fn durable(command: &DurableCommand) -> Outcome {
         DurableCommand::Fire { child, alarm } => durable_retries::fire(child, alarm),
         DurableCommand::KeepKeys { kind, duration, at: args } => {
             let body = KeepKeysBody { keep_ms: duration.map(|span| span.as_secs() * 1_000) };
-            let answer: Value = resolve_hub(args)?.post(&format!("/keep-keys/{}", segment(kind)), &body, WAIT)?;
+            let answer: Value =
+                resolve_hub(args)?.post(&format!("/keep-keys/{}", encode_segment(kind)), &body, WAIT)?;
             match duration {
                 _ if args.client.json => line(answer),
                 Some(span) => line(format_args!("{kind} keeps keys for {} s", span.as_secs())),
@@ -80,7 +81,7 @@ pub(crate) fn durable(command: &DurableCommand) -> Outcome {
 }
 
 pub(super) fn path(child: &DurableId) -> String {
-    format!("/durable/{}/{}", segment(&child.kind), segment(&child.id))
+    format!("/durable/{}/{}", encode_segment(&child.kind), encode_segment(&child.id))
 }
 
 pub(super) fn kinds(hub: &HubClient) -> Outcome<Vec<String>> {
@@ -126,7 +127,7 @@ fn delete(child: &DurableId) -> Outcome {
 }
 
 fn end_request(RequestChoice { child, request }: &RequestChoice, fails: bool) -> Outcome {
-    let (hub, path) = (resolve_hub(&child.at)?, format!("{}/requests/{}", path(child), segment(request)));
+    let (hub, path) = (resolve_hub(&child.at)?, format!("{}/requests/{}", path(child), encode_segment(request)));
     let (answer, verb): (Value, _) = match fails {
         true => (hub.post(&format!("{path}/fail"), &json!({}), WAIT)?, "has failed"),
         false => (hub.delete(&path, &json!({}), WAIT)?, "is dropped"),
@@ -198,7 +199,8 @@ fn list(args: &DurableList) -> Outcome {
     let (mut after, mut left) = (args.after.clone(), args.limit.unwrap_or(usize::MAX));
     while left > 0 && !is_closed() {
         let from = durable_data::parameter("after", after.as_deref());
-        let page: IdsRow = hub.get(&format!("/durable/{}?limit={}{prefix}{from}", segment(kind), left.min(PAGE)))?;
+        let page: IdsRow =
+            hub.get(&format!("/durable/{}?limit={}{prefix}{from}", encode_segment(kind), left.min(PAGE)))?;
         if page.ids.is_empty() && after.is_none() {
             selectors::warn_of_likely_typo(Selector::Prefix(args.prefix.as_deref().unwrap_or_default()));
             return Ok(());

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use process_hub_durable::InboxMessage;
 
 use super::durable::WAIT;
-use super::http::segment;
+use super::http::encode_segment;
 use super::{HubClient, print_json, resolve_hub, table};
 use crate::api::inbox::{InboxChangedRow, InboxPageRow, InboxRow, InboxSchemaRow, NumbersBody};
 use crate::args::DurableInbox;
@@ -30,7 +30,8 @@ pub(super) fn inbox(args: &DurableInbox) -> Outcome {
     let Some(kind) = &args.kind else { return backlog(&hub, is_json) };
     let (mut after, mut found, mut changed) = (args.number.unwrap_or(0).saturating_sub(1), 0, 0);
     while !is_closed() {
-        let page: InboxPageRow = hub.get(&format!("/inbox/{}?parked={}&after={after}", segment(kind), args.parked))?;
+        let page: InboxPageRow =
+            hub.get(&format!("/inbox/{}?parked={}&after={after}", encode_segment(kind), args.parked))?;
         let chosen: Vec<_> = page.messages.iter().filter(|it| args.number.is_none_or(|n| it.number == n)).collect();
         let Some(last) = chosen.last() else { break };
         (after, found) = (last.number, found + chosen.len());
@@ -58,7 +59,7 @@ fn backlog(hub: &HubClient, is_json: bool) -> Outcome {
     // An older node lacks this route.
     let flaw = hub.get::<InboxSchemaRow>("/inbox-schema").ok().and_then(|schema| schema.flaw);
     flaw.iter().for_each(|flaw| warn(format_args!("{flaw}: `process-hub durable inbox --sql` prints the remedy")));
-    let (all, mut rows) = (hub.get::<InboxRow>("/inbox")?, table::plain(["KIND", "WAITING", "OLDEST", "PARKED"]));
+    let (all, mut rows) = (hub.get::<InboxRow>("/inbox")?, table::borderless(["KIND", "WAITING", "OLDEST", "PARKED"]));
     if is_json {
         return print_json(&all);
     }

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde_json::{Value, json};
 
 use super::durable::WAIT;
-use super::http::segment;
+use super::http::encode_segment;
 use super::{HubClient, print_json, resolve_hub};
 use crate::api::durable::{MessageRow, MessagesRow, SendersRow};
 use crate::args::{HubArgs, MessageChoice};
@@ -16,7 +16,7 @@ use crate::output::{is_closed, line, warn};
 pub(super) fn senders(args: &HubArgs, kind: &str) -> Outcome {
     let (hub, mut query, mut is_empty) = (resolve_hub(args)?, Some(String::new()), true);
     while let Some(after) = query.filter(|_| !is_closed()) {
-        let page: SendersRow = hub.get(&format!("/senders/{}{after}", segment(kind)))?;
+        let page: SendersRow = hub.get(&format!("/senders/{}{after}", encode_segment(kind)))?;
         for row in &page.senders {
             is_empty = false;
             match args.client.json {
@@ -24,7 +24,7 @@ pub(super) fn senders(args: &HubArgs, kind: &str) -> Outcome {
                 false => line(format_args!("{}: {} unsent, {} parked", row.id, row.unsent, row.parked)),
             }
         }
-        query = page.next.map(|next| format!("?after={}", segment(&next)));
+        query = page.next.map(|next| format!("?after={}", encode_segment(&next)));
     }
     if is_empty && !args.client.json {
         line(format_args!("no {kind} has unsent or parked messages"));
@@ -102,7 +102,7 @@ pub(super) fn settle(choice: &MessageChoice, redelivers: bool) -> Outcome {
 }
 
 fn path(kind: &str, id: &str) -> String {
-    format!("/durable/{}/{}/messages", segment(kind), segment(id))
+    format!("/durable/{}/{}/messages", encode_segment(kind), encode_segment(id))
 }
 
 fn each(hub: &HubClient, path: &str, mut take: impl FnMut(MessageRow) -> Outcome) -> Outcome {

@@ -4,7 +4,7 @@ use process_hub_durable::Rate;
 use serde_json::{Value, json};
 
 use super::durable::{WAIT, path};
-use super::http::segment;
+use super::http::encode_segment;
 use super::{print_json, resolve_hub, table};
 use crate::api::activities::{ActivitiesRow, ActivityRow, LimitsBody};
 use crate::api::durable::StoredRow;
@@ -18,7 +18,7 @@ pub(super) fn limit(args: &DurableLimit) -> Outcome {
         LimitsBody { per_hour: args.rate.map(Rate::hourly), concurrency: args.concurrency, paused, reset: args.reset };
     let changed = args.activity.as_ref().filter(|_| body != LimitsBody::default());
     let mut all: ActivitiesRow = match changed {
-        Some(name) => hub.post(&format!("/activities/{}", segment(name)), &body, WAIT)?,
+        Some(name) => hub.post(&format!("/activities/{}", encode_segment(name)), &body, WAIT)?,
         None => hub.get("/activities")?,
     };
     if let Some(name) = &args.activity {
@@ -34,7 +34,7 @@ pub(super) fn limit(args: &DurableLimit) -> Outcome {
     if args.at.client.json {
         return print_json(&all);
     }
-    let mut rows = table::plain(["ACTIVITY", "RATE", "CONCURRENCY", "SET BY", "STATE"]);
+    let mut rows = table::borderless(["ACTIVITY", "RATE", "CONCURRENCY", "SET BY", "STATE"]);
     for ActivityRow { name, per_hour, concurrency, paused, overridden } in all.activities {
         let rate = per_hour.map_or("-".to_owned(), |attempts| Rate::per_hour(attempts).to_string());
         let concurrency = concurrency.map_or("-".to_owned(), |attempts| attempts.to_string());
@@ -49,7 +49,7 @@ pub(super) fn limit(args: &DurableLimit) -> Outcome {
 }
 
 pub(super) fn fire(child: &DurableId, alarm: &str) -> Outcome {
-    let path = format!("{}/alarms/{}/fire", path(child), segment(alarm));
+    let path = format!("{}/alarms/{}/fire", path(child), encode_segment(alarm));
     let answer: Value = resolve_hub(&child.at)?.post(&path, &json!({}), WAIT)?;
     line(if child.at.client.json { answer.to_string() } else { format!("alarm {alarm} fires now") });
     Ok(())
@@ -74,7 +74,7 @@ pub(super) fn retry(child: &DurableId, only: Option<&str>) -> Outcome {
         }
     };
     for request in requests {
-        match hub.post::<Value>(&format!("{path}/requests/{}/retry", segment(&request)), &json!({}), WAIT) {
+        match hub.post::<Value>(&format!("{path}/requests/{}/retry", encode_segment(&request)), &json!({}), WAIT) {
             Ok(_) => retried.push(request),
             Err(failure) if only.is_none() && failure.code() == "no_request" => {}
             Err(failure) => return Err(failure),

@@ -4,7 +4,7 @@ use process_hub_durable::{IndexValue, Reindexed, SearchPage, Selector};
 use serde_json::json;
 
 use super::durable::WAIT;
-use super::http::segment;
+use super::http::encode_segment;
 use super::{HubClient, resolve_hub};
 use crate::args::{DurableSearch, HubArgs};
 use crate::failure::{Failure, Outcome};
@@ -18,7 +18,7 @@ fn value(given: Option<&String>) -> Option<IndexValue> {
 
 /// Prints the children with their values, one per line as they arrive.
 pub(super) fn search(args: &DurableSearch) -> Outcome {
-    let (hub, path) = (resolve_hub(&args.at)?, format!("/search/{}", segment(&args.kind)));
+    let (hub, path) = (resolve_hub(&args.at)?, format!("/search/{}", encode_segment(&args.kind)));
     let (mut after, mut left) = (None::<String>, args.limit.unwrap_or(usize::MAX));
     while left > 0 && !is_closed() {
         let search = json!({
@@ -69,7 +69,7 @@ fn explain_no_hit(hub: &HubClient, path: &str, args: &DurableSearch) -> Outcome 
 }
 
 pub(super) fn reindex(args: &HubArgs, kind: &str) -> Outcome {
-    let (hub, path) = (resolve_hub(args)?, format!("/reindex/{}", segment(kind)));
+    let (hub, path) = (resolve_hub(args)?, format!("/reindex/{}", encode_segment(kind)));
     let (mut next, mut written, mut failed) = (Some(json!({})), 0, 0);
     while let Some(body) = next {
         let step: Reindexed =

@@ -5,7 +5,7 @@ use std::cell::LazyCell;
 use driver::layer::InstanceCheckup;
 use serde_json::Value;
 
-use super::http::segment;
+use super::http::encode_segment;
 use super::{HubClient, durable, print_json, resolve_hub, table};
 use crate::api::checkup::Reports;
 use crate::api::steering::{ExplanationRow, ObstacleRow, RuleRow};
@@ -16,9 +16,10 @@ use crate::output::{escaped, line};
 use crate::programs;
 
 pub(crate) fn explain(args: &ExplainArgs) -> Outcome {
-    let (hub, id) = (resolve_hub(&args.at)?, segment(&args.id));
-    let of_durable =
-        |kind: String| hub.get(&format!("/durable/{}/{id}/explain", segment(&kind))).map(|why| (why, Some(kind)));
+    let (hub, id) = (resolve_hub(&args.at)?, encode_segment(&args.id));
+    let of_durable = |kind: String| {
+        hub.get(&format!("/durable/{}/{id}/explain", encode_segment(&kind))).map(|why| (why, Some(kind)))
+    };
     let (why, kind): (ExplanationRow, _) = match args.kind.clone() {
         Some(kind) => of_durable(kind)?,
         None => match hub.get(&format!("/children/{id}/explain")) {
@@ -38,14 +39,14 @@ pub(crate) fn explain(args: &ExplainArgs) -> Outcome {
         line(format_args!("for now {node} takes its calls, in place of the shard"));
     }
     let owners = if why.owners.is_empty() { "no node".to_owned() } else { why.owners.join(", ") };
-    line(format_args!("{} belongs to {owners}: {}", why.id, rule(&why.rule)));
+    line(format_args!("{} belongs to {owners}: {}", why.id, describe_rule(&why.rule)));
     if !why.requires.is_empty() {
         line(format_args!("it requires a node with these labels: {}", why.requires.join(", ")));
     }
     for avoided in &why.avoided {
         line(format_args!("it avoids {}, which could not run it: {}", avoided.node, avoided.reason));
     }
-    let mut rows = table::plain(["COPY ON", "PID", "ROLE", "SERVES"]);
+    let mut rows = table::borderless(["COPY ON", "PID", "ROLE", "SERVES"]);
     for copy in &why.copies {
         let serves = if copy.serves { "yes" } else { "no" };
         rows.add_row([&copy.node, &copy.pid, &table::variant_name(&copy.role), serves]);
@@ -77,7 +78,7 @@ pub(super) fn explain_timeouts(hub: &HubClient, children: &[NewChild], errors: &
     };
     let explained = |error: &FailureRow| {
         let child = children.iter().find(|child| child.id == error.id)?;
-        let why: ExplanationRow = hub.get(&format!("/children/{}/explain", segment(&child.id))).ok()?;
+        let why: ExplanationRow = hub.get(&format!("/children/{}/explain", encode_segment(&child.id))).ok()?;
         let obstacle = why.obstacles.first()?;
         let lacking = why.owners.iter().find_map(|node| Some((node, missing(node, programs::name_of(child)?)?)));
         let cause = lacking
@@ -99,7 +100,7 @@ fn durable_kind(hub: &HubClient, id: &str) -> Outcome<Option<String>> {
     const HINT: &str = "name the child's kind with --kind";
     let mut found = Vec::new();
     for kind in durable::kinds(hub).unwrap_or_default() {
-        match hub.get::<Value>(&format!("/durable/{}/{}", segment(&kind), segment(id))) {
+        match hub.get::<Value>(&format!("/durable/{}/{}", encode_segment(&kind), encode_segment(id))) {
             Err(failure) if failure.code() == "no_record" => {}
             Err(failure) if !["unreadable", "newer"].contains(&failure.code()) => return Err(failure.hint(HINT)),
             _ => found.push(kind),
@@ -113,7 +114,7 @@ fn durable_kind(hub: &HubClient, id: &str) -> Outcome<Option<String>> {
     Ok(found.pop())
 }
 
-fn rule(rule: &RuleRow) -> String {
+fn describe_rule(rule: &RuleRow) -> String {
     match rule {
         RuleRow::ConsistentHashing { hash } => format!("by its hash, {hash}, among the hub's nodes"),
         RuleRow::Mapping { nodes } => format!("its start named {}", nodes.join(", ")),

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Map, Value, json};
 
-use super::http::segment;
+use super::http::encode_segment;
 use super::{HubClient, has_tag, resolve_hub, table};
 use crate::api::{KEEP_ALIVE, PlacementRow, RegistryRows};
 use crate::args::{EventsArgs, HubArgs, SubscribeArgs, WatchArgs};
@@ -25,7 +25,7 @@ struct Stream(Receiver<io::Result<String>>);
 impl Stream {
     /// Opens the stream at this URL path, which is relative to the hub's.
     fn open(hub: &HubClient, path: &str) -> Outcome<Self> {
-        let body = hub.client.stream(&format!("{}{path}", hub.path))?;
+        let body = hub.client.stream(&format!("{}{path}", hub.path_prefix))?;
         let (sender, lines) = sync_channel(1_024);
         let read = move || BufReader::new(body).lines().try_for_each(|line| sender.send(line));
         thread::Builder::new().spawn(read).map_err(Failure::failed)?;
@@ -37,15 +37,15 @@ impl Stream {
         if is_closed() {
             return Ok(None);
         }
-        self.0.recv().ok().transpose().map_err(lost)
+        self.0.recv().ok().transpose().map_err(stream_lost_error)
     }
 
     /// Discards incoming lines for the duration `time`. Returns whether the stream is still open.
-    fn skip(&self, time: Duration) -> Outcome<bool> {
+    fn discard_lines_for(&self, time: Duration) -> Outcome<bool> {
         let end = Instant::now() + time;
         while let Some(left) = end.checked_duration_since(Instant::now()) {
             match self.0.recv_timeout(left) {
-                Ok(line) => drop(line.map_err(lost)?),
+                Ok(line) => drop(line.map_err(stream_lost_error)?),
                 Err(why) => return Ok(why == RecvTimeoutError::Timeout),
             }
         }
@@ -53,7 +53,7 @@ impl Stream {
     }
 }
 
-fn lost(why: impl std::fmt::Display) -> Failure {
+fn stream_lost_error(why: impl std::fmt::Display) -> Failure {
     Failure::unreachable(format!("the event stream broke off: {why}"))
         .hint("check that the node runs, or follow another one with --admin")
 }
@@ -66,7 +66,7 @@ pub(crate) fn events(args: &EventsArgs) -> Outcome {
         && let Some(text) = stream.next()?
     {
         let Some(data) = text.strip_prefix("data: ") else { continue };
-        let mut fields: Map<String, Value> = serde_json::from_str(data).map_err(lost)?;
+        let mut fields: Map<String, Value> = serde_json::from_str(data).map_err(stream_lost_error)?;
         let name = fields.remove("event").unwrap_or_default();
         let name = name.as_str().unwrap_or_default();
         // Always show a `lagged` event, which reports that the node has dropped events: those may have matched the
@@ -77,7 +77,7 @@ pub(crate) fn events(args: &EventsArgs) -> Outcome {
         if args.at.client.json {
             line(data);
         } else {
-            line(format_args!("{name} {}", table::metadata(&fields)));
+            line(format_args!("{name} {}", table::format_metadata(&fields)));
         }
         left -= 1;
     }
@@ -86,7 +86,7 @@ pub(crate) fn events(args: &EventsArgs) -> Outcome {
 
 /// Runs `process-hub subscribe`: prints the events that a child publishes.
 pub(crate) fn subscribe(args: &SubscribeArgs) -> Outcome {
-    print_events(&args.at, &format!("/children/{}", segment(&args.id)), args.limit, None)
+    print_events(&args.at, &format!("/children/{}", encode_segment(&args.id)), args.limit, None)
 }
 
 /// Prints the events of the child at the URL path `child`, each preceded by its number. Prints the line `gap` where
@@ -99,7 +99,7 @@ pub(super) fn print_events(args: &HubArgs, child: &str, limit: Option<u64>, afte
         && let Some(text) = stream.next()?
     {
         let Some(data) = text.strip_prefix("data: ") else { continue };
-        let update: Value = serde_json::from_str(data).map_err(lost)?;
+        let update: Value = serde_json::from_str(data).map_err(stream_lost_error)?;
         match update.get("number") {
             _ if args.client.json => line(data),
             Some(number) => line(format_args!("{number} {}", update["event"])),
@@ -118,11 +118,11 @@ pub(crate) fn watch(args: &WatchArgs) -> Outcome {
     let hub = resolve_hub(&args.at)?;
     let stream = Stream::open(&hub, "/events")?;
     let (mut shown, mut pause) = (BTreeMap::<String, _>::new(), Duration::ZERO);
-    while stream.next()?.is_some() && stream.skip(pause)? {
+    while stream.next()?.is_some() && stream.discard_lines_for(pause)? {
         let began = Instant::now();
         let mut rows: RegistryRows = match hub.get("/registry") {
             Ok(rows) => rows,
-            Err(failure) if stream.skip(KEEP_ALIVE)? => return Err(failure),
+            Err(failure) if stream.discard_lines_for(KEEP_ALIVE)? => return Err(failure),
             // The event stream has ended too, so the node has left and the failed read is not an error.
             Err(_) => break,
         };

@@ -33,18 +33,18 @@ const TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
 /// The read timeout of an event stream. A node that sends nothing for this long, not even a keep-alive, counts as lost.
 const STREAM_READ_TIMEOUT: Duration = KEEP_ALIVE.saturating_mul(6);
 
-const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+const SEGMENT_ESCAPE_SET: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// Percent-encodes a name as one segment of a URL path.
-pub(crate) fn segment(name: &str) -> String {
-    utf8_percent_encode(name, SEGMENT).to_string()
+pub(crate) fn encode_segment(name: &str) -> String {
+    utf8_percent_encode(name, SEGMENT_ESCAPE_SET).to_string()
 }
 
 /// A client for the admin API of one node.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
     agent: Agent,
-    base: String,
+    base_url: String,
     token: Option<Secret>,
     idempotency_key: Option<String>,
 }
@@ -57,7 +57,7 @@ impl Client {
             Some(admin) => Some(admin.clone()),
             None => from_outside().map_err(|_| Failure::usage("PROCESS_HUB_ADMIN is not UTF-8"))?,
         };
-        let target = address::target(admin.as_deref().unwrap_or(DEFAULT_ADMIN))?;
+        let target = address::parse_target(admin.as_deref().unwrap_or(DEFAULT_ADMIN))?;
         let token_file = args.token_file.clone().or_else(|| env_value("PROCESS_HUB_TOKEN_FILE").map(PathBuf::from));
         let token = token_file.as_deref().map(secret::token).transpose()?;
         if target.port_is_guessed {
@@ -69,7 +69,7 @@ impl Client {
             warn(format_args!("{text}; {hint}"));
         }
         let tls = match (target.is_tls, &args.admin_ca) {
-            (true, file) => Some(authority::tls(file.as_deref())?),
+            (true, file) => Some(authority::client_tls_config(file.as_deref())?),
             (false, None) => None,
             (false, Some(_)) => {
                 return Err(Failure::usage(format!("--admin-ca is for https://, and {} is not", target.url))
@@ -81,7 +81,7 @@ impl Client {
 
     /// A client of the node at `url`. Nothing is sent yet.
     pub(crate) fn new(url: &str, token: Option<Secret>) -> Outcome<Client> {
-        Ok(Client::with(address::target(url)?.url, token, None))
+        Ok(Client::with(address::parse_target(url)?.url, token, None))
     }
 
     fn with(base: String, token: Option<Secret>, tls: Option<TlsConfig>) -> Client {
@@ -95,18 +95,18 @@ impl Client {
             Some(tls) => config.tls_config(tls),
             None => config,
         };
-        Client { agent: config.build().into(), base, token, idempotency_key: None }
+        Client { agent: config.build().into(), base_url: base, token, idempotency_key: None }
     }
 
     /// Returns a client for the node at `address`, with the same token and trusted certificate authorities as this
     /// client.
     pub(crate) fn for_peer(&self, address: &str) -> Outcome<Client> {
-        let target = address::target(address)?;
-        if target.port_is_guessed || target.is_tls != self.base.starts_with("https:") {
-            return Err(Failure::usage(format!("{address} names no port, or another scheme than {}", self.base))
+        let target = address::parse_target(address)?;
+        if target.port_is_guessed || target.is_tls != self.base_url.starts_with("https:") {
+            return Err(Failure::usage(format!("{address} names no port, or another scheme than {}", self.base_url))
                 .hint("give all nodes as HOST:PORT, or all as https://HOST:PORT"));
         }
-        Ok(Client { base: target.url, ..self.clone() })
+        Ok(Client { base_url: target.url, ..self.clone() })
     }
 
     /// A client that sends this key with its requests.
@@ -115,8 +115,8 @@ impl Client {
     }
 
     /// The base URL of all requests.
-    pub(crate) fn base(&self) -> &str {
-        &self.base
+    pub(crate) fn base_url(&self) -> &str {
+        &self.base_url
     }
 
     pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Outcome<T> {
@@ -155,7 +155,7 @@ impl Client {
         let answer = request.and_then(|request| {
             self.agent.run(self.agent.configure_request(request).timeout_per_read(Some(STREAM_READ_TIMEOUT)).build())
         });
-        let answer = answer.map_err(|error| self.no_answer(&error, 0))?;
+        let answer = answer.map_err(|error| self.transport_failure(&error, 0))?;
         if answer.status().is_success() && answer.body().mime_type() == Some("text/event-stream") {
             return Ok(answer.into_body().into_reader());
         }
@@ -164,7 +164,7 @@ impl Client {
     }
 
     fn request(&self, method: &str, path: &str, accept: &str) -> ureq::http::request::Builder {
-        let url = format!("{}{path}", self.base);
+        let url = format!("{}{path}", self.base_url);
         let mut request = ureq::http::Request::builder().method(method).uri(url).header("accept", accept);
         if let Some(key) = &self.idempotency_key {
             request = request.header("idempotency-key", key);
@@ -195,7 +195,7 @@ impl Client {
                 request.body(body).map_err(ureq::Error::Http).and_then(|request| self.run(request, wait))
             }
         };
-        let answer = sent.map_err(|error| self.no_answer(&error, size))?;
+        let answer = sent.map_err(|error| self.transport_failure(&error, size))?;
         self.read(answer)
     }
 
@@ -215,7 +215,7 @@ impl Client {
             .with_config()
             .limit(MAX_RESPONSE_BYTES)
             .read_to_vec()
-            .map_err(|error| self.no_answer(&error, 0))?;
+            .map_err(|error| self.transport_failure(&error, 0))?;
         if status.is_success() {
             return serde_json::from_slice(&bytes).map_err(|error| self.not_an_admin_api(&error));
         }
@@ -226,11 +226,12 @@ impl Client {
     }
 
     /// Converts a transport error into a failure with a hint. `size` is the length of the request body, in bytes.
-    fn no_answer(&self, error: &ureq::Error, size: usize) -> Failure {
+    fn transport_failure(&self, error: &ureq::Error, size: usize) -> Failure {
         if let ureq::Error::BadUri(_) | ureq::Error::Http(_) = error {
-            return Failure::usage(format!("--admin {}: {error}", self.base)).hint("give http://HOST:PORT");
+            return Failure::usage(format!("--admin {}: {error}", self.base_url)).hint("give http://HOST:PORT");
         }
-        let failure = Failure::unreachable(format!("no answer from the node's admin API at {}: {error}", self.base));
+        let failure =
+            Failure::unreachable(format!("no answer from the node's admin API at {}: {error}", self.base_url));
         if let Some(problem) = tls_problem(error) {
             return failure.hint(match problem {
                 rustls::Error::InvalidCertificate(_) => {
@@ -254,7 +255,7 @@ impl Client {
     }
 
     fn not_an_admin_api(&self, problem: &dyn std::fmt::Display) -> Failure {
-        Failure::unreachable(format!("the server at {} is not a node's admin API ({problem})", self.base))
+        Failure::unreachable(format!("the server at {} is not a node's admin API ({problem})", self.base_url))
             .hint("name the node's --admin address with --admin")
     }
 }

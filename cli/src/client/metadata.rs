@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::http::segment;
+use super::http::encode_segment;
 use super::{none_if_unknown_route, print_json, resolve_hub, table};
 use crate::api::{ChildRow, MetadataBody};
 use crate::args::MetadataArgs;
@@ -23,13 +23,13 @@ pub(crate) fn set_metadata(args: &MetadataArgs) -> Outcome {
     for (key, value) in args.remove.iter().filter_map(|key| key.split_once('=')) {
         warn(format_args!("--remove takes all of `{key}={value}` as the key: to remove `{key}`, write --remove {key}"));
     }
-    let path = format!("/children/{}/metadata", segment(&args.id));
+    let path = format!("/children/{}/metadata", encode_segment(&args.id));
     let row: ChildRow = none_if_unknown_route(resolve_hub(&args.at)?.post(&path, &body, WAIT))?
         .ok_or_else(|| Failure::failed("this node's release cannot change metadata").hint("upgrade all nodes first"))?;
     if args.at.client.json {
         return print_json(&row);
     }
-    line(format_args!("metadata  {}", table::metadata(&row.metadata)));
+    line(format_args!("metadata  {}", table::format_metadata(&row.metadata)));
     Ok(())
 }
 

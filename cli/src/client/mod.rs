@@ -41,7 +41,7 @@ pub(crate) use doctor::doctor;
 pub(crate) use durable::durable;
 pub(crate) use explain::explain;
 pub(crate) use follow::{events, subscribe, watch};
-use http::{Client, segment};
+use http::{Client, encode_segment};
 pub(crate) use metadata::set_metadata;
 pub(crate) use ready::ready;
 pub(crate) use settings::settings;
@@ -59,7 +59,7 @@ pub(crate) struct HubClient {
     /// The hub's name.
     name: String,
     /// The hub's path prefix in the admin API.
-    path: String,
+    path_prefix: String,
 }
 
 /// Resolves the node and hub that a command's arguments select.
@@ -71,20 +71,20 @@ fn resolve_hub(args: &HubArgs) -> Outcome<HubClient> {
 
 impl HubClient {
     fn new(client: Client, name: String) -> Self {
-        let path = format!("/v1/hubs/{}", segment(&name));
-        Self { client, name, path }
+        let path = format!("/v1/hubs/{}", encode_segment(&name));
+        Self { client, name, path_prefix: path }
     }
 
     fn get<T: DeserializeOwned>(&self, path: &str) -> Outcome<T> {
-        self.client.get(&format!("{}{path}", self.path))
+        self.client.get(&format!("{}{path}", self.path_prefix))
     }
 
     fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize, wait: Duration) -> Outcome<T> {
-        self.client.post(&format!("{}{path}", self.path), body, wait)
+        self.client.post(&format!("{}{path}", self.path_prefix), body, wait)
     }
 
     fn delete<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize, wait: Duration) -> Outcome<T> {
-        self.client.delete(&format!("{}{path}", self.path), body, wait)
+        self.client.delete(&format!("{}{path}", self.path_prefix), body, wait)
     }
 
     /// Whether the hub lacks its quorum, as the queried node sees it.
@@ -169,7 +169,7 @@ fn has_tag(row: &ChildRow, tag: &str) -> bool {
 /// Runs `process-hub get`: shows one child.
 pub(crate) fn get(args: &GetArgs) -> Outcome {
     let hub = resolve_hub(&args.at)?;
-    let row: ChildRow = hub.get(&format!("/children/{}", segment(&args.id)))?;
+    let row: ChildRow = hub.get(&format!("/children/{}", encode_segment(&args.id)))?;
     if args.at.client.json {
         return print_json(&row);
     }
@@ -186,7 +186,7 @@ pub(crate) fn get(args: &GetArgs) -> Outcome {
         }
         None => line("stopped; a copy of it is still ending"),
     }
-    line(format_args!("metadata  {}", table::metadata(&row.metadata)));
+    line(format_args!("metadata  {}", table::format_metadata(&row.metadata)));
     if row.placements.is_empty() {
         line("runs nowhere at the moment");
     }
@@ -209,7 +209,7 @@ pub(crate) fn get(args: &GetArgs) -> Outcome {
 pub(crate) fn stop(args: &StopArgs) -> Outcome {
     let hub = resolve_hub(&args.at)?;
     let ids = match &args.tag {
-        Some(tag) => with_tag(&hub, tag)?,
+        Some(tag) => ids_with_tag(&hub, tag)?,
         None => args.ids.clone(),
     };
     let answer: Value = if ids.is_empty() {
@@ -241,7 +241,7 @@ pub(crate) fn stop(args: &StopArgs) -> Outcome {
 }
 
 /// The ids of the children that have this tag and are still declared (no stop has been requested for them).
-fn with_tag(hub: &HubClient, tag: &str) -> Outcome<Vec<String>> {
+fn ids_with_tag(hub: &HubClient, tag: &str) -> Outcome<Vec<String>> {
     let rows: RegistryRows = hub.get("/registry")?;
     let tagged = rows.into_iter().filter(|(_, row)| row.spec.is_some() && has_tag(row, tag));
     Ok(tagged.map(|(id, _)| id).collect())
@@ -251,7 +251,7 @@ fn with_tag(hub: &HubClient, tag: &str) -> Outcome<Vec<String>> {
 pub(crate) fn call(args: &CallArgs) -> Outcome {
     let message = read_message(&args.message)?;
     let hub = resolve_hub(&args.at)?;
-    let path = format!("/children/{}/call?timeout_ms={}", segment(&args.id), args.timeout);
+    let path = format!("/children/{}/call?timeout_ms={}", encode_segment(&args.id), args.timeout);
     let answer: Value = hub.post(&path, &message, Duration::from_millis(args.timeout))?;
     line(answer);
     Ok(())

@@ -25,7 +25,7 @@ pub(super) fn resolve_hub_on_node(args: &HubArgs, named: Option<&str>, act: &str
         None if io::stdin().is_terminal() => confirm(&client, asked, act)?,
         None => warn(format_args!(
             "{act} without the name of a node is deprecated; {asked} is taken, which answers at {}",
-            client.base()
+            client.base_url()
         )),
     }
     let hub = args.hub.clone().map_or_else(|| default_hub(&health), Ok)?;
@@ -33,7 +33,7 @@ pub(super) fn resolve_hub_on_node(args: &HubArgs, named: Option<&str>, act: &str
 }
 
 fn wrong_node_error(client: &Client, asked: &str, name: &str, act: &str) -> Failure {
-    let members = members(client);
+    let members = known_node_names(client);
     if !members.is_empty() && !members.iter().any(|member| member == name) {
         return Failure::usage(format!("{asked} knows no node `{name}`"))
             .hint(format!("the nodes are {}", members.join(", ")));
@@ -45,16 +45,16 @@ fn wrong_node_error(client: &Client, asked: &str, name: &str, act: &str) -> Fail
         .hint(format!(
             "that program sends {} to its node (docs/core/mixed-clusters.md); from here, move its children with \
                  process-hub migrate ID NODE",
-            request(act)
+            core_request_name(act)
         ));
     }
-    Failure::usage(format!("{asked} answers at {}, and not {name}: nothing was done", client.base())).hint(format!(
+    Failure::usage(format!("{asked} answers at {}, and not {name}: nothing was done", client.base_url())).hint(format!(
         "ask {name} itself: give --admin with the address that it printed as admin=... when it was ready"
     ))
 }
 
 /// The core's name for a command that acts on one node.
-fn request(act: &str) -> &'static str {
+fn core_request_name(act: &str) -> &'static str {
     match act {
         "drain" => "Steer::Drain",
         "undrain" => "Steer::Undrain",
@@ -68,13 +68,13 @@ fn request(act: &str) -> &'static str {
 }
 
 fn confirm(client: &Client, asked: &str, act: &str) -> Outcome {
-    prompt(format_args!("{act} which node? {asked} answers at {}. Type its name to go on: ", client.base()));
+    prompt(format_args!("{act} which node? {asked} answers at {}. Type its name to go on: ", client.base_url()));
     if user_confirms(asked) {
         return Ok(());
     }
     Err(Failure::usage(format!("{act} needs the name of a node: nothing was done")).hint(format!(
         "process-hub {act} NODE, with --admin where that node answers; the nodes are {}",
-        members(client).join(", ")
+        known_node_names(client).join(", ")
     )))
 }
 
@@ -98,7 +98,7 @@ fn user_confirms(word: &str) -> bool {
 }
 
 /// The names of all nodes that the queried node knows. Empty if the request fails.
-fn members(client: &Client) -> Vec<String> {
+fn known_node_names(client: &Client) -> Vec<String> {
     let rows: Vec<MemberRow> = client.get("/v1/members").unwrap_or_default();
     rows.into_iter().map(|row| row.name).collect()
 }

@@ -4,7 +4,7 @@
 
 use process_hub_durable::Selector;
 
-use super::http::segment;
+use super::http::encode_segment;
 use super::{HubClient, resolve_hub};
 use crate::api::durable::{KindsRow, StoredRow};
 use crate::api::inbox::InboxRow;
@@ -28,7 +28,7 @@ pub(super) fn warn_of_likely_typo(selector: Selector<'_>) {
 
 /// Leaves other failures to the command's own request.
 fn lacks_record(hub: &HubClient, kind: &str, id: &str) -> bool {
-    let row = hub.get::<StoredRow>(&format!("/durable/{}/{}", segment(kind), segment(id)));
+    let row = hub.get::<StoredRow>(&format!("/durable/{}/{}", encode_segment(kind), encode_segment(id)));
     row.is_err_and(|failure| failure.code() == "no_record")
 }
 

@@ -20,10 +20,14 @@ pub(crate) fn settings(args: &SettingsArgs) -> Outcome {
     let (hub, timeout) = (resolve_hub(&args.at)?, Duration::from_millis(args.timeout));
     let unset = args.unset.as_deref().map(str::trim);
     let settings = match (&args.set, unset) {
-        (Some(change), _) => wait(&hub, set(&hub, change)?, timeout, |settings| settings.behind.is_empty())?,
+        (Some(change), _) => {
+            wait_until_applied(&hub, set(&hub, change)?, timeout, |settings| settings.behind.is_empty())?
+        }
         (_, Some(name)) => {
             let settings = hub.post("/settings/unset", &UnsetBody { name: name.to_owned() }, Duration::ZERO)?;
-            wait(&hub, settings, timeout, |settings| settings.behind.is_empty() && follows_flags(settings, name))?
+            wait_until_applied(&hub, settings, timeout, |settings| {
+                settings.behind.is_empty() && matches_node_flags(settings, name)
+            })?
         }
         (None, None) => hub.get("/settings")?,
     };
@@ -44,7 +48,7 @@ pub(crate) fn settings(args: &SettingsArgs) -> Outcome {
         let text = format!("the setting has changed, but not yet on {}", settings.behind.join(", "));
         return Err(Failure::failed(text).hint("each follows as soon as it is reached; see process-hub members"));
     }
-    if unset.is_some_and(|name| !follows_flags(&settings, name)) {
+    if unset.is_some_and(|name| !matches_node_flags(&settings, name)) {
         return Err(Failure::failed("the order is withdrawn, but the flags are not in effect yet")
             .hint("process-hub settings shows why they wait"));
     }
@@ -69,7 +73,7 @@ fn set(hub: &HubClient, change: &str) -> Outcome<SettingsRow> {
 }
 
 /// Polls the settings until a change is complete or the timeout expires.
-fn wait(
+fn wait_until_applied(
     hub: &HubClient,
     mut settings: SettingsRow,
     timeout: Duration,
@@ -84,7 +88,7 @@ fn wait(
 }
 
 /// Whether the effective value of a setting is the one in every node's flags.
-fn follows_flags(settings: &SettingsRow, name: &str) -> bool {
+fn matches_node_flags(settings: &SettingsRow, name: &str) -> bool {
     !settings.waiting.values().chain(settings.overridden.values()).any(|values| values.contains_key(name))
 }
 
@@ -92,14 +96,14 @@ fn print(settings: &SettingsRow) {
     // Also list the settings for which nodes have proposed a value that is not in effect yet. These may include lease
     // timings, which are among the effective settings only under a quorum with leases.
     let wished = settings.waiting.values().flat_map(BTreeMap::keys);
-    let mut rows = table::plain(["SETTING", "EFFECTIVE", "WISHED"]);
+    let mut rows = table::borderless(["SETTING", "EFFECTIVE", "WISHED"]);
     for name in settings.effective.keys().chain(wished).collect::<BTreeSet<_>>() {
         let effective = settings.effective.get(name).map_or("-", String::as_str);
-        rows.add_row([name.as_str(), effective, &by_value(&settings.waiting, name, "by")]);
+        rows.add_row([name.as_str(), effective, &describe_node_values(&settings.waiting, name, "by")]);
     }
     table::print(&rows);
     for name in settings.overridden.values().flat_map(BTreeMap::keys).collect::<BTreeSet<_>>() {
-        let flags = by_value(&settings.overridden, name, "on");
+        let flags = describe_node_values(&settings.overridden, name, "on");
         line(format_args!("an order overrides the flags for {name} ({flags}); to withdraw it: --unset {name}"));
     }
     if let Some(why) = &settings.hindrance {
@@ -108,7 +112,7 @@ fn print(settings: &SettingsRow) {
 }
 
 /// Lists the nodes' values of a setting, such as `hot by n1, n2; cold by n3`.
-fn by_value(of_nodes: &BTreeMap<String, BTreeMap<String, String>>, name: &str, word: &str) -> String {
+fn describe_node_values(of_nodes: &BTreeMap<String, BTreeMap<String, String>>, name: &str, word: &str) -> String {
     let mut nodes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (node, value) in of_nodes.iter().filter_map(|(node, values)| Some((node, values.get(name)?))) {
         nodes.entry(value).or_default().push(node);

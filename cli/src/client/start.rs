@@ -43,7 +43,7 @@ pub(crate) fn start(args: &StartArgs) -> Outcome {
     }
     let result: StartResultRow = from_json(answer)?;
     if !args.at.client.json {
-        let mut table = table::plain(["ID", "NODE", "PID"]);
+        let mut table = table::borderless(["ID", "NODE", "PID"]);
         for child in &result.started {
             for place in &child.placements {
                 table.add_row([&child.id, &place.node, &place.pid]);

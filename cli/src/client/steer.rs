@@ -6,7 +6,7 @@ use std::time::Duration;
 use process_hub_core::request::Status;
 use serde_json::{Value, json};
 
-use super::http::{Client, segment};
+use super::http::{Client, encode_segment};
 use super::named::{confirm_risk, resolve_hub_on_node};
 use super::{HubClient, print_json, print_unless_json, resolve_hub, table, to_json};
 use crate::api::quorum::{PlanRow, QuorumRow};
@@ -31,7 +31,7 @@ pub(crate) fn hubs(args: &ClientArgs) -> Outcome {
     let hubs: Vec<HubRow> = client.get("/v1/hubs")?;
     let mut rows = Vec::new();
     for hub in hubs {
-        let steering: SteeringRow = client.get(&format!("/v1/hubs/{}/steering", segment(&hub.name)))?;
+        let steering: SteeringRow = client.get(&format!("/v1/hubs/{}/steering", encode_segment(&hub.name)))?;
         rows.push((hub, steering));
     }
     if args.json {
@@ -84,7 +84,7 @@ fn describe_quorum(quorum: &QuorumRow) -> String {
 }
 
 fn nodes(hub: &HubRow, steering: &SteeringRow, counts: Option<&Counts>) -> comfy_table::Table {
-    let mut rows = table::plain(["NODE", "RUNS", "WEIGHT", "GIVEN", "LABELS"]);
+    let mut rows = table::borderless(["NODE", "RUNS", "WEIGHT", "GIVEN", "LABELS"]);
     for (name, node) in &steering.nodes {
         let here =
             |count: &Count| count.nodes.iter().flatten().find(|(on, _)| on.as_str() == name).map_or(0, |it| *it.1);
@@ -130,7 +130,7 @@ pub(crate) fn plan(args: &PlanArgs) -> Outcome {
         *ways.entry([&planned.from, &planned.to].map(|nodes| joined(nodes))).or_default() += 1;
     }
     if !ways.is_empty() {
-        let mut rows = table::plain(["FROM", "TO", &children.to_uppercase()]);
+        let mut rows = table::borderless(["FROM", "TO", &children.to_uppercase()]);
         for ([from, to], count) in &ways {
             rows.add_row([from, to, &count.to_string()]);
         }
@@ -165,7 +165,7 @@ fn joined(nodes: &[process_hub_core::id::NodeId]) -> String {
 pub(crate) fn migrate(args: &MigrateArgs) -> Outcome {
     let hub = resolve_hub(&args.at)?;
     let body = to_json(&MigrateBody { to: args.node.clone(), timeout_ms: Some(args.timeout) })?;
-    let path = format!("/children/{}/migrate", segment(&args.id));
+    let path = format!("/children/{}/migrate", encode_segment(&args.id));
     let moved: MigratedRow = hub.post(&path, &body, Duration::from_millis(args.timeout))?;
     if args.at.client.json {
         return print_json(&moved);

@@ -9,7 +9,7 @@ use crate::api::{ChildRow, MemberRow, PlacementRow};
 use crate::output;
 
 /// A table without borders, so that its output is easy to cut, grep and paste.
-pub(crate) fn plain<const N: usize>(head: [&str; N]) -> Table {
+pub(crate) fn borderless<const N: usize>(head: [&str; N]) -> Table {
     let mut table = Table::new();
     table.load_style(NOTHING).set_header(head);
     table
@@ -32,7 +32,7 @@ pub(crate) fn print(table: &Table) {
 }
 
 pub(crate) fn members(rows: &[MemberRow]) -> Table {
-    let mut table = plain(["NAME", "STATE", "BOOT", "PROTOCOL"]);
+    let mut table = borderless(["NAME", "STATE", "BOOT", "PROTOCOL"]);
     for row in rows {
         let protocol = row.protocol.map(|version| version.to_string()).unwrap_or_default();
         table.add_row([&row.name, &variant_name(&row.state), &row.boot, &protocol]);
@@ -41,7 +41,7 @@ pub(crate) fn members(rows: &[MemberRow]) -> Table {
 }
 
 pub(crate) fn children<'a>(rows: impl IntoIterator<Item = (&'a String, &'a ChildRow)>) -> Table {
-    let mut table = plain(["ID", "KIND", "RESTART", "NODE", "PID", "METADATA"]);
+    let mut table = borderless(["ID", "KIND", "RESTART", "NODE", "PID", "METADATA"]);
     for (id, row) in rows {
         let (kind, restart) = match &row.spec {
             Some(spec) => (spec.kind.clone(), variant_name(&spec.restart)),
@@ -49,13 +49,13 @@ pub(crate) fn children<'a>(rows: impl IntoIterator<Item = (&'a String, &'a Child
         };
         let nodes = joined(&row.placements, |place| &place.node);
         let pids = joined(&row.placements, |place| &place.pid);
-        table.add_row([id, &kind, &restart, &nodes, &pids, &metadata(&row.metadata)]);
+        table.add_row([id, &kind, &restart, &nodes, &pids, &format_metadata(&row.metadata)]);
     }
     table
 }
 
 /// Formats the entries as `key=value` pairs, separated by spaces.
-pub(crate) fn metadata(entries: &Map<String, Value>) -> String {
+pub(crate) fn format_metadata(entries: &Map<String, Value>) -> String {
     let pairs = entries.iter().map(|(key, value)| match value {
         Value::String(text) => format!("{key}={text}"),
         other => format!("{key}={other}"),

@@ -15,7 +15,7 @@ pub(crate) fn top(args: &TopArgs) -> Outcome {
     if args.at.client.json {
         return print_json(&traffic);
     }
-    let mut rows = table::plain(["KIND", "CALLS/S", "ERRORS/S", "P50 MS", "P99 MS", "BUSIEST"]);
+    let mut rows = table::borderless(["KIND", "CALLS/S", "ERRORS/S", "P50 MS", "P99 MS", "BUSIEST"]);
     for KindTraffic { kind, now, busiest, .. } in &traffic.kinds {
         let figures = [Some(now.calls), Some(now.errors), now.p50_ms, now.p99_ms];
         let [calls, errors, p50, p99] = figures.map(|value| value.map_or("-".to_owned(), format_number));
@@ -49,7 +49,7 @@ fn name(work: &WorkTraffic) -> String {
 }
 
 fn print_work(kinds: &[KindTraffic]) {
-    let mut rows = table::plain(["KIND", "WORK", "COUNT/S", "FAILURES/S", "P99 MS", "OLDEST WAITING"]);
+    let mut rows = table::borderless(["KIND", "WORK", "COUNT/S", "FAILURES/S", "P99 MS", "OLDEST WAITING"]);
     for (kind, work) in kinds.iter().flat_map(|it| it.work.iter().map(move |work| (&it.kind, work))) {
         let figures = [Some(work.now.calls), Some(work.now.errors), work.now.p99_ms];
         let [count, failures, p99] = figures.map(|value| value.map_or("-".to_owned(), format_number));
@@ -63,7 +63,7 @@ fn print_work(kinds: &[KindTraffic]) {
 }
 
 fn details(kind: &KindTraffic) {
-    let mut charts = table::plain(["SERIES", "THE LAST FIVE MINUTES", "PEAK"]);
+    let mut charts = table::borderless(["SERIES", "THE LAST FIVE MINUTES", "PEAK"]);
     let mut chart = |name: &str, history: &[Point], value: fn(&Point) -> f64| {
         let peak = history.iter().map(value).fold(0.0, f64::max);
         let bars = history.iter().map(|point| BARS[((value(point) / peak * 8.0).ceil() as usize).min(8)]);
@@ -76,7 +76,7 @@ fn details(kind: &KindTraffic) {
         chart(&format!("{}/s", name(work)), &work.history, |point| point.calls);
         chart(&format!("failed {}/s", name(work)), &work.history, |point| point.errors);
     }
-    let mut children = table::plain(["CHILD", "CALLS/S"]);
+    let mut children = table::borderless(["CHILD", "CALLS/S"]);
     children.add_rows(kind.busiest.iter().map(|child| [child.id.clone(), format_number(child.calls)]));
     for rows in [charts, children].iter().filter(|rows| !rows.is_empty()) {
         line("");

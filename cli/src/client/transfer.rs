@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::explain::explain_timeouts;
-use super::http::segment;
+use super::http::encode_segment;
 use super::start::{MAX_BATCH_BYTES, batches, mapping_of};
 use super::{HubClient, batch_outcome, resolve_hub};
 use crate::api::steering::{ExplanationRow, RuleRow, SteeringRow};
@@ -31,8 +31,8 @@ struct Line<'a> {
 /// Runs `process-hub export`: prints the spec of each of the hub's children as a JSON line.
 pub(crate) fn export(args: &HubArgs) -> Outcome {
     let hub = resolve_hub(args)?;
-    let children = declared(&hub)?;
-    let mapping = guided_nodes(&hub, &children)?;
+    let children = fetch_declared_children(&hub)?;
+    let mapping = fetch_guided_mapping(&hub, &children)?;
     let hubs: Vec<HubRow> = hub.client.get("/v1/hubs")?;
     match hubs.iter().find(|row| row.name == hub.name) {
         Some(row) if row.locked => {
@@ -58,7 +58,7 @@ pub(crate) fn export(args: &HubArgs) -> Outcome {
 }
 
 /// Fetches the hub's declared children, sorted by id.
-fn declared(hub: &HubClient) -> Outcome<Vec<NewChild>> {
+fn fetch_declared_children(hub: &HubClient) -> Outcome<Vec<NewChild>> {
     let child = |row: ChildRow| {
         let SpecRow { id, kind, args, restart, requires } = row.spec?;
         let args_hex = hex_args(&args).map(str::to_owned);
@@ -70,15 +70,16 @@ fn declared(hub: &HubClient) -> Outcome<Vec<NewChild>> {
 
 /// Fetches the nodes assigned to each child, whether or not they are up, if the hub is guided (callers choose each
 /// child's nodes). Empty for any other hub.
-fn guided_nodes(hub: &HubClient, children: &[NewChild]) -> Outcome<Mapping> {
+fn fetch_guided_mapping(hub: &HubClient, children: &[NewChild]) -> Outcome<Mapping> {
     let mut is_guided = hub.get::<SteeringRow>("/steering")?.guided;
     let mut mapping = Mapping::new();
     for child in children {
-        let why: ExplanationRow = hub.get(&format!("/children/{}/explain", segment(&child.id))).map_err(|failure| {
-            failure
-                .with_context("nothing was exported")
-                .hint("run the export again; a child may have been stopped meanwhile")
-        })?;
+        let why: ExplanationRow =
+            hub.get(&format!("/children/{}/explain", encode_segment(&child.id))).map_err(|failure| {
+                failure
+                    .with_context("nothing was exported")
+                    .hint("run the export again; a child may have been stopped meanwhile")
+            })?;
         // Older nodes do not report `guided`; a `Mapping` rule is their only sign of a guided hub.
         is_guided |= matches!(why.rule, RuleRow::Mapping { .. });
         match why.rule {
@@ -96,7 +97,7 @@ fn guided_nodes(hub: &HubClient, children: &[NewChild]) -> Outcome<Mapping> {
 pub(crate) fn import(args: &ImportArgs) -> Outcome {
     let manifest = manifest::read_export(&args.file)?;
     let hub = resolve_hub(&args.at)?;
-    let existing = declared(&hub)?;
+    let existing = fetch_declared_children(&hub)?;
     let mut missing = Vec::new();
     for child in &manifest.children {
         match existing.binary_search_by(|other| other.id.cmp(&child.id)).map(|at| &existing[at]) {

@@ -7,8 +7,10 @@ use process_hub_core::request::Status;
 use serde_json::json;
 
 use super::crew::{Node, NodeProcesses};
-use super::sight::{Placements, agreed_placements, all_see_each_other, balanced, count_on, shares};
-use super::stage::{CHILDREN, all_nodes_leave, all_run, call, start, start_cluster, value};
+use super::sight::{
+    Placements, agreed_placements, all_see_each_other, balanced_placements, count_on, node_count_table,
+};
+use super::stage::{CHILDREN_PATH, all_nodes_leave, all_run, call, read_counter, start, start_cluster};
 use super::story::{Story, format_duration, until};
 use super::{WAIT_LIMIT, WAIT_MS};
 use crate::api::StopResultRow;
@@ -49,7 +51,7 @@ fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<Placements> {
     let share = |name: &str| format!("{:.0} %", 100.0 * count_on(&places, name) as f64 / count as f64);
     let rows =
         nodes.iter().map(|node| [node.name.clone(), count_on(&places, &node.name).to_string(), share(&node.name)]);
-    story.table(&shares(["NODE", "CHILDREN", "SHARE"], rows));
+    story.table(&node_count_table(["NODE", "CHILDREN", "SHARE"], rows));
     let all = all_run(&result, count);
     story.check(all, &format!("all {count} run; the answer took {}", format_duration(answered)))?;
     let spread = nodes.iter().all(|node| count_on(&places, &node.name) * 6 > count);
@@ -60,9 +62,9 @@ fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<Placements> {
 
 fn calls(story: &mut Story, nodes: &[Node], places: &Placements) -> Outcome<ExpectedCounts> {
     story.step("Children are called, each through a node that does not run it");
-    let mut rows = table::plain(["CHILD", "RUNS ON", "ASKED OF", "MESSAGE", "ANSWER"]);
+    let mut rows = table::borderless(["CHILD", "RUNS ON", "ASKED OF", "MESSAGE", "ANSWER"]);
     let mut right = true;
-    let samples = samples(places, nodes).into_iter().chain(["mirror-1".to_owned()]);
+    let samples = pick_sample_counters(places, nodes).into_iter().chain(["mirror-1".to_owned()]);
     for (turn, id) in samples.enumerate() {
         let (message, wanted) = match id.starts_with("mirror") {
             true => (json!({"hello": [1, 2, 3]}), json!({"hello": [1, 2, 3]})),
@@ -82,7 +84,7 @@ fn calls(story: &mut Story, nodes: &[Node], places: &Placements) -> Outcome<Expe
     for turn in 1..=CHECKED_COUNTERS {
         let id = order_id(turn);
         call(&nodes[turn % nodes.len()], &id, &json!({"add": 1_000 + turn}))?;
-        watched.insert(id.clone(), value(&nodes[(turn + 1) % nodes.len()], &id)?);
+        watched.insert(id.clone(), read_counter(&nodes[(turn + 1) % nodes.len()], &id)?);
     }
     let took = format_duration(began.elapsed());
     let sure = (1..=CHECKED_COUNTERS).all(|turn| usize::try_from(watched[&order_id(turn)]) == Ok(1_000 + turn));
@@ -107,7 +109,7 @@ fn a_node_joins(
     let count = before.len();
     let (after, _) = until("four nodes share the children", WAIT_LIMIT, || {
         all_see_each_other(nodes)?;
-        let places = balanced(nodes, count)?;
+        let places = balanced_placements(nodes, count)?;
         let owned = count_on(&places, "n4");
         if owned * 8 > count { Ok(places) } else { Err(format!("n4 has {owned} children")) }
     })?;
@@ -120,7 +122,7 @@ fn a_node_joins(
         let [had, gave, got, has] = counts.map(|count| count.to_string());
         [node.name.clone(), had, gave, got, has]
     });
-    story.table(&shares(["NODE", "BEFORE", "GAVE", "GOT", "AFTER"], rows));
+    story.table(&node_count_table(["NODE", "BEFORE", "GAVE", "GOT", "AFTER"], rows));
     let movers = before.keys().filter(moved).count();
     story.check(
         after.len() == count,
@@ -154,7 +156,7 @@ fn a_node_dies(
         let [had, got, has] = counts.map(|count| count.to_string());
         [node.name.clone(), had, got, has]
     });
-    story.table(&shares(["NODE", "BEFORE", "TOOK OVER", "AFTER"], rows));
+    story.table(&node_count_table(["NODE", "BEFORE", "TOOK OVER", "AFTER"], rows));
     let orphans = before.keys().filter(orphan).count();
     let text = format!("all {orphans} children of n2 run again, {took} after the kill; the three registries are equal");
     story.check(after.len() == count, &text)?;
@@ -167,7 +169,7 @@ fn everything_stops(story: &mut Story, crew: &mut NodeProcesses, nodes: &[Node],
     story.step("Everything is stopped");
     let ids: Vec<&String> = places.keys().collect();
     let body = json!({ "ids": ids, "await": true, "timeout_ms": WAIT_MS });
-    let result: StopResultRow = nodes[0].client.delete(CHILDREN, &body, WAIT_LIMIT)?;
+    let result: StopResultRow = nodes[0].client.delete(CHILDREN_PATH, &body, WAIT_LIMIT)?;
     let all = result.status == Status::Ok && result.stopped.len() == places.len();
     story.check(all, &format!("all {} children ended, as their nodes confirm", places.len()))?;
     until("the registries are empty", WAIT_LIMIT, || agreed_placements(nodes, 0))?;
@@ -192,7 +194,7 @@ fn check_counts(
         } else {
             *count = 0;
         }
-        let found = value(&nodes[turn % nodes.len()], id)?;
+        let found = read_counter(&nodes[turn % nodes.len()], id)?;
         if found != *count {
             wrong.push(format!("{id} holds {found}, not {count}"));
         }
@@ -217,7 +219,7 @@ fn order_id(turn: usize) -> String {
 
 /// Picks two counters from each node, skipping the first `CHECKED_COUNTERS` counters, whose values the demo checks
 /// later.
-fn samples(places: &Placements, nodes: &[Node]) -> Vec<String> {
+fn pick_sample_counters(places: &Placements, nodes: &[Node]) -> Vec<String> {
     let fresh = |id: &&String| id.starts_with("order-") && id[6..].parse().is_ok_and(|n: usize| n > CHECKED_COUNTERS);
     let of = |node: &Node| {
         let here = places.iter().filter(|(_, (at, _))| *at == node.name).map(|(id, _)| id);

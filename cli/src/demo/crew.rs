@@ -87,7 +87,7 @@ impl NodeProcesses {
         let mut command = Command::new(program);
         command.args(["node", "--name", name, "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--hub", "demo"]);
         command.args(["--cluster", "process-hub-demo", "--leave-timeout", "60", "--until-stdin-closes"]);
-        command.args(&self.node_flags).env_remove(crate::store::VARIABLE);
+        command.args(&self.node_flags).env_remove(crate::store::URL_VARIABLE);
         for addr in join {
             command.args(["--join", addr]);
         }

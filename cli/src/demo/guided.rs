@@ -7,15 +7,15 @@ use serde_json::{Map, Value};
 
 use super::WAIT_LIMIT;
 use super::crew::{Node, NodeProcesses};
-use super::sight::{Copies, all_see_each_other, copies, explain, shares};
-use super::stage::{all_nodes_leave, all_run, start_cluster, start_with, value};
+use super::sight::{Copies, all_see_each_other, copies, explain, node_count_table};
+use super::stage::{all_nodes_leave, all_run, read_counter, start_cluster, start_with};
 use super::story::{Story, format_duration, until};
 use crate::api::steering::{ObstacleRow, RuleRow};
 use crate::api::{Mapping, NewChild, StartBody};
 use crate::client::table;
 use crate::failure::Outcome;
 
-const COUNT: usize = 30;
+const LAMP_COUNT: usize = 30;
 const NODE_FLAGS: [&str; 2] = ["--distribution", "guided"];
 
 pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
@@ -48,12 +48,12 @@ fn lamp(n: usize) -> NewChild {
 }
 
 /// The node assigned to the child `lamp-{n}`. Assignment is round-robin: lamp 1 to n1, lamp 2 to n2, and so on.
-fn node_of(n: usize) -> String {
+fn assigned_node(n: usize) -> String {
     format!("n{}", (n - 1) % 3 + 1)
 }
 
 fn mapping(lamps: impl Iterator<Item = usize>) -> Mapping {
-    lamps.map(|n| (format!("lamp-{n}"), vec![node_of(n)])).collect()
+    lamps.map(|n| (format!("lamp-{n}"), vec![assigned_node(n)])).collect()
 }
 
 fn invalid_mappings_are_rejected(story: &mut Story, nodes: &[Node]) -> Outcome {
@@ -69,7 +69,7 @@ fn invalid_mappings_are_rejected(story: &mut Story, nodes: &[Node]) -> Outcome {
         ("two nodes for one copy", Some(both(&["n1", "n2"])), "mapped to 2 nodes"),
         ("no nodes", Some(both(&[])), "mapped to 0 nodes"),
     ];
-    let mut rows = table::plain(["THE MAPPING", "THE ANSWER"]);
+    let mut rows = table::borderless(["THE MAPPING", "THE ANSWER"]);
     let mut right = true;
     for (description, child_mapping, words) in cases {
         let answer = start_with(&nodes[0], &StartBody { child_mapping, ..two() });
@@ -83,13 +83,16 @@ fn invalid_mappings_are_rejected(story: &mut Story, nodes: &[Node]) -> Outcome {
 }
 
 fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<Copies> {
-    story.step(&format!("{COUNT} lamps are started by a request to n1, each on a named node"));
-    let body = StartBody { child_mapping: Some(mapping(1..=COUNT)), ..StartBody::of((1..=COUNT).map(lamp).collect()) };
+    story.step(&format!("{LAMP_COUNT} lamps are started by a request to n1, each on a named node"));
+    let body = StartBody {
+        child_mapping: Some(mapping(1..=LAMP_COUNT)),
+        ..StartBody::of((1..=LAMP_COUNT).map(lamp).collect())
+    };
     let result = start_with(&nodes[0], &body)?;
     let (places, _) = until("each runs where it hangs", WAIT_LIMIT, || lamps_placed(nodes, &["n1", "n2", "n3"]))?;
     story.table(&counts(nodes, &places));
-    let ok = result.status == Status::Ok && all_run(&result, COUNT);
-    story.check(ok, &format!("all {COUNT} run, each on the node that was named for it"))?;
+    let ok = result.status == Status::Ok && all_run(&result, LAMP_COUNT);
+    story.check(ok, &format!("all {LAMP_COUNT} run, each on the node that was named for it"))?;
     Ok(places)
 }
 
@@ -123,7 +126,7 @@ fn assigned_node_dies(
     story.table(&counts(nodes, &after));
     let waiting = after.values().filter(|places| places.is_empty()).count();
     story.check(
-        waiting == COUNT / 3,
+        waiting == LAMP_COUNT / 3,
         &format!("its {waiting} lamps are declared and run nowhere, {took} after the kill"),
     )?;
     let still = before.iter().filter(|(_, places)| places[0].node != "n2").all(|(id, places)| after[id] == *places);
@@ -151,10 +154,10 @@ fn assigned_node_returns(
     })?;
     let took = format_duration(began.elapsed());
     story.table(&counts(&nodes, &after));
-    story.check(true, &format!("its {} lamps are back with it, {took} after it was started", COUNT / 3))?;
+    story.check(true, &format!("its {} lamps are back with it, {took} after it was started", LAMP_COUNT / 3))?;
     let still = before.iter().filter(|(_, places)| !places.is_empty()).all(|(id, places)| after[id] == *places);
     story.check(still, "the others were not touched")?;
-    let burns = value(&nodes[0], "lamp-2")? == 2;
+    let burns = read_counter(&nodes[0], "lamp-2")? == 2;
     story.check(burns, "lamp-2 answers, with the argument of its start")?;
     Ok(nodes)
 }
@@ -165,8 +168,8 @@ fn lamps_placed(nodes: &[Node], up: &[&str]) -> Result<Copies, String> {
     let mut first: Option<Copies> = None;
     for node in nodes {
         let seen = copies(node)?;
-        for n in 1..=COUNT {
-            let (id, at) = (format!("lamp-{n}"), node_of(n));
+        for n in 1..=LAMP_COUNT {
+            let (id, at) = (format!("lamp-{n}"), assigned_node(n));
             let wanted: Vec<&str> = up.iter().copied().filter(|name| *name == at).collect();
             let places: Vec<&str> = seen.get(&id).into_iter().flatten().map(|place| place.node.as_str()).collect();
             if places != wanted {
@@ -187,5 +190,5 @@ fn counts(nodes: &[Node], places: &Copies) -> comfy_table::Table {
     let rows = nodes.iter().map(|node| [node.name.clone(), on(&node.name)]);
     let nowhere = places.values().filter(|places| places.is_empty()).count();
     let rest = (nowhere > 0).then(|| ["(nowhere)".to_owned(), nowhere.to_string()]);
-    shares(["NODE", "LAMPS"], rows.chain(rest))
+    node_count_table(["NODE", "LAMPS"], rows.chain(rest))
 }

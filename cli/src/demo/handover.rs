@@ -10,19 +10,21 @@ use serde_json::json;
 
 use super::WAIT_LIMIT;
 use super::crew::{Node, NodeProcesses};
-use super::sight::{Placements, agreed_placements, all_see_each_other, balanced, count_on, shares};
-use super::stage::{add, all_nodes_leave, all_run, start_cluster, start_counters, value};
+use super::sight::{
+    Placements, agreed_placements, all_see_each_other, balanced_placements, count_on, node_count_table,
+};
+use super::stage::{add_to_counter, all_nodes_leave, all_run, read_counter, start_cluster, start_counters};
 use super::story::{Story, format_duration, until};
 use crate::api::steering::DrainedRow;
 use crate::failure::{Failure, Outcome};
 
-const COUNT: usize = 60;
+const CHILD_COUNT: usize = 60;
 const NODE_FLAGS: [&str; 3] = ["--migration", "hot", "--handover"];
 
 pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
     let mut story = Story::begin("ProcessHub: children move with their state, while they are called");
     crew.set_node_flags(&NODE_FLAGS);
-    story.step(&format!("Three nodes start, and {COUNT} counters"));
+    story.step(&format!("Three nodes start, and {CHILD_COUNT} counters"));
     story.print(&format!("each runs with {}", NODE_FLAGS.join(" ")));
     let nodes = start_cluster(&mut story, crew, &["n1", "n2", "n3"], None)?;
     let (before, mut ledger) = children_start(&mut story, &nodes)?;
@@ -31,7 +33,7 @@ pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
     let (nodes, before) = move_under_load(&mut story, &before, &mut ledger, &nodes[0].clone(), || {
         let joined = crew.start("n4", &[nodes[0].advertised_addr.clone()])?;
         let nodes: Vec<Node> = nodes.iter().cloned().chain([joined]).collect();
-        let places = until("n4 has its share", WAIT_LIMIT, || share_of(&nodes, "n4", COUNT / 8))?.0;
+        let places = until("n4 has its share", WAIT_LIMIT, || placements_with_share(&nodes, "n4", CHILD_COUNT / 8))?.0;
         Ok((nodes, places))
     })?;
 
@@ -42,7 +44,7 @@ pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
         if drained.left > 0 {
             return Err(Failure::failed(format!("{} children are left on n2", drained.left)));
         }
-        let places = until("n2 runs none", WAIT_LIMIT, || share_of(&nodes, "n2", 0))?.0;
+        let places = until("n2 runs none", WAIT_LIMIT, || placements_with_share(&nodes, "n2", 0))?.0;
         Ok((nodes, places))
     })?;
 
@@ -50,7 +52,7 @@ pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
     let (nodes, before) = move_under_load(&mut story, &before, &mut ledger, &nodes[0].clone(), || {
         crew.leave("n3")?;
         let nodes: Vec<Node> = nodes.iter().filter(|node| node.name != "n3").cloned().collect();
-        let places = until("the others have its children", WAIT_LIMIT, || share_of(&nodes, "n2", 0))?.0;
+        let places = until("the others have its children", WAIT_LIMIT, || placements_with_share(&nodes, "n2", 0))?.0;
         Ok((nodes, places))
     })?;
 
@@ -66,15 +68,18 @@ pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
 type ExpectedCounts = BTreeMap<String, i64>;
 
 fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<(Placements, ExpectedCounts)> {
-    let started = start_counters(&nodes[0], "order", COUNT)?;
-    let (places, _) = until("the registries agree", WAIT_LIMIT, || agreed_placements(nodes, COUNT))?;
+    let started = start_counters(&nodes[0], "order", CHILD_COUNT)?;
+    let (places, _) = until("the registries agree", WAIT_LIMIT, || agreed_placements(nodes, CHILD_COUNT))?;
     let mut ledger = ExpectedCounts::new();
-    for turn in 1..=COUNT {
+    for turn in 1..=CHILD_COUNT {
         let id = format!("order-{turn}");
-        let holds = add(&nodes[turn % nodes.len()], &id, 1_000 + turn)?;
+        let holds = add_to_counter(&nodes[turn % nodes.len()], &id, 1_000 + turn)?;
         ledger.insert(id, holds);
     }
-    story.check(all_run(&started, COUNT), &format!("all {COUNT} run, and hold from 1001 to {}", 1_000 + COUNT))?;
+    story.check(
+        all_run(&started, CHILD_COUNT),
+        &format!("all {CHILD_COUNT} run, and hold from 1001 to {}", 1_000 + CHILD_COUNT),
+    )?;
     Ok((places, ledger))
 }
 
@@ -99,21 +104,21 @@ fn move_under_load(
         let [had, has] = [before, &after].map(|places| count_on(places, name).to_string());
         [name.clone(), had, has]
     });
-    story.table(&shares(["NODE", "BEFORE", "AFTER"], rows));
+    story.table(&node_count_table(["NODE", "BEFORE", "AFTER"], rows));
     let movers = before.iter().filter(|(id, (at, _))| after[*id].0 != *at).count();
     story.check(movers > 0, &format!("{movers} children moved, after {took} all registries agree"))?;
     let (mut attempted, mut acknowledged, mut longest) = (0, 0, Duration::ZERO);
     let mut wrong = Vec::new();
     for (turn, (id, held)) in ledger.iter_mut().enumerate() {
         let tally = tallies.get(id).copied().unwrap_or_default();
-        let holds = value(&nodes[turn % nodes.len()], id)?;
+        let holds = read_counter(&nodes[turn % nodes.len()], id)?;
         if holds < *held + tally.acknowledged || holds > *held + tally.attempted {
             wrong.push(format!("{id} held {held}, was raised {tally:?}, and holds {holds}"));
         }
         *held = holds;
         attempted += tally.attempted;
         acknowledged += tally.acknowledged;
-        longest = longest.max(tally.longest);
+        longest = longest.max(tally.longest_call);
     }
     wrong.iter().for_each(|line| story.print(line));
     let text = format!(
@@ -133,16 +138,17 @@ fn a_crash(
 ) -> Outcome {
     story.step("n4 is killed with SIGKILL: what no handover can save");
     let _: serde_json::Value = nodes[1].client.post("/v1/hubs/demo/undrain", &json!({}), WAIT_LIMIT)?;
-    let (before, _) = until("n2 has its share again", WAIT_LIMIT, || share_of(nodes, "n2", before.len() / 8))?;
+    let (before, _) =
+        until("n2 has its share again", WAIT_LIMIT, || placements_with_share(nodes, "n2", before.len() / 8))?;
     crew.kill("n4")?;
     let survivors: Vec<Node> = nodes.iter().filter(|node| node.name != "n4").cloned().collect();
     until("the survivors take over", WAIT_LIMIT, || {
         all_see_each_other(&survivors)?;
-        agreed_placements(&survivors, COUNT)
+        agreed_placements(&survivors, CHILD_COUNT)
     })?;
     let (mut kept, mut restarted, mut right) = (0, 0, true);
     for (id, held) in ledger {
-        let holds = value(&survivors[0], id)?;
+        let holds = read_counter(&survivors[0], id)?;
         let lost = before[id].0 == "n4";
         right &= holds == if lost { 0 } else { *held };
         (kept, restarted) = if lost { (kept, restarted + 1) } else { (kept + 1, restarted) };
@@ -151,9 +157,9 @@ fn a_crash(
 }
 
 /// Returns the placement if node `name` runs more than `least` children. If `least` is 0, the node must run none.
-fn share_of(nodes: &[Node], name: &str, least: usize) -> Result<Placements, String> {
+fn placements_with_share(nodes: &[Node], name: &str, least: usize) -> Result<Placements, String> {
     all_see_each_other(nodes)?;
-    let places = balanced(nodes, COUNT)?;
+    let places = balanced_placements(nodes, CHILD_COUNT)?;
     let own = count_on(&places, name);
     if (least == 0 && own == 0) || (least > 0 && own > least) { Ok(places) } else { Err(format!("{name} has {own}")) }
 }
@@ -163,7 +169,7 @@ fn share_of(nodes: &[Node], name: &str, least: usize) -> Result<Placements, Stri
 struct CallStats {
     attempted: i64,
     acknowledged: i64,
-    longest: Duration,
+    longest_call: Duration,
 }
 
 /// Threads that increment counters continuously.
@@ -204,8 +210,8 @@ fn call_all(through: &Node, ids: &[String], stop: &AtomicBool) -> BTreeMap<Strin
         let tally = tallies.entry(id.clone()).or_default();
         let began = Instant::now();
         tally.attempted += 1;
-        tally.acknowledged += i64::from(add(through, id, 1).is_ok());
-        tally.longest = tally.longest.max(began.elapsed());
+        tally.acknowledged += i64::from(add_to_counter(through, id, 1).is_ok());
+        tally.longest_call = tally.longest_call.max(began.elapsed());
     }
     tallies
 }

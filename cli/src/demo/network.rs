@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
 /// The names of the dialling node and the dialled node.
-type Pair = (String, String);
+type LinkEnds = (String, String);
 
 /// The proxied network between the demo's nodes, in which links can be cut and restored.
 #[derive(Clone, Debug, Default)]
@@ -20,8 +20,8 @@ pub(crate) struct Network(Arc<Mutex<State>>);
 struct State {
     names: BTreeSet<String>,
     /// Each open link, with its streams from the dialler to the proxy and from the proxy to the node.
-    open: Vec<(Pair, TcpStream, TcpStream)>,
-    cut: BTreeSet<Pair>,
+    open_links: Vec<(LinkEnds, TcpStream, TcpStream)>,
+    cut_links: BTreeSet<LinkEnds>,
 }
 
 /// The proxy listener in front of a node. It is bound before the node starts, so the node can advertise its address.
@@ -57,10 +57,10 @@ impl Network {
     pub(crate) fn cut(&self, left: &[&str], right: &[&str]) {
         let mut state = self.state();
         for (a, b) in left.iter().flat_map(|a| right.iter().map(move |b| (*a, *b))) {
-            state.cut.insert((a.to_owned(), b.to_owned()));
-            state.cut.insert((b.to_owned(), a.to_owned()));
+            state.cut_links.insert((a.to_owned(), b.to_owned()));
+            state.cut_links.insert((b.to_owned(), a.to_owned()));
         }
-        let State { open, cut, .. } = &mut *state;
+        let State { open_links: open, cut_links: cut, .. } = &mut *state;
         open.retain(|(pair, near, far)| {
             let keep = !cut.contains(pair);
             if !keep {
@@ -72,7 +72,7 @@ impl Network {
 
     /// Removes all cuts. The nodes reconnect by themselves.
     pub(crate) fn heal(&self) {
-        self.state().cut.clear();
+        self.state().cut_links.clear();
     }
 
     fn forward(&self, mut near: TcpStream, to: &str, target: &str) -> io::Result<()> {
@@ -84,7 +84,7 @@ impl Network {
         near.set_nodelay(true)?;
         far.set_nodelay(true)?;
         let pair = (from, to.to_owned());
-        if !self.register(pair, &near, &far)? {
+        if !self.register_link(pair, &near, &far)? {
             return Ok(());
         }
         far.write_all(first)?;
@@ -95,14 +95,14 @@ impl Network {
     }
 
     /// Records an open link. Returns `false` instead if its two nodes are cut off from each other.
-    fn register(&self, pair: Pair, near: &TcpStream, far: &TcpStream) -> io::Result<bool> {
+    fn register_link(&self, pair: LinkEnds, near: &TcpStream, far: &TcpStream) -> io::Result<bool> {
         let mut state = self.state();
-        if state.cut.contains(&pair) {
+        if state.cut_links.contains(&pair) {
             return Ok(false);
         }
         // Forget links that have closed, which no longer have a peer address.
-        state.open.retain(|(_, near, _)| near.peer_addr().is_ok());
-        state.open.push((pair, near.try_clone()?, far.try_clone()?));
+        state.open_links.retain(|(_, near, _)| near.peer_addr().is_ok());
+        state.open_links.push((pair, near.try_clone()?, far.try_clone()?));
         Ok(true)
     }
 

@@ -9,13 +9,15 @@ use serde_json::Value;
 use super::WAIT_LIMIT;
 use super::crew::{Node, NodeProcesses};
 use super::network::Network;
-use super::sight::{Copies, agreed_copies, all_see_each_other, balanced, copies, hub, shares};
-use super::stage::{CHILDREN, add, all_nodes_leave, all_run, start_cluster, start_counters, value};
+use super::sight::{Copies, agreed_copies, all_see_each_other, balanced_placements, copies, hub, node_count_table};
+use super::stage::{
+    CHILDREN_PATH, add_to_counter, all_nodes_leave, all_run, read_counter, start_cluster, start_counters,
+};
 use super::story::{Story, format_duration, until};
 use crate::api::{ChildRow, StopResultRow};
 use crate::failure::Outcome;
 
-const COUNT: usize = 60;
+const CHILD_COUNT: usize = 60;
 /// How many of the counters the demo adds to, so that it can check their values later.
 const CHECKED_COUNTERS: usize = 30;
 /// Flags for every node. They shorten the time until the majority takes over the minority's children, which is 9 s by
@@ -55,15 +57,20 @@ pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
 }
 
 fn children_start(story: &mut Story, nodes: &[Node]) -> Outcome<Copies> {
-    story.step(&format!("{COUNT} counters are started, by a request to n1, and {CHECKED_COUNTERS} of them raised"));
-    let result = start_counters(&nodes[0], "order", COUNT)?;
-    let (copies, _) = until("the registries agree", WAIT_LIMIT, || agreed_copies(nodes, COUNT, 1))?;
+    story.step(&format!(
+        "{CHILD_COUNT} counters are started, by a request to n1, and {CHECKED_COUNTERS} of them raised"
+    ));
+    let result = start_counters(&nodes[0], "order", CHILD_COUNT)?;
+    let (copies, _) = until("the registries agree", WAIT_LIMIT, || agreed_copies(nodes, CHILD_COUNT, 1))?;
     for turn in 1..=CHECKED_COUNTERS {
-        add(&nodes[turn % nodes.len()], &order_id(turn), 100 + turn)?;
+        add_to_counter(&nodes[turn % nodes.len()], &order_id(turn), 100 + turn)?;
     }
     let rows = nodes.iter().map(|node| [node.name.clone(), count_on(&copies, &node.name).to_string()]);
-    story.table(&shares(["NODE", "CHILDREN"], rows));
-    story.check(all_run(&result, COUNT), &format!("all {COUNT} run, once each; the five registries are equal"))?;
+    story.table(&node_count_table(["NODE", "CHILDREN"], rows));
+    story.check(
+        all_run(&result, CHILD_COUNT),
+        &format!("all {CHILD_COUNT} run, once each; the five registries are equal"),
+    )?;
     Ok(copies)
 }
 
@@ -85,7 +92,7 @@ fn the_cut(story: &mut Story, network: &Network, minority: &[Node]) -> Outcome<I
         refused.as_deref().unwrap_or("it starts").replace("\n  ", "; ")
     ));
     story.check(refused.is_some_and(|words| words.contains("locked")), "a start is refused there, with a reason")?;
-    let row: ChildRow = minority[1].client.get(&format!("{CHILDREN}/order-1"))?;
+    let row: ChildRow = minority[1].client.get(&format!("{CHILDREN_PATH}/order-1"))?;
     story.check(row.spec.is_some() && row.stale, "what n5 knew can still be read there, marked as stale")?;
     Ok(cut_at)
 }
@@ -102,7 +109,7 @@ fn majority_takes_over(
     let (after, _) = until("the majority takes over", WAIT_LIMIT, || {
         watch.sample(&majority[0], minority)?;
         all_see_each_other(majority)?;
-        agreed_copies(majority, COUNT, 1)
+        agreed_copies(majority, CHILD_COUNT, 1)
     })?;
     let took = format_duration(cut_at.elapsed());
     let orphan = |id: &&String| before[*id].iter().any(|place| MINORITY.contains(&place.node.as_str()));
@@ -112,7 +119,7 @@ fn majority_takes_over(
         let [had, got, has] = counts;
         [node.name.clone(), had, got, has]
     });
-    story.table(&shares(["NODE", "BEFORE", "TOOK OVER", "AFTER"], rows));
+    story.table(&node_count_table(["NODE", "BEFORE", "TOOK OVER", "AFTER"], rows));
     let orphans = before.keys().filter(orphan).count();
     story.check(true, &format!("the {orphans} children of n4 and n5 run here, {took} after the cut"))?;
     for id in &watch.duplicates {
@@ -124,20 +131,23 @@ fn majority_takes_over(
         before.keys().filter(orphan).all(|id| token_rank(&after[id][0].token) > token_rank(&before[id][0].token));
     story.check(newer, "each has a newer token than before: a resource that checks it is safe from the old one")?;
     let still = before.keys().filter(|id| !orphan(id)).all(|id| before[id][0].pid == after[id][0].pid);
-    story.check(still, &format!("the other {} were not touched", COUNT - orphans))?;
+    story.check(still, &format!("the other {} were not touched", CHILD_COUNT - orphans))?;
     Ok(after)
 }
 
 fn majority_keeps_serving(story: &mut Story, majority: &[Node]) -> Outcome {
     story.step("The majority keeps serving: a child is stopped, another one is started, a counter is raised");
     let stopped: StopResultRow =
-        majority[1].client.delete(&format!("{CHILDREN}/{}", order_id(COUNT)), &Value::Null, WAIT_LIMIT)?;
-    story.check(stopped.errors.is_empty() && stopped.stopped.len() == 1, &format!("{} is stopped", order_id(COUNT)))?;
+        majority[1].client.delete(&format!("{CHILDREN_PATH}/{}", order_id(CHILD_COUNT)), &Value::Null, WAIT_LIMIT)?;
+    story.check(
+        stopped.errors.is_empty() && stopped.stopped.len() == 1,
+        &format!("{} is stopped", order_id(CHILD_COUNT)),
+    )?;
     let started = start_counters(&majority[2], "late", 1)?;
     story.check(all_run(&started, 1), "late-1 is started")?;
-    let raised = add(&majority[0], "late-1", 7)?;
+    let raised = add_to_counter(&majority[0], "late-1", 7)?;
     story.check(raised == 7, "late-1 holds 7")?;
-    until("the three registries agree", WAIT_LIMIT, || agreed_copies(majority, COUNT, 1)).map(drop)
+    until("the three registries agree", WAIT_LIMIT, || agreed_copies(majority, CHILD_COUNT, 1)).map(drop)
 }
 
 fn the_heal(story: &mut Story, network: &Network, nodes: &[Node], before: &Copies) -> Outcome {
@@ -145,10 +155,10 @@ fn the_heal(story: &mut Story, network: &Network, nodes: &[Node], before: &Copie
     network.heal();
     let (after, took) = until("all five agree", WAIT_LIMIT, || {
         all_see_each_other(nodes)?;
-        balanced(nodes, COUNT)?;
-        let copies = agreed_copies(nodes, COUNT, 1)?;
+        balanced_placements(nodes, CHILD_COUNT)?;
+        let copies = agreed_copies(nodes, CHILD_COUNT, 1)?;
         let own = MINORITY.map(|name| count_on(&copies, name));
-        if own.iter().all(|own| own * 12 > COUNT) {
+        if own.iter().all(|own| own * 12 > CHILD_COUNT) {
             Ok(copies)
         } else {
             Err(format!("n4 and n5 have {own:?} children"))
@@ -157,15 +167,15 @@ fn the_heal(story: &mut Story, network: &Network, nodes: &[Node], before: &Copie
     let rows = nodes.iter().map(|node| {
         [node.name.clone(), count_on(before, &node.name).to_string(), count_on(&after, &node.name).to_string()]
     });
-    story.table(&shares(["NODE", "BEFORE", "AFTER"], rows));
+    story.table(&node_count_table(["NODE", "BEFORE", "AFTER"], rows));
     let unlocked = nodes.iter().map(|node| hub(node).map(|hub| !hub.locked)).collect::<Result<Vec<_>, _>>();
     story.check(
         unlocked.is_ok_and(|all| all.iter().all(|open| *open)),
         &format!("all five serve, {} after the heal", format_duration(took)),
     )?;
     story.check(
-        !after.contains_key(&order_id(COUNT)),
-        &format!("{} was stopped, and does not come back", order_id(COUNT)),
+        !after.contains_key(&order_id(CHILD_COUNT)),
+        &format!("{} was stopped, and does not come back", order_id(CHILD_COUNT)),
     )?;
     story.check(after.contains_key("late-1"), "late-1, which n4 and n5 had never seen, is known everywhere")?;
     let back = before.iter().filter(|(id, _)| after.contains_key(*id));
@@ -175,7 +185,7 @@ fn the_heal(story: &mut Story, network: &Network, nodes: &[Node], before: &Copie
     let (mut kept, mut right) = (0, true);
     for turn in (1..=CHECKED_COUNTERS).filter(|turn| before[&order_id(*turn)][0].pid == after[&order_id(*turn)][0].pid)
     {
-        let counter_value = value(&nodes[4], &order_id(turn))?;
+        let counter_value = read_counter(&nodes[4], &order_id(turn))?;
         // A counter that was taken over has restarted at 0; one that always ran on the majority side kept its value.
         right &= counter_value == 0 || usize::try_from(counter_value) == Ok(100 + turn);
         kept += usize::from(counter_value != 0);

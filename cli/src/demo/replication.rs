@@ -7,14 +7,14 @@ use process_hub_core::spec::Role;
 
 use super::WAIT_LIMIT;
 use super::crew::{Node, NodeProcesses};
-use super::sight::{Copies, agreed_copies, all_see_each_other, shares};
-use super::stage::{add, all_nodes_leave, all_run, start_cluster, start_counters, value};
+use super::sight::{Copies, agreed_copies, all_see_each_other, node_count_table};
+use super::stage::{add_to_counter, all_nodes_leave, all_run, read_counter, start_cluster, start_counters};
 use super::story::{Story, format_duration, until};
 use crate::api::PlacementRow;
 use crate::client::table;
 use crate::failure::Outcome;
 
-const COUNT: usize = 60;
+const CHILD_COUNT: usize = 60;
 /// How many of the counters the demo adds to, so that it can check their values later.
 const CHECKED_COUNTERS: usize = 30;
 const NODE_FLAGS: [&str; 2] = ["--redundancy", "replication:2:active-passive"];
@@ -36,28 +36,28 @@ pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
 }
 
 fn copies_start(story: &mut Story, nodes: &[Node]) -> Outcome<Copies> {
-    story.step(&format!("{COUNT} counters are started, by a request to n1"));
-    let result = start_counters(&nodes[0], "order", COUNT)?;
-    let (copies, _) = until("the copies run", WAIT_LIMIT, || settled(nodes))?;
+    story.step(&format!("{CHILD_COUNT} counters are started, by a request to n1"));
+    let result = start_counters(&nodes[0], "order", CHILD_COUNT)?;
+    let (copies, _) = until("the copies run", WAIT_LIMIT, || settled_copies(nodes))?;
     let rows = nodes.iter().map(|node| {
         let [active, passive] = [Role::Active, Role::Passive].map(|role| count(&copies, &node.name, role).to_string());
         [node.name.clone(), active, passive]
     });
-    story.table(&shares(["NODE", "ACTIVE", "PASSIVE"], rows));
-    story.check(all_run(&result, COUNT), &format!("all {COUNT} run"))?;
+    story.table(&node_count_table(["NODE", "ACTIVE", "PASSIVE"], rows));
+    story.check(all_run(&result, CHILD_COUNT), &format!("all {CHILD_COUNT} run"))?;
     story.check(true, "each has two copies, on two nodes: one is active; the three registries are equal")?;
     Ok(copies)
 }
 
 fn calls(story: &mut Story, nodes: &[Node], copies: &Copies) -> Outcome {
     story.step("Counters are raised: a message goes to the active copy, through any node");
-    let mut rows = table::plain(["CHILD", "ACTIVE ON", "PASSIVE ON", "ASKED OF", "MESSAGE", "VALUE"]);
+    let mut rows = table::borderless(["CHILD", "ACTIVE ON", "PASSIVE ON", "ASKED OF", "MESSAGE", "VALUE"]);
     let mut right = true;
     for turn in 1..=CHECKED_COUNTERS {
         let (id, asked) = (order_id(turn), &nodes[turn % nodes.len()]);
-        let counter_value = add(asked, &id, 100 + turn)?;
+        let counter_value = add_to_counter(asked, &id, 100 + turn)?;
         right &= is_expected_count(counter_value, turn)
-            && is_expected_count(value(&nodes[(turn + 1) % nodes.len()], &id)?, turn);
+            && is_expected_count(read_counter(&nodes[(turn + 1) % nodes.len()], &id)?, turn);
         if turn <= 5 {
             let [active, passive] =
                 [Role::Active, Role::Passive].map(|role| place(&copies[&id], role).map_or("", |place| &place.node));
@@ -81,10 +81,11 @@ fn active_copies_die(
     let survivors: Vec<Node> = nodes.iter().filter(|node| node.name != "n2").cloned().collect();
     let orphans: Vec<&String> =
         before.iter().filter(|(_, places)| is_on(places, Role::Active, "n2")).map(|(id, _)| id).collect();
-    let (_, promoted_after) = until("each child is served again", WAIT_LIMIT, || served(&survivors, &orphans))?;
+    let (_, promoted_after) =
+        until("each child is served again", WAIT_LIMIT, || check_all_served(&survivors, &orphans))?;
     let (after, _) = until("each has two copies again", WAIT_LIMIT, || {
         all_see_each_other(&survivors)?;
-        settled(&survivors)
+        settled_copies(&survivors)
     })?;
     let took = format_duration(began.elapsed());
     let rows = survivors.iter().map(|node| {
@@ -98,7 +99,7 @@ fn active_copies_die(
         let [had, promoted, active, passive] = counts.map(|count| count.to_string());
         [node.name.clone(), had, promoted, active, passive]
     });
-    story.table(&shares(["NODE", "WAS ACTIVE", "PROMOTED", "ACTIVE", "PASSIVE"], rows));
+    story.table(&node_count_table(["NODE", "WAS ACTIVE", "PROMOTED", "ACTIVE", "PASSIVE"], rows));
     let promoted = orphans.iter().all(|id| {
         let (stood_by, serves) = (place(&before[*id], Role::Passive), place(&after[*id], Role::Active));
         stood_by.map(|place| &place.pid) == serves.map(|place| &place.pid)
@@ -112,7 +113,7 @@ fn active_copies_die(
     let untouched = before.iter().filter(|(id, _)| !orphans.contains(id)).all(|(id, places)| {
         place(places, Role::Active).map(|place| &place.pid) == place(&after[id], Role::Active).map(|place| &place.pid)
     });
-    story.check(untouched, &format!("the other {} keep their active copy", COUNT - orphans.len()))?;
+    story.check(untouched, &format!("the other {} keep their active copy", CHILD_COUNT - orphans.len()))?;
     story.check(true, &format!("each has two copies again, {took} after the kill; the two registries are equal"))?;
     counts_after_the_kill(story, &survivors, &orphans)?;
     Ok((survivors, after))
@@ -123,7 +124,7 @@ fn counts_after_the_kill(story: &mut Story, survivors: &[Node], orphans: &[&Stri
     let (mut kept, mut restarted, mut right) = (0, 0, true);
     for turn in 1..=CHECKED_COUNTERS {
         let id = order_id(turn);
-        let counter_value = value(&survivors[turn % survivors.len()], &id)?;
+        let counter_value = read_counter(&survivors[turn % survivors.len()], &id)?;
         if orphans.contains(&&id) {
             restarted += 1;
             right &= counter_value == 0;
@@ -151,16 +152,16 @@ fn the_node_returns(
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
     let (after, _) = until("copies move to n2", WAIT_LIMIT, || {
         all_see_each_other(&nodes)?;
-        let copies = settled(&nodes)?;
+        let copies = settled_copies(&nodes)?;
         let own = count(&copies, "n2", Role::Active) + count(&copies, "n2", Role::Passive);
-        if own * 6 > COUNT { Ok(copies) } else { Err(format!("n2 has {own} copies")) }
+        if own * 6 > CHILD_COUNT { Ok(copies) } else { Err(format!("n2 has {own} copies")) }
     })?;
     let took = format_duration(began.elapsed());
     let rows = nodes.iter().map(|node| {
         let [active, passive] = [Role::Active, Role::Passive].map(|role| count(&after, &node.name, role).to_string());
         [node.name.clone(), active, passive]
     });
-    story.table(&shares(["NODE", "ACTIVE", "PASSIVE"], rows));
+    story.table(&node_count_table(["NODE", "ACTIVE", "PASSIVE"], rows));
     let sticky = before.iter().all(|(id, places)| {
         place(places, Role::Active).map(|place| &place.pid) == place(&after[id], Role::Active).map(|place| &place.pid)
     });
@@ -170,8 +171,8 @@ fn the_node_returns(
 }
 
 /// Returns the registry if all `nodes` agree on it and each child has two copies, exactly one of them active.
-fn settled(nodes: &[Node]) -> Result<Copies, String> {
-    let copies = agreed_copies(nodes, COUNT, 2)?;
+fn settled_copies(nodes: &[Node]) -> Result<Copies, String> {
+    let copies = agreed_copies(nodes, CHILD_COUNT, 2)?;
     match copies.iter().find(|(_, places)| places.iter().filter(|place| place.role == Role::Active).count() != 1) {
         None => Ok(copies),
         Some((id, places)) => Err(format!("{id} has {places:?}")),
@@ -179,7 +180,7 @@ fn settled(nodes: &[Node]) -> Result<Copies, String> {
 }
 
 /// Succeeds if each of `nodes` reports that every child in `ids` has an active copy on one of `nodes`.
-fn served(nodes: &[Node], ids: &[&String]) -> Result<(), String> {
+fn check_all_served(nodes: &[Node], ids: &[&String]) -> Result<(), String> {
     for node in nodes {
         let copies: BTreeMap<_, _> = super::sight::copies(node)?;
         let serves = |id: &&&String| nodes.iter().any(|node| is_on(&copies[**id], Role::Active, &node.name));

@@ -97,7 +97,7 @@ pub(crate) fn explain(node: &Node, id: &str) -> Result<ExplanationRow, String> {
 }
 
 /// Like [`agreed_placements`], but every child must also run on its owner. Registries may agree between two moves.
-pub(crate) fn balanced(nodes: &[Node], count: usize) -> Result<Placements, String> {
+pub(crate) fn balanced_placements(nodes: &[Node], count: usize) -> Result<Placements, String> {
     let places = agreed_placements(nodes, count)?;
     for (id, (at, _)) in &places {
         if explain(&nodes[0], id)?.owners != [at.as_str()] {
@@ -113,8 +113,8 @@ pub(crate) fn count_on(places: &Placements, name: &str) -> usize {
 }
 
 /// A table of counts, with one row per node.
-pub(crate) fn shares<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> Table {
-    let mut table = table::plain(head);
+pub(crate) fn node_count_table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> Table {
+    let mut table = table::borderless(head);
     for row in rows {
         table.add_row(row);
     }

@@ -11,12 +11,12 @@ use super::sight::all_see_each_other;
 use super::story::{Story, format_duration, until};
 use super::{WAIT_LIMIT, WAIT_MS};
 use crate::api::{NewChild, StartBody, StartResultRow};
-use crate::client::http::segment;
+use crate::client::http::encode_segment;
 use crate::client::table;
 use crate::failure::{Failure, Outcome};
 
 /// The admin API path of the demo hub's children.
-pub(super) const CHILDREN: &str = "/v1/hubs/demo/children";
+pub(super) const CHILDREN_PATH: &str = "/v1/hubs/demo/children";
 
 /// Starts the named nodes, behind the proxies of `network` if given, and prints them once they all see each other.
 pub(super) fn start_cluster(
@@ -35,12 +35,12 @@ pub(super) fn start_cluster(
         });
     }
     until("the nodes find each other", WAIT_LIMIT, || all_see_each_other(&nodes))?;
-    let mut rows = table::plain(["NODE", "PROCESS", "LISTENS AT", "ADMIN API"]);
+    let mut rows = table::borderless(["NODE", "PROCESS", "LISTENS AT", "ADMIN API"]);
     for node in &nodes {
         rows.add_row([&node.name, &node.os_pid.to_string(), &node.listen, &node.admin]);
     }
     story.table(&rows);
-    let count = in_words(nodes.len());
+    let count = number_in_words(nodes.len());
     story.check(
         true,
         &format!("each sees all {count} up, {} after the first was started", format_duration(began.elapsed())),
@@ -70,7 +70,7 @@ pub(super) fn start(node: &Node, children: Vec<NewChild>) -> Outcome<StartResult
 /// Sends a start request with the given body to `node`.
 pub(super) fn start_with(node: &Node, body: &StartBody) -> Outcome<StartResultRow> {
     let body = serde_json::to_value(body).map_err(Failure::failed)?;
-    node.client.post(CHILDREN, &body, WAIT_LIMIT)
+    node.client.post(CHILDREN_PATH, &body, WAIT_LIMIT)
 }
 
 /// Whether the request succeeded and started all `count` children.
@@ -80,17 +80,17 @@ pub(super) fn all_run(result: &StartResultRow, count: usize) -> bool {
 
 /// Calls a child through `node` and returns its reply.
 pub(super) fn call(node: &Node, id: &str, message: &Value) -> Outcome<Value> {
-    let path = format!("{CHILDREN}/{}/call?timeout_ms={WAIT_MS}", segment(id));
+    let path = format!("{CHILDREN_PATH}/{}/call?timeout_ms={WAIT_MS}", encode_segment(id));
     node.client.post(&path, message, WAIT_LIMIT)
 }
 
 /// Adds to a counter through `node`.
-pub(super) fn add(node: &Node, id: &str, n: usize) -> Outcome<i64> {
+pub(super) fn add_to_counter(node: &Node, id: &str, n: usize) -> Outcome<i64> {
     number(id, &call(node, id, &json!({ "add": n }))?)
 }
 
 /// Reads a counter's value through `node`.
-pub(super) fn value(node: &Node, id: &str) -> Outcome<i64> {
+pub(super) fn read_counter(node: &Node, id: &str) -> Outcome<i64> {
     number(id, &call(node, id, &json!({"get": null}))?)
 }
 
@@ -102,11 +102,14 @@ fn number(id: &str, answer: &Value) -> Outcome<i64> {
 pub(super) fn all_nodes_leave(story: &mut Story, crew: &mut NodeProcesses, nodes: &[Node]) -> Outcome {
     let ended = crew.leave_all()?;
     let clean = ended.len() == nodes.len() && ended.iter().all(|(_, status)| status.success());
-    story.check(clean, &format!("the {} processes left the cluster and ended with status 0", in_words(nodes.len())))
+    story.check(
+        clean,
+        &format!("the {} processes left the cluster and ended with status 0", number_in_words(nodes.len())),
+    )
 }
 
 /// Spells out numbers up to five.
-pub(super) fn in_words(count: usize) -> String {
+pub(super) fn number_in_words(count: usize) -> String {
     let words = ["no", "one", "two", "three", "four", "five"];
     words.get(count).map_or_else(|| count.to_string(), |word| (*word).to_owned())
 }

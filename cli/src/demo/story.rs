@@ -21,25 +21,25 @@ const GREEN: u8 = 32;
 /// Prints a scenario's progress, and counts its steps and checks.
 pub(crate) struct Story {
     began_at: Instant,
-    steps: u32,
-    checks: u32,
-    colours: bool,
+    step_count: u32,
+    check_count: u32,
+    uses_colours: bool,
 }
 
 impl Story {
     pub(crate) fn begin(title: &str) -> Story {
         let colours = std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-        let story = Story { began_at: Instant::now(), steps: 0, checks: 0, colours };
+        let story = Story { began_at: Instant::now(), step_count: 0, check_count: 0, uses_colours: colours };
         story.paint(BOLD, title, "");
         story
     }
 
     /// Prints the heading of the next step.
     pub(crate) fn step(&mut self, title: &str) {
-        self.steps += 1;
+        self.step_count += 1;
         let at = self.began_at.elapsed().as_secs_f64();
         line("");
-        self.paint(BOLD, &format!("{at:>5.1} s  {}. {title}", self.steps), "");
+        self.paint(BOLD, &format!("{at:>5.1} s  {}. {title}", self.step_count), "");
     }
 
     /// Prints an indented line of information.
@@ -56,7 +56,7 @@ impl Story {
 
     /// Prints the result of a check. Returns an error if the check failed, which ends the scenario.
     pub(crate) fn check(&mut self, holds: bool, text: &str) -> Outcome {
-        self.checks += 1;
+        self.check_count += 1;
         let (style, word) = if holds { (GREEN, "ok") } else { (RED, "FAILED") };
         self.paint(style, &format!("     {word}"), &format!("  {text}"));
         if holds { Ok(()) } else { Err(Failure::failed(format!("this does not hold: {text}"))) }
@@ -65,11 +65,11 @@ impl Story {
     pub(crate) fn end(&self) {
         let took = self.began_at.elapsed().as_secs_f64();
         line("");
-        self.paint(BOLD, &format!("All {} checks held, in {took:.1} s.", self.checks), "");
+        self.paint(BOLD, &format!("All {} checks held, in {took:.1} s.", self.check_count), "");
     }
 
     fn paint(&self, style: u8, painted: &str, rest: &str) {
-        if self.colours { painted_line(style, painted, rest) } else { line(format_args!("{painted}{rest}")) }
+        if self.uses_colours { painted_line(style, painted, rest) } else { line(format_args!("{painted}{rest}")) }
     }
 }
 

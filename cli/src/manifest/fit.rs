@@ -19,8 +19,8 @@ const MAX_LISTED_CHILDREN: usize = 10;
 
 impl Manifest {
     /// Fails if a hub with this configuration would reject an entry.
-    pub(crate) fn check_for(&self, hub: &HubConfig) -> Outcome {
-        for (child, line) in self.children.iter().zip(&self.lines) {
+    pub(crate) fn check_against_hub(&self, hub: &HubConfig) -> Outcome {
+        for (child, line) in self.children.iter().zip(&self.entry_lines) {
             let nodes = self.mapping.as_ref().and_then(|mapping| mapping.get(&child.id));
             if let Err(problem) = check_spec(child).and_then(|()| check_nodes(nodes.map(Vec::as_slice), hub)) {
                 let (name, id) = (self.name.as_deref().unwrap_or_default(), &child.id);
@@ -82,7 +82,7 @@ fn check_nodes(nodes: Option<&[String]>, hub: &HubConfig) -> Result<(), String> 
 
 /// Logs a warning about children that already exist with a spec that differs from the manifest's (`wanted`). These
 /// children keep their existing spec.
-pub(crate) fn warn_of_changes(hub: &Hub, wanted: &[ChildSpec]) {
+pub(crate) fn warn_of_differing_specs(hub: &Hub, wanted: &[ChildSpec]) {
     let changed: Vec<String> = wanted
         .iter()
         .filter_map(|spec| {
@@ -121,14 +121,16 @@ fn changed_fields(hub: &Hub, declared: &ChildSpec, wanted: &ChildSpec) -> Vec<&'
 pub(crate) async fn warn_of_edits(hub: Hub, mut file: WatchedFile) {
     loop {
         let (path, hub) = (file.changed().await, hub.clone());
-        let check = move || match read_for_node(&path).and_then(|read| read.check_for(hub.config()).map(|()| read)) {
+        let check = move || match read_for_node(&path)
+            .and_then(|read| read.check_against_hub(hub.config()).map(|()| read))
+        {
             Ok(manifest) => {
                 tracing::warn!(
                     file = %path.display(),
                     "the manifest has changed, but a node applies it only when it starts: run `process-hub import FILE` to \
                      start its new children, and `process-hub stop` on those that it no longer has"
                 );
-                warn_of_changes(&hub, &specs(&hub, &manifest.children).unwrap_or_default());
+                warn_of_differing_specs(&hub, &specs(&hub, &manifest.children).unwrap_or_default());
             }
             Err(failure) => tracing::error!(problem = failure.message(), "this node would not start again"),
         };

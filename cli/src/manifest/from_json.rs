@@ -7,7 +7,7 @@ use serde_json::{Deserializer, Map, Value};
 
 use super::{Entry, Located};
 use crate::api::LARGEST_PARSED_VALUE;
-use crate::input::{Lines, json_problem, shortened};
+use crate::input::{LineIndex, json_problem, shortened};
 use crate::{exact, size};
 
 #[derive(Deserialize)]
@@ -35,8 +35,8 @@ pub(super) fn entries(text: &str) -> Result<Vec<Entry>, String> {
     } else {
         Deserializer::from_str(text).into_iter().collect()
     };
-    let lines = Lines::of(text);
-    let begins_at = |part: &str| lines.at((part.as_ptr() as usize).saturating_sub(text.as_ptr() as usize));
+    let lines = LineIndex::of(text);
+    let begins_at = |part: &str| lines.line_number_at((part.as_ptr() as usize).saturating_sub(text.as_ptr() as usize));
     let parts = parts.map_err(|error| syntax_problem(text, &error))?;
     parts.into_iter().map(|part| entry(part.get(), begins_at(part.get()))).collect()
 }

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use toml::Spanned;
 
 use super::{Entry, Located};
-use crate::input::{Lines, toml_problem};
+use crate::input::{LineIndex, toml_problem};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -35,11 +35,11 @@ struct Written {
 
 pub(super) fn entries(text: &str) -> Result<Vec<Entry>, String> {
     let file: File = toml::from_str(text).map_err(|error| toml_problem(text, &error))?;
-    let lines = Lines::of(text);
+    let lines = LineIndex::of(text);
     file.child.into_iter().map(|written| entry(written, &lines)).collect()
 }
 
-fn entry(written: Written, lines: &Lines) -> Result<Entry, String> {
+fn entry(written: Written, lines: &LineIndex) -> Result<Entry, String> {
     let id = at(written.id, lines);
     let wrong = |field: &str, error: String| format!("line {}: {field}: {error}", id.line);
     let args = written.args.map_or(Ok(Value::Null), json).map_err(|error| wrong("args", error))?;
@@ -57,8 +57,8 @@ fn entry(written: Written, lines: &Lines) -> Result<Entry, String> {
     })
 }
 
-fn at<T>(spanned: Spanned<T>, lines: &Lines) -> Located<T> {
-    Located { line: lines.at(spanned.span().start), value: spanned.into_inner() }
+fn at<T>(spanned: Spanned<T>, lines: &LineIndex) -> Located<T> {
+    Located { line: lines.line_number_at(spanned.span().start), value: spanned.into_inner() }
 }
 
 fn table(table: toml::Table) -> Result<Map<String, Value>, String> {

@@ -35,7 +35,7 @@ use serde_json::{Map, Value};
 use crate::api::{Mapping, NewChild};
 use crate::failure::{Failure, Outcome};
 use crate::file_type::{self, Type};
-use crate::written::Values;
+use crate::written::ValueResolver;
 use crate::{input, output, programs, size};
 
 /// The largest `count` of an entry. A higher one is assumed to be a typo.
@@ -52,11 +52,11 @@ pub(crate) struct Manifest {
     /// The nodes assigned to each child. `None` if no entry names any.
     pub(crate) mapping: Option<Mapping>,
     /// The line number of each child's entry.
-    lines: Vec<usize>,
+    entry_lines: Vec<usize>,
     /// The name of the source file, if any.
     name: Option<String>,
     /// The warnings about its values.
-    values: Values,
+    value_warnings: ValueResolver,
 }
 
 /// A field of an entry, with its line number.
@@ -89,29 +89,33 @@ pub(crate) fn read_export(path: &Path) -> Outcome<Manifest> {
 }
 
 fn read_with(path: &Path, parse: fn(&str) -> Result<Manifest, String>, warn: fn(String)) -> Outcome<Manifest> {
-    let name = input::name(path);
+    let name = input::display_name(path);
     let text = input::read(path).map_err(|problem| {
         Failure::usage(format!("cannot read the manifest {name}: {problem}"))
             .hint("name a file with [[child]] entries; examples/children.toml is one")
     })?;
-    let manifest =
-        parse(&text).map_err(|problem| unusable(&name, &file_type::explain(Type::Manifest, &text, problem)))?;
-    manifest.values.warnings(&name).into_iter().for_each(warn);
+    let manifest = parse(&text).map_err(|problem| {
+        unusable_manifest_error(&name, &file_type::explain_parse_error(Type::Manifest, &text, problem))
+    })?;
+    manifest.value_warnings.warnings(&name).into_iter().for_each(warn);
     Ok(Manifest { name: Some(name), ..manifest })
 }
 
 /// Like [`read`], but also checks each child's kind and arguments against this program's built-in kinds.
 pub(crate) fn read_for_node(path: &Path) -> Outcome<Manifest> {
     let manifest = read_with(path, parse, |warning| tracing::warn!("{warning}"))?;
-    for (child, line) in manifest.children.iter().zip(&manifest.lines) {
+    for (child, line) in manifest.children.iter().zip(&manifest.entry_lines) {
         check(child).map_err(|problem| {
-            unusable(&input::name(path), &format!("line {line}: child `{}`: {problem}", child.id))
+            unusable_manifest_error(
+                &input::display_name(path),
+                &format!("line {line}: child `{}`: {problem}", child.id),
+            )
         })?;
     }
     Ok(manifest)
 }
 
-fn unusable(name: &str, problem: &str) -> Failure {
+fn unusable_manifest_error(name: &str, problem: &str) -> Failure {
     Failure::usage(format!("the manifest {name} cannot be used: {problem}")).hint(
         "nothing was started; an entry has an id and a kind, as in {\"id\":\"c1\",\"kind\":\"counter\"}, or in TOML: \
                [[child]] id = \"c1\" kind = \"counter\", each on a line",
@@ -134,13 +138,13 @@ fn check(child: &NewChild) -> Result<(), String> {
 impl Manifest {
     /// A manifest with a single child and no source file.
     pub(crate) fn from_child(child: NewChild, mapping: Option<Mapping>) -> Self {
-        Self { children: vec![programs::with_label(child)], mapping, ..Self::default() }
+        Self { children: vec![programs::require_program_label(child)], mapping, ..Self::default() }
     }
 
     /// If the failure refers to a child of this manifest, prefixes it with that child's file name and line.
     pub(crate) fn locate_failure(&self, failure: Failure) -> Failure {
         let found = failure.child.as_ref().and_then(|id| self.children.iter().position(|child| child.id == *id));
-        match (&self.name, found.and_then(|at| self.lines.get(at))) {
+        match (&self.name, found.and_then(|at| self.entry_lines.get(at))) {
             (Some(name), Some(line)) => failure.with_context(format_args!("{name}, line {line}")),
             _ => failure,
         }
@@ -150,7 +154,7 @@ impl Manifest {
 /// Parses a manifest in TOML or JSON.
 pub(crate) fn parse(text: &str) -> Result<Manifest, String> {
     let mut entries = if is_json(text) { from_json::entries(text)? } else { from_toml::entries(text)? };
-    let mut values = Values::default();
+    let mut values = ValueResolver::default();
     entries.iter_mut().try_for_each(|entry| values::resolve(entry, &mut values))?;
     of_entries(entries, values)
 }
@@ -160,14 +164,14 @@ fn parse_export(text: &str) -> Result<Manifest, String> {
     if !is_json(text) {
         return if text.trim().is_empty() { Ok(Manifest::default()) } else { parse(text) };
     }
-    let mut values = Values::default();
+    let mut values = ValueResolver::default();
     if text.contains("${") {
         values.warn("`${…}` is imported as written: if the file is no export, use `process-hub start --file`");
     }
     of_entries(from_json::entries(text)?, values)
 }
 
-fn of_entries(entries: Vec<Entry>, mut values: Values) -> Result<Manifest, String> {
+fn of_entries(entries: Vec<Entry>, mut values: ValueResolver) -> Result<Manifest, String> {
     if entries.is_empty() {
         return Err("it has no entries".to_owned());
     }
@@ -188,11 +192,17 @@ fn of_entries(entries: Vec<Entry>, mut values: Values) -> Result<Manifest, Strin
             if !nodes.is_empty() {
                 mapping.insert(child.id.clone(), nodes.clone());
             }
-            children.push(programs::with_label(child));
+            children.push(programs::require_program_label(child));
             lines.push(line);
         }
     }
-    Ok(Manifest { children, mapping: (!mapping.is_empty()).then_some(mapping), lines, name: None, values })
+    Ok(Manifest {
+        children,
+        mapping: (!mapping.is_empty()).then_some(mapping),
+        entry_lines: lines,
+        name: None,
+        value_warnings: values,
+    })
 }
 
 /// Validates the `count` field of every entry, before any entry is expanded into that many children.
@@ -285,7 +295,7 @@ mod tests {
     fn a_tag_that_is_not_text_gets_a_warning() {
         for (tag, warnings) in [("7", 1), ("['a', 'b']", 1), ("'7'", 0)] {
             let manifest = parse(&format!("[[child]]\nid = 'a'\nkind = 'echo'\nmetadata.tag = {tag}\n")).unwrap();
-            assert_eq!(manifest.values.warnings("").len(), warnings, "{tag}");
+            assert_eq!(manifest.value_warnings.warnings("").len(), warnings, "{tag}");
         }
     }
 
@@ -346,11 +356,11 @@ mod tests {
     #[test]
     fn arguments_and_exports_are_kept_as_written() {
         let text = r#"{"id":"literal:$SYS-{n}","count":1,"kind":"k","args":["${A}","{n}"],"metadata":{"a":"$5"}}"#;
-        let Manifest { children, values, .. } = parse(text).unwrap();
+        let Manifest { children, value_warnings: values, .. } = parse(text).unwrap();
         assert_eq!((children[0].id.as_str(), &children[0].args), ("$SYS-1", &serde_json::json!(["${A}", "{n}"])));
         assert_eq!(values.warnings("").len(), 2);
         let export = super::parse_export(r#"{"id":"literal:${HOME} ","kind":"k"}"#).unwrap();
-        assert_eq!((export.children[0].id.as_str(), export.values.warnings("").len()), ("literal:${HOME} ", 1));
+        assert_eq!((export.children[0].id.as_str(), export.value_warnings.warnings("").len()), ("literal:${HOME} ", 1));
     }
 
     #[test]
@@ -396,7 +406,7 @@ mod tests {
     fn long_manifests_keep_their_line_numbers() {
         let text: String = (0..50_000).map(|n| format!("[[child]]\nid = \"c{n}\"\nkind = \"echo\"\n")).collect();
         let manifest = parse(&text).unwrap();
-        assert_eq!((manifest.children.len(), manifest.lines.last()), (50_000, Some(&149_999)));
+        assert_eq!((manifest.children.len(), manifest.entry_lines.last()), (50_000, Some(&149_999)));
     }
 
     #[test]

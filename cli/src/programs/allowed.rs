@@ -154,7 +154,7 @@ impl Allowed {
 
     /// Fails if a node would not start the program in this hub.
     pub(super) fn check_hub(&self, hub: &HubConfig) -> Result<(), String> {
-        self.check_shared(hub)?;
+        self.check_shared_settings(hub)?;
         match self.grace {
             Some(Grace(grace)) if grace > longest_grace(hub) => Err(format!(
                 "a grace of {grace:?} is too long for hub `{}`: give at most {:?}, or raise stop_timeout on all nodes, \
@@ -168,7 +168,7 @@ impl Allowed {
 
     /// Fails if the hub's strategies are unsafe for the program, for example because a new instance could start while
     /// the previous one still runs.
-    pub(super) fn check_shared(&self, hub: &HubConfig) -> Result<(), String> {
+    pub(super) fn check_shared_settings(&self, hub: &HubConfig) -> Result<(), String> {
         check_strategies(hub, self.job.is_some())
     }
 
@@ -187,17 +187,19 @@ impl Allowed {
 
     fn inherits(&self, name: &str) -> bool {
         let is_usual = INHERITED_VARIABLES.contains(&name) || name.starts_with("LC_");
-        is_usual || self.inherit.iter().any(|named| named == name) || (self.inherit_env && !is_for_node(name))
+        is_usual || self.inherit.iter().any(|named| named == name) || (self.inherit_env && !is_node_only_variable(name))
     }
 
     /// The names of the node's variables that `inherit_env` would add.
     pub(super) fn withheld_variables(&self) -> Vec<String> {
         let names = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
-        names.filter(|name| !(self.inherits(name) || self.env.contains_key(name) || is_for_node(name))).collect()
+        names
+            .filter(|name| !(self.inherits(name) || self.env.contains_key(name) || is_node_only_variable(name)))
+            .collect()
     }
 }
 
-/// [`Allowed::check_shared`] for any program, or for that of `process-hub run` if `is_job`.
+/// [`Allowed::check_shared_settings`] for any program, or for that of `process-hub run` if `is_job`.
 pub(super) fn check_strategies(hub: &HubConfig, is_job: bool) -> Result<(), String> {
     let HubConfig { id, migration, redundancy, partition, .. } = hub;
     if !matches!(migration, Migration::ColdSwap { .. }) {
@@ -214,7 +216,7 @@ pub(super) fn check_strategies(hub: &HubConfig, is_job: bool) -> Result<(), Stri
 }
 
 /// Whether the variable is meant for the node alone, as are the store's URL and the socket for reports to systemd.
-fn is_for_node(variable: &str) -> bool {
+fn is_node_only_variable(variable: &str) -> bool {
     variable.starts_with("PROCESS_HUB_") || variable == "NOTIFY_SOCKET"
 }
 

@@ -66,7 +66,7 @@ pub(crate) fn name_of(child: &NewChild) -> Option<&str> {
 
 /// If `child` is of the kind `program`, makes it require the label that marks the nodes allowed to run that program.
 /// Other children are returned unchanged.
-pub(crate) fn with_label(mut child: NewChild) -> NewChild {
+pub(crate) fn require_program_label(mut child: NewChild) -> NewChild {
     let label = name_of(&child).map(label);
     child.requires.extend(label.filter(|label| !child.requires.contains(label)));
     child
@@ -96,7 +96,7 @@ mod tests {
             ("echo", json!([]), &[]),
         ] {
             let child = json!({"id": "c", "kind": kind, "args": {"program": "a"}, "requires": requires});
-            assert_eq!(with_label(serde_json::from_value(child).unwrap()).requires, expected);
+            assert_eq!(require_program_label(serde_json::from_value(child).unwrap()).requires, expected);
         }
     }
 

@@ -154,7 +154,7 @@ impl Job {
             }
             return Err(format!("it has finished; `process-hub stop {}` runs it again", finished::marker(&self.id)));
         }
-        self.program.check_shared(&config)?;
+        self.program.check_shared_settings(&config)?;
         let explained = hub.operator().explain(&self.id).await.ok();
         let (copies, obstacles) = explained.map(|it| (it.copies, it.obstacles)).unwrap_or_default();
         let Some(ChildLookup { spec: Some(spec), placements, .. }) = hub.child(&self.id).lookup() else {

@@ -11,8 +11,8 @@ use std::path::Path;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-pub(crate) use self::value::{LITERAL, Role, is_suspect_secret};
-use crate::input::Lines;
+pub(crate) use self::value::{LITERAL_PREFIX, Role, is_suspect_secret};
+use crate::input::LineIndex;
 
 /// The most warnings about one file.
 const MAX_WARNINGS: usize = 10;
@@ -22,7 +22,7 @@ type Roles<'a> = &'a dyn Fn(&[&str]) -> Option<Role>;
 
 /// Interprets the values of one file, and collects the warnings.
 #[derive(Debug, Default)]
-pub(crate) struct Values {
+pub(crate) struct ValueResolver {
     warnings: Vec<String>,
 }
 
@@ -32,7 +32,7 @@ fn variable(name: &str) -> Option<String> {
     value?.into_string().ok()
 }
 
-impl Values {
+impl ValueResolver {
     /// The meaning of a value. An error begins with `place`.
     pub(crate) fn resolve(&mut self, place: impl Display, text: &str, role: Role) -> Result<String, String> {
         let mut meaning = value::resolve(text, role, &variable);
@@ -46,9 +46,9 @@ impl Values {
         if !is_same && path.is_some_and(|path| Path::new(path).exists()) {
             self.warn(format_args!(
                 "{place}: the path exists exactly as written, so it is not expanded: move its contents, or begin the \
-                 value with `{LITERAL}`"
+                 value with `{LITERAL_PREFIX}`"
             ));
-            meaning = value::resolve(&format!("{LITERAL}{text}"), role, &variable);
+            meaning = value::resolve(&format!("{LITERAL_PREFIX}{text}"), role, &variable);
         }
         // Those builds took all other values as written too, and their files must keep working. But a wrong secret or
         // store does harm at once, and a pattern has never granted what its author meant.
@@ -56,11 +56,11 @@ impl Values {
             matches!(role, Role::Secret | Role::Store | Role::DataDir) || role == Role::Prefix && text.ends_with('*');
         if !is_strict && let Err(problem) = &meaning {
             self.warn(format_args!("{place} is taken as written: {problem}"));
-            meaning = value::resolve(&format!("{LITERAL}{text}"), role, &variable);
+            meaning = value::resolve(&format!("{LITERAL_PREFIX}{text}"), role, &variable);
         }
         let meaning = meaning.map_err(|problem| format!("{place}: {problem}"))?;
         if meaning.has_suspect_placeholder {
-            let escape = format!(", or begin it with `{LITERAL}` if it is meant as written");
+            let escape = format!(", or begin it with `{LITERAL_PREFIX}` if it is meant as written");
             let escape = if role == Role::Secret { "" } else { escape.as_str() };
             self.warn(format_args!(
                 "{place}: a part looks like a placeholder, but is not expanded here: write the value itself{escape}"
@@ -71,13 +71,18 @@ impl Values {
 
     /// Replaces each key and string of a parsed TOML `text` by its meaning. So a variable cannot change the file's
     /// structure, and comments are not read.
-    pub(crate) fn document(&mut self, text: &str, table: &mut DeTable<'_>, roles: Roles<'_>) -> Result<(), String> {
-        Walk { values: self, lines: Lines::of(text), roles }.table(&[], table)
+    pub(crate) fn resolve_document(
+        &mut self,
+        text: &str,
+        table: &mut DeTable<'_>,
+        roles: Roles<'_>,
+    ) -> Result<(), String> {
+        Walk { values: self, lines: LineIndex::of(text), roles }.table(&[], table)
     }
 
     /// Checks a path that starts at the working directory, whereas the author of `file` may have meant its directory.
     /// Fails if the path exists only there.
-    pub(crate) fn check_relative(&mut self, place: impl Display, path: &str, file: &Path) -> Result<(), String> {
+    pub(crate) fn check_relative_path(&mut self, place: impl Display, path: &str, file: &Path) -> Result<(), String> {
         if ["", "-"].contains(&path) || Path::new(path).has_root() || Path::new(path).exists() || !file.is_file() {
             return Ok(());
         }
@@ -110,15 +115,15 @@ impl Values {
 }
 
 struct Walk<'a, 'b> {
-    values: &'a mut Values,
-    lines: Lines,
+    values: &'a mut ValueResolver,
+    lines: LineIndex,
     roles: Roles<'b>,
 }
 
 impl Walk<'_, '_> {
     fn table(&mut self, keys: &[&str], table: &mut DeTable<'_>) -> Result<(), String> {
         for (key, mut value) in std::mem::take(table) {
-            let line = self.lines.at(key.span().start);
+            let line = self.lines.line_number_at(key.span().start);
             let name = self.values.resolve(format_args!("line {line}: a key"), key.get_ref(), Role::Setting)?;
             self.value(keys, &name, &mut value)?;
             if table.insert(Spanned::new(key.span(), name.into()), value).is_some() {
@@ -129,7 +134,7 @@ impl Walk<'_, '_> {
     }
 
     fn value(&mut self, outer: &[&str], key: &str, value: &mut Spanned<DeValue<'_>>) -> Result<(), String> {
-        let (mut keys, line) = (outer.to_vec(), self.lines.at(value.span().start));
+        let (mut keys, line) = (outer.to_vec(), self.lines.line_number_at(value.span().start));
         keys.push(key);
         match value.get_mut() {
             DeValue::Table(table) => self.table(&keys, table)?,

@@ -2,12 +2,12 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::value::Role::{Data, Path, Prefix, Secret, Setting, Store};
-use super::value::{self, Meaning, Role};
+use super::value::{self, ResolvedValue, Role};
 
 #[path = "../../../fuzz/bodies/file_values.rs"]
 mod body;
 
-fn resolve(text: &str, role: Role) -> Result<Meaning, String> {
+fn resolve(text: &str, role: Role) -> Result<ResolvedValue, String> {
     let variables = [("HOME", "/home/ann/"), ("STAGE", "test\n"), ("PW", "a/'"), ("AGAIN", "${STAGE}"), ("EMPTY", "")];
     value::resolve(text, role, &|name| variables.iter().find(|it| it.0 == name).map(|it| it.1.to_owned()))
 }
@@ -32,7 +32,7 @@ fn variables_and_the_home_directory_are_expanded() {
     ] {
         assert_eq!(
             resolve(text, role),
-            Ok(Meaning { text: expected.to_owned(), has_suspect_placeholder: false }),
+            Ok(ResolvedValue { text: expected.to_owned(), has_suspect_placeholder: false }),
             "{text}"
         );
     }
@@ -58,7 +58,7 @@ fn values_that_mean_themselves_are_kept() {
         (Data, "/opt/bin:$PATH", true),
         (Data, "--log=~/log", true),
     ] {
-        assert_eq!(resolve(text, role), Ok(Meaning { text: text.to_owned(), has_suspect_placeholder }), "{text}");
+        assert_eq!(resolve(text, role), Ok(ResolvedValue { text: text.to_owned(), has_suspect_placeholder }), "{text}");
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-pub(crate) const LITERAL: &str = "literal:";
+pub(crate) const LITERAL_PREFIX: &str = "literal:";
 
 /// The use of a value, which decides how much of it is interpreted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub(crate) enum Role {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Meaning {
+pub(crate) struct ResolvedValue {
     pub(crate) text: String,
     /// Whether a part that looks like a placeholder was kept as written.
     pub(crate) has_suspect_placeholder: bool,
@@ -37,12 +37,12 @@ pub(crate) struct Meaning {
 pub(crate) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Interprets a value. An error has the problem and its remedy.
-pub(crate) fn resolve(text: &str, role: Role, variables: Variables<'_>) -> Result<Meaning, String> {
+pub(crate) fn resolve(text: &str, role: Role, variables: Variables<'_>) -> Result<ResolvedValue, String> {
     let mut reader = Reader { variables, has_suspect_placeholder: false };
-    let text = match (text.strip_prefix(LITERAL), role) {
+    let text = match (text.strip_prefix(LITERAL_PREFIX), role) {
         // The path goes on to the command line, which expands `~` too.
         (Some(text), Role::Path | Role::DataDir) if text.starts_with('~') => format!("./{text}"),
-        (Some(rest), Role::Secret) if !matches!(reference(rest), Some((_, ""))) => text.to_owned(),
+        (Some(rest), Role::Secret) if !matches!(split_variable_reference(rest), Some((_, ""))) => text.to_owned(),
         (Some(text), _) => text.to_owned(),
         (None, Role::Prefix) if text.ends_with('*') => return Err(refusal("a prefix is no pattern: remove the `*`")),
         (None, Role::Setting | Role::Prefix) => reader.setting(text)?,
@@ -52,15 +52,15 @@ pub(crate) fn resolve(text: &str, role: Role, variables: Variables<'_>) -> Resul
         (None, Role::Data) => {
             let is_home = text.starts_with("~/") || text.contains("=~/");
             reader.has_suspect_placeholder =
-                is_home || placeholder_candidates(text).any(|rest| placeholder(rest).is_some());
+                is_home || placeholder_candidates(text).any(|rest| leading_placeholder(rest).is_some());
             text.to_owned()
         }
     };
-    Ok(Meaning { text, has_suspect_placeholder: reader.has_suspect_placeholder })
+    Ok(ResolvedValue { text, has_suspect_placeholder: reader.has_suspect_placeholder })
 }
 
 fn refusal(problem: &str) -> String {
-    format!("{problem}, or begin the value with `{LITERAL}` to use it as written")
+    format!("{problem}, or begin the value with `{LITERAL_PREFIX}` to use it as written")
 }
 
 fn not_expanded(form: &str) -> String {
@@ -83,14 +83,15 @@ impl Reader<'_> {
     fn expand(&mut self, text: &str) -> Result<String, String> {
         let (mut expanded, mut copied) = (String::new(), 0);
         for rest in placeholder_candidates(text) {
-            if let Some((name, after)) = reference(rest) {
+            if let Some((name, after)) = split_variable_reference(rest) {
                 expanded.push_str(&text[copied..text.len() - rest.len()]);
                 expanded.push_str(&self.variable(name)?);
                 copied = text.len() - after.len();
-            } else if let Some((form, _)) = placeholder(rest) {
+            } else if let Some((form, _)) = leading_placeholder(rest) {
                 return Err(not_expanded(form));
             } else {
-                self.has_suspect_placeholder |= rest.strip_prefix('$').is_some_and(|rest| !name_at(rest).is_empty());
+                self.has_suspect_placeholder |=
+                    rest.strip_prefix('$').is_some_and(|rest| !leading_variable_name(rest).is_empty());
             }
         }
         expanded.push_str(&text[copied..]);
@@ -98,7 +99,7 @@ impl Reader<'_> {
     }
 
     fn setting(&mut self, text: &str) -> Result<String, String> {
-        if let Some(form) = bracketed(text) {
+        if let Some(form) = bracketed_form(text) {
             return Err(not_expanded(form));
         }
         let text = self.expand(text)?;
@@ -124,7 +125,7 @@ impl Reader<'_> {
     }
 
     fn secret(&mut self, text: &str) -> Result<String, String> {
-        if let Some((name, "")) = reference(text) {
+        if let Some((name, "")) = split_variable_reference(text) {
             return self.variable(name);
         }
         self.has_suspect_placeholder |= is_suspect_secret(text);
@@ -136,10 +137,10 @@ impl Reader<'_> {
             return Ok(format!("{scheme}{}", self.path(&text[scheme.len()..])?));
         }
         let is_url = text.split_once("://").is_some_and(|(scheme, _)| !scheme.contains('='));
-        let Some(at) = password(text, is_url) else { return self.expand(text) };
+        let Some(at) = locate_password(text, is_url) else { return self.expand(text) };
         let mut secret = self.secret(&text[at.clone()])?;
         if secret != text[at.clone()] {
-            secret = quoted(&secret, is_url);
+            secret = quote_password(&secret, is_url);
         }
         Ok([self.expand(&text[..at.start])?, secret, self.expand(&text[at.end..])?].concat())
     }
@@ -147,9 +148,9 @@ impl Reader<'_> {
 
 /// Whether a secret is a placeholder as a whole, or has a `${NAME}` in it.
 pub(crate) fn is_suspect_secret(text: &str) -> bool {
-    placeholder(text).is_some_and(|(_, is_whole)| is_whole)
-        || bracketed(text).is_some()
-        || placeholder_candidates(text).any(|rest| reference(rest).is_some())
+    leading_placeholder(text).is_some_and(|(_, is_whole)| is_whole)
+        || bracketed_form(text).is_some()
+        || placeholder_candidates(text).any(|rest| split_variable_reference(rest).is_some())
 }
 
 /// The ends of `text` that begin with a character with which a placeholder can begin.
@@ -158,21 +159,21 @@ fn placeholder_candidates(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The name of a variable with which `text` begins. It may be empty.
-fn name_at(text: &str) -> &str {
+fn leading_variable_name(text: &str) -> &str {
     let len = text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len());
     if text.starts_with(|c: char| c.is_ascii_digit()) { "" } else { &text[..len] }
 }
 
 /// The name in the `${NAME}` with which `text` begins, and the text after it.
-fn reference(text: &str) -> Option<(&str, &str)> {
+fn split_variable_reference(text: &str) -> Option<(&str, &str)> {
     let inner = text.strip_prefix("${")?;
-    let name = name_at(inner);
+    let name = leading_variable_name(inner);
     let after = inner[name.len()..].strip_prefix('}')?;
     (!name.is_empty()).then_some((name, after))
 }
 
 /// The form of the placeholder with which `text` begins, and whether the placeholder is all of it.
-fn placeholder(text: &str) -> Option<(&'static str, bool)> {
+fn leading_placeholder(text: &str) -> Option<(&'static str, bool)> {
     const PAIRS: [(&str, &str, &str); 6] = [
         ("${", "}", "`${…}` with anything but a name in it"),
         ("$(", ")", "`$(…)`"),
@@ -186,7 +187,7 @@ fn placeholder(text: &str) -> Option<(&'static str, bool)> {
         return Some((*form, text.ends_with(close)));
     }
     let rest = text.strip_prefix(['$', '%'])?;
-    let name = name_at(rest);
+    let name = leading_variable_name(rest);
     let after = &rest[name.len()..];
     let is_capitals = name.len() > 1 && name != name.to_lowercase() && name == name.to_uppercase();
     if text.starts_with('$') {
@@ -199,7 +200,7 @@ fn placeholder(text: &str) -> Option<(&'static str, bool)> {
 }
 
 /// The form of a value that is a command in backticks, or a blank to fill in.
-fn bracketed(text: &str) -> Option<&'static str> {
+fn bracketed_form(text: &str) -> Option<&'static str> {
     let is_words = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || " -_./".contains(c));
     let is_between =
         |open: char, close: char| text.strip_prefix(open).and_then(|it| it.strip_suffix(close)).is_some_and(is_words);
@@ -207,7 +208,7 @@ fn bracketed(text: &str) -> Option<&'static str> {
 }
 
 /// The place of the password in a URL, or in the pairs of a connection string.
-fn password(text: &str, is_url: bool) -> Option<Range<usize>> {
+fn locate_password(text: &str, is_url: bool) -> Option<Range<usize>> {
     if is_url
         && let Some((scheme, rest)) = text.split_once("://")
         && let Some((login, _)) = rest.split_once('@').filter(|(login, _)| !login.contains('/'))
@@ -234,7 +235,7 @@ fn password(text: &str, is_url: bool) -> Option<Range<usize>> {
 }
 
 /// Writes a password so that none of its characters ends it.
-fn quoted(password: &str, is_url: bool) -> String {
+fn quote_password(password: &str, is_url: bool) -> String {
     if is_url {
         password.bytes().map(|byte| format!("%{byte:02X}")).collect::<Vec<_>>().concat()
     } else {

@@ -45,44 +45,49 @@ impl CallOutcome {
 pub(super) struct CallerHistory {
     boot: Boot,
     /// All numbers up to this one count as seen.
-    floor: u64,
-    /// The numbers above `floor` that have been seen, sorted. Nearly all arrive in order.
-    numbers: VecDeque<u64>,
+    seen_upto: u64,
+    /// The numbers above `seen_upto` that have been seen, sorted. Nearly all arrive in order.
+    seen_numbers: VecDeque<u64>,
     /// The calls that have arrived, and have no reply yet.
     open: BTreeSet<u64>,
-    /// The outcomes of the latest calls, oldest first. `bytes` is their total size.
+    /// The outcomes of the latest calls, oldest first. `outcome_bytes` is their total size.
     outcomes: VecDeque<(Time, u64, CallOutcome)>,
-    bytes: usize,
+    outcome_bytes: usize,
     /// The caller's previous boot, and the highest message number seen under any earlier boot.
     previous_boot: Option<(Boot, u64)>,
     down_since: Option<Time>,
 }
 
 impl CallerHistory {
-    pub(super) fn highest(&self) -> u64 {
-        self.numbers.back().copied().unwrap_or(self.floor)
+    pub(super) fn highest_seen(&self) -> u64 {
+        self.seen_numbers.back().copied().unwrap_or(self.seen_upto)
     }
 
     pub(super) fn record_if_new(&mut self, number: u64) -> bool {
-        let place = if number > self.highest() { Err(self.numbers.len()) } else { self.numbers.binary_search(&number) };
-        let Some(at) = place.err().filter(|_| number > self.floor) else { return false };
-        self.numbers.insert(at, number);
-        if self.numbers.len() > MAX_SEEN_NUMBERS {
-            self.floor = self.numbers.pop_front().unwrap_or(self.floor);
+        let place = if number > self.highest_seen() {
+            Err(self.seen_numbers.len())
+        } else {
+            self.seen_numbers.binary_search(&number)
+        };
+        let Some(at) = place.err().filter(|_| number > self.seen_upto) else { return false };
+        self.seen_numbers.insert(at, number);
+        if self.seen_numbers.len() > MAX_SEEN_NUMBERS {
+            self.seen_upto = self.seen_numbers.pop_front().unwrap_or(self.seen_upto);
         }
         true
     }
 
     pub(super) fn store_outcome(&mut self, now: Time, number: u64, outcome: CallOutcome) {
-        self.bytes += outcome.stored_size();
+        self.outcome_bytes += outcome.stored_size();
         self.outcomes.push_back((now, number, outcome));
-        while self.bytes > MAX_REPLY_BYTES {
+        while self.outcome_bytes > MAX_REPLY_BYTES {
             self.drop_oldest();
         }
     }
 
     fn drop_oldest(&mut self) {
-        self.bytes -= self.outcomes.pop_front().map_or(self.bytes, |(.., outcome)| outcome.stored_size());
+        self.outcome_bytes -=
+            self.outcomes.pop_front().map_or(self.outcome_bytes, |(.., outcome)| outcome.stored_size());
     }
 }
 
@@ -95,7 +100,7 @@ impl Callers {
         let new = || CallerHistory { boot: caller.boot, ..CallerHistory::default() };
         let recent = self.0.entry(caller.node.clone()).or_insert_with(new);
         if recent.boot != caller.boot {
-            let highest = recent.highest().max(recent.previous_boot.map_or(0, |(_, highest)| highest));
+            let highest = recent.highest_seen().max(recent.previous_boot.map_or(0, |(_, highest)| highest));
             *recent = CallerHistory { previous_boot: Some((recent.boot, highest)), ..new() };
         }
         recent.down_since = None;
@@ -117,17 +122,20 @@ impl Callers {
     pub(super) fn continuation(&self, caller: &Member) -> Option<CallerHistory> {
         let recent =
             self.0.get(&caller.node).filter(|recent| recent.boot == caller.boot && recent.down_since.is_none())?;
-        Some(CallerHistory { boot: recent.boot, floor: recent.highest(), ..CallerHistory::default() })
+        Some(CallerHistory { boot: recent.boot, seen_upto: recent.highest_seen(), ..CallerHistory::default() })
     }
 
     /// Appends a [continuation](Callers::continuation). The calls in `open` have no reply yet.
     pub(super) fn merge(&mut self, caller: &Member, later: CallerHistory, open: impl Iterator<Item = u64>) {
         let Some(recent) = self.0.get_mut(&caller.node).filter(|recent| recent.boot == caller.boot) else { return };
-        invariant!(recent.highest() <= later.floor, "the record of {caller} has grown beside its continuation");
-        if later.floor > recent.highest() {
-            (recent.floor, recent.numbers) = (later.floor, later.numbers);
+        invariant!(
+            recent.highest_seen() <= later.seen_upto,
+            "the record of {caller} has grown beside its continuation"
+        );
+        if later.seen_upto > recent.highest_seen() {
+            (recent.seen_upto, recent.seen_numbers) = (later.seen_upto, later.seen_numbers);
         } else {
-            for number in later.numbers {
+            for number in later.seen_numbers {
                 recent.record_if_new(number);
             }
         }
@@ -187,19 +195,23 @@ impl Callers {
             }
         }
         if let Some(recent) = self.0.get_mut(&caller.node) {
-            (recent.floor, recent.down_since) = (recent.highest(), Some(now));
-            recent.numbers = VecDeque::new();
+            (recent.seen_upto, recent.down_since) = (recent.highest_seen(), Some(now));
+            recent.seen_numbers = VecDeque::new();
         }
     }
 
     /// Drops the replies that have been kept long enough.
-    pub(super) fn expire(&mut self, now: Time) {
+    pub(super) fn expire_replies(&mut self, now: Time) {
         for recent in self.0.values_mut() {
             while recent.outcomes.front().is_some_and(|(since, ..)| *since + REPLY_TTL <= now) {
                 recent.drop_oldest();
             }
             if recent.outcomes.is_empty() {
-                invariant!(recent.bytes == 0, "no reply is kept, but {} bytes are counted", recent.bytes);
+                invariant!(
+                    recent.outcome_bytes == 0,
+                    "no reply is kept, but {} bytes are counted",
+                    recent.outcome_bytes
+                );
                 recent.outcomes = VecDeque::new();
             }
         }
@@ -252,7 +264,7 @@ mod tests {
         let replies = [1, 2, 3, 4].map(|number| answer(&mut callers, number, MAX_REPLY_BYTES / 4));
         assert_eq!(outcome(&mut callers, 5, 5, 1), Some(CallOutcome::Unknown));
         assert_eq!(outcome(&mut callers, 5, 5, 2).as_ref(), Some(&replies[1]));
-        callers.expire(NOW + REPLY_TTL);
+        callers.expire_replies(NOW + REPLY_TTL);
         assert_eq!(outcome(&mut callers, 5, 5, 4), Some(CallOutcome::Unknown));
     }
 

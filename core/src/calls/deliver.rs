@@ -18,7 +18,7 @@ use crate::supervision::Supervisor;
 
 impl Calls {
     /// Records a start that another member has forwarded, which is owed a reply. Returns false if it is a duplicate.
-    pub(crate) fn accept_start(&mut self, call: &CallKey) -> bool {
+    pub(crate) fn accept_forwarded_start(&mut self, call: &CallKey) -> bool {
         self.callers.record_if_new(&call.caller, call.number, true)
     }
 
@@ -30,8 +30,11 @@ impl Calls {
         sequence: u64,
         message: QueuedMessage,
     ) {
-        let running =
-            routes.site.supervisor.get(sequence).is_some_and(|local| local.key.id == *id && local.stop.is_none());
+        let running = routes
+            .site
+            .supervisor
+            .get(sequence)
+            .is_some_and(|local| local.key.id == *id && local.stop_reason.is_none());
         let up = |row: &Row| row.sequence == sequence && row.state == RowState::Running;
         let serves = running && routes.site.registry.record(&Key::new(id)).and_then(Record::own_row).is_some_and(up);
         let (call, cast) = (message.call.clone(), message.call.is_none().then(|| message.clone()));
@@ -61,7 +64,7 @@ impl Calls {
     ) -> Result<(), CallError> {
         let passed = match sabotaged!(self.defect, SnapshotBeforeFreeze) {
             true => Some(message),
-            false => routes.buffers.intercept(id, sequence, message)?,
+            false => routes.buffers.buffer_if_frozen(id, sequence, message)?,
         };
         if let Some(message) = passed {
             self.put_in_mailbox(step, id, sequence, message);

@@ -27,12 +27,12 @@ const INQUIRY_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Calls {
     pub(crate) fn inquiry_at(&self) -> Option<Time> {
-        self.inquiry.map(|(at, _)| at)
+        self.next_inquiry.map(|(at, _)| at)
     }
 
     /// Schedules an inquiry about unanswered calls, unless one is already scheduled.
     pub(super) fn plan_inquiry(&mut self, now: Time) {
-        self.inquiry.get_or_insert((now + INQUIRY_INTERVAL, self.next_number));
+        self.next_inquiry.get_or_insert((now + INQUIRY_INTERVAL, self.next_number));
     }
 
     /// The calls up to number `upto` that may have been lost, each with the member that it was sent to. Calls to a
@@ -59,8 +59,8 @@ impl Calls {
     }
 
     /// Asks each called node about the calls that have been unanswered for a whole interval.
-    pub(crate) fn inquire_slow(&mut self, step: &mut Step<'_>, topology: &Topology) {
-        let upto = self.inquiry.take().map_or(0, |(_, upto)| upto);
+    pub(crate) fn inquire_about_slow_calls(&mut self, step: &mut Step<'_>, topology: &Topology) {
+        let upto = self.next_inquiry.take().map_or(0, |(_, upto)| upto);
         if self.possibly_lost(u64::MAX).next().is_some() {
             self.plan_inquiry(step.now);
         }
@@ -100,7 +100,7 @@ impl Calls {
         }
     }
 
-    pub(super) fn report_arrived(
+    pub(super) fn inquiry_report_arrived(
         &mut self,
         step: &mut Step<'_>,
         routes: &mut Routes<'_>,
@@ -111,7 +111,7 @@ impl Calls {
         let is_open = |calls: &Self, number: u64| calls.open.get(&number).is_some_and(|call| call.host() == Some(from));
         for number in missed {
             if is_open(self, number) {
-                self.send_again(step, routes, number);
+                self.resend_missed_call(step, routes, number);
             }
         }
         for number in unknown {
@@ -124,7 +124,7 @@ impl Calls {
     }
 
     /// Resends a call that never reached the node that it was sent to. It goes to whichever copy serves now.
-    fn send_again(&mut self, step: &mut Step<'_>, routes: &mut Routes<'_>, number: u64) {
+    fn resend_missed_call(&mut self, step: &mut Step<'_>, routes: &mut Routes<'_>, number: u64) {
         let Some(call) = self.open.get_mut(&number) else { return };
         if matches!(call.caller, Some(Caller::GetOrStart(_))) {
             // Fail a forwarded start instead of resending it. The get-or-start then checks its child again, and

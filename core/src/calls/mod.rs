@@ -41,7 +41,7 @@ pub(crate) use send::local_receiver;
 pub(crate) struct Routes<'a> {
     pub(crate) site: &'a Site,
     /// The number of open requests that are not calls. Calls share one limit with them.
-    pub(crate) other_requests: usize,
+    pub(crate) other_request_count: usize,
     /// The only state of another part that calls change: a handover decides how long an instance's messages wait.
     pub(crate) buffers: Buffers<'a>,
 }
@@ -112,13 +112,13 @@ pub(crate) struct Calls {
     open: BTreeMap<u64, Box<Call>>,
     deadlines: BTreeSet<(Time, u64)>,
     /// The open calls that wait for a copy of their child to come up, oldest first.
-    waiting: BTreeMap<Key, VecDeque<u64>>,
+    waiting_for_copy: BTreeMap<Key, VecDeque<u64>>,
     /// The calls that local instances have yet to answer, by the instance's sequence number.
     delivered: BTreeSet<(u64, CallKey)>,
     /// The calls that this node's services have yet to answer, with the service's name.
     service_calls: BTreeMap<CallKey, ChildId>,
     /// When this node next asks about its unanswered calls, and the highest call number that it will ask about.
-    inquiry: Option<(Time, u64)>,
+    next_inquiry: Option<(Time, u64)>,
     callers: Callers,
     defect: InjectedDefect,
 }
@@ -134,12 +134,15 @@ impl Calls {
 
     /// The largest number of messages that wait for any one child.
     pub(crate) fn longest_queue(&self) -> usize {
-        self.waiting.values().map(VecDeque::len).max().unwrap_or(0)
+        self.waiting_for_copy.values().map(VecDeque::len).max().unwrap_or(0)
     }
 
     /// Whether a cast that a local instance has left waits here for its child's next copy.
     pub(crate) fn has_queued_casts(&self) -> bool {
-        self.waiting.values().flatten().any(|number| self.open.get(number).is_some_and(|call| call.caller.is_none()))
+        self.waiting_for_copy
+            .values()
+            .flatten()
+            .any(|number| self.open.get(number).is_some_and(|call| call.caller.is_none()))
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
@@ -155,7 +158,7 @@ impl Calls {
             }
             HubMessage::CallReply { number, reply } => return self.reply_arrived(step, routes, from, number, reply),
             HubMessage::CallInquiry(inquiry) => return self.inquiry_arrived(step, from, &inquiry),
-            HubMessage::CallReport(report) => return self.report_arrived(step, routes, from, report),
+            HubMessage::CallReport(report) => return self.inquiry_report_arrived(step, routes, from, report),
             _ => return,
         };
         let is_first = self.callers.record_if_new(from, number, reply);
@@ -184,12 +187,12 @@ impl Calls {
     }
 
     /// Drops the replies that have been kept long enough.
-    pub(crate) fn prune(&mut self, now: Time) {
-        self.callers.expire(now);
+    pub(crate) fn prune_replies(&mut self, now: Time) {
+        self.callers.expire_replies(now);
     }
 
     fn is_full(&self, routes: &Routes<'_>) -> bool {
-        self.len() + routes.other_requests >= limits::OPEN_REQUESTS
+        self.len() + routes.other_request_count >= limits::OPEN_REQUESTS
     }
 
     /// Opens a call under a fresh number, and returns the number.
@@ -204,15 +207,15 @@ impl Calls {
         let call = self.open.remove(&number)?;
         self.deadlines.remove(&(call.deadline, number));
         invariant!(self.deadlines.len() == self.open.len(), "each open call has one deadline");
-        if let Some(waiting) = self.waiting.get_mut(&call.key) {
+        if let Some(waiting) = self.waiting_for_copy.get_mut(&call.key) {
             waiting.retain(|waiter| *waiter != number);
             if waiting.is_empty() {
-                self.waiting.remove(&call.key);
+                self.waiting_for_copy.remove(&call.key);
             }
         }
         if self.open.is_empty() {
-            invariant!(self.waiting.is_empty(), "only open calls wait for a child");
-            self.inquiry = None;
+            invariant!(self.waiting_for_copy.is_empty(), "only open calls wait for a child");
+            self.next_inquiry = None;
         }
         Some(call)
     }

@@ -202,7 +202,7 @@ impl Calls {
 
     /// Queues a message for the child's next instance, or rejects it if the queue is full.
     fn enqueue(&mut self, step: &mut Step<'_>, key: Key, number: u64) {
-        let waiting = self.waiting.entry(key).or_default();
+        let waiting = self.waiting_for_copy.entry(key).or_default();
         if waiting.len() >= limits::WAITING_MESSAGES {
             return self.fail(step, number, CallError::Overloaded);
         }
@@ -212,7 +212,7 @@ impl Calls {
 
     /// Takes all messages that wait for a child, oldest first.
     fn take_waiting(&mut self, key: &Key) -> VecDeque<u64> {
-        self.waiting.remove(key).unwrap_or_default()
+        self.waiting_for_copy.remove(key).unwrap_or_default()
     }
 
     /// Dispatches a child's queued messages in order, now that a copy is up.
@@ -230,7 +230,7 @@ impl Calls {
     /// After joining, rejects the messages that wait for undeclared children.
     pub(crate) fn reject_undeclared(&mut self, step: &mut Step<'_>, registry: &Registry) {
         let is_declared = |key: &Key| registry.record(key).is_some_and(Record::is_declared);
-        let undeclared: Vec<Key> = self.waiting.keys().filter(|key| !is_declared(key)).cloned().collect();
+        let undeclared: Vec<Key> = self.waiting_for_copy.keys().filter(|key| !is_declared(key)).cloned().collect();
         undeclared.iter().for_each(|key| self.reject_waiting(step, key));
     }
 }

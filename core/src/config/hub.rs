@@ -16,7 +16,7 @@ use crate::id::HubId;
 use crate::sabotage::Sabotage;
 
 /// The most nodes of a small hub.
-const MAX_SMALL_HUB: usize = 8;
+const MAX_SMALL_HUB_NODES: usize = 8;
 
 /// The configuration of a hub. For the [`HubConfig::shared_fields`], it holds only the values that this node would like
 /// (its *wish*). The node joins with the hub's current values, which change once all members want the same new ones.
@@ -119,7 +119,7 @@ impl HubConfig {
 
     /// The most children that one step processes for start and stop requests, or includes when it sends the list of
     /// this node's instances to a member.
-    pub(crate) fn slice_len(&self) -> usize {
+    pub(crate) fn children_per_slice(&self) -> usize {
         #[cfg(feature = "buggify")]
         return self.slice.unwrap_or(limits::SLICE);
         #[cfg(not(feature = "buggify"))]
@@ -128,7 +128,7 @@ impl HubConfig {
 
     /// How many child starts are saved in each part of the on-disk state.
     pub(crate) fn saved_part_len(&self) -> usize {
-        let usual = self.slice_len().div_ceil(2);
+        let usual = self.children_per_slice().div_ceil(2);
         #[cfg(feature = "buggify")]
         return self.part.unwrap_or(usual);
         #[cfg(not(feature = "buggify"))]
@@ -157,7 +157,7 @@ impl HubConfig {
     pub(crate) fn size_if_large(&self, nodes: usize) -> Option<usize> {
         #[cfg(feature = "buggify")]
         let nodes = if self.slice.is_some() { nodes * 4 } else { nodes };
-        (nodes > MAX_SMALL_HUB).then_some(nodes)
+        (nodes > MAX_SMALL_HUB_NODES).then_some(nodes)
     }
 
     /// A configuration with default settings for the hub `id`.

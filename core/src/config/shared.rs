@@ -52,7 +52,7 @@ impl HubConfig {
     pub(crate) fn with_values<'a>(&self, fields: impl IntoIterator<Item = &'a Field>) -> Option<Self> {
         let mut config = self.clone();
         fields.into_iter().try_for_each(|(name, value)| config.set(name, value)).ok()?;
-        config.synchronization.keep_interval(&self.synchronization);
+        config.synchronization.keep_sync_interval(&self.synchronization);
         config.check().is_ok().then_some(config)
     }
 
@@ -72,7 +72,7 @@ impl HubConfig {
             }
             Some(_) if shared == self.shared_fields() => return Ok(self.clone()),
             Some(_) => {
-                config.synchronization.keep_interval(&self.synchronization);
+                config.synchronization.keep_sync_interval(&self.synchronization);
                 return Ok(config);
             }
         };
@@ -123,7 +123,7 @@ impl Migration {
 
 impl Synchronization {
     /// Keeps the `sync_interval` of `before`, because the interval is local and survives a change of strategy.
-    fn keep_interval(&mut self, before: &Self) {
+    fn keep_sync_interval(&mut self, before: &Self) {
         if let Synchronization::PubSub { sync_interval } | Synchronization::Gossip { sync_interval, .. } = self {
             *sync_interval = before.sync_interval();
         }
@@ -144,9 +144,10 @@ impl Partition {
     /// every node can apply its own threshold.
     fn without_local_options(&self) -> Self {
         match self {
-            Partition::DynamicQuorum { quorum_size, .. } => {
-                Partition::DynamicQuorum { quorum_size: *quorum_size, threshold_time: Partition::THRESHOLD_TIME }
-            }
+            Partition::DynamicQuorum { quorum_size, .. } => Partition::DynamicQuorum {
+                quorum_size: *quorum_size,
+                threshold_time: Partition::DEFAULT_THRESHOLD_TIME,
+            },
             other => other.clone(),
         }
     }
@@ -250,7 +251,7 @@ impl SharedValues {
                 name => config.set(name, &field.1).ok()?,
             }
         }
-        config.synchronization.keep_interval(&wish.synchronization);
+        config.synchronization.keep_sync_interval(&wish.synchronization);
         (config.check().is_ok() && config.shared_fields() == *self.fields).then_some(config)
     }
 }

@@ -302,7 +302,7 @@ impl Migration {
         let Migration::Custom(own) = self else { return self.builtin_settings() };
         match child().map(|child| own.way(child)) {
             Some(builtin @ (Migration::ColdSwap { .. } | Migration::HotSwap { .. })) => {
-                builtin.builtin_settings().with_min_timeouts(MIN_TIMEOUT)
+                builtin.builtin_settings().with_min_timeouts(MIN_MIGRATION_TIMEOUT)
             }
             _ => COLD_SWAP,
         }
@@ -330,7 +330,7 @@ impl Migration {
 }
 
 /// The lower bound for every timeout that a custom migration strategy returns.
-const MIN_TIMEOUT: Duration = Duration::from_millis(1);
+const MIN_MIGRATION_TIMEOUT: Duration = Duration::from_millis(1);
 
 /// Cold swap without handover.
 const COLD_SWAP: MoveSettings = MoveSettings {
@@ -465,7 +465,7 @@ pub enum Partition {
 
 impl Partition {
     /// The default `threshold_time` of [`Partition::DynamicQuorum`].
-    pub(super) const THRESHOLD_TIME: Duration = Duration::from_secs(30);
+    pub(super) const DEFAULT_THRESHOLD_TIME: Duration = Duration::from_secs(30);
 
     /// Whether this strategy uses leases (time-limited permissions to serve) to ensure that only one side of a
     /// partition serves.

@@ -42,37 +42,37 @@ trait StrategyText: Sized {
     }
 }
 
-fn read<T: StrategyText>(text: &str) -> Result<T, ConfigError> {
+fn parse_strategy<T: StrategyText>(text: &str) -> Result<T, ConfigError> {
     let mut words = text.split(':').map(str::trim);
     let name = words.next().unwrap_or_default();
-    let mut strategy = begin::<T>(name)?;
+    let mut strategy = strategy_with_defaults::<T>(name)?;
     for word in words {
         let wrong = |problem: &str| ConfigError::new(T::FIELD, text, problem);
         let (option, value) = match word.split_once('=') {
             Some((option, value)) => (option.trim(), SmolStr::new(value.trim())),
             None => strategy
                 .argument(word)
-                .ok_or_else(|| wrong(&format!("`{name}` does not accept `{word}`: {}", options_of(&strategy))))?,
+                .ok_or_else(|| wrong(&format!("`{name}` does not accept `{word}`: {}", describe_options(&strategy))))?,
         };
-        set(&mut strategy, name, option, &value).map_err(|problem| wrong(&problem))?;
+        set_strategy_option(&mut strategy, name, option, &value).map_err(|problem| wrong(&problem))?;
     }
     Ok(strategy)
 }
 
-fn begin<T: StrategyText>(name: &str) -> Result<T, ConfigError> {
+fn strategy_with_defaults<T: StrategyText>(name: &str) -> Result<T, ConfigError> {
     T::named(name).ok_or_else(|| {
         ConfigError::new(T::FIELD, name, &format!("there is no such strategy: use one of {}", T::NAMES.join(", ")))
     })
 }
 
-fn set<T: StrategyText>(strategy: &mut T, name: &str, option: &str, value: &str) -> Result<(), String> {
+fn set_strategy_option<T: StrategyText>(strategy: &mut T, name: &str, option: &str, value: &str) -> Result<(), String> {
     if !strategy.options().contains(&option) {
-        return Err(format!("`{name}` has no option `{option}`: {}", options_of(strategy)));
+        return Err(format!("`{name}` has no option `{option}`: {}", describe_options(strategy)));
     }
     strategy.set(option, value).map_err(|problem| format!("{option}: {problem}"))
 }
 
-fn options_of<T: StrategyText>(strategy: &T) -> String {
+fn describe_options<T: StrategyText>(strategy: &T) -> String {
     match strategy.options() {
         [] => "it has no options".to_string(),
         options => format!("its options are {}", options.join(", ")),
@@ -340,7 +340,9 @@ impl StrategyText for Partition {
         match name {
             "divergence" => Some(Partition::Divergence),
             "static" => Some(Partition::StaticQuorum { quorum_size: 0, startup_confirm: false }),
-            "dynamic" => Some(Partition::DynamicQuorum { quorum_size: 0, threshold_time: Self::THRESHOLD_TIME }),
+            "dynamic" => {
+                Some(Partition::DynamicQuorum { quorum_size: 0, threshold_time: Self::DEFAULT_THRESHOLD_TIME })
+            }
             "majority" => Some(Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true }),
             _ => None,
         }
@@ -401,7 +403,7 @@ impl fmt::Display for Partition {
                     f,
                     "threshold_time",
                     &DurationText(*threshold_time),
-                    &DurationText(Partition::THRESHOLD_TIME),
+                    &DurationText(Partition::DEFAULT_THRESHOLD_TIME),
                 )
             }
             Partition::MajorityQuorum { initial_cluster_size, track_max_size } => {
@@ -421,7 +423,7 @@ macro_rules! from_text {
 
             /// Parses the strategy's name and options. [`HubConfig::check`] validates their ranges.
             fn from_str(text: &str) -> Result<Self, ConfigError> {
-                read(text)
+                parse_strategy(text)
             }
         }
     )*};
@@ -539,7 +541,7 @@ fn parse_choice<T: Copy>(text: &str, known: &[(&str, T)]) -> Result<T, String> {
 }
 
 /// Units of time and their lengths in nanoseconds, largest first.
-const UNITS: &[(&str, u64)] = &[
+const TIME_UNITS: &[(&str, u64)] = &[
     ("h", 3_600_000_000_000),
     ("m", 60_000_000_000),
     ("s", 1_000_000_000),
@@ -552,7 +554,7 @@ const UNITS: &[(&str, u64)] = &[
 fn parse_duration(text: &str) -> Result<Duration, String> {
     let (count, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
     let (whole, fraction) = count.split_once('.').unwrap_or((count, ""));
-    let unit = UNITS.iter().find(|(name, _)| *name == unit.trim().replace('µ', "u")).map(|(_, nanos)| *nanos);
+    let unit = TIME_UNITS.iter().find(|(name, _)| *name == unit.trim().replace('µ', "u")).map(|(_, nanos)| *nanos);
     let nanos = unit.and_then(|unit| {
         let scaled = format!("{whole}{fraction}").parse::<u128>().ok()?.checked_mul(u128::from(unit))?;
         u64::try_from(scaled / 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?).ok()
@@ -569,7 +571,7 @@ struct DurationText(Duration);
 impl fmt::Display for DurationText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let nanos = self.0.as_nanos();
-        let fits = UNITS.iter().find(|(_, unit)| nanos > 0 && nanos.is_multiple_of(u128::from(*unit)));
+        let fits = TIME_UNITS.iter().find(|(_, unit)| nanos > 0 && nanos.is_multiple_of(u128::from(*unit)));
         let (name, unit) = fits.copied().unwrap_or(("s", 1_000_000_000));
         write!(f, "{}{name}", nanos / u128::from(unit))
     }

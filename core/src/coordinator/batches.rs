@@ -30,7 +30,7 @@ impl Hub {
         if !self.site.quorum().has_room_for(&self.site, &origin.node, 0) {
             return;
         }
-        let (_, own, peers, _) = self.stream_parts();
+        let (_, own, peers, _) = self.split_stream_state();
         if let Some((epoch, number)) = receive_rumor(step, &own, peers, from, origin, reached, batch) {
             self.receive_batch(step, &origin.node, epoch, number, batch);
         }
@@ -61,7 +61,7 @@ impl Hub {
             Arrival::Duplicate(_) if applies_again => return self.apply_batch(step, from, batch),
             Arrival::Duplicate(upto) => return self.site.sync.acknowledge(peer, (epoch, upto)),
             Arrival::Old | Arrival::Gap | Arrival::MissedBeginning => return,
-            Arrival::Begin => self.begin_listing(step, from, epoch),
+            Arrival::Begin => self.begin_inbound_listing(step, from, epoch),
             Arrival::Next => {}
         }
         let mut next = Some((number, batch.clone()));
@@ -90,7 +90,7 @@ impl Hub {
     /// Handles the beginning of a new stream from a member. The instances that it lists are stored separately from
     /// those already known, until the listing is complete. Changes may have been missed, so a comparison of the
     /// declared children is queued.
-    fn begin_listing(&mut self, step: &mut Step<'_>, from: &NodeId, epoch: u32) {
+    fn begin_inbound_listing(&mut self, step: &mut Step<'_>, from: &NodeId, epoch: u32) {
         let Some(peer) = self.site.membership.peers_mut().get_mut(from) else { return };
         let had_installed = peer.channel.inbound().last_mark.is_some();
         let (member, minted) = (peer.member.clone(), peer.pid_boot());
@@ -102,8 +102,8 @@ impl Hub {
         if had_installed {
             self.site.membership.break_continuity(step, from);
         }
-        if had_installed || self.site.view.has(&member) {
-            let (sync, own, peers, outbox) = self.stream_parts();
+        if had_installed || self.site.view.has_member(&member) {
+            let (sync, own, peers, outbox) = self.split_stream_state();
             sync.repeat_mark(step, &own, peers, outbox, from);
         }
         self.end_grants_with(step, from);
@@ -133,7 +133,7 @@ impl Hub {
             for row in &batch.rows {
                 if is_behind {
                     reached!(RowBehindRumor);
-                    self.site.registry.keep_row(host, &Key::new(&row.id));
+                    self.site.registry.move_row_to_host(host, &Key::new(&row.id));
                     continue;
                 }
                 let dot = resolve(&origins, row.dot);

@@ -14,7 +14,7 @@ impl Hub {
     pub(super) fn with_routes<T>(&mut self, act: impl FnOnce(&mut Calls, &mut Routes<'_>) -> T) -> T {
         let other_requests = self.open_requests() - self.calls.len();
         let buffers = self.migrations.buffers(self.site.config().scaled_limit(limits::WAITING_MESSAGES));
-        act(&mut self.calls, &mut Routes { site: &self.site, other_requests, buffers })
+        act(&mut self.calls, &mut Routes { site: &self.site, other_request_count: other_requests, buffers })
     }
 
     /// Sends the messages that wait for a serving copy of the child.
@@ -27,12 +27,17 @@ impl Hub {
         self.with_routes(|calls, routes| calls.bounce(step, routes, key, sequence, message));
     }
 
-    pub(crate) fn lend<T>(&mut self, shortcut: &mut Shortcut<T>) -> bool {
+    pub(crate) fn lend_shortcut<T>(&mut self, shortcut: &mut Shortcut<T>) -> bool {
         !self.site.presence().incarnations().is_past(shortcut.peer())
             && self.with_routes(|calls, routes| calls.lend(routes, shortcut))
     }
 
-    pub(crate) fn recall<T>(&mut self, now: Time, shortcut: &mut Shortcut<T>, request: impl FnMut(T) -> RequestId) {
+    pub(crate) fn recall_shortcut<T>(
+        &mut self,
+        now: Time,
+        shortcut: &mut Shortcut<T>,
+        request: impl FnMut(T) -> RequestId,
+    ) {
         self.calls.recall(now, &self.site, shortcut, request);
     }
 }

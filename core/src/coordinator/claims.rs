@@ -11,13 +11,15 @@ impl Hub {
     /// this node has installed the view, and has published all its claims.
     pub(super) fn claim_starting(&mut self, step: &mut Step<'_>) {
         let Some(from) = self.site.view.claim_cursor().filter(|_| !self.site.view.is_mark_held()) else { return };
-        let starting = self.site.supervisor.starting_after(from).take(self.site.config().slice_len());
+        let starting = self.site.supervisor.starting_after(from).take(self.site.config().children_per_slice());
         let starting: Vec<(u64, Key)> = starting.map(|(sequence, key)| (sequence, key.clone())).collect();
-        let cursor =
-            starting.last().filter(|_| starting.len() == self.site.config().slice_len()).map(|(last, _)| *last);
+        let cursor = starting
+            .last()
+            .filter(|_| starting.len() == self.site.config().children_per_slice())
+            .map(|(last, _)| *last);
         reached!(ClaimsInSlices, if cursor.is_some());
         for (_, key) in starting {
-            self.publish_row_once(&key);
+            self.publish_row_if_unpublished(&key);
         }
         self.site.membership.claims_published(step.now, &mut self.outbox, cursor);
     }

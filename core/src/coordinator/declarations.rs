@@ -38,7 +38,7 @@ impl Hub {
                     self.warn_if_closed_unseen(theirs, &key, dot);
                     self.site.registry.remove(&key, dot);
                 }
-                self.site.sync.pulls_mut().note_arrival(key.hash);
+                self.site.sync.pulls_mut().note_dirty_hash(key.hash);
                 self.declare(step, &key, dot, start.spec.clone());
             }
         }
@@ -61,7 +61,7 @@ impl Hub {
         for assign in assigns.iter().filter(|assign| assign.assignment.version < 1 << 48) {
             if let Some(dot) = resolve(origins, assign.dot) {
                 let key = Key::new(&assign.id);
-                self.site.sync.pulls_mut().note_arrival(key.hash);
+                self.site.sync.pulls_mut().note_dirty_hash(key.hash);
                 early |= self.apply_pin(step, &key, dot, assign.assignment.clone()) == AttachOutcome::Buffered;
             }
         }
@@ -78,7 +78,7 @@ impl Hub {
     /// seen the start: a node that takes part in a closing has closed the incarnation too.
     pub(super) fn warn_if_closed_unseen(&self, theirs: &Context, key: &Key, dot: Dot) {
         let Member { node, boot } = self.site.registry.origin_of(dot);
-        if theirs.closed(node) >= Some(*boot) && !self.site.registry.is_closed(dot) {
+        if theirs.last_closed_boot(node) >= Some(*boot) && !self.site.registry.is_origin_closed(dot) {
             tracing::warn!(
                 target: LOG,
                 hub = %self.site.config().id, child = %key.id, declared_by = %node,
@@ -95,13 +95,13 @@ impl Hub {
             return;
         }
         self.placement.child_declared(key);
-        if self.site.is_mine(dot) {
+        if self.site.is_own_start(dot) {
             // The start bears this node's id, but the node may have forgotten it by restarting without a disk under the
             // same boot number. Raise the counter, so that the start's id is never reused.
             self.site.sync.skip_counters_to(dot.counter());
         }
         if declared == DeclareOutcome::Concurrent
-            && self.requests.supersede(&self.site, key)
+            && self.requests.fail_superseded_starts(&self.site, key)
             && self.site.phase == Phase::Ready
         {
             // No row of the losing start will bring the acknowledgement that its answer waits for.
@@ -116,7 +116,7 @@ impl Hub {
         self.outbox.advance_op();
         self.outbox.add_stop(&self.site.registry, &key.id, dots);
         for dot in dots {
-            self.requests.start_stopped(&self.site, *dot);
+            self.requests.fail_removed_start(&self.site, *dot);
         }
         self.undeclare(step, key, dots);
     }
@@ -161,7 +161,7 @@ impl Hub {
                 self.outbox.add_stop(&self.site.registry, &key.id, &[dot]);
                 self.requests.add_uncertain_start(dot.counter(), self.outbox.op());
             }
-            self.requests.start_stopped(&self.site, dot);
+            self.requests.fail_removed_start(&self.site, dot);
         }
         removed.is_some()
     }

@@ -18,7 +18,7 @@ pub(crate) struct Defects {
     /// For `AcceptOldBoot`: each member's last batch of rows, which is replayed after the member restarts.
     pub(super) batches_to_replay:
         BTreeMap<crate::id::NodeId, (crate::id::Boot, alloc::sync::Arc<crate::protocol::Batch>)>,
-    pub(super) hoard: alloc::vec::Vec<HubMessage>,
+    pub(super) leaked_messages: alloc::vec::Vec<HubMessage>,
     /// Consecutive anti-entropy rounds during which the hub was settled.
     pub(super) settled_rounds: u32,
 }

@@ -7,7 +7,7 @@ use crate::driver::{Effects, ExitReason, StopReason};
 use crate::id::{Boot, NodeId, Pid};
 use crate::monitor::EndReason;
 use crate::step::{Step, truncate_error};
-use crate::supervision::idle_starts;
+use crate::supervision::idle_starts_to_remove;
 use crate::time::Time;
 
 impl Hub {
@@ -34,11 +34,11 @@ impl Hub {
     pub(super) fn child_is_idle(&mut self, step: &mut Step<'_>, sequence: u64) {
         let is_busy = self.calls.delivered_to(sequence).next().is_some()
             || self.migrations.source(sequence).is_some()
-            || self.placement.deferrals().is_busy(sequence);
+            || self.placement.deferrals().would_defer_move(sequence);
         if let Some(key) = self.site.supervisor.key_of(sequence).filter(|_| !is_busy)
-            && let Some(dots) = idle_starts(&self.site, &key)
+            && let Some(dots) = idle_starts_to_remove(&self.site, &key)
         {
-            self.ends.note_idle(&self.site, &key.id, sequence);
+            self.ends.note_idle_removal(&self.site, &key.id, sequence);
             self.retract_starts(step, &key, &dots);
         }
     }

@@ -17,7 +17,7 @@ use crate::supervision::{announce_started, describe_exit, emit_role, ends_child}
 
 impl Hub {
     pub(super) fn handle_child_event(&mut self, step: &mut Step<'_>, sequence: u64, event: ChildEvent) {
-        if self.site.supervisor.get(sequence).is_some_and(|local| local.reserved) {
+        if self.site.supervisor.get(sequence).is_some_and(|local| local.awaits_backoff) {
             // Ignore the event: the driver was never asked to start this instance.
             return;
         }
@@ -85,10 +85,10 @@ impl Hub {
     }
 
     fn child_started(&mut self, step: &mut Step<'_>, sequence: u64) {
-        self.site.supervisor.started(sequence);
+        self.site.supervisor.note_instance_up(sequence);
         self.migrations.free_start_slot(sequence);
         let Some(local) = self.site.supervisor.get(sequence) else { return };
-        let (key, stopped) = (local.key.clone(), local.stop.is_some());
+        let (key, stopped) = (local.key.clone(), local.stop_reason.is_some());
         self.failure_streaks.record_up(&key, step.now);
         if stopped {
             let mine = self.site.registry.own_row(&key);
@@ -115,17 +115,18 @@ impl Hub {
         self.child_is_up(step, &key, &row);
         if self.site.supervisor.is_restart(&key) {
             self.outbox.flag_restart(sequence);
-            step.hook(HookEvent::ChildPidUpdated { id: key.id.clone(), pid });
+            step.emit_hook(HookEvent::ChildPidUpdated { id: key.id.clone(), pid });
         }
     }
 
     fn child_exited(&mut self, step: &mut Step<'_>, sequence: u64, reason: &ExitReason) {
         let stood_by = self.migrations.is_standby(sequence);
         let Some(local) = self.site.supervisor.get(sequence) else { return };
-        let (key, stopped, moved) = (local.key.clone(), local.stop.is_some(), local.stop == Some(StopReason::Moved));
+        let (key, stopped, moved) =
+            (local.key.clone(), local.stop_reason.is_some(), local.stop_reason == Some(StopReason::Moved));
         let dot = self.site.registry.own_row(&key).map(Row::dot);
         let is_over = !stood_by && ends_child(&self.site, local, reason);
-        self.note_end(step.now, sequence, local.stop.filter(|_| !is_over), reason);
+        self.note_end(step.now, sequence, local.stop_reason.filter(|_| !is_over), reason);
         if let Some(node) = self.site.successor(&key).filter(|_| moved && !stood_by && !is_over) {
             step.moved.push((node, key.id.clone()));
         }

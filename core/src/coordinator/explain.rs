@@ -46,7 +46,7 @@ impl Hub {
             Some(subject) => self.site.view.owners(&subject).into_iter().cloned().collect(),
             None => Vec::new(),
         };
-        let seen = record.rows().iter().filter(|row| self.site.registry.is_visible(row.host) && !row.is_waiting());
+        let seen = record.rows().iter().filter(|row| self.site.registry.is_visible(row.host) && !row.awaits_restart());
         let copies: Vec<Copy> = seen
             .map(|row| Copy {
                 pid: self.site.registry.pid(row),
@@ -54,7 +54,7 @@ impl Hub {
                 serves: row.state == RowState::Running,
             })
             .collect();
-        let obstacles = self.obstacles(&key, record, &owners, &copies);
+        let obstacles = self.placement_obstacles(&key, record, &owners, &copies);
         Ok(Explanation { id: id.clone(), rule: self.placement_rule(&key, record), owners, copies, obstacles })
     }
 
@@ -63,7 +63,7 @@ impl Hub {
         let assigned = assigned.filter(|assigned| !assigned.nodes.is_empty());
         let avoided = |node: &NodeId| {
             assigned.filter(|assigned| !assigned.nodes.contains(node))?;
-            Some((node.clone(), self.placement.failing_on(&self.site, node, key)?.reason().clone()))
+            Some((node.clone(), self.placement.failure_report_of(&self.site, node, key)?.reason().clone()))
         };
         let avoided: Vec<_> = self.site.view.members().keys().filter_map(avoided).collect();
         match (&self.site.config().distribution, assigned) {
@@ -79,7 +79,7 @@ impl Hub {
         }
     }
 
-    fn obstacles(&self, key: &Key, record: &Record, owners: &[NodeId], copies: &[Copy]) -> Vec<Obstacle> {
+    fn placement_obstacles(&self, key: &Key, record: &Record, owners: &[NodeId], copies: &[Copy]) -> Vec<Obstacle> {
         let apart = self.mismatches().into_iter();
         let mut obstacles: Vec<Obstacle> =
             apart.map(|Mismatch { member, fields }| Obstacle::OtherSettings { node: member.node, fields }).collect();
@@ -111,7 +111,7 @@ impl Hub {
             self.site.supervisor.last_failure(key).filter(|(node, _)| self.site.view.members().contains_key(node));
         let unable = missing.iter().copied().filter(|owner| failed.is_none_or(|(node, _)| node != *owner));
         let unable =
-            unable.filter_map(|owner| Some((owner, self.placement.unfit_on(&self.site, owner, key)?.reason())));
+            unable.filter_map(|owner| Some((owner, self.placement.unfit_report_of(&self.site, owner, key)?.reason())));
         for (node, reason) in failed.map(|(node, reason)| (node, reason)).into_iter().chain(unable) {
             obstacles.push(Obstacle::Failed { node: node.clone(), reason: reason.clone() });
         }
@@ -142,7 +142,7 @@ impl Hub {
         let mut after = self.site.view.clone();
         after.install(self.changed_members(change)?, Time::ZERO);
         let ranges = match self.site.view.is_complete() {
-            true => after.set_complete(&self.site.registry.children(self.site.config().full_scan_limit())),
+            true => after.set_complete(&self.site.registry.children_summary(self.site.config().full_scan_limit())),
             false => alloc::vec![(0, u64::MAX)],
         };
         let mut plan = Plan::default();

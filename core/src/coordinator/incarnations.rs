@@ -16,7 +16,7 @@ impl Hub {
     /// compacts the incarnations up to `closed`. Needed when this node's clock was set back.
     pub(super) fn reissue_starts_above(&mut self, closed: Boot) {
         let (former, new) = self.site.membership.raise_start_boot(closed);
-        self.outbox.close();
+        self.outbox.close_batch();
         let Some((live, known_as)) = self.site.registry.rename_origin(&former, &new) else { return };
         if former.boot == closed && !live.is_empty() {
             tracing::warn!(
@@ -39,7 +39,7 @@ impl Hub {
             }
         }
         self.work.reconcile_all();
-        self.requests.starts_repeated(self.outbox.op());
+        self.requests.await_rebroadcast(self.outbox.op());
         self.metadata.send_again();
     }
 
@@ -56,14 +56,14 @@ impl Hub {
                 .requests
                 .dots()
                 .chain(self.placement.moves().pending.dots())
-                .chain(self.placement.grants().starts())
+                .chain(self.placement.grants().referenced_starts())
                 .map(Dot::origin)
                 .collect();
             self.site.sync.drop_closed_tombstones(&self.site.registry);
             // Close the current batch first: its table of incarnations is keyed by the indices that are about to be
             // reused.
-            self.outbox.close();
-            self.site.registry.reclaim(|origin| named.contains(&origin));
+            self.outbox.close_batch();
+            self.site.registry.reclaim_origins(|origin| named.contains(&origin));
         }
     }
 }

@@ -147,7 +147,7 @@ impl Hub {
             }
             HubInput::Reachable(member) => self.peer_reachable(step, &member),
             HubInput::Raised(me) => {
-                self.site.registry.rename_me(me.clone());
+                self.site.registry.update_own_boot(me.clone());
                 self.update_membership(step, |membership, update| membership.boot_raised(update, me));
             }
             HubInput::Message { from, body } => self.handle_message(step, from, body, Delivery::Direct),
@@ -169,7 +169,7 @@ impl Hub {
                 self.placement.report_unreadable(step, &self.site, &mut self.outbox, &id, reason)
             }
             HubInput::CannotRun { id, reason } => {
-                self.placement.cannot_run(step, &self.site, &mut self.outbox, &Key::new(&id), reason)
+                self.placement.handle_cannot_run(step, &self.site, &mut self.outbox, &Key::new(&id), reason)
             }
             HubInput::DeferMove { sequence, limit } => {
                 self.placement.set_deferral(step, &self.site.supervisor, sequence, limit)

@@ -22,28 +22,28 @@ impl Hub {
         let record = self.site.registry.record(key)?;
         let (dot, spec) = record.winner().map(|start| (start.dot, start.current_spec().clone()))?;
         invariant!(
-            record.own_row().is_none_or(Row::is_waiting),
+            record.own_row().is_none_or(Row::awaits_restart),
             "[one-claim] a node starts a child that it has already"
         );
         invariant!(!self.site.is_stale(key), "[fresh] a node starts a child whose stop it may have missed");
         let reserved = record.own_row().map(|row| row.sequence);
-        let token = self.take_token(step, key)?;
+        let token = self.issue_child_token(step, key)?;
         // A restart that a view change delayed counts from now, not from its planned time.
         self.site.supervisor.restart_began(key, step.now);
         let sequence = match reserved {
-            Some(sequence) => self.site.supervisor.launch(sequence),
+            Some(sequence) => self.site.supervisor.start_reserved(sequence),
             None => {
                 self.placement.claim_changed(key);
                 self.site.supervisor.add(key.clone())
             }
         };
-        self.migrations.instance_starts(step.now, &self.site, key, sequence, act);
+        self.migrations.note_instance_start(step.now, &self.site, key, sequence, act);
         let mut row = Row::new(ME, dot, sequence, self.site.quorum().lineage(), token);
         let (role, standby) = (self.site.config().redundancy.first_role(), matches!(act, Act::StandBy { .. }));
         row.role = role;
         let (pid, token) = (self.site.registry.pid(&row), self.site.registry.token(&row));
         self.site.registry.put_row(key, row);
-        if self.site.registry.rows_of(ME) > limits::ROWS {
+        if self.site.registry.host_row_count(ME) > limits::ROWS {
             let reason = "this node runs 1,048,576 children, which is as many as one may: the hub needs more nodes";
             self.child_start_failed(step, sequence, SmolStr::new_static(reason));
             return None;
@@ -54,7 +54,7 @@ impl Hub {
     }
 
     /// Issues a fencing token for a child. Without one, the child waits until the view is confirmed again.
-    fn take_token(&mut self, step: &Step<'_>, key: &Key) -> Option<u64> {
+    fn issue_child_token(&mut self, step: &Step<'_>, key: &Key) -> Option<u64> {
         let token = self.site.membership.issue_token(step);
         if token.is_none() {
             self.work.await_view(key);
@@ -64,7 +64,7 @@ impl Hub {
 
     /// Gives this node's copy of a child the next fencing token. Returns false if the copy has to wait for a token.
     pub(super) fn renew_token(&mut self, step: &Step<'_>, key: &Key) -> bool {
-        let Some(token) = self.take_token(step, key) else { return false };
+        let Some(token) = self.issue_child_token(step, key) else { return false };
         let lineage = self.site.quorum().lineage();
         self.site.registry.edit_own_row(key, |row| (row.token, row.lineage) = (token, lineage));
         true
@@ -78,7 +78,7 @@ impl Hub {
         let Some(row) = self.publish_row(key) else { return };
         emit_role(step, &self.site.registry, key, &row);
         let (id, pid) = (key.id.clone(), self.site.registry.pid(&row));
-        step.hook(HookEvent::ChildRoleChanged { id, pid, role });
+        step.emit_hook(HookEvent::ChildRoleChanged { id, pid, role });
         self.emit_registry_changed(step, &key.id);
         if role == Role::Active {
             self.retry_waiting_calls(step, key);
@@ -107,7 +107,7 @@ impl Hub {
     /// Marks an instance as stopping, and reports that it no longer serves. Returns whether the caller must emit `Stop`
     /// for it.
     pub(super) fn begin_to_stop(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, why: StopReason) -> bool {
-        if !self.site.supervisor.stop(sequence, why) {
+        if !self.site.supervisor.note_stopping(sequence, why) {
             return false;
         }
         // Emit pending starts first, in case this instance starts and stops in the same step.
@@ -126,7 +126,7 @@ impl Hub {
         // other one. A stop, or a cold swap without handover, has no other copy, so it can skip the update.
         let is_plain = |way: MoveSettings| !way.is_hot && !way.hands_over;
         if why == StopReason::Stopped || why == StopReason::Moved && is_plain(self.site.move_settings(key)) {
-            self.publish_row_once(key);
+            self.publish_row_if_unpublished(key);
         } else {
             self.publish_row(key);
         }
@@ -144,7 +144,7 @@ impl Hub {
     pub(super) fn report_not_serving(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let pid = Pid { node: self.site.me.node.clone(), boot: self.site.presence().pid_boot(), sequence };
         self.emit_registry_changed(step, &key.id);
-        step.hook(HookEvent::ChildUnregistered { id: key.id.clone(), pid });
+        step.emit_hook(HookEvent::ChildUnregistered { id: key.id.clone(), pid });
     }
 
     /// Gives up a claim on a child for which no instance runs: this node only keeps its state, or waits to restart it.
@@ -166,7 +166,7 @@ impl Hub {
     /// Removes a failed instance from all tables. This node keeps its claim on the child for the next instance, unless
     /// the child now belongs elsewhere.
     pub(super) fn end_failed_instance(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        if !self.placement.may_keep_claim(&self.site, key) || self.site.registry.rows_of(ME) > limits::ROWS {
+        if !self.placement.may_keep_claim(&self.site, key) || self.site.registry.host_row_count(ME) > limits::ROWS {
             self.end_instance(step, sequence);
         } else if let Some((_, row)) = self.remove_instance(step, sequence) {
             self.reserve_claim(key, row.dot());
@@ -196,7 +196,7 @@ impl Hub {
         if self.site.supervisor.is_starting(sequence) {
             self.migrations.note_unstarted(&key, sequence);
         }
-        self.migrations.forget(sequence);
+        self.migrations.forget_instance(sequence);
         self.placement.instance_ended(sequence);
         let local = self.site.supervisor.remove(sequence)?;
         self.calls.child_ended(step, &self.site, sequence, &key);
@@ -219,28 +219,28 @@ impl Hub {
         let Some(local) = self.site.supervisor.get(sequence).cloned() else { return };
         let key = local.key;
         let Some(dot) = self.site.registry.own_row(&key).map(Row::dot) else { return };
-        let exit = if local.stop.is_some() { ExitReason::Shutdown } else { ExitReason::Error(reason.clone()) };
-        self.note_end(step.now, sequence, local.stop, &exit);
+        let exit = if local.stop_reason.is_some() { ExitReason::Shutdown } else { ExitReason::Error(reason.clone()) };
+        self.note_end(step.now, sequence, local.stop_reason, &exit);
         let kept = self.migrations.keep_inherited_state(&self.site, &key, sequence);
         if kept {
             self.keep_state(step, &key, sequence);
-        } else if stood_by || local.stop.is_some() {
+        } else if stood_by || local.stop_reason.is_some() {
             self.end_instance(step, sequence);
         } else {
             self.end_failed_instance(step, &key, sequence);
         }
         announce_started(step, &self.site.registry, &key, dot, Err(reason.clone()));
-        if let Some(why) = local.stop {
+        if let Some(why) = local.stop_reason {
             if why == StopReason::Moved
                 && let Some(owner) = self.site.owner_without_copy(&key)
             {
-                step.forwarded.push((owner.clone(), key.id.clone()));
+                step.reassigned_starts.push((owner.clone(), key.id.clone()));
             }
             return;
         }
         self.site.supervisor.note_failure(&key, &self.site.membership.me.node, reason.clone());
         let failure = ChildFailure::StartFailed(reason.clone());
-        step.hook(HookEvent::ChildStartFailed { id: key.id.clone(), reason: failure.clone() });
+        step.emit_hook(HookEvent::ChildStartFailed { id: key.id.clone(), reason: failure.clone() });
         self.site.supervisor.plan_restart(step, self.site.membership.config(), &key, Some(dot));
         // The child's home may run an older release, which drops a report that overtakes its start.
         self.placement.announce_unfit(&self.site, &mut self.outbox, &key);
@@ -261,8 +261,8 @@ impl Hub {
         let start = self.site.registry.winner(key).filter(|start| start.dot == dot);
         let limit = start.and_then(|start| self.move_after_failures.get(&start.spec.kind).copied());
         // A kind with only a precondition must not stay on a node that was tried as a last resort.
-        let limit =
-            limit.or_else(|| start.and(self.placement.failing_on(&self.site, &self.site.me.node, key)).map(|_| 1));
+        let limit = limit
+            .or_else(|| start.and(self.placement.failure_report_of(&self.site, &self.site.me.node, key)).map(|_| 1));
         if limit.is_some_and(|limit| self.failure_streaks.record_failure(key, dot, step.now, limit)) {
             self.placement.report_failing(step, &self.site, &mut self.outbox, key, reason);
         }

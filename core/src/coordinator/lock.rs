@@ -10,7 +10,7 @@ use crate::step::Step;
 impl Hub {
     /// Begins to end all instances, and keeps the states that they hand over.
     pub(super) fn begin_to_lock(&mut self, step: &mut Step<'_>) {
-        self.migrations.suspend(&self.site);
+        self.migrations.suspend_for_quorum_loss(&self.site);
         self.abandon_starts(step);
         self.work.lock_cursor = Some(0);
         self.stop_locked_instances(step);
@@ -37,10 +37,12 @@ impl Hub {
             self.work.lock_cursor = None;
             return;
         }
-        let some = self.site.supervisor.instances_after(from).take(self.site.config().slice_len());
+        let some = self.site.supervisor.instances_after(from).take(self.site.config().children_per_slice());
         let some: Vec<(u64, Key)> = some.map(|(sequence, local)| (sequence, local.key.clone())).collect();
-        self.work.lock_cursor =
-            some.last().filter(|_| some.len() == self.site.config().slice_len()).map(|(sequence, _)| *sequence);
+        self.work.lock_cursor = some
+            .last()
+            .filter(|_| some.len() == self.site.config().children_per_slice())
+            .map(|(sequence, _)| *sequence);
         reached!(LockInSlices, if self.work.lock_cursor.is_some());
         for (sequence, key) in some {
             let next = self.migrations.lock_instance(step, &self.site, &key, sequence);

@@ -16,13 +16,15 @@ impl Hub {
             return;
         }
         if sabotaged!(self, Hoard) {
-            self.defects.hoard.push(body.clone());
+            self.defects.leaked_messages.push(body.clone());
         }
         // Drop messages of other incarnations, and of members that are not up.
         let Some(peer) = self.site.peers.of(&from) else {
             // A leaver's goodbye takes another lane than its release, and may overtake it.
             if let HubMessage::LeaseRelease { round } = body {
-                self.update_membership(step, |membership, update| membership.lease_released(update, &from, round));
+                self.update_membership(step, |membership, update| {
+                    membership.receive_lease_release(update, &from, round)
+                });
             }
             return;
         };
@@ -32,11 +34,11 @@ impl Hub {
                 membership.reject_past_incarnation(update, &from, &body)
             });
         }
-        let is_admitted = self.admits(peer, &body);
+        let is_admitted = self.admits_message(peer, &body);
         if self.site.view.is_progress(&body)
             && let Some(peer) = self.site.membership.peers_mut().get_mut(&from.node)
         {
-            peer.channel.note_progress(step.now);
+            peer.channel.note_barrier_progress(step.now);
         }
         if is_admitted {
             self.route_message(step, from, body, delivery);
@@ -44,7 +46,7 @@ impl Hub {
     }
 
     /// Whether this node acts on such a message from this peer.
-    fn admits(&self, peer: &Peer, body: &HubMessage) -> bool {
+    fn admits_message(&self, peer: &Peer, body: &HubMessage) -> bool {
         use HubMessage as M;
         match body {
             // The peer would compare its registry with half of this node's. `end_restore` greets the peer later.
@@ -83,7 +85,7 @@ impl Hub {
             HubMessage::StartOnce { number, spec, timeout } => {
                 self.receive_forwarded_start(step, CallKey { caller: from, number }, spec, timeout);
             }
-            HubMessage::Finishing { instances } => self.finishing_arrived(step, &from, &instances),
+            HubMessage::Finishing { instances } => self.receive_finishing_instances(step, &from, &instances),
             HubMessage::Watch { boot, sequences } => self.ends.watch_arrived(&self.site, &from.node, boot, &sequences),
             HubMessage::Ended { boot, ends } => self.receive_end_reasons(step.now, &from.node, boot, ends),
             HubMessage::Datagram { payload } => {
@@ -123,9 +125,9 @@ impl Hub {
             }
             HubMessage::LeaseAsk { round, ballot, known } => {
                 self.update_membership(step, |membership, update| {
-                    membership.lease_asked(update, &from, round, ballot, known)
+                    membership.receive_lease_request(update, &from, round, ballot, known)
                 });
-                self.migrations.note_confirming(step.now, &self.site, &from, ballot);
+                self.migrations.note_confirming_view(step.now, &self.site, &from, ballot);
             }
             HubMessage::Bye
             | HubMessage::LeaseGrant { .. }

@@ -43,7 +43,9 @@ impl Hub {
                     self.thaw(step, key, sequence);
                 }
             }
-            HandoverAction::Resume { lost, backs_off } => self.resume(step, key, sequence, lost, backs_off),
+            HandoverAction::Resume { lost, backs_off } => {
+                self.resume_with_new_token(step, key, sequence, lost, backs_off)
+            }
             HandoverAction::Bounce(messages) => {
                 for message in messages {
                     self.reroute_message(step, key, sequence, message);
@@ -81,7 +83,7 @@ impl Hub {
         queued: Vec<QueuedMessage>,
     ) {
         let Some(local) = self.site.supervisor.get(sequence) else { return };
-        let (key, ending) = (local.key.clone(), local.stop.is_some());
+        let (key, ending) = (local.key.clone(), local.stop_reason.is_some());
         for call in queued.iter().filter_map(|message| message.call.as_ref()) {
             self.calls.remove_delivered(sequence, call);
         }
@@ -98,7 +100,7 @@ impl Hub {
             return;
         }
         self.migrations.buffer_unread(sequence, queued);
-        if self.migrations.is_saving(sequence) {
+        if self.migrations.awaits_last_snapshot(sequence) {
             self.reroute_buffered(step, &key, sequence);
         }
         let next = self.migrations.snapshot_taken(step, &self.site, &key, sequence, state);
@@ -114,9 +116,16 @@ impl Hub {
     }
 
     /// Resumes this node's copy with a new fencing token, because its successor was lost after `Commit` was sent.
-    fn resume(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, lost: InstanceRef, backs_off: bool) {
+    fn resume_with_new_token(
+        &mut self,
+        step: &mut Step<'_>,
+        key: &Key,
+        sequence: u64,
+        lost: InstanceRef,
+        backs_off: bool,
+    ) {
         invariant!(
-            self.site.view.has(&lost.0) || !self.site.quorum().is_leased() || self.site.view.is_complete(),
+            self.site.view.has_member(&lost.0) || !self.site.quorum().is_leased() || self.site.view.is_complete(),
             "[resume] a copy resumes while its lost successor's lease may last"
         );
         if !self.renew_token(step, key) {
@@ -174,7 +183,7 @@ impl Hub {
             self.migrations.has_state_to_serve(sequence) || sabotaged!(self, ServeUnread),
             "[state-first] a standby serves without its state"
         );
-        let is_outdated = self.migrations.standby_view(sequence) != Some(self.site.view.serial());
+        let is_outdated = self.migrations.standby_token_view(sequence) != Some(self.site.view.serial());
         reached!(TokenRenewedToServe, if is_outdated);
         // If the view has changed since this copy's fencing token was issued, renew the token: another member may have
         // issued a higher one.

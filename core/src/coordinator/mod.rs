@@ -69,7 +69,7 @@ use crate::placement::Placement;
 use crate::protocol::{Attributes, Phase};
 use crate::registry::{Key, Registry};
 use crate::request::Target;
-use crate::requests::finishing::Finishing;
+use crate::requests::finishing::FinishingInstances;
 use crate::requests::{GetOrStarts, MetadataChanges, Requests};
 use crate::sabotage::InjectedDefect;
 use crate::site::Site;
@@ -177,7 +177,7 @@ impl Hub {
                 registry,
                 sync,
                 supervisor: Supervisor::default(),
-                finishing: Finishing::default(),
+                finishing: FinishingInstances::default(),
             },
         })
     }
@@ -289,7 +289,7 @@ impl Hub {
     /// [`Distribution::Guided`](crate::config::Distribution::Guided) must name this many nodes for each child.
     #[must_use]
     pub fn copies(&self) -> usize {
-        self.site.view.copies()
+        self.site.view.wanted_copy_count()
     }
 
     /// The instances on this node that are starting, running or stopping, oldest first, each as its child's id and its
@@ -324,7 +324,7 @@ impl Hub {
         self.site
             .supervisor
             .get(sequence)
-            .filter(|local| local.stop.is_none() && !local.reserved)
+            .filter(|local| local.stop_reason.is_none() && !local.awaits_backoff)
             .map(|local| &local.key.id)
     }
 

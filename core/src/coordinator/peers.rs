@@ -68,7 +68,7 @@ impl Hub {
         }
         if is_accepted && let Some(channel) = self.site.membership.peers_mut().channel_mut(&member.node) {
             channel.set_congested(false);
-            channel.resend(step);
+            channel.resend_all_unacked(step);
             self.site.sync.restart_comparison(&member.node);
             self.migrations.resend_to(member, step.now);
             self.site.membership.resend_quorum_messages(step, member);
@@ -135,7 +135,7 @@ impl Hub {
         let has_dropped_this_node = hello.position.is_none() && channel.replace_mark(None).is_some();
         let state = if channel.resume(step.now, hello) { StreamState::Resumable } else { StreamState::Broken };
         if has_dropped_this_node {
-            self.site.membership.dropped_by(step, from);
+            self.site.membership.handle_dropped_by_peer(step, from);
         }
         state
     }
@@ -146,7 +146,12 @@ impl Hub {
             StreamState::Intact => return,
             StreamState::Resumable => {
                 self.propagate_acks(to);
-                self.site.membership.peers_mut().channel_mut(to).into_iter().for_each(|channel| channel.resend(step));
+                self.site
+                    .membership
+                    .peers_mut()
+                    .channel_mut(to)
+                    .into_iter()
+                    .for_each(|channel| channel.resend_all_unacked(step));
             }
             StreamState::Broken => {
                 self.begin_stream(step, to, hello.position.map_or(0, |(epoch, _)| epoch));

@@ -56,11 +56,11 @@ impl Hub {
     #[must_use]
     pub fn has_left(&self) -> bool {
         let has_parted = || self.site.presence().has_sent_goodbye() && self.is_idle_and_acknowledged();
-        (self.leaves_locked() || has_parted()) && self.site.disk().open_requests() == 0
+        (self.is_leaving_locked_hub() || has_parted()) && self.site.disk().open_requests() == 0
     }
 
     /// Whether this node leaves a locked hub in which it has no instance. It then waits for no other member.
-    pub(crate) fn leaves_locked(&self) -> bool {
+    pub(crate) fn is_leaving_locked_hub(&self) -> bool {
         self.site.phase == Phase::Leaving && self.site.quorum().is_locked() && self.site.supervisor.is_empty()
     }
 
@@ -86,7 +86,7 @@ impl Hub {
         while let Some(number) = self.requests.next_expired(END_OF_TIME) {
             if self.requests.is_rolling_back(number) {
                 // Finish the rollback now, because no other node would.
-                self.stop_slice(step, number, usize::MAX);
+                self.issue_stop_slice(step, number, usize::MAX);
             }
             self.expire_request(step, number);
         }
@@ -97,22 +97,22 @@ impl Hub {
         self.end_monitors(step.now, step.fx);
         self.placement.abandon_moves(step);
         self.site.membership.disk_mut().answer_due(step, END_OF_TIME);
-        self.migrations.report_unproven(step, &self.site);
+        self.migrations.report_unproven_as_lost(step, &self.site);
         self.reconcile_dirty(step);
         // The stops of a rollback must precede `Bye`, however long the next broadcast would wait.
-        let (sync, own, peers, outbox) = self.stream_parts();
+        let (sync, own, peers, outbox) = self.split_stream_state();
         sync.broadcast(step, &own, peers, outbox);
         self.site.sync.expedite_acks();
         self.flush_streams(step);
         // Even a locked node may have been granted a lease, for which the members would otherwise wait.
-        self.release_lease(step, |hub| hub.site.supervisor.runs_none());
+        self.release_lease_if(step, |hub| hub.site.supervisor.runs_none());
         self.site.peers.values().for_each(|peer| step.send(&peer.member, HubMessage::Bye));
     }
 
     /// Releases the lease of a leaving node, once `has_ended` shows that it runs nothing and will start nothing.
-    pub(super) fn release_lease(&mut self, step: &mut Step<'_>, has_ended: fn(&Self) -> bool) {
+    pub(super) fn release_lease_if(&mut self, step: &mut Step<'_>, has_ended: fn(&Self) -> bool) {
         let leaves = self.site.phase == Phase::Leaving && self.site.quorum().votes_needed().is_some();
-        if leaves && !self.site.quorum().has_released() && has_ended(self) {
+        if leaves && !self.site.quorum().has_released_lease() && has_ended(self) {
             invariant!(
                 self.site.supervisor.runs_none(),
                 "[release] a lease is released while an instance relies on it"

@@ -27,7 +27,7 @@ impl Hub {
         let record = self.site.registry.record(key);
         let winner = record.and_then(Record::winner).map(|start| start.dot);
         let mine = record.and_then(Record::own_row).cloned();
-        let is_concerned = || record.is_some_and(|record| self.placement.is_concerned(&self.site, key, record));
+        let is_concerned = || record.is_some_and(|record| self.placement.may_have_work_for(&self.site, key, record));
         let is_stale = self.site.is_stale(key);
         if is_stale && is_concerned() {
             self.work.postpone(key);
@@ -110,7 +110,7 @@ impl Hub {
             return self.apply_handover_step(step, sequence, next);
         }
         if mine.state == RowState::Running
-            && (self.placement.defers(step, &self.site, key, sequence, act.as_ref())
+            && (self.placement.defers_move(step, &self.site, key, sequence, act.as_ref())
                 || self.placement.awaits_handlers(step.now, &self.site, key, sequence, act.as_ref()))
         {
             return;
@@ -119,7 +119,7 @@ impl Hub {
             (_, Some(Act::End(why))) => self.stop_granted(step, key, mine, why),
             (RowState::Running, Some(Act::Promote)) => self.change_role(step, key, Role::Active),
             (RowState::Running, Some(Act::Demote)) => self.change_role(step, key, Role::Passive),
-            (RowState::Starting, _) if mine.is_waiting() => self.restart(step, key, sequence),
+            (RowState::Starting, _) if mine.awaits_restart() => self.restart_reserved(step, key, sequence),
             (_, act) => {
                 let next = self.migrations.advance(step, &self.site, &mut self.work, key, mine, act);
                 self.apply_handover_step(step, sequence, next);
@@ -140,12 +140,12 @@ impl Hub {
         if self.site.quorum().is_locked() || self.site.supervisor.is_backing_off(key) {
             return;
         }
-        if room.is_some_and(|room| !self.migrations.admit(self.site.config(), room, key)) {
+        if room.is_some_and(|room| !self.migrations.admit_or_queue(self.site.config(), room, key)) {
             reached!(GrantAwaitsRoom);
             return;
         }
         invariant!(
-            self.site.view.is_complete() || self.site.is_autonomous() || self.site.has_continuity(key),
+            self.site.view.is_complete() || self.site.is_autonomous() || self.site.rules_out_other_grants(key),
             "[granted] a copy starts in an incomplete view, without continuity"
         );
         self.start_instance(step, key, act);
@@ -153,7 +153,7 @@ impl Hub {
 
     fn stop_granted(&mut self, step: &mut Step<'_>, key: &Key, mine: &Row, why: StopReason) {
         if (mine.state, why) == (RowState::Running, StopReason::Moved) && self.site.moves_cold(key) {
-            if !self.migrations.admit(self.site.config(), MoveBudget::Leave, key) {
+            if !self.migrations.admit_or_queue(self.site.config(), MoveBudget::Leave, key) {
                 return;
             }
             self.migrations.take_leave_slot(key, step.now + 2 * self.site.config().stop_timeout);
@@ -162,7 +162,7 @@ impl Hub {
     }
 
     /// Starts a reserved instance once its back-off is over, or drops the reservation if this node may not keep it.
-    fn restart(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+    fn restart_reserved(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         if !self.placement.may_keep_claim(&self.site, key) {
             self.stop_instance(step, key, sequence, StopReason::NotNeeded);
         } else if !self.site.supervisor.is_backing_off(key)
@@ -224,7 +224,7 @@ impl Hub {
         let (mut looked, mut last, mut awaited) = (0, None, Vec::new());
         for (key, record) in self.site.registry.range(&pass.from, pass.to).take(most) {
             (looked, last) = (looked + 1, Some(key));
-            if self.placement.is_concerned(&self.site, key, record) {
+            if self.placement.may_have_work_for(&self.site, key, record) {
                 step.queue_reconcile(key);
             }
             if self.requests.awaits_starts() && self.requests.awaits_winner(&self.site, record) {
@@ -232,7 +232,7 @@ impl Hub {
             }
         }
         if let Some(last) = last.filter(|_| looked == most) {
-            self.work.resume(pass, last.clone());
+            self.work.requeue_pass(pass, last.clone());
         }
         awaited.iter().for_each(|key| self.recheck_start(step, key));
         looked
@@ -241,13 +241,13 @@ impl Hub {
     /// Removes from a range of the registry the hidden rows, such as those of lost members. Returns how many entries it
     /// visited.
     fn sweep_pass(&mut self, step: &mut Step<'_>, pass: Pass, host: HostIx, most: usize) -> usize {
-        if self.site.registry.is_visible(host) || self.site.registry.rows_of(host) == 0 {
+        if self.site.registry.is_visible(host) || self.site.registry.host_row_count(host) == 0 {
             self.work.cancel_sweeps(host);
             return 0;
         }
-        let (rows, looked, resume) = self.site.registry.sweep(&pass.from, pass.to, most);
+        let (rows, looked, resume) = self.site.registry.sweep_retired_rows(&pass.from, pass.to, most);
         if let Some(key) = resume {
-            self.work.resume(pass, key);
+            self.work.requeue_pass(pass, key);
         }
         rows.iter().for_each(|(key, row)| self.row_swept(step, key, row));
         looked

@@ -27,15 +27,15 @@ impl Hub {
         self.requests.wake_unacked();
         self.placement.prune_early_reports(&self.site);
         self.compact_incarnations();
-        self.site.sync.prune(step.now);
-        self.calls.prune(step.now);
-        self.site.supervisor.prune(step.now, self.site.membership.config().restart_window);
+        self.site.sync.prune_tombstones(step.now);
+        self.calls.prune_replies(step.now);
+        self.site.supervisor.prune_restart_histories(step.now, self.site.membership.config().restart_window);
     }
 
     pub(super) fn receive_pull_same(&mut self, step: &mut Step<'_>, from: &Member, round: u32, context: &WireContext) {
         let context = self.read_answer_context(&from.node, context);
         let ranges = self.site.sync.pulls().dirty_ranges(&from.node);
-        if self.site.sync.pulls_mut().answered(step.now, &from.node, round, context, ranges) {
+        if self.site.sync.pulls_mut().record_first_answer(step.now, &from.node, round, context, ranges) {
             if let Some(peer) = self.site.membership.peers_mut().get_mut(&from.node) {
                 peer.found_in_sync();
             }
@@ -61,7 +61,7 @@ impl Hub {
         if may_defer && self.site.sync.pulls_mut().defer(&from.node, round, &ranges) {
             return;
         }
-        if self.site.sync.pulls_mut().answered(step.now, &from.node, round, context, ranges) {
+        if self.site.sync.pulls_mut().record_first_answer(step.now, &from.node, round, context, ranges) {
             self.pull_next_range(step, from);
         }
     }
@@ -141,7 +141,7 @@ impl Hub {
         let lacking = |hub: &Hub| listed.iter().filter(|dot| !hub.site.registry.context().covers(**dot)).count();
         let before = lacking(self);
         let (removed, to) =
-            self.site.registry.removed_by_peer(first, last, &theirs, &listed, self.site.config().slice_len());
+            self.site.registry.removed_by_peer(first, last, &theirs, &listed, self.site.config().children_per_slice());
         removed.iter().for_each(|(key, dot)| self.warn_if_closed_unseen(&theirs, key, *dot));
         for starts in removed.chunk_by(|one, next| one.0 == next.0) {
             let dots: SmallVec<[Dot; 1]> = starts.iter().map(|(_, dot)| *dot).collect();
@@ -229,7 +229,7 @@ impl Hub {
         if self.site.membership.restore_part(step, &part, &self.site.registry) {
             self.update_membership(step, Membership::refresh_view);
         }
-        let listing = self.site.sync.open_part(part);
+        let listing = self.site.sync.part_to_listing(part);
         let mut next = Some(from);
         while let Some(from) = next {
             next = self.apply_listing(step, from, to, &listing).to.checked_add(1).filter(|next| *next <= to);
@@ -238,7 +238,7 @@ impl Hub {
             let seen = self.context_from_wire(&listing.context);
             self.site.registry.join_context(&seen);
         } else {
-            self.site.sync.keep_context(listing);
+            self.site.sync.keep_restored_context(listing);
         }
         Ok(())
     }

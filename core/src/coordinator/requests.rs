@@ -12,7 +12,7 @@ use crate::id::{ChildId, Member};
 use crate::protocol::{Assignment, Decision, Phase, RowState, WireGone};
 use crate::registry::{Dot, Key, Lookup, Row};
 use crate::request::StartOptions;
-use crate::requests::finishing::Finishing;
+use crate::requests::finishing::FinishingInstances;
 use crate::requests::{Caller, RequestNumber, SliceKind};
 use crate::spec::ChildSpec;
 use crate::step::Step;
@@ -22,16 +22,18 @@ use crate::time::Time;
 impl Hub {
     /// Processes a bounded number of the open requests' children. Pauses while a member cannot keep up.
     pub(super) fn request_slice(&mut self, step: &mut Step<'_>) {
-        let mut left = self.site.config().slice_len();
+        let mut left = self.site.config().children_per_slice();
         while left > 0 && self.requests.can_proceed(&self.site) && !self.is_congested() {
             let looked = match self.requests.next_slice() {
                 Some((number, _)) if self.has_lost_starter_role(number) => {
                     self.requests.retry_get_or_start(step, number);
                     1
                 }
-                Some((number, SliceKind::Check)) => self.requests.check_slice(step, &self.site, number, left),
+                Some((number, SliceKind::Check)) => {
+                    self.requests.check_slice_for_existing(step, &self.site, number, left)
+                }
                 Some((number, SliceKind::Start)) => self.issue_start_slice(step, number, left),
-                Some((number, SliceKind::Stop)) => self.stop_slice(step, number, left),
+                Some((number, SliceKind::Stop)) => self.issue_stop_slice(step, number, left),
                 None => return,
             };
             left = left.saturating_sub(looked.max(1));
@@ -51,7 +53,7 @@ impl Hub {
     fn issue_start_slice(&mut self, step: &mut Step<'_>, number: RequestNumber, most: usize) -> usize {
         let me = Member { node: self.site.me.node.clone(), boot: self.site.presence().start_boot() };
         let Some(origin) = self.site.registry.intern_origin(&me) else { return most };
-        self.rank_lone_starts(step.now, origin);
+        self.deprioritize_lone_starts(step.now, origin);
         let specs = self.requests.take_specs(number, most, self.site.config().send_window());
         let count = specs.len();
         specs.into_iter().for_each(|spec| self.issue_start(step, number, origin, spec));
@@ -92,28 +94,30 @@ impl Hub {
         }
     }
 
-    pub(super) fn stop_slice(&mut self, step: &mut Step<'_>, number: RequestNumber, most: usize) -> usize {
+    pub(super) fn issue_stop_slice(&mut self, step: &mut Step<'_>, number: RequestNumber, most: usize) -> usize {
         let children = self.requests.take_stops(number, most);
         for (id, only) in &children {
             let key = Key::new(id);
-            if let Some((dots, awaited)) = self.requests.starts_to_stop(&self.site.registry, number, &key, *only) {
+            if let Some((dots, awaited)) =
+                self.requests.starts_removed_by_stop(&self.site.registry, number, &key, *only)
+            {
                 self.retract_starts(step, &key, &dots);
                 self.requests.await_stopped(&self.site.registry, number, &key, awaited);
             }
         }
-        self.requests.finish_stop_slice(step, number, self.outbox.stop_op());
+        self.requests.finish_stop_slice(step, number, self.outbox.last_stop_op());
         children.len()
     }
 
     pub(super) fn answer_requests(&mut self, step: &mut Step<'_>) {
         while let Some(undo) = self.requests.answer_completed(step, &self.site) {
-            self.stop_slice(step, undo, self.site.config().slice_len());
+            self.issue_stop_slice(step, undo, self.site.config().children_per_slice());
         }
     }
 
     pub(super) fn expire_requests(&mut self, step: &mut Step<'_>) {
-        self.metadata.expire(step, &self.site, step.now, self.site.config().slice_len());
-        for _ in 0..self.site.config().slice_len() {
+        self.metadata.expire(step, &self.site, step.now, self.site.config().children_per_slice());
+        for _ in 0..self.site.config().children_per_slice() {
             let Some(number) = self.requests.next_expired(step.now) else { break };
             if !self.requests.extend_remainder(step.now, &self.site, number) {
                 self.expire_request(step, number);
@@ -123,7 +127,7 @@ impl Hub {
 
     pub(super) fn expire_request(&mut self, step: &mut Step<'_>, number: RequestNumber) {
         if let Some(undo) = self.requests.expire(step, &self.site, number, self.open_requests()) {
-            self.stop_slice(step, undo, self.site.config().slice_len());
+            self.issue_stop_slice(step, undo, self.site.config().children_per_slice());
         }
     }
 
@@ -185,11 +189,11 @@ impl Hub {
         timeout: Duration,
     ) {
         // A repeated frame must not start a child again that was stopped since.
-        if !self.calls.accept_start(&call) {
+        if !self.calls.accept_forwarded_start(&call) {
             return;
         }
         let is_starter = self.is_starter(&spec.id);
-        let is_member = self.site.view.has(&call.caller);
+        let is_member = self.site.view.has_member(&call.caller);
         let number = self.get_or_starts.insert_forwarded(call);
         if is_starter && is_member {
             self.start_if_absent(step, number, spec, timeout);
@@ -214,11 +218,11 @@ impl Hub {
                 None => self.get_or_starts.apply_decision(step, &self.site, number, decision),
             }
         }
-        self.get_or_starts.answer_changed(step, &self.site);
+        self.get_or_starts.answer_for_changed_children(step, &self.site);
     }
 
     pub(super) fn expire_get_or_starts(&mut self, step: &mut Step<'_>) {
-        for _ in 0..self.site.config().slice_len() {
+        for _ in 0..self.site.config().children_per_slice() {
             let Some(number) = self.get_or_starts.next_due(step.now) else { break };
             if !self.get_or_starts.try_answer(step, &self.site, number) {
                 self.ask_starter(step, number);
@@ -234,11 +238,11 @@ impl Hub {
         let Some(pid) = mine.filter(finishes).map(|row| self.site.registry.pid(row)) else { return };
         if self.site.finishing.begin(step.now, sequence, pid) {
             self.emit_registry_changed(step, &key.id);
-            Finishing::warn_callers(step, &self.site, &self.calls, WireGone { id: key.id, sequence });
+            FinishingInstances::announce_to_callers(step, &self.site, &self.calls, WireGone { id: key.id, sequence });
         }
     }
 
-    pub(super) fn finishing_arrived(&mut self, step: &mut Step<'_>, from: &Member, instances: &[WireGone]) {
+    pub(super) fn receive_finishing_instances(&mut self, step: &mut Step<'_>, from: &Member, instances: &[WireGone]) {
         for instance in instances {
             if self.site.finishing.record_announcement(&self.site.registry, from, instance) {
                 self.emit_registry_changed(step, &instance.id);
@@ -248,7 +252,7 @@ impl Hub {
 
     /// If this node has met no other node, ensures that its next child starts lose to conflicting starts from a
     /// cluster. In every release the start with the lowest counter wins, so this node skips to a high counter.
-    fn rank_lone_starts(&mut self, now: Time, origin: u16) {
+    fn deprioritize_lone_starts(&mut self, now: Time, origin: u16) {
         let Some(counter) = self.site.presence().lone_counter(now) else { return };
         // Record the skipped counters as seen, so that the causal context has no gaps on any node.
         self.site.registry.record_seen_upto(origin, self.site.sync.skip_counters_to(counter));

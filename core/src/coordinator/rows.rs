@@ -43,7 +43,7 @@ impl RowChange {
             (_, RowState::Running) => Self::BeginsToServe {
                 is_restart: is_flagged_restart
                     || before.is_some_and(|before| {
-                        (before.sequence != row.sequence || before.is_waiting()) && before.dot() == row.dot()
+                        (before.sequence != row.sequence || before.awaits_restart()) && before.dot() == row.dot()
                     }),
             },
             (Some(before), _) if before.sequence == row.sequence => Self::StopsServing,
@@ -92,7 +92,7 @@ impl Hub {
             if matches!(row.state, RowState::Running | RowState::Standby)
                 && let Some(peer) = self.site.membership.peers_mut().get_mut(from)
             {
-                peer.started_child(step.now);
+                peer.note_child_started(step.now);
             }
         }
         self.report_row_change(step, &key, &row, change);
@@ -105,7 +105,7 @@ impl Hub {
                 self.migrations.receiver_serves(&self.site, key, row);
                 self.child_is_up(step, key, row);
                 if is_restart {
-                    step.hook(HookEvent::ChildPidUpdated { id: key.id.clone(), pid: self.site.registry.pid(row) });
+                    step.emit_hook(HookEvent::ChildPidUpdated { id: key.id.clone(), pid: self.site.registry.pid(row) });
                 }
             }
             RowChange::KeepsServing { is_renewed, has_new_role } => {
@@ -120,7 +120,7 @@ impl Hub {
             }
             RowChange::StopsServing => {
                 self.emit_registry_changed(step, &key.id);
-                step.hook(HookEvent::ChildUnregistered { id: key.id.clone(), pid: self.site.registry.pid(row) });
+                step.emit_hook(HookEvent::ChildUnregistered { id: key.id.clone(), pid: self.site.registry.pid(row) });
             }
             // `claim_gone` has unregistered the earlier instance.
             RowChange::Replaced => self.emit_registry_changed(step, &key.id),
@@ -143,9 +143,9 @@ impl Hub {
         self.placement.child_serves(key, row.dot());
         self.emit_registry_changed(step, &key.id);
         if sabotaged!(self, HookTwice) {
-            step.hook(HookEvent::ChildRegistered { id: key.id.clone(), pid: pid.clone() });
+            step.emit_hook(HookEvent::ChildRegistered { id: key.id.clone(), pid: pid.clone() });
         }
-        step.hook(HookEvent::ChildRegistered { id: key.id.clone(), pid });
+        step.emit_hook(HookEvent::ChildRegistered { id: key.id.clone(), pid });
         self.migrations.free_leave_slot(key);
         self.copy_is_up(step, key, row);
         self.retry_waiting_calls(step, key);
@@ -154,7 +154,7 @@ impl Hub {
     pub(super) fn row_gone(&mut self, step: &mut Step<'_>, from: &NodeId, key: &Key, sequence: Option<u64>) {
         let Some(peer) = self.site.peers.get(from) else { return };
         let (hosts, member): (SmallVec<[HostIx; 2]>, _) =
-            (peer.channel.inbound().all_rows().collect(), peer.member.clone());
+            (peer.channel.inbound().all_hosts().collect(), peer.member.clone());
         for host in hosts {
             if let Some(row) = self.site.registry.take_row(key, host, sequence) {
                 self.migrations.receiver_gone(&self.site.registry, key, &member, &row);
@@ -167,14 +167,14 @@ impl Hub {
     /// Hides a member's rows and queues their removal. In a large registry the removal begins with the hash ranges that
     /// the member owns, which hold most of its records.
     pub(super) fn hide_peer_rows(&mut self, inbound: &Inbound, member: &Member) {
-        for host in inbound.all_rows() {
+        for host in inbound.all_hosts() {
             self.hide_host_rows(host, member);
         }
     }
 
     pub(super) fn hide_host_rows(&mut self, host: HostIx, member: &Member) {
-        self.site.registry.retire(host);
-        if self.site.registry.rows_of(host) > 0 {
+        self.site.registry.retire_host(host);
+        if self.site.registry.host_row_count(host) > 0 {
             if self.site.registry.len() > self.site.config().rechecks_per_step() {
                 self.work.add_ranges(self.site.view.arcs_of(&member.node), Job::Sweep(host));
             }
@@ -187,9 +187,9 @@ impl Hub {
         // If the member is still in the view, the record was removed because the member's newer list of instances
         // omitted it. That confirms that the instance has ended.
         let member = &self.site.registry.host(row.host).member;
-        let confirmed = self.site.view.has(member);
-        let has_ended =
-            confirmed && self.site.peers.get(&member.node).is_some_and(|peer| peer.channel.inbound().has_listed());
+        let confirmed = self.site.view.has_member(member);
+        let has_ended = confirmed
+            && self.site.peers.get(&member.node).is_some_and(|peer| peer.channel.inbound().has_complete_listing());
         self.claim_gone(step, key, row, confirmed);
         if !has_ended && self.site.quorum().is_leased() {
             self.site.membership.note_possibly_running(key);
@@ -213,9 +213,9 @@ impl Hub {
         if row.state == RowState::Running {
             let pid = self.site.registry.pid(row);
             self.emit_registry_changed(step, &key.id);
-            step.hook(HookEvent::ChildUnregistered { id: key.id.clone(), pid });
+            step.emit_hook(HookEvent::ChildUnregistered { id: key.id.clone(), pid });
         }
-        self.site.finishing.forget(&self.site.registry, row);
+        self.site.finishing.forget_instance(&self.site.registry, row);
         self.monitors.row_ended(step.now, &self.site.registry, row);
         self.requests.note_stopped(&self.site, key, row, confirmed);
     }
@@ -228,7 +228,7 @@ impl Hub {
     }
 
     /// Broadcasts this node's row for a child, unless it has been broadcast before.
-    pub(super) fn publish_row_once(&mut self, key: &Key) {
+    pub(super) fn publish_row_if_unpublished(&mut self, key: &Key) {
         if self.site.registry.own_row(key).is_some_and(|row| !row.published) {
             self.publish_row(key);
         }

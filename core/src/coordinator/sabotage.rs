@@ -22,7 +22,7 @@ impl Hub {
             self.apply_batch(step, &from.node, batch);
             return true;
         }
-        let known = peer.channel.inbound().rows.is_some();
+        let known = peer.channel.inbound().current_host.is_some();
         if let Some((_, late)) =
             self.defects.batches_to_replay.get(&from.node).filter(|(boot, _)| known && *boot != from.boot).cloned()
         {
@@ -58,12 +58,12 @@ impl Hub {
             return Duration::from_micros(COMPARISONS.fetch_add(1, Ordering::Relaxed).into());
         }
         if sabotaged!(self, Unrest) {
-            self.end_one_at_rest(step);
+            self.inject_stop_when_settled(step);
         }
         Duration::ZERO
     }
 
-    fn end_one_at_rest(&mut self, step: &mut Step<'_>) {
+    fn inject_stop_when_settled(&mut self, step: &mut Step<'_>) {
         self.defects.settled_rounds = if self.is_settled() { self.defects.settled_rounds + 1 } else { 0 };
         let first = self.site.supervisor.iter().next().map(|(sequence, local)| (sequence, local.key.clone()));
         if self.defects.settled_rounds > 40

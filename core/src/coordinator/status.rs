@@ -44,11 +44,11 @@ impl Hub {
     /// [`Input::Persisted`](crate::driver::Input::Persisted); 0 before the first.
     #[must_use]
     pub fn confirmed_write(&self) -> u64 {
-        self.site.disk().confirmed()
+        self.site.disk().last_confirmed_write()
     }
 
-    pub(crate) fn requested_write(&self) -> u64 {
-        self.site.disk().requested()
+    pub(crate) fn last_requested_write(&self) -> u64 {
+        self.site.disk().last_requested_write()
     }
 
     pub(crate) fn calls(&self) -> &Calls {
@@ -82,7 +82,7 @@ impl Hub {
 
     /// Whether a former member is up, and has not reported yet whether it runs the hub.
     pub(crate) fn awaits_former_member(&self) -> bool {
-        let is_silent = |peer: &&Peer| !peer.is_accepted() && peer.mismatch().is_none();
+        let is_silent = |peer: &&Peer| !peer.is_accepted() && peer.mismatched_settings().is_none();
         self.site
             .peers
             .values()
@@ -90,12 +90,12 @@ impl Hub {
             .any(|peer| self.site.presence().incarnations().get(&peer.member.node).is_some())
     }
 
-    pub(crate) fn has_margin(&self) -> bool {
-        self.site.quorum().has_margin()
+    pub(crate) fn counts_quorum_nodes(&self) -> bool {
+        self.site.quorum().counts_quorum_nodes()
     }
 
     /// How many children run on this node and have no running copy on any node that is not leaving.
-    pub(crate) fn last_copies(&self) -> u64 {
+    pub(crate) fn last_copy_count(&self) -> u64 {
         let elsewhere = |key: &Key| {
             self.site
                 .registry
@@ -111,7 +111,8 @@ impl Hub {
     /// [`ConfigMismatch`](crate::hook::HookEvent::ConfigMismatch) event when it meets the member.
     #[must_use]
     pub fn mismatches(&self) -> Vec<Mismatch> {
-        let differing = |peer: &Peer| Some(Mismatch { fields: peer.mismatch()?.clone(), member: peer.member.clone() });
+        let differing =
+            |peer: &Peer| Some(Mismatch { fields: peer.mismatched_settings()?.clone(), member: peer.member.clone() });
         self.site.peers.values().filter_map(differing).collect()
     }
 

@@ -77,7 +77,7 @@ impl Hub {
             }
             #[expect(deprecated, reason = "drivers of the frozen interface send it")]
             Steer::Unreadable { id: child, reason } => {
-                self.placement.cannot_read(step, &self.site, &mut self.outbox, &child, reason)
+                self.placement.record_unreadable_spec(step, &self.site, &mut self.outbox, &child, reason)
             }
             Steer::Pause => {
                 self.update_membership(step, |membership, update| membership.set_pause(update, true));
@@ -126,7 +126,7 @@ impl Hub {
     }
 
     fn drain(&mut self, step: &mut Step<'_>) -> Result<(), SteerError> {
-        self.site.check_drain()?;
+        self.site.check_can_drain()?;
         self.change_attributes(step, |attributes| attributes.draining = true);
         self.site.membership.persist(step);
         Ok(())
@@ -149,7 +149,7 @@ impl Hub {
         let over = !self.site.attributes.draining
             || (self.site.supervisor.is_empty() && self.site.view.is_complete() && self.work.is_done());
         let left = self.site.supervisor.len() as u64;
-        for caller in self.placement.end_drains(step.now, over) {
+        for caller in self.placement.take_drain_callers(step.now, over) {
             let write = self.site.membership.persist(step);
             self.site.membership.disk_mut().answer_when_saved(step, caller, Steered::Drained(left), write);
         }

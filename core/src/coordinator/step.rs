@@ -103,7 +103,7 @@ impl Hub {
         // After the inputs and the backlog, which may have ended moves and so made room for waiting ones.
         self.reconcile_throttled(step);
         // After the view and the backlog, which show whether a leaving node still needs its lease.
-        self.release_lease(step, Self::has_ended);
+        self.release_lease_if(step, Self::has_ended);
         // After the work, so that a request which this step completes is answered in this step.
         self.answer_callers(step, inputs);
         // After the last reconciliation, so that the queued starts share one hook, and the moves another.

@@ -6,7 +6,7 @@ use crate::peers::Peers;
 use crate::site::Site;
 use crate::step::Step;
 use crate::sync::outbox::Outbox;
-use crate::sync::{Channel, LocalState, Synchronizer};
+use crate::sync::{Channel, StreamedState, Synchronizer};
 use crate::work::Job;
 
 impl Hub {
@@ -21,7 +21,7 @@ impl Hub {
         if let Some(pause) = self.site.pause() {
             opening.set_pause(pause.clone());
         }
-        let (sync, own, peers, outbox) = self.stream_parts();
+        let (sync, own, peers, outbox) = self.split_stream_state();
         let Some(peer) = peers.get_mut(node) else { return };
         invariant!(peer.is_accepted(), "a stream begins before the hello of {node} is accepted");
         sync.begin_stream(step, &own, peer, above, opening, outbox.op());
@@ -35,7 +35,7 @@ impl Hub {
     /// Restarts all streams when the hub switches to gossip: the log position did not advance without gossip, so the
     /// streams' offsets from log position to batch number are wrong.
     pub(super) fn begin_gossip(&mut self, step: &mut Step<'_>) {
-        self.site.sync.skip_log();
+        self.site.sync.jump_log_position();
         self.restart_streams(step);
     }
 
@@ -58,7 +58,7 @@ impl Hub {
 
     /// Retransmits a member's oldest unacknowledged batches, or begins a new epoch if the stream is stuck.
     pub(super) fn retransmit(&mut self, step: &mut Step<'_>, node: &NodeId) {
-        if self.site.membership.peers_mut().channel_mut(node).is_some_and(|channel| !channel.retry(step)) {
+        if self.site.membership.peers_mut().channel_mut(node).is_some_and(|channel| !channel.resend_oldest(step)) {
             self.begin_stream(step, node, 0);
         }
     }
@@ -74,7 +74,7 @@ impl Hub {
         let Some(peer) = self.site.membership.peers_mut().get_mut(from) else { return };
         if peer.channel.acknowledged(step, position, sender_position) {
             if is_progress {
-                peer.channel.note_progress(step.now);
+                peer.channel.note_barrier_progress(step.now);
             }
             self.propagate_acks(from);
         }
@@ -87,22 +87,22 @@ impl Hub {
         {
             self.requests.wake_acked(before, acked);
             self.site.membership.note_acked(from, acked);
-            let freed = self.placement.acknowledged(from, acked);
+            let freed = self.placement.drop_acked_withdrawals(from, acked);
             self.work.add_ranges(freed.iter().map(|key| (key.hash, key.hash)), Job::Reconcile);
         }
     }
 
     /// Sends the changes and acknowledgements that are due.
     pub(super) fn flush_streams(&mut self, step: &mut Step<'_>) {
-        let (sync, own, peers, outbox) = self.stream_parts();
+        let (sync, own, peers, outbox) = self.split_stream_state();
         sync.flush(step, &own, peers, outbox);
     }
 
     /// Splits the hub for the streams, which change each peer's channel while they read the rest.
-    pub(super) fn stream_parts(&mut self) -> (&mut Synchronizer, LocalState<'_>, &mut Peers, &mut Outbox) {
+    pub(super) fn split_stream_state(&mut self) -> (&mut Synchronizer, StreamedState<'_>, &mut Peers, &mut Outbox) {
         let Site { membership, registry, sync, supervisor, .. } = &mut self.site;
         let (origin, peers) = membership.split_for_streams();
-        let own = LocalState { origin, registry, supervisor, requests: &self.requests, placement: &self.placement };
+        let own = StreamedState { origin, registry, supervisor, requests: &self.requests, placement: &self.placement };
         (sync, own, peers, &mut self.outbox)
     }
 }

@@ -114,7 +114,7 @@ impl Hub {
         self.inject_tick_defects(step);
         for timer in Timer::ALL {
             if self.due_at(timer).is_some_and(|at| at <= step.now) {
-                self.expire(step, timer);
+                self.handle_due_timer(step, timer);
             }
         }
     }
@@ -151,17 +151,18 @@ impl Hub {
             Timer::Steering => self.placement.moves().deadline(),
             Timer::Disk => self.site.disk().deadline(),
             Timer::Broadcast => earlier(
-                self.has_changes_to_send().then(|| self.site.sync.broadcast_at(&self.site.peers, &self.outbox)),
-                self.site.sync.acks_at(),
+                self.has_changes_to_send()
+                    .then(|| self.site.sync.earliest_broadcast_at(&self.site.peers, &self.outbox)),
+                self.site.sync.deferred_acks_at(),
             ),
         }
     }
 
-    fn expire(&mut self, step: &mut Step<'_>, timer: Timer) {
+    fn handle_due_timer(&mut self, step: &mut Step<'_>, timer: Timer) {
         match timer {
             Timer::Quorum => self.update_membership(step, Membership::expire_quorum),
-            Timer::MarkHold => self.update_membership(step, Membership::release_mark),
-            Timer::Barrier => self.update_membership(step, Membership::expire_view),
+            Timer::MarkHold => self.update_membership(step, Membership::send_held_mark),
+            Timer::Barrier => self.update_membership(step, Membership::handle_barrier_timeout),
             Timer::Sync => {
                 let late = self.inject_sync_defects(step);
                 self.anti_entropy(step, late);
@@ -172,7 +173,7 @@ impl Hub {
             Timer::Alter => self.expire_alters(step),
             Timer::Handover => {
                 self.end_successor_wait(step.now);
-                let (sources, takers) = self.migrations.due(step.now, self.site.config().slice_len());
+                let (sources, takers) = self.migrations.due(step.now, self.site.config().children_per_slice());
                 for sequence in sources {
                     let next = self.migrations.expire_source(step, &self.site, sequence);
                     self.apply_handover_step(step, sequence, next);
@@ -183,17 +184,17 @@ impl Hub {
                 }
             }
             Timer::Request => self.expire_requests(step),
-            Timer::Call => self.calls.expire(step, step.now, self.site.config().slice_len()),
-            Timer::CallInquiry => self.calls.inquire_slow(step, &self.site),
+            Timer::Call => self.calls.expire(step, step.now, self.site.config().children_per_slice()),
+            Timer::CallInquiry => self.calls.inquire_about_slow_calls(step, &self.site),
             Timer::GetOrStart => self.expire_get_or_starts(step),
             Timer::Finishing => self.site.finishing.announce(step, &self.site.membership, &self.site.supervisor),
             Timer::Monitors => {
-                self.ends.send(step, &self.site, self.site.config().slice_len());
+                self.ends.send(step, &self.site, self.site.config().children_per_slice());
                 self.monitors.review(step, &self.site, &self.ends);
             }
             Timer::BackOff => {
                 for _ in 0..self.site.config().rechecks_per_step() {
-                    let Some(key) = self.site.supervisor.next_due(step.now) else { break };
+                    let Some(key) = self.site.supervisor.pop_ended_backoff(step.now) else { break };
                     step.queue_reconcile(&key);
                 }
             }

@@ -12,14 +12,14 @@ impl Hub {
         let is_marked = self.site.awaits_confirmation();
         if is_marked && self.site.quorum().is_leased() {
             // These comparisons take the same round trip as the confirmation.
-            self.site.sync.pulls_mut().recheck(&self.site.membership.view);
+            self.site.sync.pulls_mut().recheck_newly_met(&self.site.membership.view);
         }
         if is_marked
             && !self.site.presence().may_have_cofounder(&self.site.peers)
             && self.update_membership(step, Membership::confirms_view)
         {
             self.requests.wake_unacked();
-            let children = self.site.registry.children(self.site.config().full_scan_limit());
+            let children = self.site.registry.children_summary(self.site.config().full_scan_limit());
             let ranges = self.site.membership.complete_view(&children);
             self.migrations.note_complete_view(&self.site, &mut self.work);
             let waiting = self.work.take_awaiting_view().into_iter().chain(self.work.take_misplaced());

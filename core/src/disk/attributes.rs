@@ -11,7 +11,7 @@ impl Disk {
     /// Returns the attributes with which the node starts: the `configured` ones, overridden by the operators' saved
     /// changes that still apply.
     pub(crate) fn restore_attributes(&mut self, configured: Attributes) -> Attributes {
-        self.configured = configured.clone();
+        self.configured_attributes = configured.clone();
         let Some(saved) = self.restored().map(super::SavedState::sections) else { return configured };
         let weight = restore_override(&saved.weight, &configured.weight).filter(|weight| *weight <= MAX_WEIGHT);
         let labels = restore_override(&saved.labels, &configured.labels).filter(|labels| labels.are_within_limits());
@@ -29,8 +29,8 @@ impl Disk {
         Sections {
             cordoned: attributes.cordoned,
             draining: attributes.draining,
-            weight: override_of(&self.configured.weight, &attributes.weight),
-            labels: override_of(&self.configured.labels, &attributes.labels.without(&self.offered_labels)),
+            weight: override_of(&self.configured_attributes.weight, &attributes.weight),
+            labels: override_of(&self.configured_attributes.labels, &attributes.labels.without(&self.offered_labels)),
             ..Sections::default()
         }
     }
@@ -38,11 +38,12 @@ impl Disk {
     /// Whether the saved state overrides a configured weight or set of labels that has since changed. It must then be
     /// overwritten, or a return to the old configuration would bring the outdated values back.
     pub(crate) fn is_outdated(&self) -> bool {
-        let Some(saved) = self.restored().filter(|_| self.requested == 0).map(super::SavedState::sections) else {
+        let Some(saved) = self.restored().filter(|_| self.last_requested_write == 0).map(super::SavedState::sections)
+        else {
             return false;
         };
-        saved.weight.as_ref().is_some_and(|(replaced, _)| *replaced != self.configured.weight)
-            || saved.labels.as_ref().is_some_and(|(replaced, _)| *replaced != self.configured.labels)
+        saved.weight.as_ref().is_some_and(|(replaced, _)| *replaced != self.configured_attributes.weight)
+            || saved.labels.as_ref().is_some_and(|(replaced, _)| *replaced != self.configured_attributes.labels)
     }
 }
 

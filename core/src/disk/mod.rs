@@ -32,20 +32,20 @@ pub(crate) struct Disk {
     is_present: bool,
     /// The state that an earlier incarnation of this node wrote last.
     restored: Option<SavedState>,
-    /// The last state that this incarnation asked the driver to write. Its number is `requested`.
-    latest: Option<SavedState>,
-    requested: u64,
-    confirmed: u64,
+    /// The last state that this incarnation asked the driver to write. Its number is `last_requested_write`.
+    last_requested_state: Option<SavedState>,
+    last_requested_write: u64,
+    last_confirmed_write: u64,
     /// Whether the driver has confirmed no write for too long. Only readiness reads this.
     is_overdue: bool,
     /// Whether the driver has restored this node's children, but has announced no disk. Only readiness reads this.
     is_missing: bool,
     /// The attributes that this node is configured with.
-    configured: Attributes,
+    configured_attributes: Attributes,
     /// The labels that describe a current capability of this node (`Steer::Offer`). They are not saved, because the
     /// program sets them again after a restart.
     offered_labels: Labels,
-    answers: Vec<answers::PendingAnswer>,
+    pending_operator_answers: Vec<answers::PendingAnswer>,
 }
 
 impl Disk {
@@ -60,12 +60,12 @@ impl Disk {
         self.is_present
     }
 
-    pub(crate) fn requested(&self) -> u64 {
-        self.requested
+    pub(crate) fn last_requested_write(&self) -> u64 {
+        self.last_requested_write
     }
 
-    pub(crate) fn confirmed(&self) -> u64 {
-        self.confirmed
+    pub(crate) fn last_confirmed_write(&self) -> u64 {
+        self.last_confirmed_write
     }
 
     pub(crate) fn note_overdue(&mut self) {
@@ -104,20 +104,20 @@ impl Disk {
     /// write that contains them. Without a disk it returns 0, which counts as confirmed.
     pub(crate) fn write(&mut self, step: &mut Step<'_>, me: &Member, sections: Sections) -> u64 {
         let state = SavedState::new(step.hub.clone(), me.clone(), sections);
-        if self.is_present && self.latest.as_ref() != Some(&state) {
-            self.requested += 1;
-            self.latest = Some(state.clone());
-            step.fx.push(Effect::Persist { number: self.requested, state: state.into() });
+        if self.is_present && self.last_requested_state.as_ref() != Some(&state) {
+            self.last_requested_write += 1;
+            self.last_requested_state = Some(state.clone());
+            step.fx.push(Effect::Persist { number: self.last_requested_write, state: state.into() });
         }
-        self.requested
+        self.last_requested_write
     }
 
     /// Records the driver's confirmation of a write, and so of all earlier ones. Returns false if the number is
     /// outdated or was never requested.
     pub(crate) fn confirm(&mut self, step: &mut Step<'_>, number: u64) -> bool {
-        let is_news = self.confirmed < number && number <= self.requested;
+        let is_news = self.last_confirmed_write < number && number <= self.last_requested_write;
         if is_news {
-            (self.confirmed, self.is_overdue) = (number, false);
+            (self.last_confirmed_write, self.is_overdue) = (number, false);
             self.answer_due(step, step.now);
         }
         is_news

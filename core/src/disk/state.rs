@@ -32,7 +32,7 @@ macro_rules! sections {
         impl Sections {
             fn to_list(&self) -> Result<Vec<Section>, EncodeError> {
                 let mut list = Vec::new();
-                $(put(&mut list, stringify!($name), &self.$name)?;)*
+                $(append_section(&mut list, stringify!($name), &self.$name)?;)*
                 Ok(list)
             }
 
@@ -72,7 +72,11 @@ struct Section {
 }
 
 /// Appends a section, unless it has its default value.
-fn put<T: Serialize + Default + PartialEq>(list: &mut Vec<Section>, name: &str, value: &T) -> Result<(), EncodeError> {
+fn append_section<T: Serialize + Default + PartialEq>(
+    list: &mut Vec<Section>,
+    name: &str,
+    value: &T,
+) -> Result<(), EncodeError> {
     if *value != T::default() {
         let mut body = Vec::new();
         record::encode(value, &mut body)?;

@@ -27,7 +27,7 @@ const MAX_STALLS: u8 = 3;
 #[derive(Debug)]
 pub(crate) struct Contacts {
     /// The earliest time at which the search can end.
-    ends_at: Time,
+    search_ends_at: Time,
     /// The peers that may have a registry which this node lacks. Each end of the search drops all but members.
     contacts: SmallMap<Member, Contact>,
     /// Whether the node has stalled since the search began or was last extended.
@@ -38,10 +38,10 @@ pub(crate) struct Contacts {
 #[derive(Debug)]
 struct Contact {
     /// The joining hubs whose registries the peer has had.
-    hubs: BTreeSet<HubId>,
+    hubs_with_registry: BTreeSet<HubId>,
     link: Link,
     /// How often the link has closed. Once is normal, when two nodes dial each other at the same time.
-    losses: u8,
+    link_loss_count: u8,
     /// When the link last opened or closed, or the peer was last in the view.
     since: Time,
 }
@@ -56,12 +56,13 @@ enum Link {
 
 impl Contact {
     fn is_active(&self) -> bool {
-        !self.hubs.is_empty()
+        !self.hubs_with_registry.is_empty()
     }
 
     /// Whether a frame that arrives now shows that the peer has no registry for this node.
-    fn is_settled(&self, now: Time) -> bool {
-        now.since(self.since) >= if self.is_active() || self.losses > 1 { STEADY_LINK_WAIT } else { HELLO_WAIT }
+    fn is_hello_wait_over(&self, now: Time) -> bool {
+        now.since(self.since)
+            >= if self.is_active() || self.link_loss_count > 1 { STEADY_LINK_WAIT } else { HELLO_WAIT }
     }
 
     fn search_reason(&self, now: Time, info: &MemberInfo) -> Option<SearchReason> {
@@ -81,19 +82,19 @@ impl Contact {
 
 impl Contacts {
     pub(crate) fn new(ends: Time) -> Self {
-        Self { ends_at: ends, contacts: SmallMap::new(), has_stalled: false, stalls_left: MAX_STALLS }
+        Self { search_ends_at: ends, contacts: SmallMap::new(), has_stalled: false, stalls_left: MAX_STALLS }
     }
 
     /// Records that `member` can send the registry of a joining hub.
     pub(crate) fn record_registry(&mut self, now: Time, member: Member, hub: &HubId) {
         let contact = self.contact(now, member);
-        contact.hubs.insert(hub.clone());
+        contact.hubs_with_registry.insert(hub.clone());
         contact.since = now;
     }
 
     /// Forgets the registries of the hubs that search no more. A member of such a hub must not hold up the other hubs.
     pub(crate) fn keep_hubs(&mut self, searches: impl Fn(&HubId) -> bool) {
-        self.contacts.values_mut().for_each(|contact| contact.hubs.retain(&searches));
+        self.contacts.values_mut().for_each(|contact| contact.hubs_with_registry.retain(&searches));
     }
 
     /// Applies an input that the node is about to get.
@@ -101,14 +102,16 @@ impl Contacts {
         match input {
             // If the search is over and the hub is still joining, it waits for something else, such as the nodes that
             // went down with this one. A new peer must not prolong that.
-            Input::Link(LinkEvent::Up { member, .. }) if now < self.ends_at || self.contacts.contains_key(member) => {
+            Input::Link(LinkEvent::Up { member, .. })
+                if now < self.search_ends_at || self.contacts.contains_key(member) =>
+            {
                 let contact = self.contact(now, member.clone());
                 (contact.link, contact.since) = (Link::Open, now);
             }
             Input::Link(LinkEvent::Down { member }) => {
                 let contact = self.contact(now, member.clone());
                 (contact.link, contact.since) = (Link::Down, now);
-                contact.losses = contact.losses.saturating_add(1);
+                contact.link_loss_count = contact.link_loss_count.saturating_add(1);
             }
             Input::Link(LinkEvent::Failed { addr, reason: DialFailure::Refused, .. }) => {
                 for info in members().iter().filter(|info| info.addr == *addr) {
@@ -119,7 +122,7 @@ impl Contacts {
             }
             Input::Search(SearchEvent::Stalled) => self.has_stalled = true,
             Input::Message { from, .. } | Input::Frame { from, .. }
-                if self.contacts.get(from).is_some_and(|contact| contact.is_settled(now)) =>
+                if self.contacts.get(from).is_some_and(|contact| contact.is_hello_wait_over(now)) =>
             {
                 self.contacts.remove(from);
             }
@@ -129,16 +132,16 @@ impl Contacts {
 
     fn contact(&mut self, now: Time, member: Member) -> &mut Contact {
         self.contacts.entry(member).or_insert(Contact {
-            hubs: BTreeSet::new(),
+            hubs_with_registry: BTreeSet::new(),
             link: Link::Open,
-            losses: 0,
+            link_loss_count: 0,
             since: now,
         })
     }
 
     /// Whether a hub may end its search in a step at `now`.
-    pub(crate) fn is_due(&self, now: Time) -> bool {
-        now >= self.ends_at
+    pub(crate) fn may_end_search(&self, now: Time) -> bool {
+        now >= self.search_ends_at
     }
 
     /// The strongest reason to search on. Forgets the peers that have left, have restarted, or give no such reason.
@@ -157,7 +160,7 @@ impl Contacts {
     /// Records that the search has been extended.
     pub(crate) fn record_extension(&mut self, now: Time) {
         self.stalls_left = self.stalls_left.saturating_sub(u8::from(self.has_stalled));
-        (self.ends_at, self.has_stalled) = (now + SEARCH_PERIOD, false);
+        (self.search_ends_at, self.has_stalled) = (now + SEARCH_PERIOD, false);
     }
 }
 

@@ -18,7 +18,7 @@ const SILENCE_WAIT: Duration = Duration::from_secs(8);
 #[derive(Debug, Default)]
 pub(crate) struct Leads {
     is_surveying: bool,
-    silent: BTreeSet<Addr>,
+    silent_addresses: BTreeSet<Addr>,
     silence_ends_at: Option<Time>,
     /// The address of the latest silent connection, and the time at which the address is forgotten.
     last_silent: Option<(Addr, Time)>,
@@ -27,13 +27,14 @@ pub(crate) struct Leads {
 }
 
 impl Leads {
-    pub(crate) fn report(&mut self, now: Time, event: &SearchEvent) {
+    pub(crate) fn apply_search_report(&mut self, now: Time, event: &SearchEvent) {
         match event {
             SearchEvent::Silent { at } => {
                 self.last_silent = Some((at.clone(), now + BROKEN_LINK_TTL));
-                if now < *self.silence_ends_at.get_or_insert(now + SILENCE_WAIT) && self.silent.len() < limits::MEMBERS
+                if now < *self.silence_ends_at.get_or_insert(now + SILENCE_WAIT)
+                    && self.silent_addresses.len() < limits::MEMBERS
                 {
-                    self.silent.insert(at.clone());
+                    self.silent_addresses.insert(at.clone());
                 }
             }
             SearchEvent::BrokeOff { at } => {
@@ -51,7 +52,7 @@ impl Leads {
         }
     }
 
-    pub(crate) fn link(&mut self, event: &LinkEvent) {
+    pub(crate) fn apply_link_event(&mut self, event: &LinkEvent) {
         match event {
             LinkEvent::Up { addr, dialled, .. } => {
                 self.clear_address(addr);
@@ -70,7 +71,7 @@ impl Leads {
     }
 
     fn end_silence(&mut self, at: &Addr) {
-        self.silent.remove(at);
+        self.silent_addresses.remove(at);
         self.last_silent.take_if(|(silent, _)| silent == at);
     }
 
@@ -90,7 +91,7 @@ impl Leads {
 
     /// Like [`Leads::search_reason`], but without the broken handshakes, which may go on for ever.
     pub(crate) fn transient_search_reason(&self, now: Time) -> Option<SearchReason> {
-        let is_silent = !self.silent.is_empty() && self.silence_ends_at.is_some_and(|end| now < end);
+        let is_silent = !self.silent_addresses.is_empty() && self.silence_ends_at.is_some_and(|end| now < end);
         is_silent.then_some(SearchReason::Silence).or(self.is_surveying.then_some(SearchReason::Survey))
     }
 }
@@ -109,27 +110,27 @@ mod tests {
     #[test]
     fn silence_counts_once_and_until_an_answer() {
         let mut leads = Leads::default();
-        leads.report(at(1), &SearchEvent::Silent { at: ONE });
+        leads.apply_search_report(at(1), &SearchEvent::Silent { at: ONE });
         assert_eq!(leads.search_reason(at(2)), Some(SearchReason::Silence));
-        leads.report(at(2), &SearchEvent::Answered { at: ONE, is_direct: false });
+        leads.apply_search_report(at(2), &SearchEvent::Answered { at: ONE, is_direct: false });
         assert_eq!(leads.search_reason(at(2)), None);
-        leads.report(at(8), &SearchEvent::Silent { at: ONE });
+        leads.apply_search_report(at(8), &SearchEvent::Silent { at: ONE });
         assert_eq!([8, 9].map(|now| leads.search_reason(at(now))), [Some(SearchReason::Silence), None]);
-        leads.report(at(20), &SearchEvent::Silent { at: OTHER });
+        leads.apply_search_report(at(20), &SearchEvent::Silent { at: OTHER });
         assert_eq!(leads.search_reason(at(20)), None);
         assert_eq!([39, 40].map(|now| leads.silent_address(at(now)).cloned()), [Some(OTHER), None]);
-        leads.report(at(21), &SearchEvent::Refused { at: OTHER });
+        leads.apply_search_report(at(21), &SearchEvent::Refused { at: OTHER });
         assert_eq!(leads.silent_address(at(21)), None);
     }
 
     #[test]
     fn a_broken_handshake_outlasts_an_indirect_answer() {
         let mut leads = Leads::default();
-        leads.report(at(5), &SearchEvent::BrokeOff { at: ONE });
-        leads.report(at(5), &SearchEvent::Answered { at: ONE, is_direct: false });
+        leads.apply_search_report(at(5), &SearchEvent::BrokeOff { at: ONE });
+        leads.apply_search_report(at(5), &SearchEvent::Answered { at: ONE, is_direct: false });
         assert_eq!([24, 25].map(|now| leads.search_reason(at(now))), [Some(SearchReason::BrokenLink(ONE)), None]);
         assert_eq!(leads.transient_search_reason(at(6)), None);
-        leads.report(at(6), &SearchEvent::Answered { at: ONE, is_direct: true });
+        leads.apply_search_report(at(6), &SearchEvent::Answered { at: ONE, is_direct: true });
         assert_eq!(leads.search_reason(at(6)), None);
     }
 }

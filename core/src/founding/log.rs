@@ -21,7 +21,7 @@ const SLOW_LOOK_UP: Duration = Duration::from_secs(2);
 #[derive(Debug, Default)]
 pub(crate) struct SearchLog {
     /// The latest obstacle, and since when the obstacle has held up a hub.
-    latest: Option<(NotReady, Time)>,
+    latest_obstacle: Option<(NotReady, Time)>,
     obstacle_backoff: Trouble,
     extension_backoff: Trouble,
 }
@@ -40,10 +40,10 @@ impl SearchLog {
     }
 
     pub(crate) fn log_obstacle(&mut self, now: Time, why: NotReady, addr: &Addr) {
-        if self.latest.take_if(|(latest, _)| *latest != why).is_some() {
+        if self.latest_obstacle.take_if(|(latest, _)| *latest != why).is_some() {
             self.obstacle_backoff = Trouble::default();
         }
-        let (_, since) = *self.latest.get_or_insert((why, now));
+        let (_, since) = *self.latest_obstacle.get_or_insert((why, now));
         let is_early = why == NotReady::LookingUp && now.since(since) < SLOW_LOOK_UP;
         if !is_early && self.obstacle_backoff.happened(now).is_some() {
             let hint = match why {

@@ -14,7 +14,7 @@ pub(crate) struct NameConflict {
     /// How long rejections are tolerated. The other process may have just ended, and its peers need time to notice.
     grace: Duration,
     /// The times of the first and the latest rejection.
-    rejected: Option<(Time, Time)>,
+    rejection_span: Option<(Time, Time)>,
     /// The address of the other process, once the rejections have outlasted the grace period.
     winner: Option<Addr>,
 }
@@ -23,7 +23,7 @@ impl NameConflict {
     pub(crate) fn new(config: &MembershipConfig) -> Self {
         // Peers drop a silent node after three keep-alive periods and the suspicion timeout. Allow two more dials.
         let grace = config.keepalive * 3 + config.suspicion + config.redial_max * 2;
-        Self { grace, rejected: None, winner: None }
+        Self { grace, rejection_span: None, winner: None }
     }
 
     /// Whether this process keeps its name against `holder`, given that some peer has accepted this process. Both have
@@ -33,10 +33,10 @@ impl NameConflict {
     }
 
     /// Records a rejection in favour of the process at `other`.
-    pub(crate) fn reject(&mut self, now: Time, other: Addr) {
-        let lately = self.rejected.filter(|(_, last)| now.since(*last) <= self.grace);
+    pub(crate) fn record_rejection(&mut self, now: Time, other: Addr) {
+        let lately = self.rejection_span.filter(|(_, last)| now.since(*last) <= self.grace);
         let first = lately.map_or(now, |(first, _)| first);
-        self.rejected = Some((first, now));
+        self.rejection_span = Some((first, now));
         if lately.is_none() {
             tracing::warn!(target: LOG, %other, seconds = self.grace.as_secs(),
                 "another process has this node's name: this one ends unless the other does within these seconds");

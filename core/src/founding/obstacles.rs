@@ -24,7 +24,7 @@ pub(crate) struct Obstacles {
     /// The join addresses, except this node's own.
     seeds: BTreeSet<Addr>,
     /// The join addresses whose host names are not resolved, each with the reason.
-    unresolved: SmallMap<Addr, NotReady>,
+    unresolved_seeds: SmallMap<Addr, NotReady>,
     /// The addresses of the processes with which a handshake has failed, each with the time at which that failure
     /// expires.
     rejections: SmallMap<Addr, Time>,
@@ -33,41 +33,43 @@ pub(crate) struct Obstacles {
 impl Obstacles {
     pub(crate) fn new(config: &NodeConfig) -> Self {
         let seeds = config.join.iter().filter(|addr| **addr != config.advertise).cloned().collect();
-        Self { seeds, unresolved: SmallMap::new(), rejections: SmallMap::new() }
+        Self { seeds, unresolved_seeds: SmallMap::new(), rejections: SmallMap::new() }
     }
 
     /// Applies the driver's report about the search. `is_up` returns whether a member is up at an address; failures at
     /// such an address are ignored.
-    pub(crate) fn report(&mut self, now: Time, event: &SearchEvent, is_up: impl Fn(&Addr) -> bool) {
+    pub(crate) fn apply_search_report(&mut self, now: Time, event: &SearchEvent, is_up: impl Fn(&Addr) -> bool) {
         let counts = |seed: &Addr| self.seeds.contains(seed) && !is_up(seed);
         match event {
             SearchEvent::LookingUp { seed } if counts(seed) => {
-                self.unresolved.entry(seed.clone()).or_insert(NotReady::LookingUp);
+                self.unresolved_seeds.entry(seed.clone()).or_insert(NotReady::LookingUp);
             }
             SearchEvent::LookUpFailed { seed } if counts(seed) => {
-                self.unresolved.insert(seed.clone(), NotReady::LookUpFailed);
+                self.unresolved_seeds.insert(seed.clone(), NotReady::LookUpFailed);
             }
             SearchEvent::Resolved { seed } => {
-                self.unresolved.remove(seed);
+                self.unresolved_seeds.remove(seed);
             }
-            SearchEvent::Rejected { seed, at } if self.seeds.contains(seed) && !is_up(at) => self.reject(now, at),
+            SearchEvent::Rejected { seed, at } if self.seeds.contains(seed) && !is_up(at) => {
+                self.record_rejection(now, at)
+            }
             // Any stranger can cause this event, so it counts only if the node has no other way to find its cluster.
-            SearchEvent::RejectedIncoming { from } if self.seeds.is_empty() => self.reject(now, from),
+            SearchEvent::RejectedIncoming { from } if self.seeds.is_empty() => self.record_rejection(now, from),
             _ => {}
         }
     }
 
     /// Applies the outcome of a dial, or a link that a peer has opened.
-    pub(crate) fn link(&mut self, now: Time, event: &LinkEvent, is_up: impl Fn(&Addr) -> bool) {
+    pub(crate) fn apply_link_event(&mut self, now: Time, event: &LinkEvent, is_up: impl Fn(&Addr) -> bool) {
         match event {
             LinkEvent::Up { addr, dialled, .. } => {
                 for addr in dialled.iter().chain([addr]) {
-                    self.unresolved.remove(addr);
+                    self.unresolved_seeds.remove(addr);
                     self.rejections.remove(addr);
                 }
             }
             LinkEvent::Failed { addr, reason, .. } => match reason {
-                DialFailure::Rejected if self.seeds.contains(addr) && !is_up(addr) => self.reject(now, addr),
+                DialFailure::Rejected if self.seeds.contains(addr) && !is_up(addr) => self.record_rejection(now, addr),
                 // The rejecting process has ended, or accepts this node now.
                 DialFailure::Refused | DialFailure::Duplicate | DialFailure::Myself => {
                     self.rejections.remove(addr);
@@ -78,7 +80,7 @@ impl Obstacles {
         }
     }
 
-    fn reject(&mut self, now: Time, addr: &Addr) {
+    fn record_rejection(&mut self, now: Time, addr: &Addr) {
         if self.rejections.len() >= MAX_REJECTIONS {
             self.rejections.pop_last();
         }
@@ -98,7 +100,7 @@ impl Obstacles {
     /// The strongest reason not to found a cluster, and the address that it concerns.
     pub(crate) fn strongest(&self) -> Option<(NotReady, &Addr)> {
         let rejected = self.rejections.keys().next().map(|addr| (NotReady::Rejected, addr));
-        let unresolved = self.unresolved.iter().map(|(addr, why)| (*why, addr));
+        let unresolved = self.unresolved_seeds.iter().map(|(addr, why)| (*why, addr));
         rejected.or_else(|| unresolved.min_by_key(|(why, _)| *why != NotReady::LookUpFailed))
     }
 }

@@ -45,14 +45,14 @@ pub(crate) struct Balancer {
 
 impl Balancer {
     /// Records a load sample of a node.
-    pub(crate) fn sample(&mut self, node: &NodeId, sample: &LoadSample, options: &LoadBalancer) {
+    pub(crate) fn record_sample(&mut self, node: &NodeId, sample: &LoadSample, options: &LoadBalancer) {
         let history = self.history.entry(node.clone()).or_default();
         history.push_front(sample.score());
         history.truncate(options.max_history_size as usize);
     }
 
     /// Forgets a node.
-    pub(crate) fn forget(&mut self, node: &NodeId) {
+    pub(crate) fn forget_node(&mut self, node: &NodeId) {
         self.history.remove(node);
         self.credits.remove(node);
     }
@@ -126,11 +126,11 @@ mod tests {
         let options = LoadBalancer { weight_decay_permille: 500, max_history_size: 2, ..LoadBalancer::default() };
         let mut balancer = Balancer::default();
         assert_eq!(balancer.score(&node("a"), &options), ASSUMED_LOAD);
-        balancer.sample(&node("a"), &sample(1_000), &options);
-        balancer.sample(&node("a"), &sample(0), &options);
+        balancer.record_sample(&node("a"), &sample(1_000), &options);
+        balancer.record_sample(&node("a"), &sample(0), &options);
         // The idle sample has weight 1, and the older one (score 0.4) has weight 0.5, so the mean is 0.4 / 3.
         assert_eq!(balancer.score(&node("a"), &options), 133_333);
-        balancer.sample(&node("a"), &sample(0), &options);
+        balancer.record_sample(&node("a"), &sample(0), &options);
         assert_eq!(balancer.score(&node("a"), &options), 0, "the history keeps only two samples");
     }
 
@@ -141,8 +141,8 @@ mod tests {
         let mut balancer = Balancer::default();
         let chosen: Vec<NodeId> = (0..6).filter_map(|_| balancer.choose(&refs, &options)).collect();
         assert_eq!(chosen, ["a", "b", "c", "a", "b", "c"].map(node));
-        balancer.sample(&names[0], &sample(0), &options);
-        balancer.forget(&names[0]);
+        balancer.record_sample(&names[0], &sample(0), &options);
+        balancer.forget_node(&names[0]);
         assert_eq!(balancer.score(&names[0], &options), ASSUMED_LOAD);
     }
 
@@ -155,7 +155,7 @@ mod tests {
             let mut balancer = Balancer::default();
             let names: Vec<NodeId> = (0..loads.len()).map(|at| node(&alloc::format!("n{at:02}"))).collect();
             for (name, load) in names.iter().zip(&loads) {
-                balancer.sample(name, &LoadSample { cpu_permille: *load, run_queue: load / 26, ..sample(0) }, &options);
+                balancer.record_sample(name, &LoadSample { cpu_permille: *load, run_queue: load / 26, ..sample(0) }, &options);
             }
             let refs: Vec<&NodeId> = names.iter().collect();
             let mut counts: SmallMap<NodeId, i64> = SmallMap::new();

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use smallvec::SmallVec;
 
-use super::ring::{Ring, index_of, last_hash};
+use super::ring::{Ring, last_hash, node_index_of};
 
 /// A range of hashes whose owner differs, by name, between two rings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -157,7 +157,7 @@ impl<'a> PointCursor<'a> {
     fn first_owners(&self, most: usize) -> SmallVec<[usize; MAX_COMPARED_OWNERS]> {
         let mut nodes = SmallVec::new();
         let (before, after) = self.points.split_at(self.at);
-        for index in after.iter().chain(before).map(|point| index_of(*point)) {
+        for index in after.iter().chain(before).map(|point| node_index_of(*point)) {
             if nodes.len() == most {
                 break;
             }
@@ -185,7 +185,7 @@ struct ArcCursor<'a> {
 
 impl<'a> ArcCursor<'a> {
     fn new(points: &'a [u64]) -> Self {
-        let first = points.first().map(|point| index_of(*point));
+        let first = points.first().map(|point| node_index_of(*point));
         let mut arcs = ArcCursor { owner: first, range_end: 0, first, rest: points };
         arcs.take();
         arcs
@@ -202,7 +202,7 @@ impl<'a> ArcCursor<'a> {
     fn take(&mut self) {
         match self.rest.split_first() {
             Some((point, rest)) => {
-                (self.owner, self.range_end, self.rest) = (Some(index_of(*point)), last_hash(*point), rest);
+                (self.owner, self.range_end, self.rest) = (Some(node_index_of(*point)), last_hash(*point), rest);
             }
             None => (self.owner, self.range_end) = (self.first, u64::MAX),
         }

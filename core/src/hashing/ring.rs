@@ -43,7 +43,7 @@ pub struct Ring {
     weights: Arc<Vec<u32>>,
     points: Arc<Points>,
     /// The number of nodes with a weight above 0.
-    weighted_nodes: usize,
+    weighted_node_count: usize,
     /// The number of points in each stratum.
     points_per_stratum: usize,
 }
@@ -90,7 +90,7 @@ impl Ring {
             nodes: Arc::new(nodes),
             weights: Arc::new(weights),
             points: Arc::new(points),
-            weighted_nodes: owning,
+            weighted_node_count: owning,
             points_per_stratum: width,
         }
     }
@@ -174,13 +174,13 @@ impl Ring {
     /// The number of nodes that own part of the ring: those with a weight above 0.
     #[must_use]
     pub fn owning(&self) -> usize {
-        self.weighted_nodes
+        self.weighted_node_count
     }
 
     /// Whether no hash has an owner: there is no node, or none with a weight.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.weighted_nodes == 0
+        self.weighted_node_count == 0
     }
 
     /// The node that a hash belongs to; `None` only on an empty ring.
@@ -193,7 +193,7 @@ impl Ring {
     #[must_use]
     pub fn owner_index(&self, hash: u64) -> Option<usize> {
         match &*self.points {
-            Points::Table(points) => points.get(self.first_point(points, hash)).copied().map(index_of),
+            Points::Table(points) => points.get(self.owning_point_index(points, hash)).copied().map(node_index_of),
             Points::Computed(makers) => nearest(makers, hash, |_| true),
         }
     }
@@ -204,7 +204,7 @@ impl Ring {
     pub fn owners(&self, hash: u64, k: usize) -> Owners<'_> {
         let words = self.nodes.len().div_ceil(64);
         // Without this bound, asking for more owners than exist would walk the whole ring.
-        let left = k.min(self.weighted_nodes);
+        let left = k.min(self.weighted_node_count);
         Owners { ring: self, hash, at: None, left, seen: SmallVec::from_elem(0, words) }
     }
 
@@ -216,7 +216,7 @@ impl Ring {
         let (points, mut from) = (self.points(), 0);
         for &point in points.iter() {
             // If two points share a position, the first owns the arc before them.
-            if index_of(point) == index && from <= last_hash(point) {
+            if node_index_of(point) == index && from <= last_hash(point) {
                 match arcs.last_mut() {
                     Some(last) if from > 0 && last.1 == from - 1 => last.1 = last_hash(point),
                     _ => arcs.push((from, last_hash(point))),
@@ -225,7 +225,7 @@ impl Ring {
             from = last_hash(point).saturating_add(1);
         }
         // The hashes after the last point wrap around to the first point.
-        if points.first().is_some_and(|first| index_of(*first) == index) && from > 0 {
+        if points.first().is_some_and(|first| node_index_of(*first) == index) && from > 0 {
             match arcs.last_mut() {
                 Some(last) if last.1 == from - 1 => last.1 = u64::MAX,
                 _ => arcs.push((from, u64::MAX)),
@@ -250,7 +250,7 @@ impl Ring {
     }
 
     /// The index in the table `points` of the point that owns `hash`; 0 on an empty ring.
-    fn first_point(&self, points: &[u64], hash: u64) -> usize {
+    fn owning_point_index(&self, points: &[u64], hash: u64) -> usize {
         let stratum = (hash >> (64 - STRATA_BITS)) as usize;
         let start = stratum * self.points_per_stratum;
         let place = hash & !INDEX_MASK;
@@ -266,7 +266,7 @@ pub(super) fn last_hash(point: u64) -> u64 {
 }
 
 /// The index of a point's node.
-pub(super) fn index_of(point: u64) -> usize {
+pub(super) fn node_index_of(point: u64) -> usize {
     (point & INDEX_MASK) as usize
 }
 
@@ -297,11 +297,11 @@ impl PointGenerator {
 /// a point in each stratum, so the search ends in the next stratum at the latest.
 fn nearest(makers: &[PointGenerator], hash: u64, counts: impl Fn(usize) -> bool) -> Option<usize> {
     let first = |stratum: u64, place: u64| {
-        let makers = makers.iter().filter(|maker| counts(index_of(maker.index)));
+        let makers = makers.iter().filter(|maker| counts(node_index_of(maker.index)));
         makers.flat_map(|maker| maker.points(stratum)).filter(|point| *point >= place).min()
     };
     let stratum = hash >> (64 - STRATA_BITS);
-    first(stratum, hash & !INDEX_MASK).or_else(|| first((stratum + 1) % STRATA as u64, 0)).map(index_of)
+    first(stratum, hash & !INDEX_MASK).or_else(|| first((stratum + 1) % STRATA as u64, 0)).map(node_index_of)
 }
 
 /// Up to this many changes of a table cost less than a new table.
@@ -377,10 +377,10 @@ impl<'a> Iterator for Owners<'a> {
         let index = match &*self.ring.points {
             Points::Computed(makers) => nearest(makers, self.hash, is_new)?,
             Points::Table(points) => {
-                let from = self.at.unwrap_or_else(|| self.ring.first_point(points, self.hash));
-                let at = (from..points.len()).chain(0..from).find(|at| is_new(index_of(points[*at])))?;
+                let from = self.at.unwrap_or_else(|| self.ring.owning_point_index(points, self.hash));
+                let at = (from..points.len()).chain(0..from).find(|at| is_new(node_index_of(points[*at])))?;
                 self.at = Some(at + 1);
-                index_of(points[at])
+                node_index_of(points[at])
             }
         };
         self.seen[index / 64] |= 1 << (index % 64);

@@ -50,7 +50,7 @@ impl<'u, 's> Update<'u, 's> {
         Self { step, outbox, supervisor, facts: Vec::new() }
     }
 
-    pub(super) fn report(&mut self, fact: Fact) {
+    pub(super) fn push_fact(&mut self, fact: Fact) {
         self.facts.push(fact);
     }
 

@@ -35,7 +35,7 @@ impl Membership {
         if !self.quorum.is_confirming(confirm) {
             self.begin_round(update);
         }
-        self.quorum.confirm(&self.topology, confirm)
+        self.quorum.try_confirm_view(&self.topology, confirm)
     }
 
     fn begin_round(&mut self, update: &mut Update<'_, '_>) {
@@ -55,7 +55,7 @@ impl Membership {
         self.review_quorum(update);
     }
 
-    pub(crate) fn lease_asked(
+    pub(crate) fn receive_lease_request(
         &mut self,
         update: &mut Update<'_, '_>,
         from: &Member,
@@ -66,14 +66,14 @@ impl Membership {
         if self.quorum.votes_needed().is_none() {
             return;
         }
-        self.quorum.repeat_reset(update.step, &self.topology, from);
+        self.quorum.resend_size_reset(update.step, &self.topology, from);
         match self.quorum.check_quorum_epoch(update.step, &self.topology, from, known) {
             QuorumEpochOrder::Shared => {
                 self.merge_quorum_state(update, known, None);
                 self.quorum.record_ballot(ballot);
             }
             QuorumEpochOrder::Earlier => {}
-            QuorumEpochOrder::Later => return self.quorum.refuse(update.step, from, round),
+            QuorumEpochOrder::Later => return self.quorum.refuse_later_epoch(update.step, from, round),
         }
         self.answer_round(update.step, from, round);
     }
@@ -87,7 +87,7 @@ impl Membership {
         self.quorum.send_answer(step, &self.topology, to, ruling);
     }
 
-    pub(super) fn lease_answered(&mut self, update: &mut Update<'_, '_>, from: &Member, answer: LeaseAnswer) {
+    pub(super) fn receive_lease_answer(&mut self, update: &mut Update<'_, '_>, from: &Member, answer: LeaseAnswer) {
         if self.quorum.votes_needed().is_none()
             || self.quorum.check_quorum_epoch(update.step, &self.topology, from, answer.known)
                 != QuorumEpochOrder::Shared
@@ -101,13 +101,13 @@ impl Membership {
         self.tally_round(update);
         self.review_leavers(update.step);
         if self.quorum.shrink(update.step, &self.topology) {
-            update.report(Fact::QuorumChanged);
+            update.push_fact(Fact::QuorumChanged);
             self.refresh_view(update);
             self.begin_round(update);
         }
     }
 
-    pub(crate) fn lease_released(&mut self, update: &mut Update<'_, '_>, from: &Member, round: u64) {
+    pub(crate) fn receive_lease_release(&mut self, update: &mut Update<'_, '_>, from: &Member, round: u64) {
         if let Some(peer) = self.topology.peers.of_mut(from) {
             peer.note_lease_released(round);
         }
@@ -128,7 +128,7 @@ impl Membership {
     pub(crate) fn resend_quorum_messages(&mut self, step: &mut Step<'_>, to: &Member) {
         if self.quorum.votes_needed().is_some() {
             self.quorum.send_memory(step, to);
-            self.quorum.ask_member(step, &self.topology, &to.node);
+            self.quorum.send_lease_request(step, &self.topology, &to.node);
         }
     }
 
@@ -136,7 +136,7 @@ impl Membership {
         match self.quorum.merge(update.step, &self.topology, known, names) {
             MergeOutcome::Nothing => return,
             MergeOutcome::Growth => {}
-            MergeOutcome::NewEpoch => update.report(Fact::QuorumChanged),
+            MergeOutcome::NewEpoch => update.push_fact(Fact::QuorumChanged),
         }
         self.review_quorum(update);
         // The merged state may allow nodes that were rejected before.
@@ -152,16 +152,16 @@ impl Membership {
         self.save_promises(update.step);
         // Send the member the current lease request if it has not answered: it may only now have been accepted, or have
         // become able to answer.
-        self.quorum.ask_member(update.step, &self.topology, from);
+        self.quorum.send_lease_request(update.step, &self.topology, from);
     }
 
     pub(crate) fn reset_cluster_size(&mut self, update: &mut Update<'_, '_>, id: RequestId, size: u32) {
-        let outcome = self.quorum.check_reset(&self.config.id, size);
+        let outcome = self.quorum.check_size_reset(&self.config.id, size);
         let accepted = outcome.is_ok();
         update.step.fx.push(Effect::Reply { id, reply: Reply::Reset(outcome) });
         if accepted {
-            self.quorum.reset(update.step, &self.topology, size);
-            update.report(Fact::QuorumChanged);
+            self.quorum.apply_size_reset(update.step, &self.topology, size);
+            update.push_fact(Fact::QuorumChanged);
             self.review_quorum(update);
             self.refresh_view(update);
         }

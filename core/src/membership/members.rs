@@ -73,7 +73,7 @@ impl Membership {
     }
 
     /// Handles a peer that had accepted this node, and has dropped this node since.
-    pub(crate) fn dropped_by(&mut self, step: &Step<'_>, peer: &NodeId) {
+    pub(crate) fn handle_dropped_by_peer(&mut self, step: &Step<'_>, peer: &NodeId) {
         self.break_continuity(step, peer);
         self.presence.forget_lone_instances(&mut self.topology.peers);
     }
@@ -112,13 +112,13 @@ impl Membership {
             HubMessage::Bye => self.member_left(update, from),
             HubMessage::LeaseGrant { round, granted, mark, standing, known } => {
                 let answer = LeaseAnswer { round, granted, marked_epoch: mark, standing, known };
-                self.lease_answered(update, from, answer);
+                self.receive_lease_answer(update, from, answer);
             }
-            HubMessage::LeaseRelease { round } => self.lease_released(update, from, round),
+            HubMessage::LeaseRelease { round } => self.receive_lease_release(update, from, round),
             HubMessage::Memory(memory) => self.merge_quorum_memory(update, &from.node, &memory),
             HubMessage::Reset(memory) => {
                 self.merge_quorum_memory(update, &from.node, &memory);
-                self.quorum.note_reset(memory.known.epoch);
+                self.quorum.note_size_reset(memory.known.epoch);
             }
             HubMessage::Departure { ticket, clock, answer } => {
                 self.presence.receive_departure(update.step, &self.topology, from, (ticket, clock), answer);
@@ -156,8 +156,8 @@ impl Membership {
             self.refresh_view(update);
         }
         let Some(peer) = self.topology.peers.get_mut(from) else { return };
-        if peer.reject(fields.clone(), hello.phase) {
-            update.step.hook(HookEvent::ConfigMismatch { node: peer.member.clone(), fields });
+        if peer.record_incompatible(fields.clone(), hello.phase) {
+            update.step.emit_hook(HookEvent::ConfigMismatch { node: peer.member.clone(), fields });
             self.send_hello(update, from, false);
         }
     }

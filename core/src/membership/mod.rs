@@ -152,7 +152,7 @@ impl Membership {
     /// Applies the options of a new hub.
     pub(crate) fn set_options(&mut self, options: &HubOptions) {
         if self.topology.phase == Phase::Joining {
-            self.quorum.require_startup(options.startup_nodes);
+            self.quorum.set_startup_minimum(options.startup_nodes);
         }
         self.topology.max_protocol = options.max_protocol;
     }

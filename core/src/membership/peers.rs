@@ -11,11 +11,11 @@ impl Membership {
     pub(crate) fn send_hello(&mut self, update: &mut Update<'_, '_>, to: &NodeId, answer: bool) {
         // Close the current batch, so that later changes go into a later batch. The peer can then detect whether they
         // have overtaken this hello.
-        update.outbox.close();
+        update.outbox.close_batch();
         let Some(peer) = self.topology.peers.get_mut(to) else { return };
         peer.hello_sent(update.step.now);
         let (member, (position, stream_position)) =
-            (peer.member.clone(), peer.channel.hello_positions(update.outbox.batches()));
+            (peer.member.clone(), peer.channel.hello_positions(update.outbox.batch_count()));
         let (config, terms) = self
             .settings
             .for_hello(&self.topology, self.topology.peers.get(to).and_then(|peer| peer.settings.as_ref()));
@@ -49,7 +49,7 @@ impl Membership {
         let Some(peer) = self.topology.peers.remove(&member.node) else { return false };
         self.presence.peer_dropped(self.topology.phase, &mut self.topology.peers, &peer);
         self.presence.count_crash(update.step.now, &self.quorum, &peer);
-        update.report(Fact::PeerDropped(peer));
+        update.push_fact(Fact::PeerDropped(peer));
         true
     }
 
@@ -58,7 +58,7 @@ impl Membership {
         self.report_end_of_acks(update, node);
         let Some(peer) = self.topology.peers.get_mut(node) else { return };
         let inbound = peer.reset(update.step.now);
-        update.report(Fact::PeerReset { member: peer.member.clone(), inbound });
+        update.push_fact(Fact::PeerReset { member: peer.member.clone(), inbound });
         self.presence.forget_lone_instances(&mut self.topology.peers);
     }
 
@@ -85,7 +85,7 @@ impl Membership {
     /// reported before the next view.
     pub(super) fn report_end_of_acks(&self, update: &mut Update<'_, '_>, node: &NodeId) {
         let Some(peer) = self.topology.peers.get(node) else { return };
-        let could_own = peer.phase() == Some(Phase::Ready) && self.topology.view.has(&peer.member);
-        update.report(Fact::AcksEnded { node: node.clone(), acked_op: peer.acked_op(), could_own });
+        let could_own = peer.phase() == Some(Phase::Ready) && self.topology.view.has_member(&peer.member);
+        update.push_fact(Fact::AcksEnded { node: node.clone(), acked_op: peer.acked_op(), could_own });
     }
 }

@@ -23,7 +23,7 @@ impl Membership {
             && self.presence.try_join(update.step.now, &self.config, &self.topology, &self.quorum, update.outbox);
         if joins {
             self.topology.phase = Phase::Ready;
-            update.report(Fact::Joined);
+            update.push_fact(Fact::Joined);
         }
         joins
     }
@@ -80,9 +80,9 @@ impl Membership {
         }
         let joining = core::mem::replace(&mut self.topology.phase, Phase::Leaving) == Phase::Joining;
         if joining {
-            update.report(Fact::JoinAbandoned);
+            update.push_fact(Fact::JoinAbandoned);
         }
-        update.step.hook(HookEvent::CoordinatorShutdown { reason: SmolStr::new_static("leaving") });
+        update.step.emit_hook(HookEvent::CoordinatorShutdown { reason: SmolStr::new_static("leaving") });
         update.outbox.set_phase(Phase::Leaving);
         self.refresh_view(update);
     }

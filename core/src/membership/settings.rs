@@ -20,7 +20,7 @@ pub(crate) struct SettingsOffer {
     settings: PeerSettings,
     /// Whether this node was a member with the peer. An operator's new order then overrides this node's configured
     /// value, even one that the ordering node did not know.
-    obeys: bool,
+    accepts_orders: bool,
 }
 
 impl Membership {
@@ -37,9 +37,9 @@ impl Membership {
         if delivery == Delivery::Relayed && peer.settings.as_ref().is_some_and(|known| known.is_newer_than(&settings)) {
             return None;
         }
-        let obeys = self.topology.phase != Phase::Joining && self.topology.view.has(&peer.member);
+        let obeys = self.topology.phase != Phase::Joining && self.topology.view.has_member(&peer.member);
         self.settings.note_peer_settings(&mut self.topology.peers, &self.quorum, from, settings.clone());
-        Some(SettingsOffer { agreement, settings, obeys })
+        Some(SettingsOffer { agreement, settings, accepts_orders: obeys })
     }
 
     /// The switch to a peer's settings, if they outrank this node's, and the differences that keep the two apart.
@@ -48,7 +48,14 @@ impl Membership {
         hello: &Hello,
         offer: SettingsOffer,
     ) -> (Option<SettingsSwitch>, Option<Vec<Difference>>) {
-        self.settings.negotiate(&self.config, &self.topology, hello, offer.agreement, &offer.settings, offer.obeys)
+        self.settings.negotiate(
+            &self.config,
+            &self.topology,
+            hello,
+            offer.agreement,
+            &offer.settings,
+            offer.accepts_orders,
+        )
     }
 
     pub(crate) fn shares_quorum_rule(&self, node: &NodeId) -> bool {
@@ -59,10 +66,10 @@ impl Membership {
     /// quorum rule before the peer's hello.
     pub(crate) fn review_peer_settings(&mut self, now: Time, node: &NodeId, shared_rule: bool) {
         let Some(peer) = self.topology.peers.get_mut(node) else { return };
-        if !shared_rule && self.settings.has_my_quorum_rule(peer) && self.topology.view.has(&peer.member) {
+        if !shared_rule && self.settings.has_my_quorum_rule(peer) && self.topology.view.has_member(&peer.member) {
             self.quorum.note_member_switched(&peer.member, now);
         }
-        self.settings.check_behind(peer);
+        self.settings.update_peer_behind(peer);
     }
 
     /// The switch that the members' wishes call for. Only a complete view shows all wishes.
@@ -83,7 +90,7 @@ impl Membership {
         theirs: Option<&WireMemory>,
     ) -> Option<HubConfig> {
         let scope = self.settings.switch(switch.agreed, &switch.config)?;
-        self.topology.peers.values_mut().for_each(|peer| self.settings.check_behind(peer));
+        self.topology.peers.values_mut().for_each(|peer| self.settings.update_peer_behind(peer));
         self.topology.peers.schedule_hellos(step.now);
         if scope == SwitchScope::HelloOnly {
             self.save_settings(step);
@@ -93,13 +100,13 @@ impl Membership {
         if scope == SwitchScope::QuorumRule {
             self.quorum.switch_rule(step.now, &self.topology, &self.config, theirs);
         }
-        self.topology.view.switch(&self.config);
+        self.topology.view.switch_strategies(&self.config);
         Some(before)
     }
 
     /// Forces a new view on all members. Each member marks that view only after all its acts under the old settings.
     pub(crate) fn announce_settings(&mut self, update: &mut Update<'_, '_>, before: &HubConfig) {
-        update.step.hook(HookEvent::SettingsChanged { fields: self.settings.effective().changes_since(before) });
+        update.step.emit_hook(HookEvent::SettingsChanged { fields: self.settings.effective().changes_since(before) });
         self.topology.attributes.version += 1;
         update.outbox.set_attributes(self.topology.attributes.clone());
         self.refresh_view(update);

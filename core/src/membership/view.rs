@@ -19,13 +19,13 @@ impl Membership {
     /// Installs and announces a new view if the members have changed, or if rebalancing was paused or resumed. Repeats
     /// as long as the new view locks or unlocks the hub.
     pub(crate) fn refresh_view(&mut self, update: &mut Update<'_, '_>) {
-        while self.install_view(update) && self.apply_verdict(update) {}
+        while self.install_view(update) && self.apply_quorum_verdict(update) {}
     }
 
     /// Re-evaluates the quorum, and refreshes the view if the hub locks or unlocks. Called first in each step, and
     /// whenever anything that the quorum depends on has changed.
     pub(crate) fn review_quorum(&mut self, update: &mut Update<'_, '_>) {
-        if self.apply_verdict(update) {
+        if self.apply_quorum_verdict(update) {
             self.refresh_view(update);
         }
     }
@@ -39,7 +39,7 @@ impl Membership {
             self.greet_admitted(update);
             return false;
         }
-        self.topology.view.announce_change(update.step, &members);
+        self.topology.view.announce_owner_change(update.step, &members);
         let lost = self.topology.view.lost_members(&members);
         let is_displaced = |node: &&NodeId| {
             !members.contains_key(*node) && self.topology.peers.get(*node).is_some_and(Peer::takes_part)
@@ -50,7 +50,7 @@ impl Membership {
         self.topology.view.note_protocols(self.topology.max_protocol, &self.topology.peers);
         let (span, stage) = ((update.step.now, update.step.now + self.barrier_timeout()), self.join_stage());
         self.topology.view.install_next(span, &self.config, &self.topology.peers, members, &self.pause, stage);
-        update.report(Fact::ViewInstalled { previous_ring, has_lost_member: !lost.is_empty() });
+        update.push_fact(Fact::ViewInstalled { previous_ring, has_lost_member: !lost.is_empty() });
         self.note_members(update, &lost);
         // The quorum has given these members' places to other nodes. Their updates are now dropped, so without a reset
         // their rows would stay in the registry for ever.
@@ -71,7 +71,7 @@ impl Membership {
 
     pub(super) fn note_members(&mut self, update: &mut Update<'_, '_>, lost: &[Member]) {
         if self.quorum.note_members(update.step, &self.topology, self.presence.incarnations(), lost) {
-            update.report(Fact::QuorumChanged);
+            update.push_fact(Fact::QuorumChanged);
         }
     }
 
@@ -87,7 +87,7 @@ impl Membership {
     /// Locks the hub if it may no longer serve, or unlocks it if it may serve again. Returns whether it did either.
     /// Both change the view: locking raises this node's `term` attribute, which is part of the view, and unlocking may
     /// admit new members.
-    fn apply_verdict(&mut self, update: &mut Update<'_, '_>) -> bool {
+    fn apply_quorum_verdict(&mut self, update: &mut Update<'_, '_>) -> bool {
         match self.quorum.update_lock(update.step.now) {
             Some(LockChange::Locked) => self.lock(update),
             Some(LockChange::Unlocked) => self.unlock(update),
@@ -100,10 +100,11 @@ impl Membership {
     /// node's record of their instances may be stale by the time that it serves again.
     fn lock(&mut self, update: &mut Update<'_, '_>) {
         reached!(Locked);
-        update.report(Fact::Locked);
-        update
-            .step
-            .hook(HookEvent::QuorumLost { members: self.quorum.connected(), needed: self.quorum.votes_needed() });
+        update.push_fact(Fact::Locked);
+        update.step.emit_hook(HookEvent::QuorumLost {
+            members: self.quorum.connected_count(),
+            needed: self.quorum.votes_needed(),
+        });
         update.step.fx.push(Effect::ViewChanged { hub: Some(self.config.id.clone()) });
         self.topology.view.clear_history();
         self.topology.attributes.term += 1;
@@ -112,8 +113,8 @@ impl Membership {
     }
 
     fn unlock(&mut self, update: &mut Update<'_, '_>) {
-        update.report(Fact::Unlocked { in_complete_view: self.topology.view.is_complete() });
-        update.step.hook(HookEvent::QuorumRegained { members: self.quorum.connected() });
+        update.push_fact(Fact::Unlocked { in_complete_view: self.topology.view.is_complete() });
+        update.step.emit_hook(HookEvent::QuorumRegained { members: self.quorum.connected_count() });
         update.step.fx.push(Effect::ViewChanged { hub: Some(self.config.id.clone()) });
         if !self.topology.view.is_complete() {
             // Nothing could start in a view that completed while the hub was locked, so make the next complete view
@@ -138,9 +139,9 @@ impl Membership {
     }
 
     /// Marks the view whose mark this node has held.
-    pub(crate) fn release_mark(&mut self, update: &mut Update<'_, '_>) {
+    pub(crate) fn send_held_mark(&mut self, update: &mut Update<'_, '_>) {
         reached!(HeldMarkReleased);
-        self.topology.view.release_mark(&self.topology.peers, update.step.now + self.barrier_timeout());
+        self.topology.view.end_mark_hold(&self.topology.peers, update.step.now + self.barrier_timeout());
         self.begin_to_mark(update);
     }
 
@@ -148,7 +149,7 @@ impl Membership {
     fn begin_to_mark(&mut self, update: &mut Update<'_, '_>) {
         self.quorum.unmark();
         self.topology.view.set_claim_cursor(Some(0));
-        update.report(Fact::EpochBegan);
+        update.push_fact(Fact::EpochBegan);
     }
 
     /// Records that the claims are published up to the instance `cursor`. After the last claim, marks the view.
@@ -192,7 +193,7 @@ impl Membership {
     }
 
     pub(crate) fn tabulate_ring(&mut self, has_many_children: bool) {
-        self.topology.view.tabulate(has_many_children);
+        self.topology.view.build_ring_table(has_many_children);
     }
 
     /// Passes a peer's acknowledgement to the barrier, which probes the members whose marks are late.
@@ -218,12 +219,12 @@ impl Membership {
     /// How long a member may take to announce that it has installed a view. With leases this includes the fence (the
     /// wait for a lost node's lease to expire), which may have to pass first.
     fn barrier_timeout(&self) -> core::time::Duration {
-        self.config.barrier_timeout + self.quorum.fence()
+        self.config.barrier_timeout + self.quorum.fence_duration()
     }
 
     /// Handles the timeout for marking the view. Members that have not marked it are dropped from it until their next
     /// hello, unless their marks may still be in transit.
-    pub(crate) fn expire_view(&mut self, update: &mut Update<'_, '_>) {
+    pub(crate) fn handle_barrier_timeout(&mut self, update: &mut Update<'_, '_>) {
         self.presence.end_founding();
         if self.topology.view.stretch_barrier(update.step.now, &self.config, &self.topology.peers) {
             // The acknowledgements renew the round trips, so that the stretch ends with the load.
@@ -231,7 +232,7 @@ impl Membership {
             return;
         }
         let next_round = update.step.now + self.barrier_timeout();
-        let (late, spared) = self.topology.view.find_late(
+        let (late, spared) = self.topology.view.split_late_members(
             update.step.now,
             &self.config,
             &self.topology.peers,
@@ -271,7 +272,7 @@ impl Membership {
             return false;
         }
         if pause.paused != self.is_paused() {
-            update.report(Fact::PauseToggled);
+            update.push_fact(Fact::PauseToggled);
         }
         update.outbox.set_pause(pause.clone());
         self.pause = Some(pause);

@@ -3,7 +3,7 @@
 use crate::config::HubConfig;
 use crate::migration::sources::Tally;
 use crate::migration::wait_queue::WaitQueue;
-use crate::migration::{MAX_STATE_BYTES, MAX_UNSIZED_SNAPSHOTS, Migrations, MoveBudget, Taker};
+use crate::migration::{MAX_TOTAL_STATE_BYTES, MAX_UNSIZED_SNAPSHOTS, Migrations, MoveBudget, Taker};
 use crate::protocol::Act;
 use crate::registry::Key;
 use crate::site::Site;
@@ -47,7 +47,7 @@ impl Migrations {
     }
 
     /// Whether one more copy may be ended so that another can start elsewhere.
-    pub(super) fn may_leave(&self, most: usize) -> bool {
+    pub(super) fn may_end_for_move(&self, most: usize) -> bool {
         self.leave_slots.len() < most
     }
 
@@ -104,18 +104,18 @@ impl Migrations {
     /// Whether the budget allows one more standby. Standbys that take over the kept state of an ended copy (`inherits`)
     /// have a separate budget, since moves of serving copies may be waiting for them.
     pub(super) fn may_stand_by(&self, most: usize, inherits: bool) -> bool {
-        let alike = |taker: &&Taker| taker.inherits == inherits && taker.holds_slot();
+        let alike = |taker: &&Taker| taker.inherits_kept_state == inherits && taker.holds_slot();
         self.takers.values().filter(alike).count() < most
     }
 
     /// Whether there is room to receive a state of this size.
     pub(super) fn may_receive(&self, config: &HubConfig, len: usize) -> bool {
         let coming: usize = self.takers.values().map(Taker::incoming_bytes).sum();
-        coming == 0 || coming.saturating_add(len) <= config.scaled_limit(MAX_STATE_BYTES)
+        coming == 0 || coming.saturating_add(len) <= config.scaled_limit(MAX_TOTAL_STATE_BYTES)
     }
 
     /// Whether a child's move may begin now. If not, queues the child until the budget has room.
-    pub(crate) fn admit(&mut self, config: &HubConfig, budget: MoveBudget, key: &Key) -> bool {
+    pub(crate) fn admit_or_queue(&mut self, config: &HubConfig, budget: MoveBudget, key: &Key) -> bool {
         let has_room = self.has_room_in(config, budget);
         if !has_room {
             self.enqueue(budget, key);
@@ -127,12 +127,12 @@ impl Migrations {
     pub(crate) fn has_room_in(&self, config: &HubConfig, budget: MoveBudget) -> bool {
         let most = config.concurrent_moves as usize;
         match budget {
-            MoveBudget::Snapshot => self.may_take_snapshot(most, config.scaled_limit(MAX_STATE_BYTES), false),
-            MoveBudget::Yield => self.may_take_snapshot(most, config.scaled_limit(MAX_STATE_BYTES), true),
+            MoveBudget::Snapshot => self.may_take_snapshot(most, config.scaled_limit(MAX_TOTAL_STATE_BYTES), false),
+            MoveBudget::Yield => self.may_take_snapshot(most, config.scaled_limit(MAX_TOTAL_STATE_BYTES), true),
             MoveBudget::StandBy => self.may_stand_by(most, false),
             MoveBudget::Inherit => self.may_stand_by(most, true),
             MoveBudget::Start => self.may_start_replacement(most),
-            MoveBudget::Leave => self.may_leave(most),
+            MoveBudget::Leave => self.may_end_for_move(most),
         }
     }
 
@@ -142,7 +142,7 @@ impl Migrations {
     }
 
     /// Counts a new instance against its budget. Unless it is a standby, it makes the states that others keep stale.
-    pub(crate) fn instance_starts(&mut self, now: Time, site: &Site, key: &Key, sequence: u64, act: &Act) {
+    pub(crate) fn note_instance_start(&mut self, now: Time, site: &Site, key: &Key, sequence: u64, act: &Act) {
         let until = now + 2 * site.config().stop_timeout;
         match *act {
             Act::StandBy { inherits } => {

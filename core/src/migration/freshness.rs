@@ -32,7 +32,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct FreshnessProof {
     pub(super) history: History,
     /// Whether `history` was given the ballot from the disk. It is not given it again after it has been cleared.
-    is_restored: bool,
+    is_ballot_restored: bool,
     /// The id of the view that `history` recorded last, and the ballot under which it was confirmed.
     recorded_view: ((u64, u64), u64),
     /// The last view that all members acknowledged, if it was confirmed under leases.
@@ -89,7 +89,7 @@ impl FreshnessProof {
         self.unproven.keys().copied()
     }
 
-    pub(super) fn forget(&mut self, sequence: u64) {
+    pub(super) fn forget_instance(&mut self, sequence: u64) {
         self.unproven.remove(&sequence);
     }
 
@@ -105,7 +105,7 @@ fn leased_rule(quorum: &Quorum) -> Option<QuorumRule> {
 }
 
 /// The members of the view that can report their history, this node included.
-fn witnesses(site: &Site) -> BTreeSet<Member> {
+fn members_with_history(site: &Site) -> BTreeSet<Member> {
     let speaks = |node: &&NodeId| site.protocol_with(node) >= HISTORY_PROTOCOL;
     site.view.members().keys().filter(speaks).map(|node| site.process_of(node)).collect()
 }
@@ -114,8 +114,8 @@ impl Migrations {
     /// Adds the current view to the history after this node has answered a lease request that asks to confirm a view
     /// (its `ballot` is above 0). The asking member may act on that view even if this node never sees all members
     /// acknowledge it.
-    pub(crate) fn note_confirming(&mut self, now: Time, site: &Site, asker: &Member, ballot: u64) {
-        let agrees = ballot > 0 && site.view.has(asker) && site.quorum().own_mark().is_some();
+    pub(crate) fn note_confirming_view(&mut self, now: Time, site: &Site, asker: &Member, ballot: u64) {
+        let agrees = ballot > 0 && site.view.has_member(asker) && site.quorum().own_mark().is_some();
         if agrees && site.quorum().verdict(now) == Verdict::Held {
             // Use the highest known ballot, since the asker's may be old. Otherwise a restarted node
             // would appear to have witnessed the later views.
@@ -128,12 +128,15 @@ impl Migrations {
         self.proof.last_complete_view = None;
         // Skip the record if this node has released its lease: it then accepts views without a quorum's confirmation,
         // and starts no children.
-        if !site.quorum().has_released() && self.record_view(site, site.quorum().ballot()) {
+        if !site.quorum().has_released_lease() && self.record_view(site, site.quorum().ballot()) {
             let others = site.view.members().iter().filter(|(node, _)| **node != site.me.node);
             let others = others.map(|(node, seat)| (site.process_of(node), seat.attributes.term)).collect();
-            self.proof.last_complete_view =
-                leased_rule(site.quorum()).map(|rule| BaselineView { ballot: site.quorum().ballot(), rule, others });
-            self.proof.history.complete();
+            self.proof.last_complete_view = leased_rule(site.quorum()).map(|rule| BaselineView {
+                ballot: site.quorum().ballot(),
+                rule,
+                other_member_terms: others,
+            });
+            self.proof.history.complete_last_view();
         }
         self.review_outage(site, work);
     }
@@ -142,14 +145,14 @@ impl Migrations {
     /// history instead and returns false: the history would have a gap if the settings were changed back.
     fn record_view(&mut self, site: &Site, ballot: u64) -> bool {
         if let Some(restored) = site.quorum().restored_ballot()
-            && !core::mem::replace(&mut self.proof.is_restored, true)
+            && !core::mem::replace(&mut self.proof.is_ballot_restored, true)
         {
             self.proof.history.begin_after(restored);
         }
         let hands_over =
             site.config().migration.hands_over() || matches!(site.config().migration, Migration::Custom(_));
         // A leaver that has released its lease still votes, and still reports the children that it has started.
-        if !hands_over || (leased_rule(site.quorum()).is_none() && !site.quorum().has_released()) {
+        if !hands_over || (leased_rule(site.quorum()).is_none() && !site.quorum().has_released_lease()) {
             (self.proof.history, self.proof.recorded_view) = Default::default();
             return false;
         }
@@ -158,7 +161,7 @@ impl Migrations {
             let members = site.view.members();
             let lacks_names = site.quorum().names().iter().any(|name| !members.contains_key(name));
             let members = members.keys().map(|node| site.process_of(node)).collect();
-            self.proof.history.confirm(ballot, members, lacks_names);
+            self.proof.history.record_confirmed_view(ballot, members, lacks_names);
         }
         true
     }
@@ -199,11 +202,11 @@ impl Migrations {
         let is_rival = |at: &u64| {
             site.supervisor.is_starting(*at) && site.supervisor.get(*at).is_some_and(|local| is_claimed(&local.key))
         };
-        self.proof.history.started_without(&site.process_of(asker), since).filter(is_rival).collect()
+        self.proof.history.started_in_absence(&site.process_of(asker), since).filter(is_rival).collect()
     }
 
     pub(crate) fn history_for(&self, site: &Site, asker: &NodeId, since: u64) -> WireHistory {
-        let witnesses = witnesses(site);
+        let witnesses = members_with_history(site);
         self.proof.history.report(&site.process_of(asker), since, |member| witnesses.contains(member))
     }
 
@@ -249,7 +252,7 @@ impl Migrations {
         let baseline = self.proof.baseline.as_ref().filter(|_| step.now < inquiry.until);
         let Some((baseline, rule)) = baseline.zip(leased_rule(site.quorum())) else { return Some(Evidence::default()) };
         let is_due = |member: &Member| member.node != site.me.node && !inquiry.reports.contains_key(member);
-        let silent: Vec<Member> = witnesses(site).into_iter().filter(is_due).collect();
+        let silent: Vec<Member> = members_with_history(site).into_iter().filter(is_due).collect();
         if silent.is_empty() {
             return Some(Evidence::from_reports(baseline, rule, &core::mem::take(&mut inquiry.reports)));
         }
@@ -282,16 +285,18 @@ impl Migrations {
     ) -> Option<HandoverAction> {
         let proof = &self.proof;
         let committed = proof.unproven.get(&sequence)?.clone();
-        let is_ending = site.supervisor.get(sequence).is_some_and(|local| local.stop.is_some() && !local.is_kept_state);
+        let is_ending =
+            site.supervisor.get(sequence).is_some_and(|local| local.stop_reason.is_some() && !local.is_kept_state);
         let evidence = proof.inquiry.as_ref().and_then(|inquiry| inquiry.evidence.as_ref());
         let Some(evidence) = evidence.filter(|_| !is_ending) else { return Some(HandoverAction::Wait) };
         let reason = match evidence.judge(key.hash, committed.as_ref()) {
             Freshness::Newest => {
                 reached!(LockedStateProven);
-                self.proof.forget(sequence);
+                self.proof.forget_instance(sequence);
                 let until = step.now + site.move_settings(key).state_ttl;
                 if let Some(source) = self.source_mut(sequence) {
-                    (source.until, source.has_successor_started, source.proven) = (Some(until), false, true);
+                    (source.stage_deadline, source.has_successor_started, source.is_proven_newest) =
+                        (Some(until), false, true);
                 }
                 return None;
             }

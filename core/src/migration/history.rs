@@ -24,7 +24,7 @@ const MAX_VIEWS: usize = 64;
 pub(super) struct History {
     /// The history has no gaps after this ballot (the number that rises with each confirmed view). It is the ballot of
     /// the first recorded view, or the ballot restored from the node's disk.
-    gapless_after: Option<u64>,
+    gapless_after_ballot: Option<u64>,
     /// The highest ballot among the views that were dropped from `views`.
     evicted_ballot: u64,
     views: VecDeque<ConfirmedView>,
@@ -46,14 +46,14 @@ struct ConfirmedView {
 impl History {
     /// Records that, before its restart, this node voted for no view whose ballot is above `ballot`.
     pub(super) fn begin_after(&mut self, ballot: u64) {
-        self.gapless_after = Some(ballot);
+        self.gapless_after_ballot = Some(ballot);
     }
 
     /// Records a view that a quorum is confirming under the sequence number `ballot`. Starts of children are recorded
     /// only if a known node is missing from the view (`lacks_names`): otherwise only an earlier process of a current
     /// member could ask about them.
-    pub(super) fn confirm(&mut self, ballot: u64, members: BTreeSet<Member>, lacks_names: bool) {
-        self.gapless_after.get_or_insert(ballot);
+    pub(super) fn record_confirmed_view(&mut self, ballot: u64, members: BTreeSet<Member>, lacks_names: bool) {
+        self.gapless_after_ballot.get_or_insert(ballot);
         if let Some(last) = self.views.back_mut().filter(|last| last.members == members) {
             last.ballot = last.ballot.max(ballot);
             return;
@@ -70,7 +70,7 @@ impl History {
     }
 
     /// Records that the last view is complete on this node: all members have acknowledged it.
-    pub(super) fn complete(&mut self) {
+    pub(super) fn complete_last_view(&mut self) {
         self.views.back_mut().into_iter().for_each(|last| last.completed = true);
     }
 
@@ -96,7 +96,7 @@ impl History {
 
     /// The instances that this node started in views that lack `asker` and are newer than the ballot
     /// `since`.
-    pub(super) fn started_without(&self, asker: &Member, since: u64) -> impl Iterator<Item = u64> {
+    pub(super) fn started_in_absence(&self, asker: &Member, since: u64) -> impl Iterator<Item = u64> {
         self.views_without(asker, since).flat_map(|view| view.started.iter().flat_map(BTreeMap::values)).copied()
     }
 
@@ -106,7 +106,7 @@ impl History {
 
     /// Records that a standby has taken a state from `source`.
     pub(super) fn standby_accepted(&mut self, standby: u64, source: &NodeId) {
-        if self.gapless_after.is_some() {
+        if self.gapless_after_ballot.is_some() {
             self.unserved_standbys.insert(standby, source.clone());
         }
         if self.unserved_standbys.len() > limits::BATCH {
@@ -129,7 +129,7 @@ impl History {
         }
         is_whole &= started.len() <= limits::BATCH;
         WireHistory {
-            reaches_back: self.gapless_after.is_some_and(|first| first <= since),
+            reaches_back: self.gapless_after_ballot.is_some_and(|first| first <= since),
             is_whole,
             started: started.into_iter().filter(|_| is_whole).collect(),
             unserved: self
@@ -149,7 +149,7 @@ pub(super) struct BaselineView {
     pub(super) ballot: u64,
     pub(super) rule: QuorumRule,
     /// The other members, each with its term (how often its hub has lost its quorum).
-    pub(super) others: SmallMap<Member, u32>,
+    pub(super) other_member_terms: SmallMap<Member, u32>,
 }
 
 /// The quorum that is in effect.
@@ -199,7 +199,7 @@ impl Evidence {
             // which cannot have confirmed a view that excludes it.
             1 + reports.keys().filter(is_witness).count() >= rule.needed.max(baseline.rule.needed) as usize
         } else {
-            baseline.others.keys().all(|member| is_witness(&member))
+            baseline.other_member_terms.keys().all(|member| is_witness(&member))
         };
         let unserved =
             reports.iter().map(|(member, report)| (member.clone(), report.unserved.iter().copied().collect()));

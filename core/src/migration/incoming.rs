@@ -54,7 +54,7 @@ pub(crate) fn emit_serve(step: &mut Step<'_>, registry: &Registry, key: &Key) {
 
 /// Ends a standby that its source has aborted. If the standby's token was too old, the replacement needs no back-off:
 /// this node has seen the source's token, and so issues a later one.
-fn aborted(site: &Site, key: &Key, header: Header<'_>) -> HandoverAction {
+fn end_aborted_standby(site: &Site, key: &Key, header: Header<'_>) -> HandoverAction {
     let source = site.registry.peer_rows(key).find(|row| site.target(row) == header.sender());
     let is_outdated =
         site.registry.own_row(key).zip(source).is_some_and(|(mine, source)| has_stale_token(mine, source));
@@ -87,20 +87,20 @@ impl Migrations {
                     site,
                     &key,
                     to,
-                    Offer { from: header.sender(), attempt, len, checksum, purpose: why, state },
+                    Offer { source_instance: header.sender(), attempt, len, checksum, purpose: why, state },
                 );
             }
             HandoverStep::OfferWithId { len, checksum, why, id, includes } => {
                 let state = StateIdentity {
                     id,
-                    includes: includes[includes.len().saturating_sub(MAX_RECEIVED_STATES)..].to_vec(),
+                    included_ids: includes[includes.len().saturating_sub(MAX_RECEIVED_STATES)..].to_vec(),
                 };
                 return self.state_offered(
                     step,
                     site,
                     &key,
                     to,
-                    Offer { from: header.sender(), attempt, len, checksum, purpose: why, state },
+                    Offer { source_instance: header.sender(), attempt, len, checksum, purpose: why, state },
                 );
             }
             _ if site.is_ending(to) => {}
@@ -116,7 +116,7 @@ impl Migrations {
                     taker.transfer = None;
                 }
             }
-            HandoverStep::Abort if self.is_standby(to) => return Some(aborted(site, &key, header)),
+            HandoverStep::Abort if self.is_standby(to) => return Some(end_aborted_standby(site, &key, header)),
             HandoverStep::Abort => self.abort_merge(step, site, &key, header),
         }
         None
@@ -134,14 +134,14 @@ impl Migrations {
         to: u64,
         offer: Offer,
     ) -> Option<HandoverAction> {
-        let Offer { from, attempt, len, checksum, purpose: why, state } = offer.clone();
+        let Offer { source_instance: from, attempt, len, checksum, purpose: why, state } = offer.clone();
         let header = Header { from: &from.0, source: from.1, to, attempt };
         let standby = self.is_standby(header.to);
         let merge = why != StateUse::Handover;
         // Answer a repeated merge offer even if the copy is ending: its snapshot includes the merged state, which its
         // successor must not merge again.
         if let StateUse::Merge { token } = &why
-            && let Some(result) = self.earlier_result(header.to, &offer, token)
+            && let Some(result) = self.earlier_offer_result(header.to, &offer, token)
         {
             reached!(MergeOfferedAgain);
             step.send(header.from, header.answer(key, HandoverStep::Taken(result)));
@@ -207,7 +207,7 @@ impl Migrations {
     /// Whether a copy has an incoming transfer from a node that is still a member of the hub.
     fn is_receiving(&self, view: &View, sequence: u64) -> bool {
         let transfer = self.taker(sequence).and_then(|taker| taker.transfer.as_ref());
-        transfer.is_some_and(|transfer| view.has(&transfer.from.0))
+        transfer.is_some_and(|transfer| view.has_member(&transfer.source_instance.0))
     }
 
     /// Acknowledges a transfer's progress, and gives the state to the copy once it is complete.
@@ -239,7 +239,7 @@ impl Migrations {
         let taker = self.taker_mut(sequence)?;
         let transfer = taker.transfer.as_mut()?;
         let why = transfer.purpose.clone();
-        match transfer.complete(step.now + deadline) {
+        match transfer.take_complete_state(step.now + deadline) {
             None => None,
             Some(Ok(state)) => {
                 let (hub, id) = (step.hub.clone(), key.id.clone());
@@ -277,7 +277,7 @@ impl Migrations {
         let (key, stands_by) = (taker.key.clone(), taker.is_standby);
         let transfer = taker.transfer.as_mut()?;
         transfer.stage = TransferStage::Finished(result.clone());
-        let (from, attempt, checksum) = (transfer.from.clone(), transfer.attempt, transfer.checksum);
+        let (from, attempt, checksum) = (transfer.source_instance.clone(), transfer.attempt, transfer.checksum);
         let state = core::mem::take(&mut transfer.state);
         let (merged, token) = match transfer.purpose.clone() {
             StateUse::Merge { token } => (true, Some(token)),
@@ -286,7 +286,7 @@ impl Migrations {
         let (id, minted) = (state.id, site.with_pid_boot(&from));
         let given = ReceivedState {
             id,
-            from: minted,
+            source_instance: minted,
             checksum,
             token,
             result: result.clone(),
@@ -314,7 +314,7 @@ impl Migrations {
             // Reconcile the child: a move of this copy may have been waiting for the merge to end.
             step.queue_reconcile(&key);
         } else if let Err(reason) = result {
-            step.state_refused(&key, &site.me.node, &reason);
+            step.report_state_refused(&key, &site.me.node, &reason);
             return Some(HandoverAction::Abort);
         } else {
             step.queue_reconcile(&key);
@@ -327,7 +327,9 @@ impl Migrations {
     pub(crate) fn source_gone(&mut self, step: &mut Step<'_>, site: &Site, key: &Key, from: &Member, row: &Row) {
         let Some(to) = site.registry.own_row(key).map(|row| row.sequence) else { return };
         let its = |transfer: &Transfer| {
-            transfer.stage == TransferStage::Receiving && transfer.from.0 == *from && transfer.from.1 == row.sequence
+            transfer.stage == TransferStage::Receiving
+                && transfer.source_instance.0 == *from
+                && transfer.source_instance.1 == row.sequence
         };
         // Skip standbys: the child's home handles them when it sees that the sender was removed.
         let taker = self.taker(to).filter(|taker| !taker.is_standby);
@@ -365,7 +367,7 @@ impl Migrations {
     /// instance that now offers another state (`by`).
     fn is_source_superseded(&self, site: &Site, key: &Key, by: Header<'_>) -> bool {
         let taken = self.taker(by.to).and_then(|taker| taker.transfer.as_ref());
-        let outdone = |taken: &Transfer| site.token_of(key, &by.sender()) > site.token_of(key, &taken.from);
+        let outdone = |taken: &Transfer| site.token_of(key, &by.sender()) > site.token_of(key, &taken.source_instance);
         taken.filter(|taken| taken.stage == TransferStage::Finished(Ok(()))).is_some_and(outdone)
     }
 
@@ -398,7 +400,7 @@ impl Migrations {
     fn commit_arrived(&mut self, site: &Site, key: &Key, header: Header<'_>) -> Option<HandoverAction> {
         // If the sender's node has raised its boot since the offer, no `Commit` will match the transfer. Abort the
         // standby, so that the sender resumes.
-        let from = self.taker(header.to).and_then(|taker| Some(&taker.transfer.as_ref()?.from));
+        let from = self.taker(header.to).and_then(|taker| Some(&taker.transfer.as_ref()?.source_instance));
         let is_raised = |(member, source): &InstanceRef| {
             member.node == header.from.node && member.boot < header.from.boot && *source == header.source
         };
@@ -418,14 +420,14 @@ impl Migrations {
     }
 
     /// The serial number of the view in which a standby's token was issued.
-    pub(crate) fn standby_view(&self, sequence: u64) -> Option<u64> {
-        self.taker(sequence).map(|taker| taker.view)
+    pub(crate) fn standby_token_view(&self, sequence: u64) -> Option<u64> {
+        self.taker(sequence).map(|taker| taker.token_view)
     }
 
     pub(crate) fn standby_serves(&mut self, key: &Key, sequence: u64) {
         // Do not add the start to the history if the state was proven to be the newest after a loss of quorum: no
         // absent node has a competing state. Recording all such starts would fill the history after a large outage.
-        if !self.end_taker(sequence).and_then(|taker| taker.inherited).is_some_and(|left| left.proven) {
+        if !self.end_taker(sequence).and_then(|taker| taker.inherited_state).is_some_and(|left| left.is_proven_newest) {
             self.note_serving(key, sequence);
         }
         self.proof.history.standby_served(sequence);

@@ -24,12 +24,12 @@ impl Migrations {
     /// Handles the exit of a copy. Returns true if it was frozen, and its successor has yet to get the snapshot.
     pub(crate) fn frozen_copy_exited(&mut self, sequence: u64) -> bool {
         let source = self.source_mut(sequence).filter(|source| source.stage == Stage::Frozen && !source.is_committed());
-        source.map(|source| (source.stage, source.until) = (Stage::Ending, None)).is_some()
+        source.map(|source| (source.stage, source.stage_deadline) = (Stage::Ending, None)).is_some()
     }
 
     /// Whether a standby takes over a state that this node has kept.
     pub(crate) fn inherits(&self, sequence: u64) -> bool {
-        self.taker(sequence).is_some_and(|taker| taker.inherited.is_some())
+        self.taker(sequence).is_some_and(|taker| taker.inherited_state.is_some())
     }
 
     /// Whether this node keeps the state of a copy that has just ended.
@@ -47,7 +47,7 @@ impl Migrations {
         if let Some(source) = self.source_mut(sequence) {
             source.stage = Stage::Kept;
             // A state that was already kept once expires at its original deadline, and retains its original token.
-            source.until.get_or_insert(now + span);
+            source.stage_deadline.get_or_insert(now + span);
             source.token = source.token.take().or(token);
         }
     }
@@ -69,7 +69,7 @@ impl Migrations {
         self.lost_states += 1;
         let node = site.successor(key).unwrap_or_else(|| site.me.node.clone());
         let reason = truncate_error(SmolStr::new(reason));
-        step.hook(HookEvent::MigrationFailed { id: key.id.clone(), node, reason });
+        step.emit_hook(HookEvent::MigrationFailed { id: key.id.clone(), node, reason });
     }
 
     /// Drops the state of an instance, and stops the instance if it has not ended yet. The instance can still be there
@@ -82,9 +82,9 @@ impl Migrations {
     ) -> Option<HandoverAction> {
         self.abort_sending(step, config, sequence);
         self.end_saving(step, config, sequence);
-        self.proof.forget(sequence);
+        self.proof.forget_instance(sequence);
         if let Some(taker) = self.taker_mut(sequence) {
-            taker.inherited = None;
+            taker.inherited_state = None;
         }
         Some(HandoverAction::Discard)
     }
@@ -110,9 +110,9 @@ impl Migrations {
     }
 
     /// Decides whether a copy may start now with the state that this node has kept.
-    pub(super) fn may_reclaim(&mut self, site: &Site, key: &Key) -> Option<HandoverAction> {
+    pub(super) fn may_reclaim_state(&mut self, site: &Site, key: &Key) -> Option<HandoverAction> {
         let may_start = !site.quorum().is_locked() && !site.supervisor.is_backing_off(key);
-        (may_start && self.admit(site.config(), MoveBudget::Inherit, key)).then_some(HandoverAction::Reclaim)
+        (may_start && self.admit_or_queue(site.config(), MoveBudget::Inherit, key)).then_some(HandoverAction::Reclaim)
     }
 
     /// Passes the kept state of an ended local copy to a new local copy, as a transfer that has already arrived.
@@ -121,13 +121,13 @@ impl Migrations {
         let mut transfer = Transfer::new(from, 0, StateUse::Handover, state.len(), left.checksum, now);
         transfer.state = left.identity.clone();
         transfer.append_chunk(0, state, now);
-        (taker.transfer, taker.inherited) = (Some(transfer), Some(left));
+        (taker.transfer, taker.inherited_state) = (Some(transfer), Some(left));
     }
 
     /// Handles a copy that was started with a state kept on this node, but ended before serving: the node keeps the
     /// state again if it can. Returns whether the state is kept.
     pub(crate) fn keep_inherited_state(&mut self, site: &Site, key: &Key, sequence: u64) -> bool {
-        let inherited = self.taker_mut(sequence).and_then(|taker| taker.inherited.take());
+        let inherited = self.taker_mut(sequence).and_then(|taker| taker.inherited_state.take());
         let Some(mut left) = inherited else { return false };
         left.stage = Stage::Ending;
         self.add_source(sequence, left);
@@ -149,7 +149,7 @@ impl Migrations {
         key: &Key,
         sequence: u64,
     ) -> Option<HandoverAction> {
-        let taker = self.taker(sequence).filter(|taker| taker.inherited.is_some());
+        let taker = self.taker(sequence).filter(|taker| taker.inherited_state.is_some());
         let transfer = taker.and_then(|taker| taker.transfer.as_ref())?;
         if site.supervisor.is_starting(sequence) || !site.view.is_complete() || site.quorum().is_locked() {
             return None;

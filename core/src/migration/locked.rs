@@ -25,12 +25,12 @@ pub(super) fn stop_after_snapshot(step: &mut Step<'_>, config: &HubConfig, sourc
 impl Migrations {
     /// Called when the hub loses its quorum: cancels all transfers, and marks every state on this node as unproven
     /// (possibly no longer the newest).
-    pub(crate) fn suspend(&mut self, site: &Site) {
+    pub(crate) fn suspend_for_quorum_loss(&mut self, site: &Site) {
         self.proof.quorum_lost();
         if let Some(last) = self.proof.last_complete_view() {
             self.outage.begin(last);
         }
-        let inheriting = self.takers.iter().filter(|(_, taker)| taker.inherited.is_some());
+        let inheriting = self.takers.iter().filter(|(_, taker)| taker.inherited_state.is_some());
         let states: Vec<u64> = self.sources.sequences().chain(inheriting.map(|(at, _)| *at)).collect();
         states.into_iter().for_each(|sequence| self.proof.add_unproven(sequence, None));
         for sequence in self.sources.sending() {
@@ -51,7 +51,8 @@ impl Migrations {
         key: &Key,
         sequence: u64,
     ) -> Option<HandoverAction> {
-        let is_ending = site.supervisor.get(sequence).is_some_and(|local| local.stop.is_some() || local.is_kept_state);
+        let is_ending =
+            site.supervisor.get(sequence).is_some_and(|local| local.stop_reason.is_some() || local.is_kept_state);
         let runs = site.registry.own_row(key).is_some_and(|row| row.state == RowState::Running);
         if !(self.proof.is_unproven(sequence) || runs && site.move_settings(key).hands_over) {
             return Some(HandoverAction::Stop(StopReason::Locked));
@@ -70,7 +71,7 @@ impl Migrations {
         }
         match self.source_mut(sequence) {
             Some(source) if source.stage == Stage::Frozen => {
-                (source.stage, source.until) = (Stage::Ending, None);
+                (source.stage, source.stage_deadline) = (Stage::Ending, None);
                 Some(HandoverAction::Stop(StopReason::Locked))
             }
             // No snapshot is needed: this copy was started with a kept state, which is kept again when the copy ends.
@@ -95,14 +96,15 @@ impl Migrations {
             self.add_source(sequence, Source::new(key.clone(), attempt, step.now, deadline));
         }
         let source = self.source_mut(sequence)?;
-        (source.stage, source.frozen_since, source.until) = (Stage::Saving, step.now, Some(step.now + deadline));
+        (source.stage, source.frozen_since, source.stage_deadline) =
+            (Stage::Saving, step.now, Some(step.now + deadline));
         let attempt = source.attempt;
         self.proof.add_unproven(sequence, None);
         Some(HandoverAction::Save((!is_asked).then_some((attempt, deadline))))
     }
 
     /// Whether an instance has yet to return its last snapshot.
-    pub(crate) fn is_saving(&self, sequence: u64) -> bool {
+    pub(crate) fn awaits_last_snapshot(&self, sequence: u64) -> bool {
         self.source(sequence).is_some_and(|source| source.stage == Stage::Saving)
     }
 
@@ -134,7 +136,7 @@ impl Migrations {
             return;
         };
         source.stage = Stage::Ending;
-        if source.until.take().is_some() {
+        if source.stage_deadline.take().is_some() {
             stop_after_snapshot(step, config, source, sequence);
         }
     }
@@ -142,7 +144,7 @@ impl Migrations {
     /// Reports the loss if an instance has ended instead of giving its last snapshot.
     pub(crate) fn saving_copy_exited(&mut self, step: &mut Step<'_>, site: &Site, key: &Key, sequence: u64) {
         let Some(source) = self.source(sequence).filter(|source| source.stage == Stage::Saving) else { return };
-        let reason = match source.until {
+        let reason = match source.stage_deadline {
             Some(_) => "it ended without giving its state when the hub locked",
             None => "it gave no state when the hub locked: it took too long",
         };
@@ -151,7 +153,7 @@ impl Migrations {
 
     /// Called when the hub closes on this node: reports as lost each state that was kept through a loss of quorum and
     /// is not yet proven to be the newest.
-    pub(crate) fn report_unproven(&mut self, step: &mut Step<'_>, site: &Site) {
+    pub(crate) fn report_unproven_as_lost(&mut self, step: &mut Step<'_>, site: &Site) {
         let keys = self.proof.unproven().filter_map(|sequence| site.supervisor.get(sequence));
         for key in keys.map(|local| local.key.clone()).collect::<Vec<_>>() {
             self.report_lost(step, site, &key, "its node has left before the hub had its quorum again");

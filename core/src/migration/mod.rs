@@ -46,15 +46,15 @@ pub(crate) const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// How long a transfer may make no progress before the source retransmits.
 pub(crate) const RESEND_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The retransmission interval grows by [`RESEND_INTERVAL`] for every `STATES_PER_INTERVAL` states that this node is
+/// The retransmission interval grows by [`RESEND_INTERVAL`] for every `STATES_PER_RESEND_INTERVAL` states that this node is
 /// handing over at once.
-const STATES_PER_INTERVAL: usize = 512;
+const STATES_PER_RESEND_INTERVAL: usize = 512;
 
 /// The receive window of a transfer, in bytes.
-pub(crate) const WINDOW: usize = 1 << 20;
+pub(crate) const RECEIVE_WINDOW_BYTES: usize = 1 << 20;
 
 /// The memory budget for states, in bytes. Beyond it, this node neither takes snapshots nor receives more states.
-const MAX_STATE_BYTES: usize = 4 << 20;
+const MAX_TOTAL_STATE_BYTES: usize = 4 << 20;
 
 /// The memory limit, in bytes, for the states that a hub keeps while it has no quorum. States beyond it are dropped.
 const MAX_KEPT_BYTES: usize = 1 << 30;
@@ -78,14 +78,14 @@ pub(crate) struct StateIdentity {
     id: u64,
     /// The ids of the most recent states that were adopted or merged into this state, by its instance or by a
     /// predecessor; oldest first.
-    includes: Vec<u64>,
+    included_ids: Vec<u64>,
 }
 
 impl StateIdentity {
     /// The identity of a snapshot. The checksum is part of its id, since the instance may resume and change its state.
     fn of((member, sequence): &InstanceRef, checksum: u64, includes: Vec<u64>) -> Self {
         let text = alloc::format!("{}/{}/{sequence}/{checksum}", member.node, member.boot);
-        Self { id: stable_hash(text.as_bytes()), includes }
+        Self { id: stable_hash(text.as_bytes()), included_ids: includes }
     }
 }
 
@@ -94,7 +94,7 @@ impl StateIdentity {
 pub(crate) struct ReceivedState {
     id: u64,
     /// The instance that offered the state.
-    from: InstanceRef,
+    source_instance: InstanceRef,
     checksum: u64,
     /// The fencing token of the copy that produced the state. Before protocol version 4, offers carry no id, so only
     /// this token identifies a kept state that is offered again in the name of another instance.
@@ -191,11 +191,11 @@ pub(crate) struct Migrations {
     /// `Abort`, and does not delay the next standby.
     replacing_stale_standby: BTreeSet<u64>,
     /// For each local copy, how many moves failed after a long freeze.
-    long_freezes: BTreeMap<u64, u32>,
+    long_freeze_counts: BTreeMap<u64, u32>,
     /// For each local copy, the states that it was given, with the results.
     received_states: BTreeMap<u64, Vec<ReceivedState>>,
     /// For each local copy, the offers that arrived during another merge, the newest last.
-    offers: BTreeMap<u64, Vec<Offer>>,
+    queued_offers: BTreeMap<u64, Vec<Offer>>,
     /// For each local copy, the ids of the states that were adopted or merged into its state. Filled only in hubs that
     /// merge states.
     included_states: BTreeMap<u64, Vec<u64>>,
@@ -253,7 +253,7 @@ impl Migrations {
     /// The retransmission interval. It grows with the number of states that this node is handing over, so that
     /// receivers can keep up.
     fn resend_interval(&self) -> Duration {
-        let times = 1 + self.sources.len() / STATES_PER_INTERVAL;
+        let times = 1 + self.sources.len() / STATES_PER_RESEND_INTERVAL;
         RESEND_INTERVAL * u32::try_from(times).unwrap_or(u32::MAX)
     }
 
@@ -312,16 +312,16 @@ impl Migrations {
     }
 
     /// Forgets an instance that has ended. Its [`Source`], if it has one, stays.
-    pub(crate) fn forget(&mut self, sequence: u64) {
+    pub(crate) fn forget_instance(&mut self, sequence: u64) {
         self.end_taker(sequence);
         self.free_start_slot(sequence);
         self.abandoned_standbys.remove(&sequence);
         self.replacing_stale_standby.remove(&sequence);
-        self.long_freezes.remove(&sequence);
+        self.long_freeze_counts.remove(&sequence);
         self.received_states.remove(&sequence);
-        self.offers.remove(&sequence);
+        self.queued_offers.remove(&sequence);
         self.included_states.remove(&sequence);
-        self.proof.forget(sequence);
+        self.proof.forget_instance(sequence);
     }
 
     /// Rules out a standby as this copy's successor: it may hold an outdated state.
@@ -339,7 +339,7 @@ impl Migrations {
     /// Counts a move that failed after a long freeze. Returns the back-off, which doubles up to 32 s.
     fn count_long_freeze(&mut self, sequence: u64) -> Duration {
         self.replacing_stale_standby.remove(&sequence);
-        let times = self.long_freezes.entry(sequence).or_default();
+        let times = self.long_freeze_counts.entry(sequence).or_default();
         let wait = RETRY_BACKOFF * (1 << *times);
         *times = (*times + 1).min(5);
         wait
@@ -347,7 +347,7 @@ impl Migrations {
 
     /// Whether a move of this copy has failed after a long freeze.
     pub(crate) fn had_long_freeze(&self, sequence: u64) -> bool {
-        self.long_freezes.contains_key(&sequence)
+        self.long_freeze_counts.contains_key(&sequence)
     }
 
     fn is_abandoned(&self, sequence: u64, target: &InstanceRef) -> bool {
@@ -366,7 +366,7 @@ impl Migrations {
     /// Records that the state of a local copy now includes `state`.
     fn record_included(&mut self, sequence: u64, state: &StateIdentity) {
         let ids = self.included_states.entry(sequence).or_default();
-        for id in state.includes.iter().chain([&state.id]) {
+        for id in state.included_ids.iter().chain([&state.id]) {
             ids.retain(|known| known != id);
             ids.push(*id);
         }
@@ -374,7 +374,7 @@ impl Migrations {
     }
 
     /// If this copy or a predecessor was already given the offered state, returns the result of that attempt.
-    fn earlier_result(&self, sequence: u64, offer: &Offer, token: &Token) -> Option<Result<(), SmolStr>> {
+    fn earlier_offer_result(&self, sequence: u64, offer: &Offer, token: &Token) -> Option<Result<(), SmolStr>> {
         if self.included_states.get(&sequence).is_some_and(|ids| ids.contains(&offer.state.id)) {
             return Some(Ok(()));
         }
@@ -394,21 +394,21 @@ impl Migrations {
     /// Whether the local copy `sequence` is the successor of `source`: `source` has sent it `Commit`, and `token`, the
     /// current fencing token of `source`, shows that `source` has not resumed serving since.
     fn is_successor_of(&self, sequence: u64, source: &InstanceRef, token: u64) -> bool {
-        let its = |given: &ReceivedState| given.from == *source && token < given.commit_token;
+        let its = |given: &ReceivedState| given.source_instance == *source && token < given.commit_token;
         self.received_states.get(&sequence).is_some_and(|taken| taken.iter().any(its))
     }
 
     /// Whether a local copy has successfully merged the state of instance `from`.
     fn has_merged(&self, sequence: u64, from: &InstanceRef) -> bool {
-        let its = |given: &ReceivedState| given.is_merge && given.from == *from && given.result.is_ok();
+        let its = |given: &ReceivedState| given.is_merge && given.source_instance == *from && given.result.is_ok();
         self.received_states.get(&sequence).is_some_and(|taken| taken.iter().any(its))
     }
 
     /// Queues an offer behind the current merge, replacing any earlier offer of the same source. If the queue is full,
     /// the offer is dropped, and the source retransmits it.
     fn queue_offer(&mut self, sequence: u64, offer: Offer) {
-        let offers = self.offers.entry(sequence).or_default();
-        offers.retain(|other| other.from != offer.from);
+        let offers = self.queued_offers.entry(sequence).or_default();
+        offers.retain(|other| other.source_instance != offer.source_instance);
         if offers.len() < MAX_QUEUED_OFFERS {
             offers.push(offer);
         }
@@ -416,17 +416,17 @@ impl Migrations {
 
     /// Drops the queued offer of a source.
     pub(crate) fn withdraw_offer(&mut self, sequence: u64, from: &InstanceRef) {
-        if let Some(offers) = self.offers.get_mut(&sequence) {
-            offers.retain(|offer| offer.from != *from);
+        if let Some(offers) = self.queued_offers.get_mut(&sequence) {
+            offers.retain(|offer| offer.source_instance != *from);
         }
     }
 
     /// The next offer to merge: the newest, since the source of an older one may have given up.
     fn next_offer(&mut self, sequence: u64) -> Option<Offer> {
-        let offers = self.offers.get_mut(&sequence)?;
+        let offers = self.queued_offers.get_mut(&sequence)?;
         let next = offers.pop();
         if offers.is_empty() {
-            self.offers.remove(&sequence);
+            self.queued_offers.remove(&sequence);
         }
         next
     }
@@ -438,7 +438,7 @@ pub(crate) struct Buffers<'a>(&'a mut Migrations, usize);
 
 impl Buffers<'_> {
     /// Buffers a message if the copy is frozen, and otherwise returns it. Fails if the buffer is closed or full.
-    pub(crate) fn intercept(
+    pub(crate) fn buffer_if_frozen(
         &mut self,
         id: &ChildId,
         sequence: u64,

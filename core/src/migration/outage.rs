@@ -17,12 +17,12 @@ use crate::work::Work;
 pub(crate) struct Outage {
     /// The other members before the quorum was lost, each with its term (how often it had lost its quorum). Empty
     /// unless this node is waiting for members to return.
-    members: SmallMap<Member, u32>,
+    former_member_terms: SmallMap<Member, u32>,
     /// When the wait for missing members ends; `None` while the hub has no quorum.
-    until: Option<Time>,
+    wait_until: Option<Time>,
     /// The children that use handover and had an instance or a kept state on a lost member. Each has that member's name
     /// and the id of the request that started the child.
-    children: BTreeMap<Key, (NodeId, Dot)>,
+    lost_children: BTreeMap<Key, (NodeId, Dot)>,
     has_delayed_start: bool,
 }
 
@@ -30,13 +30,14 @@ impl Outage {
     /// Begins or restarts the wait for the other members when the hub loses its quorum. `last` is the last view that
     /// all members confirmed.
     pub(super) fn begin(&mut self, last: &BaselineView) {
-        self.members.retain(|member, _| last.others.keys().all(|other| other.node != member.node));
-        self.members.extend(last.others.iter().map(|(member, term)| (member.clone(), *term)));
-        self.until = None;
+        self.former_member_terms
+            .retain(|member, _| last.other_member_terms.keys().all(|other| other.node != member.node));
+        self.former_member_terms.extend(last.other_member_terms.iter().map(|(member, term)| (member.clone(), *term)));
+        self.wait_until = None;
     }
 
     pub(super) fn is_ongoing(&self) -> bool {
-        !self.members.is_empty()
+        !self.former_member_terms.is_empty()
     }
 
     pub(super) fn delays_starts(&self) -> bool {
@@ -44,7 +45,7 @@ impl Outage {
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        self.until
+        self.wait_until
     }
 }
 
@@ -52,14 +53,14 @@ impl Migrations {
     /// Records that a lost member had an instance of a child, and so may still have the child's state.
     pub(crate) fn note_lost_claim(&mut self, site: &Site, key: &Key, row: &Row) {
         if (!site.view.is_complete() || self.outage.is_ongoing()) && site.move_settings(key).hands_over {
-            self.outage.children.insert(key.clone(), (site.registry.node_of(row).clone(), row.dot()));
+            self.outage.lost_children.insert(key.clone(), (site.registry.node_of(row).clone(), row.dot()));
         }
     }
 
     /// Whether the start of a child that no current member has must wait for the member that ran it before the outage.
     pub(crate) fn awaits_return(&mut self, site: &Site, work: &mut Work, key: &Key) -> bool {
         let outage = &mut self.outage;
-        let Some((node, dot)) = outage.children.get(key).filter(|_| outage.is_ongoing()) else { return false };
+        let Some((node, dot)) = outage.lost_children.get(key).filter(|_| outage.is_ongoing()) else { return false };
         let is_unclaimed = |record: &Record| {
             record.winner().is_some_and(|start| start.dot == *dot)
                 && record.rows().iter().all(|row| !site.registry.is_visible(row.host))
@@ -77,7 +78,7 @@ impl Migrations {
     /// Called when all members have confirmed a view. Ends the wait if all members are back, or if one of them never
     /// lost its quorum. That member has already waited for the old leases to expire, as after any other loss of a node.
     pub(super) fn review_outage(&mut self, site: &Site, work: &mut Work) {
-        let (seats, members) = (site.view.members(), &self.outage.members);
+        let (seats, members) = (site.view.members(), &self.outage.former_member_terms);
         let never_locked = |(member, term): (&Member, &u32)| {
             seats.get(&member.node).is_some_and(|seat| seat.attributes.term == *term)
                 && site.process_of(&member.node) == *member
@@ -92,8 +93,8 @@ impl Migrations {
     pub(super) fn advance_outage(&mut self, now: Time, site: &Site, work: &mut Work) {
         let outage = &mut self.outage;
         if site.quorum().is_locked() {
-            outage.until = None;
-        } else if outage.is_ongoing() && *outage.until.get_or_insert(now + site.config().recovery_grace) <= now {
+            outage.wait_until = None;
+        } else if outage.is_ongoing() && *outage.wait_until.get_or_insert(now + site.config().recovery_grace) <= now {
             self.end_outage(work);
         }
     }

@@ -46,24 +46,24 @@ fn receiver_status(site: &Site, key: &Key, sending: &Sending) -> ReceiverStatus 
     let after = |row: &Row| {
         matches!(row.state, RowState::Running | RowState::Kept)
             && Some(row.dot()) == start
-            && (row.lineage, row.token) > sending.token
+            && (row.lineage, row.token) > sending.receiver_token
     };
-    reached!(SuccessorInDoubt, if !site.view.has(member) && site.quorum().is_leased() && !site.view.is_complete());
+    reached!(SuccessorInDoubt, if !site.view.has_member(member) && site.quorum().is_leased() && !site.view.is_complete());
     match record.peer_rows(&site.registry).find(its).map(|row| row.state) {
-        _ if sending.served == Some(true) => ReceiverStatus::Served,
+        _ if sending.has_receiver_served == Some(true) => ReceiverStatus::Served,
         Some(RowState::Running | RowState::Kept) => ReceiverStatus::Served,
         Some(RowState::Starting | RowState::Standby) => ReceiverStatus::Pending,
         Some(RowState::Stopping) if sending.committed => ReceiverStatus::Pending,
         Some(RowState::Stopping) => ReceiverStatus::Gone,
         // With leases, the lost member's instance is known to have ended only once all members confirm the new
         // view.
-        None if !site.view.has(member) && site.quorum().is_leased() && !site.view.is_complete() => {
+        None if !site.view.has_member(member) && site.quorum().is_leased() && !site.view.is_complete() => {
             ReceiverStatus::Pending
         }
-        None if !site.view.has(member) => ReceiverStatus::Gone,
+        None if !site.view.has_member(member) => ReceiverStatus::Gone,
         // The receiver's node has not yet reported all its instances for the current view.
         None if !has_marked_view(site, &member.node) => ReceiverStatus::Pending,
-        None if sending.served == Some(false) => ReceiverStatus::Gone,
+        None if sending.has_receiver_served == Some(false) => ReceiverStatus::Gone,
         None if sending.committed && record.peer_rows(&site.registry).any(after) => ReceiverStatus::Replaced,
         None => ReceiverStatus::Gone,
     }
@@ -84,7 +84,7 @@ fn report_failed(step: &mut Step<'_>, site: &Site, key: &Key, reason: &'static s
     if let Some(node) = site.successor(key) {
         let (id, reason) = (key.id.clone(), SmolStr::new_static(reason));
         step.failed_handovers.push((key.clone(), node.clone(), reason.clone()));
-        step.hook(HookEvent::MigrationFailed { id, node, reason });
+        step.emit_hook(HookEvent::MigrationFailed { id, node, reason });
     }
 }
 
@@ -131,7 +131,7 @@ impl Migrations {
         if site.registry.peer_rows(key).any(merged) {
             return work.await_view(key);
         }
-        if !self.admit(site.config(), if yields { MoveBudget::Yield } else { MoveBudget::Snapshot }, key) {
+        if !self.admit_or_queue(site.config(), if yields { MoveBudget::Yield } else { MoveBudget::Snapshot }, key) {
             return;
         }
         self.replacing_stale_standby.remove(&sequence);
@@ -196,7 +196,7 @@ impl Migrations {
             let words = "its state is larger than a child may hand over: 64 MiB";
             if state.len() > limits::STATE { Err(SmolStr::new_static(words)) } else { Ok(state) }
         });
-        if self.is_saving(sequence) {
+        if self.awaits_last_snapshot(sequence) {
             return self.last_snapshot_taken(step, site, key, sequence, state);
         }
         match state {
@@ -206,7 +206,7 @@ impl Migrations {
                     let (id, reason) = (key.id.clone(), truncate_error(reason));
                     let why = format_smolstr!("it gave no state: {reason}");
                     step.failed_handovers.push((key.clone(), node.clone(), why));
-                    step.hook(HookEvent::MigrationDeferred { id, node, reason });
+                    step.emit_hook(HookEvent::MigrationDeferred { id, node, reason });
                 }
                 return self.abort_move(step.now, &site.view, sequence);
             }
@@ -228,7 +228,7 @@ impl Migrations {
         self.store_snapshot(site, sequence, state);
         let until = site.move_settings(key).commit_timeout.map(|limit| step.now + limit);
         let Some(source) = self.source_mut(sequence) else { return };
-        (source.stage, source.until) = (Stage::Frozen, until);
+        (source.stage, source.stage_deadline) = (Stage::Frozen, until);
         if sabotaged!(site.config(), SnapshotBeforeFreeze) {
             emit_serve(step, &site.registry, key);
         }
@@ -258,7 +258,7 @@ impl Migrations {
                     (act == Some(Act::Keep { yields: true }), site.view.serial());
             }
             (Stage::Frozen, Some(Act::Keep { yields })) => {
-                (source.stage, source.until, source.has_lost_conflict) = (Stage::Ending, None, yields);
+                (source.stage, source.stage_deadline, source.has_lost_conflict) = (Stage::Ending, None, yields);
                 return Some(HandoverAction::Stop(if yields { StopReason::Superseded } else { StopReason::Moved }));
             }
             (stage @ (Stage::Frozen | Stage::Kept), Some(Act::HandOver(node, to))) => {
@@ -284,7 +284,7 @@ impl Migrations {
                     !self.proof.is_unproven(sequence),
                     "[proven] a state is used before it is proven to be the newest"
                 );
-                return self.may_reclaim(site, key);
+                return self.may_reclaim_state(site, key);
             }
             (Stage::Kept, Some(Act::End(_))) => {
                 return self.lose_state(step, site, key, sequence, "another copy goes on with a state of its own");
@@ -360,7 +360,7 @@ impl Migrations {
         let (mine, it) = (site.registry.own_row(key), site.target(row));
         let sending = mine.and_then(|mine| self.source_mut(mine.sequence)?.sending.as_mut());
         if let Some(sending) = sending.filter(|sending| sending.to == it) {
-            sending.served = Some(true);
+            sending.has_receiver_served = Some(true);
         }
     }
 
@@ -373,7 +373,7 @@ impl Migrations {
         source.has_successor_started = true;
         let its = |sending: &&mut Sending| sending.to.1 == row.sequence && sending.to.0 == *from;
         if let Some(sending) = source.sending.as_mut().filter(its) {
-            sending.served.get_or_insert(matches!(row.state, RowState::Running | RowState::Kept));
+            sending.has_receiver_served.get_or_insert(matches!(row.state, RowState::Running | RowState::Kept));
         }
     }
 
@@ -384,7 +384,7 @@ impl Migrations {
         (source.sending, source.has_lost_conflict) = (None, true);
         step.queue_reconcile(key);
         if source.stage == Stage::Frozen {
-            (source.stage, source.until) = (Stage::Ending, None);
+            (source.stage, source.stage_deadline) = (Stage::Ending, None);
             return Some(HandoverAction::Stop(StopReason::Moved));
         }
         None
@@ -439,11 +439,11 @@ impl Migrations {
         let now = step.now;
         let source = self.source_mut(sequence)?;
         let (key, stage, committed) = (source.key.clone(), source.stage, source.is_committed());
-        if source.until.is_none_or(|until| until > now) {
+        if source.stage_deadline.is_none_or(|until| until > now) {
             self.send_chunks(step, site, sequence, true);
             return None;
         }
-        source.until = None;
+        source.stage_deadline = None;
         if stage != Stage::Saving && self.proof.is_unproven(sequence) {
             // Ignore the timeout: after a loss of quorum, a state does not expire until it is proven to be the newest.
             return None;
@@ -475,7 +475,7 @@ impl Migrations {
             Stage::Ending => None,
             Stage::Kept => {
                 if let Some(until) = self.extended_deadline(now, site, &key, sequence) {
-                    self.source_mut(sequence)?.until = Some(until);
+                    self.source_mut(sequence)?.stage_deadline = Some(until);
                     return None;
                 }
                 reached!(KeptStateExpires);

@@ -51,9 +51,9 @@ impl Migrations {
         let token = rows.iter().find(its).map_or((0, 0), |row| (row.lineage, row.token));
         if source.stage == Stage::Kept && !core::mem::replace(&mut source.has_successor_started, true) {
             // Restart the timeout: the state may have waited long for the successor's node to have room for the move.
-            source.until = Some(step.now + site.move_settings(&source.key).state_ttl);
+            source.stage_deadline = Some(step.now + site.move_settings(&source.key).state_ttl);
         }
-        source.proven = false;
+        source.is_proven_newest = false;
         source.sending.insert(Sending::new(to, token, why, step.now)).has_state_id = with_id;
         self.send_chunks(step, site, sequence, false);
     }
@@ -106,7 +106,7 @@ impl Migrations {
         source.acknowledged(step.now, upto, granted);
         if granted == 0 && source.stage == Stage::Kept {
             // The receiver has no room yet: keep the state longer.
-            source.until = Some(step.now + site.move_settings(&source.key).state_ttl);
+            source.stage_deadline = Some(step.now + site.move_settings(&source.key).state_ttl);
         }
         self.send_chunks(step, site, sequence, false);
     }
@@ -127,7 +127,7 @@ impl Migrations {
                 reached!(CommitSent);
                 (sending.committed, sending.resend_at) = (true, step.now + RESEND_INTERVAL);
                 if source.stage == Stage::Frozen {
-                    source.until = site.move_settings(&key).retention.map(|retention| step.now + retention);
+                    source.stage_deadline = site.move_settings(&key).retention.map(|retention| step.now + retention);
                 }
                 let attempt = source.attempt;
                 send_step(step, &key, sequence, attempt, &to, HandoverStep::Commit);
@@ -140,9 +140,9 @@ impl Migrations {
             Err(reason) => {
                 let (id, node) = (key.id.clone(), to.0.node);
                 if handover {
-                    step.state_refused(&key, &node, &reason);
+                    step.report_state_refused(&key, &node, &reason);
                 }
-                step.hook(HookEvent::MigrationFailed { id, node, reason: truncate_error(reason) });
+                step.emit_hook(HookEvent::MigrationFailed { id, node, reason: truncate_error(reason) });
                 match self.source_mut(sequence) {
                     Some(source) if source.stage == Stage::Frozen => self.abort_move(step.now, &site.view, sequence),
                     // Keep the state: the child's new owner starts another copy, which may accept it. If the state

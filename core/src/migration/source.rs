@@ -22,7 +22,7 @@ pub(crate) enum Stage {
     /// The snapshot is taken, and the copy handles no messages. It resumes if its successor fails to serve.
     Frozen,
     /// The hub has lost its quorum. The copy was asked for its last snapshot, and will be asked to stop next. Once the
-    /// deadline has passed and `until` is `None`, it has been asked to stop.
+    /// deadline has passed and `stage_deadline` is `None`, it has been asked to stop.
     Saving,
     /// The snapshot is taken, and the copy was asked to stop.
     Ending,
@@ -39,7 +39,7 @@ pub(crate) struct Source {
     /// When the copy was asked for its snapshot.
     pub(super) frozen_since: Time,
     /// The deadline of the current stage, if it has one.
-    pub(super) until: Option<Time>,
+    pub(super) stage_deadline: Option<Time>,
     /// Whether the child's next owner has started a copy. Until it has, a kept state's deadline is extended while that
     /// owner is busy with other children.
     pub(super) has_successor_started: bool,
@@ -52,7 +52,7 @@ pub(crate) struct Source {
     /// local copy that was started to take the state back.
     pub(super) token: Option<Token>,
     /// Whether the state was proven to be the newest after a loss of quorum, and has not been offered since.
-    pub(super) proven: bool,
+    pub(super) is_proven_newest: bool,
     pub(super) identity: StateIdentity,
     state: Option<Bytes>,
     pub(super) checksum: u64,
@@ -69,13 +69,13 @@ impl Source {
             attempt,
             stage: Stage::Freezing,
             frozen_since: now,
-            until: Some(now + limit),
+            stage_deadline: Some(now + limit),
             has_successor_started: false,
             has_lost_conflict: false,
             grant_view: 0,
             sending: None,
             token: None,
-            proven: false,
+            is_proven_newest: false,
             identity: StateIdentity::default(),
             state: None,
             checksum: 0,
@@ -86,7 +86,7 @@ impl Source {
 
     pub(crate) fn deadline(&self) -> Option<Time> {
         let repeat = self.sending.as_ref().map(|sending| sending.resend_at);
-        [self.until, repeat].into_iter().flatten().min()
+        [self.stage_deadline, repeat].into_iter().flatten().min()
     }
 
     /// Stores the snapshot and its checksum.
@@ -155,7 +155,7 @@ impl Source {
             sending.offered = true;
             let (len, checksum, why) = (state.len() as u64, self.checksum, sending.purpose.clone());
             parts.push(if sending.has_state_id {
-                let StateIdentity { id, includes } = self.identity.clone();
+                let StateIdentity { id, included_ids: includes } = self.identity.clone();
                 HandoverStep::OfferWithId { len, checksum, why, id, includes }
             } else {
                 HandoverStep::Offer { len, checksum, why }
@@ -212,11 +212,11 @@ pub(crate) struct Sending {
     pub(super) to: InstanceRef,
     pub(super) purpose: StateUse,
     /// The receiver's fencing token, as (lineage, counter), when it was chosen. Its successors have later tokens.
-    pub(super) token: (u32, u64),
+    pub(super) receiver_token: (u32, u64),
     /// `Commit` was sent.
     pub(super) committed: bool,
     /// Whether the receiver has served. `None` until the registry shows that it serves or never will.
-    pub(super) served: Option<bool>,
+    pub(super) has_receiver_served: Option<bool>,
     pub(super) has_state_id: bool,
     offered: bool,
     acked: usize,
@@ -230,10 +230,10 @@ impl Sending {
         let repeat_at = now + RESEND_INTERVAL;
         Self {
             to,
-            token,
+            receiver_token: token,
             purpose: why,
             committed: false,
-            served: None,
+            has_receiver_served: None,
             has_state_id: false,
             offered: false,
             acked: 0,

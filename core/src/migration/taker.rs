@@ -6,7 +6,7 @@ use core::time::Duration;
 use bytes::Bytes;
 use smol_str::SmolStr;
 
-use super::{InstanceRef, Source, StateIdentity, WINDOW};
+use super::{InstanceRef, RECEIVE_WINDOW_BYTES, Source, StateIdentity};
 use crate::hashing::stable_hash;
 use crate::protocol::StateUse;
 use crate::registry::Key;
@@ -37,7 +37,7 @@ impl TransferStage {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Offer {
     /// The instance that offers the state.
-    pub(super) from: InstanceRef,
+    pub(super) source_instance: InstanceRef,
     pub(super) attempt: u32,
     pub(super) len: u64,
     pub(super) checksum: u64,
@@ -49,12 +49,12 @@ pub(crate) struct Offer {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Transfer {
     /// The instance that sends the state.
-    pub(super) from: InstanceRef,
+    pub(super) source_instance: InstanceRef,
     pub(super) attempt: u32,
     pub(super) purpose: StateUse,
     pub(super) stage: TransferStage,
     /// When the transfer times out unless a chunk arrives.
-    idle_at: Time,
+    chunk_deadline: Time,
     len: usize,
     pub(super) checksum: u64,
     pub(super) state: StateIdentity,
@@ -65,11 +65,11 @@ impl Transfer {
     pub(crate) fn new(from: InstanceRef, attempt: u32, why: StateUse, len: usize, checksum: u64, now: Time) -> Self {
         let stage = TransferStage::Receiving;
         Self {
-            from,
+            source_instance: from,
             attempt,
             purpose: why,
             stage,
-            idle_at: now + CHUNK_TIMEOUT,
+            chunk_deadline: now + CHUNK_TIMEOUT,
             len,
             checksum,
             state: StateIdentity::default(),
@@ -80,26 +80,26 @@ impl Transfer {
     /// The number of bytes received, and the offset up to which the source may send.
     pub(crate) fn progress(&self) -> (u64, u64) {
         let got = if self.stage == TransferStage::Receiving { self.received.len() } else { self.len };
-        (got as u64, got.saturating_add(WINDOW).min(self.len) as u64)
+        (got as u64, got.saturating_add(RECEIVE_WINDOW_BYTES).min(self.len) as u64)
     }
 
     /// Appends the next chunk. Duplicate and out-of-order chunks are dropped.
     pub(crate) fn append_chunk(&mut self, offset: u64, bytes: &Bytes, now: Time) {
-        self.idle_at = now + CHUNK_TIMEOUT;
+        self.chunk_deadline = now + CHUNK_TIMEOUT;
         let fits = bytes.len() <= self.len - self.received.len().min(self.len);
         if self.stage != TransferStage::Receiving || offset != self.received.len() as u64 || !fits {
             return;
         }
         if self.received.capacity() - self.received.len() < bytes.len() {
             // Allocate as data arrives, so that an announced length alone costs no memory.
-            let more = self.received.len().max(WINDOW).min(self.len - self.received.len());
+            let more = self.received.len().max(RECEIVE_WINDOW_BYTES).min(self.len - self.received.len());
             self.received.reserve_exact(more.max(bytes.len()));
         }
         self.received.extend_from_slice(bytes);
     }
 
     /// Once all chunks have arrived, returns the state or a checksum error. Later calls return `None`.
-    pub(crate) fn complete(&mut self, until: Time) -> Option<Result<Bytes, SmolStr>> {
+    pub(crate) fn take_complete_state(&mut self, until: Time) -> Option<Result<Bytes, SmolStr>> {
         if self.stage != TransferStage::Receiving || self.received.len() < self.len {
             return None;
         }
@@ -121,16 +121,16 @@ pub(crate) struct Taker {
     pub(super) key: Key,
     pub(super) is_standby: bool,
     /// Whether the predecessor had already ended, leaving a kept state, when this copy was started.
-    pub(super) inherits: bool,
+    pub(super) inherits_kept_state: bool,
     /// The serial number of the view in which this copy's fencing token was issued.
-    pub(super) view: u64,
+    pub(super) token_view: u64,
     pub(super) transfer: Option<Transfer>,
     /// Until when this copy counts against the budget for concurrent moves if no state is offered to it. The limit is
     /// needed because its predecessor may never produce a snapshot.
     pub(super) holds_slot_until: Option<Time>,
     /// The state that this node had kept from an ended copy, and passes to this copy. It is retained until this copy
     /// serves, in case this copy fails.
-    pub(super) inherited: Option<Source>,
+    pub(super) inherited_state: Option<Source>,
 }
 
 impl Taker {
@@ -138,17 +138,17 @@ impl Taker {
         Self {
             key,
             is_standby: stands_by,
-            inherits: false,
-            view,
+            inherits_kept_state: false,
+            token_view: view,
             transfer: None,
             holds_slot_until: None,
-            inherited: None,
+            inherited_state: None,
         }
     }
 
     /// A standby that counts against the budget until `until`, or for as long as it has a transfer.
     pub(crate) fn standby(key: Key, inherits: bool, view: u64, until: Time) -> Self {
-        Self { inherits, holds_slot_until: Some(until), ..Self::new(key, true, view) }
+        Self { inherits_kept_state: inherits, holds_slot_until: Some(until), ..Self::new(key, true, view) }
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
@@ -156,7 +156,7 @@ impl Taker {
         match transfer.stage {
             TransferStage::Delivering(until) => Some(until),
             // A standby needs no timeout: the child's home acts when the predecessor is removed from the registry.
-            TransferStage::Receiving => (!self.is_standby).then_some(transfer.idle_at),
+            TransferStage::Receiving => (!self.is_standby).then_some(transfer.chunk_deadline),
             TransferStage::Finished(_) => None,
         }
     }
@@ -174,6 +174,6 @@ impl Taker {
 
     /// The transfer, if it is of this source and attempt.
     pub(crate) fn transfer_of(&mut self, from: &InstanceRef, attempt: u32) -> Option<&mut Transfer> {
-        self.transfer.as_mut().filter(|transfer| transfer.from == *from && transfer.attempt == attempt)
+        self.transfer.as_mut().filter(|transfer| transfer.source_instance == *from && transfer.attempt == attempt)
     }
 }

@@ -59,7 +59,14 @@ fn state(of: u64, checksum: u64) -> StateIdentity {
 }
 
 fn offer(of: u64, attempt: u32, checksum: u64) -> Offer {
-    Offer { from: target(of), attempt, len: 1, checksum, purpose: StateUse::Handover, state: state(of, checksum) }
+    Offer {
+        source_instance: target(of),
+        attempt,
+        len: 1,
+        checksum,
+        purpose: StateUse::Handover,
+        state: state(of, checksum),
+    }
 }
 
 #[test]
@@ -100,7 +107,7 @@ fn lost_offers_are_retransmitted() {
     source.next_messages(at(0));
     assert_eq!(summarize(&source.resend(at(500), RESEND_INTERVAL)), [("offer", 0, 3)]);
     assert!(!source.is_committed());
-    source.until = Some(at(600));
+    source.stage_deadline = Some(at(600));
     assert_eq!(source.deadline(), Some(at(600)));
     assert_eq!(source.state().map(|state| state.len()), Some(3));
     (source.stage, source.sending.as_mut().unwrap().committed) = (Stage::Frozen, true);
@@ -131,21 +138,25 @@ fn chunks_are_accepted_once_in_order() {
     for (offset, bytes, got) in [(4, 4..8, 0), (0, 0..4, 4), (0, 0..4, 4), (4, 0..7, 4), (4, 4..8, 8)] {
         transfer.append_chunk(offset, &state.slice(bytes), at(1));
         assert_eq!(transfer.progress(), (got, 10));
-        assert_eq!(transfer.complete(at(9)), None);
+        assert_eq!(transfer.take_complete_state(at(9)), None);
     }
     transfer.append_chunk(8, &state.slice(8..), at(2));
-    assert_eq!(transfer.complete(at(9)), Some(Ok(state)));
+    assert_eq!(transfer.take_complete_state(at(9)), Some(Ok(state)));
     assert_eq!(transfer.stage, TransferStage::Delivering(at(9)));
-    assert_eq!((transfer.progress(), transfer.complete(at(10))), ((10, 10), None), "returned only once");
+    assert_eq!((transfer.progress(), transfer.take_complete_state(at(10))), ((10, 10), None), "returned only once");
 }
 
 #[test]
 fn corrupted_states_are_rejected() {
     let mut transfer = receiving(1, 0);
     transfer.append_chunk(0, &Bytes::from_static(b"x"), at(1));
-    assert!(matches!(transfer.complete(at(9)), Some(Err(_))));
+    assert!(matches!(transfer.take_complete_state(at(9)), Some(Err(_))));
     assert!(matches!(transfer.stage, TransferStage::Finished(Err(_))));
-    assert_eq!(receiving(WINDOW + 1, 0).progress(), (0, WINDOW as u64), "at most one window is granted");
+    assert_eq!(
+        receiving(RECEIVE_WINDOW_BYTES + 1, 0).progress(),
+        (0, RECEIVE_WINDOW_BYTES as u64),
+        "at most one window is granted"
+    );
 }
 
 #[test]
@@ -180,7 +191,7 @@ fn snapshot_concurrency_follows_recent_sizes() {
         let mut moves = Migrations::default();
         sizes.iter().for_each(|size| moves.record_snapshot_size(*size));
         let asked = (0..9).take_while(|at| {
-            let may = moves.may_take_snapshot(99, MAX_STATE_BYTES, false);
+            let may = moves.may_take_snapshot(99, MAX_TOTAL_STATE_BYTES, false);
             moves.add_source(*at, freezing());
             may
         });
@@ -201,8 +212,8 @@ fn tallies_equal_the_sums_over_all_sources() {
             0 => source.stage = Stage::Ending,
             1 => source.stage = Stage::Kept,
             2 => source.has_lost_conflict = !source.has_lost_conflict,
-            3 => source.until = Some(at(dice % 1_000)),
-            4 => source.until = None,
+            3 => source.stage_deadline = Some(at(dice % 1_000)),
+            4 => source.stage_deadline = None,
             _ => source.set_snapshot(Bytes::from(vec![0; (dice % 100) as usize])),
         };
         match action {
@@ -257,19 +268,22 @@ fn retransmission_interval_grows_with_sources() {
 
 #[test]
 fn full_memory_budget_blocks_new_states() {
-    for (bytes_held, may) in [(MAX_STATE_BYTES - 1, true), (MAX_STATE_BYTES, false)] {
+    for (bytes_held, may) in [(MAX_TOTAL_STATE_BYTES - 1, true), (MAX_TOTAL_STATE_BYTES, false)] {
         let mut moves = Migrations::default();
         moves.add_source(1, sending_source(bytes_held));
         assert_eq!(
-            (moves.may_take_snapshot(2, MAX_STATE_BYTES, false), moves.may_take_snapshot(1, MAX_STATE_BYTES, false)),
+            (
+                moves.may_take_snapshot(2, MAX_TOTAL_STATE_BYTES, false),
+                moves.may_take_snapshot(1, MAX_TOTAL_STATE_BYTES, false)
+            ),
             (may, false)
         );
     }
     let mut moves = Migrations::default();
     let config = crate::config::HubConfig::new(crate::id::HubId::new("h").unwrap());
-    assert!(moves.may_receive(&config, MAX_STATE_BYTES + 1), "a single state may exceed the budget");
+    assert!(moves.may_receive(&config, MAX_TOTAL_STATE_BYTES + 1), "a single state may exceed the budget");
     let mut taker = Taker::new(key("a"), true, 1);
-    taker.transfer = Some(receiving(MAX_STATE_BYTES - 9, 0));
+    taker.transfer = Some(receiving(MAX_TOTAL_STATE_BYTES - 9, 0));
     moves.add_taker(1, taker);
     assert!(moves.may_receive(&config, 9) && !moves.may_receive(&config, 10));
     assert!(moves.may_stand_by(2, false) && !moves.may_stand_by(1, false));
@@ -301,11 +315,11 @@ fn yielding_copies_never_wait_for_moves() {
         for yields in [false, true] {
             let mut moves = Migrations::default();
             let ends = matches!(stage, Stage::Freezing | Stage::Ending);
-            let mut source = sending_source(MAX_STATE_BYTES);
+            let mut source = sending_source(MAX_TOTAL_STATE_BYTES);
             (source.stage, source.has_lost_conflict) = (stage, yields);
             moves.add_source(1, source);
-            assert_eq!(moves.may_take_snapshot(99, MAX_STATE_BYTES, false), yields && !ends, "{stage:?}");
-            assert_eq!(moves.may_take_snapshot(99, MAX_STATE_BYTES, true), !ends, "{stage:?}");
+            assert_eq!(moves.may_take_snapshot(99, MAX_TOTAL_STATE_BYTES, false), yields && !ends, "{stage:?}");
+            assert_eq!(moves.may_take_snapshot(99, MAX_TOTAL_STATE_BYTES, true), !ends, "{stage:?}");
         }
     }
 }
@@ -315,16 +329,16 @@ fn leave_slots_free_on_arrival_or_timeout() {
     let mut moves = Migrations::default();
     moves.take_leave_slot(&key("a"), at(10));
     moves.take_leave_slot(&key("b"), at(20));
-    assert!(moves.may_leave(3) && !moves.may_leave(2));
+    assert!(moves.may_end_for_move(3) && !moves.may_end_for_move(2));
     assert_eq!(moves.deadline(), None, "no child waits for a slot");
     moves.enqueue(MoveBudget::Leave, &key("c"));
     assert_eq!(moves.deadline(), Some(at(10)));
     moves.expire_slots(at(9));
-    assert!(!moves.may_leave(2));
+    assert!(!moves.may_end_for_move(2));
     moves.expire_slots(at(10));
-    assert!(moves.may_leave(2) && !moves.may_leave(1));
+    assert!(moves.may_end_for_move(2) && !moves.may_end_for_move(1));
     moves.free_leave_slot(&key("b"));
-    assert!(moves.may_leave(1));
+    assert!(moves.may_end_for_move(1));
 }
 
 #[test]
@@ -385,7 +399,7 @@ fn handover_history_lasts_until_the_copy_ends() {
     let token = |counter| crate::id::Token { lineage: 0, counter, node: target(0).0.node, boot: target(0).0.boot };
     let given = |of, result, merged| ReceivedState {
         id: state(of, 7).id,
-        from: target(of),
+        source_instance: target(of),
         checksum: 7,
         token: Some(token(of)),
         result,
@@ -393,8 +407,9 @@ fn handover_history_lasts_until_the_copy_ends() {
         commit_token: 0,
     };
     (0..=MAX_RECEIVED_STATES as u64).for_each(|of| moves.record_received(1, given(of, Ok(()), true)));
-    let has =
-        |copy, of, checksum, counter| moves.earlier_result(copy, &offer(of, 1, checksum), &token(counter)).is_some();
+    let has = |copy, of, checksum, counter| {
+        moves.earlier_offer_result(copy, &offer(of, 1, checksum), &token(counter)).is_some()
+    };
     assert!(!has(1, 0, 7, 0) && has(1, 1, 7, 1) && has(1, MAX_RECEIVED_STATES as u64, 7, 0) && !has(2, 1, 7, 1));
     assert!(has(1, 200, 7, 1) && !has(1, 200, 7, 200) && !has(1, 1, 8, 1), "by instance or token, and checksum");
     moves.record_received(1, given(100, Err("no".into()), true));
@@ -411,8 +426,8 @@ fn handover_history_lasts_until_the_copy_ends() {
         moves.is_abandoned(1, &target(5)) && !moves.is_abandoned(1, &target(6)),
         "a removed standby needs no further abort"
     );
-    moves.forget(1);
-    assert!(moves.earlier_result(1, &offer(1, 1, 7), &token(1)).is_none() && !moves.is_abandoned(1, &target(5)));
+    moves.forget_instance(1);
+    assert!(moves.earlier_offer_result(1, &offer(1, 1, 7), &token(1)).is_none() && !moves.is_abandoned(1, &target(5)));
 }
 
 #[test]
@@ -421,7 +436,7 @@ fn back_off_doubles_after_long_freezes() {
     assert!(!moves.had_long_freeze(1));
     assert_eq!([1, 2, 4, 8, 16, 32, 32].map(Duration::from_secs), [(); 7].map(|()| moves.count_long_freeze(1)));
     assert!(moves.had_long_freeze(1) && !moves.had_long_freeze(2));
-    moves.forget(1);
+    moves.forget_instance(1);
     assert!(!moves.had_long_freeze(1));
     assert_eq!(moves.count_long_freeze(1), RETRY_BACKOFF);
 }

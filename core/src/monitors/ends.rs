@@ -25,9 +25,9 @@ pub(crate) struct EndReasons {
     /// The peers that have asked about each running instance.
     watchers: BTreeMap<u64, Vec<NodeId>>,
     /// The instances that are stopping because they were idle.
-    idle: BTreeSet<u64>,
+    stopping_as_idle: BTreeSet<u64>,
     /// Whether an idle removal has caused a warning since the last loss of a member.
-    has_warned: bool,
+    has_warned_of_idle: bool,
     unsent: BTreeMap<(NodeId, u64), EndReason>,
     recent: RecentEnds,
 }
@@ -63,13 +63,13 @@ impl EndReasons {
 
     /// Records an idle removal, and warns if a lost member may serve another copy. To refuse the removal would let idle
     /// children pile up after each crash of a node that never returns.
-    pub(crate) fn note_idle(&mut self, site: &Site, child: &ChildId, sequence: u64) {
-        self.idle.insert(sequence);
-        if !self.has_warned
+    pub(crate) fn note_idle_removal(&mut self, site: &Site, child: &ChildId, sequence: u64) {
+        self.stopping_as_idle.insert(sequence);
+        if !self.has_warned_of_idle
             && !site.quorum().is_leased()
             && let Some(lost) = site.quorum().lost_members().pop()
         {
-            self.has_warned = true;
+            self.has_warned_of_idle = true;
             tracing::warn!(
                 hub = %site.config().id, child = %child, lost = %lost.node,
                 "idle children are removed while a member is lost, so busy copies behind a partition will stop when \
@@ -79,12 +79,12 @@ impl EndReasons {
     }
 
     pub(crate) fn member_down(&mut self) {
-        self.has_warned = false;
+        self.has_warned_of_idle = false;
     }
 
     /// Records the end of an instance, and returns the reason. `stop` is the order that has caused the end, if any.
     pub(crate) fn record(&mut self, sequence: u64, stop: Option<StopReason>, exit: &ExitReason) -> EndReason {
-        let was_idle = self.idle.remove(&sequence);
+        let was_idle = self.stopping_as_idle.remove(&sequence);
         let reason = match (stop, exit) {
             (_, ExitReason::Error(_)) | (None, ExitReason::Killed) => EndReason::Failed(describe_exit(exit)),
             _ if was_idle => EndReason::Idle,

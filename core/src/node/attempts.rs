@@ -54,7 +54,7 @@ impl LeaveAttempt {
 pub(super) fn ticket_changes(node: &Node, attempts: &[LeaveAttempt]) -> Vec<(HubId, Option<u64>)> {
     let ticket = node.hubs().map(|hub| hub.presence().last_ticket()).max().unwrap_or(0).saturating_add(1);
     let change = |hub: &Hub| {
-        let wishes = hub.has_margin() && attempts.iter().any(|attempt| attempt.concerns(hub));
+        let wishes = hub.counts_quorum_nodes() && attempts.iter().any(|attempt| attempt.concerns(hub));
         (wishes != hub.presence().wishes_to_leave()).then(|| (hub.config().id.clone(), wishes.then_some(ticket)))
     };
     node.hubs().filter_map(change).collect()
@@ -86,7 +86,7 @@ impl Node {
     #[must_use]
     pub fn last_copies(&self, hub: &HubId) -> Option<LastCopies> {
         let others = self.non_takers(hub);
-        let children = if others.is_empty() { 0 } else { self.hub(hub)?.last_copies() };
+        let children = if others.is_empty() { 0 } else { self.hub(hub)?.last_copy_count() };
         (children > 0).then(|| LastCopies { hub: hub.clone(), children, others })
     }
 }

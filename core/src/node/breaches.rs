@@ -59,7 +59,7 @@ impl Node {
         let back = self.now.since(now);
         if back > MAX_CLOCK_REWIND {
             let text = format!("the clock has gone back by {back:?}, so leases last too long: use a monotonic clock");
-            self.breach(BreachKind::ClockWentBack, text);
+            self.report_breach(BreachKind::ClockWentBack, text);
         }
     }
 
@@ -78,7 +78,7 @@ impl Node {
         match input {
             Input::Disk { hub, .. } => self.check_disk(hub, true),
             Input::Request { request: Request::OpenHub(config, _), .. } => self.check_disk(&config.id, false),
-            Input::Link(_) => self.effect_tracker.input(input),
+            Input::Link(_) => self.effect_tracker.end_answered_wait(input),
             Input::Child { hub, .. }
             | Input::Altering { hub, .. }
             | Input::Load { hub, .. }
@@ -95,32 +95,33 @@ impl Node {
 
     /// Checks the announcement of a disk for `hub`, or the request to open `hub`.
     fn check_disk(&mut self, hub: &HubId, is_announcement: bool) {
-        let unused = self.disk.as_ref().map(|(of, _)| of).filter(|of| *of != hub && !self.hubs.contains_key(*of));
+        let unused =
+            self.next_hub_disk.as_ref().map(|(of, _)| of).filter(|of| *of != hub && !self.hubs.contains_key(*of));
         let late = Some(hub).filter(|hub| is_announcement && self.hubs.contains_key(*hub));
         if let Some(hub) = late.or(unused) {
             let text = format!("`Input::Disk` for hub `{hub}` is ignored: send it right before that hub's `OpenHub`");
-            self.breach(BreachKind::MisplacedDisk, text);
+            self.report_breach(BreachKind::MisplacedDisk, text);
         }
     }
 
     fn check_hub_input(&mut self, id: &HubId, input: &Input) {
         let Some(hub) = self.hubs.get(id) else {
             // Answers may still be under way when a hub closes, and a node that leaves refuses to open hubs.
-            if !self.closed.contains(id) && self.leaving.is_none() {
+            if !self.closed_hubs.contains(id) && self.leaving.is_none() {
                 let text = format!("an input for hub `{id}` is ignored: open the hub first, or check its name");
-                self.breach(BreachKind::UnknownHub, text);
+                self.report_breach(BreachKind::UnknownHub, text);
             }
             return;
         };
-        self.effect_tracker.input(input);
+        self.effect_tracker.end_answered_wait(input);
         match input {
-            Input::Persisted { number, .. } if !(1..=hub.requested_write()).contains(number) => {
+            Input::Persisted { number, .. } if !(1..=hub.last_requested_write()).contains(number) => {
                 let text = format!(
                     "`Input::Persisted` confirms write {number} of hub `{id}`, which has requested {}: copy the number \
                      from `Effect::Persist`",
-                    hub.requested_write()
+                    hub.last_requested_write()
                 );
-                self.breach(BreachKind::UnknownWrite, text);
+                self.report_breach(BreachKind::UnknownWrite, text);
             }
             Input::Child { sequence, event, .. } => {
                 let supervisor = hub.supervisor();
@@ -136,7 +137,7 @@ impl Node {
                         "`ChildEvent::{name}` fits no instance {sequence} in hub `{id}`: report each start and end \
                          once, under the `pid.sequence` of its `Effect::Start`"
                     );
-                    self.breach(BreachKind::UnknownInstance, text);
+                    self.report_breach(BreachKind::UnknownInstance, text);
                 }
             }
             Input::DeferMove { sequence, .. } => self.check_sequence(id, *sequence),
@@ -149,12 +150,12 @@ impl Node {
         let Some(last) = self.hubs.get(id).map(|hub| hub.supervisor().last_sequence()) else { return };
         if !(1..=last).contains(&sequence) && sequence != Pid::SERVICES {
             let text = format!("hub `{id}` has never had an instance {sequence}: copy the sequence from the effect");
-            self.breach(BreachKind::UnknownInstance, text);
+            self.report_breach(BreachKind::UnknownInstance, text);
         }
     }
 
     #[cold]
-    fn breach(&mut self, kind: BreachKind, text: String) {
+    fn report_breach(&mut self, kind: BreachKind, text: String) {
         let earlier = self.breaches.iter().position(|breach| breach.kind == kind);
         let times = earlier.map_or(0, |at| self.breaches[at].times) + 1;
         if times.is_power_of_two() {

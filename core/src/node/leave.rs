@@ -55,7 +55,7 @@ impl Node {
 
     pub(super) fn leave_hub(&mut self, caller: RequestId, hub: HubId, deadline: Time, effects: &mut Effects) {
         let none = Leaving { callers: Vec::new(), deadline, is_finished: false };
-        let closing = self.closing.entry(hub.clone()).or_insert(none);
+        let closing = self.closing_hubs.entry(hub.clone()).or_insert(none);
         closing.callers.push(caller);
         closing.deadline = closing.deadline.min(deadline);
         self.hubs.get_mut(&hub).into_iter().for_each(|hub| hub.end_successor_wait(Time(u64::MAX)));
@@ -73,8 +73,9 @@ impl Node {
                 self.leave_attempts.remove(at);
             // A leave that has begun has its own deadline, or was forced, so it must not wait for takers again.
             let guards = guards_last_copies && outcome.is_ok() && self.leaving.is_none();
-            let is_guarded =
-                |id: &&HubId| guards && hub.as_ref().is_none_or(|hub| hub == *id) && !self.closing.contains_key(*id);
+            let is_guarded = |id: &&HubId| {
+                guards && hub.as_ref().is_none_or(|hub| hub == *id) && !self.closing_hubs.contains_key(*id)
+            };
             let guarded: Vec<HubId> = self.hubs.keys().filter(is_guarded).cloned().collect();
             match (outcome, hub) {
                 (Err(why), _) => effects.push(Effect::Reply { id, reply: Reply::Stayed(why) }),
@@ -97,9 +98,9 @@ impl Node {
     }
 
     /// Closes each hub that this node is leaving, once the hub has finished leaving or its deadline has passed.
-    pub(super) fn check_hubs_left(&mut self, effects: &mut Effects) {
+    pub(super) fn close_left_hubs(&mut self, effects: &mut Effects) {
         while let Some(hub) = self.next_closed() {
-            let (Some(closing), Some(mut closed)) = (self.closing.remove(&hub), self.hubs.remove(&hub)) else {
+            let (Some(closing), Some(mut closed)) = (self.closing_hubs.remove(&hub), self.hubs.remove(&hub)) else {
                 continue;
             };
             let left = closed.local_len() as u64;
@@ -108,7 +109,7 @@ impl Node {
             for id in closing.callers {
                 effects.push(Effect::Reply { id, reply: Reply::HubLeft(Ok(left)) });
             }
-            self.closed.insert(hub);
+            self.closed_hubs.insert(hub);
         }
     }
 
@@ -116,19 +117,19 @@ impl Node {
         let over = |(hub, closing): &(&HubId, &Leaving)| {
             closing.deadline <= self.now || self.hubs.get(*hub).is_none_or(Hub::has_left)
         };
-        self.closing.iter().find(over).map(|(hub, _)| hub.clone())
+        self.closing_hubs.iter().find(over).map(|(hub, _)| hub.clone())
     }
 
     /// Replies with `Bye` to a member that sends a message to a hub that this node has left.
     pub(super) fn send_bye_if_closed(&self, hub: HubId, from: Member, body: &HubMessage, effects: &mut Effects) {
-        if self.closed.contains(&hub) && *body != HubMessage::Bye {
+        if self.closed_hubs.contains(&hub) && *body != HubMessage::Bye {
             let message = Message::Hub { hub, body: HubMessage::Bye };
             effects.push(Effect::Send { to: from, lane: Lane::Bulk, message: Packet(message) });
         }
     }
 
     /// Finishes a leave once all hubs have left or the deadline has passed: answers the callers and sends the goodbye.
-    pub(super) fn check_left(&mut self, effects: &mut Effects) {
+    pub(super) fn finish_leave_if_due(&mut self, effects: &mut Effects) {
         if self.leave_delayed_until.is_some() {
             self.begin_leaves(effects);
         }
@@ -145,7 +146,7 @@ impl Node {
             }
             if !mem::replace(&mut leaving.is_finished, true) {
                 let mut has_closed = false;
-                for hub in self.hubs.values_mut().filter(|hub| !in_time || hub.leaves_locked()) {
+                for hub in self.hubs.values_mut().filter(|hub| !in_time || hub.is_leaving_locked_hub()) {
                     hub.step(self.now, HubInput::Close, effects);
                     has_closed = true;
                 }

@@ -29,7 +29,7 @@ impl Node {
 
     /// Reroutes hub messages through a relay if this node has no link to their receiver. A relay decodes each message
     /// that it forwards, so its protocol version must support that message.
-    pub(super) fn route(&mut self, effects: &mut Effects, begin: usize) {
+    pub(super) fn route_through_relays(&mut self, effects: &mut Effects, begin: usize) {
         for effect in effects.iter_mut_from(begin) {
             let Effect::Send { to, message: Packet(message), .. } = effect else { continue };
             if let Message::Hub { hub, body } = &*message {

@@ -16,12 +16,14 @@ impl Node {
             |addr: &Addr| detector.members().iter().any(|info| info.addr == *addr && info.state == MemberState::Up);
         match input {
             Input::Search(event) => {
-                self.leads.report(now, event);
-                self.obstacles.iter_mut().for_each(|obstacles| obstacles.report(now, event, is_up));
+                self.search_leads.apply_search_report(now, event);
+                self.founding_obstacles
+                    .iter_mut()
+                    .for_each(|obstacles| obstacles.apply_search_report(now, event, is_up));
             }
             Input::Link(event) => {
-                self.leads.link(event);
-                self.obstacles.iter_mut().for_each(|obstacles| obstacles.link(now, event, is_up));
+                self.search_leads.apply_link_event(event);
+                self.founding_obstacles.iter_mut().for_each(|obstacles| obstacles.apply_link_event(now, event, is_up));
             }
             _ => {}
         }
@@ -52,7 +54,7 @@ impl Node {
             }
             contacts.observe(now, input, || self.detector.members());
         }
-        if !contacts.is_due(now) {
+        if !contacts.may_end_search(now) {
             return;
         }
         contacts.keep_hubs(|id| searching().any(|hub| hub.config().id == *id));
@@ -63,9 +65,9 @@ impl Node {
             // One address whose handshakes keep breaking must not hold up the joiners that make a quorum anyway.
             let has_peer = members.iter().any(|it| it.member != *self.detector.me() && it.state == MemberState::Up);
             let lead = if serves_alone || !has_peer {
-                self.leads.search_reason(now)
+                self.search_leads.search_reason(now)
             } else {
-                self.leads.transient_search_reason(now)
+                self.search_leads.transient_search_reason(now)
             };
             reason = reason.max(lead);
         }
@@ -86,7 +88,7 @@ impl Node {
             SearchEvent::NameTaken { holder, addr, by } => {
                 let is_accepted = self.detector.linked_members().next().is_some();
                 if !(is_accepted && NameConflict::keeps_name(self.member(), &holder, &by)) {
-                    self.name_conflict.reject(self.now, addr);
+                    self.name_conflict.record_rejection(self.now, addr);
                     self.extend_search();
                 }
             }
@@ -97,7 +99,7 @@ impl Node {
     /// Passes to the hubs any reason why this node must not found a new cluster. The obstacles end as soon as this node
     /// joins one hub: the node has then found its cluster, so a stale join address must not hold up its other hubs.
     pub(super) fn review_obstacles(&mut self) {
-        let Some(obstacles) = &mut self.obstacles else { return };
+        let Some(obstacles) = &mut self.founding_obstacles else { return };
         obstacles.expire(self.now);
         let has_joined = self.hubs.values().any(|hub| hub.presence().has_joined());
         let obstacle = obstacles.strongest().filter(|_| !has_joined);
@@ -110,7 +112,7 @@ impl Node {
             self.search_log.log_obstacle(self.now, why, addr);
         }
         if has_joined {
-            self.obstacles = None;
+            self.founding_obstacles = None;
         }
     }
 
@@ -118,13 +120,13 @@ impl Node {
     /// concerns. `None` once the node has joined a hub. [`Hub::readiness`] shows whether a hub waits because of it.
     #[must_use]
     pub fn search_obstacle(&self) -> Option<(NotReady, &Addr)> {
-        self.obstacles.as_ref()?.strongest()
+        self.founding_obstacles.as_ref()?.strongest()
     }
 
     /// An address that has accepted this node's latest dial within the last 20 s, and has sent nothing.
     #[must_use]
     pub fn silent_address(&self) -> Option<&Addr> {
-        self.leads.silent_address(self.now)
+        self.search_leads.silent_address(self.now)
     }
 
     /// The address of another process that has won this node's name. The driver must then end this node. Only a step

@@ -24,7 +24,7 @@ impl Node {
     pub fn lend<T>(&mut self, shortcut: &mut Shortcut<T>) -> bool {
         self.detector.has_link(shortcut.peer())
             && !self.detector.is_checking_boot()
-            && self.hubs.get_mut(shortcut.hub()).is_some_and(|hub| hub.lend(shortcut))
+            && self.hubs.get_mut(shortcut.hub()).is_some_and(|hub| hub.lend_shortcut(shortcut))
     }
 
     /// Moves a shortcut's calls into the core, which may bring [`Node::next_timeout`] forward. `request` gives a local
@@ -41,7 +41,7 @@ impl Node {
             self.detector.frame_sent(now, shortcut.peer());
         }
         if let Some(hub) = self.hubs.get_mut(shortcut.hub()) {
-            hub.recall(now, shortcut, request);
+            hub.recall_shortcut(now, shortcut, request);
         }
         shortcut.abandon().collect()
     }

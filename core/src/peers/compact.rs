@@ -74,8 +74,8 @@ impl Presence {
         theirs: &WireContext,
     ) {
         for seen in theirs.seen.iter().filter(|seen| seen.upto != ALL_STARTS) {
-            if registry.context().closed(&seen.origin.node) >= Some(seen.origin.boot) {
-                self.incarnations.prioritize(&seen.origin.node);
+            if registry.context().last_closed_boot(&seen.origin.node) >= Some(seen.origin.boot) {
+                self.incarnations.prioritize_forgotten(&seen.origin.node);
             }
         }
         if theirs.lives != self.incarnations.digest() {
@@ -96,7 +96,7 @@ impl Presence {
             }
         }
         for (node, _, seen) in &past {
-            if received.get(node) == Some(&(registry.context().closed(node), *seen)) {
+            if received.get(node) == Some(&(registry.context().last_closed_boot(node), *seen)) {
                 self.incarnations.acknowledge(node, *seen, from);
             }
         }
@@ -111,7 +111,7 @@ impl Presence {
                     self.incarnations.get(&node).is_some_and(|newest| newest.is_past(upto)),
                     "[closing] the newest incarnation of {node} is closed"
                 );
-                registry.close(&node, upto);
+                registry.close_incarnations(&node, upto);
                 self.incarnations.clear_acks(&node);
             }
         }

@@ -27,7 +27,7 @@ use crate::time::Time;
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The protocol version that has [`HubMessage::Departure`].
-const MIN_PROTOCOL: u16 = 4;
+const MIN_DEPARTURE_PROTOCOL: u16 = 4;
 
 /// A hub that would lose its quorum if this node left.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -71,7 +71,7 @@ pub enum Stayed {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Departure {
     /// The highest ticket (position in the order of leaving nodes) that this node has seen.
-    clock: u64,
+    highest_ticket: u64,
     intent: Option<LeaveIntent>,
 }
 
@@ -99,7 +99,7 @@ impl Presence {
     }
 
     pub(crate) fn last_ticket(&self) -> u64 {
-        self.departure.clock
+        self.departure.highest_ticket
     }
 
     /// Announces that this node wishes to leave, with `ticket` as its position in the order of leaving. `None`
@@ -113,7 +113,7 @@ impl Presence {
     ) {
         let (ask_at, had_quorum, answers) = (step.now + ANNOUNCE_INTERVAL, has_enough_members(quorum), SmallMap::new());
         let departure = &mut self.departure;
-        departure.clock = departure.clock.max(ticket.unwrap_or(0));
+        departure.highest_ticket = departure.highest_ticket.max(ticket.unwrap_or(0));
         departure.intent = ticket.map(|ticket| LeaveIntent { ticket, ask_at, is_repeated: false, had_quorum, answers });
         self.announce_departure(step, topology);
     }
@@ -132,10 +132,10 @@ impl Presence {
     }
 
     fn send_departure(&self, step: &mut Step<'_>, topology: &Topology, to: &Member, answer: bool) {
-        let Departure { clock, intent } = &self.departure;
+        let Departure { highest_ticket: clock, intent } = &self.departure;
         let ticket =
             if self.is_leaving(topology.phase) { Some(0) } else { intent.as_ref().map(|intent| intent.ticket) };
-        if topology.protocol_with(&to.node) >= MIN_PROTOCOL {
+        if topology.protocol_with(&to.node) >= MIN_DEPARTURE_PROTOCOL {
             step.send_priority(to, HubMessage::Departure { ticket, clock: *clock, answer });
         }
     }
@@ -153,7 +153,7 @@ impl Presence {
             self.back_off = BackOff::Over;
         }
         let departure = &mut self.departure;
-        departure.clock = departure.clock.max(clock);
+        departure.highest_ticket = departure.highest_ticket.max(clock);
         // Count the answer of a member without a ticket only if it has seen this node's ticket. Until then it could
         // still take an earlier ticket, and leave first.
         if let Some(intent) = &mut departure.intent {
@@ -203,7 +203,7 @@ impl Presence {
         // A joining node can raise the quorum's size a moment before it counts towards the quorum. A node that waits to
         // leave must not mistake that for a lost quorum, which would let it leave.
         let had_quorum = self.departure.intent.as_ref().is_some_and(|intent| intent.had_quorum);
-        let may_hold = had_quorum && quorum.holds_with(quorum.connected() as usize + margin.waiting.len());
+        let may_hold = had_quorum && quorum.holds_with(quorum.connected_count() as usize + margin.waiting.len());
         if !has_enough_members(quorum) && !may_hold {
             return None;
         }
@@ -213,7 +213,7 @@ impl Presence {
             };
             match intent.answers.get(&peer.member) {
                 Some(ticket) => ticket.is_none_or(|ticket| (ticket, node) > (intent.ticket, &topology.me.node)),
-                None => !needs_answers || peer.protocol.min(topology.max_protocol) < MIN_PROTOCOL,
+                None => !needs_answers || peer.protocol.min(topology.max_protocol) < MIN_DEPARTURE_PROTOCOL,
             }
         };
         let others = margin.counting.into_iter().filter(|node| *node != topology.me.node);
@@ -243,5 +243,5 @@ impl Presence {
 }
 
 fn has_enough_members(quorum: &Quorum) -> bool {
-    quorum.holds_with(quorum.connected() as usize)
+    quorum.holds_with(quorum.connected_count() as usize)
 }

@@ -92,7 +92,7 @@ impl Presence {
     pub(crate) fn count_crash(&mut self, now: Time, quorum: &Quorum, peer: &Peer) {
         match peer.phase().filter(|_| quorum.votes_needed().is_some()) {
             Some(Phase::Leaving) => drop(self.crashes.0.remove(&peer.member.node)),
-            Some(_) => self.crashes.record(now, quorum.fence(), &peer.member.node, peer.pid_boot),
+            Some(_) => self.crashes.record(now, quorum.fence_duration(), &peer.member.node, peer.pid_boot),
             None => {}
         }
     }
@@ -100,7 +100,7 @@ impl Presence {
     /// Asks a joining peer to back off, if it has crashed repeatedly and the hub serves without it.
     pub(crate) fn ask_to_back_off(&self, step: &mut Step<'_>, topology: &Topology, quorum: &Quorum, to: &Member) {
         let Some(peer) = topology.peers.of(to).filter(|peer| peer.phase() == Some(Phase::Joining)) else { return };
-        let until = peer.since + quorum.fence() * self.crashes.back_off(&to.node, peer.pid_boot, peer.since);
+        let until = peer.since + quorum.fence_duration() * self.crashes.back_off(&to.node, peer.pid_boot, peer.since);
         let request = HubMessage::BackOff { span: until.since(step.now) };
         if until > step.now && !quorum.is_locked() && topology.protocol_with(&to.node) >= request.since() {
             step.send(to, request);
@@ -110,7 +110,7 @@ impl Presence {
     /// Handles a member's request to stay out of the view for `span`.
     pub(crate) fn back_off(&mut self, now: Time, phase: Phase, quorum: &Quorum, span: Duration) {
         if phase == Phase::Joining && self.back_off == BackOff::NotAsked {
-            let until = now + span.min(quorum.fence() * MAX_BACK_OFF_FENCES);
+            let until = now + span.min(quorum.fence_duration() * MAX_BACK_OFF_FENCES);
             self.back_off = BackOff::Running { discovers_until: Some(now + DISCOVERY_TIME), until };
         }
     }

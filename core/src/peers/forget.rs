@@ -17,7 +17,7 @@ use crate::step::Step;
 
 /// With this many nodes that are neither up nor forgotten, a hub gets a `Crowded` warning: its operator probably never
 /// runs `forget` for nodes that are gone.
-const MANY_ABSENT: usize = 100;
+const ABSENT_WARNING_THRESHOLD: usize = 100;
 
 /// A warning that a hub's history of nodes has grown so large that an operator should act. It comes long before any
 /// limit is reached.
@@ -86,7 +86,7 @@ impl Presence {
         } else if known.forgotten && !self.has_withdrawn {
             if self.forgotten_by.is_empty() {
                 self.forgotten_at = step.now;
-                step.hook(HookEvent::NameForgotten { by: from.clone() });
+                step.emit_hook(HookEvent::NameForgotten { by: from.clone() });
             }
             self.forgotten_by.insert(from.clone());
             // Wait only a limited time for a majority: some members may not run the hub, or may not have answered yet.
@@ -111,7 +111,8 @@ impl Presence {
         let (known, incarnations) = (self.incarnations(), registry.lives());
         let is_absent = |node: &&NodeId| **node != topology.me.node && !topology.peers.contains_key(*node);
         let absent: Vec<NodeId> = known.names().filter(is_absent).cloned().collect();
-        let is_crowded = absent.len() >= MANY_ABSENT || incarnations >= MAX_ORIGINS / 4 || known.is_crowded();
+        let is_crowded =
+            absent.len() >= ABSENT_WARNING_THRESHOLD || incarnations >= MAX_ORIGINS / 4 || known.is_crowded();
         is_crowded.then(|| Crowded { absent, incarnations, names: known.count() })
     }
 
@@ -139,6 +140,6 @@ pub(crate) fn is_forgotten<'a>(hubs: impl Iterator<Item = &'a Presence>, member:
 }
 
 /// A digest that changes whenever [`is_forgotten`] may change for these hubs.
-pub(crate) fn digest<'a>(hubs: impl Iterator<Item = &'a Presence>) -> u64 {
+pub(crate) fn digest_known_names<'a>(hubs: impl Iterator<Item = &'a Presence>) -> u64 {
     hubs.fold(0, |digest, hub| digest.wrapping_add(hub.incarnations.digest()))
 }

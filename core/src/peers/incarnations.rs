@@ -39,7 +39,7 @@ struct Acks {
     /// The two digests that were acknowledged: of the table of all incarnations, and of the child starts issued by this
     /// name's past incarnations.
     digests: (u64, u64),
-    by: BTreeSet<NodeId>,
+    acked_by: BTreeSet<NodeId>,
 }
 
 /// The newest incarnation of each name, and the acknowledgements collected so far.
@@ -74,7 +74,7 @@ pub(crate) const FORGOTTEN_WINDOW: usize = 1_024;
 const UNFORGOTTEN_WINDOW: usize = limits::BATCH - MAX_RECENTLY_FORGOTTEN - FORGOTTEN_WINDOW;
 
 /// The window of `size` entries to list in this round, or all entries if there are at most `size`.
-fn window(
+fn rotating_window(
     names: &BTreeMap<NodeId, Incarnation>,
     round: u32,
     size: usize,
@@ -127,13 +127,13 @@ impl Incarnations {
         // If a forgotten name's entries differ, include it in the next lists: either this node has just learned that
         // the name is forgotten, or the sender does not know that yet.
         if known.is_some_and(|known| known != met) {
-            self.prioritize(node);
+            self.prioritize_forgotten(node);
         }
     }
 
     /// Includes a forgotten node name in the next lists of incarnations that are sent, because a member may lack its
     /// latest state.
-    pub(super) fn prioritize(&mut self, node: &NodeId) {
+    pub(super) fn prioritize_forgotten(&mut self, node: &NodeId) {
         if self.forgotten.contains_key(node)
             && self.recently_forgotten.insert(node.clone())
             && self.recently_forgotten.len() > MAX_RECENTLY_FORGOTTEN
@@ -230,16 +230,16 @@ impl Incarnations {
         self.names.iter().chain(&self.forgotten).map(to_wire).collect()
     }
 
-    /// Whether there are too many forgotten node names for `list` to include them all.
+    /// Whether there are too many forgotten node names for `list_for_round` to include them all.
     pub(crate) fn is_abridged(&self) -> bool {
         self.forgotten.len() > FORGOTTEN_WINDOW
     }
 
     /// The incarnations to send in this round of anti-entropy, sorted by name. They fit into one message.
-    pub(crate) fn list(&self, round: u32) -> Vec<WireLife> {
+    pub(crate) fn list_for_round(&self, round: u32) -> Vec<WireLife> {
         let recent = self.recently_forgotten.iter().filter_map(|node| self.forgotten.get_key_value(node));
-        let listed = window(&self.names, round, UNFORGOTTEN_WINDOW)
-            .chain(window(&self.forgotten, round, FORGOTTEN_WINDOW))
+        let listed = rotating_window(&self.names, round, UNFORGOTTEN_WINDOW)
+            .chain(rotating_window(&self.forgotten, round, FORGOTTEN_WINDOW))
             .chain(recent);
         listed.collect::<BTreeMap<_, _>>().into_iter().map(to_wire).collect()
     }
@@ -250,22 +250,22 @@ impl Incarnations {
         let of = (self.digest, seen);
         let acks = self.acks.entry(node.clone()).or_default();
         if acks.digests != of {
-            *acks = Acks { digests: of, by: BTreeSet::new() };
+            *acks = Acks { digests: of, acked_by: BTreeSet::new() };
         }
-        acks.by.insert(by.clone());
+        acks.acked_by.insert(by.clone());
     }
 
     /// Whether all other names, except forgotten ones, have acknowledged the digest `seen` for `node`.
     pub(super) fn is_acknowledged(&self, me: &NodeId, node: &NodeId, seen: u64) -> bool {
         let acks = self.acks.get(node).filter(|acks| acks.digests == (self.digest, seen));
         let mut others = self.names.keys().filter(|name| *name != me);
-        !self.is_full() && others.all(|name| acks.is_some_and(|acks| acks.by.contains(name)))
+        !self.is_full() && others.all(|name| acks.is_some_and(|acks| acks.acked_by.contains(name)))
     }
 
     /// Discards the acknowledgements for `node`, once its past incarnations have been closed.
     pub(super) fn clear_acks(&mut self, node: &NodeId) {
         self.acks.remove(node);
-        self.prioritize(node);
+        self.prioritize_forgotten(node);
     }
 }
 
@@ -339,13 +339,16 @@ mod tests {
             let name = node(&alloc::format!("n{at}"));
             incarnations.record(&name, Incarnation { forgotten: at % 8 > 2, ..incarnation(1, 1) });
         }
-        let lists: Vec<Vec<WireLife>> = (7..12).map(|round| incarnations.list(round)).collect();
+        let lists: Vec<Vec<WireLife>> = (7..12).map(|round| incarnations.list_for_round(round)).collect();
         assert!(lists.iter().all(|list| list.len() <= limits::BATCH));
         assert_eq!(lists.iter().flatten().map(|listed| &listed.member).collect::<BTreeSet<_>>().len(), 8_000);
 
         // A peer lists a forgotten name as not forgotten, so every list must include the correction.
         incarnations.record(&node("n7"), incarnation(1, 1));
-        assert!((0..5).all(|round| incarnations.list(round).iter().any(|listed| listed.member.node == node("n7"))));
+        assert!(
+            (0..5)
+                .all(|round| incarnations.list_for_round(round).iter().any(|listed| listed.member.node == node("n7")))
+        );
     }
 
     /// A full table must never count as acknowledged by all: a node that did not fit into it may have seen more child

@@ -39,27 +39,28 @@ impl Presence {
         let accepted = || topology.peers.accepted();
         let knowing = accepted().any(Peer::has_declared_set);
         let waited = self.searches_until.is_none_or(|until| until <= now)
-            && self.obstacle(config, &topology.peers, quorum).is_none();
+            && self.founding_obstacle(config, &topology.peers, quorum).is_none();
         let informed = if knowing {
-            accepted().any(|peer| peer.is_compared && peer.has_declared_set())
+            accepted().any(|peer| peer.is_registry_compared && peer.has_declared_set())
         } else {
             // All peers are joining too, and may not have found an established member yet, so wait out the search.
-            waited && accepted().count() > 0 && accepted().all(|peer| peer.is_compared)
+            waited && accepted().count() > 0 && accepted().all(|peer| peer.is_registry_compared)
         };
         // Extend the grace period after a restore if members with incompatible settings outnumber the accepted peers:
         // those members probably run the restored children.
         let apart = topology.peers.values().filter(|peer| peer.has_other_settings()).count();
         let is_outnumbered = apart > accepted().count();
-        if self.grace_until.is_some() && is_outnumbered {
-            self.grace_until = self.grace_until.max(Some(now + MISMATCH_RECHECK_INTERVAL));
+        if self.restore_grace_until.is_some() && is_outnumbered {
+            self.restore_grace_until = self.restore_grace_until.max(Some(now + MISMATCH_RECHECK_INTERVAL));
         }
         // The grace period after a restore ends early if a member that has already joined appears. Otherwise it
         // continues, because more nodes may be back soon with their children.
-        self.grace_until = self.grace_until.filter(|until| *until > now && !knowing);
+        self.restore_grace_until = self.restore_grace_until.filter(|until| *until > now && !knowing);
         let alone = waited && accepted().count() == 0;
         let may_begin = (informed || alone) && !quorum.awaits_startup();
-        if may_begin && (self.grace_until.is_none() || !is_outnumbered && self.are_all_back(topology)) {
-            (self.searches_until, self.grace_until, self.is_founding) = (None, None, !knowing);
+        if may_begin && (self.restore_grace_until.is_none() || !is_outnumbered && self.are_saved_members_back(topology))
+        {
+            (self.searches_until, self.restore_grace_until, self.is_founding) = (None, None, !knowing);
             self.ready_op = outbox.probe(Phase::Ready);
             return true;
         }
@@ -73,10 +74,10 @@ impl Presence {
 
     /// Whether this node has compared its restored registry with every node that any of the saved states mentions. If
     /// so, no newer saved state can appear, and the grace period after the restore would serve no purpose.
-    fn are_all_back(&self, topology: &Topology) -> bool {
+    fn are_saved_members_back(&self, topology: &Topology) -> bool {
         let is_back = |node: &NodeId| {
             *node == topology.me.node
-                || topology.peers.get(node).is_some_and(|peer| peer.is_accepted() && peer.is_compared)
+                || topology.peers.get(node).is_some_and(|peer| peer.is_accepted() && peer.is_registry_compared)
         };
         self.incarnations.names().all(is_back)
     }
@@ -117,17 +118,17 @@ impl Presence {
         quorum: &Quorum,
         obstacle: Option<NotReady>,
     ) {
-        if obstacle.is_none() && self.obstacle(config, &topology.peers, quorum).is_some() {
+        if obstacle.is_none() && self.founding_obstacle(config, &topology.peers, quorum).is_some() {
             self.extend_search(now, topology.phase);
         }
-        self.obstacle = obstacle;
+        self.founding_obstacle = obstacle;
     }
 
     /// The reason why this node may not become the hub's first member, however long it has searched for others. `None`
     /// if the operator founds a cluster on purpose, or if several connected nodes make a quorum, since no other part of
     /// the cluster can then serve.
-    pub(crate) fn obstacle(&self, config: &HubConfig, peers: &Peers, quorum: &Quorum) -> Option<NotReady> {
-        let obstacle = self.obstacle.filter(|_| !config.first_start)?;
+    pub(crate) fn founding_obstacle(&self, config: &HubConfig, peers: &Peers, quorum: &Quorum) -> Option<NotReady> {
+        let obstacle = self.founding_obstacle.filter(|_| !config.first_start)?;
         let nodes = peers.accepted().count() + 1;
         let is_quorum = nodes > 1 && quorum.votes_needed().is_some_and(|needed| nodes >= needed as usize);
         (!is_quorum && !peers.values().any(Peer::has_declared_set)).then_some(obstacle)
@@ -138,7 +139,7 @@ impl Presence {
         if let Some(until) = self.back_off.deadline().filter(|_| phase == Phase::Joining) {
             return Some(until);
         }
-        let grace = self.grace_until.filter(|_| phase == Phase::Joining);
+        let grace = self.restore_grace_until.filter(|_| phase == Phase::Joining);
         self.searches_until.into_iter().chain(grace).min().filter(|_| quorum.standing() == Standing::Counted)
     }
 
@@ -151,7 +152,7 @@ impl Presence {
         topology: &Topology,
         registry: &Registry,
     ) -> bool {
-        self.grace_until = Some(step.now + config.recovery_grace);
+        self.restore_grace_until = Some(step.now + config.recovery_grace);
         if topology.phase == Phase::Ready && topology.peers.is_empty() && registry.is_empty() {
             reached!(RestoreRejoins);
             // A node without join addresses is ready at once, but other nodes may still dial it. Go back to joining, to

@@ -38,7 +38,7 @@ impl Presence {
     /// Whether this node has a list of children for which its leave should wait. A node that has never joined has one
     /// only from a disk, and an obstacle that kept this node from joining may keep the other nodes waiting for ever.
     pub(crate) fn has_registry_to_share(&self, registry: &Registry) -> bool {
-        self.has_joined() || (self.obstacle.is_none() && !registry.is_blank())
+        self.has_joined() || (self.founding_obstacle.is_none() && !registry.is_blank())
     }
 
     /// Whether a joining node needs the hub's list of children, and no other ready member can send it. The phase alone

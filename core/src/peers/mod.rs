@@ -58,10 +58,10 @@ pub(crate) struct Presence {
     /// While joining: when the node stops looking for an established member.
     searches_until: Option<Time>,
     /// The reason, if any, why this node must not conclude from a fruitless search that it is the hub's first member.
-    obstacle: Option<readiness::NotReady>,
+    founding_obstacle: Option<readiness::NotReady>,
     /// When the node stops waiting for other nodes after a restore from disk. The wait ends early if a member that has
     /// already joined appears, or if all nodes that the saved states mention are back.
-    grace_until: Option<Time>,
+    restore_grace_until: Option<Time>,
     /// The number of the change that announces this node as ready; `u64::MAX` until then.
     ready_op: u64,
     /// The node became ready when all its peers were joining, so they may have become ready at the same time.
@@ -92,8 +92,8 @@ impl Presence {
             has_sent_goodbye: false,
             lost_peer_while_leaving: false,
             searches_until: (!alone).then(|| now + SEARCH_TIMEOUT),
-            obstacle: None,
-            grace_until: None,
+            founding_obstacle: None,
+            restore_grace_until: None,
             ready_op: if is_ready { 0 } else { u64::MAX },
             is_founding: false,
             acts_since: None,

@@ -39,7 +39,7 @@ pub(crate) struct Peer {
     status: Status,
     /// Whether the peer's list of children has been compared with this node's since the peer entered its current phase.
     /// A joining peer may have lacked some children.
-    pub(super) is_compared: bool,
+    pub(super) is_registry_compared: bool,
     /// Whether a comparison has found that the peer has the same list of children as this node.
     pub(super) was_in_sync: bool,
     /// The peer's weight, labels and other attributes.
@@ -62,7 +62,7 @@ pub(crate) struct Peer {
 
     /// The highest protocol version that the peer speaks, according to its hello.
     pub(super) protocol: u16,
-    hello_at: Time,
+    next_hello_at: Time,
     hello_wait: Duration,
     /// When this node sent its last hello, unless a hello has arrived since, or the content has changed.
     pub(super) hello_sent_at: Option<Time>,
@@ -76,7 +76,7 @@ impl Peer {
             member,
             since: now,
             status: Status::Unknown,
-            is_compared: false,
+            is_registry_compared: false,
             was_in_sync: false,
             attributes: Attributes::default(),
             last_lone_sequence: 0,
@@ -85,7 +85,7 @@ impl Peer {
             released_round: None,
             last_start_at: Time(0),
             protocol: crate::wire::version::OLDEST,
-            hello_at: now + MIN_HELLO_INTERVAL,
+            next_hello_at: now + MIN_HELLO_INTERVAL,
             hello_wait: MIN_HELLO_INTERVAL,
             hello_sent_at: None,
         }
@@ -106,7 +106,7 @@ impl Peer {
     }
 
     /// The settings that keep the peer from sharing the hub.
-    pub(crate) fn mismatch(&self) -> Option<&Vec<Difference>> {
+    pub(crate) fn mismatched_settings(&self) -> Option<&Vec<Difference>> {
         if let Status::Incompatible { fields, .. } = &self.status { Some(fields) } else { None }
     }
 
@@ -116,9 +116,9 @@ impl Peer {
     }
 
     /// Records that the peer, in `phase`, has incompatible settings. Returns whether the differences are new.
-    pub(crate) fn reject(&mut self, fields: Vec<Difference>, phase: Phase) -> bool {
+    pub(crate) fn record_incompatible(&mut self, fields: Vec<Difference>, phase: Phase) -> bool {
         invariant!(!self.is_accepted(), "{} is rejected before its streams are reset", self.member.node);
-        let is_news = self.mismatch() != Some(&fields);
+        let is_news = self.mismatched_settings() != Some(&fields);
         self.status = Status::Incompatible { fields, has_joined: phase != Phase::Joining };
         is_news
     }
@@ -144,7 +144,7 @@ impl Peer {
         if advanced {
             let has_acted = self.has_acted() || (phase != Phase::Joining && before_it_knew);
             self.status = Status::Accepted { phase, has_acted };
-            self.is_compared = false;
+            self.is_registry_compared = false;
         }
         advanced
     }
@@ -161,7 +161,7 @@ impl Peer {
     }
 
     /// Whether the peer is leaving, and has released the lease that it asked for in `round`.
-    pub(crate) fn has_released(&self, round: u64) -> bool {
+    pub(crate) fn has_released_lease(&self, round: u64) -> bool {
         self.phase() == Some(Phase::Leaving) && self.released_round.is_some_and(|released| round <= released)
     }
 
@@ -183,25 +183,28 @@ impl Peer {
 
     /// When to repeat the hello.
     pub(crate) fn hello_deadline(&self) -> Option<Time> {
-        (!self.is_accepted() || self.settings.as_ref().is_some_and(PeerSettings::is_behind))
-            .then(|| self.hello_sent_at.map_or(self.hello_at, |at| self.hello_at.max(at + self.channel.timeout())))
+        (!self.is_accepted() || self.settings.as_ref().is_some_and(PeerSettings::is_behind)).then(|| {
+            self.hello_sent_at
+                .map_or(self.next_hello_at, |at| self.next_hello_at.max(at + self.channel.resend_timeout()))
+        })
     }
 
     /// Makes the next hello due `at` that time and resets its back-off, because the hello's content has changed.
     pub(super) fn schedule_hello(&mut self, at: Time) {
-        (self.hello_at, self.hello_wait, self.hello_sent_at) = (at, MIN_HELLO_INTERVAL, None);
+        (self.next_hello_at, self.hello_wait, self.hello_sent_at) = (at, MIN_HELLO_INTERVAL, None);
     }
 
     /// Resets the back-off of an unanswered hello that a relay could not deliver. The next hello goes through another
     /// relay.
     pub(crate) fn hello_lost(&mut self, now: Time) {
         if self.hello_deadline().is_some() {
-            (self.hello_at, self.hello_wait) = (self.hello_at.min(now + MIN_HELLO_INTERVAL), MIN_HELLO_INTERVAL);
+            (self.next_hello_at, self.hello_wait) =
+                (self.next_hello_at.min(now + MIN_HELLO_INTERVAL), MIN_HELLO_INTERVAL);
         }
     }
 
     pub(crate) fn hello_sent(&mut self, now: Time) {
-        (self.hello_at, self.hello_sent_at) = (now + self.hello_wait, Some(now));
+        (self.next_hello_at, self.hello_sent_at) = (now + self.hello_wait, Some(now));
         self.hello_wait = (self.hello_wait * 2).min(MAX_HELLO_INTERVAL);
     }
 
@@ -225,7 +228,7 @@ impl Peer {
         self.last_start_at
     }
 
-    pub(crate) fn started_child(&mut self, now: Time) {
+    pub(crate) fn note_child_started(&mut self, now: Time) {
         self.last_start_at = now;
     }
 
@@ -235,7 +238,7 @@ impl Peer {
     }
 
     pub(crate) fn end_comparison(&mut self) {
-        self.is_compared = true;
+        self.is_registry_compared = true;
     }
 
     pub(crate) fn found_in_sync(&mut self) {
@@ -245,7 +248,7 @@ impl Peer {
     /// Reports, once, that the quorum has no place for the peer, since `taken` names have them all.
     pub(crate) fn report_refused(&mut self, step: &mut Step<'_>, taken: usize) {
         if !core::mem::replace(&mut self.is_refusal_reported, true) {
-            step.hook(HookEvent::JoinerRefused {
+            step.emit_hook(HookEvent::JoinerRefused {
                 node: self.member.clone(),
                 names: u32::try_from(taken).unwrap_or(u32::MAX),
             });

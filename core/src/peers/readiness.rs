@@ -148,7 +148,7 @@ impl Presence {
         // Report a failure to find the cluster in preference to `Locked`, which would prompt the operator to start or
         // restart the next node.
         if let Some(obstacle) =
-            self.obstacle(config, &topology.peers, quorum).filter(|_| topology.phase == Phase::Joining)
+            self.founding_obstacle(config, &topology.peers, quorum).filter(|_| topology.phase == Phase::Joining)
         {
             return Err(obstacle);
         }

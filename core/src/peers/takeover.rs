@@ -75,7 +75,7 @@ impl Peers {
             return TakeoverAbility::Unable(NotTaking::NotInHub);
         };
         let by_weight = config.distribution == Distribution::ConsistentHashing;
-        TakeoverAbility::Unable(match (peer.mismatch(), peer.phase()) {
+        TakeoverAbility::Unable(match (peer.mismatched_settings(), peer.phase()) {
             (Some(fields), _) => NotTaking::OtherSettings(fields.clone()),
             (None, None) => NotTaking::NotInHub,
             (None, Some(Phase::Leaving)) => return TakeoverAbility::Leaving,

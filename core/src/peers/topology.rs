@@ -24,7 +24,7 @@ pub(crate) struct Topology {
 impl Topology {
     /// The other members of the view, which excludes peers that were not admitted.
     pub(crate) fn view_peers(&self) -> impl Iterator<Item = &Peer> {
-        self.peers.values().filter(|peer| peer.takes_part() && self.view.has(&peer.member))
+        self.peers.values().filter(|peer| peer.takes_part() && self.view.has_member(&peer.member))
     }
 
     /// Whether every other member of the view has acknowledged operation `op`.

@@ -29,7 +29,8 @@ impl Site {
     /// Whether the balancer has yet to choose a node for a child, and this node is a possible choice.
     pub(super) fn awaits_balancer(&self, key: &Key) -> bool {
         let lacks = |subject| {
-            self.view.owners(&subject).len() < self.view.copies() && self.view.can_own(&self.me.node, &subject)
+            self.view.owners(&subject).len() < self.view.wanted_copy_count()
+                && self.view.can_own(&self.me.node, &subject)
         };
         self.balancer_options().is_some()
             && self.registry.record(key).and_then(|record| record.placement_subject(key)).is_some_and(lacks)
@@ -61,13 +62,13 @@ impl Placement {
     /// Records a node's load sample. The leader also emits the updated scoreboard.
     pub(crate) fn record_load(&mut self, step: &mut Step<'_>, site: &Site, node: &NodeId, sample: &LoadSample) {
         let Some(options) = site.balancer_options() else { return };
-        self.balancer.sample(node, sample, &options);
+        self.balancer.record_sample(node, sample, &options);
         if site.is_leader() {
             let nodes: Vec<NodeId> = site.view.members().keys().cloned().collect();
             let scoreboard = self.balancer.scoreboard(&nodes, &options);
             // Scores are kept in millionths, but the hook reports thousandths.
             let scoreboard = scoreboard.into_iter().map(|(node, score)| (node, score / 1_000)).collect();
-            step.hook(HookEvent::ScoreboardUpdated { scoreboard, node: site.me.node.clone() });
+            step.emit_hook(HookEvent::ScoreboardUpdated { scoreboard, node: site.me.node.clone() });
         }
     }
 
@@ -80,7 +81,7 @@ impl Placement {
         let mut nodes: Vec<NodeId> = site.view.owners(&subject).into_iter().cloned().collect();
         let owners = nodes.len();
         for claim in site.claims(record).iter().filter(|claim| !claim.outdated) {
-            if nodes.len() < site.view.copies()
+            if nodes.len() < site.view.wanted_copy_count()
                 && !nodes.contains(claim.node)
                 && site.view.can_own(claim.node, &subject)
             {
@@ -89,10 +90,10 @@ impl Placement {
         }
         let mut candidates = site.view.eligible_owners(&subject);
         // A leader without a quorum chooses no new node. It only assigns existing copies to the nodes where they run.
-        while nodes.len() < site.view.copies() && !site.quorum().is_locked() {
+        while nodes.len() < site.view.wanted_copy_count() && !site.quorum().is_locked() {
             candidates.retain(|candidate| !nodes.contains(candidate));
             let mut fit = candidates.clone();
-            fit.retain(|node| self.unfit_on(site, node, key).is_none());
+            fit.retain(|node| self.unfit_report_of(site, node, key).is_none());
             let Some(chosen) = self.balancer.choose(if fit.is_empty() { &candidates } else { &fit }, &options) else {
                 break;
             };

@@ -25,13 +25,13 @@ pub(super) struct Claim<'a> {
     /// The instance's fencing token as `(lineage, counter)`, where the lineage is the more significant part.
     pub(super) token: (u32, u64),
     /// The member's last instance failed, and its restart is waiting for a back-off.
-    pub(super) backs_off: bool,
+    pub(super) is_backing_off: bool,
     /// Whether the instance belongs to a start of the child that was removed or has lost to another start. Its member
     /// ends it without being ordered to; until then it counts as a copy.
     pub(super) outdated: bool,
     /// The member's boot, if it started the instance before it had met another node. Such a copy loses to any copy that
     /// was not started alone, and to a copy that an older process started alone.
-    pub(super) started_alone: Option<Boot>,
+    pub(super) started_alone_boot: Option<Boot>,
 }
 
 /// An order to one member from a child's home, the member that decides where the child runs.
@@ -55,7 +55,7 @@ pub(super) struct Policy {
     /// The state moves with the child, which has one copy.
     pub(super) hands_over: bool,
     /// The state of a surplus copy is merged into the copy that stays.
-    pub(super) merges: bool,
+    pub(super) merges_surplus_state: bool,
     /// One copy is active, the others are passive.
     pub(super) one_active: bool,
     /// A new copy starts without waiting for the old one to end.
@@ -76,7 +76,7 @@ pub(super) fn decide(claims: &[Claim<'_>], targets: &[&NodeId], policy: Policy) 
     if policy.one_active {
         child.assign_roles();
     } else {
-        child.activate();
+        child.promote_passive_copies();
     }
     // Postpone starts while a copy is being promoted. A promotion and a start each issue a fencing token, and if both
     // were ordered together they would issue the same token.
@@ -119,10 +119,10 @@ impl<'a> Planner<'a> {
         let why = if self.policy.is_hot_swap && wanted > 0 && placed == wanted {
             StopReason::Moved
         } else {
-            self.stop_reason()
+            self.misplaced_stop_reason()
         };
         self.end(serving.into_iter().skip(placed + replaced), why);
-        self.end(self.misplaced(Starting), self.stop_reason());
+        self.end(self.misplaced(Starting), self.misplaced_stop_reason());
 
         let taken = match (self.policy.autonomous, self.policy.leased) {
             (false, _) => self.claims.len() - replaced,
@@ -149,8 +149,8 @@ impl<'a> Planner<'a> {
         let mut serving = self.claims_in(Running);
         // Prefer the cluster's copy to a copy that a node started before it found the cluster, even if the cluster's
         // copy must then move to that node.
-        serving.sort_by_key(|claim| claim.started_alone);
-        if self.policy.is_hot_swap && !self.policy.merges {
+        serving.sort_by_key(|claim| claim.started_alone_boot);
+        if self.policy.is_hot_swap && !self.policy.merges_surplus_state {
             // At the end of a hot move both copies are reported as `Running`, but only the later copy has the state.
             // Keep that copy, even if the child has since been assigned back to the old node.
             serving.sort_by_key(|claim| Reverse(claim.rank()));
@@ -158,7 +158,7 @@ impl<'a> Planner<'a> {
         let mut kept = self.claims_in(Kept);
         kept.sort_by_key(|claim| Reverse(claim.rank()));
 
-        self.end(self.misplaced(Starting), self.stop_reason());
+        self.end(self.misplaced(Starting), self.misplaced_stop_reason());
         match (&serving[..], &kept[..]) {
             ([_, surplus @ ..], _) if !surplus.is_empty() => self.end_surplus(surplus),
             _ if !self.grants.is_empty() => {}
@@ -171,7 +171,11 @@ impl<'a> Planner<'a> {
 
     /// Ends the surplus copies that a partition has left, and any standbys.
     fn end_surplus(&mut self, surplus: &[&Claim<'_>]) {
-        let act = if self.policy.merges { Act::Keep { yields: true } } else { Act::End(StopReason::Superseded) };
+        let act = if self.policy.merges_surplus_state {
+            Act::Keep { yields: true }
+        } else {
+            Act::End(StopReason::Superseded)
+        };
         surplus.iter().for_each(|claim| self.grant(claim.node, act.clone()));
         // End the standbys too: a copy that has committed to handing its state to a standby ignores orders until that
         // standby serves or is gone.
@@ -190,7 +194,7 @@ impl<'a> Planner<'a> {
     /// Handles a child that has no serving copy, but states kept from ended copies. The next copy gets the latest
     /// state; older states are merged later or dropped.
     fn hand_over_kept(&mut self, latest: &Claim<'_>, older: &[&'a Claim<'a>]) {
-        if !self.policy.merges && !older.is_empty() {
+        if !self.policy.merges_surplus_state && !older.is_empty() {
             return self.end_surplus(older);
         }
         self.hand_over(latest);
@@ -228,7 +232,7 @@ impl<'a> Planner<'a> {
         self.end(self.claims_in(Standby), StopReason::NotNeeded);
         if !self.is_placed(one) && kept.iter().any(|claim| claim.rank() > one.rank()) {
             self.end_surplus(&[one]);
-        } else if self.policy.merges {
+        } else if self.policy.merges_surplus_state {
             kept.iter().for_each(|claim| self.grant(claim.node, Act::Merge(one.node.clone(), one.stamp.sequence)));
         } else {
             self.end(kept.iter().copied(), StopReason::Superseded);
@@ -243,7 +247,7 @@ impl<'a> Planner<'a> {
             self.grant(claim.node, Act::Demote);
         }
         let mut candidates = self.targets.iter().map(|node| self.claim(node));
-        let first = candidates.find(|claim| claim.is_none_or(|claim| !claim.backs_off)).flatten();
+        let first = candidates.find(|claim| claim.is_none_or(|claim| !claim.is_backing_off)).flatten();
         // During a move, promote a serving copy without waiting for the replacement, which may never come up.
         let serving = self.claims_in(Running);
         let first = if serving.iter().any(|claim| !self.is_placed(claim)) { serving.first().copied() } else { first };
@@ -254,7 +258,7 @@ impl<'a> Planner<'a> {
 
     /// Promotes copies left passive by an earlier redundancy setting, up to the wanted number of copies. Under hot swap
     /// that includes a copy that is due to move, since its replacement may never come up.
-    fn activate(&mut self) {
+    fn promote_passive_copies(&mut self) {
         let is_passive = |claim: &&Claim<'_>| claim.stamp.role == Role::Passive;
         if !self.claims.iter().any(|claim| is_passive(&claim)) {
             return;
@@ -272,7 +276,7 @@ impl<'a> Planner<'a> {
     }
 
     /// The stop reason for a misplaced copy.
-    fn stop_reason(&self) -> StopReason {
+    fn misplaced_stop_reason(&self) -> StopReason {
         match (self.targets.is_empty(), self.free_targets().next().is_none()) {
             (true, _) => StopReason::Leaving,
             (false, true) => StopReason::Superseded,
@@ -328,7 +332,7 @@ impl<'a> Claim<'a> {
 
     /// The tie-breaker between equally well placed claims: the higher rank stays.
     pub(super) fn rank(&self) -> (bool, Reverse<Option<Boot>>, (u32, u64), &'a NodeId) {
-        (self.stamp.role == Role::Active, Reverse(self.started_alone), self.token, self.node)
+        (self.stamp.role == Role::Active, Reverse(self.started_alone_boot), self.token, self.node)
     }
 }
 

@@ -44,7 +44,7 @@ impl Deferrals {
     }
 
     /// Whether this instance would defer a move.
-    pub(crate) fn is_busy(&self, sequence: u64) -> bool {
+    pub(crate) fn would_defer_move(&self, sequence: u64) -> bool {
         self.by_instance.get(&sequence).is_some_and(|deferral| !deferral.limit.is_zero())
     }
 
@@ -81,7 +81,8 @@ impl Site {
         let claims = self.registry.record(key).map(|record| self.claims(record)).unwrap_or_default();
         let serving = || claims.iter().filter(|claim| claim.is_current_in(RowState::Running));
         let active = serving().filter(|claim| claim.stamp.role == Role::Active).count();
-        serving().count() > self.view.copies() || active > 1 && self.config().redundancy.model() == Model::ActivePassive
+        serving().count() > self.view.wanted_copy_count()
+            || active > 1 && self.config().redundancy.model() == Model::ActivePassive
     }
 }
 
@@ -102,7 +103,7 @@ impl Placement {
     }
 
     /// Whether `act` is a move that the running instance defers.
-    pub(crate) fn defers(
+    pub(crate) fn defers_move(
         &mut self,
         step: &mut Step<'_>,
         site: &Site,
@@ -131,13 +132,13 @@ impl Placement {
         self.deferrals.due.insert((began + limit, sequence));
         if let Some(node) = site.successor(key).filter(|_| since.is_none()) {
             let reason = SmolStr::new_static("the child is busy, and puts its move off");
-            step.hook(HookEvent::MigrationDeferred { id: key.id.clone(), node, reason });
+            step.emit_hook(HookEvent::MigrationDeferred { id: key.id.clone(), node, reason });
         }
         true
     }
 
     pub(crate) fn expire_deferrals(&mut self, step: &mut Step<'_>, site: &Site) {
-        for _ in 0..site.config().slice_len() {
+        for _ in 0..site.config().children_per_slice() {
             let due = &mut self.deferrals.due;
             let Some((until, sequence)) = due.first().copied().filter(|(until, _)| *until <= step.now) else { return };
             due.remove(&(until, sequence));
@@ -147,6 +148,6 @@ impl Placement {
 
     pub(crate) fn instance_ended(&mut self, sequence: u64) {
         self.deferrals.set(sequence, Deferral::default());
-        self.notices.forget(sequence);
+        self.notices.forget_instance(sequence);
     }
 }

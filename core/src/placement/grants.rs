@@ -39,9 +39,9 @@ pub(super) struct ReceivedGrant {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct GrantPeer {
     /// The number of the last grant received from this member.
-    last_received: u64,
+    last_received_number: u64,
     /// The withdrawals that this member has not acknowledged, oldest first.
-    withdrawals: VecDeque<(u64, Key)>,
+    unacked_withdrawals: VecDeque<(u64, Key)>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -50,12 +50,12 @@ pub(crate) struct Grants {
     received: BTreeMap<Key, ReceivedGrant>,
     peers: SmallMap<NodeId, GrantPeer>,
     /// Local children that must move in this view, but for which the home has not sent the grant yet.
-    expected: BTreeSet<Key>,
+    children_awaiting_grant: BTreeSet<Key>,
 }
 
 impl Grants {
     pub(crate) fn is_empty(&self) -> bool {
-        self.pending.is_empty() && self.received.is_empty() && self.expected.is_empty()
+        self.pending.is_empty() && self.received.is_empty() && self.children_awaiting_grant.is_empty()
     }
 
     /// Whether this node has sent a grant to `node`, or received one from it, in the current view.
@@ -64,7 +64,7 @@ impl Grants {
     }
 
     /// The ids of the child starts that sent and received grants refer to.
-    pub(crate) fn starts(&self) -> impl Iterator<Item = Dot> {
+    pub(crate) fn referenced_starts(&self) -> impl Iterator<Item = Dot> {
         let pending = self.pending.values().flatten().map(|pending| pending.start);
         pending.chain(self.received.values().map(|received| received.start))
     }
@@ -101,7 +101,7 @@ impl Grants {
         for pending in self.pending.get_mut(key).into_iter().flatten().filter(|pending| pending.grant.to == *from) {
             pending.withdrawal_op = Some(number);
         }
-        self.peers.entry(from.clone()).or_default().withdrawals.push_back((number, key.clone()));
+        self.peers.entry(from.clone()).or_default().unacked_withdrawals.push_back((number, key.clone()));
     }
 
     fn drop_pending(&mut self, key: &Key, is_over: impl Fn(&PendingGrant) -> bool) -> bool {
@@ -119,10 +119,10 @@ impl Grants {
     /// Stores a received grant, or removes it if `grant` is `None`. Returns false for a duplicate.
     pub(super) fn receive(&mut self, key: &Key, home: &NodeId, number: u64, grant: Option<ReceivedGrant>) -> bool {
         let party = self.peers.entry(home.clone()).or_default();
-        if number <= party.last_received {
+        if number <= party.last_received_number {
             return false;
         }
-        party.last_received = number;
+        party.last_received_number = number;
         // Limit the number of stored grants, to bound memory. Correct members never exceed the limit: at most, they
         // order this node to end all its instances and start as many new ones.
         match grant.filter(|_| self.received.len() < 2 * limits::ROWS) {
@@ -138,15 +138,15 @@ impl Grants {
 
     pub(super) fn set_expected(&mut self, key: &Key, is_expected: bool) {
         if is_expected {
-            self.expected.insert(key.clone());
+            self.children_awaiting_grant.insert(key.clone());
         } else {
-            self.expected.remove(key);
+            self.children_awaiting_grant.remove(key);
         }
     }
 
     /// Whether this node still expects grants for local children that must move in this view.
     pub(crate) fn are_expected(&self) -> bool {
-        !self.expected.is_empty()
+        !self.children_awaiting_grant.is_empty()
     }
 }
 
@@ -165,10 +165,10 @@ impl Placement {
     }
 
     /// Drops the grants whose withdrawals are acknowledged, and returns their children.
-    pub(crate) fn acknowledged(&mut self, by: &NodeId, upto: u64) -> Vec<Key> {
+    pub(crate) fn drop_acked_withdrawals(&mut self, by: &NodeId, upto: u64) -> Vec<Key> {
         let mut keys = Vec::new();
         while let Some(party) = self.grants.peers.get_mut(by)
-            && let Some((number, key)) = party.withdrawals.pop_front_if(|(number, _)| *number <= upto)
+            && let Some((number, key)) = party.unacked_withdrawals.pop_front_if(|(number, _)| *number <= upto)
         {
             if self.grants.drop_pending(&key, |pending| pending.withdrawal_op == Some(number)) {
                 keys.push(key);

@@ -57,7 +57,7 @@ impl Decision {
 impl Site {
     /// Whether this node can be sure, even in an incomplete view, that no other member has a grant to start the child
     /// ("continuity", rule H4 in `docs/internals/placement.md`).
-    pub(crate) fn has_continuity(&self, key: &Key) -> bool {
+    pub(crate) fn rules_out_other_grants(&self, key: &Key) -> bool {
         self.view.was_home_all_along(key.hash) && !self.may_run_unseen(key)
     }
 
@@ -71,9 +71,9 @@ impl Site {
             node: self.registry.node_of(row),
             stamp: row.stamp(),
             token: (row.lineage, row.token),
-            backs_off: row.is_waiting(),
+            is_backing_off: row.awaits_restart(),
             outdated: Some(row.dot()) != winner,
-            started_alone: self.presence().started_alone(
+            started_alone_boot: self.presence().started_alone(
                 self.config(),
                 &self.peers,
                 &self.supervisor,
@@ -89,7 +89,7 @@ impl Site {
         Policy {
             is_hot_swap: way.is_hot,
             hands_over: way.hands_over,
-            merges: self.config().partition == Partition::Divergence,
+            merges_surplus_state: self.config().partition == Partition::Divergence,
             one_active: self.config().redundancy.model() == Model::ActivePassive,
             leased: self.config().partition.is_leased(),
             autonomous: self.config().migration == Migration::Autonomous,
@@ -107,7 +107,7 @@ fn send_grant(
     act: Option<Act>,
 ) {
     outbox.advance_op();
-    let (id, view, number, token) = (key.id.clone(), site.view.id(), outbox.op(), site.quorum().token());
+    let (id, view, number, token) = (key.id.clone(), site.view.id(), outbox.op(), site.quorum().highest_token());
     let grant = |dot| WireGrant { id, dot, to, view, number, token, claim, act };
     outbox.add_grant(&site.registry, &key.id, start, grant);
 }
@@ -120,12 +120,12 @@ impl Placement {
             // Members start and end their copies without grants, so only role changes are granted.
             decision.grants.retain(|grant| matches!(grant.act, Act::Promote | Act::Demote));
         }
-        if !self.withdraw_others(site, outbox, key, &decision) {
+        if !self.withdraw_contradicted_grants(site, outbox, key, &decision) {
             return None;
         }
         let own = decision.act_of(&site.me.node);
         if !site.view.is_complete() {
-            return own.filter(|act| *act == Act::Run && site.has_continuity(key));
+            return own.filter(|act| *act == Act::Run && site.rules_out_other_grants(key));
         }
         let start = decision.start?;
         invariant!(site.view.is_complete() && site.view.is_home(key.hash), "[home] a node grants for another home");
@@ -143,7 +143,13 @@ impl Placement {
 
     /// Withdraws the pending grants that `decision` does not contain. Returns true if there are none: only then may the
     /// decision's grants be issued.
-    fn withdraw_others(&mut self, site: &Site, outbox: &mut Outbox, key: &Key, decision: &Decision) -> bool {
+    fn withdraw_contradicted_grants(
+        &mut self,
+        site: &Site,
+        outbox: &mut Outbox,
+        key: &Key,
+        decision: &Decision,
+    ) -> bool {
         let others = self.grants.contradicted_by(key, decision.start, &decision.grants);
         for (member, start, _) in others.iter().filter(|(.., withdrawn)| !withdrawn) {
             send_grant(site, outbox, key, *start, member.clone(), None, None);
@@ -185,7 +191,7 @@ impl Placement {
             claims
                 .iter_mut()
                 .filter(|claim| wanted.owners.contains(&claim.node))
-                .for_each(|claim| claim.started_alone = None);
+                .for_each(|claim| claim.started_alone_boot = None);
         }
         let targets = targets(&wanted, &claims);
         let policy = site.policy(record);
@@ -213,7 +219,7 @@ impl Placement {
             members: site.view.members(),
             owners,
             cordoned,
-            copies: site.view.copies(),
+            copies: site.view.wanted_copy_count(),
             paused: site.is_paused(),
         }
     }

@@ -74,7 +74,7 @@ impl Placement {
 
     /// Drops the load samples of a member that is gone.
     pub(crate) fn forget_load(&mut self, node: &NodeId) {
-        self.balancer.forget(node);
+        self.balancer.forget_node(node);
     }
 
     pub(crate) fn grants(&self) -> &grants::Grants {

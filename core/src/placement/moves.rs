@@ -38,7 +38,7 @@ pub(crate) struct PendingMoves {
     deadlines: BTreeSet<(Time, Dot)>,
     /// The round-robin cursor, and how many moves are left to check since the last input.
     cursor: Option<Dot>,
-    unchecked: usize,
+    unchecked_count: usize,
 }
 
 impl PendingMoves {
@@ -61,24 +61,24 @@ impl PendingMoves {
 
     /// Schedules all moves for a check, since an input may have unblocked any of them.
     pub(super) fn recheck_all(&mut self) {
-        self.unchecked = self.moving.len();
+        self.unchecked_count = self.moving.len();
     }
 
     /// Whether any move is still scheduled for a check.
     pub(crate) fn has_unchecked_moves(&self) -> bool {
-        self.unchecked > 0
+        self.unchecked_count > 0
     }
 
     /// The next moves to check, at most `most`.
-    pub(crate) fn next(&mut self, most: usize) -> Vec<Dot> {
-        if self.unchecked == 0 {
+    pub(crate) fn next_to_check(&mut self, most: usize) -> Vec<Dot> {
+        if self.unchecked_count == 0 {
             return Vec::new();
         }
         let after = (self.cursor.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let before = self.cursor.into_iter().flat_map(|last| self.moving.range(..=last));
         let next: Vec<Dot> =
-            self.moving.range(after).chain(before).map(|(dot, _)| *dot).take(most.min(self.unchecked)).collect();
-        self.unchecked = self.unchecked.min(self.moving.len()) - next.len();
+            self.moving.range(after).chain(before).map(|(dot, _)| *dot).take(most.min(self.unchecked_count)).collect();
+        self.unchecked_count = self.unchecked_count.min(self.moving.len()) - next.len();
         self.cursor = next.last().copied().or(self.cursor);
         next
     }

@@ -47,7 +47,7 @@ impl MoveNotices {
         matches!(self.by_instance.get(&sequence), Some(Notice::WaitUntil(_)))
     }
 
-    pub(super) fn forget(&mut self, sequence: u64) {
+    pub(super) fn forget_instance(&mut self, sequence: u64) {
         if let Some(Notice::WaitUntil(until)) = self.by_instance.remove(&sequence) {
             self.due.remove(&(until, sequence));
         }
@@ -76,7 +76,7 @@ impl Placement {
             Some(Notice::Done) => {
                 if !moves && site.view.is_complete() && self.decision(site, key).is_at_rest() {
                     // The move was cancelled, so the next move gets a new notice.
-                    self.notices.forget(sequence);
+                    self.notices.forget_instance(sequence);
                 }
                 false
             }
@@ -102,14 +102,14 @@ impl Placement {
     /// Lets an instance move, if it waits for the handlers.
     pub(crate) fn end_notice(&mut self, step: &mut Step<'_>, supervisor: &Supervisor, sequence: u64) {
         if self.notices.delays_move(sequence) {
-            self.notices.forget(sequence);
+            self.notices.forget_instance(sequence);
             self.notices.by_instance.insert(sequence, Notice::Done);
             supervisor.get(sequence).inspect(|local| step.queue_reconcile(&local.key));
         }
     }
 
     pub(crate) fn expire_notices(&mut self, step: &mut Step<'_>, site: &Site) {
-        for _ in 0..site.config().slice_len() {
+        for _ in 0..site.config().children_per_slice() {
             let Some(&(_, sequence)) = self.notices.due.first().filter(|(until, _)| *until <= step.now) else { return };
             self.end_notice(step, &site.supervisor, sequence);
         }

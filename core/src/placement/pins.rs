@@ -33,7 +33,8 @@ impl Site {
         takers.rotate_left(usize::try_from(first).unwrap_or(0));
         let mut nodes: Vec<NodeId> = Vec::new();
         for node in pinned.iter().chain(running).chain(takers) {
-            if nodes.len() < self.view.copies() && !nodes.contains(node) && self.view.can_own(node, &subject) {
+            if nodes.len() < self.view.wanted_copy_count() && !nodes.contains(node) && self.view.can_own(node, &subject)
+            {
                 nodes.push(node.clone());
             }
         }
@@ -85,8 +86,9 @@ impl Placement {
         // owner as soon as the owner can read the spec.
         let serves =
             |node: &&NodeId| claims.iter().any(|claim| claim.node == *node && claim.is_current_in(RowState::Running));
-        let lasts =
-            |node: &&NodeId| site.view.is_cordoned_for(node, &subject) || self.failing_on(site, node, key).is_some();
+        let lasts = |node: &&NodeId| {
+            site.view.is_cordoned_for(node, &subject) || self.failure_report_of(site, node, key).is_some()
+        };
         if others.iter().all(serves) && !wanted.cordoned.iter().any(lasts) {
             return None;
         }

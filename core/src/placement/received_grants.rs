@@ -21,15 +21,15 @@ impl Site {
         let overlaps = way.is_hot && !way.hands_over || self.config().migration == Migration::Autonomous;
         overlaps
             && self.quorum().is_leased()
-            && self.view.copies() == 1
+            && self.view.wanted_copy_count() == 1
             && !self.may_decide(key)
-            && !self.has_continuity(key)
+            && !self.rules_out_other_grants(key)
     }
 }
 
 impl Placement {
     /// Whether this node may have to decide or to do something for a child.
-    pub(crate) fn is_concerned(&self, site: &Site, key: &Key, record: &Record) -> bool {
+    pub(crate) fn may_have_work_for(&self, site: &Site, key: &Key, record: &Record) -> bool {
         record.own_row().is_some()
             || site.view.is_or_was_home(key.hash)
             || self.grants.received(key).is_some()

@@ -35,7 +35,7 @@ impl PendingMove {
         let pinned = subject.assigned.map_or(&[][..], |assigned| &assigned.nodes);
         let mut nodes = Vec::from([self.to.clone()]);
         for node in site.view.owners(&subject).into_iter().chain(pinned) {
-            if nodes.len() < site.view.copies().max(pinned.len()) && !nodes.contains(node) {
+            if nodes.len() < site.view.wanted_copy_count().max(pinned.len()) && !nodes.contains(node) {
                 nodes.push(node.clone());
             }
         }
@@ -61,7 +61,7 @@ impl PendingMove {
 
 impl Site {
     /// Checks that this node does not drain yet, and that another member would take its children.
-    pub(crate) fn check_drain(&self) -> Result<(), SteerError> {
+    pub(crate) fn check_can_drain(&self) -> Result<(), SteerError> {
         if self.attributes.draining {
             return Err(SteerError::Draining);
         }
@@ -99,7 +99,7 @@ impl Placement {
         if !site.view.can_own(&to, &subject) {
             return Err(SteerError::NotAMember(to));
         }
-        if let Some(reason) = self.unreadable_on(site, &to, &key) {
+        if let Some(reason) = self.unreadable_reason_on(site, &to, &key) {
             return Err(SteerError::Unreadable { id: child.clone(), node: to, reason: reason.clone() });
         }
         // A cordoned node starts a copy only if the child is pinned to it, even if it is already the owner.
@@ -157,7 +157,7 @@ impl Placement {
         if !is_only_a_tick || !self.moves.pending.has_unchecked_moves() {
             self.moves.pending.recheck_all();
         }
-        self.moves.pending.next(most)
+        self.moves.pending.next_to_check(most)
     }
 
     pub(crate) fn record_move_pinned(&mut self, dot: Dot, pin: Assignment) {
@@ -171,7 +171,7 @@ impl Placement {
     }
 
     /// Takes the callers that wait for the drain: all if it `is_over`, and otherwise those whose deadlines have passed.
-    pub(crate) fn end_drains(&mut self, now: Time, is_over: bool) -> Vec<RequestId> {
+    pub(crate) fn take_drain_callers(&mut self, now: Time, is_over: bool) -> Vec<RequestId> {
         self.moves
             .drain_callers
             .extract_if(.., |(_, deadline)| is_over || *deadline <= now)

@@ -62,7 +62,7 @@ pub(super) fn targets<'a>(wanted: &TargetInputs<'a>, claims: &[Claim<'a>]) -> Ow
         // Sort draining nodes last. A draining node may keep a copy in place of a cordoned owner, but never in place of
         // an owner that could start a copy.
         let drains = |node: &NodeId| !wanted.members.get(node).is_some_and(ViewMember::can_own);
-        let standing = |claim: &&Claim<'a>| (claim.is_current_in(RowState::Running), Reverse(claim.started_alone));
+        let standing = |claim: &&Claim<'a>| (claim.is_current_in(RowState::Running), Reverse(claim.started_alone_boot));
         targets.sort_by_key(|node| (drains(node), Reverse(claim(node).map(standing))));
     }
     targets.truncate(wanted.copies);

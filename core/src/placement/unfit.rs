@@ -28,7 +28,7 @@ use crate::site::Site;
 use crate::spec::Labels;
 use crate::steering::SteerError;
 use crate::step::{Step, truncate_error};
-use crate::sync::LocalState;
+use crate::sync::StreamedState;
 use crate::sync::outbox::Outbox;
 use crate::view::Owners;
 
@@ -100,16 +100,16 @@ impl Report {
 /// The children that this node or other members cannot run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Unfit {
-    mine: BTreeMap<Key, Report>,
+    own_reports: BTreeMap<Key, Report>,
     /// Other members' reports for each child, at most one for each node.
-    theirs: BTreeMap<Key, Vec<(Member, Report)>>,
-    /// The children in `theirs` that are not declared here, because a report has overtaken its start.
-    early: BTreeSet<Key>,
+    peer_reports: BTreeMap<Key, Vec<(Member, Report)>>,
+    /// The children in `peer_reports` that are not declared here, because a report has overtaken its start.
+    reported_before_start: BTreeSet<Key>,
 }
 
 impl Unfit {
     fn is_empty(&self) -> bool {
-        self.mine.is_empty() && self.theirs.is_empty()
+        self.own_reports.is_empty() && self.peer_reports.is_empty()
     }
 }
 
@@ -127,7 +127,7 @@ impl Site {
 
 impl Placement {
     /// Records and announces that the driver cannot read the child's current spec.
-    pub(crate) fn cannot_read(
+    pub(crate) fn record_unreadable_spec(
         &mut self,
         step: &mut Step<'_>,
         site: &Site,
@@ -151,7 +151,7 @@ impl Placement {
         reason: SmolStr,
     ) {
         if site.phase != Phase::Leaving {
-            let _ = self.cannot_read(step, site, outbox, id, reason);
+            let _ = self.record_unreadable_spec(step, site, outbox, id, reason);
         }
     }
 
@@ -166,14 +166,14 @@ impl Placement {
         reason: SmolStr,
     ) {
         let Some(start) = site.registry.winner(key) else { return };
-        if site.phase != Phase::Leaving && self.unreadable_on(site, &site.me.node, key).is_none() {
+        if site.phase != Phase::Leaving && self.unreadable_reason_on(site, &site.me.node, key).is_none() {
             let cause = Cause::Failing { round: pin_round(start.pin()) };
             self.record_own_unfit(step, site, outbox, key, Report::new(start.dot, cause, reason));
         }
     }
 
     /// Handles the driver's report that the child would fail on this node.
-    pub(crate) fn cannot_run(
+    pub(crate) fn handle_cannot_run(
         &mut self,
         step: &mut Step<'_>,
         site: &Site,
@@ -182,9 +182,10 @@ impl Placement {
         reason: SmolStr,
     ) {
         let serves = |row: &Row| row.state == RowState::Running && Some(row.dot()) == site.winner_of(key);
-        let may_cross = self.unfit_on(site, &site.me.node, key).is_none() && !site.registry.peer_rows(key).any(serves);
+        let may_cross =
+            self.unfit_report_of(site, &site.me.node, key).is_none() && !site.registry.peer_rows(key).any(serves);
         self.report_failing(step, site, outbox, key, reason);
-        if let Some(report) = self.unfit.mine.get_mut(key) {
+        if let Some(report) = self.unfit.own_reports.get_mut(key) {
             report.may_race_pin = may_cross;
         }
     }
@@ -192,14 +193,14 @@ impl Placement {
     /// Notes that a copy of the start `dot` serves. The next pin that names this node is then a new try: the node may
     /// have been repaired since its report.
     pub(crate) fn child_serves(&mut self, key: &Key, dot: Dot) {
-        if let Some(report) = self.unfit.mine.get_mut(key).filter(|report| report.dot == dot) {
+        if let Some(report) = self.unfit.own_reports.get_mut(key).filter(|report| report.dot == dot) {
             report.may_race_pin = false;
         }
     }
 
     /// Repeats a first report that a new pin has overridden, if the two may have crossed.
     pub(crate) fn renew_report(&mut self, step: &mut Step<'_>, site: &Site, outbox: &mut Outbox, key: &Key) {
-        let Some(report) = self.failing_on(site, &site.me.node, key).filter(|report| report.may_race_pin) else {
+        let Some(report) = self.failure_report_of(site, &site.me.node, key).filter(|report| report.may_race_pin) else {
             return;
         };
         let pin = site.registry.winner(key).and_then(|start| start.pin());
@@ -209,25 +210,30 @@ impl Placement {
     }
 
     fn record_own_unfit(&mut self, step: &mut Step<'_>, site: &Site, outbox: &mut Outbox, key: &Key, report: Report) {
-        self.unfit.mine.insert(key.clone(), report);
+        self.unfit.own_reports.insert(key.clone(), report);
         self.announce_unfit(site, outbox, key);
         step.queue_reconcile(key);
     }
 
     /// Broadcasts this node's report of a child, if it has one.
     pub(crate) fn announce_unfit(&self, site: &Site, outbox: &mut Outbox, key: &Key) {
-        if let Some(report) = self.unfit.mine.get(key) {
+        if let Some(report) = self.unfit.own_reports.get(key) {
             report.send(&site.registry, &site.attributes.labels, outbox, key);
         }
     }
 
     /// Adds a slice of this node's reports to a listing. Returns where the next slice begins, if more may be left.
-    pub(crate) fn list_unfit(&self, own: &LocalState<'_>, from: Bound<Key>, part: &mut Outbox) -> Option<Bound<Key>> {
-        let slice = self.unfit.mine.range((from, Bound::Unbounded)).take(own.config.slice_len());
+    pub(crate) fn list_unfit(
+        &self,
+        own: &StreamedState<'_>,
+        from: Bound<Key>,
+        part: &mut Outbox,
+    ) -> Option<Bound<Key>> {
+        let slice = self.unfit.own_reports.range((from, Bound::Unbounded)).take(own.config.children_per_slice());
         let sent = slice.inspect(|(key, report)| report.send(own.registry, own.labels, part, key));
         sent.enumerate()
             .last()
-            .filter(|(at, _)| at + 1 == own.config.slice_len())
+            .filter(|(at, _)| at + 1 == own.config.children_per_slice())
             .map(|(_, (key, _))| Bound::Excluded(key.clone()))
     }
 
@@ -237,7 +243,7 @@ impl Placement {
             report.should_send(&site.registry, &site.attributes.labels, key)
                 && !report.should_send(&site.registry, before, key)
         };
-        *before != site.attributes.labels && self.unfit.mine.iter().any(is_unsent)
+        *before != site.attributes.labels && self.unfit.own_reports.iter().any(is_unsent)
     }
 
     /// Records another member's report that it cannot run a start, also if that start has yet to arrive.
@@ -249,38 +255,39 @@ impl Placement {
         key: Key,
         report: Report,
     ) {
-        let is_early = !site.registry.context().covers(report.dot) && self.unfit.early.len() < limits::ROWS;
+        let is_early =
+            !site.registry.context().covers(report.dot) && self.unfit.reported_before_start.len() < limits::ROWS;
         let is_current = is_early || site.registry.start(&key, report.dot).is_some();
         let Some(peer) = site.peers.get(from).filter(|_| is_current) else { return };
         if site.winner_of(&key).is_none() {
-            self.unfit.early.insert(key.clone());
+            self.unfit.reported_before_start.insert(key.clone());
         }
         step.queue_reconcile(&key);
-        let members = self.unfit.theirs.entry(key).or_default();
+        let members = self.unfit.peer_reports.entry(key).or_default();
         members.retain(|(member, _)| member.node != *from && site.peers.contains_key(&member.node));
         members.push((peer.member.clone(), report));
     }
 
     /// The report of `node`, a member of the view, that it cannot run the child's current start.
-    pub(crate) fn unfit_on(&self, site: &Site, node: &NodeId, key: &Key) -> Option<&Report> {
+    pub(crate) fn unfit_report_of(&self, site: &Site, node: &NodeId, key: &Key) -> Option<&Report> {
         let report = if *node == site.me.node {
-            self.unfit.mine.get(key)?
+            self.unfit.own_reports.get(key)?
         } else {
-            let members = self.unfit.theirs.get(key)?;
-            &members.iter().find(|(member, _)| member.node == *node && site.view.has(member))?.1
+            let members = self.unfit.peer_reports.get(key)?;
+            &members.iter().find(|(member, _)| member.node == *node && site.view.has_member(member))?.1
         };
         let counts = report.cause == Cause::Unreadable || site.moves_failing_children();
         (counts && site.winner_of(key) == Some(report.dot)).then_some(report)
     }
 
     /// The reason why `node` cannot read the child's current spec, if it has announced one.
-    pub(super) fn unreadable_on(&self, site: &Site, node: &NodeId, key: &Key) -> Option<&SmolStr> {
-        self.unfit_on(site, node, key).filter(|report| report.cause == Cause::Unreadable).map(Report::reason)
+    pub(super) fn unreadable_reason_on(&self, site: &Site, node: &NodeId, key: &Key) -> Option<&SmolStr> {
+        self.unfit_report_of(site, node, key).filter(|report| report.cause == Cause::Unreadable).map(Report::reason)
     }
 
     /// The report of `node` that the child's current start has failed there.
-    pub(crate) fn failing_on(&self, site: &Site, node: &NodeId, key: &Key) -> Option<&Report> {
-        self.unfit_on(site, node, key).filter(|report| report.cause != Cause::Unreadable)
+    pub(crate) fn failure_report_of(&self, site: &Site, node: &NodeId, key: &Key) -> Option<&Report> {
+        self.unfit_report_of(site, node, key).filter(|report| report.cause != Cause::Unreadable)
     }
 
     /// The owners to skip because they cannot run the child. Empty unless the child already runs on another node, or
@@ -294,14 +301,15 @@ impl Placement {
     ) -> Owners<'a> {
         let Some(spec) = subject.spec.filter(|_| !self.unfit.is_empty()) else { return Owners::new() };
         let key = Key::new(&spec.id);
-        let is_unfit =
-            |node: &&NodeId| self.unfit_on(site, node, &key).is_some_and(|it| it.applies_to(node, subject.assigned));
+        let is_unfit = |node: &&NodeId| {
+            self.unfit_report_of(site, node, &key).is_some_and(|it| it.applies_to(node, subject.assigned))
+        };
         let mut unfit: Owners<'a> = owners.iter().copied().filter(is_unfit).collect();
         if !unfit.is_empty() && self.substitutes(site, &key, subject, owners, claims).is_empty() {
-            let reads = |node: &NodeId| self.unreadable_on(site, node, &key).is_none();
+            let reads = |node: &NodeId| self.unreadable_reason_on(site, node, &key).is_none();
             let stays = |claim: &Claim<'_>| {
                 let is_ready = site.view.members().get(claim.node).is_some_and(|seat| seat.phase == Phase::Ready);
-                let is_coming = claim.is_current_in(RowState::Starting) && !claim.backs_off;
+                let is_coming = claim.is_current_in(RowState::Starting) && !claim.is_backing_off;
                 let is_other = !owners.contains(&claim.node) && reads(claim.node);
                 (claim.is_current_in(RowState::Running) || claim.is_current_in(RowState::Kept) || is_coming)
                     && is_ready
@@ -318,8 +326,10 @@ impl Placement {
     pub(super) fn keeps_place(&self, site: &Site, subject: &Subject<'_>, claim: &Claim<'_>) -> bool {
         let is_idle =
             !self.unfit.is_empty() && (claim.is_current_in(RowState::Starting) || claim.is_current_in(RowState::Kept));
-        let report =
-            subject.spec.filter(|_| is_idle).and_then(|spec| self.failing_on(site, claim.node, &Key::new(&spec.id)));
+        let report = subject
+            .spec
+            .filter(|_| is_idle)
+            .and_then(|spec| self.failure_report_of(site, claim.node, &Key::new(&spec.id)));
         !claim.outdated && report.is_none_or(|report| !report.applies_to(claim.node, subject.assigned))
     }
 
@@ -335,12 +345,14 @@ impl Placement {
         claims: &[Claim<'a>],
     ) -> Owners<'a> {
         let members = site.view.members();
-        let failing: Owners<'a> = members.keys().filter(|node| self.failing_on(site, node, key).is_some()).collect();
+        let failing: Owners<'a> =
+            members.keys().filter(|node| self.failure_report_of(site, node, key).is_some()).collect();
         let is_custom = matches!(site.config().distribution, Distribution::Custom(_));
         let mut nodes = match site.config().distribution {
             Distribution::Custom(_) => {
                 let with = |retried: Option<&NodeId>| {
-                    let admits = |node: &NodeId| Some(node) == retried || self.unfit_on(site, node, key).is_none();
+                    let admits =
+                        |node: &NodeId| Some(node) == retried || self.unfit_report_of(site, node, key).is_none();
                     site.view.custom_owners_among(subject, admits)
                 };
                 let retried = failing.iter().copied().filter(|node| with(Some(node)).contains(node));
@@ -348,7 +360,7 @@ impl Placement {
             }
             Distribution::ConsistentHashing => site.view.eligible_owners(subject),
             Distribution::CentralizedLoadBalancer(_)
-                if members.keys().any(|node| self.unfit_on(site, node, key).is_some()) =>
+                if members.keys().any(|node| self.unfit_report_of(site, node, key).is_some()) =>
             {
                 site.view.eligible_owners(subject)
             }
@@ -364,9 +376,9 @@ impl Placement {
                 nodes.push(claim.node);
             }
         }
-        nodes.retain(|node| !owners.contains(node) && self.unreadable_on(site, node, key).is_none());
+        nodes.retain(|node| !owners.contains(node) && self.unreadable_reason_on(site, node, key).is_none());
         nodes.sort_by_key(|node| {
-            let failed = self.failing_on(site, node, key).and_then(Report::failed_round);
+            let failed = self.failure_report_of(site, node, key).and_then(Report::failed_round);
             let has_it =
                 |claim: &Claim<'_>| claim.node == *node && (failed.is_none() || claim.is_current_in(RowState::Running));
             (!claims.iter().any(has_it), failed)
@@ -376,7 +388,7 @@ impl Placement {
 
     /// Whether this node is an owner that is skipped because it cannot run the child.
     pub(super) fn is_skipped_owner(&self, site: &Site, key: &Key) -> bool {
-        let record = self.unfit_on(site, &site.me.node, key).and_then(|_| site.registry.record(key));
+        let record = self.unfit_report_of(site, &site.me.node, key).and_then(|_| site.registry.record(key));
         let Some((record, subject)) = record.and_then(|record| Some((record, record.placement_subject(key)?))) else {
             return false;
         };
@@ -384,23 +396,23 @@ impl Placement {
     }
 
     pub(crate) fn child_declared(&mut self, key: &Key) {
-        self.unfit.early.remove(key);
+        self.unfit.reported_before_start.remove(key);
     }
 
     /// Drops the reports of a child that is not declared, except those of members for starts that may still arrive.
     pub(crate) fn child_undeclared(&mut self, site: &Site, key: &Key) {
-        self.unfit.mine.remove(key);
-        let Some(reports) = self.unfit.theirs.get_mut(key) else { return };
+        self.unfit.own_reports.remove(key);
+        let Some(reports) = self.unfit.peer_reports.get_mut(key) else { return };
         reports.retain(|(member, it)| site.peers.of(member).is_some() && !site.registry.context().covers(it.dot));
         if reports.is_empty() {
-            self.unfit.theirs.remove(key);
+            self.unfit.peer_reports.remove(key);
         } else {
-            self.unfit.early.insert(key.clone());
+            self.unfit.reported_before_start.insert(key.clone());
         }
     }
 
     /// Drops the reports whose starts will never arrive.
     pub(crate) fn prune_early_reports(&mut self, site: &Site) {
-        core::mem::take(&mut self.unfit.early).iter().for_each(|key| self.child_undeclared(site, key));
+        core::mem::take(&mut self.unfit.reported_before_start).iter().for_each(|key| self.child_undeclared(site, key));
     }
 }

@@ -135,7 +135,7 @@ impl Quorum {
             return WireMemory { known: memory.known(), ..WireMemory::default() };
         }
         let micros = |span: core::time::Duration| u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
-        let losses = memory.losses(now, self.loss_window()).take(limits::BATCH);
+        let losses = memory.loss_ages(now, self.loss_window()).take(limits::BATCH);
         WireMemory {
             known: memory.known(),
             names: memory.names().iter().take(limits::BATCH).cloned().collect(),
@@ -173,7 +173,7 @@ impl Quorum {
 
     /// Records an operator's reset on another node, even if this node has already learned its epoch from another
     /// message.
-    pub(crate) fn note_reset(&mut self, epoch: u32) {
+    pub(crate) fn note_size_reset(&mut self, epoch: u32) {
         self.reset_by_operator |= epoch >= self.known().epoch;
     }
 
@@ -215,7 +215,7 @@ impl Quorum {
     }
 
     /// Checks that an operator may reset the cluster's size to `size`.
-    pub(crate) fn check_reset(&self, hub: &HubId, size: u32) -> Result<(), ResetError> {
+    pub(crate) fn check_size_reset(&self, hub: &HubId, size: u32) -> Result<(), ResetError> {
         if self.partition == Partition::Divergence {
             return Err(ResetError::NoQuorum(hub.clone()));
         }
@@ -223,7 +223,7 @@ impl Quorum {
     }
 
     /// Applies an operator's reset, and sends it to all peers.
-    pub(crate) fn reset(&mut self, step: &mut Step<'_>, topology: &Topology, size: u32) {
+    pub(crate) fn apply_size_reset(&mut self, step: &mut Step<'_>, topology: &Topology, size: u32) {
         self.memory.reset(size);
         self.reset_by_operator = true;
         self.lease.discard_votes();
@@ -231,18 +231,18 @@ impl Quorum {
         // Raise the size to the number of names. Otherwise a node that learns the size but only some names would
         // compute too small a quorum.
         let names = self.names().len();
-        self.memory.grow(u32::try_from(names).unwrap_or(u32::MAX));
+        self.memory.raise_cluster_size(u32::try_from(names).unwrap_or(u32::MAX));
         self.evaluate_custom_rule(topology);
         topology.send_to_all(step, &HubMessage::Reset(self.wire_memory(step.now)));
         let joining = topology.peers.values().filter(|peer| peer.is_accepted() && peer.phase() == Some(Phase::Joining));
         let joining: Vec<Member> = joining.map(|peer| peer.member.clone()).collect();
-        self.last_reset = (!joining.is_empty()).then(|| (self.known().epoch, joining));
+        self.last_size_reset = (!joining.is_empty()).then(|| (self.known().epoch, joining));
     }
 
     /// Sends an operator's reset again to a peer that is still recovering, since the first message may have been lost.
     /// A later incarnation of that peer does not get it: it may have made promises after the reset.
-    pub(crate) fn repeat_reset(&self, step: &mut Step<'_>, topology: &Topology, to: &Member) {
-        let Some((epoch, joining)) = &self.last_reset else { return };
+    pub(crate) fn resend_size_reset(&self, step: &mut Step<'_>, topology: &Topology, to: &Member) {
+        let Some((epoch, joining)) = &self.last_size_reset else { return };
         let is_joining = topology.peers.get(&to.node).is_some_and(|peer| peer.phase() == Some(Phase::Joining));
         if is_joining && *epoch == self.known().epoch && joining.contains(to) {
             step.send_priority(to, HubMessage::Reset(self.wire_memory(step.now)));

@@ -125,7 +125,7 @@ pub(super) struct Lease {
     /// The number of the first round in the current series of rounds with the same purpose.
     first_round: u64,
     /// Whether a view still awaits confirmation. If so, rounds repeat sooner, in case an answer is lost.
-    unconfirmed: bool,
+    is_view_unconfirmed: bool,
     /// Each member's latest answer to a round from `first_round` on.
     answers: SmallMap<NodeId, LeaseAnswer>,
     /// For each member, the start time of the latest round in which it voted for this node's lease.
@@ -144,7 +144,7 @@ impl Lease {
             round_starts: VecDeque::new(),
             purpose: RoundPurpose::Renew,
             first_round: 0,
-            unconfirmed: false,
+            is_view_unconfirmed: false,
             answers: SmallMap::new(),
             votes: SmallMap::new(),
             until: None,
@@ -166,7 +166,7 @@ impl Lease {
             (self.purpose, self.first_round) = (purpose, self.round);
             self.answers.clear();
         }
-        self.unconfirmed = matches!(purpose, RoundPurpose::Confirm(_));
+        self.is_view_unconfirmed = matches!(purpose, RoundPurpose::Confirm(_));
         let is_recent = |asked: &Time| *asked + self.times.lease > now;
         self.round_starts.retain(is_recent);
         self.votes.retain(|_, asked| is_recent(asked));
@@ -177,8 +177,8 @@ impl Lease {
     }
 
     /// Records that the last round has confirmed the view.
-    pub(super) fn note_confirmed(&mut self) {
-        self.unconfirmed = false;
+    pub(super) fn note_view_confirmed(&mut self) {
+        self.is_view_unconfirmed = false;
     }
 
     /// The number of the last round.
@@ -187,27 +187,27 @@ impl Lease {
     }
 
     /// When the next round begins.
-    fn next_round(&self) -> Time {
+    fn next_round_at(&self) -> Time {
         let every = match self.purpose {
             RoundPurpose::Recover => self.times.lease / 3,
-            _ if self.unconfirmed => self.times.renew_interval.min(RETRANSMIT_TIMEOUT),
+            _ if self.is_view_unconfirmed => self.times.renew_interval.min(RETRANSMIT_TIMEOUT),
             _ => self.times.renew_interval,
         };
         self.round_starts.back().map_or(Time::ZERO, |asked| *asked + every)
     }
 
     /// The view that the current round is to confirm, if any.
-    pub(super) fn confirmation(&self) -> Option<ViewConfirmation> {
+    pub(super) fn view_to_confirm(&self) -> Option<ViewConfirmation> {
         if let RoundPurpose::Confirm(confirm) = self.purpose { Some(confirm) } else { None }
     }
 
     /// Whether a round is to begin now.
     pub(super) fn is_due(&self, now: Time) -> bool {
-        now >= self.next_round()
+        now >= self.next_round_at()
     }
 
     /// Whether a round is under way that `node` has not answered.
-    pub(super) fn awaits(&self, node: &NodeId) -> bool {
+    pub(super) fn awaits_answer_from(&self, node: &NodeId) -> bool {
         !self.round_starts.is_empty() && self.answers.get(node).is_none_or(|answer| answer.round < self.round)
     }
 
@@ -278,14 +278,14 @@ impl Lease {
         self.until = None;
         self.round_starts.clear();
         self.purpose = RoundPurpose::Renew;
-        self.unconfirmed = false;
+        self.is_view_unconfirmed = false;
         self.answers.clear();
         self.votes.clear();
     }
 
     /// Switches to new durations. The current lease is capped at the new length. The wait for a lease that this node
     /// has already granted (its fence) never ends earlier than it would have before.
-    pub(super) fn switch(&mut self, times: LeaseTimes, now: Time) {
+    pub(super) fn switch_times(&mut self, times: LeaseTimes, now: Time) {
         let (until, sooner) = (self.until, self.times.fence.saturating_sub(times.fence));
         self.clear();
         self.until = until.map(|until| until.min(now + times.lease));
@@ -324,7 +324,7 @@ impl Lease {
     }
 
     /// Records that an earlier incarnation of this node has granted `to` a lease, at the latest at `at`.
-    pub(super) fn inherit(&mut self, to: &Member, at: Time) {
+    pub(super) fn inherit_grant(&mut self, to: &Member, at: Time) {
         self.granted.insert(to.clone(), GrantedLease { at, round: 0, is_inherited: true });
     }
 
@@ -350,17 +350,17 @@ impl Lease {
     pub(super) fn fenced_at(&mut self, now: Time, members: impl Fn(&Member) -> bool) -> Option<Time> {
         let fence = self.times.fence;
         self.granted.retain(|member, grant| members(member) || grant.at + fence > now);
-        self.last_fence(|member| !members(member) && !self.is_inherited(member))
+        self.last_fence_end(|member| !members(member) && !self.is_inherited(member))
     }
 
     /// The end of the last fence among the grantees that are `wanted`.
-    pub(super) fn last_fence(&self, wanted: impl Fn(&Member) -> bool) -> Option<Time> {
+    pub(super) fn last_fence_end(&self, wanted: impl Fn(&Member) -> bool) -> Option<Time> {
         self.granted.iter().filter(|(member, _)| wanted(member)).map(|(_, grant)| grant.at + self.times.fence).max()
     }
 
     /// The next deadline: the end of the lease or, if this node `asks` for leases, the next round.
     pub(super) fn deadline(&self, asks: bool) -> Option<Time> {
-        let round = asks.then(|| self.next_round());
+        let round = asks.then(|| self.next_round_at());
         [round, self.until].into_iter().flatten().min()
     }
 }
@@ -414,7 +414,7 @@ mod tests {
         lease.begin_round(at(0), CONFIRM);
         assert_eq!(lease.deadline(true), Some(at(500)));
         assert!(!lease.is_due(at(499)) && lease.is_due(at(500)));
-        lease.note_confirmed();
+        lease.note_view_confirmed();
         assert_eq!(lease.deadline(true), Some(at(10_000)));
         assert!(!lease.is_due(at(9_999)) && lease.is_due(at(10_000)));
     }

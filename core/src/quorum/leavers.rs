@@ -42,13 +42,13 @@ impl Quorum {
     pub(crate) fn merge_leavers(&mut self, members: &[Member], epoch: u32, size: Option<u32>) {
         self.note_leavers(members);
         if epoch == self.known().epoch && self.tracks_max_size() {
-            self.memory.shrinking.size = self.memory.shrinking.size.or(size);
+            self.memory.shrink_plan.target_size = self.memory.shrink_plan.target_size.or(size);
         }
     }
 
     /// Sends `to` the leavers and the size to shrink to, if there are any.
     pub(crate) fn send_leavers(&self, step: &mut Step<'_>, topology: &Topology, to: &Member) {
-        let size = self.memory.shrinking.size;
+        let size = self.memory.shrink_plan.target_size;
         let message = HubMessage::Leavers { members: self.leavers(), epoch: self.known().epoch, size };
         if (size.is_some() || !self.leavers.boots.is_empty()) && topology.protocol_with(&to.node) >= message.since() {
             step.send(to, message);
@@ -60,7 +60,7 @@ impl Quorum {
     pub(crate) fn review_leavers(&mut self, topology: &Topology, incarnations: &Incarnations) -> bool {
         let configured = initial_size(&self.partition);
         for Member { node, boot } in self.leavers() {
-            let size = self.memory.shrinking.size.unwrap_or(self.size());
+            let size = self.memory.shrink_plan.target_size.unwrap_or(self.size());
             if !self.memory.has_place(&node) || incarnations.get(&node).is_some_and(|newest| newest.boot > boot) {
                 self.leavers.boots.remove(&node);
                 self.leavers.has_changed = true;

@@ -24,7 +24,7 @@ impl Quorum {
         self.lease.expire(now);
         match (self.may_serve(now), self.locked) {
             (false, false) => {
-                reached!(LockByLease, if self.votes_needed().is_some_and(|needed| self.connected >= needed));
+                reached!(LockByLease, if self.votes_needed().is_some_and(|needed| self.connected_count >= needed));
                 self.locked = true;
                 self.lease.clear();
                 Some(LockChange::Locked)
@@ -55,8 +55,8 @@ impl Quorum {
     /// The grants of an earlier incarnation delay no mark: each restart begins their fences again, and a quorum of
     /// other members may know better. This node abstains instead.
     pub(crate) fn mark(&mut self, now: Time, view: &View) -> Option<Mark> {
-        self.mark_at = self.lease.fenced_at(now, |member| view.has(member));
-        let fenced_at = self.lease.last_fence(|member| !view.has(member));
+        self.mark_at = self.lease.fenced_at(now, |member| view.has_member(member));
+        let fenced_at = self.lease.last_fence_end(|member| !view.has_member(member));
         if sabotaged!(self.defect, ForgetGrants) {
             self.mark_at = None;
         } else if self.mark_at.is_some() {
@@ -79,8 +79,8 @@ impl Quorum {
     pub(crate) fn end_abstention(&mut self, now: Time, view: &View) -> Option<SmallMap<Member, u64>> {
         self.abstains_until.take_if(|until| *until <= now)?;
         // This drops the grants that have run out. A change of settings may have made the others last longer.
-        self.lease.fenced_at(now, |member| view.has(member));
-        self.abstains_until = self.lease.last_fence(|member| !view.has(member));
+        self.lease.fenced_at(now, |member| view.has_member(member));
+        self.abstains_until = self.lease.last_fence_end(|member| !view.has_member(member));
         Some(self.take_owed_answers())
     }
 
@@ -105,7 +105,7 @@ impl Quorum {
 
     /// Ends the wait after a restart, if the leases that an earlier incarnation may have granted have expired.
     pub(crate) fn end_restart_wait(&mut self, now: Time) {
-        if self.standing == Standing::Waiting && self.waits_until <= now {
+        if self.standing == Standing::Waiting && self.restart_wait_until <= now {
             self.standing = Standing::Waited;
         }
     }

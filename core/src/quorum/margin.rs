@@ -48,7 +48,7 @@ impl Margin {
     }
 
     /// How many nodes are up, whether they count yet or not.
-    fn up(&self) -> u32 {
+    fn up_count(&self) -> u32 {
         len(&self.counting) + len(&self.leaving) + len(&self.waiting)
     }
 }
@@ -135,11 +135,11 @@ impl fmt::Display for Lock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let margin = match self {
             Self::TooFewNodes(margin) => {
-                write!(f, "it needs {} nodes for its quorum and reaches {}", margin.needed, margin.up())?;
+                write!(f, "it needs {} nodes for its quorum and reaches {}", margin.needed, margin.up_count())?;
                 margin
             }
             Self::NoLease(margin) => {
-                let (up, needed) = (margin.up(), margin.needed);
+                let (up, needed) = (margin.up_count(), margin.needed);
                 write!(
                     f,
                     "it has {up} nodes and needs {needed}, but this node has no lease: too few answered in time"
@@ -165,19 +165,19 @@ impl fmt::Display for Lock {
 
 impl Quorum {
     /// Whether the partition strategy is based on counting nodes, so that a `Margin` can be computed.
-    pub(crate) fn has_margin(&self) -> bool {
+    pub(crate) fn counts_quorum_nodes(&self) -> bool {
         !matches!(self.partition, Partition::Divergence | Partition::Custom(_))
     }
 
     /// The losses that count against a dynamic quorum. A timer removes those that have expired.
     fn recent_losses(&self) -> impl Iterator<Item = &NodeId> {
-        self.memory.losses(Time::ZERO, Duration::ZERO).map(|(node, _)| node)
+        self.memory.loss_ages(Time::ZERO, Duration::ZERO).map(|(node, _)| node)
     }
 
     /// How many nodes make a quorum, if the hub has `nodes` members in addition to those that it has lost.
     fn quorum_size_for(&self, nodes: u32) -> u32 {
         self.votes_needed().unwrap_or_else(|| {
-            let all = nodes.saturating_add(self.memory.lost(Time::ZERO));
+            let all = nodes.saturating_add(self.memory.loss_count(Time::ZERO));
             let holds = |connected| verdict(&self.partition, Count { connected, lost: all - connected, size: 0 });
             (0..all).find(|connected| holds(*connected) == Verdict::Held).unwrap_or(all)
         })
@@ -191,7 +191,7 @@ impl Quorum {
 
     /// The nodes on which the quorum depends. `None` under `divergence` or a custom partition strategy.
     pub(crate) fn margin(&self, topology: &Topology) -> Option<Margin> {
-        if !self.has_margin() {
+        if !self.counts_quorum_nodes() {
             return None;
         }
         let seated = |phase: Phase| -> Vec<NodeId> {
@@ -225,7 +225,7 @@ impl Quorum {
             return Some(lock);
         }
         let Some(mut margin) = self.margin(topology) else { return Some(Lock::CustomRule) };
-        let has_enough = self.votes_needed().is_some_and(|needed| self.connected >= needed);
+        let has_enough = self.votes_needed().is_some_and(|needed| self.connected_count >= needed);
         Some(if has_enough && self.defers_first_round() {
             margin.counting.retain(|node| *node != topology.me.node);
             if let Err(at) = margin.waiting.binary_search(&topology.me.node) {
@@ -234,7 +234,7 @@ impl Quorum {
             Lock::Restarting(margin)
         } else if has_enough && self.standing == Standing::Counted {
             Lock::NoLease(margin)
-        } else if margin.up() >= margin.needed && !margin.waiting.is_empty() {
+        } else if margin.up_count() >= margin.needed && !margin.waiting.is_empty() {
             Lock::Restarting(margin)
         } else {
             Lock::TooFewNodes(margin)

@@ -21,14 +21,14 @@ pub(super) struct QuorumMemory {
     names: BTreeSet<NodeId>,
     /// The number of node names can be limited. These are the newcomers to which this node has promised a place within
     /// that limit, each with its boot and the last lease round in which it asked.
-    promised: SmallMap<NodeId, (Boot, u64)>,
+    promised_places: SmallMap<NodeId, (Boot, u64)>,
     /// The names of lost members, each with the time at which its loss stops counting. The time of the loss itself is
     /// not stored, since it may lie before this node's clock began.
     lost: SmallMap<NodeId, Time>,
     /// The boot that each lost member had when it was lost.
     lost_boots: BTreeMap<NodeId, Boot>,
     /// The names that are to be removed, and the size that the cluster is to have then.
-    pub(super) shrinking: ShrinkPlan,
+    pub(super) shrink_plan: ShrinkPlan,
 }
 
 impl QuorumMemory {
@@ -63,7 +63,7 @@ impl QuorumMemory {
         for name in names {
             if epoch == self.known.epoch && self.names.len() < most {
                 self.names.insert(name.clone());
-                self.promised.remove(name);
+                self.promised_places.remove(name);
             }
         }
     }
@@ -87,7 +87,7 @@ impl QuorumMemory {
     /// Records that `name` is a member. It then no longer counts as lost, or as a newcomer that was promised a place.
     pub(super) fn admit(&mut self, name: &NodeId) {
         self.names.insert(name.clone());
-        self.promised.remove(name);
+        self.promised_places.remove(name);
         self.lost.remove(name);
         self.lost_boots.remove(name);
     }
@@ -98,49 +98,49 @@ impl QuorumMemory {
         if self.names.contains(&to.node) {
             return true;
         }
-        let promised = self.names.len() < most && self.promised.contains_key(&to.node);
+        let promised = self.names.len() < most && self.promised_places.contains_key(&to.node);
         let gives = promised || self.places_taken() + behind < most;
         if gives {
-            self.promise(to, round);
+            self.record_promised_place(to, round);
         }
         gives
     }
 
     /// Records that the newcomer `to` was promised a place among the allowed node names in lease round `round`.
-    pub(super) fn promise(&mut self, to: &Member, round: u64) {
-        self.promised.insert(to.node.clone(), (to.boot, round));
+    pub(super) fn record_promised_place(&mut self, to: &Member, round: u64) {
+        self.promised_places.insert(to.node.clone(), (to.boot, round));
     }
 
     /// The newcomers that were promised a place among the allowed node names.
     pub(super) fn newcomers(&self) -> impl Iterator<Item = Member> {
-        self.promised.iter().map(|(node, (boot, _))| Member { node: node.clone(), boot: *boot })
+        self.promised_places.iter().map(|(node, (boot, _))| Member { node: node.clone(), boot: *boot })
     }
 
     /// Cancels the place promised to `from`, unless it has asked again after `round`.
     pub(super) fn return_place(&mut self, from: &Member, round: u64) {
-        if self.promised.get(&from.node).is_some_and(|(boot, last)| *boot == from.boot && *last <= round) {
-            self.promised.remove(&from.node);
+        if self.promised_places.get(&from.node).is_some_and(|(boot, last)| *boot == from.boot && *last <= round) {
+            self.promised_places.remove(&from.node);
         }
     }
 
     /// Whether `name` is a member, or was promised a place among the allowed node names.
     pub(super) fn has_place(&self, name: &NodeId) -> bool {
-        self.names.contains(name) || self.promised.contains_key(name)
+        self.names.contains(name) || self.promised_places.contains_key(name)
     }
 
     /// The node names that count towards the limit on names: those of members, and of newcomers that were promised a
     /// place.
     pub(super) fn places(&self) -> impl Iterator<Item = &NodeId> {
-        self.names.iter().chain(self.promised.keys())
+        self.names.iter().chain(self.promised_places.keys())
     }
 
     /// How many of the allowed node names are in use by members or promised to newcomers.
     pub(super) fn places_taken(&self) -> usize {
-        self.names.len() + self.promised.len()
+        self.names.len() + self.promised_places.len()
     }
 
     /// Raises the known cluster size to at least `size`.
-    pub(super) fn grow(&mut self, size: u32) {
+    pub(super) fn raise_cluster_size(&mut self, size: u32) {
         self.known.size = self.known.size.max(size);
     }
 
@@ -171,16 +171,16 @@ impl QuorumMemory {
     pub(super) fn begin_quorum_epoch(&mut self, epoch: u32, size: u32) {
         (self.known.epoch, self.known.size) = (epoch, size);
         self.names.clear();
-        self.promised.clear();
+        self.promised_places.clear();
         self.lost.clear();
         self.lost_boots.clear();
-        self.shrinking = ShrinkPlan::default();
+        self.shrink_plan = ShrinkPlan::default();
     }
 
     /// Begins a new epoch with these names. Unlike a reset, it keeps the losses of the names that stay.
     pub(super) fn shrink_to(&mut self, epoch: u32, size: u32, names: BTreeSet<NodeId>) {
         (self.known.epoch, self.known.size) = (epoch, size);
-        self.promised.clear();
+        self.promised_places.clear();
         self.lost.retain(|name, _| names.contains(name));
         self.lost_boots.retain(|name, _| names.contains(name));
         self.names = names;
@@ -210,7 +210,7 @@ impl QuorumMemory {
     }
 
     /// The number of losses that have not expired at `now`.
-    pub(super) fn lost(&self, now: Time) -> u32 {
+    pub(super) fn loss_count(&self, now: Time) -> u32 {
         u32::try_from(self.lost.values().filter(|until| **until > now).count()).unwrap_or(u32::MAX)
     }
 
@@ -225,7 +225,7 @@ impl QuorumMemory {
     }
 
     /// The lost names, each with the age of its loss. `count_for` is the time after which a loss expires.
-    pub(super) fn losses(&self, now: Time, count_for: Duration) -> impl Iterator<Item = (&NodeId, Duration)> {
+    pub(super) fn loss_ages(&self, now: Time, count_for: Duration) -> impl Iterator<Item = (&NodeId, Duration)> {
         self.lost.iter().map(move |(name, until)| (name, count_for.saturating_sub(until.since(now))))
     }
 }
@@ -241,7 +241,7 @@ mod tests {
     #[test]
     fn largest_size_wins_until_a_reset() {
         let (mut one, mut other) = (QuorumMemory::new(3), QuorumMemory::new(1));
-        other.grow(5);
+        other.raise_cluster_size(5);
         assert!(one.merge(other.known()) && !one.merge(other.known()));
         assert_eq!(one.known().size, 5);
         one.admit(&node("a"));
@@ -277,13 +277,13 @@ mod tests {
         memory.record_loss(&node("a"), Time::from_millis(31_000));
         memory.record_loss(&node("b"), Time::from_millis(32_000));
         memory.record_loss(&node("a"), Time::from_millis(30_500));
-        assert_eq!(memory.lost(Time::from_millis(30_999)), 2);
-        assert_eq!(memory.lost(Time::from_millis(31_000)), 1);
+        assert_eq!(memory.loss_count(Time::from_millis(30_999)), 2);
+        assert_eq!(memory.loss_count(Time::from_millis(31_000)), 1);
         assert_eq!(memory.loss_expires_at(), Some(Time::from_millis(31_000)));
-        let losses = memory.losses(Time::from_millis(30_000), Duration::from_secs(30));
+        let losses = memory.loss_ages(Time::from_millis(30_000), Duration::from_secs(30));
         assert!(losses.eq([(&node("a"), Duration::from_secs(29)), (&node("b"), Duration::from_secs(28))]));
         memory.admit(&node("b"));
-        assert_eq!(memory.lost(Time::from_millis(2_000)), 1);
+        assert_eq!(memory.loss_count(Time::from_millis(2_000)), 1);
         memory.expire_losses(Time::from_millis(31_000));
         assert_eq!(memory.loss_expires_at(), None);
     }

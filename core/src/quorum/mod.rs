@@ -46,8 +46,8 @@ pub(crate) struct Quorum {
     memory: QuorumMemory,
     lease: Lease,
     /// How many members of the view count towards the quorum, including this node if it counts.
-    connected: u32,
-    /// The memory's epoch, and the quorum's size, when `connected` was counted.
+    connected_count: u32,
+    /// The memory's epoch, and the quorum's size, when `connected_count` was set.
     counted_under: (u32, Option<u32>),
     /// Whether the user's custom partition rule allows serving with the members of the current view.
     custom_verdict: Verdict,
@@ -55,7 +55,7 @@ pub(crate) struct Quorum {
     locked: bool,
     /// How many nodes a new hub needs, until they have been up.
     startup_nodes: Option<u32>,
-    token: u64,
+    highest_token: u64,
     /// This incarnation has held a quorum at some time.
     has_held_quorum: bool,
     /// Whether this node has had enough members for a quorum at any time since it started.
@@ -64,7 +64,7 @@ pub(crate) struct Quorum {
     /// before, and no longer remembers, have expired.
     standing: Standing,
     /// When the wait after a restart ends.
-    waits_until: Time,
+    restart_wait_until: Time,
     /// This node's mark, once it is sent.
     own_mark: Option<Mark>,
     /// When this node may announce that it has installed the current view. Set while it waits out a lease that it
@@ -83,12 +83,12 @@ pub(crate) struct Quorum {
     reset_by_operator: bool,
     /// The epoch of the last reset that an operator made on this node, and the peers that were joining then. The reset
     /// is sent to those peers again, in case they missed it.
-    last_reset: Option<(u32, Vec<Member>)>,
+    last_size_reset: Option<(u32, Vec<Member>)>,
     /// A newcomer that makes the cluster larger votes only once this many members, a quorum of the smaller cluster,
     /// know its name. Otherwise two newcomers and one member could outvote members that know of neither.
     witnesses_needed: Option<u32>,
     /// Tracks which of this node's promises to other members, such as granted leases, are saved on its disk.
-    writes: promises::PromiseWrites,
+    promise_writes: promises::PromiseWrites,
     defect: InjectedDefect,
 }
 
@@ -106,10 +106,10 @@ impl Quorum {
         let waits = confirmed && !config.first_start;
         Self {
             partition,
-            token: 0,
+            highest_token: 0,
             memory: QuorumMemory::new(size),
             lease: Lease::new(times),
-            connected: 0,
+            connected_count: 0,
             counted_under: (0, None),
             custom_verdict: Verdict::Held,
             locked: confirmed,
@@ -117,7 +117,7 @@ impl Quorum {
             has_held_quorum: false,
             had_enough_members: false,
             standing: if waits { Standing::Waiting } else { Standing::Counted },
-            waits_until: now + times.fence,
+            restart_wait_until: now + times.fence,
             own_mark: None,
             mark_at: None,
             abstains_until: None,
@@ -125,9 +125,9 @@ impl Quorum {
             ballot: 0,
             lineage: 0,
             reset_by_operator: false,
-            last_reset: None,
+            last_size_reset: None,
             witnesses_needed: None,
-            writes: promises::PromiseWrites::default(),
+            promise_writes: promises::PromiseWrites::default(),
             defect: InjectedDefect::of(config),
         }
     }
@@ -137,8 +137,8 @@ impl Quorum {
     }
 
     /// How many members of the view count towards the quorum.
-    pub(crate) fn connected(&self) -> u32 {
-        self.connected
+    pub(crate) fn connected_count(&self) -> u32 {
+        self.connected_count
     }
 
     pub(crate) fn standing(&self) -> Standing {
@@ -168,12 +168,12 @@ impl Quorum {
     }
 
     /// Whether this node is leaving, and has released its lease for good.
-    pub(crate) fn has_released(&self) -> bool {
+    pub(crate) fn has_released_lease(&self) -> bool {
         self.lease.is_released()
     }
 
     /// How long a member may have to wait for a lost node's lease to expire.
-    pub(crate) fn fence(&self) -> Duration {
+    pub(crate) fn fence_duration(&self) -> Duration {
         self.votes_needed().map_or(Duration::ZERO, |_| self.lease.times().fence)
     }
 
@@ -209,13 +209,15 @@ impl Quorum {
     pub(crate) fn verdict(&self, now: Time) -> Verdict {
         let lost = match &self.partition {
             Partition::Custom(_) => return self.custom_verdict,
-            Partition::DynamicQuorum { .. } => self.memory.lost(now),
+            Partition::DynamicQuorum { .. } => self.memory.loss_count(now),
             _ => 0,
         };
-        if sabotaged!(self.defect, HalfAQuorum) && self.votes_needed().is_some_and(|needed| self.connected >= needed) {
+        if sabotaged!(self.defect, HalfAQuorum)
+            && self.votes_needed().is_some_and(|needed| self.connected_count >= needed)
+        {
             return Verdict::Held;
         }
-        verdict(&self.partition, Count { connected: self.connected, lost, size: self.size() })
+        verdict(&self.partition, Count { connected: self.connected_count, lost, size: self.size() })
     }
 
     /// Whether this node may serve.
@@ -223,14 +225,15 @@ impl Quorum {
         if self.awaits_startup() {
             return false;
         }
-        let enough = self.votes_needed().is_some_and(|needed| self.connected >= needed);
+        let enough = self.votes_needed().is_some_and(|needed| self.connected_count >= needed);
         // A node that had enough members and lost them is no longer starting up, even without a first lease.
         let begins = !self.has_held_quorum && (enough || !self.had_enough_members);
         // A newcomer's name may arrive, and raise the size of the quorum, before the newcomer enters the view. Until it
         // enters, the lease alone decides whether this node may serve.
         let (epoch, needed) = self.counted_under;
-        let awaits_newcomer =
-            !self.locked && epoch == self.memory.known().epoch && needed.is_some_and(|needed| self.connected >= needed);
+        let awaits_newcomer = !self.locked
+            && epoch == self.memory.known().epoch
+            && needed.is_some_and(|needed| self.connected_count >= needed);
         (self.admits_without_promise() && begins)
             || self.lease.is_released()
             || ((self.verdict(now) == Verdict::Held || (self.tracks_max_size() && awaits_newcomer))
@@ -242,7 +245,7 @@ impl Quorum {
         if self.memory.names().contains(name) {
             return true;
         }
-        match self.most_names() {
+        match self.name_limit() {
             None => true,
             Some(most) if self.memory.names().len() + beside < most => true,
             // Only a side that holds the quorum may grow the cluster.
@@ -253,7 +256,7 @@ impl Quorum {
     /// Whether `to` has a place among the allowed names, or is promised one now. `behind` other newcomers have
     /// priority. Without promises, members could admit different newcomers and together exceed the limit.
     fn try_promise_place(&mut self, to: &Member, round: u64, behind: usize) -> bool {
-        match self.most_names().filter(|_| !self.tracks_max_size()) {
+        match self.name_limit().filter(|_| !self.tracks_max_size()) {
             Some(most) => self.memory.try_promise_place(to, round, most, behind),
             None => true,
         }
@@ -261,15 +264,15 @@ impl Quorum {
 
     /// Whether the number of names is limited, and all places are taken or promised.
     fn is_full(&self) -> bool {
-        !self.tracks_max_size() && self.most_names().is_some_and(|most| self.memory.places_taken() >= most)
+        !self.tracks_max_size() && self.name_limit().is_some_and(|most| self.memory.places_taken() >= most)
     }
 
     /// Whether `nodes` is at least the number of names that the rule allows. True if the rule has no limit.
     pub(crate) fn is_whole_cluster(&self, nodes: usize) -> bool {
-        self.most_names().is_none_or(|most| nodes >= most)
+        self.name_limit().is_none_or(|most| nodes >= most)
     }
 
-    fn most_names(&self) -> Option<usize> {
+    fn name_limit(&self) -> Option<usize> {
         most_names(&self.partition, self.memory.known().size).map(|most| most as usize)
     }
 
@@ -277,13 +280,13 @@ impl Quorum {
     fn max_merged_names(&self) -> usize {
         match &self.partition {
             Partition::MajorityQuorum { track_max_size: true, .. } => crate::config::limits::MEMBERS,
-            _ => self.most_names().unwrap_or(crate::config::limits::MEMBERS),
+            _ => self.name_limit().unwrap_or(crate::config::limits::MEMBERS),
         }
     }
 
     /// Records how many members of the view count towards the quorum.
     fn set_connected(&mut self, connected: u32) {
-        self.connected = connected;
+        self.connected_count = connected;
         self.counted_under = (self.memory.known().epoch, self.votes_needed());
         self.had_enough_members |= self.votes_needed().is_some_and(|needed| connected >= needed);
     }
@@ -292,7 +295,7 @@ impl Quorum {
     fn admit(&mut self, name: &NodeId) {
         self.memory.admit(name);
         if self.tracks_max_size() {
-            self.memory.grow(u32::try_from(self.memory.names().len()).unwrap_or(u32::MAX));
+            self.memory.raise_cluster_size(u32::try_from(self.memory.names().len()).unwrap_or(u32::MAX));
         }
     }
 
@@ -315,7 +318,7 @@ impl Quorum {
     /// Whether the limit on node names is already reached without `me`. This node must then not advertise itself as a
     /// member.
     fn is_surplus(&self, me: &NodeId) -> bool {
-        let is_full = self.most_names().is_some_and(|most| self.memory.names().len() >= most);
+        let is_full = self.name_limit().is_some_and(|most| self.memory.names().len() >= most);
         is_full && !self.tracks_max_size() && !self.memory.names().contains(me)
     }
 
@@ -335,13 +338,13 @@ impl Quorum {
             let names = self.memory.names();
             let new = before_me.iter().filter(|node| !names.contains(**node)).count();
             let has_place = match &self.partition {
-                Partition::StaticQuorum { .. } => names.contains(me) || names.len() + new < self.most_names()?,
+                Partition::StaticQuorum { .. } => names.contains(me) || names.len() + new < self.name_limit()?,
                 _ => true,
             };
             return has_place.then_some(Recovery::AllPresent);
         }
         let is_missing = |name: &NodeId| name != me && !self.lease.answers().contains_key(name);
-        let most = self.most_names()?;
+        let most = self.name_limit()?;
         let all = counted + waited + 1 >= most && !self.memory.names().iter().any(is_missing);
         // If there are too many nodes, those whose names sort first count. A `Waiting` answer also rules this node out,
         // since it may mean that its place was promised to another node.
@@ -369,7 +372,7 @@ impl Quorum {
     /// The next deadline: the end of the wait after a restart, the expiry of a recorded loss, a lease timer, or the end
     /// of a fence.
     pub(crate) fn deadline(&self, takes_part: bool) -> Option<Time> {
-        let waits = (self.standing == Standing::Waiting).then_some(self.waits_until);
+        let waits = (self.standing == Standing::Waiting).then_some(self.restart_wait_until);
         let ages = self.memory.loss_expires_at().filter(|_| !self.loss_window().is_zero());
         let lease = self
             .votes_needed()

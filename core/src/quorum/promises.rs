@@ -87,72 +87,72 @@ pub(super) struct PromiseWrites {
 
 impl Quorum {
     pub(super) fn owe_answer(&mut self, to: &Member, round: u64) {
-        if !self.writes.pending.is_empty() || self.abstains() {
-            self.writes.owed_answers.insert(to.clone(), round);
+        if !self.promise_writes.pending.is_empty() || self.abstains() {
+            self.promise_writes.owed_answers.insert(to.clone(), round);
         }
     }
 
     /// Drops the answer that is owed to a member for a round up to `upto`. It would grant a released lease again.
     pub(super) fn cancel_answer(&mut self, to: &Member, upto: u64) {
-        self.writes.owed_answers.retain(|member, round| member != to || *round > upto);
+        self.promise_writes.owed_answers.retain(|member, round| member != to || *round > upto);
     }
 
     pub(super) fn take_owed_answers(&mut self) -> SmallMap<Member, u64> {
-        core::mem::take(&mut self.writes.owed_answers)
+        core::mem::take(&mut self.promise_writes.owed_answers)
     }
 
     /// Makes this node keep its promises on a disk, and takes over `last`, the promises that its previous incarnation
     /// saved.
     pub(crate) fn attach_disk(&mut self, last: Option<&Promises>, now: Time) {
-        self.writes.has_disk = true;
+        self.promise_writes.has_disk = true;
         let Some(last) = last.filter(|last| self.admits_by_quorum() && last.rule == self.partition.to_smolstr()) else {
             return;
         };
         self.memory.begin_quorum_epoch(last.known.epoch, last.known.size);
         self.memory.merge(last.known);
         self.memory.merge_names(last.known.epoch, &last.names, self.max_merged_names());
-        last.newcomers.iter().for_each(|member| self.memory.promise(member, 0));
+        last.newcomers.iter().for_each(|member| self.memory.record_promised_place(member, 0));
         // The disk does not record when each lease was granted, so treat them all as granted now.
         let given = now + last.fence.saturating_sub(self.lease.times().fence);
         // A view lacks one of any two incarnations of a name, so more would add no fence. In a crash loop they would
         // add up without end.
         for member in &last.grantees {
             if last.grantees.iter().filter(|other| other.node == member.node && other.boot > member.boot).count() < 2 {
-                self.lease.inherit(member, given);
+                self.lease.inherit_grant(member, given);
             }
         }
         last.forgotten.iter().for_each(|node| self.plan_removal(node, true, 1));
         self.standing = Standing::Counted;
-        (self.writes.latest, self.writes.restored_from) = (Some(last.clone()), Some(last.by));
-        self.writes.restored_ballot = Some(last.known.ballot);
+        (self.promise_writes.latest, self.promise_writes.restored_from) = (Some(last.clone()), Some(last.by));
+        self.promise_writes.restored_ballot = Some(last.known.ballot);
     }
 
     /// Returns the highest ballot that an earlier incarnation voted for, if it was restored from the disk.
     pub(crate) fn restored_ballot(&self) -> Option<u64> {
-        self.writes.restored_ballot.filter(|_| self.writes.restored_from.is_some())
+        self.promise_writes.restored_ballot.filter(|_| self.promise_writes.restored_from.is_some())
     }
 
     /// The promises to write with the node's other state.
     pub(crate) fn promises(&self) -> Option<Promises> {
-        self.writes.latest.clone()
+        self.promise_writes.latest.clone()
     }
 
     /// Whether this node's promises count only once they are saved on its disk.
     fn needs_disk(&self) -> bool {
-        self.writes.has_disk && self.admits_by_quorum()
+        self.promise_writes.has_disk && self.admits_by_quorum()
     }
 
     /// Whether this node's grant to `member`, which may be the node itself, counts towards a lease.
     pub(super) fn votes_for(&self, member: &Member) -> bool {
         let holds =
             |saved: &Promises| saved.known.epoch == self.memory.known().epoch && saved.grantees.contains(member);
-        self.witnesses_needed.is_none() && (!self.needs_disk() || self.writes.saved.as_ref().is_some_and(holds))
+        self.witnesses_needed.is_none() && (!self.needs_disk() || self.promise_writes.saved.as_ref().is_some_and(holds))
     }
 
     /// Whether the disk holds the current member names, and all newcomers that were promised a place among them. Always
     /// true if promises need not be saved.
     pub(super) fn has_saved_places(&self) -> bool {
-        !self.needs_disk() || self.writes.saved.as_ref().is_some_and(|saved| self.has_places_of(saved))
+        !self.needs_disk() || self.promise_writes.saved.as_ref().is_some_and(|saved| self.has_places_of(saved))
     }
 
     fn has_places_of(&self, promises: &Promises) -> bool {
@@ -167,7 +167,7 @@ impl Quorum {
     pub(super) fn reported_state(&self) -> Known {
         let mut known = self.memory.known();
         if self.needs_disk() {
-            let saved = self.writes.saved.as_ref().map(|saved| saved.known).unwrap_or_default();
+            let saved = self.promise_writes.saved.as_ref().map(|saved| saved.known).unwrap_or_default();
             (known.ballot, known.lineage) = (saved.ballot, saved.lineage);
         }
         if let Some(mark) = self.own_mark.filter(|_| self.abstains()) {
@@ -184,7 +184,7 @@ impl Quorum {
         (promises.by, promises.known, promises.fence) == (me.boot, self.memory.known(), self.lease.times().fence)
             && self.has_places_of(promises)
             && promises.grantees.iter().eq(self.grantees(me))
-            && promises.forgotten.iter().eq(self.memory.shrinking.operator_removals())
+            && promises.forgotten.iter().eq(self.memory.shrink_plan.operator_removals())
     }
 
     fn current_promises(&self, me: &Member) -> Promises {
@@ -196,7 +196,7 @@ impl Quorum {
             names: self.memory.names().iter().cloned().collect(),
             newcomers: self.memory.newcomers().collect(),
             grantees: self.grantees(me).cloned().collect(),
-            forgotten: self.memory.shrinking.operator_removals().cloned().collect(),
+            forgotten: self.memory.shrink_plan.operator_removals().cloned().collect(),
         }
     }
 
@@ -205,23 +205,23 @@ impl Quorum {
     /// recover its state from a quorum.
     pub(crate) fn update_promises(&mut self, me: &Member) -> bool {
         let has_any = self.needs_disk() && self.standing == Standing::Counted && self.witnesses_needed.is_none();
-        match &self.writes.latest {
+        match &self.promise_writes.latest {
             Some(latest) if has_any && self.matches_promises(latest, me) => return false,
             None if !has_any => return false,
             _ => {}
         }
-        self.writes.latest = has_any.then(|| self.current_promises(me));
+        self.promise_writes.latest = has_any.then(|| self.current_promises(me));
         if !has_any {
             // This write erases the promises, and may reach the disk at any moment.
-            self.writes.saved = None;
-            self.writes.pending.clear();
+            self.promise_writes.saved = None;
+            self.promise_writes.pending.clear();
         }
         true
     }
 
     /// Records that the write with this number has the latest promises.
     pub(crate) fn write_requested(&mut self, number: u64) {
-        let PromiseWrites { latest: Some(latest), pending, saved, .. } = &mut self.writes else { return };
+        let PromiseWrites { latest: Some(latest), pending, saved, .. } = &mut self.promise_writes else { return };
         invariant!(pending.back().is_none_or(|(last, _)| *last <= number), "write {number} is out of order");
         // Stop relying on expired grants now: this write lacks them, and may reach the disk at any moment.
         for earlier in pending.iter_mut().map(|(_, promises)| promises).chain(saved) {
@@ -236,7 +236,7 @@ impl Quorum {
     /// Records that the disk holds the writes up to `upto`. Returns the members whose lease requests waited for the
     /// disk, each with its round; `None` if no write of promises was pending.
     pub(crate) fn write_confirmed(&mut self, upto: u64) -> Option<SmallMap<Member, u64>> {
-        let PromiseWrites { pending, saved, owed_answers, .. } = &mut self.writes;
+        let PromiseWrites { pending, saved, owed_answers, .. } = &mut self.promise_writes;
         if pending.is_empty() {
             return None;
         }
@@ -251,7 +251,8 @@ impl Quorum {
     /// before it counts towards a quorum, like a node without a disk.
     pub(crate) fn note_own_past_boot(&mut self, boot: Boot) {
         // Allow for a difference of one: peers report an incarnation that has left with its boot plus one.
-        let is_outdated = self.writes.restored_from.take_if(|writer| boot.0 > writer.0.saturating_add(1)).is_some();
+        let is_outdated =
+            self.promise_writes.restored_from.take_if(|writer| boot.0 > writer.0.saturating_add(1)).is_some();
         // Wait only if the partition strategy still uses promises. The node may since have switched to a strategy
         // without them, and then no lease round would ever end the wait.
         if is_outdated && self.admits_by_quorum() {

@@ -24,7 +24,7 @@ pub(crate) enum RoundOutcome {
 pub(crate) struct PreparedAnswer {
     answer: LeaseAnswer,
     /// Whether this node counted towards a quorum when it decided.
-    counts: bool,
+    is_counted_voter: bool,
     /// The asker has no place among the allowed node names, and none is left.
     pub(crate) is_surplus: bool,
 }
@@ -44,19 +44,21 @@ impl Quorum {
             RoundPurpose::Recover
         };
         self.lease.begin_round(step.now, purpose);
-        self.memory.record_ballot(self.lease.confirmation().map_or(0, |confirm| confirm.ballot));
+        self.memory.record_ballot(self.lease.view_to_confirm().map_or(0, |confirm| confirm.ballot));
         self.repeat_retirements(step, topology);
         for peer in topology.peers.values() {
-            self.ask_member(step, topology, &peer.member.node);
+            self.send_lease_request(step, topology, &peer.member.node);
         }
     }
 
     /// Sends the current round's request to `node`, unless it has answered or takes no part in the round.
-    pub(crate) fn ask_member(&self, step: &mut Step<'_>, topology: &Topology, node: &NodeId) {
+    pub(crate) fn send_lease_request(&self, step: &mut Step<'_>, topology: &Topology, node: &NodeId) {
         let Some(peer) = topology.peers.get(node).filter(|peer| peer.is_accepted()) else { return };
         let lease = &self.lease;
-        if lease.awaits(node) && (self.standing != Standing::Counted || topology.view.has(&peer.member)) {
-            let (round, ballot) = (lease.round(), lease.confirmation().map_or(0, |confirm| confirm.ballot));
+        if lease.awaits_answer_from(node)
+            && (self.standing != Standing::Counted || topology.view.has_member(&peer.member))
+        {
+            let (round, ballot) = (lease.round(), lease.view_to_confirm().map_or(0, |confirm| confirm.ballot));
             step.send_priority(&peer.member, HubMessage::LeaseAsk { round, ballot, known: self.known() });
         }
     }
@@ -129,7 +131,7 @@ impl Quorum {
         }
         let lineage = self.known().lineage;
         // Never choose a ballot below the one in the highest fencing token seen.
-        let ballot = (ballot.min(tokens::MAX_BALLOT) + 1).max(tokens::ballot(self.token()));
+        let ballot = (ballot.min(tokens::MAX_BALLOT) + 1).max(tokens::ballot_of_token(self.highest_token()));
         Some(ViewConfirmation { epoch: topology.view.epoch(), ballot, lineage })
     }
 
@@ -148,12 +150,12 @@ impl Quorum {
 
     /// Whether the current round seeks this confirmation.
     pub(crate) fn is_confirming(&self, confirm: ViewConfirmation) -> bool {
-        self.lease.confirmation() == Some(confirm)
+        self.lease.view_to_confirm() == Some(confirm)
     }
 
     /// Whether the current round has found all members still in the view, and its ballot recorded by a quorum. If so,
     /// this node's fencing tokens have that ballot from now on.
-    pub(crate) fn confirm(&mut self, topology: &Topology, confirm: ViewConfirmation) -> bool {
+    pub(crate) fn try_confirm_view(&mut self, topology: &Topology, confirm: ViewConfirmation) -> bool {
         // The round may have locked or unlocked the hub and changed the view with it.
         if self.locked || self.required_confirmation(topology) != Some(confirm) || !self.is_confirming(confirm) {
             return false;
@@ -169,7 +171,8 @@ impl Quorum {
                 confirm.lineage
             );
             // While this node abstains, a quorum of others has confirmed the view.
-            let is_covered = |member| topology.view.has(member) || (self.abstains() && self.lease.is_inherited(member));
+            let is_covered =
+                |member| topology.view.has_member(member) || (self.abstains() && self.lease.is_inherited(member));
             invariant!(
                 self.lease.grantees().all(is_covered) || sabotaged!(self.defect, ForgetGrants),
                 "[fence] a view is confirmed while an outsider's lease may last"
@@ -179,7 +182,7 @@ impl Quorum {
                 marks.all(|mark| mark.is_some_and(|mark| mark.ballot.min(tokens::MAX_BALLOT) < confirm.ballot)),
                 "[ballot] a view is confirmed without a ballot above all its marks"
             );
-            self.lease.note_confirmed();
+            self.lease.note_view_confirmed();
             (self.ballot, self.lineage) = (confirm.ballot, confirm.lineage);
         }
         confirmed
@@ -224,7 +227,7 @@ impl Quorum {
     }
 
     /// Refuses a member that is in a later epoch. The refusal has this node's epoch, so the member sends its state.
-    pub(crate) fn refuse(&self, step: &mut Step<'_>, to: &Member, round: u64) {
+    pub(crate) fn refuse_later_epoch(&self, step: &mut Step<'_>, to: &Member, round: u64) {
         let (standing, known) = (Standing::Waiting, self.known());
         step.send_priority(to, HubMessage::LeaseGrant { round, granted: false, mark: 0, standing, known });
     }
@@ -240,11 +243,11 @@ impl Quorum {
     ) -> Option<PreparedAnswer> {
         // The member may have released its lease before its request arrived. Do not grant it again: the next view
         // would have to wait out a lease that the member no longer uses.
-        if topology.peers.of(to).is_some_and(|peer| peer.has_released(round)) {
+        if topology.peers.of(to).is_some_and(|peer| peer.has_released_lease(round)) {
             return None;
         }
         let counts = self.standing == Standing::Counted && topology.phase != Phase::Joining;
-        let granted = counts && topology.view.has(to);
+        let granted = counts && topology.view.has_member(to);
         reached!(LeaseRefused, if counts && !granted);
         if granted {
             self.lease.grant(to, round, now);
@@ -258,7 +261,7 @@ impl Quorum {
         let is_surplus = counts && standing == Standing::Waiting && self.is_full();
         Some(PreparedAnswer {
             answer: LeaseAnswer { round, granted, marked_epoch: mark, standing, known },
-            counts,
+            is_counted_voter: counts,
             is_surplus,
         })
     }
@@ -274,7 +277,7 @@ impl Quorum {
     ) {
         let PreparedAnswer {
             answer: LeaseAnswer { round, mut granted, marked_epoch: mut mark, mut standing, known },
-            counts,
+            is_counted_voter: counts,
             ..
         } = prepared;
         let votes = if granted { self.votes_for(to) } else { self.has_saved_places() };

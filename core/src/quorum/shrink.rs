@@ -22,9 +22,9 @@ use crate::time::Time;
 pub(super) struct ShrinkPlan {
     /// The node names to drop. The flag is true if the operator made the request at this node, which then repeats it to
     /// the other members.
-    names: SmallMap<NodeId, bool>,
+    names_to_drop: SmallMap<NodeId, bool>,
     /// The cluster size to shrink to. The size never falls below the number of names that remain.
-    pub(super) size: Option<u32>,
+    pub(super) target_size: Option<u32>,
     /// The view's epoch and the quorum's epoch at this node's last shrinking step.
     last_step: Option<(u64, u32)>,
 }
@@ -32,7 +32,7 @@ pub(super) struct ShrinkPlan {
 impl ShrinkPlan {
     /// The node names that an operator has asked this node to forget, and that still count towards the quorum.
     pub(super) fn operator_removals(&self) -> impl Iterator<Item = &NodeId> {
-        self.names.iter().filter(|(_, ordered)| **ordered).map(|(node, _)| node)
+        self.names_to_drop.iter().filter(|(_, ordered)| **ordered).map(|(node, _)| node)
     }
 }
 
@@ -40,11 +40,11 @@ impl Quorum {
     /// Notes that `node` is to be dropped, and the size lowered by one but not below `least`.
     pub(super) fn plan_removal(&mut self, node: &NodeId, ordered: bool, least: u32) {
         let (size, counts) = (self.size(), self.tracks_max_size() && self.names().contains(node));
-        let shrinking = &mut self.memory.shrinking;
-        if counts && !shrinking.names.contains_key(node) {
-            shrinking.size = Some(shrinking.size.unwrap_or(size).saturating_sub(1).max(least));
+        let shrinking = &mut self.memory.shrink_plan;
+        if counts && !shrinking.names_to_drop.contains_key(node) {
+            shrinking.target_size = Some(shrinking.target_size.unwrap_or(size).saturating_sub(1).max(least));
         }
-        *shrinking.names.entry(node.clone()).or_default() |= ordered;
+        *shrinking.names_to_drop.entry(node.clone()).or_default() |= ordered;
     }
 
     /// Begins to remove a node that an operator has asked the cluster to forget. Returns false if that node is up or is
@@ -91,10 +91,10 @@ impl Quorum {
     pub(super) fn repeat_retirements(&mut self, step: &mut Step<'_>, topology: &Topology) {
         self.prune_removals(topology);
         let memory = &self.memory;
-        for node in memory.shrinking.operator_removals() {
+        for node in memory.shrink_plan.operator_removals() {
             let request = HubMessage::Retire { epoch: memory.known().epoch, node: node.clone() };
             let members =
-                topology.peers.values().filter(|peer| topology.view.has(&peer.member) && peer.protocol() >= 4);
+                topology.peers.values().filter(|peer| topology.view.has_member(&peer.member) && peer.protocol() >= 4);
             for peer in members.filter(|_| topology.max_protocol >= 4) {
                 step.send_priority(&peer.member, request.clone());
             }
@@ -102,22 +102,22 @@ impl Quorum {
     }
 
     fn prune_removals(&mut self, topology: &Topology) {
-        let mut shrinking = core::mem::take(&mut self.memory.shrinking);
+        let mut shrinking = core::mem::take(&mut self.memory.shrink_plan);
         let memory = &self.memory;
         let is_back = |node: &NodeId| topology.peers.get(node).is_some_and(|peer| peer.is_accepted());
-        shrinking.names.retain(|node, _| memory.has_place(node) && !is_back(node));
+        shrinking.names_to_drop.retain(|node, _| memory.has_place(node) && !is_back(node));
         let is_reached = |size: &mut u32| self.size() as usize <= memory.names().len().max(*size as usize);
-        if shrinking.names.is_empty() {
-            shrinking.size.take_if(is_reached);
+        if shrinking.names_to_drop.is_empty() {
+            shrinking.target_size.take_if(is_reached);
         }
-        self.memory.shrinking = shrinking;
+        self.memory.shrink_plan = shrinking;
     }
 
     /// Takes the next step in shrinking the cluster, if one is pending and this node is the view's first ready member.
     /// Returns whether it took one.
     pub(crate) fn shrink(&mut self, step: &mut Step<'_>, topology: &Topology) -> bool {
-        let shrinking = &self.memory.shrinking;
-        if shrinking.names.is_empty() && shrinking.size.is_none() {
+        let shrinking = &self.memory.shrink_plan;
+        if shrinking.names_to_drop.is_empty() && shrinking.target_size.is_none() {
             return false;
         }
         let known = self.known();
@@ -128,7 +128,7 @@ impl Quorum {
         }
         self.prune_removals(topology);
         let (memory, size) = (&self.memory, self.size());
-        let ShrinkPlan { names: dropped, size: goal, last_step } = &memory.shrinking;
+        let ShrinkPlan { names_to_drop: dropped, target_size: goal, last_step } = &memory.shrink_plan;
         let Some(epoch) = known.epoch.checked_add(1).filter(|_| !dropped.is_empty() || goal.is_some()) else {
             return false;
         };
@@ -144,7 +144,7 @@ impl Quorum {
             "[shrink] a step lowers the size although it drops a name, or is the first in its view"
         );
         self.apply_shrink_step(step.now, topology, epoch, size - u32::from(lowers), names);
-        self.memory.shrinking.last_step = Some((topology.view.epoch(), epoch));
+        self.memory.shrink_plan.last_step = Some((topology.view.epoch(), epoch));
         topology.send_to_all(step, &HubMessage::Memory(self.wire_memory(step.now)));
         true
     }
@@ -180,7 +180,7 @@ impl Quorum {
         // Record a grant to each member, so that this node waits out its lease if it is lost: that lease may rest on a
         // quorum of the earlier names, with which later quorums need not overlap. A leaving member that has released
         // its lease is skipped.
-        for peer in topology.peers.values().filter(|peer| topology.view.has(&peer.member)) {
+        for peer in topology.peers.values().filter(|peer| topology.view.has_member(&peer.member)) {
             if peer.phase() == Some(Phase::Ready) || self.lease.grantees().any(|member| *member == peer.member) {
                 self.lease.grant(&peer.member, 0, now);
             }

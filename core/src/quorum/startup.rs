@@ -12,14 +12,14 @@ use crate::peers::peer::Peer;
 use crate::protocol::Phase;
 
 /// How many nodes wait to begin the hub, including this one.
-fn joining(peers: &Peers) -> u32 {
+fn joining_count(peers: &Peers) -> u32 {
     let others = peers.values().filter(|peer| peer.phase() == Some(Phase::Joining)).count();
     u32::try_from(others + 1).unwrap_or(u32::MAX)
 }
 
 impl Quorum {
     /// Sets the minimum, before the hub's first step. This node alone meets a minimum of 1.
-    pub(crate) fn require_startup(&mut self, nodes: u32) {
+    pub(crate) fn set_startup_minimum(&mut self, nodes: u32) {
         if nodes > 1 {
             (self.startup_nodes, self.locked) = (Some(nodes), true);
         }
@@ -31,11 +31,11 @@ impl Quorum {
 
     /// Drops the minimum for good if it is met. Returns whether it did.
     pub(crate) fn end_startup(&mut self, peers: &Peers) -> bool {
-        let is_met = |needed: &mut u32| joining(peers) >= *needed || peers.values().any(Peer::has_declared_set);
+        let is_met = |needed: &mut u32| joining_count(peers) >= *needed || peers.values().any(Peer::has_declared_set);
         self.startup_nodes.take_if(is_met).is_some()
     }
 
     pub(super) fn startup_lock(&self, peers: &Peers) -> Option<Lock> {
-        self.startup_nodes.map(|needed| Lock::Startup { needed, up: joining(peers) })
+        self.startup_nodes.map(|needed| Lock::Startup { needed, up: joining_count(peers) })
     }
 }

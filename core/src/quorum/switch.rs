@@ -93,7 +93,7 @@ impl Quorum {
         let most = self.max_merged_names();
         self.memory.merge_names(epoch, &names, most);
         if self.tracks_max_size() {
-            self.memory.grow(self.size());
+            self.memory.raise_cluster_size(self.size());
         }
     }
 
@@ -101,11 +101,11 @@ impl Quorum {
         let (fresh, was_leased) = (Self::new(config, now), self.is_leased());
         (self.partition, self.custom_verdict) = (fresh.partition, fresh.custom_verdict);
         self.witnesses_needed = None;
-        self.lease.switch(fresh.lease.times(), now);
+        self.lease.switch_times(fresh.lease.times(), now);
         if !takes_part {
             // The node runs nothing, and an earlier incarnation may have granted leases. Treat it as newly started
             // under this rule.
-            (self.standing, self.waits_until) = (fresh.standing, fresh.waits_until);
+            (self.standing, self.restart_wait_until) = (fresh.standing, fresh.restart_wait_until);
             self.locked = fresh.locked || self.awaits_startup();
             (self.has_held_quorum, self.had_enough_members) = (false, false);
         }

@@ -36,7 +36,7 @@ pub(crate) enum AttachOutcome {
 
 /// The maximum number of starts whose values are buffered until the starts arrive. A value can overtake its start if
 /// the two come from different members. Values beyond the limit are dropped, and anti-entropy fetches them later.
-const MAX_EARLY: usize = 4_096;
+const MAX_EARLY_ATTACHMENTS: usize = 4_096;
 
 /// Values that arrived before their starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -58,7 +58,7 @@ impl EarlyAttachments {
     }
 
     fn entry(&mut self, key: &Key, dot: Dot) -> Option<&mut EarlyEntry> {
-        if self.by_start.len() < MAX_EARLY {
+        if self.by_start.len() < MAX_EARLY_ATTACHMENTS {
             self.by_start.entry(dot).or_insert_with(|| EarlyEntry { key: key.clone(), pin: None, metadata: None });
         }
         self.by_start.get_mut(&dot).filter(|given| given.key == *key)
@@ -78,12 +78,12 @@ impl EarlyAttachments {
     }
 
     /// Drops the buffered values for the starts that were accepted by the incarnation with index `origin`.
-    pub(super) fn forget(&mut self, origin: u16) {
+    pub(super) fn forget_origin(&mut self, origin: u16) {
         self.retain(|dot| dot.origin() != origin);
     }
 
     /// Drops the buffered values for starts that are known to have been removed.
-    pub(super) fn prune(&mut self, seen: &Context) {
+    pub(super) fn prune_removed_starts(&mut self, seen: &Context) {
         self.retain(|dot| !seen.covers(dot));
     }
 }
@@ -127,7 +127,7 @@ impl Registry {
         if start.pin().is_some_and(|known| *known >= assignment) {
             return AttachOutcome::Outranked;
         }
-        self.constrained_starts += usize::from(!start.is_constrained());
+        self.constrained_start_count += usize::from(!start.is_constrained());
         self.update_digests(key, dot, false);
         self.attach(key, dot, |attached| attached.pin = Some(assignment));
         self.update_digests(key, dot, true);

@@ -19,11 +19,11 @@ impl Registry {
     /// Describes the first inconsistency.
     pub fn audit(&self) -> Result<(), String> {
         let records = || self.records.iter().map(|(_, record)| record);
-        check_equal("declared children", self.declared, records().filter(|record| record.is_declared()).count())?;
+        check_equal("declared children", self.declared_count, records().filter(|record| record.is_declared()).count())?;
         let starts = || records().flat_map(Record::starts);
         check_equal(
             "constrained starts",
-            self.constrained_starts,
+            self.constrained_start_count,
             starts().filter(|start| start.is_constrained()).count(),
         )?;
         check_equal("empty records", 0, records().filter(|record| record.is_empty()).count())?;
@@ -32,7 +32,7 @@ impl Registry {
         let dots = starts().map(|start| start.dot).chain(records().flat_map(Record::rows).map(super::Row::dot));
         dots.for_each(|dot| carried[usize::from(dot.origin())] += 1);
         records().flat_map(Record::rows).for_each(|row| rows[row.host as usize] += 1);
-        check_equal("rows of hosts", (0..).zip(&self.hosts).map(|(at, _)| self.rows_of(at)).collect(), rows)?;
+        check_equal("rows of hosts", (0..).zip(&self.hosts).map(|(at, _)| self.host_row_count(at)).collect(), rows)?;
         check_equal("reference counts of origins", self.origins.ref_counts(), carried)?;
         if !self.origins.is_consistent() {
             return Err("indices of origins are lost, or given twice".into());
@@ -41,13 +41,13 @@ impl Registry {
             self.audit_record(key, record)?;
         }
         let mut fresh = self.clone();
-        (fresh.root_digest, fresh.buckets) = (0, alloc::vec![0; self.buckets.len()]);
-        fresh.metadata = Default::default();
+        (fresh.root_digest, fresh.bucket_digests) = (0, alloc::vec![0; self.bucket_digests.len()]);
+        fresh.metadata_digests = Default::default();
         for (key, record) in self.records.iter() {
             record.starts().iter().for_each(|start| fresh.update_digests(key, start.dot, true));
             record.starts().iter().for_each(|start| fresh.update_metadata_digests(key, start.dot, true));
         }
-        check_equal("the digests of metadata", &self.metadata, &fresh.metadata)?;
+        check_equal("the digests of metadata", &self.metadata_digests, &fresh.metadata_digests)?;
         check_equal("the digest", self.root_digest, fresh.root_digest)
     }
 
@@ -91,8 +91,8 @@ mod tests {
     fn audit_detects_every_inconsistency() {
         type Corruption = fn(&mut Registry, &Key, Dot);
         let corruptions: [(&str, Corruption); 8] = [
-            ("declared children", |registry, _, _| registry.declared += 1),
-            ("constrained starts", |registry, _, _| registry.constrained_starts += 1),
+            ("declared children", |registry, _, _| registry.declared_count += 1),
+            ("constrained starts", |registry, _, _| registry.constrained_start_count += 1),
             ("empty records", |registry, _, _| {
                 registry.records.insert(Key::new(&ChildId::new("y").unwrap()), Record::default());
             }),

@@ -18,7 +18,7 @@ pub(crate) const ALL_STARTS: u64 = u64::MAX;
 pub(crate) struct Context {
     seen: Vec<Seen>,
     /// For each node name, the last closed boot: all starts of incarnations up to and including it count as seen.
-    closed: BTreeMap<NodeId, Boot>,
+    closed_boots: BTreeMap<NodeId, Boot>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -72,7 +72,7 @@ impl Context {
     }
 
     /// Whether any start was seen from the incarnation with index `origin`.
-    pub(crate) fn knows(&self, origin: u16) -> bool {
+    pub(crate) fn knows_origin(&self, origin: u16) -> bool {
         self.seen.get(usize::from(origin)).is_some_and(|seen| !seen.is_empty())
     }
 
@@ -86,28 +86,28 @@ impl Context {
     }
 
     /// The boot up to which the incarnations of `node` are closed, which means that all their starts count as seen.
-    pub(crate) fn closed(&self, node: &NodeId) -> Option<Boot> {
-        self.closed.get(node).copied()
+    pub(crate) fn last_closed_boot(&self, node: &NodeId) -> Option<Boot> {
+        self.closed_boots.get(node).copied()
     }
 
     /// Every node that has closed incarnations, with its last closed boot.
     pub(crate) fn all_closed(&self) -> impl Iterator<Item = (&NodeId, Boot)> {
-        self.closed.iter().map(|(node, boot)| (node, *boot))
+        self.closed_boots.iter().map(|(node, boot)| (node, *boot))
     }
 
     /// Closes a node's incarnations up to boot `upto`, so that all their starts count as seen. The caller must also
     /// raise the counter of each of these incarnations to [`ALL_STARTS`].
-    pub(crate) fn close(&mut self, node: &NodeId, upto: Boot) {
-        let closed = self.closed.entry(node.clone()).or_insert(upto);
+    pub(crate) fn close_incarnations(&mut self, node: &NodeId, upto: Boot) {
+        let closed = self.closed_boots.entry(node.clone()).or_insert(upto);
         *closed = upto.max(*closed);
     }
 
     /// Resets an origin's entry, so that its index can be reused for another incarnation.
-    pub(crate) fn clear(&mut self, origin: u16) {
+    pub(crate) fn clear_origin(&mut self, origin: u16) {
         *self.slot(origin) = Seen::default();
     }
 
-    /// Adds the dots that `other` has seen. Does not merge its `closed` map.
+    /// Adds the dots that `other` has seen. Does not merge its `closed_boots` map.
     pub(crate) fn join(&mut self, other: &Context) {
         for (origin, seen) in (0u16..).zip(&other.seen) {
             if !seen.is_empty() {
@@ -123,7 +123,7 @@ impl Context {
     /// A digest of the context. It depends on the indices that this node has given to incarnations, so it cannot be
     /// compared between nodes.
     pub(crate) fn digest(&self) -> u64 {
-        let closed = self.closed.values().fold(0, |print, boot| mix(print ^ boot.0));
+        let closed = self.closed_boots.values().fold(0, |print, boot| mix(print ^ boot.0));
         let seen = |print, (origin, upto, beyond): (u16, u64, &Counters)| {
             mix(print ^ mix(u64::from(origin) ^ mix(upto ^ mix(beyond.len() as u64))))
         };
@@ -169,7 +169,7 @@ mod tests {
         assert!(context.covers(Dot::new(1, 5)));
         assert!(!context.covers(Dot::new(1, 4)));
         assert!(!context.covers(Dot::new(0, 1)));
-        assert!(context.knows(1) && !context.knows(0) && !context.knows(2));
+        assert!(context.knows_origin(1) && !context.knows_origin(0) && !context.knows_origin(2));
         context.insert_upto(1, 4);
         assert_eq!(context.iter().next().map(|(_, upto, _)| upto), Some(5));
     }

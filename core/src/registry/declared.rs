@@ -15,7 +15,7 @@ use crate::spec::ChildSpec;
 
 /// The maximum number of concurrent starts of one child, since all must fit into one message. If there are more, every
 /// node keeps those that sort first by `rank`, regardless of arrival order.
-pub(crate) const MAX_STARTS: usize = 1_024;
+pub(crate) const MAX_CONCURRENT_STARTS: usize = 1_024;
 
 /// The result of applying a start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,26 +61,26 @@ impl Registry {
         let (pin, metadata) =
             self.early_attachments.take(key, dot).map_or((None, None), |early| (early.pin, early.metadata));
         let start = Start { dot, spec, attached: pin.is_some().then(|| Box::new(Attachments { pin, metadata: None })) };
-        self.constrained_starts += usize::from(start.is_constrained());
+        self.constrained_start_count += usize::from(start.is_constrained());
         self.origins.add_ref(dot);
         let starts = self.edit(key, |record| {
             record.starts.push(start);
             record.starts.len()
         });
-        let last = if starts == 1 { None } else { self.rank_newest(key) };
-        self.declared += usize::from(starts == 1);
+        let last = if starts == 1 { None } else { self.sort_in_newest_start(key) };
+        self.declared_count += usize::from(starts == 1);
         self.update_digests(key, dot, true);
         if let Some(metadata) = metadata {
             self.merge_metadata(key, dot, &metadata);
         }
-        if let Some(last) = last.filter(|_| starts > MAX_STARTS) {
+        if let Some(last) = last.filter(|_| starts > MAX_CONCURRENT_STARTS) {
             self.drop_start(key, last);
         }
         if starts == 1 { DeclareOutcome::Added } else { DeclareOutcome::Concurrent }
     }
 
     /// Moves a child's last start to the place that its rank gives it. Returns the start that is then last.
-    fn rank_newest(&mut self, key: &Key) -> Option<Dot> {
+    fn sort_in_newest_start(&mut self, key: &Key) -> Option<Dot> {
         let (newest, others) = self.records.get(key)?.starts.split_last()?;
         let at = others.partition_point(|start| self.rank(start.dot) <= self.rank(newest.dot));
         let starts = &mut self.records.get_mut(key)?.starts;
@@ -111,10 +111,10 @@ impl Registry {
             (removed, record.starts.len())
         });
         if let Some(start) = &removed {
-            self.constrained_starts -= usize::from(start.is_constrained());
+            self.constrained_start_count -= usize::from(start.is_constrained());
             self.origins.drop_ref(dot);
             if left == 0 {
-                self.declared -= 1;
+                self.declared_count -= 1;
             }
         }
         removed
@@ -126,7 +126,7 @@ impl Registry {
     }
 
     pub(crate) fn buckets(&self) -> &[u64] {
-        &self.buckets
+        &self.bucket_digests
     }
 
     pub(crate) fn bucket_of(hash: u64) -> usize {
@@ -213,7 +213,7 @@ impl Registry {
     pub(super) fn update_digests(&mut self, key: &Key, dot: Dot, add: bool) {
         let digest = self.start_digest(key, dot) ^ self.pin_digest(key, dot);
         let place = Self::bucket_of(key.hash);
-        let bucket = &mut self.buckets[place];
+        let bucket = &mut self.bucket_digests[place];
         let before =
             core::mem::replace(bucket, if add { bucket.wrapping_add(digest) } else { bucket.wrapping_sub(digest) });
         let share = |bucket: u64| mix(bucket ^ mix(place as u64));

@@ -16,7 +16,7 @@ use super::{Key, RangeStart};
 /// The mean number of entries in a bucket at which the map grows. It shrinks at a mean of one.
 const MAX_LOAD_FACTOR: usize = 3;
 /// The maximum number of entries in a bucket. Only ids that were deliberately chosen to collide reach it.
-const MAX_BUCKET_LEN: usize = 32;
+const BUCKET_OVERFLOW_LEN: usize = 32;
 /// The number of entries below which `prefetch` does nothing, since so small a map is in the processor's cache anyway.
 const MIN_PREFETCH_LEN: usize = 2_048;
 
@@ -67,7 +67,7 @@ impl<V> KeyMap<V> {
         let bucket = &mut self.buckets[at];
         match search(bucket, &key) {
             Ok(at) => bucket[at].1 = value,
-            Err(at) if bucket.len() < MAX_BUCKET_LEN && !self.overflow.contains_key(&key) => {
+            Err(at) if bucket.len() < BUCKET_OVERFLOW_LEN && !self.overflow.contains_key(&key) => {
                 bucket.reserve_exact(1);
                 bucket.insert(at, (key, value));
                 self.len += 1;
@@ -86,7 +86,7 @@ impl<V> KeyMap<V> {
         bucket.shrink_to_fit();
         self.len -= usize::from(removed.is_some());
         if self.len + 1 < self.buckets.len() {
-            self.merge();
+            self.undo_last_split();
         }
     }
 
@@ -129,7 +129,7 @@ impl<V> KeyMap<V> {
     }
 
     /// Undoes the last split.
-    fn merge(&mut self) {
+    fn undo_last_split(&mut self) {
         let Some(upper) = self.buckets.pop() else { return };
         let at = self.buckets.len() - (1 << self.buckets.len().ilog2());
         self.buckets[at].reserve_exact(upper.len());
@@ -207,7 +207,7 @@ mod tests {
                 assert_same(&mut map, &model, key);
             }
             prop_assert!(map.iter().eq(&model));
-            prop_assert!(map.buckets.iter().all(|bucket| bucket.len() <= MAX_BUCKET_LEN));
+            prop_assert!(map.buckets.iter().all(|bucket| bucket.len() <= BUCKET_OVERFLOW_LEN));
             for key in &keys {
                 map.remove(key);
                 model.remove(key);

@@ -39,7 +39,7 @@ impl VersionedKey {
 }
 
 /// Returns a test that admits entries while they fit into `bytes` and into the limit on keys.
-fn budget(mut bytes: usize) -> impl FnMut(&VersionedKey) -> bool {
+fn size_filter(mut bytes: usize) -> impl FnMut(&VersionedKey) -> bool {
     let mut keys = limits::METADATA_KEYS;
     move |entry| {
         let fits = keys > 0 && entry.size() <= bytes;
@@ -86,7 +86,7 @@ impl VersionedMetadata {
         entries.sort_by(|one, next| (one.version, &one.key).cmp(&(next.version, &next.key)));
         entries.dedup();
         // The oldest values stay: a node that had known of those values would have refused the later ones.
-        let (mut fits, mut removed) = (budget(room), Vec::new());
+        let (mut fits, mut removed) = (size_filter(room), Vec::new());
         for entry in entries.iter_mut().filter(|entry| entry.value.is_some() && !fits(entry)) {
             entry.value = None;
             removed.push(entry.key.clone());
@@ -104,7 +104,7 @@ impl VersionedMetadata {
     /// Replaces the removals that exceed the limits with a higher floor.
     fn with_latest_removals(mut floor: u64, mut entries: Vec<VersionedKey>) -> Self {
         entries.sort_by_key(|entry| Reverse(entry.version));
-        let mut fits = budget(limits::METADATA);
+        let mut fits = size_filter(limits::METADATA);
         if let Some(excess) = entries.iter().find(|entry| entry.value.is_none() && !fits(entry)) {
             floor = floor.max(excess.version + 1);
         }
@@ -178,9 +178,9 @@ impl Start {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Digests {
     /// How many starts have changed metadata.
-    starts: usize,
+    changed_start_count: usize,
     root: u64,
-    /// Empty while `starts` is 0.
+    /// Empty while `changed_start_count` is 0.
     buckets: Vec<u64>,
 }
 
@@ -189,21 +189,21 @@ impl Registry {
     #[doc(hidden)]
     #[must_use]
     pub fn has_changed_metadata(&self) -> bool {
-        self.metadata.starts > 0
+        self.metadata_digests.changed_start_count > 0
     }
 
     /// Like [`Registry::declared_digest`], optionally with the changes of metadata.
     #[doc(hidden)]
     #[must_use]
     pub fn digest(&self, with_metadata: bool) -> u64 {
-        self.root_digest() ^ if with_metadata { self.metadata.root } else { 0 }
+        self.root_digest() ^ if with_metadata { self.metadata_digests.root } else { 0 }
     }
 
     /// The parts of [`Registry::digest`], by bucket.
     pub(crate) fn digests(&self, with_metadata: bool) -> Vec<u64> {
         let mut buckets = self.buckets().to_vec();
         if with_metadata {
-            buckets.iter_mut().zip(&self.metadata.buckets).for_each(|(bucket, metadata)| *bucket ^= metadata);
+            buckets.iter_mut().zip(&self.metadata_digests.buckets).for_each(|(bucket, metadata)| *bucket ^= metadata);
         }
         buckets
     }
@@ -212,12 +212,13 @@ impl Registry {
     pub(super) fn update_metadata_digests(&mut self, key: &Key, dot: Dot, add: bool) {
         let Some(metadata) = self.peek_start(key, dot).and_then(Start::metadata) else { return };
         let digest = mix(self.start_digest(key, dot) ^ metadata.digest());
-        let digests = &mut self.metadata;
+        let digests = &mut self.metadata_digests;
         digests.buckets.resize(BUCKETS, 0);
         digests.buckets[Self::bucket_of(key.hash)] ^= digest;
         digests.root ^= digest;
-        digests.starts = if add { digests.starts + 1 } else { digests.starts - 1 };
-        if digests.starts == 0 {
+        digests.changed_start_count =
+            if add { digests.changed_start_count + 1 } else { digests.changed_start_count - 1 };
+        if digests.changed_start_count == 0 {
             digests.buckets.clear();
         }
     }

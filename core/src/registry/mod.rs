@@ -38,7 +38,7 @@ use crate::view::ChildSummary;
 
 pub(crate) use attachments::AttachOutcome;
 pub(crate) use context::{ALL_STARTS, Context};
-pub(crate) use declared::{DeclareOutcome, MAX_STARTS};
+pub(crate) use declared::{DeclareOutcome, MAX_CONCURRENT_STARTS};
 pub(crate) use key::{Dot, Key};
 use key_map::KeyMap;
 pub(crate) use origins::{MAX_ORIGINS, digest_of_seen};
@@ -140,12 +140,12 @@ pub struct Registry {
     origins: origins::Origins,
     seen: Context,
     early_attachments: attachments::EarlyAttachments,
-    buckets: Vec<u64>,
+    bucket_digests: Vec<u64>,
     root_digest: u64,
-    metadata: metadata::Digests,
-    declared: usize,
+    metadata_digests: metadata::Digests,
+    declared_count: usize,
     /// How many starts have a pin or require labels.
-    constrained_starts: usize,
+    constrained_start_count: usize,
     hosts: Vec<Host>,
     /// Counts visited records, so that simulations can bound the work of a step.
     pub(crate) visits: VisitCounter,
@@ -159,11 +159,11 @@ impl Registry {
             origins: origins::Origins::default(),
             seen: Context::default(),
             early_attachments: attachments::EarlyAttachments::default(),
-            buckets: alloc::vec![0; BUCKETS],
+            bucket_digests: alloc::vec![0; BUCKETS],
             root_digest: 0,
-            metadata: metadata::Digests::default(),
-            declared: 0,
-            constrained_starts: 0,
+            metadata_digests: metadata::Digests::default(),
+            declared_count: 0,
+            constrained_start_count: 0,
             hosts: alloc::vec![Host::new(me, pid_boot)],
             visits: VisitCounter::default(),
             defect: InjectedDefect::default(),
@@ -195,13 +195,13 @@ impl Registry {
     /// How many children are declared.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.declared
+        self.declared_count
     }
 
     /// Whether no child is declared.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.declared == 0
+        self.declared_count == 0
     }
 
     /// A digest of the declared set. It is equal on two nodes that agree.
@@ -212,12 +212,12 @@ impl Registry {
 
     /// Whether any start has a pin or requires labels.
     pub(crate) fn has_constrained_starts(&self) -> bool {
-        self.constrained_starts > 0
+        self.constrained_start_count > 0
     }
 
     /// Summarizes the children that have records. Lists their hashes if there are at most `few`, and none has a pin or
     /// requires labels.
-    pub(crate) fn children(&self, few: usize) -> ChildSummary {
+    pub(crate) fn children_summary(&self, few: usize) -> ChildSummary {
         if self.has_constrained_starts() {
             ChildSummary::PinnedOrLabelled
         } else if self.records.len() <= few {

@@ -96,8 +96,8 @@ impl Registry {
             return Some(at);
         }
         let at = self.origins.add(member)?;
-        self.seen.clear(at);
-        if self.seen.closed(&member.node).is_some_and(|closed| member.boot <= closed) {
+        self.seen.clear_origin(at);
+        if self.seen.last_closed_boot(&member.node).is_some_and(|closed| member.boot <= closed) {
             self.seen.insert_upto(at, ALL_STARTS);
         }
         Some(at)
@@ -117,7 +117,7 @@ impl Registry {
     }
 
     /// Whether any declared start or row refers to the incarnation with index `origin`.
-    pub(crate) fn is_referenced(&self, origin: u16) -> bool {
+    pub(crate) fn is_origin_referenced(&self, origin: u16) -> bool {
         self.origins.slots[usize::from(origin)].ref_count > 0
     }
 
@@ -132,24 +132,24 @@ impl Registry {
     pub(crate) fn join_context(&mut self, peer: &Context) {
         self.seen.join(peer);
         for (node, upto) in peer.all_closed() {
-            self.close(node, upto);
+            self.close_incarnations(node, upto);
         }
-        self.early_attachments.prune(&self.seen);
+        self.early_attachments.prune_removed_starts(&self.seen);
     }
 
     /// Closes a node's incarnations up to boot `upto`: all their starts now count as seen. Declared starts remain.
-    pub(crate) fn close(&mut self, node: &NodeId, upto: Boot) {
-        self.seen.close(node, upto);
+    pub(crate) fn close_incarnations(&mut self, node: &NodeId, upto: Boot) {
+        self.seen.close_incarnations(node, upto);
         for (_, at) in self.origins.incarnations_of(node, Boot(0), upto) {
             self.seen.insert_upto(at, ALL_STARTS);
         }
-        self.early_attachments.prune(&self.seen);
+        self.early_attachments.prune_removed_starts(&self.seen);
     }
 
-    /// Like `close`, but changes `context`, which came from another node: all starts of `node` up to boot `upto` then
-    /// count as seen in it.
-    pub(crate) fn close_in(&self, context: &mut Context, node: &NodeId, upto: Boot) {
-        context.close(node, upto);
+    /// Like `close_incarnations`, but changes `context`, which came from another node: all starts of `node` up to
+    /// boot `upto` then count as seen in it.
+    pub(crate) fn close_incarnations_in(&self, context: &mut Context, node: &NodeId, upto: Boot) {
+        context.close_incarnations(node, upto);
         for (_, at) in self.origins.incarnations_of(node, Boot(0), upto) {
             context.insert_upto(at, ALL_STARTS);
         }
@@ -188,15 +188,16 @@ impl Registry {
     }
 
     /// Whether the incarnation that created this dot is closed, so that all its starts count as seen.
-    pub(crate) fn is_closed(&self, dot: Dot) -> bool {
+    pub(crate) fn is_origin_closed(&self, dot: Dot) -> bool {
         let member = self.origin_of(dot);
-        self.seen.closed(&member.node).is_some_and(|closed| member.boot <= closed)
+        self.seen.last_closed_boot(&member.node).is_some_and(|closed| member.boot <= closed)
     }
 
     /// Frees the indices of closed incarnations that no start or instance record refers to. `named` must return true
     /// for every index that is still used in a `Dot` outside the registry.
-    pub(crate) fn reclaim(&mut self, named: impl Fn(u16) -> bool) {
-        let closed = |member: &Member| self.seen.closed(&member.node).is_some_and(|closed| member.boot <= closed);
+    pub(crate) fn reclaim_origins(&mut self, named: impl Fn(u16) -> bool) {
+        let closed =
+            |member: &Member| self.seen.last_closed_boot(&member.node).is_some_and(|closed| member.boot <= closed);
         let idle = |at: u16| self.origins.slots[usize::from(at)].ref_count == 0;
         let gone: Vec<(Member, u16)> = self
             .origins
@@ -206,8 +207,8 @@ impl Registry {
             .map(|(member, at)| (member.clone(), *at))
             .collect();
         for (member, at) in gone {
-            self.early_attachments.forget(at);
-            self.seen.clear(at);
+            self.early_attachments.forget_origin(at);
+            self.seen.clear_origin(at);
             self.origins.index.remove(&member);
             self.origins.free.push(at);
         }
@@ -230,7 +231,7 @@ impl Registry {
         live.iter().for_each(|(key, dot)| {
             self.update_digests(key, *dot, true);
             self.update_metadata_digests(key, *dot, true);
-            self.rank_again(key, *dot);
+            self.reposition_start(key, *dot);
         });
         let (upto, beyond) = self.seen.seen_from(at).map(|(upto, beyond)| (upto, beyond.clone())).unwrap_or_default();
         let known_as = self.intern_origin(former)?;
@@ -240,7 +241,7 @@ impl Registry {
     }
 
     /// Moves a start to its sorted position among the child's concurrent starts, after its rank has changed.
-    fn rank_again(&mut self, key: &Key, dot: Dot) {
+    fn reposition_start(&mut self, key: &Key, dot: Dot) {
         let Some(record) = self.records.get_mut(key).filter(|record| record.starts.len() > 1) else { return };
         let Some(start) = record.starts.take(|start| start.dot == dot) else { return };
         let rank = |dot: Dot| (dot.counter(), &self.origins.slots[usize::from(dot.origin())].member);
@@ -296,9 +297,9 @@ mod tests {
         for boot in 2..200 {
             let (key, dot) = declare(&mut registry, &member(boot), 1, "b");
             registry.remove(&key, dot);
-            assert!(!registry.is_referenced(dot.origin()));
+            assert!(!registry.is_origin_referenced(dot.origin()));
         }
-        assert!(registry.is_referenced(dot.origin()));
+        assert!(registry.is_origin_referenced(dot.origin()));
         assert_eq!(registry.lives(), 199);
         let past = registry.closable_incarnations(|_| 0, |member| member.boot < Boot(199));
         assert_eq!(past.iter().map(|(node, boot, _)| (node.as_str(), boot.0)).collect::<Vec<_>>(), [("n", 198)]);
@@ -308,8 +309,8 @@ mod tests {
         );
         assert!(registry.closable_incarnations(|_| 198, |member| member.boot < Boot(199)).is_empty());
         let root = registry.root_digest();
-        registry.close(&member(0).node, Boot(198));
-        registry.reclaim(|_| false);
+        registry.close_incarnations(&member(0).node, Boot(198));
+        registry.reclaim_origins(|_| false);
         assert_eq!(registry.lives(), 2, "one incarnation is open, and a start refers to another");
         assert_eq!((registry.len(), registry.root_digest()), (1, root));
         assert_eq!(
@@ -321,7 +322,7 @@ mod tests {
         let (late, _) = declare(&mut registry, &member(150), 7, "c");
         assert!(registry.record(&late).is_none());
         registry.remove(&key, dot);
-        registry.reclaim(|_| false);
+        registry.reclaim_origins(|_| false);
         assert_eq!((registry.lives(), registry.len()), (1, 0));
     }
 

@@ -26,12 +26,12 @@ pub(crate) struct Host {
     /// Whether readers see this host's rows.
     visible: bool,
     /// The number of this host's rows. The cleanup of a retired host is done when it reaches zero.
-    rows: usize,
+    row_count: usize,
 }
 
 impl Host {
     pub(crate) fn new(member: Member, pid_boot: Boot) -> Self {
-        Self { member, pid_boot, visible: true, rows: 0 }
+        Self { member, pid_boot, visible: true, row_count: 0 }
     }
 }
 
@@ -67,7 +67,7 @@ impl Row {
     }
 
     /// Whether the row's instance is waiting for its restart back-off to end.
-    pub(crate) fn is_waiting(&self) -> bool {
+    pub(crate) fn awaits_restart(&self) -> bool {
         self.state == RowState::Starting && self.token == Self::NO_TOKEN
     }
 
@@ -86,7 +86,7 @@ impl Registry {
     pub(crate) fn add_host(&mut self, member: Member, pid_boot: Boot) -> HostIx {
         let host = Host::new(member, pid_boot);
         // Reuse the index of a retired (hidden) host that has no rows left.
-        let free = (1..self.hosts.len()).find(|&at| !self.hosts[at].visible && self.hosts[at].rows == 0);
+        let free = (1..self.hosts.len()).find(|&at| !self.hosts[at].visible && self.hosts[at].row_count == 0);
         let at = free.unwrap_or(self.hosts.len());
         if at == self.hosts.len() {
             self.hosts.push(host);
@@ -97,12 +97,12 @@ impl Registry {
     }
 
     /// Records that this node has raised its boot number. Its pids keep the original number.
-    pub(crate) fn rename_me(&mut self, me: Member) {
+    pub(crate) fn update_own_boot(&mut self, me: Member) {
         self.hosts[ME as usize].member = me;
     }
 
     /// Hides a host's rows. They are swept later, or overwritten.
-    pub(crate) fn retire(&mut self, host: HostIx) {
+    pub(crate) fn retire_host(&mut self, host: HostIx) {
         self.hosts[host as usize].visible = false;
     }
 
@@ -115,7 +115,7 @@ impl Registry {
     /// How many instances each member has, including those that are starting or stopping. The cost does not depend on
     /// the number of instances.
     pub fn instances(&self) -> impl Iterator<Item = (&NodeId, usize)> {
-        self.hosts.iter().filter(|host| host.visible).map(|host| (&host.member.node, host.rows))
+        self.hosts.iter().filter(|host| host.visible).map(|host| (&host.member.node, host.row_count))
     }
 
     pub(crate) fn is_visible(&self, host: HostIx) -> bool {
@@ -127,20 +127,20 @@ impl Registry {
     }
 
     /// How many rows `host` has, even if it is retired and they are hidden.
-    pub(crate) fn rows_of(&self, host: HostIx) -> usize {
-        self.hosts[host as usize].rows
+    pub(crate) fn host_row_count(&self, host: HostIx) -> usize {
+        self.hosts[host as usize].row_count
     }
 
     /// Whether a row for child `id` fits the quota of `host`, or replaces an existing row. Members stay within
     /// [`limits::ROWS`], but the quota has some slack because a batch adds rows before it removes any.
     pub(crate) fn has_room_for_row(&self, host: HostIx, id: &ChildId) -> bool {
-        self.rows_of(host) < limits::ROWS + limits::BATCH
+        self.host_row_count(host) < limits::ROWS + limits::BATCH
             || self.record(&Key::new(id)).is_some_and(|record| record.rows().iter().any(|row| row.host == host))
     }
 
     #[cfg(test)]
     pub(crate) fn override_row_count(&mut self, host: HostIx, rows: usize) {
-        self.hosts[host as usize].rows = rows;
+        self.hosts[host as usize].row_count = rows;
     }
 
     /// Inserts a row. Returns the row that it replaces, if the same host already had one for this child.
@@ -156,7 +156,7 @@ impl Registry {
         });
         match &before {
             Some(before) => self.origins.drop_ref(before.dot),
-            None => self.hosts[host].rows += 1,
+            None => self.hosts[host].row_count += 1,
         }
         before
     }
@@ -166,7 +166,7 @@ impl Registry {
         let wanted = |row: &Row| row.host == host && sequence.is_none_or(|sequence| sequence == row.sequence);
         let taken = self.edit(key, |record| record.rows.take(wanted));
         if let Some(row) = &taken {
-            self.hosts[host as usize].rows -= 1;
+            self.hosts[host as usize].row_count -= 1;
             self.origins.drop_ref(row.dot);
         }
         taken
@@ -195,7 +195,12 @@ impl Registry {
 
     /// Removes the rows of retired hosts from up to `most` records between `from` and the hash `to`. Returns the
     /// removed rows, the number of records visited, and the key to resume after (`None` at the end of the range).
-    pub(crate) fn sweep(&mut self, from: &RangeStart, to: u64, most: usize) -> (Vec<(Key, Row)>, usize, Option<Key>) {
+    pub(crate) fn sweep_retired_rows(
+        &mut self,
+        from: &RangeStart,
+        to: u64,
+        most: usize,
+    ) -> (Vec<(Key, Row)>, usize, Option<Key>) {
         let (mut looked, mut resume, mut affected) = (0, None, Vec::new());
         for (key, record) in self.range(from, to).take(most) {
             looked += 1;
@@ -208,7 +213,7 @@ impl Registry {
         for key in affected {
             let Some(record) = self.records.get_mut(&key) else { continue };
             while let Some(row) = record.rows.take(|row| !self.hosts[row.host as usize].visible) {
-                self.hosts[row.host as usize].rows -= 1;
+                self.hosts[row.host as usize].row_count -= 1;
                 if sabotaged!(self.defect, Miscount) {
                     self.origins.add_ref(row.dot);
                 }
@@ -245,7 +250,7 @@ impl Registry {
     pub(crate) fn merge_row(&mut self, key: &Key, row: &mut Row) -> (Option<Row>, bool) {
         invariant!(row.host != ME && self.is_visible(row.host), "[own-rows] a row arrives outside its member's stream");
         let host = row.host;
-        let older = self.older_row(key, host);
+        let older = self.older_row_host(key, host);
         let hidden = older.is_some_and(|older| !self.is_visible(older));
         let replaced = older.and_then(|older| self.take_row(key, older, None));
         let replaced = replaced.filter(|_| !sabotaged!(self.defect, OlderRowsWin));
@@ -260,7 +265,7 @@ impl Registry {
 
     /// Another index under which the member of `host` has a row for this child. That row came from the listing that is
     /// being replaced, or from an interrupted one.
-    pub(crate) fn older_row(&self, key: &Key, host: HostIx) -> Option<HostIx> {
+    pub(crate) fn older_row_host(&self, key: &Key, host: HostIx) -> Option<HostIx> {
         let mut others =
             self.record(key)?.rows().iter().map(|row| row.host).filter(|other| ![host, ME].contains(other));
         others.find(|other| self.host(*other).member == self.host(host).member)
@@ -268,8 +273,8 @@ impl Registry {
 
     /// Moves the row that is already known for this child to `host`, the index of the member's new stream. Used when a
     /// batch is outdated, so that the row in the batch must not be applied.
-    pub(crate) fn keep_row(&mut self, host: HostIx, key: &Key) {
-        let older = self.older_row(key, host);
+    pub(crate) fn move_row_to_host(&mut self, host: HostIx, key: &Key) {
+        let older = self.older_row_host(key, host);
         if let Some(mut row) = older.and_then(|older| self.take_row(key, older, None)) {
             row.host = host;
             self.put_row(key, row);

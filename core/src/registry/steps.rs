@@ -154,17 +154,17 @@ fn running_copies_stay_visible_after_removal() {
     assert_eq!(placements(&registry), Some(0), "the instance is not up yet");
     let mut running = Row::new(host, start, 3, 0, 1);
     running.state = RowState::Running;
-    assert!(registry.put_row(&a, running).is_some() && registry.rows_of(host) == 1);
+    assert!(registry.put_row(&a, running).is_some() && registry.host_row_count(host) == 1);
     assert_eq!(placements(&registry), Some(1));
     registry.remove(&a, start);
     assert!(!registry.record(&a).unwrap().is_declared());
     assert_eq!((placements(&registry), registry.iter().count(), registry.len()), (Some(1), 1, 0));
     assert_eq!(registry.record(&a).unwrap().peer_rows(&registry).count(), 1);
-    registry.retire(host);
+    registry.retire_host(host);
     assert_eq!((placements(&registry), registry.iter().count()), (None, 0));
     assert_eq!(registry.record(&a).unwrap().peer_rows(&registry).count(), 0);
     assert!(registry.take_row(&a, host, Some(4)).is_none() && registry.take_row(&a, host, Some(3)).is_some());
-    assert!(registry.record(&a).is_none() && registry.rows_of(host) == 0, "the record is removed");
+    assert!(registry.record(&a).is_none() && registry.host_row_count(host) == 0, "the record is removed");
 }
 
 #[test]
@@ -188,10 +188,10 @@ fn sweeping_frees_a_retired_hosts_index() {
     for key in &keys {
         registry.put_row(key, Row::new(gone, start, 1, 0, 1));
     }
-    registry.retire(gone);
+    registry.retire_host(gone);
     assert_eq!(registry.add_host(member("p", 1), Boot(1)), 3, "the retired host still has rows");
     let sweep = |registry: &mut Registry, from: &RangeStart, to, most| {
-        let (taken, _, resume) = registry.sweep(from, to, most);
+        let (taken, _, resume) = registry.sweep_retired_rows(from, to, most);
         (taken.into_iter().map(|(key, ..)| key).collect::<Vec<_>>(), resume)
     };
     let all = RangeStart::Hash(0);
@@ -200,7 +200,7 @@ fn sweeping_frees_a_retired_hosts_index() {
     registry.put_row(&keys[0], Row::new(gone, start, 1, 0, 1));
     assert_eq!(sweep(&mut registry, &all, u64::MAX, 2), (keys[..2].to_vec(), Some(keys[1].clone())));
     assert_eq!(sweep(&mut registry, &RangeStart::After(keys[1].clone()), u64::MAX, 2), (keys[2..].to_vec(), None));
-    assert_eq!((registry.rows_of(gone), registry.record(&keys[0])), (0, None));
+    assert_eq!((registry.host_row_count(gone), registry.record(&keys[0])), (0, None));
     assert_eq!(registry.add_host(member("q", 1), Boot(1)), gone);
     assert!(registry.is_visible(stays));
 }
@@ -209,24 +209,27 @@ fn sweeping_frees_a_retired_hosts_index() {
 fn reused_origin_indices_start_clean() {
     let mut registry = registry();
     let (a, start) = declare(&mut registry, &member("n", 1), 1, "a");
-    assert!(!registry.is_closed(start));
-    registry.close(&member("n", 1).node, Boot(1));
-    assert!(registry.is_closed(start));
-    registry.reclaim(|_| false);
+    assert!(!registry.is_origin_closed(start));
+    registry.close_incarnations(&member("n", 1).node, Boot(1));
+    assert!(registry.is_origin_closed(start));
+    registry.reclaim_origins(|_| false);
     assert_eq!(registry.lives(), 1, "a start refers to the incarnation");
     registry.remove(&a, start);
-    registry.reclaim(|_| false);
+    registry.reclaim_origins(|_| false);
     assert_eq!(registry.lives(), 0);
     let (_, next) = declare(&mut registry, &member("o", 1), 1, "b");
-    assert_eq!((next, registry.is_closed(next)), (start, false));
+    assert_eq!((next, registry.is_origin_closed(next)), (start, false));
     let mut others = Context::default();
-    registry.close_in(&mut others, &member("o", 1).node, Boot(0));
+    registry.close_incarnations_in(&mut others, &member("o", 1).node, Boot(0));
     assert!(!others.covers(next));
-    registry.close_in(&mut others, &member("o", 1).node, Boot(1));
-    assert!(others.covers(next) && !registry.is_closed(next), "closing in a peer's context is not a local close");
+    registry.close_incarnations_in(&mut others, &member("o", 1).node, Boot(1));
+    assert!(
+        others.covers(next) && !registry.is_origin_closed(next),
+        "closing in a peer's context is not a local close"
+    );
     let (_, later) = declare(&mut registry, &member("n", 2), 1, "c");
     assert!(
-        !registry.is_closed(later) && registry.rank(later) < registry.rank(next),
+        !registry.is_origin_closed(later) && registry.rank(later) < registry.rank(next),
         "equal counters are ranked by node name"
     );
 }
@@ -258,7 +261,7 @@ fn renamed_start_still_outranks_later_ones() {
 #[test]
 fn raised_boot_does_not_change_pids() {
     let mut registry = registry();
-    registry.rename_me(member("me", 9));
+    registry.update_own_boot(member("me", 9));
     assert_eq!(registry.host(ME).member, member("me", 9));
     assert_eq!(registry.shown().collect::<Vec<_>>(), [member("me", 1)]);
 }
@@ -284,8 +287,8 @@ fn different_contexts_have_different_digests() {
     for bit in 0..48 {
         note(&|context| context.insert_upto(1, 1 << bit));
         note(&|context| {
-            context.close(&member("a", 0).node, Boot(7));
-            context.close(&member("b", 0).node, Boot(1 << bit));
+            context.close_incarnations(&member("a", 0).node, Boot(7));
+            context.close_incarnations(&member("b", 0).node, Boot(1 << bit));
         });
     }
     (2..20).for_each(|origin| note(&|context| context.insert_upto(origin, 1)));

@@ -18,7 +18,7 @@ impl Requests {
         while let Some(number) = self.touched.pop_first() {
             match self.open.get(&number) {
                 Some(OpenRequest::Start(start))
-                    if start.is_resolved() && start.uncertain_outcomes > 0 && !site.is_acked_by_all(start.op) =>
+                    if start.is_resolved() && start.uncertain_outcome_count > 0 && !site.is_acked_by_all(start.op) =>
                 {
                     self.await_ack(number);
                 }
@@ -86,7 +86,7 @@ impl Requests {
         }
         // The rollback shares the request's deadline. Children that have not ended by then are still stopped.
         let deadline = start.deadline.max(now);
-        let undo = self.insert_first(OpenRequest::Stop(StopRequest::rollback_of(start, deadline)));
+        let undo = self.insert_at_front(OpenRequest::Stop(StopRequest::rollback_of(start, deadline)));
         self.is_rolling_back(undo).then_some(undo)
     }
 
@@ -132,7 +132,7 @@ impl Requests {
     fn queue_remainder(&mut self, site: &Site, number: RequestNumber) {
         let continues = self.is_rolling_back(number) || (site.phase != Phase::Leaving && !site.quorum().is_locked());
         if continues && let Some(rest) = self.open.get(&number).and_then(OpenRequest::remainder) {
-            self.insert_first(rest);
+            self.insert_at_front(rest);
         }
     }
 
@@ -167,7 +167,9 @@ impl Requests {
     ) -> Option<RequestNumber> {
         match self.open.get(&number) {
             Some(open) if open.is_untouched() => self.expire_untouched(step, site, number, open_requests),
-            Some(OpenRequest::Start(start)) if start.checked.is_none() && start.on_failure == OnFailure::Rollback => {
+            Some(OpenRequest::Start(start))
+                if start.existence_checked_count.is_none() && start.on_failure == OnFailure::Rollback =>
+            {
                 if start.is_resolved() && !start.has_failed() && self.is_replicated(site, start.op) {
                     // The request completed in the same step in which it expired.
                     self.answer_start(step, site.config(), number);

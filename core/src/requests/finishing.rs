@@ -23,7 +23,7 @@ const ANNOUNCE_DELAY: Duration = Duration::from_millis(1);
 
 /// The finishing instances on all nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Finishing {
+pub(crate) struct FinishingInstances {
     pids: BTreeSet<Pid>,
     /// The sequence numbers of this node's finishing instances that are yet to be announced to all members. `due` is
     /// the time of that announcement.
@@ -31,7 +31,7 @@ pub(crate) struct Finishing {
     due: Option<Time>,
 }
 
-impl Finishing {
+impl FinishingInstances {
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.due
     }
@@ -47,7 +47,7 @@ impl Finishing {
     }
 
     /// Announces a finishing instance to the members whose calls it has not answered.
-    pub(crate) fn warn_callers(step: &mut Step<'_>, topology: &Topology, calls: &Calls, instance: WireGone) {
+    pub(crate) fn announce_to_callers(step: &mut Step<'_>, topology: &Topology, calls: &Calls, instance: WireGone) {
         for caller in calls.delivered_to(instance.sequence).map(|call| &call.caller).collect::<BTreeSet<_>>() {
             send(step, topology, caller, core::slice::from_ref(&instance));
         }
@@ -76,7 +76,7 @@ impl Finishing {
     }
 
     /// Stops tracking an instance, because it is being removed from the registry.
-    pub(crate) fn forget(&mut self, registry: &Registry, row: &Row) {
+    pub(crate) fn forget_instance(&mut self, registry: &Registry, row: &Row) {
         if !self.pids.is_empty() {
             self.pids.remove(&registry.pid(row));
         }

@@ -72,7 +72,7 @@ impl GetOrStarts {
     /// number. One get-or-start may declare a child again after a stop, and the simulator distinguishes starts by that
     /// number.
     #[cfg(feature = "buggify")]
-    fn count_attempt(&mut self, number: u64) {
+    fn count_attempt_in_args(&mut self, number: u64) {
         let Some(getter) = self.open.get_mut(&number) else { return };
         if let Some((count, marker @ b"+attempt")) = getter.spec.args.split_first_chunk::<8>() {
             let args = [u64::from_le_bytes(*count).wrapping_add(1).to_le_bytes().as_slice(), marker].concat();
@@ -162,14 +162,14 @@ impl GetOrStarts {
             return None;
         }
         #[cfg(feature = "buggify")]
-        self.count_attempt(number);
+        self.count_attempt_in_args(number);
         Some((spec, timeout))
     }
 
     /// Answers the get-or-starts whose children have changed in this step.
-    pub(crate) fn answer_changed(&mut self, step: &mut Step<'_>, site: &Site) {
+    pub(crate) fn answer_for_changed_children(&mut self, step: &mut Step<'_>, site: &Site) {
         // Limit the work per step. The get-or-starts beyond this budget are answered when their back-off ends.
-        let mut budget = site.config().slice_len();
+        let mut budget = site.config().children_per_slice();
         for id in core::mem::take(&mut step.awaited_changes) {
             let waiting: Vec<u64> = self.by_child.get(&id).into_iter().flatten().copied().take(budget).collect();
             budget -= waiting.len();

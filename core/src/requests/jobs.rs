@@ -21,7 +21,7 @@ impl Requests {
     #[must_use]
     pub(crate) fn start_removed(&mut self, site: &Site, key: &Key, dot: Dot, is_job: bool) -> bool {
         self.take_superseded(site, dot);
-        if !is_job || !self.awaits(site, dot) {
+        if !is_job || !self.awaits_this_start(site, dot) {
             return false;
         }
         let rows = site.registry.record(key).map_or(&[][..], Record::rows);
@@ -32,24 +32,24 @@ impl Requests {
         running.is_none()
     }
 
-    /// Lets [`Requests::record_run`] still change a start's outcome, until all members have acknowledged operation
+    /// Lets [`Requests::record_start_ran`] still change a start's outcome, until all members have acknowledged operation
     /// `op`.
     pub(crate) fn add_uncertain_start(&mut self, counter: u64, op: u64) {
-        let Some((number, at)) = self.by_dot.get(&counter).copied() else { return };
+        let Some((number, at)) = self.start_waiters.get(&counter).copied() else { return };
         if let Some(OpenRequest::Start(start)) = self.open.get_mut(&number) {
-            (start.op, start.uncertain_outcomes) = (op, start.uncertain_outcomes + 1);
+            (start.op, start.uncertain_outcome_count) = (op, start.uncertain_outcome_count + 1);
             self.uncertain_starts.insert(counter, (number, at));
         }
     }
 
     /// Records that a start of this node has run. If the start looked stopped, its outcome is corrected to `Started`.
-    pub(super) fn record_run(&mut self, counter: u64, pid: impl FnOnce() -> Pid) {
+    pub(super) fn record_start_ran(&mut self, counter: u64, pid: impl FnOnce() -> Pid) {
         let Some((number, at)) = self.uncertain_starts.remove(&counter) else { return };
         if let Some(OpenRequest::Start(start)) = self.open.get_mut(&number)
             && let Some((.., outcome)) = start.slots.get_mut(at)
         {
             *outcome = Outcome::Started(smallvec![pid()]);
-            start.uncertain_outcomes -= 1;
+            start.uncertain_outcome_count -= 1;
             self.touched.insert(number);
         }
     }

@@ -39,7 +39,7 @@ pub(crate) enum Caller {
 
 impl Site {
     /// Whether this node has issued the start.
-    pub(crate) fn is_mine(&self, dot: Dot) -> bool {
+    pub(crate) fn is_own_start(&self, dot: Dot) -> bool {
         let origin = self.registry.origin_of(dot);
         origin.boot == self.presence().start_boot() && origin.node == self.me.node
     }
@@ -54,7 +54,7 @@ pub(crate) enum SliceKind {
 }
 
 /// A change that an open request has made.
-pub(crate) enum Change<'a> {
+pub(crate) enum IssuedChange<'a> {
     Start(&'a ChildId, Dot),
     Stop(&'a ChildId, &'a [Dot]),
 }
@@ -69,15 +69,15 @@ pub(crate) struct Requests {
     unprocessed: VecDeque<RequestNumber>,
     /// For each start of this node that a request waits for, by the counter in the start's id: the request's number,
     /// and the child's index in its `slots`.
-    by_dot: BTreeMap<u64, (RequestNumber, usize)>,
-    /// Like `by_dot`, for the starts that look stopped, but may be jobs that have finished.
+    start_waiters: BTreeMap<u64, (RequestNumber, usize)>,
+    /// Like `start_waiters`, for the starts that look stopped, but may be jobs that have finished.
     uncertain_starts: BTreeMap<u64, (RequestNumber, usize)>,
     /// The counters of this node's starts that were answered with `Superseded`, but are still declared and have not
     /// come up.
     superseded: BTreeSet<u64>,
     /// For each child, the stop requests that wait for its instances to leave the registry, each with the child's index
     /// in its `slots`.
-    by_key: BTreeMap<Key, SmallVec<[(RequestNumber, usize); 1]>>,
+    stop_waiters: BTreeMap<Key, SmallVec<[(RequestNumber, usize); 1]>>,
     /// The requests that have changed, and may be ready for an answer.
     touched: BTreeSet<RequestNumber>,
     /// The requests that wait only for acknowledgements, by the operation to be acknowledged.
@@ -109,7 +109,7 @@ impl Requests {
     }
 
     /// Like [`Requests::insert`], but the request is processed before all others.
-    fn insert_first(&mut self, open: OpenRequest) -> RequestNumber {
+    fn insert_at_front(&mut self, open: OpenRequest) -> RequestNumber {
         let number = self.insert(open);
         if self.unprocessed.back() == Some(&number) {
             self.unprocessed.pop_back();
@@ -137,7 +137,7 @@ impl Requests {
             "request {number} is queued, but has no work"
         );
         match self.open.get(&number)? {
-            OpenRequest::Start(start) if start.checked.is_some() => Some((number, SliceKind::Check)),
+            OpenRequest::Start(start) if start.existence_checked_count.is_some() => Some((number, SliceKind::Check)),
             OpenRequest::Start(_) => Some((number, SliceKind::Start)),
             OpenRequest::Stop(_) => Some((number, SliceKind::Stop)),
         }
@@ -163,20 +163,20 @@ impl Requests {
         &self,
         (first, from): (RequestNumber, usize),
         mut most: usize,
-        mut each: impl FnMut(Change<'_>),
+        mut each: impl FnMut(IssuedChange<'_>),
     ) -> Option<(RequestNumber, usize)> {
         for (number, open) in self.open.range(first..) {
             let at = if *number == first { from } else { 0 };
             let looked = match open {
                 OpenRequest::Start(start) => {
                     let slots = start.slots.iter().skip(at).take(most);
-                    slots.clone().filter_map(|(id, dot, _)| Some(Change::Start(id, (*dot)?))).for_each(&mut each);
+                    slots.clone().filter_map(|(id, dot, _)| Some(IssuedChange::Start(id, (*dot)?))).for_each(&mut each);
                     slots.len()
                 }
                 OpenRequest::Stop(stop) => {
                     let slots = stop.slots.iter().skip(at).take(most);
                     let found = slots.clone().filter(|slot| !slot.dots.is_empty());
-                    found.for_each(|slot| each(Change::Stop(&slot.id, &slot.dots)));
+                    found.for_each(|slot| each(IssuedChange::Stop(&slot.id, &slot.dots)));
                     slots.len()
                 }
             };
@@ -203,8 +203,8 @@ impl Requests {
     }
 
     /// Records the outcome of a start. Returns whether a request waited for it.
-    fn resolve(&mut self, site: &Site, dot: Dot, outcome: impl FnOnce() -> Outcome) -> bool {
-        let awaited = site.is_mine(dot).then(|| self.by_dot.remove(&dot.counter()));
+    fn resolve_start(&mut self, site: &Site, dot: Dot, outcome: impl FnOnce() -> Outcome) -> bool {
+        let awaited = site.is_own_start(dot).then(|| self.start_waiters.remove(&dot.counter()));
         let Some((number, at)) = awaited.flatten() else { return false };
         if let Some(OpenRequest::Start(start)) = self.open.get_mut(&number) {
             start.resolve(at, outcome());
@@ -218,7 +218,7 @@ impl Requests {
     /// Records that `node` failed to start its copy of a local start.
     fn record_failure(&mut self, counter: u64, node: NodeId, why: ChildFailure) {
         let Some((at, start)) = self.start_of(counter) else { return };
-        let failed = start.failed.entry(at).or_default();
+        let failed = start.failed_copies.entry(at).or_default();
         match failed.iter_mut().find(|(other, _)| *other == node) {
             Some(known) => known.1 = why,
             None => failed.push((node, why)),
@@ -227,26 +227,27 @@ impl Requests {
 
     /// The nodes that failed to start their copies of a local start, with the reasons.
     fn failed_copies(&self, counter: u64) -> &[(NodeId, ChildFailure)] {
-        let failed = || match self.by_dot.get(&counter).and_then(|(number, at)| Some((self.open.get(number)?, at)))? {
-            (OpenRequest::Start(start), at) => start.failed.get(at),
-            (OpenRequest::Stop(_), _) => None,
-        };
+        let failed =
+            || match self.start_waiters.get(&counter).and_then(|(number, at)| Some((self.open.get(number)?, at)))? {
+                (OpenRequest::Start(start), at) => start.failed_copies.get(at),
+                (OpenRequest::Stop(_), _) => None,
+            };
         failed().map_or(&[], Vec::as_slice)
     }
 
     /// Clears the recorded failures of copies that have since come up.
     fn clear_failures(&mut self, counter: u64, up: &[Pid]) {
         let Some((at, start)) = self.start_of(counter) else { return };
-        if let Some(failed) = start.failed.get_mut(&at) {
+        if let Some(failed) = start.failed_copies.get_mut(&at) {
             failed.retain(|(node, _)| !up.iter().any(|pid| pid.node == *node));
             if failed.is_empty() {
-                start.failed.remove(&at);
+                start.failed_copies.remove(&at);
             }
         }
     }
 
     fn start_of(&mut self, counter: u64) -> Option<(usize, &mut StartRequest)> {
-        let (number, at) = *self.by_dot.get(&counter)?;
+        let (number, at) = *self.start_waiters.get(&counter)?;
         match self.open.get_mut(&number)? {
             OpenRequest::Start(start) => Some((at, start)),
             OpenRequest::Stop(_) => None,
@@ -262,7 +263,7 @@ impl Requests {
     }
 
     /// Makes the open starts wait for operation `op`, which broadcasts them again.
-    pub(crate) fn starts_repeated(&mut self, op: u64) {
+    pub(crate) fn await_rebroadcast(&mut self, op: u64) {
         self.edit_all(|open| {
             if let OpenRequest::Start(start) = open {
                 start.op = op;
@@ -280,13 +281,13 @@ impl Requests {
 
     /// Whether any start request is waiting for one of its children to come up.
     pub(crate) fn awaits_starts(&self) -> bool {
-        !self.by_dot.is_empty()
+        !self.start_waiters.is_empty()
     }
 
     /// The stop requests that wait for a child's instances to leave the registry, each with the child's index in its
     /// `slots`.
     fn stops_of(&self, key: &Key) -> SmallVec<[(RequestNumber, usize); 1]> {
-        self.by_key.get(key).cloned().unwrap_or_default()
+        self.stop_waiters.get(key).cloned().unwrap_or_default()
     }
 
     /// Records that a request now waits only for acknowledgements.
@@ -324,19 +325,19 @@ impl Requests {
         match &open {
             OpenRequest::Start(start) => {
                 for (_, dot) in start.unresolved() {
-                    self.by_dot.remove(&dot.counter());
+                    self.start_waiters.remove(&dot.counter());
                 }
-                if start.uncertain_outcomes > 0 {
+                if start.uncertain_outcome_count > 0 {
                     self.uncertain_starts.retain(|_, (waiter, _)| *waiter != number);
                 }
             }
             OpenRequest::Stop(stop) => {
                 for slot in &stop.slots {
                     let key = Key::new(&slot.id);
-                    if let Some(waiting) = self.by_key.get_mut(&key) {
+                    if let Some(waiting) = self.stop_waiters.get_mut(&key) {
                         waiting.retain(|(waiter, _)| *waiter != number);
                         if waiting.is_empty() {
-                            self.by_key.remove(&key);
+                            self.stop_waiters.remove(&key);
                         }
                     }
                 }
@@ -344,7 +345,8 @@ impl Requests {
         }
         invariant!(self.deadlines.len() == self.open.len(), "each open request has one deadline");
         invariant!(
-            !self.open.is_empty() || self.unprocessed.is_empty() && self.by_dot.is_empty() && self.by_key.is_empty(),
+            !self.open.is_empty()
+                || self.unprocessed.is_empty() && self.start_waiters.is_empty() && self.stop_waiters.is_empty(),
             "an index outlives the last request: {self:?}"
         );
         Some(open)

@@ -32,14 +32,14 @@ pub(super) struct StartRequest {
     pub(super) mapping: ChildMapping,
     /// How many children in `todo` were checked for already existing in the registry; `None` once the check is over, or
     /// if it is not wanted.
-    pub(super) checked: Option<usize>,
+    pub(super) existence_checked_count: Option<usize>,
     pub(super) existing: Vec<ChildId>,
     pub(super) slots: Vec<(ChildId, Option<Dot>, Outcome)>,
     /// For replicated children, the copies that failed to start, by the child's index in `slots`.
-    pub(super) failed: BTreeMap<usize, Vec<(NodeId, ChildFailure)>>,
-    pub(super) pending: usize,
+    pub(super) failed_copies: BTreeMap<usize, Vec<(NodeId, ChildFailure)>>,
+    pub(super) pending_count: usize,
     /// How many children look stopped, but may be jobs that have finished.
-    pub(super) uncertain_outcomes: usize,
+    pub(super) uncertain_outcome_count: usize,
     pub(super) op: u64,
     pub(super) deadline: Time,
     pub(super) on_failure: OnFailure,
@@ -59,11 +59,11 @@ impl StartRequest {
             slots: Vec::with_capacity(children.len()),
             todo: children.into(),
             mapping: ChildMapping::new(),
-            checked: check.then_some(0),
+            existence_checked_count: check.then_some(0),
             existing: Vec::new(),
-            failed: BTreeMap::new(),
-            uncertain_outcomes: 0,
-            pending: 0,
+            failed_copies: BTreeMap::new(),
+            uncertain_outcome_count: 0,
+            pending_count: 0,
             op: 0,
             deadline,
             on_failure,
@@ -73,7 +73,7 @@ impl StartRequest {
     /// Adds a child that was declared, and returns the index of its slot.
     pub(super) fn add_declared(&mut self, id: ChildId, dot: Dot, op: u64) -> usize {
         self.op = op;
-        self.pending += 1;
+        self.pending_count += 1;
         self.slots.push((id, Some(dot), Outcome::Pending));
         self.slots.len() - 1
     }
@@ -84,11 +84,12 @@ impl StartRequest {
     }
 
     pub(super) fn is_resolved(&self) -> bool {
-        self.todo.is_empty() && self.pending == 0
+        self.todo.is_empty() && self.pending_count == 0
     }
 
     pub(super) fn has_failed(&self) -> bool {
-        !self.failed.is_empty() || self.slots.iter().any(|(_, _, outcome)| matches!(outcome, Outcome::Failed(..)))
+        !self.failed_copies.is_empty()
+            || self.slots.iter().any(|(_, _, outcome)| matches!(outcome, Outcome::Failed(..)))
     }
 
     /// The starts that this request has declared.
@@ -107,7 +108,7 @@ impl StartRequest {
     pub(super) fn resolve(&mut self, at: usize, outcome: Outcome) {
         if let Some(slot) = self.slots.get_mut(at).filter(|slot| slot.2 == Outcome::Pending) {
             slot.2 = outcome;
-            self.pending -= 1;
+            self.pending_count -= 1;
         }
     }
 
@@ -123,11 +124,14 @@ impl StartRequest {
 
     /// The current result. Children that are still pending count as timed out.
     pub(super) fn result(mut self, rollback: bool) -> StartResult {
-        invariant!(self.pending == self.unresolved().count(), "a start has miscounted its pending children: {self:?}");
+        invariant!(
+            self.pending_count == self.unresolved().count(),
+            "a start has miscounted its pending children: {self:?}"
+        );
         let (mut started, mut errors) = (Vec::new(), Vec::new());
         let unminted = self.todo.into_iter().map(|spec| (spec.id, None, Outcome::Pending));
         for (at, (id, _, outcome)) in self.slots.into_iter().chain(unminted).enumerate() {
-            let failed = self.failed.remove(&at).unwrap_or_default();
+            let failed = self.failed_copies.remove(&at).unwrap_or_default();
             let several = !failed.is_empty();
             let failure = |(node, reason)| Failure { id: id.clone(), node: Some(node), reason };
             errors.extend(failed.into_iter().map(failure));
@@ -164,7 +168,7 @@ pub(super) struct StopRequest {
     /// The children left to process. In a rollback, each comes with the id of the one start to remove.
     pub(super) todo: VecDeque<(ChildId, Option<Dot>)>,
     pub(super) slots: Vec<StopSlot>,
-    pub(super) pending: usize,
+    pub(super) pending_count: usize,
     pub(super) op: u64,
     pub(super) deadline: Time,
     /// Whether this stop is the rollback of a start request.
@@ -180,7 +184,7 @@ impl StopRequest {
             awaits_outcome: true,
             slots: Vec::with_capacity(ids.len()),
             todo: ids.into_iter().map(|id| (id, None)).collect(),
-            pending: 0,
+            pending_count: 0,
             op: 0,
             deadline,
             is_rollback: false,
@@ -196,19 +200,19 @@ impl StopRequest {
     }
 
     pub(super) fn push(&mut self, slot: StopSlot) -> usize {
-        self.pending += usize::from(slot.pending);
+        self.pending_count += usize::from(slot.pending);
         self.slots.push(slot);
         self.slots.len() - 1
     }
 
     pub(super) fn is_resolved(&self) -> bool {
-        self.todo.is_empty() && self.pending == 0
+        self.todo.is_empty() && self.pending_count == 0
     }
 
     /// The current result. A child without a failure times out if it is pending or the stop is not `confirmed`.
     pub(super) fn result(self, confirmed: bool) -> StopResult {
         invariant!(
-            self.pending == self.slots.iter().filter(|slot| slot.pending).count(),
+            self.pending_count == self.slots.iter().filter(|slot| slot.pending).count(),
             "a stop has miscounted its pending children: {self:?}"
         );
         let (mut stopped, mut errors) = (Vec::new(), Vec::new());

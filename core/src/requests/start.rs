@@ -80,7 +80,7 @@ impl Requests {
     }
 
     /// Checks up to `most` children of a batch. If any child of the batch exists already, the whole batch is rejected.
-    pub(crate) fn check_slice(
+    pub(crate) fn check_slice_for_existing(
         &mut self,
         step: &mut Step<'_>,
         site: &Site,
@@ -88,7 +88,7 @@ impl Requests {
         most: usize,
     ) -> usize {
         let Some(OpenRequest::Start(start)) = self.open.get_mut(&number) else { return 0 };
-        let from = start.checked.unwrap_or(0);
+        let from = start.existence_checked_count.unwrap_or(0);
         let upto = (from + most).min(start.todo.len());
         site.registry.prefetch(start.todo.range(from..upto).map(|spec| &spec.id));
         for spec in start.todo.range(from..upto) {
@@ -96,8 +96,8 @@ impl Requests {
                 start.existing.push(spec.id.clone());
             }
         }
-        start.checked = (upto < start.todo.len()).then_some(upto);
-        if start.checked.is_some() {
+        start.existence_checked_count = (upto < start.todo.len()).then_some(upto);
+        if start.existence_checked_count.is_some() {
             return upto - from;
         }
         if !start.existing.is_empty() {
@@ -113,7 +113,7 @@ impl Requests {
     /// Takes up to `most` children of a start request, to be declared.
     pub(crate) fn take_specs(&mut self, number: RequestNumber, most: usize, window: usize) -> Vec<ChildSpec> {
         let Some(OpenRequest::Start(start)) = self.open.get_mut(&number) else { return Vec::new() };
-        invariant!(start.checked.is_none(), "a batch is declared before it is checked");
+        invariant!(start.existence_checked_count.is_none(), "a batch is declared before it is checked");
         // Also limit the size of this slice of starts: it must fit into the window, the cap on unacknowledged bytes
         // sent to one member.
         let mut bytes = 0;
@@ -146,7 +146,7 @@ impl Requests {
         op: u64,
     ) -> Option<Vec<NodeId>> {
         let Some(OpenRequest::Start(start)) = self.open.get_mut(&number) else { return None };
-        self.by_dot.insert(dot.counter(), (number, start.add_declared(id.clone(), dot, op)));
+        self.start_waiters.insert(dot.counter(), (number, start.add_declared(id.clone(), dot, op)));
         start.mapping.remove(id)
     }
 
@@ -187,7 +187,7 @@ fn check_mapping(site: &Site, children: &[ChildSpec], mapping: Option<&ChildMapp
         }
         Some(mapping) => mapping,
     };
-    let copies = site.view.copies();
+    let copies = site.view.wanted_copy_count();
     for spec in children {
         let nodes = mapping.get(&spec.id).ok_or_else(|| StartError::ChildMappingMismatch(spec.id.clone()))?;
         if nodes.len() != copies {

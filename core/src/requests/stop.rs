@@ -60,7 +60,7 @@ impl Requests {
 
     /// The starts of a child that a stop removes, and those whose copies it then waits for. If there are none, the
     /// request records that as its failure.
-    pub(crate) fn starts_to_stop(
+    pub(crate) fn starts_removed_by_stop(
         &mut self,
         registry: &Registry,
         number: RequestNumber,
@@ -87,7 +87,7 @@ impl Requests {
         let Some(OpenRequest::Stop(stop)) = self.open.get_mut(&number) else { return };
         let pending = is_claimed(registry, key, &dots);
         let at = stop.push(StopSlot { id: key.id.clone(), dots, nodes: Vec::new(), failure: None, pending });
-        self.by_key.entry(key.clone()).or_default().push((number, at));
+        self.stop_waiters.entry(key.clone()).or_default().push((number, at));
     }
 
     /// Ends a slice of a stop request, whose removals the operations up to `op` broadcast. After the last one, answers
@@ -140,14 +140,14 @@ impl Requests {
             let Some(OpenRequest::Stop(stop)) = self.open.get_mut(&number) else { continue };
             let Some(slot) = stop.slots.get_mut(at).filter(|slot| slot.dots.contains(&row.dot())) else { continue };
             if confirmed {
-                slot.nodes.extend((!row.is_waiting() && !slot.nodes.contains(&node)).then_some(node));
+                slot.nodes.extend((!row.awaits_restart() && !slot.nodes.contains(&node)).then_some(node));
             } else {
                 reached!(StopUnconfirmed);
                 slot.failure = Some((Some(node), ChildFailure::NodeDown));
             }
             // The slot stays indexed, and records any further instances that end before the request is answered.
             if !is_claimed(&site.registry, key, &slot.dots) && core::mem::take(&mut slot.pending) {
-                stop.pending -= 1;
+                stop.pending_count -= 1;
                 if stop.is_resolved() {
                     self.touched.insert(number);
                 }
@@ -172,13 +172,13 @@ impl Requests {
     /// were any. New claims can appear until every member knows of the stop.
     pub(super) fn recheck_stop(&mut self, site: &Site, number: RequestNumber) -> bool {
         let Some(OpenRequest::Stop(stop)) = self.open.get_mut(&number) else { return false };
-        let before = stop.pending;
+        let before = stop.pending_count;
         for slot in stop.slots.iter_mut().filter(|slot| !slot.pending && slot.failure.is_none()) {
             slot.pending = is_claimed(&site.registry, &Key::new(&slot.id), &slot.dots);
-            stop.pending += usize::from(slot.pending);
+            stop.pending_count += usize::from(slot.pending);
         }
-        reached!(StopReopened, if stop.pending > before);
-        stop.pending > before
+        reached!(StopReopened, if stop.pending_count > before);
+        stop.pending_count > before
     }
 
     pub(super) fn answer_stop(&mut self, step: &mut Step<'_>, number: RequestNumber, confirmed: bool) {

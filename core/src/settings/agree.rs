@@ -15,7 +15,7 @@ use crate::steering::Hindrance;
 
 impl Settings {
     /// Updates whether a peer has yet to see this node's settings.
-    pub(crate) fn check_behind(&self, peer: &mut Peer) {
+    pub(crate) fn update_peer_behind(&self, peer: &mut Peer) {
         if let Some(terms) = &mut peer.settings {
             terms.is_behind =
                 terms.effective != self.agreed.shared || !terms.is_fixed && terms.acked_version < self.version;
@@ -81,8 +81,8 @@ impl Settings {
     ) {
         let (peers, lost) = (peers, quorum.lost_members());
         let is_known = |name: &NodeId| peers.contains_key(name) || lost.iter().any(|member| member.node == *name);
-        self.fixed_peers.retain(|name| name != node && is_known(name));
-        self.fixed_peers.extend(terms.is_fixed.then(|| node.clone()));
+        self.fixed_settings_peers.retain(|name| name != node && is_known(name));
+        self.fixed_settings_peers.extend(terms.is_fixed.then(|| node.clone()));
         if let Some(peer) = peers.get_mut(node) {
             peer.settings = Some(terms);
         }
@@ -130,7 +130,7 @@ impl Settings {
     ) -> Option<SettingsSwitch> {
         invariant!(topology.view.is_complete(), "settings follow the wishes of an incomplete view");
         // A rejected node is not ready. Its `peak_members` stays 0, so that it never outranks the hub that rejected it.
-        let members = if is_ready { quorum.connected() } else { 0 };
+        let members = if is_ready { quorum.connected_count() } else { 0 };
         self.agreed.peak_members = self.agreed.peak_members.max(members);
         if topology.phase != Phase::Ready {
             return None;
@@ -138,14 +138,19 @@ impl Settings {
         if self.wished_shared == self.agreed.shared {
             return self.renew_generation(current, topology, quorum);
         }
-        if self.hindrance(current, topology, quorum).is_some() {
+        if self.wish_hindrance(current, topology, quorum).is_some() {
             return None;
         }
         self.write_generation(self.next_generation(quorum, &self.wish), self.wish.clone())
     }
 
     /// The reason, if any, why this node's wish cannot take effect now.
-    pub(super) fn hindrance(&self, current: &HubConfig, topology: &Topology, quorum: &Quorum) -> Option<Hindrance> {
+    pub(super) fn wish_hindrance(
+        &self,
+        current: &HubConfig,
+        topology: &Topology,
+        quorum: &Quorum,
+    ) -> Option<Hindrance> {
         let others = peers_with(&topology.peers, |terms| terms.wished != self.wished_shared);
         if !others.is_empty() {
             return Some(Hindrance::OtherWishes(others));
@@ -153,7 +158,9 @@ impl Settings {
         // A node that is cut off must not impose its settings on the majority. Nor may members make a change while a
         // node that cannot change its settings is lost, since that node could not follow.
         let lost: Vec<NodeId> = quorum.lost_members().into_iter().map(|member| member.node).collect();
-        if lost.len() >= topology.view.members().len() || lost.iter().any(|node| self.fixed_peers.contains(node)) {
+        if lost.len() >= topology.view.members().len()
+            || lost.iter().any(|node| self.fixed_settings_peers.contains(node))
+        {
             return Some(Hindrance::MembersLost(lost));
         }
         // In a rolling restart, the running nodes first agree on the new configuration while the last node is down. So
@@ -191,7 +198,7 @@ impl Settings {
     pub(super) fn next_generation(&self, quorum: &Quorum, config: &HubConfig) -> Agreement {
         let last = self.agreed.generation.max(self.restored_generation());
         let mut next = Agreement::new(last.saturating_add(1), SharedValues::of(config));
-        next.peak_members = quorum.connected();
+        next.peak_members = quorum.connected_count();
         next.inherit_orders(&self.agreed);
         next
     }

@@ -115,7 +115,7 @@ impl Settings {
                 && self.withdrawal_hindrance(current, topology, quorum).is_none()
         };
         let needless: Vec<SmolStr> = agreed.orders.names().filter(is_needless).cloned().collect();
-        if (is_outdated || !needless.is_empty()) && self.hindrance(current, topology, quorum).is_none() {
+        if (is_outdated || !needless.is_empty()) && self.wish_hindrance(current, topology, quorum).is_none() {
             let mut next = self.next_generation(quorum, current);
             if needless.is_empty() {
                 // Use the disk's generation, not the one after it: this node may be cut off, and must then yield to the

@@ -91,7 +91,7 @@ pub(crate) struct Settings {
     /// The fields of the effective configuration, and their digest, for hellos.
     fields_and_digest: (Vec<(SmolStr, SmolStr)>, u64),
     /// The peers, present or lost, that cannot change their settings.
-    fixed_peers: BTreeSet<NodeId>,
+    fixed_settings_peers: BTreeSet<NodeId>,
 }
 
 impl Settings {
@@ -124,7 +124,7 @@ impl Settings {
             restored,
             agreed,
             version: 0,
-            fixed_peers: BTreeSet::new(),
+            fixed_settings_peers: BTreeSet::new(),
         }
     }
 

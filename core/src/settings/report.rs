@@ -32,7 +32,7 @@ impl Settings {
             effective: effective.fields().to_vec(),
             hindrance: waiting
                 .contains_key(&topology.me.node)
-                .then(|| self.hindrance(current, topology, quorum))
+                .then(|| self.wish_hindrance(current, topology, quorum))
                 .flatten(),
             waiting,
             behind: peers().filter(|peer| !self.has_my_settings(peer)).map(|peer| peer.member.node.clone()).collect(),

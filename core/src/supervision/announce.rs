@@ -29,9 +29,9 @@ impl Supervisor {
             .collect();
         if sabotaged!(config, HookLate) {
             self.emit_starts(step);
-            return step.hook(HookEvent::PreChildrenStart { children });
+            return step.emit_hook(HookEvent::PreChildrenStart { children });
         }
-        step.hook(HookEvent::PreChildrenStart { children });
+        step.emit_hook(HookEvent::PreChildrenStart { children });
         self.emit_starts(step);
     }
 }
@@ -45,7 +45,7 @@ pub(crate) fn announce_started(
 ) {
     let spec = registry.start(key, dot).map(|start| start.current_spec().clone());
     let children = alloc::vec![StartedChild { id: key.id.clone(), spec, outcome }];
-    step.hook(HookEvent::PostChildrenStart { children });
+    step.emit_hook(HookEvent::PostChildrenStart { children });
 }
 
 pub(crate) fn announce_superseded(step: &mut Step<'_>, registry: &Registry, key: &Key) {
@@ -53,7 +53,7 @@ pub(crate) fn announce_superseded(step: &mut Step<'_>, registry: &Registry, key:
     let Some(mine) = record.own_row() else { return };
     let pid = registry.pid(mine);
     let winner = record.peer_rows(registry).next().map(|row| registry.token(row));
-    step.hook(HookEvent::ChildSuperseded { id: key.id.clone(), pid, winner });
+    step.emit_hook(HookEvent::ChildSuperseded { id: key.id.clone(), pid, winner });
 }
 
 /// Emits `SetRole`, which notifies a local instance of its role and token.
@@ -69,32 +69,33 @@ pub(crate) fn emit_role(step: &mut Step<'_>, registry: &Registry, key: &Key, row
 
 pub(crate) fn note_moving(step: &mut Step<'_>, site: &Site, key: &Key) {
     let Some(owner) = site.successor(key) else { return };
-    if step.moving.is_empty() {
+    if step.stopping_for_move.is_empty() {
         // Read the topology change now, not when the hooks are emitted: the redistribution may end later in this
         // step.
-        step.moving_at = (step.fx.len(), site.view.topology_change());
+        step.move_hook_index = (step.fx.len(), site.view.topology_change());
     }
-    step.moving.push((owner, key.id.clone()));
+    step.stopping_for_move.push((owner, key.id.clone()));
 }
 
 /// Emits the hooks for the moves of this step, grouped by target node.
 pub(crate) fn announce_moves(step: &mut Step<'_>) {
-    if [&step.moving, &step.handed_over, &step.forwarded, &step.moved].into_iter().all(Vec::is_empty) {
+    if [&step.stopping_for_move, &step.handed_over, &step.reassigned_starts, &step.moved].into_iter().all(Vec::is_empty)
+    {
         return;
     }
-    let (at, event) = step.moving_at;
-    for (node, children) in by_node(&mut step.moving).into_iter().rev() {
+    let (at, event) = step.move_hook_index;
+    for (node, children) in by_node(&mut step.stopping_for_move).into_iter().rev() {
         let event = HookEvent::PreChildrenRedistribution { event, node, children };
         step.fx.insert(at, Effect::Hook { hub: step.hub.clone(), event });
     }
     for (node, children) in by_node(&mut step.handed_over) {
-        step.hook(HookEvent::HandoverDelivered { node, children });
+        step.emit_hook(HookEvent::HandoverDelivered { node, children });
     }
-    for (node, children) in by_node(&mut step.forwarded) {
-        step.hook(HookEvent::ChildrenForwarded { node, children });
+    for (node, children) in by_node(&mut step.reassigned_starts) {
+        step.emit_hook(HookEvent::ChildrenForwarded { node, children });
     }
     for (node, children) in by_node(&mut step.moved) {
-        step.hook(HookEvent::MigrationCompleted { node, children });
+        step.emit_hook(HookEvent::MigrationCompleted { node, children });
     }
 }
 

@@ -27,7 +27,7 @@ impl Supervisor {
         let plan =
             self.schedule_restart(key, step.now, config.max_restarts, config.restart_window, config.restart_backoff);
         if plan.is_throttled {
-            step.hook(HookEvent::RestartIntensityReached { id: key.id.clone() });
+            step.emit_hook(HookEvent::RestartIntensityReached { id: key.id.clone() });
         }
     }
 }
@@ -37,7 +37,7 @@ pub(crate) fn ends_child(site: &Site, local: &LocalInstance, reason: &ExitReason
     let key = &local.key;
     // A child may finish or fail by itself just as this node stops it, because the child moves, the hub locks or
     // the node leaves. Such an exit can still end the child.
-    let in_time = matches!(local.stop, Some(StopReason::Moved | StopReason::Locked | StopReason::Leaving));
+    let in_time = matches!(local.stop_reason, Some(StopReason::Moved | StopReason::Locked | StopReason::Leaving));
     let dot = site.registry.own_row(key).map(Row::dot);
     let serves_elsewhere = || {
         let others = site.registry.peer_rows(key);
@@ -46,10 +46,11 @@ pub(crate) fn ends_child(site: &Site, local: &LocalInstance, reason: &ExitReason
     let by_itself = match reason {
         ExitReason::Normal => true,
         // An error in a copy that is no longer needed must not end the child's other copies.
-        ExitReason::Error(_) => local.stop != Some(StopReason::Locked) && !serves_elsewhere(),
+        ExitReason::Error(_) => local.stop_reason != Some(StopReason::Locked) && !serves_elsewhere(),
         _ => false,
     };
-    (local.stop.is_none() || in_time && by_itself) && dot.is_some_and(|dot| is_final_exit(site, key, dot, reason))
+    (local.stop_reason.is_none() || in_time && by_itself)
+        && dot.is_some_and(|dot| is_final_exit(site, key, dot, reason))
 }
 
 /// Whether this exit ends the child for good, according to its restart rule.

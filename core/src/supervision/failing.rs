@@ -52,23 +52,23 @@ impl core::hash::Hash for LastFailures {
 
 impl Supervisor {
     pub(crate) fn note_failure(&mut self, key: &Key, node: &NodeId, reason: SmolStr) {
-        self.failing.note(key, node, reason);
+        self.last_failures.note(key, node, reason);
     }
 
     pub(crate) fn clear_failure(&mut self, key: &Key, node: &NodeId) {
-        self.failing.clear_on(key, node);
-        self.handovers.reasons.clear_on(key, node);
+        self.last_failures.clear_on(key, node);
+        self.failed_handovers.reasons.clear_on(key, node);
     }
 
     pub(crate) fn last_failure(&self, key: &Key) -> Option<&(NodeId, SmolStr)> {
-        self.failing.of(key)
+        self.last_failures.of(key)
     }
 
     /// Forgets the failures of a child that is no longer declared.
     pub(crate) fn child_undeclared(&mut self, key: &Key) {
-        self.forget(key);
-        self.failing.0.remove(key);
-        self.handovers.reasons.0.remove(key);
+        self.forget_restarts(key);
+        self.last_failures.0.remove(key);
+        self.failed_handovers.reasons.0.remove(key);
     }
 }
 

@@ -31,7 +31,7 @@ pub(super) struct FailedHandovers {
 
 impl FailedHandovers {
     /// Counts a failure. If a log line is due, returns the failures that it stands for.
-    fn count(&mut self, now: Time) -> Option<u64> {
+    fn count_failure(&mut self, now: Time) -> Option<u64> {
         let is_new = self.failed_at.replace(now).is_none_or(|last| now.since(last) >= LOG_RESET_AFTER);
         self.unlogged_failures = if is_new { 1 } else { self.unlogged_failures + 1 };
         if !is_new && now < self.logged_at + self.log_interval {
@@ -60,15 +60,15 @@ impl Supervisor {
     pub(crate) fn note_failed_handovers(&mut self, step: &mut Step<'_>) {
         for (key, to, reason) in step.failed_handovers.drain(..) {
             let reason = truncate_error(reason);
-            if let Some(times) = self.handovers.count(step.now) {
+            if let Some(times) = self.failed_handovers.count_failure(step.now) {
                 tracing::warn!(hub = %step.hub, id = %key.id, %to, reason = reason.as_str(), times, "a handover has failed, and is tried again");
             }
-            self.handovers.reasons.note(&key, &to, reason);
+            self.failed_handovers.reasons.note(&key, &to, reason);
         }
     }
 
     /// The target of a child's last failed handover, and the reason. `None` once the child has served on that node.
     pub(crate) fn failed_handover(&self, key: &Key) -> Option<&(NodeId, SmolStr)> {
-        self.handovers.reasons.of(key)
+        self.failed_handovers.reasons.of(key)
     }
 }

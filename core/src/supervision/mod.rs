@@ -20,7 +20,7 @@ use crate::supervision::visits::VisitCounter;
 use crate::time::Time;
 pub(crate) use announce::{announce_moves, announce_started, announce_superseded, emit_role, note_moving};
 pub(crate) use exit::{describe_exit, ends_child, is_final_exit};
-pub(crate) use idle::idle_starts;
+pub(crate) use idle::idle_starts_to_remove;
 pub(crate) use streaks::FailureStreaks;
 
 /// An instance that this node runs, is about to run, or keeps the state of.
@@ -28,17 +28,17 @@ pub(crate) use streaks::FailureStreaks;
 pub(crate) struct LocalInstance {
     pub(crate) key: Key,
     /// The stop reason, once the instance has been asked to stop.
-    pub(crate) stop: Option<StopReason>,
+    pub(crate) stop_reason: Option<StopReason>,
     /// The instance has ended, and only its state is kept for a successor.
     pub(crate) is_kept_state: bool,
     /// The instance has not started yet, because it waits for a back-off to end.
-    pub(crate) reserved: bool,
+    pub(crate) awaits_backoff: bool,
 }
 
 impl LocalInstance {
     /// Whether this entry is only a kept state or a pending restart, for which the driver runs nothing.
     pub(crate) fn is_placeholder(&self) -> bool {
-        self.is_kept_state || self.reserved
+        self.is_kept_state || self.awaits_backoff
     }
 }
 
@@ -67,12 +67,12 @@ pub(crate) struct Supervisor {
     /// The instances that are not up yet.
     starting: BTreeSet<u64>,
     /// How many entries of `instances` are only kept states or pending restarts, for which the driver runs nothing.
-    placeholders: usize,
+    placeholder_count: usize,
     restarts: BTreeMap<Key, Restarts>,
     backoff_until: BTreeMap<Key, Time>,
     due: BTreeSet<(Time, Key)>,
-    failing: failing::LastFailures,
-    handovers: handovers::FailedHandovers,
+    last_failures: failing::LastFailures,
+    failed_handovers: handovers::FailedHandovers,
     alters: alters::SpecAlters,
     /// Counts visited instances, so that simulations can bound the work of a step.
     visits: VisitCounter,
@@ -82,7 +82,10 @@ impl Supervisor {
     /// Adds a starting instance, and returns its new, unique sequence.
     pub(crate) fn add(&mut self, key: Key) -> u64 {
         self.sequence += 1;
-        self.instances.insert(self.sequence, LocalInstance { key, stop: None, is_kept_state: false, reserved: false });
+        self.instances.insert(
+            self.sequence,
+            LocalInstance { key, stop_reason: None, is_kept_state: false, awaits_backoff: false },
+        );
         self.starting.insert(self.sequence);
         self.sequence
     }
@@ -90,15 +93,18 @@ impl Supervisor {
     /// Like [`Supervisor::add`], for an instance that starts later.
     pub(crate) fn reserve(&mut self, key: Key) -> u64 {
         self.sequence += 1;
-        self.instances.insert(self.sequence, LocalInstance { key, stop: None, is_kept_state: false, reserved: true });
-        self.placeholders += 1;
+        self.instances.insert(
+            self.sequence,
+            LocalInstance { key, stop_reason: None, is_kept_state: false, awaits_backoff: true },
+        );
+        self.placeholder_count += 1;
         self.sequence
     }
 
     /// Marks a reserved instance as starting.
-    pub(crate) fn launch(&mut self, sequence: u64) -> u64 {
-        if self.instances.get_mut(&sequence).is_some_and(|local| core::mem::take(&mut local.reserved)) {
-            self.placeholders -= 1;
+    pub(crate) fn start_reserved(&mut self, sequence: u64) -> u64 {
+        if self.instances.get_mut(&sequence).is_some_and(|local| core::mem::take(&mut local.awaits_backoff)) {
+            self.placeholder_count -= 1;
             self.starting.insert(sequence);
         }
         sequence
@@ -114,10 +120,10 @@ impl Supervisor {
     }
 
     /// Marks an instance as asked to stop. Returns false if it is unknown or already marked.
-    pub(crate) fn stop(&mut self, sequence: u64, why: StopReason) -> bool {
+    pub(crate) fn note_stopping(&mut self, sequence: u64, why: StopReason) -> bool {
         match self.instances.get_mut(&sequence) {
-            Some(local) if local.stop.is_none() => {
-                local.stop = Some(why);
+            Some(local) if local.stop_reason.is_none() => {
+                local.stop_reason = Some(why);
                 true
             }
             _ => false,
@@ -130,12 +136,12 @@ impl Supervisor {
         if let Some(local) = self.instances.get_mut(&sequence)
             && !core::mem::replace(&mut local.is_kept_state, true)
         {
-            self.placeholders += 1;
+            self.placeholder_count += 1;
         }
     }
 
     /// Records that an instance is up.
-    pub(crate) fn started(&mut self, sequence: u64) {
+    pub(crate) fn note_instance_up(&mut self, sequence: u64) {
         self.starting.remove(&sequence);
     }
 
@@ -163,7 +169,7 @@ impl Supervisor {
     pub(crate) fn remove(&mut self, sequence: u64) -> Option<LocalInstance> {
         self.starting.remove(&sequence);
         let local = self.instances.remove(&sequence)?;
-        self.placeholders -= usize::from(local.is_placeholder());
+        self.placeholder_count -= usize::from(local.is_placeholder());
         Some(local)
     }
 
@@ -174,12 +180,12 @@ impl Supervisor {
 
     /// Whether this node runs no instance. Reservations and kept states do not count.
     pub(crate) fn runs_none(&self) -> bool {
-        self.instances.len() == self.placeholders
+        self.instances.len() == self.placeholder_count
     }
 
     /// The number of instances, without reservations and kept states.
     pub(crate) fn len(&self) -> usize {
-        self.instances.len() - self.placeholders
+        self.instances.len() - self.placeholder_count
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, &LocalInstance)> {
@@ -264,7 +270,7 @@ impl Supervisor {
     }
 
     /// Forgets a child's restart history and back-off.
-    pub(crate) fn forget(&mut self, key: &Key) {
+    pub(crate) fn forget_restarts(&mut self, key: &Key) {
         self.restarts.remove(key);
         self.cancel_backoff(key);
     }
@@ -274,7 +280,7 @@ impl Supervisor {
         let Some(restarts) = self.restarts.get_mut(key) else { return };
         restarts.failed_starts.retain(|dot| !dots.contains(dot));
         if restarts.failed_starts.is_empty() {
-            self.forget(key);
+            self.forget_restarts(key);
         }
     }
 
@@ -285,7 +291,7 @@ impl Supervisor {
     }
 
     /// Releases and returns the next child whose back-off has ended.
-    pub(crate) fn next_due(&mut self, now: Time) -> Option<Key> {
+    pub(crate) fn pop_ended_backoff(&mut self, now: Time) -> Option<Key> {
         let (at, _) = self.due.first()?;
         if *at > now {
             return None;
@@ -302,7 +308,7 @@ impl Supervisor {
     }
 
     /// Drops the restart histories in which every restart is older than `window`.
-    pub(crate) fn prune(&mut self, now: Time, window: Duration) {
+    pub(crate) fn prune_restart_histories(&mut self, now: Time, window: Duration) {
         let held = &self.backoff_until;
         self.restarts.retain(|key, restarts| {
             held.contains_key(key) || restarts.times.back().is_some_and(|time| now.since(*time) < window)

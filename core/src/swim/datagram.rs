@@ -65,10 +65,10 @@ pub(super) struct Datagram<'a> {
     /// The member that the sender has just probed successfully on the receiver's behalf.
     pub(super) probed_member: Option<RawId<'a>>,
     tag: u8,
-    number: u8,
+    probe_number: u8,
     /// The offset of the update count in `bytes`.
     updates_offset: usize,
-    count: u16,
+    update_count: u16,
 }
 
 impl<'a> Datagram<'a> {
@@ -89,24 +89,32 @@ impl<'a> Datagram<'a> {
         }
         let RawMessage(tag, third, number) = header.message;
         let vouched = third.filter(|_| tag == FORWARDED_ACK);
-        Ok(Self { bytes, sender: header.sender, probed_member: vouched, tag, number, updates_offset: body, count })
+        Ok(Self {
+            bytes,
+            sender: header.sender,
+            probed_member: vouched,
+            tag,
+            probe_number: number,
+            updates_offset: body,
+            update_count: count,
+        })
     }
 
     /// The probe number, if this datagram is a ping.
     pub(super) fn ping_number(&self) -> Option<u8> {
-        (self.tag == PING).then_some(self.number)
+        (self.tag == PING).then_some(self.probe_number)
     }
 
     /// The number of the acknowledged probe, if this datagram is an ack.
     pub(super) fn ack_number(&self) -> Option<u8> {
-        (self.tag == ACK).then_some(self.number)
+        (self.tag == ACK).then_some(self.probe_number)
     }
 
     /// The datagram's updates, each with its byte range.
     pub(super) fn updates(&self) -> impl Iterator<Item = (Range<usize>, RawUpdate<'a>)> + use<'a> {
         let bytes = self.bytes;
         let mut reader = Reader(bytes.get(self.updates_offset + 2..).unwrap_or_default());
-        (0..self.count).map_while(move |_| {
+        (0..self.update_count).map_while(move |_| {
             let from = bytes.len() - reader.0.len();
             let update = reader.update().ok()?;
             Some((from..bytes.len() - reader.0.len(), update))
@@ -114,8 +122,8 @@ impl<'a> Datagram<'a> {
     }
 
     /// The same datagram without the updates in `dropped`, which must be in order.
-    pub(super) fn without(&self, dropped: &[Range<usize>]) -> Vec<u8> {
-        let left = self.count.saturating_sub(u16::try_from(dropped.len()).unwrap_or(u16::MAX));
+    pub(super) fn without_updates(&self, dropped: &[Range<usize>]) -> Vec<u8> {
+        let left = self.update_count.saturating_sub(u16::try_from(dropped.len()).unwrap_or(u16::MAX));
         let mut bytes = Vec::with_capacity(self.bytes.len());
         bytes.extend_from_slice(&self.bytes[..self.updates_offset]);
         bytes.put_u16(left);
@@ -130,7 +138,7 @@ impl<'a> Datagram<'a> {
 }
 
 /// Encodes `message` from `sender` to `to` with at most one update, for datagrams that foca does not produce itself.
-pub(super) fn make(sender: &Id, to: &Id, message: Message<Id>, update: Option<foca::Member<Id>>) -> Vec<u8> {
+pub(super) fn encode_datagram(sender: &Id, to: &Id, message: Message<Id>, update: Option<foca::Member<Id>>) -> Vec<u8> {
     let header = Header { src: sender.clone(), src_incarnation: 0, dst: to.clone(), message };
     let mut bytes = Vec::new();
     put_header(&header, &mut bytes);

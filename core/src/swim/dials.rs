@@ -104,7 +104,13 @@ impl Dials {
     }
 
     /// Records a failed dial and schedules the next: after `wait` if given, otherwise after the back-off.
-    pub(super) fn failed(&mut self, addr: &Addr, wait: Option<Duration>, now: Time, queue: &mut TimerQueue<Due>) {
+    pub(super) fn record_failed_dial(
+        &mut self,
+        addr: &Addr,
+        wait: Option<Duration>,
+        now: Time,
+        queue: &mut TimerQueue<Due>,
+    ) {
         let dial = self.dials.entry(addr.clone()).or_default();
         dial.in_flight = false;
         dial.failures = dial.failures.saturating_add(1);
@@ -127,7 +133,7 @@ impl Dials {
     }
 
     /// Records that a link to `addr` is open, and cancels its next dial.
-    pub(super) fn linked(&mut self, addr: &Addr, queue: &mut TimerQueue<Due>) {
+    pub(super) fn record_link_up(&mut self, addr: &Addr, queue: &mut TimerQueue<Due>) {
         if let Some(dial) = self.dials.get_mut(addr) {
             dial.in_flight = false;
             // Cap the failure count instead of resetting it: a link that keeps closing must not be reopened in a tight
@@ -159,7 +165,7 @@ impl Dials {
 
     /// Handles the close of a link to `addr` that lasted for the given time. Redials at once, or with back-off if links
     /// keep closing early.
-    pub(super) fn unlinked(&mut self, addr: &Addr, lifetime: Duration, now: Time, queue: &mut TimerQueue<Due>) {
+    pub(super) fn record_link_down(&mut self, addr: &Addr, lifetime: Duration, now: Time, queue: &mut TimerQueue<Due>) {
         let lasted = lifetime >= self.max_backoff;
         let dial = self.dials.entry(addr.clone()).or_default();
         dial.failures = if lasted { 0 } else { dial.failures.saturating_add(1) };

@@ -65,7 +65,7 @@ pub(super) struct Swim {
     foca: Foca<Id, Codec, ChaCha8Rng, NoCustomBroadcast>,
     pub(super) outbox: Outbox,
     /// The number of errors that foca has returned. Foca stays usable after an error.
-    errors: u64,
+    error_count: u64,
 }
 
 impl fmt::Debug for Swim {
@@ -73,7 +73,7 @@ impl fmt::Debug for Swim {
         f.debug_struct("Swim")
             .field("id", self.foca.identity())
             .field("members", &self.foca.iter_membership_state().collect::<Vec<_>>())
-            .field("errors", &self.errors)
+            .field("errors", &self.error_count)
             .finish_non_exhaustive()
     }
 }
@@ -103,7 +103,7 @@ fn foca_config(config: &MembershipConfig) -> Config {
 impl Swim {
     pub(super) fn new(id: Id, config: &MembershipConfig, seed: u64) -> Self {
         let foca = Foca::new(id, foca_config(config), ChaCha8Rng::seed_from_u64(seed), Codec);
-        Self { foca, outbox: Outbox::default(), errors: 0 }
+        Self { foca, outbox: Outbox::default(), error_count: 0 }
     }
 
     pub(super) fn id(&self) -> &Id {
@@ -115,7 +115,7 @@ impl Swim {
         self.count_error(result);
     }
 
-    pub(super) fn timer(&mut self, timer: Timer<Id>) {
+    pub(super) fn fire_timer(&mut self, timer: Timer<Id>) {
         let result = self.foca.handle_timer(timer, &mut self.outbox);
         self.count_error(result);
     }
@@ -144,7 +144,7 @@ impl Swim {
     }
 
     /// Foca's record of `node`, if it is alive or suspect.
-    pub(super) fn active(&self, node: &NodeId) -> Option<&foca::Member<Id>> {
+    pub(super) fn active_member(&self, node: &NodeId) -> Option<&foca::Member<Id>> {
         self.foca.iter_members().find(|member| member.id().node == *node)
     }
 
@@ -156,11 +156,11 @@ impl Swim {
     pub(super) fn forget(&mut self, node: &NodeId) {
         let known = self.foca.iter_membership_state().find(|member| member.id().node == *node);
         if let Some(id) = known.map(|member| member.id().clone()) {
-            self.timer(Timer::RemoveDown(id));
+            self.fire_timer(Timer::RemoveDown(id));
         }
     }
 
     fn count_error(&mut self, result: Result<(), foca::Error>) {
-        self.errors += u64::from(result.is_err());
+        self.error_count += u64::from(result.is_err());
     }
 }

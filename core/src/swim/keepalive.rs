@@ -66,10 +66,10 @@ impl FailureDetector {
             }
             // Start waiting for a frame from the peer. Always do so if the peer does not ping, because such a peer
             // would not notice that its own frames are lost.
-            if pings || !link.peer_pings || name.up.is_none() || !suspects.is_empty() {
+            if pings || !link.peer_pings || name.up_incarnation.is_none() || !suspects.is_empty() {
                 link.waiting_since.get_or_insert(*now);
             }
-            if name.up.is_none() && !name.id.has_left() {
+            if name.up_incarnation.is_none() && !name.id.has_left() {
                 // The peer is linked but considered down. Announce this node to it: the exchange that follows makes the
                 // side that was declared down rejoin.
                 swim.announce(name.id.clone());

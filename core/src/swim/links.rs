@@ -100,14 +100,14 @@ impl FailureDetector {
         if let Some(reason) = self.rejection_reason(&id, known) {
             facts.push(Fact::Hangup { member, reason: SmolStr::new_static(reason) });
             if let Some(dialled) = dialled {
-                self.dials.failed(&dialled, None, self.now, &mut self.timers);
+                self.dials.record_failed_dial(&dialled, None, self.now, &mut self.timers);
             }
             return;
         }
         self.drop_link(&member.node, facts);
-        self.dials.linked(&addr, &mut self.timers);
+        self.dials.record_link_up(&addr, &mut self.timers);
         if let Some(alias) = dialled.as_ref().filter(|dialled| **dialled != addr) {
-            self.dials.linked(alias, &mut self.timers);
+            self.dials.record_link_up(alias, &mut self.timers);
             self.dials.record_alias(alias, &member.node);
         }
         if self.names.get(&member.node).is_some_and(|name| name.id.boot > member.boot) {
@@ -115,7 +115,7 @@ impl FailureDetector {
             // known, so it will reconnect with a higher boot number.
             let reason = SmolStr::new_static(REASON_SUPERSEDED);
             facts.push(Fact::Hangup { member, reason });
-            self.dials.failed(&addr, None, self.now, &mut self.timers);
+            self.dials.record_failed_dial(&addr, None, self.now, &mut self.timers);
             return;
         }
         match known {
@@ -129,7 +129,7 @@ impl FailureDetector {
         }
         self.pending_absent_dials.retain(|sought| *sought != addr && Some(sought) != dialled.as_ref());
         if let Some(name) = self.names.get_mut(&member.node) {
-            name.linked(member.boot, self.now);
+            name.record_link_up(member.boot, self.now);
             if let Some(since) = name.link_expected_since.take() {
                 self.link_pace.link_opened(self.now, since);
             }
@@ -258,7 +258,7 @@ impl FailureDetector {
     fn unlink(&mut self, node: &NodeId, facts: &mut Vec<Fact>) {
         let Some((addr, lifetime)) = self.drop_link(node, facts) else { return };
         if self.names.get(node).is_some_and(|name| !name.id.has_left()) {
-            self.dials.unlinked(&addr, lifetime, self.now, &mut self.timers);
+            self.dials.record_link_down(&addr, lifetime, self.now, &mut self.timers);
             for alias in self.dials.aliases_of(node) {
                 self.dials.schedule_retry(&alias, self.now, &mut self.timers);
             }
@@ -288,14 +288,14 @@ impl FailureDetector {
     }
 
     pub(super) fn dial(&mut self, addr: &Addr, facts: &mut Vec<Fact>) {
-        let wanted = self.is_wanted(addr) || self.pending_absent_dials.contains(addr);
+        let wanted = self.should_dial(addr) || self.pending_absent_dials.contains(addr);
         if self.dials.on_timer(addr, wanted, self.now, &mut self.timers) {
             facts.push(Fact::Dial { addr: addr.clone() });
         }
     }
 
     /// Whether to dial `addr`: it belongs to a known node without a link, or is a seed that leads to no linked node.
-    fn is_wanted(&self, addr: &Addr) -> bool {
+    fn should_dial(&self, addr: &Addr) -> bool {
         if *addr == self.addr {
             return false;
         }
@@ -329,7 +329,7 @@ impl FailureDetector {
             // may answer next time.
             DialFailure::Myself if self.dials.is_seed(addr) => {
                 let often = self.dials.failures(addr) >= MAX_SELF_DIALS;
-                return self.dials.failed(addr, often.then_some(ALIAS_REDIAL), self.now, &mut self.timers);
+                return self.dials.record_failed_dial(addr, often.then_some(ALIAS_REDIAL), self.now, &mut self.timers);
             }
             DialFailure::Myself => return self.dials.record_own_address(addr, &mut self.timers),
             DialFailure::Refused => here.iter().for_each(|node| self.on_dial_refused(node, facts)),
@@ -351,6 +351,6 @@ impl FailureDetector {
         } else {
             is_urgent.then(|| (self.config.keepalive / 4).min(self.config.redial_max))
         };
-        self.dials.failed(addr, wait, self.now, &mut self.timers);
+        self.dials.record_failed_dial(addr, wait, self.now, &mut self.timers);
     }
 }

@@ -112,13 +112,13 @@ enum Due {
     FinalProbes(FinalProbes),
 }
 
-/// The last check before a suspect is declared down: other members are asked to probe it, for `rounds` more rounds.
+/// The last check before a suspect is declared down: other members are asked to probe it, for several rounds.
 #[derive(Debug)]
 struct FinalProbes {
     id: Id,
-    incarnation: u16,
+    swim_incarnation: u16,
     since: Time,
-    rounds: u32,
+    rounds_left: u32,
     interval: Duration,
 }
 
@@ -223,7 +223,7 @@ impl FailureDetector {
     /// Whether a member is up. A suspected member still counts as up.
     pub(crate) fn is_up(&self, member: &Member) -> bool {
         match self.names.get(&member.node) {
-            Some(name) => name.up == Some(member.boot),
+            Some(name) => name.up_incarnation == Some(member.boot),
             None => *member == self.me && !self.has_left,
         }
     }
@@ -253,7 +253,7 @@ impl FailureDetector {
             .map(|(node, name)| MemberInfo {
                 member: name.id.member(),
                 addr: name.id.addr.clone(),
-                state: match name.up {
+                state: match name.up_incarnation {
                     Some(_) if self.suspects.binary_search(node).is_ok() => MemberState::Suspect,
                     Some(_) => MemberState::Up,
                     None if name.id.has_left() => MemberState::Left,
@@ -267,15 +267,15 @@ impl FailureDetector {
     }
 
     /// The last known incarnation of `node`, if it is down or has left.
-    pub(crate) fn absent(&self, node: &NodeId) -> Option<Member> {
-        self.names.get(node).filter(|name| name.up.is_none()).map(|name| name.id.member())
+    pub(crate) fn absent_incarnation(&self, node: &NodeId) -> Option<Member> {
+        self.names.get(node).filter(|name| name.up_incarnation.is_none()).map(|name| name.id.member())
     }
 
     /// Stops listing and dialling the absent members for which `is_forgotten` returns true, and resumes both for the
     /// other absent members. Returns whether that changes [`FailureDetector::members`].
     pub(crate) fn hide_forgotten(&mut self, is_forgotten: impl Fn(&Member) -> bool) -> bool {
         let mut changed = false;
-        for (_, name) in self.names.iter_mut().filter(|(_, name)| name.up.is_none()) {
+        for (_, name) in self.names.iter_mut().filter(|(_, name)| name.up_incarnation.is_none()) {
             let was_hidden = name.is_hidden();
             name.forgotten = is_forgotten(&name.id.member()).then_some(name.id.boot);
             changed |= was_hidden != name.is_hidden();
@@ -326,10 +326,10 @@ impl FailureDetector {
             self.health.record_delay(self.now, self.now.since(asked));
         }
         let sifted = self.inspect_updates(&datagram);
-        if sifted.dropped.is_empty() {
+        if sifted.dropped_updates.is_empty() {
             self.swim.receive(bytes);
         } else {
-            self.swim.receive(&datagram.without(&sifted.dropped));
+            self.swim.receive(&datagram.without_updates(&sifted.dropped_updates));
         }
         if let Some(next) = sifted.new_identity {
             self.swim.change_identity(next);
@@ -338,7 +338,7 @@ impl FailureDetector {
             self.raise_boot(self.me.boot, facts);
         }
         self.drain_outbox(facts);
-        for id in sifted.contested {
+        for id in sifted.contested_deaths {
             self.contest_death(&id, facts);
         }
         for node in sifted.revived {
@@ -379,7 +379,7 @@ impl FailureDetector {
         let gone = self.swim.id().departed();
         for (_, name) in self.names.linked() {
             let farewell = foca::Member::new(gone.clone(), 0, State::Down);
-            let bytes = datagram::make(&gone, &name.id, foca::Message::Gossip, Some(farewell));
+            let bytes = datagram::encode_datagram(&gone, &name.id, foca::Message::Gossip, Some(farewell));
             facts.push(Fact::Send { to: name.id.member(), message: Message::Swim(bytes.into()) });
         }
         self.has_left = true;
@@ -404,7 +404,7 @@ impl FailureDetector {
                     dials.update_timer(addr, ticket);
                 }
             });
-            self.names.shift(late);
+            self.names.shift_timestamps(late);
         }
     }
 
@@ -431,7 +431,7 @@ impl FailureDetector {
         }
         for at in 0..outbox.events.len() {
             let next = outbox.events.get(at + 1);
-            self.event(&outbox.events[at], next, facts);
+            self.apply_foca_event(&outbox.events[at], next, facts);
         }
         outbox.events.clear();
         for (to, bytes) in outbox.sends.drain(..) {
@@ -446,12 +446,12 @@ impl FailureDetector {
     }
 
     /// Applies one event from foca. `next` is the following event in the outbox, if any.
-    fn event(&mut self, event: &Event, next: Option<&Event>, facts: &mut Vec<Fact>) {
+    fn apply_foca_event(&mut self, event: &Event, next: Option<&Event>, facts: &mut Vec<Fact>) {
         match event {
             Event::Renamed(old, new) => {
                 let Some(name) = self.names.replace_identity(new) else { return };
                 self.has_changed = true;
-                if name.up.is_none_or(|boot| boot == new.boot) {
+                if name.up_incarnation.is_none_or(|boot| boot == new.boot) {
                     return;
                 }
                 name.set_down(self.now);
@@ -475,7 +475,7 @@ impl FailureDetector {
             // it applies the goodbye.
             return;
         }
-        if name.up != Some(id.boot) {
+        if name.up_incarnation != Some(id.boot) {
             name.set_up(id.boot, self.now);
             facts.push(Fact::MemberUp(id.member()));
         }
@@ -487,7 +487,7 @@ impl FailureDetector {
     fn went_down(&mut self, id: &Id, facts: &mut Vec<Fact>) {
         let Some(name) = self.names.replace_identity(id) else { return };
         self.has_changed = true;
-        if let Some(boot) = name.up {
+        if let Some(boot) = name.up_incarnation {
             name.set_down(self.now);
             let member = Member { node: id.node.clone(), boot };
             facts.push(if id.has_left() { Fact::MemberLeft(member) } else { Fact::MemberDown(member) });

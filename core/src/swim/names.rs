@@ -40,7 +40,7 @@ const MAX_OPEN_PROBES: usize = 4;
 pub(super) struct NodeRecord {
     pub(super) id: Id,
     /// The incarnation that is up.
-    pub(super) up: Option<Boot>,
+    pub(super) up_incarnation: Option<Boot>,
     /// When the node last came up or went down, or was first recorded.
     since: Time,
     pub(super) link: Option<Link>,
@@ -51,13 +51,13 @@ pub(super) struct NodeRecord {
     /// Whether this node closed the last link because nothing arrived on it.
     pub(super) fell_silent: bool,
     /// The latest unanswered probes of the node: their numbers and send times.
-    probes: Vec<(u8, Time)>,
+    unanswered_probes: Vec<(u8, Time)>,
     /// When the recorded node's machine last refused a connection from the local node.
     pub(super) refused_at: Option<Time>,
     /// The members that have reported a refused dial of the node since its last link opened, and when.
     pub(super) refusal_reports: SmallMap<NodeId, Time>,
     /// Whether the loss of the last link has already caused a suspicion. Also true if there never was a link.
-    pub(super) suspected: bool,
+    pub(super) is_link_loss_suspected: bool,
     /// The member that last probed the recorded node successfully on the local node's behalf, and when.
     pub(super) last_indirect_ack: Option<(NodeId, Time)>,
     /// Whether the final indirect probes are running for the node.
@@ -80,16 +80,16 @@ impl NodeRecord {
         Self {
             hash: stable_hash(id.node.as_str().as_bytes()),
             id,
-            up: None,
+            up_incarnation: None,
             since: now,
             link: None,
             link_expected_since: None,
             was_linked: false,
             fell_silent: false,
-            probes: Vec::new(),
+            unanswered_probes: Vec::new(),
             refused_at: None,
             refusal_reports: SmallMap::new(),
-            suspected: true,
+            is_link_loss_suspected: true,
             last_indirect_ack: None,
             is_in_final_probes: false,
             contested_at: None,
@@ -102,22 +102,22 @@ impl NodeRecord {
     /// Whether the hubs have forgotten the node, and it has not returned. Its record is only hidden, because old gossip
     /// would bring a deleted record back.
     pub(super) fn is_hidden(&self) -> bool {
-        self.forgotten == Some(self.id.boot) && self.up.is_none() && self.link.is_none()
+        self.forgotten == Some(self.id.boot) && self.up_incarnation.is_none() && self.link.is_none()
     }
 
     pub(super) fn set_up(&mut self, boot: Boot, now: Time) {
-        self.up = Some(boot);
+        self.up_incarnation = Some(boot);
         self.since = now;
     }
 
     pub(super) fn set_down(&mut self, now: Time) {
-        self.up = None;
+        self.up_incarnation = None;
         self.since = now;
         self.refused_at = None;
         self.refusal_reports.clear();
     }
 
-    pub(super) fn linked(&mut self, boot: Boot, now: Time) {
+    pub(super) fn record_link_up(&mut self, boot: Boot, now: Time) {
         self.link = Some(Link {
             boot,
             since: now,
@@ -130,9 +130,9 @@ impl NodeRecord {
         });
         self.was_linked = true;
         self.fell_silent = false;
-        self.probes.clear();
+        self.unanswered_probes.clear();
         self.refused_at = None;
-        self.suspected = false;
+        self.is_link_loss_suspected = false;
         self.refusal_reports.clear();
         self.failed_relays.clear();
         self.proven_relay = None;
@@ -140,7 +140,7 @@ impl NodeRecord {
 
     /// Records that `relay` has just reached the node, so that it is preferred. Does nothing while no relay has failed,
     /// so that the route stays the same.
-    pub(super) fn reached_by(&mut self, relay: &NodeId) {
+    pub(super) fn record_working_relay(&mut self, relay: &NodeId) {
         if !self.failed_relays.is_empty() {
             self.proven_relay.get_or_insert_with(|| relay.clone());
         }
@@ -148,8 +148,8 @@ impl NodeRecord {
 
     /// Records the answer to probe `number` and returns when the probe was sent. Earlier probes are discarded.
     pub(super) fn record_ack(&mut self, number: u8) -> Option<Time> {
-        let at = self.probes.iter().position(|(probe, _)| *probe == number)?;
-        self.probes.drain(..=at).next_back().map(|(_, sent)| sent)
+        let at = self.unanswered_probes.iter().position(|(probe, _)| *probe == number)?;
+        self.unanswered_probes.drain(..=at).next_back().map(|(_, sent)| sent)
     }
 }
 
@@ -200,7 +200,7 @@ impl NodeTable {
     pub(super) fn record_indirect_ack(&mut self, node: &str, boot: Boot, by: &NodeId, now: Time) {
         if let Some(name) = self.names.get_mut(node).filter(|name| name.id.boot == boot) {
             name.last_indirect_ack = Some((by.clone(), now));
-            name.reached_by(by);
+            name.record_working_relay(by);
         }
     }
 
@@ -219,10 +219,10 @@ impl NodeTable {
     pub(super) fn record_probe(&mut self, node: &NodeId, bytes: &[u8], now: Time) {
         let number = Datagram::parse(bytes).ok().and_then(|datagram| datagram.ping_number());
         let (Some(number), Some(name)) = (number, self.names.get_mut(node)) else { return };
-        if name.probes.len() == MAX_OPEN_PROBES {
-            name.probes.remove(0);
+        if name.unanswered_probes.len() == MAX_OPEN_PROBES {
+            name.unanswered_probes.remove(0);
         }
-        name.probes.push((number, now));
+        name.unanswered_probes.push((number, now));
         if let Some(link) = &mut name.link {
             link.waiting_since.get_or_insert(now);
         }
@@ -237,7 +237,10 @@ impl NodeTable {
     /// never had a link, then the one that has been down longest. A name learned just now is never chosen, since it may
     /// be about to come up.
     pub(super) fn eviction_candidate(&self, now: Time) -> Option<NodeId> {
-        let idle = self.names.iter().filter(|(_, name)| name.up.is_none() && name.link.is_none() && name.since < now);
+        let idle = self
+            .names
+            .iter()
+            .filter(|(_, name)| name.up_incarnation.is_none() && name.link.is_none() && name.since < now);
         idle.min_by_key(|(_, name)| (!name.is_hidden(), name.was_linked, name.since)).map(|(node, _)| node.clone())
     }
 
@@ -258,14 +261,14 @@ impl NodeTable {
     }
 
     /// Moves the timestamps of links and probes forward by `span`, the length of a stall of this process.
-    pub(super) fn shift(&mut self, span: Duration) {
+    pub(super) fn shift_timestamps(&mut self, span: Duration) {
         for name in self.names.values_mut() {
             if let Some(link) = &mut name.link {
                 link.since += span;
                 link.received_at += span;
                 link.waiting_since = link.waiting_since.map(|since| since + span);
             }
-            name.probes.iter_mut().for_each(|(_, sent)| *sent += span);
+            name.unanswered_probes.iter_mut().for_each(|(_, sent)| *sent += span);
         }
     }
 }

@@ -22,12 +22,12 @@ impl FailureDetector {
         if self.names.has_link(to) {
             return Route::Direct;
         }
-        let Some(target) = self.names.get(&to.node).filter(|name| name.up == Some(to.boot)) else {
+        let Some(target) = self.names.get(&to.node).filter(|name| name.up_incarnation == Some(to.boot)) else {
             return Route::Nowhere;
         };
         let open = |failed: &Time| self.now.since(*failed) >= RELAY_BACKOFF;
         let relays = self.names.linked().filter(|(node, name)| {
-            name.link.as_ref().map(|link| link.boot) == name.up
+            name.link.as_ref().map(|link| link.boot) == name.up_incarnation
                 && target.failed_relays.get(*node).is_none_or(open)
                 && may_relay(node)
         });
@@ -47,9 +47,9 @@ impl FailureDetector {
     }
 
     /// Records that `via` has relayed a message from `origin`, and so has a link to it.
-    pub(crate) fn relayed(&mut self, via: &Member, origin: &Member) {
+    pub(crate) fn record_relayed(&mut self, via: &Member, origin: &Member) {
         if let Some(name) = self.names.get_mut(&origin.node) {
-            name.reached_by(&via.node);
+            name.record_working_relay(&via.node);
         }
     }
 

@@ -20,11 +20,11 @@ const INDIRECT_PROBERS: usize = 8;
 
 /// The result of inspecting a datagram before foca applies it.
 #[derive(Debug, Default)]
-pub(super) struct Inspection {
+pub(super) struct DatagramInspection {
     /// The byte ranges of the updates to discard.
-    pub(super) dropped: Vec<Range<usize>>,
+    pub(super) dropped_updates: Vec<Range<usize>>,
     /// Members that are reported down, but are alive on their links to this node.
-    pub(super) contested: Vec<Id>,
+    pub(super) contested_deaths: Vec<Id>,
     /// Members that are reported up, but that this node considers down.
     pub(super) revived: Vec<NodeId>,
     /// The identity that this node must switch to, because other nodes know its incarnation under a higher generation.
@@ -37,18 +37,18 @@ pub(super) struct Inspection {
 
 /// Whether a link to this incarnation is open and has received a frame within `lately`. An open link alone is not
 /// enough: a stuck process may still complete a handshake.
-fn is_alive(name: &NodeRecord, boot: Boot, lately: Duration, now: Time) -> bool {
+fn has_live_link(name: &NodeRecord, boot: Boot, lately: Duration, now: Time) -> bool {
     let link = name.link.as_ref().filter(|link| link.boot == boot && link.received_at > link.since);
     link.is_some_and(|link| now.since(link.received_at) < lately)
 }
 
 impl FailureDetector {
     /// Inspects a datagram's updates to find those that must be discarded or disputed, and records new names.
-    pub(super) fn inspect_updates(&mut self, datagram: &Datagram<'_>) -> Inspection {
-        let mut sifted = Inspection::default();
+    pub(super) fn inspect_updates(&mut self, datagram: &Datagram<'_>) -> DatagramInspection {
+        let mut sifted = DatagramInspection::default();
         for (range, update) in datagram.updates() {
             if is_forged(update.id.generation, update.state == State::Down) {
-                sifted.dropped.push(range);
+                sifted.dropped_updates.push(range);
                 continue;
             }
             sifted.has_suspicion |= update.state != State::Alive;
@@ -65,10 +65,10 @@ impl FailureDetector {
                 update.id.node != datagram.sender.node && is_false_death(name, &update, &self.config, self.now)
             });
             if contested {
-                sifted.contested.extend(update.id.id());
-                sifted.dropped.push(range);
+                sifted.contested_deaths.extend(update.id.id());
+                sifted.dropped_updates.push(range);
             } else if self.names.get_str(update.id.node).is_none() && !self.learn_from(&update) {
-                sifted.dropped.push(range);
+                sifted.dropped_updates.push(range);
             } else if update.state != State::Down
                 && self.names.get_str(update.id.node).is_some_and(|name| is_dead_incarnation(name, &update))
             {
@@ -101,7 +101,7 @@ impl FailureDetector {
         if let Some(link) = &mut name.link {
             link.waiting_since.get_or_insert(self.now);
         }
-        let bytes = datagram::make(self.swim.id(), id, foca::Message::TurnUndead, None);
+        let bytes = datagram::encode_datagram(self.swim.id(), id, foca::Message::TurnUndead, None);
         if self.names.record_send(&id.node, id.boot, self.now) {
             facts.push(Fact::Send { to: id.member(), message: Message::Swim(bytes.into()) });
         }
@@ -121,12 +121,14 @@ impl FailureDetector {
     pub(super) fn gossip_down_to(&mut self, via: &Member, node: &NodeId, facts: &mut Vec<Fact>) {
         let Some(relay) = self.names.get(&via.node).map(|name| name.id.clone()) else { return };
         let Some(name) = self.names.get_mut(node) else { return };
-        if name.up.is_some() || name.contested_at.is_some_and(|last| self.now.since(last) < self.config.keepalive) {
+        if name.up_incarnation.is_some()
+            || name.contested_at.is_some_and(|last| self.now.since(last) < self.config.keepalive)
+        {
             return;
         }
         name.contested_at = Some(self.now);
         let update = foca::Member::new(name.id.clone(), 0, State::Down);
-        let bytes = datagram::make(self.swim.id(), &relay, foca::Message::Gossip, Some(update));
+        let bytes = datagram::encode_datagram(self.swim.id(), &relay, foca::Message::Gossip, Some(update));
         if self.names.record_send(&relay.node, relay.boot, self.now) {
             facts.push(Fact::Send { to: relay.member(), message: Message::Swim(bytes.into()) });
         }
@@ -134,7 +136,7 @@ impl FailureDetector {
 
     pub(super) fn protocol_timer(&mut self, timer: Timer<Id>) {
         let probed = matches!(timer, Timer::ProbeRandomMember(_));
-        self.swim.timer(timer);
+        self.swim.fire_timer(timer);
         if probed {
             self.refresh_suspects();
         }
@@ -156,14 +158,14 @@ impl FailureDetector {
     /// Sends the suspicion again to a suspect whose link is alive, since its refutation has not arrived.
     fn resend_suspicion(&mut self, id: &Id, incarnation: u16, facts: &mut Vec<Fact>) {
         let update = foca::Member::new(id.clone(), incarnation, State::Suspect);
-        let bytes = datagram::make(self.swim.id(), id, foca::Message::Gossip, Some(update));
+        let bytes = datagram::encode_datagram(self.swim.id(), id, foca::Message::Gossip, Some(update));
         if self.names.record_send(&id.node, id.boot, self.now) {
             facts.push(Fact::Send { to: id.member(), message: Message::Swim(bytes.into()) });
         }
     }
 
     fn is_suspect(&self, id: &Id, incarnation: u16) -> bool {
-        self.swim.active(&id.node).is_some_and(|member| {
+        self.swim.active_member(&id.node).is_some_and(|member| {
             member.id() == id && member.incarnation() == incarnation && member.state() == State::Suspect
         })
     }
@@ -171,10 +173,14 @@ impl FailureDetector {
     /// Suspects a member whose link cannot be reopened, once for each lost link. If the link was closed, half the usual
     /// timeout applies. If it fell silent, the full timeout applies, since the cause may be a brief network outage.
     pub(super) fn suspect(&mut self, node: &NodeId) {
-        let Some(name) = self.names.get_mut(node).filter(|name| name.up.is_some() && !name.suspected) else { return };
-        name.suspected = true;
+        let Some(name) =
+            self.names.get_mut(node).filter(|name| name.up_incarnation.is_some() && !name.is_link_loss_suspected)
+        else {
+            return;
+        };
+        name.is_link_loss_suspected = true;
         let rounds = if name.fell_silent { 8 } else { 4 };
-        let Some(member) = self.swim.active(node) else { return };
+        let Some(member) = self.swim.active_member(node) else { return };
         let (id, incarnation) = (member.id().clone(), member.incarnation());
         self.swim.apply(id.clone(), incarnation, State::Suspect);
         self.swim.gossip();
@@ -188,34 +194,40 @@ impl FailureDetector {
         name.is_in_final_probes = true;
         self.timers.push(
             self.now,
-            Due::FinalProbes(FinalProbes { id, incarnation, since: self.now, rounds, interval: every }),
+            Due::FinalProbes(FinalProbes {
+                id,
+                swim_incarnation: incarnation,
+                since: self.now,
+                rounds_left: rounds,
+                interval: every,
+            }),
         );
     }
 
     /// Runs one round of the final indirect probes of a suspect, or declares it down if no rounds are left.
     pub(super) fn final_probe_round(&mut self, call: FinalProbes, facts: &mut Vec<Fact>) {
-        let suspect = self.is_suspect(&call.id, call.incarnation);
+        let suspect = self.is_suspect(&call.id, call.swim_incarnation);
         let factor = self.timeout_factor();
         let Some(name) = self.names.get_mut(&call.id.node) else { return };
         name.is_in_final_probes = false;
         if !suspect {
             return;
         }
-        if is_alive(name, call.id.boot, self.config.keepalive * 2 * factor, self.now) {
-            return self.resend_suspicion(&call.id, call.incarnation, facts);
+        if has_live_link(name, call.id.boot, self.config.keepalive * 2 * factor, self.now) {
+            return self.resend_suspicion(&call.id, call.swim_incarnation, facts);
         }
         if let Some((by, _)) = name.last_indirect_ack.clone().filter(|(_, at)| *at >= call.since) {
             // Another member reached the suspect, so the suspect's refutation was lost. Send that member an
             // announcement, because its answer contains the refutation.
             return self.greet(&by);
         }
-        if call.rounds == 0 {
-            self.swim.apply(call.id, call.incarnation, State::Down);
+        if call.rounds_left == 0 {
+            self.swim.apply(call.id, call.swim_incarnation, State::Down);
             return self.refresh_suspects();
         }
         name.is_in_final_probes = true;
         self.request_indirect_probes(&call, facts);
-        let next = FinalProbes { rounds: call.rounds - 1, ..call };
+        let next = FinalProbes { rounds_left: call.rounds_left - 1, ..call };
         self.timers.push(self.now + next.interval * factor, Due::FinalProbes(next));
     }
 
@@ -223,10 +235,10 @@ impl FailureDetector {
     fn request_indirect_probes(&mut self, call: &FinalProbes, facts: &mut Vec<Fact>) {
         let me = self.swim.id().clone();
         let linked: Vec<Id> = self.names.linked().map(|(_, name)| name.id.clone()).collect();
-        let first = (call.rounds as usize * INDIRECT_PROBERS) % linked.len().max(1);
+        let first = (call.rounds_left as usize * INDIRECT_PROBERS) % linked.len().max(1);
         for helper in linked[first..].iter().chain(&linked[..first]).take(INDIRECT_PROBERS) {
             let message = foca::Message::PingReq { target: call.id.clone(), probe_number: 0 };
-            let bytes = datagram::make(&me, helper, message, None);
+            let bytes = datagram::encode_datagram(&me, helper, message, None);
             if self.names.record_send(&helper.node, helper.boot, self.now) {
                 facts.push(Fact::Send { to: helper.member(), message: Message::Swim(bytes.into()) });
             }
@@ -237,14 +249,14 @@ impl FailureDetector {
     /// fallen silent instead of closing, the refusal may come from a firewall: then this node only suspects the member.
     pub(super) fn on_dial_refused(&mut self, node: &NodeId, facts: &mut Vec<Fact>) {
         let Some(name) = self.names.get_mut(node) else { return };
-        let Some(boot) = name.up else { return };
+        let Some(boot) = name.up_incarnation else { return };
         if name.fell_silent {
             return self.suspect(node);
         }
         name.refused_at = Some(self.now);
         let member = Member { node: node.clone(), boot };
         self.suspect(node);
-        for (other, name) in self.names.linked().filter(|(_, name)| name.up.is_some()) {
+        for (other, name) in self.names.linked().filter(|(_, name)| name.up_incarnation.is_some()) {
             let Some(link) = &name.link else { continue };
             let to = Member { node: other.clone(), boot: link.boot };
             facts.push(Fact::Send { to, message: Message::Refused { member: member.clone() } });
@@ -270,21 +282,25 @@ impl FailureDetector {
     /// Declares a member down if its machine has recently refused connections from all other members, not counting
     /// members that are gone too.
     fn count_refusals(&mut self, node: &NodeId) {
-        let Some(name) = self.names.get(node).filter(|name| name.up.is_some() && name.link.is_none()) else { return };
+        let Some(name) = self.names.get(node).filter(|name| name.up_incarnation.is_some() && name.link.is_none())
+        else {
+            return;
+        };
         let recent = |at: &Time| self.now.since(*at) < self.refusal_ttl();
         let gone = |name: &NodeRecord| name.link.is_none() && name.refused_at.as_ref().is_some_and(recent);
         let mut witnesses = 0;
-        let unanimous =
-            self.names.iter().filter(|(other, name)| *other != node && name.up.is_some()).all(|(other, witness)| {
+        let unanimous = self.names.iter().filter(|(other, name)| *other != node && name.up_incarnation.is_some()).all(
+            |(other, witness)| {
                 witnesses += 1;
                 name.refusal_reports.get(other).is_some_and(recent) || gone(witness)
-            });
+            },
+        );
         // Without other members, or if they are all gone too, the evidence must be a refusal of this node's own dial.
         let witnessed = gone(name) || (witnesses > 0 && name.refusal_reports.values().any(recent));
         if !unanimous || !witnessed {
             return;
         }
-        if let Some(member) = self.swim.active(node) {
+        if let Some(member) = self.swim.active_member(node) {
             let (id, incarnation) = (member.id().clone(), member.incarnation());
             self.swim.apply(id, incarnation, State::Down);
         }
@@ -307,12 +323,12 @@ fn is_false_death(name: &NodeRecord, update: &RawUpdate<'_>, config: &Membership
     let is_resting =
         |link: &Link| link.pinged_at.is_some() && link.waiting_since.is_none_or(|since| now.since(since) < lately);
     let lately = if name.link.as_ref().is_some_and(is_resting) { Duration::MAX } else { lately };
-    update.state == State::Down && current && !left && is_alive(name, update.id.boot, lately, now)
+    update.state == State::Down && current && !left && has_live_link(name, update.id.boot, lately, now)
 }
 
 /// Whether an update is about an incarnation that this node considers down, or about an earlier incarnation of a node
 /// that is down.
 fn is_dead_incarnation(name: &NodeRecord, update: &RawUpdate<'_>) -> bool {
     let same = name.id.boot == update.id.boot && name.id.generation >= update.id.generation && !name.id.has_left();
-    name.up.is_none() && (same || name.id.boot > update.id.boot)
+    name.up_incarnation.is_none() && (same || name.id.boot > update.id.boot)
 }

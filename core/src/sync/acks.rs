@@ -11,7 +11,7 @@ use crate::peers::Peers;
 use crate::peers::peer::Peer;
 use crate::protocol::{Batch, Phase, Prompt, WireAck};
 use crate::step::Step;
-use crate::sync::LocalState;
+use crate::sync::StreamedState;
 use crate::sync::stream::RETRANSMIT_TIMEOUT;
 use crate::time::Time;
 use crate::wire::version::DEFERRED_ACKS_SINCE;
@@ -83,10 +83,10 @@ impl OwedAcks {
 
     /// Completes the last batch of a broadcast: adds the deferred acknowledgements, and names the members that must
     /// acknowledge it at once. Acknowledgements that it cannot carry follow it, since a request may wait for them too.
-    pub(super) fn attach(
+    pub(super) fn attach_to_batch(
         &mut self,
         now: Time,
-        own: &LocalState<'_>,
+        own: &StreamedState<'_>,
         peers: &mut Peers,
         all: &mut [(Batch, usize)],
         awaited: bool,
@@ -116,26 +116,26 @@ impl OwedAcks {
 /// starts recorded on another member.
 fn prompt_members(
     now: Time,
-    own: &LocalState<'_>,
+    own: &StreamedState<'_>,
     peers: &Peers,
     (batch, bytes): (&Batch, usize),
     awaited: bool,
 ) -> Prompt {
     let is_steady = own.phase == Phase::Ready && own.view.is_complete();
     let has_room = || peers.values().all(|peer| peer.channel.can_wait_for_ack(bytes));
-    if !is_steady || !is_routine(batch) || !has_room() || (awaited && own.quorum.is_leased()) {
+    if !is_steady || !has_only_routine_changes(batch) || !has_room() || (awaited && own.quorum.is_leased()) {
         return Prompt::All;
     }
     if !awaited {
         return Prompt::Nobody;
     }
-    let ready = peers.values().filter(|peer| peer.phase() == Some(Phase::Ready) && own.view.has(&peer.member));
+    let ready = peers.values().filter(|peer| peer.phase() == Some(Phase::Ready) && own.view.has_member(&peer.member));
     let quickest = ready.min_by_key(|peer| peer.channel.round_trip.estimate(now));
     quickest.map_or(Prompt::All, |peer| Prompt::Only(peer.member.node.clone()))
 }
 
 /// Whether a batch has only starts and rows. Stops, grants and probes wait for the acknowledgements of all members.
-fn is_routine(batch: &Batch) -> bool {
+fn has_only_routine_changes(batch: &Batch) -> bool {
     let routine = batch.starts.len() + batch.rows.len() + batch.gone.len();
     let announces = batch.phase.is_some() || batch.installed.is_some() || batch.attributes.is_some();
     routine > 0 && routine == batch.changes() && !announces && batch.pause.is_none()

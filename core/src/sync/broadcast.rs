@@ -11,7 +11,7 @@ use crate::placement::Placement;
 use crate::protocol::{Batch, Mark, Phase, Snapshot};
 use crate::quorum::Quorum;
 use crate::registry::{Key, Registry};
-use crate::requests::{Change, RequestNumber, Requests};
+use crate::requests::{IssuedChange, RequestNumber, Requests};
 use crate::spec::Labels;
 use crate::step::Step;
 use crate::supervision::Supervisor;
@@ -23,7 +23,7 @@ use crate::time::Time;
 use crate::view::View;
 
 /// The state of this node that its streams describe. Read-only.
-pub(crate) struct LocalState<'a> {
+pub(crate) struct StreamedState<'a> {
     pub(crate) origin: StreamOrigin<'a>,
     pub(crate) registry: &'a Registry,
     pub(crate) supervisor: &'a Supervisor,
@@ -42,7 +42,7 @@ pub(crate) struct StreamOrigin<'a> {
     pub(crate) labels: &'a Labels,
 }
 
-impl<'a> core::ops::Deref for LocalState<'a> {
+impl<'a> core::ops::Deref for StreamedState<'a> {
     type Target = StreamOrigin<'a>;
 
     fn deref(&self) -> &StreamOrigin<'a> {
@@ -50,7 +50,7 @@ impl<'a> core::ops::Deref for LocalState<'a> {
     }
 }
 
-impl LocalState<'_> {
+impl StreamedState<'_> {
     /// The mark that a new stream gets, and that is repeated if the peer may have dropped it.
     fn mark(&self) -> Option<Mark> {
         self.quorum.own_mark().or(self.view.is_mark_held().then_some(Mark::HELD))
@@ -61,18 +61,25 @@ impl Synchronizer {
     /// Broadcasts the pending changes, continues sending this node's list of instances to members that lack it, and
     /// then sends acknowledgements. This order ensures that an acknowledgement never overtakes the changes that the
     /// acknowledged batch caused here.
-    pub(crate) fn flush(&mut self, step: &mut Step<'_>, own: &LocalState<'_>, peers: &mut Peers, outbox: &mut Outbox) {
-        if (!outbox.is_empty() || self.has_rows_to_list(peers)) && step.now >= self.broadcast_at(peers, outbox) {
-            self.pace.record(step.now);
+    pub(crate) fn flush(
+        &mut self,
+        step: &mut Step<'_>,
+        own: &StreamedState<'_>,
+        peers: &mut Peers,
+        outbox: &mut Outbox,
+    ) {
+        if (!outbox.is_empty() || self.has_rows_to_list(peers)) && step.now >= self.earliest_broadcast_at(peers, outbox)
+        {
+            self.broadcast_pace.record(step.now);
             self.broadcast(step, own, peers, outbox);
         }
-        if self.acks_at().is_some_and(|at| at <= step.now) {
+        if self.deferred_acks_at().is_some_and(|at| at <= step.now) {
             self.expedite_acks();
         }
         if !outbox.is_empty() {
             return;
         }
-        invariant!(outbox.batches() == 0, "[ack-last] an acknowledgement overtakes the changes that it caused");
+        invariant!(outbox.batch_count() == 0, "[ack-last] an acknowledgement overtakes the changes that it caused");
         self.acks.send(step, peers);
     }
 
@@ -80,14 +87,14 @@ impl Synchronizer {
     pub(crate) fn broadcast(
         &mut self,
         step: &mut Step<'_>,
-        own: &LocalState<'_>,
+        own: &StreamedState<'_>,
         peers: &mut Peers,
         outbox: &mut Outbox,
     ) {
         if !outbox.is_empty() {
             let gossip = own.config.synchronization.passes_on();
             let (awaited, mut batches) = (outbox.is_awaited(), outbox.take());
-            self.acks.attach(step.now, own, peers, &mut batches, awaited);
+            self.acks.attach_to_batch(step.now, own, peers, &mut batches, awaited);
             let last = batches.len().saturating_sub(1);
             for (at, (mut batch, bytes)) in batches.into_iter().enumerate() {
                 self.log_position += u64::from(gossip);
@@ -107,7 +114,7 @@ impl Synchronizer {
     pub(crate) fn repeat_mark(
         &self,
         step: &mut Step<'_>,
-        own: &LocalState<'_>,
+        own: &StreamedState<'_>,
         peers: &mut Peers,
         outbox: &mut Outbox,
         to: &NodeId,
@@ -124,7 +131,7 @@ impl Synchronizer {
     pub(crate) fn resend_to(
         &self,
         step: &mut Step<'_>,
-        own: &LocalState<'_>,
+        own: &StreamedState<'_>,
         peers: &mut Peers,
         outbox: &mut Outbox,
         to: &NodeId,
@@ -144,20 +151,23 @@ impl Synchronizer {
 
     /// The earliest time of the next broadcast. A slow node makes few changes between two ticks, and would send many
     /// small batches. So changes gather while all peers lag.
-    pub(crate) fn broadcast_at(&self, peers: &Peers, outbox: &Outbox) -> Time {
+    pub(crate) fn earliest_broadcast_at(&self, peers: &Peers, outbox: &Outbox) -> Time {
         let until = peers.accepted().map(|peer| peer.channel.coalesce_until()).min().flatten();
-        until.filter(|_| !outbox.is_full() && !self.has_rows_to_list(peers)).unwrap_or_default().max(self.pace.next())
+        until
+            .filter(|_| !outbox.is_full() && !self.has_rows_to_list(peers))
+            .unwrap_or_default()
+            .max(self.broadcast_pace.next_broadcast_at())
     }
 
     /// Acknowledges a peer's batches up to `position` with the next flush.
     pub(crate) fn acknowledge(&mut self, peer: &mut Peer, position: (u32, u64)) {
-        peer.channel.ack = Some(position);
+        peer.channel.position_to_ack = Some(position);
         self.acks.add_prompt(&peer.member.node);
     }
 
     /// Acknowledges a peer's batches up to `position` with the next broadcast, or after a delay if there is none.
     pub(crate) fn acknowledge_later(&mut self, now: Time, peer: &mut Peer, position: (u32, u64)) {
-        peer.channel.ack = Some(position);
+        peer.channel.position_to_ack = Some(position);
         self.acks.add_deferred(now, &peer.member.node);
     }
 
@@ -165,7 +175,7 @@ impl Synchronizer {
     pub(crate) fn begin_stream(
         &mut self,
         step: &mut Step<'_>,
-        own: &LocalState<'_>,
+        own: &StreamedState<'_>,
         peer: &mut Peer,
         above: u32,
         opening: Outbox,
@@ -181,7 +191,7 @@ impl Synchronizer {
 
     /// Sends as much of a stream's opening as the send window allows. The opening is sent in parts because it may be
     /// larger than any window.
-    fn send_opening(&self, step: &mut Step<'_>, own: &LocalState<'_>, channel: &mut Channel, op: u64) {
+    fn send_opening(&self, step: &mut Step<'_>, own: &StreamedState<'_>, channel: &mut Channel, op: u64) {
         if let Some(out) = &mut channel.outbound
             && let Some(from) = out.refill_opening_from()
         {
@@ -195,20 +205,20 @@ impl Synchronizer {
     /// Queues `opening` for a stream, together with the next portion of the changes of open requests.
     fn refill_opening(
         &self,
-        own: &LocalState<'_>,
+        own: &StreamedState<'_>,
         out: &mut Outbound,
         mut opening: Outbox,
         from: (RequestNumber, usize),
     ) {
-        let next = own.requests.list_changes(from, own.config.slice_len(), |change| match change {
-            Change::Start(id, dot) => {
+        let next = own.requests.list_changes(from, own.config.children_per_slice(), |change| match change {
+            IssuedChange::Start(id, dot) => {
                 let key = Key::new(id);
                 if let Some(start) = own.registry.start(&key, dot) {
                     self.repeat_stops(own.registry, &mut opening, &key);
                     opening.add_start_with_attachments(own.registry, start);
                 }
             }
-            Change::Stop(id, dots) => opening.add_stop(own.registry, id, dots),
+            IssuedChange::Stop(id, dots) => opening.add_stop(own.registry, id, dots),
         });
         let part = |(batch, bytes)| (Arc::new(Batch { snapshot: Snapshot::Part, ..batch }), bytes);
         out.open_with(opening.take().into_iter().map(part), next);
@@ -224,13 +234,14 @@ impl Synchronizer {
 
     /// Sends a peer the next part of the listing with which each new stream begins: the children that this node cannot
     /// run, then its instances, then its mark.
-    fn list_rows(&mut self, step: &mut Step<'_>, own: &LocalState<'_>, peer: &mut Peer, op: u64) {
+    fn list_rows(&mut self, step: &mut Step<'_>, own: &StreamedState<'_>, peer: &mut Peer, op: u64) {
         self.send_opening(step, own, &mut peer.channel, op);
         let Some(out) = peer.channel.outbound.as_mut().filter(|out| !out.is_opening()) else { return };
         let Some(from) = out.listing_from() else { return };
         let mut part = Outbox::of(own.config);
-        out.reports_from = out.reports_from.take().and_then(|from| own.placement.list_unfit(own, from, &mut part));
-        let most = if out.reports_from.is_some() { 0 } else { own.config.slice_len() };
+        out.unfit_reports_cursor =
+            out.unfit_reports_cursor.take().and_then(|from| own.placement.list_unfit(own, from, &mut part));
+        let most = if out.unfit_reports_cursor.is_some() { 0 } else { own.config.children_per_slice() };
         let (mut last, mut count) = (from, 0);
         for (sequence, local) in own.supervisor.instances_after(from).take(most) {
             if let Some(row) = own.registry.own_row(&local.key) {
@@ -252,7 +263,7 @@ impl Synchronizer {
         for (at, (batch, _)) in batches.iter_mut().enumerate() {
             (batch.snapshot, batch.log) = (Snapshot::Part, self.log_position);
             if complete && at == end {
-                (batch.snapshot, batch.token) = (Snapshot::Last, own.quorum.token());
+                (batch.snapshot, batch.token) = (Snapshot::Last, own.quorum.highest_token());
             }
         }
         for (batch, bytes) in batches {

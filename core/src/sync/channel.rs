@@ -29,7 +29,7 @@ pub(crate) struct Channel {
     pub(super) outbound: Option<Outbound>,
     pub(super) inbound: Inbound,
     /// The stream position to acknowledge next.
-    pub(super) ack: Option<(u32, u64)>,
+    pub(super) position_to_ack: Option<(u32, u64)>,
     pub(super) round_trip: RoundTrip,
     /// Whether messages to the peer take an open link, and no relay.
     is_linked: bool,
@@ -37,7 +37,7 @@ pub(crate) struct Channel {
     congested: bool,
     /// When traffic with the peer last made progress towards its mark of the next view. The `barrier_timeout`, after
     /// which the peer is removed from the view, counts from this time.
-    advanced_at: Time,
+    barrier_progress_at: Time,
     /// The peer has lagged for too long, so new work does not wait for it until it has caught up.
     slow: bool,
     /// Whether this node has dropped batches of changes from the peer because the quorum had no room for the peer yet.
@@ -51,11 +51,11 @@ impl Channel {
             to,
             outbound: None,
             inbound: inb,
-            ack: None,
+            position_to_ack: None,
             round_trip,
             is_linked: false,
             congested: false,
-            advanced_at,
+            barrier_progress_at: advanced_at,
             slow: false,
             has_dropped_batches: false,
         }
@@ -72,7 +72,7 @@ impl Channel {
     /// Ends both streams, and returns the inbound one. The peer misses all changes from here on, so neither can be
     /// resumed.
     pub(crate) fn reset(&mut self) -> Inbound {
-        (self.outbound, self.ack, self.round_trip) = (None, None, RoundTrip::default());
+        (self.outbound, self.position_to_ack, self.round_trip) = (None, None, RoundTrip::default());
         core::mem::take(&mut self.inbound)
     }
 
@@ -94,7 +94,7 @@ impl Channel {
 
     /// The least time to wait for an answer before a message is repeated. Zero without a link, since a relay may lose
     /// any message. A link reports its losses, so there a late answer means load, to which a repeat would add.
-    pub(crate) fn timeout(&self) -> Duration {
+    pub(crate) fn resend_timeout(&self) -> Duration {
         if self.is_linked { (self.round_trip.last * 2).clamp(MIN_TIMEOUT, MAX_TIMEOUT) } else { Duration::ZERO }
     }
 
@@ -118,12 +118,12 @@ impl Channel {
         !self.slow && self.outbound().is_some_and(Outbound::is_full)
     }
 
-    pub(crate) fn advanced_at(&self) -> Time {
-        self.advanced_at
+    pub(crate) fn barrier_progress_at(&self) -> Time {
+        self.barrier_progress_at
     }
 
-    pub(crate) fn note_progress(&mut self, now: Time) {
-        self.advanced_at = now;
+    pub(crate) fn note_barrier_progress(&mut self, now: Time) {
+        self.barrier_progress_at = now;
     }
 
     pub(crate) fn has_dropped_batches(&self) -> bool {
@@ -185,19 +185,19 @@ impl Channel {
     }
 
     /// Retransmits all batches that the peer has not acknowledged.
-    pub(crate) fn resend(&mut self, step: &mut Step<'_>) {
-        let Some(batches) = self.outbound.as_mut().map(|out| out.resend(step.now)) else { return };
+    pub(crate) fn resend_all_unacked(&mut self, step: &mut Step<'_>) {
+        let Some(batches) = self.outbound.as_mut().map(|out| out.resend_all_unacked(step.now)) else { return };
         self.send(step, batches);
     }
 
     /// Retransmits the oldest unacknowledged batches. Returns false if the stream is stuck, so that a new one must
     /// begin.
-    pub(crate) fn retry(&mut self, step: &mut Step<'_>) -> bool {
+    pub(crate) fn resend_oldest(&mut self, step: &mut Step<'_>) -> bool {
         let Some(out) = &mut self.outbound else { return true };
         if out.is_stuck() {
             return false;
         }
-        let batches = out.retry(step.now);
+        let batches = out.resend_oldest(step.now);
         self.send(step, batches);
         true
     }
@@ -239,7 +239,7 @@ impl Channel {
 
     /// Classifies an arriving batch. Buffers an early one, and asks for a new stream if the beginning is lost.
     pub(crate) fn receive(&mut self, step: &mut Step<'_>, epoch: u32, number: u64, batch: &Arc<Batch>) -> Arrival {
-        let arrival = self.inbound.arrival(epoch, number);
+        let arrival = self.inbound.classify_arrival(epoch, number);
         match arrival {
             Arrival::Gap => self.inbound.buffer(epoch, number, batch),
             Arrival::MissedBeginning if self.inbound.may_ask_restart(step.now) => {
@@ -252,7 +252,7 @@ impl Channel {
 
     /// Begins a new inbound stream, whose rows go under `staged`. Returns the interrupted listings to discard.
     pub(crate) fn begin_listing(&mut self, registry: &Registry, epoch: u32, staged: HostIx) -> Vec<HostIx> {
-        self.inbound.begin(epoch, staged, |host| registry.rows_of(host) == 0)
+        self.inbound.begin(epoch, staged, |host| registry.host_row_count(host) == 0)
     }
 
     /// Returns the listings that are outdated once `batch` is applied.
@@ -263,8 +263,8 @@ impl Channel {
     /// Advances the inbound stream past the batch at `position`, which the caller applies next.
     pub(crate) fn advance(&mut self, now: Time, position: (u32, u64), batch: &Batch) {
         invariant!(self.inbound.position() == Some(position), "[in-order] a stream's batches are applied out of order");
-        self.inbound.applied(batch);
-        self.advanced_at = now;
+        self.inbound.note_batch_applied(batch);
+        self.barrier_progress_at = now;
     }
 
     pub(crate) fn next_buffered(&mut self) -> Option<(u64, Arc<Batch>)> {
@@ -278,12 +278,12 @@ impl Channel {
 
     /// Takes the position to acknowledge, if the next broadcast is sent to the peer.
     pub(super) fn take_piggyback_ack(&mut self) -> Option<(u32, u64)> {
-        let flows = !self.congested && self.outbound().is_some_and(|out| out.is_listed() && !out.is_stuck());
-        self.ack.take_if(|_| flows)
+        let flows = !self.congested && self.outbound().is_some_and(|out| out.is_listing_complete() && !out.is_stuck());
+        self.position_to_ack.take_if(|_| flows)
     }
 
     pub(super) fn send_ack(&mut self, step: &mut Step<'_>) {
-        if let Some((epoch, number)) = self.ack.take() {
+        if let Some((epoch, number)) = self.position_to_ack.take() {
             let own_position = self.outbound().map(Outbound::position).unwrap_or_default();
             step.send(&self.to, HubMessage::BatchAck { epoch, number, told: own_position });
         }
@@ -292,7 +292,7 @@ impl Channel {
     /// Continues `inbound` with the rows under `rows`, and no listing. Only for tests and deliberate defects.
     pub(crate) fn skip_listing(&mut self, inbound: Inbound, rows: HostIx) {
         self.inbound = inbound;
-        (self.inbound.rows, self.inbound.staged) = (Some(rows), None);
+        (self.inbound.current_host, self.inbound.staged_host) = (Some(rows), None);
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
@@ -307,7 +307,7 @@ impl Channel {
 
     /// When to retransmit the batches that the peer has not acknowledged.
     fn resend_deadline(&self) -> Option<Time> {
-        self.outbound.as_ref().filter(|_| !self.congested).and_then(|out| out.deadline_after(self.timeout()))
+        self.outbound.as_ref().filter(|_| !self.congested).and_then(|out| out.deadline_after(self.resend_timeout()))
     }
 
     /// When new work stops waiting for the peer's backlog; `None` if no work waits for it.

@@ -62,10 +62,10 @@ pub(crate) fn answer_pull(
     (root, incarnations_digest): (u64, u64),
     with_metadata: bool,
 ) {
-    let names = presence.incarnations().list(round);
+    let names = presence.incarnations().list_for_round(round);
     let listed = names.iter().map(|incarnation| &incarnation.member.node);
     let mut context =
-        wire_context(presence, registry, round, |incarnation| registry.is_referenced(incarnation), listed);
+        wire_context(presence, registry, round, |incarnation| registry.is_origin_referenced(incarnation), listed);
     if incarnations_digest != presence.incarnations().digest() {
         context.names = names;
     }
@@ -100,7 +100,7 @@ pub(crate) fn list_range(
     range: (u64, u64),
     asker: &Context,
 ) -> HubMessage {
-    let mut part = registry.listing(range.0, range.1, asker, LISTING_BYTES, config.slice_len().div_ceil(2));
+    let mut part = registry.listing(range.0, range.1, asker, LISTING_BYTES, config.children_per_slice().div_ceil(2));
     // Partitions can leave one child with many starts. Those that do not fit are sent as ids without specs, and the
     // asker requests them again.
     let mut bytes = 0;
@@ -119,12 +119,12 @@ pub(crate) fn list_range(
     let mut table = OriginTable::default();
     let dots = part.seen.iter().map(|dot| table.dot(registry, *dot)).collect();
     let entries = part.unseen.into_iter().map(|start| table.entry(registry, start)).collect();
-    let assigns = table.attached(registry, part.assigned, part.metadata);
+    let assigns = table.attachments_to_wire(registry, part.assigned, part.metadata);
     // If the context must be truncated, prefer the incarnations that the asker listed: they issued the starts that it
     // has declared.
-    let named =
-        names_of(registry, |incarnation| asker.knows(incarnation)).chain(asker.all_closed().map(|(node, _)| node));
-    let context = wire_context(presence, registry, round, |incarnation| asker.knows(incarnation), named);
+    let named = names_of(registry, |incarnation| asker.knows_origin(incarnation))
+        .chain(asker.all_closed().map(|(node, _)| node));
+    let context = wire_context(presence, registry, round, |incarnation| asker.knows_origin(incarnation), named);
     let origins = table.into_members();
     HubMessage::Listing { round, from: range.0, to: part.to, context, origins, dots, entries, assigns }
 }
@@ -193,7 +193,7 @@ impl Synchronizer {
     ) {
         let to = membership.peers.get(peer).filter(|peer| peer.is_accepted());
         let (Some(to), Some(round)) = (to, self.pulls.comparison_with(peer)) else {
-            return self.pulls.forget(peer);
+            return self.pulls.forget_peer(peer);
         };
         let width = (u64::MAX / registry.len().max(1) as u64).saturating_mul(CHILDREN_PER_REQUEST);
         let span = round.ranges.front().map(|&(from, to)| {
@@ -207,7 +207,7 @@ impl Synchronizer {
                 HubMessage::Pull { round, root, lives: membership.presence().incarnations().digest() }
             }
             (round, Some((from, to))) => {
-                let is_referenced = |incarnation| registry.is_referenced(incarnation);
+                let is_referenced = |incarnation| registry.is_origin_referenced(incarnation);
                 let mut context = wire_context(
                     membership.presence(),
                     registry,
@@ -221,7 +221,7 @@ impl Synchronizer {
                 HubMessage::PullRange { round, from, to, context }
             }
         };
-        self.pulls.set_timeout(peer, to.channel.timeout());
+        self.pulls.set_timeout(peer, to.channel.resend_timeout());
         step.send(&to.member, body);
     }
 

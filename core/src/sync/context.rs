@@ -102,7 +102,7 @@ pub(crate) fn entries<'a>(
 ) -> impl Iterator<Item = (Option<u16>, WireSeen)> {
     let context = registry.context();
     let closed: Vec<(&NodeId, Boot)> = match only {
-        Some(only) => only.into_iter().filter_map(|node| Some((node, context.closed(node)?))).collect(),
+        Some(only) => only.into_iter().filter_map(|node| Some((node, context.last_closed_boot(node)?))).collect(),
         None => context.all_closed().collect(),
     };
     let closed = closed.into_iter().map(|(node, boot)| {
@@ -150,7 +150,7 @@ impl Synchronizer {
         seen: &WireSeen,
     ) {
         if seen.upto == ALL_STARTS && seen.origin.boot <= Boot::MAX {
-            registry.close_in(context, &seen.origin.node, seen.origin.boot);
+            registry.close_incarnations_in(context, &seen.origin.node, seen.origin.boot);
         }
         if seen.upto >= Dot::COUNTER_END {
             return;

@@ -18,13 +18,13 @@ use crate::protocol::{Batch, HubMessage};
 use crate::step::Step;
 use crate::sync::recipients::{Reached, choose};
 use crate::sync::stream::{Arrival, Outbound};
-use crate::sync::{Channel, LocalState, Synchronizer};
+use crate::sync::{Channel, StreamedState, Synchronizer};
 use crate::view::{View, candidate};
 
 impl Synchronizer {
     /// Lets the log position jump, so that a receiver still on an old stream finds gossiped batches too far ahead to
     /// buffer.
-    pub(crate) fn skip_log(&mut self) {
+    pub(crate) fn jump_log_position(&mut self) {
         self.log_position += 1 << 32;
     }
 }
@@ -34,7 +34,7 @@ impl Synchronizer {
 /// batch to a stream position.
 pub(super) fn spread(
     step: &mut Step<'_>,
-    own: &LocalState<'_>,
+    own: &StreamedState<'_>,
     peers: &mut Peers,
     batch: &Arc<Batch>,
     bytes: usize,
@@ -42,11 +42,11 @@ pub(super) fn spread(
 ) {
     let synchronization = &own.config.synchronization;
     let most = if synchronization.passes_on() { synchronization.recipients().unwrap_or(0) } else { usize::MAX };
-    let is_listed = |channel: &Channel| channel.outbound().is_some_and(Outbound::is_listed);
+    let is_listed = |channel: &Channel| channel.outbound().is_some_and(Outbound::is_listing_complete);
     let by_gossip = peers.values().filter(|peer| is_listed(&peer.channel)).count() > most;
     for Peer { channel, .. } in peers.values_mut() {
         match &mut channel.outbound {
-            Some(out) if by_gossip && out.is_listed() => {
+            Some(out) if by_gossip && out.is_listing_complete() => {
                 out.push_unsent(batch, bytes, op, step.now);
             }
             _ => channel.push(step, batch, bytes, op),
@@ -61,7 +61,7 @@ pub(super) fn spread(
 /// Forwards it if it is new, and returns its position in the origin's stream.
 pub(crate) fn receive_rumor(
     step: &mut Step<'_>,
-    own: &LocalState<'_>,
+    own: &StreamedState<'_>,
     peers: &Peers,
     from: &Member,
     origin: &Member,
@@ -70,7 +70,7 @@ pub(crate) fn receive_rumor(
 ) -> Option<(u32, u64)> {
     let peer = peers.of(origin).filter(|peer| peer.is_accepted())?;
     let (epoch, number) = peer.channel.inbound().stream_position_of(batch.log)?;
-    let news = match peer.channel.inbound().arrival(epoch, number) {
+    let news = match peer.channel.inbound().classify_arrival(epoch, number) {
         Arrival::Next => true,
         // Forward an early batch only if it will be buffered. Otherwise it would look new each time it returns.
         Arrival::Gap => peer.channel.inbound().would_buffer(number),
@@ -91,7 +91,7 @@ pub(crate) fn receive_rumor(
 /// Forwards a batch of `origin` to some members that it was not sent to yet.
 fn forward(
     step: &mut Step<'_>,
-    own: &LocalState<'_>,
+    own: &StreamedState<'_>,
     peers: &Peers,
     origin: &Member,
     mut reached: Reached,
@@ -116,7 +116,7 @@ fn forward(
 
 /// The candidates to which this node forwards a change.
 fn gossip_targets(
-    own: &LocalState<'_>,
+    own: &StreamedState<'_>,
     candidates: Vec<(NodeId, (usize, Member))>,
     change: u64,
 ) -> Vec<(NodeId, (usize, Member))> {

@@ -22,7 +22,7 @@ use crate::id::NodeId;
 use crate::protocol::WireSeen;
 use crate::registry::{Dot, Key, Registry};
 use crate::time::Time;
-pub(crate) use broadcast::{LocalState, StreamOrigin};
+pub(crate) use broadcast::{StreamOrigin, StreamedState};
 pub(crate) use channel::Channel;
 pub(crate) use context::whole_context;
 pub(crate) use gossip::receive_rumor;
@@ -40,14 +40,14 @@ pub(crate) struct Synchronizer {
     /// The position of this node's last batch in its log of changes. Under gossip, a batch has the same log position in
     /// the streams to all members.
     log_position: u64,
-    pace: outbox::Pace,
+    broadcast_pace: outbox::Pace,
     acks: acks::OwedAcks,
     /// The members that have not yet been sent the whole listing of this node's instances.
     awaiting_listing: BTreeSet<NodeId>,
     sync_at: Time,
     /// While restoring saved children: the hash at which the next saved part begins. `restored_context` holds the seen
     /// starts that the parts so far have recorded.
-    restored_to: u64,
+    next_restore_hash: u64,
     restored_context: Vec<WireSeen>,
     /// While a joining hub restores its saved children: the time at which it stops waiting for the next saved part.
     restoring_until: Option<Time>,
@@ -84,7 +84,7 @@ impl Synchronizer {
     }
 
     /// When the deferred acknowledgements stop waiting for a broadcast to carry them.
-    pub(crate) fn acks_at(&self) -> Option<Time> {
+    pub(crate) fn deferred_acks_at(&self) -> Option<Time> {
         self.acks.deadline()
     }
 
@@ -94,8 +94,8 @@ impl Synchronizer {
     }
 
     /// Drops the comparisons with a member that is gone, and stops sending it the listing of this node's instances.
-    pub(crate) fn forget(&mut self, node: &NodeId) {
-        self.pulls.forget(node);
+    pub(crate) fn forget_member(&mut self, node: &NodeId) {
+        self.pulls.forget_peer(node);
         self.awaiting_listing.remove(node);
     }
 
@@ -122,10 +122,10 @@ impl Synchronizer {
     }
 
     pub(crate) fn drop_closed_tombstones(&mut self, registry: &Registry) {
-        self.tombstones.retain(|dot| !registry.is_closed(dot));
+        self.tombstones.retain(|dot| !registry.is_origin_closed(dot));
     }
 
-    pub(crate) fn prune(&mut self, now: Time) {
+    pub(crate) fn prune_tombstones(&mut self, now: Time) {
         self.tombstones.expire(now);
     }
 }

@@ -14,7 +14,7 @@ use crate::protocol::{
     Assignment, Attributes, Batch, Mark, Pause, Phase, VersionedMetadata, WireAssign, WireAttached, WireDot, WireEntry,
     WireFailure, WireGone, WireGrant, WireMetadata, WireRow, WireStop,
 };
-use crate::registry::{Dot, MAX_STARTS, Registry, Row, Start};
+use crate::registry::{Dot, MAX_CONCURRENT_STARTS, Registry, Row, Start};
 use crate::spec::ChildSpec;
 use crate::time::Time;
 
@@ -43,7 +43,7 @@ impl OriginTable {
     }
 
     /// Converts pins and changed metadata to their wire form.
-    pub(crate) fn attached(
+    pub(crate) fn attachments_to_wire(
         &mut self,
         registry: &Registry,
         pins: Vec<(ChildId, Dot, Assignment)>,
@@ -59,10 +59,10 @@ impl OriginTable {
         mem::take(&mut *self.members).into_values().collect()
     }
 
-    /// Whether the next entry might overflow the table. One stop can name starts from up to [`MAX_STARTS`] different
+    /// Whether the next entry might overflow the table. One stop can name starts from up to [`MAX_CONCURRENT_STARTS`] different
     /// members.
     fn is_full(&self) -> bool {
-        self.members.len() + MAX_STARTS > limits::BATCH
+        self.members.len() + MAX_CONCURRENT_STARTS > limits::BATCH
     }
 }
 
@@ -82,16 +82,16 @@ pub(crate) fn resolve(origins: &[Option<u16>], dot: WireDot) -> Option<Dot> {
 /// later start or instance.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Outbox {
-    closed: Vec<(Batch, usize)>,
-    open: Batch,
-    table: OriginTable,
+    closed_batches: Vec<(Batch, usize)>,
+    open_batch: Batch,
+    origin_table: OriginTable,
     bytes: usize,
-    /// The total size of the batches in `closed`, in bytes.
+    /// The total size of the batches in `closed_batches`, in bytes.
     closed_bytes: usize,
     /// The send window of a stream, in bytes.
     window: usize,
     op: u64,
-    stop_op: u64,
+    last_stop_op: u64,
     is_awaited: bool,
 }
 
@@ -99,29 +99,29 @@ impl Outbox {
     /// An empty outbox for a hub with this configuration.
     pub(crate) fn of(config: &HubConfig) -> Self {
         Self {
-            closed: Vec::new(),
-            open: Batch::default(),
-            table: OriginTable::default(),
+            closed_batches: Vec::new(),
+            open_batch: Batch::default(),
+            origin_table: OriginTable::default(),
             bytes: 0,
             closed_bytes: 0,
             window: config.send_window(),
             op: 0,
-            stop_op: 0,
+            last_stop_op: 0,
             is_awaited: false,
         }
     }
 
     pub(crate) fn add_start(&mut self, registry: &Registry, dot: Dot, spec: Arc<ChildSpec>) {
-        self.reserve(spec.size() + 24, self.open.starts.len());
-        let dot = self.table.dot(registry, dot);
-        self.open.starts.push(WireEntry { dot, spec });
+        self.reserve(spec.size() + 24, self.open_batch.starts.len());
+        let dot = self.origin_table.dot(registry, dot);
+        self.open_batch.starts.push(WireEntry { dot, spec });
     }
 
     /// Adds an assignment, which pins a start to nodes.
     pub(crate) fn add_pin(&mut self, registry: &Registry, id: &ChildId, dot: Dot, assignment: Assignment) {
-        self.reserve(id.as_str().len() + assignment.size() + 12, self.open.assigns.len());
-        let dot = self.table.dot(registry, dot);
-        self.open.assigns.push(WireAssign { id: id.clone(), dot, assignment });
+        self.reserve(id.as_str().len() + assignment.size() + 12, self.open_batch.assigns.len());
+        let dot = self.origin_table.dot(registry, dot);
+        self.open_batch.assigns.push(WireAssign { id: id.clone(), dot, assignment });
     }
 
     /// Adds the changed metadata of a start.
@@ -132,9 +132,9 @@ impl Outbox {
         dot: Dot,
         metadata: Arc<VersionedMetadata>,
     ) {
-        self.reserve(id.as_str().len() + metadata.size(), self.open.metadata.len());
-        let dot = self.table.dot(registry, dot);
-        self.open.metadata.push(WireMetadata { id: id.clone(), dot, metadata });
+        self.reserve(id.as_str().len() + metadata.size(), self.open_batch.metadata.len());
+        let dot = self.origin_table.dot(registry, dot);
+        self.open_batch.metadata.push(WireMetadata { id: id.clone(), dot, metadata });
     }
 
     /// Adds a grant. The closure builds it from the start's id, as encoded for this batch.
@@ -145,23 +145,23 @@ impl Outbox {
         dot: Dot,
         grant: impl FnOnce(WireDot) -> WireGrant,
     ) {
-        self.reserve(id.as_str().len() + 56, self.open.grants.len());
-        let grant = grant(self.table.dot(registry, dot));
+        self.reserve(id.as_str().len() + 56, self.open_batch.grants.len());
+        let grant = grant(self.origin_table.dot(registry, dot));
         self.bytes += grant.names_len();
-        self.open.grants.push(grant);
+        self.open_batch.grants.push(grant);
     }
 
     pub(crate) fn add_stop(&mut self, registry: &Registry, id: &ChildId, dots: &[Dot]) {
-        self.reserve(id.as_str().len() + 12 * dots.len() + 8, self.open.stops.len());
-        let dots = dots.iter().map(|dot| self.table.dot(registry, *dot)).collect();
-        self.open.stops.push(WireStop { id: id.clone(), dots });
-        self.stop_op = self.op;
+        self.reserve(id.as_str().len() + 12 * dots.len() + 8, self.open_batch.stops.len());
+        let dots = dots.iter().map(|dot| self.origin_table.dot(registry, *dot)).collect();
+        self.open_batch.stops.push(WireStop { id: id.clone(), dots });
+        self.last_stop_op = self.op;
     }
 
     pub(crate) fn add_row(&mut self, registry: &Registry, id: &ChildId, row: &Row) {
-        self.reserve(id.as_str().len() + 32, self.open.rows.len());
-        let dot = self.table.dot(registry, row.dot());
-        self.open.rows.push(WireRow {
+        self.reserve(id.as_str().len() + 32, self.open_batch.rows.len());
+        let dot = self.origin_table.dot(registry, row.dot());
+        self.open_batch.rows.push(WireRow {
             id: id.clone(),
             dot,
             sequence: row.sequence,
@@ -175,18 +175,18 @@ impl Outbox {
     /// Flags the instance that was just added to the batch as a restart.
     pub(crate) fn flag_restart(&mut self, sequence: u64) {
         self.bytes += 9;
-        self.open.restarted.push(sequence);
+        self.open_batch.restarted.push(sequence);
     }
 
     pub(crate) fn add_row_removal(&mut self, id: &ChildId, sequence: u64) {
-        self.reserve(id.as_str().len() + 12, self.open.gone.len());
-        self.open.gone.push(WireGone { id: id.clone(), sequence });
+        self.reserve(id.as_str().len() + 12, self.open_batch.gone.len());
+        self.open_batch.gone.push(WireGone { id: id.clone(), sequence });
     }
 
     pub(crate) fn add_failure(&mut self, registry: &Registry, id: &ChildId, dot: Dot, reason: SmolStr) {
-        self.reserve(id.as_str().len() + reason.len() + 24, self.open.failures.len());
-        let dot = self.table.dot(registry, dot);
-        self.open.failures.push(WireFailure { id: id.clone(), dot, reason });
+        self.reserve(id.as_str().len() + reason.len() + 24, self.open_batch.failures.len());
+        let dot = self.origin_table.dot(registry, dot);
+        self.open_batch.failures.push(WireFailure { id: id.clone(), dot, reason });
     }
 
     /// Adds a start that this node cannot run: it has failed in `round`, or else its spec is unreadable.
@@ -199,42 +199,42 @@ impl Outbox {
         round: Option<u64>,
     ) {
         let bytes = id.as_str().len() + reason.len() + if round.is_some() { 33 } else { 24 };
-        self.reserve(bytes, self.open.unreadable.len() + self.open.failing.len());
-        let failure = WireFailure { id: id.clone(), dot: self.table.dot(registry, dot), reason };
+        self.reserve(bytes, self.open_batch.unreadable.len() + self.open_batch.failing.len());
+        let failure = WireFailure { id: id.clone(), dot: self.origin_table.dot(registry, dot), reason };
         match round {
-            Some(round) => self.open.failing.push((failure, round)),
-            None => self.open.unreadable.push(failure),
+            Some(round) => self.open_batch.failing.push((failure, round)),
+            None => self.open_batch.unreadable.push(failure),
         }
     }
 
     pub(crate) fn set_phase(&mut self, phase: Phase) {
-        self.open.phase = Some(phase);
+        self.open_batch.phase = Some(phase);
         self.bytes += 1;
     }
 
     pub(crate) fn set_pause(&mut self, pause: Pause) {
         self.bytes += pause.by.as_str().len() + 10;
-        self.open.pause = Some(pause);
+        self.open_batch.pause = Some(pause);
     }
 
     pub(crate) fn set_attributes(&mut self, attributes: Attributes) {
         self.bytes += attributes.labels.size() + 16;
-        self.open.attributes = Some(attributes);
+        self.open_batch.attributes = Some(attributes);
     }
 
     /// Adds this node's announcement that it has installed a view. Receivers apply it after all instances added so far.
     pub(crate) fn set_mark(&mut self, mark: Mark) {
-        self.open.installed = Some(mark);
+        self.open_batch.installed = Some(mark);
         self.bytes += 8;
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.bytes == 0 && self.closed.is_empty()
+        self.bytes == 0 && self.closed_batches.is_empty()
     }
 
     /// The number of batches so far, including the open one.
-    pub(crate) fn batches(&self) -> u64 {
-        self.closed.len() as u64 + u64::from(self.bytes > 0)
+    pub(crate) fn batch_count(&self) -> u64 {
+        self.closed_batches.len() as u64 + u64::from(self.bytes > 0)
     }
 
     /// Whether the closed batches fill more than half of the send window.
@@ -244,32 +244,32 @@ impl Outbox {
 
     /// Takes all batches, with their approximate sizes in bytes.
     pub(crate) fn take(&mut self) -> Vec<(Batch, usize)> {
-        self.close();
+        self.close_batch();
         (self.closed_bytes, self.is_awaited) = (0, false);
-        mem::take(&mut self.closed)
+        mem::take(&mut self.closed_batches)
     }
 
     fn reserve(&mut self, bytes: usize, entries: usize) {
         if entries >= limits::BATCH
             || (self.bytes > 0 && self.bytes + bytes > self.window / BATCHES_PER_WINDOW)
-            || self.table.is_full()
+            || self.origin_table.is_full()
         {
-            self.close();
+            self.close_batch();
         }
         self.bytes += bytes;
     }
 
     /// Closes the open batch. The next batch begins with an empty `OriginTable` of members.
-    pub(crate) fn close(&mut self) {
+    pub(crate) fn close_batch(&mut self) {
         if self.bytes == 0 {
             return;
         }
-        let mut batch = mem::take(&mut self.open);
-        batch.origins = mem::take(&mut self.table).into_members();
+        let mut batch = mem::take(&mut self.open_batch);
+        batch.origins = mem::take(&mut self.origin_table).into_members();
         let origins: usize = batch.origins.iter().map(|member| member.node.as_str().len() + 10).sum();
         let bytes = mem::take(&mut self.bytes) + origins + 16;
         self.closed_bytes += bytes;
-        self.closed.push((batch, bytes));
+        self.closed_batches.push((batch, bytes));
     }
 
     /// The number of this node's latest operation: a change whose acknowledgement a request or a placement order can
@@ -279,8 +279,8 @@ impl Outbox {
     }
 
     /// The number of the latest operation that removed a start. All members acknowledge it at once.
-    pub(crate) fn stop_op(&self) -> u64 {
-        self.stop_op
+    pub(crate) fn last_stop_op(&self) -> u64 {
+        self.last_stop_op
     }
 
     /// Records that a caller waits for the acknowledgement of a start in the next broadcast.
@@ -332,7 +332,7 @@ const MAX_BURST: u32 = 8;
 
 impl Pace {
     /// The earliest time of the next broadcast.
-    pub(crate) fn next(self) -> Time {
+    pub(crate) fn next_broadcast_at(self) -> Time {
         self.0
     }
 
@@ -357,7 +357,7 @@ mod tests {
         let mut outbox = Outbox::of(&config);
         let origins: Vec<u16> = (2..4_200).map(|boot| registry.intern_origin(&member(boot)).unwrap()).collect();
         let (first, others) = origins.split_at(90);
-        for starts in [first].into_iter().chain(others.chunks(MAX_STARTS)) {
+        for starts in [first].into_iter().chain(others.chunks(MAX_CONCURRENT_STARTS)) {
             let dots: Vec<Dot> = starts.iter().map(|origin| Dot::new(*origin, 1)).collect();
             outbox.add_stop(&registry, &ChildId::new("c").unwrap(), &dots);
         }
@@ -371,7 +371,7 @@ mod tests {
         let mut pace = Pace::default();
         let mut sent = Vec::new();
         for now in (0..500).map(|step| Time(1_000_000 + step)) {
-            if now >= pace.next() {
+            if now >= pace.next_broadcast_at() {
                 pace.record(now);
                 sent.push(now.0 - 1_000_000);
             }

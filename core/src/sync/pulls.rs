@@ -81,21 +81,21 @@ impl Comparison {
 /// window of the table, so a series counts its own numbers, whatever happens with other peers. A window's closed
 /// incarnations count only if the comparison ends. So an abandoned comparison restarts the series.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Series {
+struct ComparisonSeries {
     /// How many comparisons must end in a row, and how many have.
-    needed: usize,
-    ended: usize,
+    needed_count: usize,
+    ended_count: usize,
     /// The number of the last comparison with the peer. It never passes [`Pulls::number`], so no number is used twice.
     number: u32,
     /// Whether that comparison has yet to end.
     is_open: bool,
 }
 
-impl Series {
+impl ComparisonSeries {
     /// Returns the number of the next comparison.
     fn begin(&mut self) -> u32 {
         if core::mem::replace(&mut self.is_open, true) {
-            self.ended = 0;
+            self.ended_count = 0;
         }
         self.number = self.number.wrapping_add(1);
         self.number
@@ -103,8 +103,8 @@ impl Series {
 
     /// Counts a comparison that has ended. Returns whether the series is over.
     fn end(&mut self) -> bool {
-        (self.is_open, self.ended) = (false, self.ended + 1);
-        self.ended >= self.needed
+        (self.is_open, self.ended_count) = (false, self.ended_count + 1);
+        self.ended_count >= self.needed_count
     }
 }
 
@@ -116,14 +116,14 @@ pub(crate) struct Pulls {
     comparisons: OrderedMap<NodeId, Comparison>,
     number: u32,
     /// The peers of which this node may have missed changes. Each has a comparison queued, deferred or under way.
-    gaps: BTreeSet<NodeId>,
+    peers_with_gaps: BTreeSet<NodeId>,
     /// The joining peers whose comparisons wait until they have fetched the children.
     deferred: BTreeSet<NodeId>,
     /// The peers that have had a gap since this node was last up to date in a complete view with them.
     newly_met: BTreeSet<NodeId>,
     /// The hash of the view after whose marks the peers in `newly_met` were last compared again.
     rechecked_view: Option<u64>,
-    series: SmallMap<NodeId, Series>,
+    series: SmallMap<NodeId, ComparisonSeries>,
 }
 
 impl Pulls {
@@ -134,7 +134,10 @@ impl Pulls {
     /// Queues comparisons with a peer until `needed` in a row have ended.
     pub(crate) fn enqueue_series(&mut self, peer: &NodeId, needed: usize) {
         let number = self.comparison_with(peer).map_or(self.number, |round| round.number);
-        self.series.entry(peer.clone()).or_insert(Series { needed, ended: 0, number, is_open: true }).needed = needed;
+        self.series
+            .entry(peer.clone())
+            .or_insert(ComparisonSeries { needed_count: needed, ended_count: 0, number, is_open: true })
+            .needed_count = needed;
         self.enqueue(peer);
     }
 
@@ -145,7 +148,7 @@ impl Pulls {
             Some(round) if round.context.is_some() || round.blocks_until() <= now => round.closes_gap = false,
             _ => drop(self.take(peer)),
         }
-        self.gaps.insert(peer.clone());
+        self.peers_with_gaps.insert(peer.clone());
         self.newly_met.insert(peer.clone());
         self.rechecked_view = None;
         self.enqueue(peer);
@@ -153,12 +156,12 @@ impl Pulls {
 
     /// Compares again with the members that this node has just met, once all have marked the view. Before its mark,
     /// a member may have acknowledged a stop of a node that this node never hears from.
-    pub(crate) fn recheck(&mut self, view: &View) {
+    pub(crate) fn recheck_newly_met(&mut self, view: &View) {
         if self.rechecked_view.replace(view.hash()) != Some(view.hash()) {
             for peer in self.newly_met.clone().into_iter().filter(|peer| view.members().contains_key(peer)) {
                 self.take(&peer);
                 self.enqueue(&peer);
-                self.gaps.insert(peer);
+                self.peers_with_gaps.insert(peer);
             }
         }
     }
@@ -172,12 +175,12 @@ impl Pulls {
 
     /// The members of the view with a gap. Other peers hold no decision up.
     fn gaps_in(&self, view: &View) -> impl Iterator<Item = &NodeId> {
-        self.gaps.iter().filter(|peer| view.members().contains_key(*peer))
+        self.peers_with_gaps.iter().filter(|peer| view.members().contains_key(*peer))
     }
 
     /// Whether the peer has a gap, or a series under way.
     pub(crate) fn catches_up_with(&self, peer: &NodeId) -> bool {
-        self.gaps.contains(peer) || self.series.contains_key(peer)
+        self.peers_with_gaps.contains(peer) || self.series.contains_key(peer)
     }
 
     pub(crate) fn has_gap(&self, view: &View) -> bool {
@@ -185,13 +188,13 @@ impl Pulls {
     }
 
     /// Whether a member of the view may know of a start, stop or pin at this hash that this node has missed.
-    pub(crate) fn is_stale(&self, view: &View, hash: u64) -> bool {
+    pub(crate) fn may_lack_changes_at(&self, view: &View, hash: u64) -> bool {
         self.gaps_in(view)
             .any(|peer| !self.comparison_with(peer).is_some_and(|round| round.closes_gap && round.has_compared(hash)))
     }
 
     /// Records that a start or a pin has arrived for this hash. A peer with a gap may already have replaced either.
-    pub(crate) fn note_arrival(&mut self, hash: u64) {
+    pub(crate) fn note_dirty_hash(&mut self, hash: u64) {
         for round in self.comparisons.values_mut().filter(|round| round.closes_gap && round.context.is_none()) {
             round.dirty_buckets.insert(Registry::bucket_of(hash));
         }
@@ -222,9 +225,9 @@ impl Pulls {
     }
 
     /// Forgets a peer; a comparison with it ends.
-    pub(crate) fn forget(&mut self, peer: &NodeId) {
+    pub(crate) fn forget_peer(&mut self, peer: &NodeId) {
         self.queue.shift_remove(peer);
-        self.gaps.remove(peer);
+        self.peers_with_gaps.remove(peer);
         self.deferred.remove(peer);
         self.newly_met.remove(peer);
         self.series.remove(peer);
@@ -234,15 +237,15 @@ impl Pulls {
     /// Begins the next queued comparison, unless this node still expects a prompt answer in another. If the node
     /// `decides`, a comparison that closes a gap does not wait for that.
     pub(crate) fn begin(&mut self, now: Time, decides: bool) -> Option<NodeId> {
-        if self.fetches_until().is_none_or(|until| until <= now) {
+        if self.expects_listing_until().is_none_or(|until| until <= now) {
             while let Some(peer) =
                 self.comparisons.values().find(|round| round.is_parked).map(|round| round.peer.clone())
             {
                 self.restart(&peer);
             }
         }
-        let next = self.next()?;
-        let closes_gap = self.gaps.contains(&self.queue[next]);
+        let next = self.next_queue_index()?;
+        let closes_gap = self.peers_with_gaps.contains(&self.queue[next]);
         if !(closes_gap && decides) && self.unanswered().any(|round| round.blocks_until() > now) {
             return None;
         }
@@ -250,7 +253,7 @@ impl Pulls {
         self.number = self.number.wrapping_add(1);
         let round = Comparison {
             peer: peer.clone(),
-            number: self.series.get_mut(&peer).map_or(self.number, Series::begin),
+            number: self.series.get_mut(&peer).map_or(self.number, ComparisonSeries::begin),
             context: None,
             ranges: VecDeque::new(),
             dirty_buckets: BTreeSet::new(),
@@ -265,9 +268,9 @@ impl Pulls {
     }
 
     /// The queue position of the first peer that has no comparison under way. Peers with a gap go first.
-    fn next(&self) -> Option<usize> {
+    fn next_queue_index(&self) -> Option<usize> {
         let is_idle = |peer: &NodeId| !self.comparisons.contains_key(peer);
-        let urgent = self.queue.iter().position(|peer| self.gaps.contains(peer) && is_idle(peer));
+        let urgent = self.queue.iter().position(|peer| self.peers_with_gaps.contains(peer) && is_idle(peer));
         urgent.or_else(|| self.queue.iter().position(is_idle))
     }
 
@@ -277,8 +280,8 @@ impl Pulls {
     }
 
     /// Until when this node expects a prompt listing from a peer with a gap.
-    fn fetches_until(&self) -> Option<Time> {
-        let fetches = |round: &&Comparison| round.context.is_some() && self.gaps.contains(&round.peer);
+    fn expects_listing_until(&self) -> Option<Time> {
+        let fetches = |round: &&Comparison| round.context.is_some() && self.peers_with_gaps.contains(&round.peer);
         self.unanswered().filter(fetches).map(Comparison::blocks_until).max()
     }
 
@@ -306,7 +309,7 @@ impl Pulls {
     }
 
     /// Records a peer's first answer: its context, and the ranges that differ. Returns false if none is awaited.
-    pub(crate) fn answered(
+    pub(crate) fn record_first_answer(
         &mut self,
         now: Time,
         peer: &NodeId,
@@ -314,7 +317,7 @@ impl Pulls {
         context: Context,
         ranges: Vec<(u64, u64)>,
     ) -> bool {
-        let is_parked = is_large(&ranges) && self.fetches_until().is_some_and(|until| until > now);
+        let is_parked = is_large(&ranges) && self.expects_listing_until().is_some_and(|until| until > now);
         let Some(round) = self.comparison_numbered(peer, number).filter(|round| round.context.is_none()) else {
             return false;
         };
@@ -340,9 +343,9 @@ impl Pulls {
     /// Records that a comparison which [`Pulls::take`] removed is complete.
     pub(crate) fn complete(&mut self, round: &Comparison) {
         if round.closes_gap {
-            self.gaps.remove(&round.peer);
+            self.peers_with_gaps.remove(&round.peer);
         }
-        match self.series.get_mut(&round.peer).map(Series::end) {
+        match self.series.get_mut(&round.peer).map(ComparisonSeries::end) {
             Some(true) => _ = self.series.remove(&round.peer),
             Some(false) => self.enqueue(&round.peer),
             None => {}
@@ -385,8 +388,9 @@ impl Pulls {
 
     pub(crate) fn deadline(&self) -> Option<Time> {
         let over = self.unanswered().map(Comparison::overdue_at).min();
-        let silent = self.unanswered().map(Comparison::blocks_until).max().filter(|_| self.next().is_some());
-        let unpark = self.comparisons.values().find(|round| round.is_parked).and_then(|_| self.fetches_until());
+        let silent =
+            self.unanswered().map(Comparison::blocks_until).max().filter(|_| self.next_queue_index().is_some());
+        let unpark = self.comparisons.values().find(|round| round.is_parked).and_then(|_| self.expects_listing_until());
         over.into_iter().chain(silent).chain(unpark).min()
     }
 }
@@ -412,7 +416,7 @@ mod tests {
         for is_left in [true, false] {
             let round = pulls.take(&peer).unwrap();
             pulls.complete(&round);
-            assert_eq!(pulls.gaps.contains(&peer), is_left);
+            assert_eq!(pulls.peers_with_gaps.contains(&peer), is_left);
             pulls.begin(Time::ZERO, true);
         }
     }

@@ -35,11 +35,11 @@ pub(crate) fn save_part(membership: &Membership, registry: &Registry, saving: &m
     saving.next_hash = listing.to.checked_add(1);
     let mut table = OriginTable::default();
     let entries = listing.unseen.into_iter().map(|start| table.entry(registry, start)).collect();
-    let assigns = table.attached(registry, listing.assigned, listing.metadata);
+    let assigns = table.attachments_to_wire(registry, listing.assigned, listing.metadata);
     Some(SavedPart {
         hub: membership.config().id.clone(),
         by: saving.writer.clone(),
-        token: membership.quorum().token(),
+        token: membership.quorum().highest_token(),
         lineage: membership.quorum().known().lineage,
         range: (from, listing.to),
         context,
@@ -71,15 +71,15 @@ impl Synchronizer {
             return Err(RestoreError::OtherHub { hub: config.id.clone(), of: part.hub.clone() });
         }
         let (from, to) = part.range;
-        if from > to || (from != 0 && from != self.restored_to) {
-            return Err(RestoreError::OutOfOrder { begins: from, expected: self.restored_to });
+        if from > to || (from != 0 && from != self.next_restore_hash) {
+            return Err(RestoreError::OutOfOrder { begins: from, expected: self.next_restore_hash });
         }
-        self.restored_to = to.wrapping_add(1);
+        self.next_restore_hash = to.wrapping_add(1);
         Ok(())
     }
 
     /// Turns a saved part into a listing, with the context of all parts so far.
-    pub(crate) fn open_part(&mut self, part: SavedPart) -> Listing {
+    pub(crate) fn part_to_listing(&mut self, part: SavedPart) -> Listing {
         let SavedPart { range, mut context, origins, entries, assigns, .. } = part;
         if range.0 == 0 {
             self.restored_context.clear();
@@ -92,7 +92,7 @@ impl Synchronizer {
     }
 
     /// Keeps the context of the parts so far for the next part.
-    pub(crate) fn keep_context(&mut self, listing: Listing) {
+    pub(crate) fn keep_restored_context(&mut self, listing: Listing) {
         self.restored_context = listing.context.seen;
     }
 

@@ -28,7 +28,7 @@ use crate::view::View;
 const MAX_TIMEOUTS: u32 = 120;
 
 /// Each such time in the members' median round trip adds one `barrier_timeout`.
-const SLOW_ROUND_TRIP: Duration = Duration::from_millis(200);
+const LAG_PER_EXTRA_TIMEOUT: Duration = Duration::from_millis(200);
 /// The most timeouts that slow members add. Membership stretches its timeouts as far.
 const MAX_EXTRA_TIMEOUTS: u32 = 7;
 
@@ -73,7 +73,7 @@ pub(crate) struct OverdueMarks {
 /// The time until which a member that has not announced the view stays in it without further progress; `None` if
 /// the member is already late.
 fn grace_until(config: &HubConfig, peer: &Peer, probe: Option<&Probe>) -> Option<Time> {
-    let until = peer.channel.advanced_at() + config.barrier_timeout;
+    let until = peer.channel.barrier_progress_at() + config.barrier_timeout;
     let Some(probe) = probe else { return Some(until) };
     (peer.acked_op() < probe.op).then_some(until.min(probe.until))
 }
@@ -83,7 +83,7 @@ impl View {
     pub(crate) fn stretch_barrier(&mut self, now: Time, config: &HubConfig, peers: &Peers) -> bool {
         let Barrier { deadline, extra_timeouts, probe } = &mut self.barrier;
         let is_slow =
-            peers.is_large_hub(config, now) && peers.median_lag(now) >= SLOW_ROUND_TRIP * (*extra_timeouts + 1);
+            peers.is_large_hub(config, now) && peers.median_lag(now) >= LAG_PER_EXTRA_TIMEOUT * (*extra_timeouts + 1);
         let stretches = is_slow && probe.is_none() && *extra_timeouts < MAX_EXTRA_TIMEOUTS;
         if stretches {
             (*deadline, *extra_timeouts) = (now + config.barrier_timeout, *extra_timeouts + 1);
@@ -92,7 +92,7 @@ impl View {
     }
 
     /// Divides the members that have not marked the view in time into those to drop and those to wait for.
-    pub(crate) fn find_late(
+    pub(crate) fn split_late_members(
         &mut self,
         now: Time,
         config: &HubConfig,

@@ -16,7 +16,7 @@ use crate::step::Step;
 use crate::time::Time;
 use crate::view::barrier::Barrier;
 use crate::view::mark_hold::{HoldTimes, JoinStage};
-use crate::view::{MAX_EPOCH, MarkedEpochs, Members, View, ViewMember};
+use crate::view::{HighestMarkedEpochs, MAX_EPOCH, Members, View, ViewMember};
 
 /// The members that a view would have now: this node, and the peers that take part and that the quorum admits.
 pub(crate) fn eligible_members(topology: &Topology, quorum: &Quorum) -> Members {
@@ -46,7 +46,7 @@ impl View {
     }
 
     /// Installs the next view, under the epoch that the peers have marked for it or under a new one. If this node holds
-    /// its mark, [`View::release_mark`] chooses the epoch.
+    /// its mark, [`View::end_mark_hold`] chooses the epoch.
     pub(crate) fn install_next(
         &mut self,
         (now, deadline): (Time, Time),
@@ -67,11 +67,11 @@ impl View {
             .map(|nodes| HoldTimes::new(nodes, peers.median_lag(now), config.barrier_timeout));
         let gone: Vec<NodeId> = self.members.keys().filter(|node| !members.contains_key(*node)).cloned().collect();
         self.install(members, deadline);
-        self.debouncer.change(now, hold_times, stage, &gone);
+        self.debouncer.note_view_change(now, hold_times, stage, &gone);
         if self.is_mark_held() {
             self.review_hold(peers);
         } else {
-            self.choose_epoch(self.marked_epochs(peers));
+            self.choose_epoch(self.highest_marked_epochs(peers));
         }
         invariant!(self.epoch > before || was_held || before == MAX_EPOCH, "[epochs] a new view has an old epoch");
         if meets {
@@ -81,11 +81,13 @@ impl View {
     }
 
     /// Gives the ring a table of its points, if the table pays.
-    pub(crate) fn tabulate(&mut self, has_many_children: bool) {
+    pub(crate) fn build_ring_table(&mut self, has_many_children: bool) {
         if self.ring.needs_table(has_many_children) {
-            self.tabulated = self.ring.tabulated_from(&self.tabulated);
-            for ring in self.ring_history.iter_mut().chain([&mut self.ring]).filter(|ring| **ring == self.tabulated) {
-                ring.clone_from(&self.tabulated);
+            self.last_tabulated_ring = self.ring.tabulated_from(&self.last_tabulated_ring);
+            for ring in
+                self.ring_history.iter_mut().chain([&mut self.ring]).filter(|ring| **ring == self.last_tabulated_ring)
+            {
+                ring.clone_from(&self.last_tabulated_ring);
             }
         }
     }
@@ -108,20 +110,20 @@ impl View {
     }
 
     /// Ends the hold, and chooses the epoch to mark.
-    pub(crate) fn release_mark(&mut self, peers: &Peers, deadline: Time) {
+    pub(crate) fn end_mark_hold(&mut self, peers: &Peers, deadline: Time) {
         self.debouncer.release();
-        self.choose_epoch(self.marked_epochs(peers));
+        self.choose_epoch(self.highest_marked_epochs(peers));
         self.barrier = Barrier::until(deadline);
     }
 
     /// A higher epoch under which a peer has marked the same members.
     pub(crate) fn epoch_to_follow(&self, peers: &Peers) -> Option<u64> {
-        Some(self.marked_epochs(peers).same_members.min(MAX_EPOCH)).filter(|epoch| *epoch > self.epoch)
+        Some(self.highest_marked_epochs(peers).same_members.min(MAX_EPOCH)).filter(|epoch| *epoch > self.epoch)
     }
 
     /// The highest epochs that other members have announced, for this set of members and for any set.
-    pub(crate) fn marked_epochs(&self, peers: &Peers) -> MarkedEpochs {
-        let (mut marked, view) = (MarkedEpochs { same_members: 0, any_members: 0 }, self.hash());
+    pub(crate) fn highest_marked_epochs(&self, peers: &Peers) -> HighestMarkedEpochs {
+        let (mut marked, view) = (HighestMarkedEpochs { same_members: 0, any_members: 0 }, self.hash());
         for mark in peers.values().filter_map(|peer| peer.channel.inbound().last_mark) {
             marked.any_members = marked.any_members.max(mark.number);
             marked.same_members = marked.same_members.max(if mark.view == view { mark.number } else { 0 });
@@ -152,7 +154,7 @@ impl View {
     }
 
     /// Reports the owners that come or go with `members`, which begins a redistribution.
-    pub(crate) fn announce_change(&mut self, step: &mut Step<'_>, members: &Members) {
+    pub(crate) fn announce_owner_change(&mut self, step: &mut Step<'_>, members: &Members) {
         let owners = |members: &Members| -> Vec<Member> {
             let owning = members.iter().filter(|(_, seat)| seat.can_own());
             owning.map(|(node, seat)| Member { node: node.clone(), boot: seat.boot }).collect()
@@ -166,7 +168,7 @@ impl View {
         for (event, nodes) in [(TopologyChange::NodeUp, &joined), (TopologyChange::NodeDown, &departed)] {
             if !nodes.is_empty() {
                 let nodes = names(nodes);
-                step.hook(HookEvent::PreRedistribution { event, nodes });
+                step.emit_hook(HookEvent::PreRedistribution { event, nodes });
             }
         }
         self.joined_owners.extend(joined);
@@ -189,7 +191,7 @@ impl View {
         let (joined, departed) = (core::mem::take(&mut self.joined_owners), core::mem::take(&mut self.departed_owners));
         for (event, nodes) in [(TopologyChange::NodeUp, &joined), (TopologyChange::NodeDown, &departed)] {
             if !nodes.is_empty() {
-                step.hook(HookEvent::PostRedistribution { event, nodes: names(nodes) });
+                step.emit_hook(HookEvent::PostRedistribution { event, nodes: names(nodes) });
             }
         }
         let (join, leave) = (|node| HookEvent::PostNodeJoin { node }, |node| HookEvent::PostNodeLeave { node });
@@ -210,7 +212,7 @@ fn announce_owners(
     (departed, leave): (&[Member], impl Fn(Member) -> HookEvent),
 ) {
     let is_back = |member: &&Member| members.get(&member.node).is_some_and(ViewMember::can_own);
-    departed.iter().filter(is_back).for_each(|member| step.hook(leave(member.clone())));
-    joined.iter().for_each(|member| step.hook(join(member.clone())));
-    departed.iter().filter(|member| !is_back(member)).for_each(|member| step.hook(leave(member.clone())));
+    departed.iter().filter(is_back).for_each(|member| step.emit_hook(leave(member.clone())));
+    joined.iter().for_each(|member| step.emit_hook(join(member.clone())));
+    departed.iter().filter(|member| !is_back(member)).for_each(|member| step.emit_hook(leave(member.clone())));
 }

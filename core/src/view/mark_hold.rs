@@ -61,27 +61,27 @@ pub(super) struct MarkDebouncer {
     burst_until: Option<Time>,
     hold: Option<MarkHold>,
     /// The first two members that have gone since the last complete view.
-    gone: BTreeSet<NodeId>,
+    gone_members: BTreeSet<NodeId>,
 }
 
 impl MarkDebouncer {
     /// Decides whether to hold the mark of a new view, which lacks the members that are `gone`. A small hub has no
     /// `times`.
-    pub(super) fn change(&mut self, now: Time, times: Option<HoldTimes>, stage: JoinStage, gone: &[NodeId]) {
+    pub(super) fn note_view_change(&mut self, now: Time, times: Option<HoldTimes>, stage: JoinStage, gone: &[NodeId]) {
         let Some(HoldTimes { quiet, max }) = times else {
             *self = Self::default();
             return;
         };
         for node in gone {
-            if self.gone.len() < 2 {
-                self.gone.insert(node.clone());
+            if self.gone_members.len() < 2 {
+                self.gone_members.insert(node.clone());
             }
         }
         let is_close = self.burst_until.replace(now + quiet).is_some_and(|until| now < until);
         let since = if let Some(MarkHold::Timed { since, .. }) = self.hold { since } else { now };
         self.hold = match stage {
             JoinStage::Joining => Some(MarkHold::WhileJoining),
-            _ if self.gone.len() == 1 => None,
+            _ if self.gone_members.len() == 1 => None,
             JoinStage::New => Some(MarkHold::Timed { since, until: since + max }),
             JoinStage::Settled => is_close.then(|| MarkHold::Timed { since, until: (now + quiet).min(since + max) }),
         };
@@ -107,9 +107,9 @@ impl MarkDebouncer {
         self.hold = None;
     }
 
-    pub(super) fn complete(&mut self) {
+    pub(super) fn note_view_complete(&mut self) {
         invariant!(self.hold.is_none(), "[hold] a view is complete while this node holds its mark");
-        self.gone.clear();
+        self.gone_members.clear();
     }
 }
 
@@ -120,7 +120,7 @@ mod tests {
     /// Applies a change at `millis` in a hub of 20 nodes, whose quiet time is 20 ms. Returns the end of the hold.
     fn change_as(debouncer: &mut MarkDebouncer, stage: JoinStage, millis: u64, gone: &[&str]) -> Option<u64> {
         let gone: alloc::vec::Vec<NodeId> = gone.iter().map(|name| NodeId::new(*name).unwrap()).collect();
-        debouncer.change(
+        debouncer.note_view_change(
             Time::from_millis(millis),
             Some(HoldTimes::new(20, Duration::ZERO, Duration::from_secs(5))),
             stage,
@@ -159,7 +159,7 @@ mod tests {
         assert_eq!([0, 1].map(|at| change(&mut debouncer, at, &[])), [None, Some(21)]);
         assert_eq!([change(&mut debouncer, 2, &["a"]), change(&mut debouncer, 3, &[])], [None, None]);
         assert_eq!(change(&mut debouncer, 4, &["a"]), None);
-        debouncer.complete();
+        debouncer.note_view_complete();
         assert_eq!([change(&mut debouncer, 5, &["b"]), change(&mut debouncer, 6, &["c"])], [None, Some(26)]);
     }
 

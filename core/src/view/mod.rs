@@ -31,7 +31,7 @@ use crate::time::Time;
 
 /// The highest epochs that other members have marked.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct MarkedEpochs {
+pub(crate) struct HighestMarkedEpochs {
     /// The highest epoch that another member has announced for the installed set of members.
     pub(crate) same_members: u64,
     /// The highest epoch that another member has announced for any set of members.
@@ -99,12 +99,12 @@ pub(crate) struct View {
     /// set of members, so that announcements of an earlier view of that set never count again.
     epoch: u64,
     /// How many views have taken over the epoch of a view whose mark was held.
-    merged_views: u64,
+    merged_view_count: u64,
     debouncer: MarkDebouncer,
     /// The hash ring of the members that can own children. They have points on it only under consistent hashing.
     ring: Ring,
     /// The last ring that got a table of its points.
-    tabulated: Ring,
+    last_tabulated_ring: Ring,
     shards: Shards,
     /// This node's index among the ring's nodes, if it can own children.
     own_ring_index: Option<usize>,
@@ -148,11 +148,11 @@ impl View {
             hash: 0,
             pause: None,
             epoch: 0,
-            merged_views: 0,
+            merged_view_count: 0,
             debouncer: MarkDebouncer::default(),
             ring_history: Vec::new(),
             ring,
-            tabulated: Ring::default(),
+            last_tabulated_ring: Ring::default(),
             shards: Shards::default(),
             own_ring_index: None,
             complete: false,
@@ -171,7 +171,7 @@ impl View {
 
     /// Switches to the strategies of `config`. The caller then installs a view. When that view is complete, the
     /// placement of every child is checked again.
-    pub(crate) fn switch(&mut self, config: &HubConfig) {
+    pub(crate) fn switch_strategies(&mut self, config: &HubConfig) {
         (self.distribution, self.redundancy) = (config.distribution.clone(), config.redundancy.clone());
         self.candidates.clear();
         self.clear_history();
@@ -197,12 +197,12 @@ impl View {
 
     /// A local number that grows with each installed view, even if the epoch does not.
     pub(crate) fn serial(&self) -> u64 {
-        self.epoch + self.merged_views
+        self.epoch + self.merged_view_count
     }
 
     /// Adopts the epoch that other members have announced for the same set of members, or takes one above all announced
     /// epochs (rule V1 in `docs/internals/placement.md`). Call it before this node announces the view.
-    pub(crate) fn choose_epoch(&mut self, marked: MarkedEpochs) {
+    pub(crate) fn choose_epoch(&mut self, marked: HighestMarkedEpochs) {
         let epoch = if marked.same_members >= self.epoch {
             marked.same_members
         } else {
@@ -264,7 +264,7 @@ impl View {
         self.ring_history.clear();
     }
 
-    pub(crate) fn has(&self, member: &Member) -> bool {
+    pub(crate) fn has_member(&self, member: &Member) -> bool {
         self.members.get(&member.node).is_some_and(|seat| seat.boot == member.boot)
     }
 
@@ -322,7 +322,7 @@ impl View {
         self.shards.spread(&self.ring, &members);
         self.hash = hash_of(&members, self.pause.as_ref());
         if self.is_mark_held() {
-            self.merged_views += 1;
+            self.merged_view_count += 1;
         } else {
             self.epoch = (self.epoch + 1).min(MAX_EPOCH);
         }
@@ -345,8 +345,8 @@ impl View {
     }
 
     /// The hash ranges whose owners may differ between `before` and the installed ring.
-    pub(crate) fn moved_since(&self, before: &Ring, children: &ChildSummary) -> Vec<(u64, u64)> {
-        let (was, is) = (self.copies_on(before), self.copies());
+    pub(crate) fn ranges_moved_since(&self, before: &Ring, children: &ChildSummary) -> Vec<(u64, u64)> {
+        let (was, is) = (self.copies_on(before), self.wanted_copy_count());
         match children {
             // A ring is empty (it has no owners, or the distribution does not use it), so any child's home may have
             // changed.
@@ -364,12 +364,12 @@ impl View {
     /// view.
     pub(crate) fn set_complete(&mut self, children: &ChildSummary) -> Vec<(u64, u64)> {
         self.complete = true;
-        self.debouncer.complete();
+        self.debouncer.note_view_complete();
         self.barrier = Barrier::until(self.barrier.deadline);
         self.is_continuity_broken = false;
         self.possibly_running.clear();
         let ranges = match self.ring_history.first() {
-            Some(last) if self.has_full_history => self.moved_since(last, children),
+            Some(last) if self.has_full_history => self.ranges_moved_since(last, children),
             _ => alloc::vec![(0, u64::MAX)],
         };
         self.ring_history.clear();
@@ -379,7 +379,7 @@ impl View {
     }
 
     /// How many copies of a child should run, provided that enough members can own it.
-    pub(crate) fn copies(&self) -> usize {
+    pub(crate) fn wanted_copy_count(&self) -> usize {
         self.copies_on(&self.ring)
     }
 
@@ -391,17 +391,23 @@ impl View {
     pub(crate) fn owners(&self, subject: &Subject<'_>) -> Owners<'_> {
         if sabotaged!(self.defect, RingInJoinOrder) {
             let at = usize::try_from(subject.hash >> 8).unwrap_or(0) % self.join_order.len().max(1);
-            return self.join_order.iter().cycle().skip(at).take(self.copies().min(self.join_order.len())).collect();
+            return self
+                .join_order
+                .iter()
+                .cycle()
+                .skip(at)
+                .take(self.wanted_copy_count().min(self.join_order.len()))
+                .collect();
         }
-        let copies = self.copies();
+        let copies = self.wanted_copy_count();
         if sabotaged!(self.defect, IgnoreMapping) {
             return self.ring_owners(subject, copies);
         }
-        let Some(assigned) = subject.assigned else { return self.by_distribution(subject, copies) };
+        let Some(assigned) = subject.assigned else { return self.owners_by_distribution(subject, copies) };
         let mut owners = self.owners_among(&assigned.nodes, subject.required_labels(), copies);
         if owners.len() < copies {
             // The distribution fills in for pinned nodes that are missing.
-            for node in self.by_distribution(subject, self.members.len()) {
+            for node in self.owners_by_distribution(subject, self.members.len()) {
                 if owners.len() < copies && !owners.contains(&node) {
                     owners.push(node);
                 }
@@ -411,7 +417,7 @@ impl View {
     }
 
     /// The owners that the distribution chooses for a child, ignoring any nodes that the child is pinned to.
-    fn by_distribution(&self, subject: &Subject<'_>, copies: usize) -> Owners<'_> {
+    fn owners_by_distribution(&self, subject: &Subject<'_>, copies: usize) -> Owners<'_> {
         match &self.distribution {
             Distribution::ConsistentHashing => self.ring_owners(subject, copies),
             Distribution::Custom(strategy) => {
@@ -432,7 +438,7 @@ impl View {
         if candidates.is_empty() {
             return Owners::new();
         }
-        let nodes = strategy.owners(spec, &candidates, self.copies().min(candidates.len()));
+        let nodes = strategy.owners(spec, &candidates, self.wanted_copy_count().min(candidates.len()));
         self.owners_among(&nodes, subject.required_labels(), candidates.len())
     }
 
@@ -500,7 +506,7 @@ impl View {
     }
 
     /// Whether the ring alone determines a child's owners.
-    fn is_by_ring(&self, subject: &Subject<'_>) -> bool {
+    fn is_placed_by_ring(&self, subject: &Subject<'_>) -> bool {
         self.distribution == Distribution::ConsistentHashing
             && subject.assigned.is_none()
             && subject.required_labels().is_none()
@@ -512,10 +518,10 @@ impl View {
             return self.owners(subject).contains(&&self.me);
         }
         let Some(mine) = self.own_ring_index else { return false };
-        if !self.is_by_ring(subject) {
+        if !self.is_placed_by_ring(subject) {
             return self.owners(subject).contains(&&self.me);
         }
-        match self.copies() {
+        match self.wanted_copy_count() {
             1 => self.ring.owner_index(subject.hash) == Some(mine),
             copies => self.ring.owners(subject.hash, copies).any(|node| *node == self.me),
         }
@@ -554,7 +560,7 @@ impl View {
 
     /// The ranges that `node` is the first owner of in the last ring with a table.
     pub(crate) fn arcs_of(&self, node: &NodeId) -> Vec<(u64, u64)> {
-        self.tabulated.arcs(node)
+        self.last_tabulated_ring.arcs(node)
     }
 }
 

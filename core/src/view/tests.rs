@@ -190,7 +190,7 @@ fn ring_fills_in_for_missing_pinned_nodes() {
         }
     }
     let everywhere = view(&copies(Factor::ClusterSize), members);
-    assert_eq!((everywhere.copies(), everywhere.owners(&child(1)).len()), (3, 3));
+    assert_eq!((everywhere.wanted_copy_count(), everywhere.owners(&child(1)).len()), (3, 3));
     assert!(everywhere.is_owner(&child(1)));
 }
 
@@ -239,7 +239,8 @@ fn leader_is_the_most_senior_owner() {
     let view = view(&config(), members.into_iter().map(|(node, seat)| (name(node), seat)).collect());
     assert_eq!(view.leader(), Some(&name("b")));
     assert!(
-        view.has(&Member { node: name("b"), boot: Boot(1) }) && !view.has(&Member { node: name("b"), boot: Boot(2) })
+        view.has_member(&Member { node: name("b"), boot: Boot(1) })
+            && !view.has_member(&Member { node: name("b"), boot: Boot(2) })
     );
 }
 
@@ -279,7 +280,7 @@ fn leaving_member_counts_if_once_ready() {
 fn members_converge_on_a_fresh_epoch() {
     let mut view = view(&config(), plain(&["a"]));
     view.install(plain(&["a", "b"]), Time::ZERO);
-    view.choose_epoch(MarkedEpochs { same_members: 0, any_members: 7 });
+    view.choose_epoch(HighestMarkedEpochs { same_members: 0, any_members: 7 });
     assert_eq!(view.epoch(), 8);
     let hash = view.hash();
     let mark = |number| Mark { view: hash, number, ballot: 0 };
@@ -288,15 +289,15 @@ fn members_converge_on_a_fresh_epoch() {
     view.set_complete(&ChildSummary::Many);
     view.install(plain(&["a"]), Time::ZERO);
     view.install(plain(&["a", "b"]), Time::ZERO);
-    view.choose_epoch(MarkedEpochs { same_members: 8, any_members: 9 });
+    view.choose_epoch(HighestMarkedEpochs { same_members: 8, any_members: 9 });
     assert_eq!(view.epoch(), 10, "an earlier mark of this set is not reused");
     view.set_complete(&ChildSummary::Many);
     view.follow_epoch(12, Time::ZERO);
     assert_eq!((view.epoch(), view.is_complete()), (12, false));
     view.install(plain(&["a"]), Time::ZERO);
-    view.choose_epoch(MarkedEpochs { same_members: 15, any_members: u64::MAX });
+    view.choose_epoch(HighestMarkedEpochs { same_members: 15, any_members: u64::MAX });
     assert_eq!(view.epoch(), 15);
     view.install(plain(&["a", "b"]), Time::ZERO);
-    view.choose_epoch(MarkedEpochs { same_members: 0, any_members: u64::MAX });
+    view.choose_epoch(HighestMarkedEpochs { same_members: 0, any_members: u64::MAX });
     assert_eq!(view.epoch(), MAX_EPOCH);
 }

@@ -70,7 +70,7 @@ where
     S: Future + Send + 'static,
 {
     let timer = Timer(Arc::new(move |span| Box::pin(sleep(span).map(drop))));
-    let mut suite = Suite { timer, failed: Violations::default() };
+    let mut suite = DutyRunner { timer, failed: Violations::default() };
     let ends = || NODES.map(&node).map(|(transport, addr)| (transport, Addr::new(addr)));
     runtime::check(&mut suite, &runtime).await;
     if suite.failed.0.is_empty() {
@@ -107,12 +107,12 @@ fn ensure(holds: bool, otherwise: impl Display) -> DutyResult {
     if holds { Ok(()) } else { Err(otherwise.into()) }
 }
 
-struct Suite {
+struct DutyRunner {
     timer: Timer,
     failed: Violations,
 }
 
-impl Suite {
+impl DutyRunner {
     /// Runs the test of one duty. Returns whether it has passed.
     async fn check_duty(&mut self, name: &'static str, rule: &str, test: impl Future<Output = DutyResult>) -> bool {
         // `unless` polls the timer first, so the timer's wake-up cannot complete a test whose own wake-up was lost.

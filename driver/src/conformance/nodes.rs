@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use process_hub_core::id::Addr;
 
-use super::{DUTY_TIMEOUT, DutyResult, NODES, Suite, Timer, ensure};
+use super::{DUTY_TIMEOUT, DutyResult, DutyRunner, NODES, Timer, ensure};
 use crate::prelude::*;
 use crate::wait::unless;
 use crate::{Cookie, NodeHandle, NodeId, NodeOptions, Runtime, Transport};
@@ -44,7 +44,7 @@ impl Child for ByteCounter {
     }
 }
 
-pub(super) async fn check<T: Transport>(suite: &mut Suite, runtime: &impl Runtime, ends: [(T, Addr); 2]) {
+pub(super) async fn check<T: Transport>(suite: &mut DutyRunner, runtime: &impl Runtime, ends: [(T, Addr); 2]) {
     let (timer, mut nodes) = (suite.timer.clone(), Vec::new());
     let rule = "two nodes must meet, call each other's children, and hand them over in a leave";
     suite.check_duty("nodes", rule, run_workload(runtime, &timer, ends, &mut nodes)).await;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use process_hub_core::Time;
 use tokio::sync::{Notify, oneshot};
 
-use super::{DUTY_TIMEOUT, DutyResult, Suite, Timer, ensure};
+use super::{DUTY_TIMEOUT, DutyResult, DutyRunner, Timer, ensure};
 use crate::runtime::Runtime;
 use crate::wait::unless;
 
@@ -17,7 +17,7 @@ use crate::wait::unless;
 /// nanoseconds.
 const PAUSE: Duration = Duration::from_millis(200);
 
-pub(super) async fn check<R: Runtime>(suite: &mut Suite, runtime: &R) {
+pub(super) async fn check<R: Runtime>(suite: &mut DutyRunner, runtime: &R) {
     let timer = &suite.timer.clone();
     let rule = "`now` must count microseconds, never go back, and be the same in all clones";
     let has_clock = suite.check_duty("clock", rule, clock(runtime, timer)).await;

@@ -9,11 +9,11 @@ use futures_util::future::{try_join, try_join_all};
 use process_hub_core::id::Addr;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use super::{DutyError, DutyResult, NODES, Suite, Timer, ensure};
+use super::{DutyError, DutyResult, DutyRunner, NODES, Timer, ensure};
 use crate::transport::{ConnectError, Connection, Listener, Transport};
 use crate::wait::unless;
 
-pub(super) async fn check<T: Transport>(suite: &mut Suite, [(host, addr), (dialler, _)]: [(T, Addr); 2]) {
+pub(super) async fn check<T: Transport>(suite: &mut DutyRunner, [(host, addr), (dialler, _)]: [(T, Addr); 2]) {
     let net = &Network { host, dialler, addr, timer: suite.timer.clone() };
     // All other tests listen and connect.
     let rule = "a connection to a listener's `local_addr` must open, and deliver flushed bytes";

@@ -124,7 +124,7 @@ impl Remote {
 }
 
 /// Whether a ticket of this counter exists.
-fn is_held(tickets: &Arc<()>) -> bool {
+fn has_tickets(tickets: &Arc<()>) -> bool {
     let any = Arc::strong_count(tickets) > 1;
     // Pairs with the driver's drop of the last ticket.
     fence(Ordering::Acquire);
@@ -164,7 +164,7 @@ impl HubShared {
         let Route { kind, copy, shortcut, .. } = routes.find(hash, |route| route.id == *to.id())?;
         let now = self.node.runtime.now();
         let is_other_kind = expected.is_some_and(|expected| expected != kind.as_str());
-        if is_other_kind || is_held(&shard.call_tickets) || now >= self.routes.usable_until() {
+        if is_other_kind || has_tickets(&shard.call_tickets) || now >= self.routes.usable_until() {
             return None;
         }
         let (call, (answer, reply)) = (Outgoing { to, payload, trace: current_trace(), timeout }, oneshot::channel());
@@ -185,7 +185,7 @@ impl HubShared {
 
     /// Sends a reply through the shortcut that has delivered its call. Returns false if the reply needs the driver.
     pub(crate) fn reply_remote(&self, shortcut: &SharedShortcut, sequence: u64, call: &CallKey, reply: &Bytes) -> bool {
-        if self.has_unapplied_endings() || is_held(&self.remote.reply_tickets) {
+        if self.has_unapplied_endings() || has_tickets(&self.remote.reply_tickets) {
             return false;
         }
         let now = self.node.runtime.now();

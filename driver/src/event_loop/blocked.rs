@@ -16,9 +16,9 @@ const MAX_LOGGED: usize = 64;
 
 /// The instances of one hub that block their threads, keyed by the instance's sequence number.
 #[derive(Debug, Default)]
-pub(super) struct Blocked(BTreeMap<u64, ChildId>);
+pub(super) struct BlockedInstances(BTreeMap<u64, ChildId>);
 
-impl Blocked {
+impl BlockedInstances {
     pub(super) fn insert(&mut self, hub: &Hub, sequence: u64, id: ChildId) {
         hub.shared().node.stats.children_blocked.increment();
         let blocked = self.0.len() + 1;

@@ -42,7 +42,7 @@ impl Driver {
         let older = protocols.iter().filter(|(_, version)| **version < process_hub_core::wire::PROTOCOL);
         HubCheckup {
             id: id.clone(),
-            locks: counts.locks,
+            locks: counts.quorum_losses,
             lost_states: counts.lost_states,
             duplicates: counts.duplicates,
             down_children,

@@ -17,7 +17,7 @@ use process_hub_core::{CallKey, ExitReason, StopReason, Time, invariant};
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::child::StartCause;
-use crate::event_loop::blocked::Blocked;
+use crate::event_loop::blocked::BlockedInstances;
 use crate::event_loop::id_map::IdMap;
 use crate::event_loop::takeovers::Takeovers;
 use crate::events::HubEvent;
@@ -44,7 +44,7 @@ struct HubInstances {
     instances: IdMap<u64, Instance>,
     /// The instances that have an open direct route.
     routed: IdMap<u64, ChildId>,
-    blocked: Blocked,
+    blocked: BlockedInstances,
     takeovers: Takeovers,
     inspection: inspection::Inspection,
 }
@@ -54,7 +54,7 @@ struct Instance {
     mailbox: Arc<Mailbox>,
     /// The index of the instance's kind in the hub's kinds. It can differ from the declared kind, because a
     /// `ChildDataAlter` hook handler may change the spec.
-    kind: u32,
+    kind_index: u32,
     has_started: bool,
     token_counter: u64,
     /// The number of the handover attempt for which the instance is frozen. Cleared when the instance serves again.
@@ -183,7 +183,7 @@ impl Children {
         let sequence = pid.sequence;
         let instance = Instance {
             mailbox: mailbox.clone(),
-            kind: shared.kinds.position(&spec.kind),
+            kind_index: shared.kinds.position(&spec.kind),
             has_started: false,
             token_counter: token.counter,
             frozen_attempt: None,
@@ -193,7 +193,7 @@ impl Children {
         invariant!(replaced.is_none(), "{pid} is started twice");
         let job = Job { hub: local.hub.clone(), spec, sequence, token, role, mailbox, standby, cause };
         let job = match awaits {
-            Some((node, delay)) => local.takeovers.hold(job, node, delay),
+            Some((node, delay)) => local.takeovers.delay_start(job, node, delay),
             None => Some(job),
         };
         job.into_iter().for_each(|job| spawn(&mut self.wakeups, &local.hub, job));
@@ -284,7 +284,7 @@ impl Children {
         let Some(instance) = local.instances.get(&sequence) else { return Err(envelope.call) };
         let waker = instance.mailbox.push(envelope, capacity).map_err(|refused| {
             local.hub.shared().node.stats.mailbox_full.increment();
-            local.inspection.full_mailboxes.insert(instance.kind, id.clone());
+            local.inspection.full_mailboxes.insert(instance.kind_index, id.clone());
             refused.call
         })?;
         self.wakeups.delivered(waker, capacity);
@@ -304,10 +304,10 @@ impl Children {
         let id = core.child_of(sequence)?;
         let is_it = |pid: &Pid| pid.sequence == sequence && pid.node == shared.node.member.node;
         core.registry().lookup(id)?.placements.iter().find(|copy| is_it(&copy.pid) && copy.role == Role::Active)?;
-        let child = shared.kinds.child_type(instance.kind)?;
+        let child = shared.kinds.child_type(instance.kind_index)?;
         shared
             .routes
-            .open(id, (child, instance.kind), sequence, &instance.mailbox)
+            .open(id, (child, instance.kind_index), sequence, &instance.mailbox)
             .then(|| drop(local.routed.insert(sequence, id.clone())))
     }
 
@@ -435,7 +435,7 @@ impl Children {
     }
 
     /// How many instances there are, in all hubs.
-    pub(crate) fn count(&self) -> usize {
+    pub(crate) fn instance_count(&self) -> usize {
         self.hubs.values().map(|local| local.instances.len()).sum()
     }
 

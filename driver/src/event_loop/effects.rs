@@ -47,7 +47,7 @@ impl Driver {
                 }
             }
             Effect::TakeState { hub, sequence, attempt, deadline, .. } => {
-                self.journal.record_pause(now, &hub, sequence);
+                self.journal.record_handover_pause(now, &hub, sequence);
                 self.children.freeze(&hub, sequence, attempt, now + deadline);
             }
             Effect::GiveState { hub, sequence, state, why, deadline, .. } => {
@@ -55,7 +55,7 @@ impl Driver {
                 self.children.deliver_state(&hub, sequence, AcceptState { state, why, until: now + deadline });
             }
             Effect::Serve { hub, sequence, token, .. } => {
-                self.journal.record_resume(now, &self.children, &hub, sequence);
+                self.journal.record_pause_end(now, &self.children, &hub, sequence);
                 self.children.serve(&hub, sequence, token);
             }
             Effect::Start { hub, spec, pid, token, role, standby } => {
@@ -130,7 +130,7 @@ impl Driver {
         why: StopReason,
         deadline: Duration,
     ) {
-        self.journal.record_resume(now, &self.children, &hub, sequence);
+        self.journal.record_pause_end(now, &self.children, &hub, sequence);
         if why == StopReason::Leaving {
             self.count_unplaced(now, &hub, &id);
         }
@@ -158,7 +158,7 @@ impl Driver {
     }
 
     fn sample_load(&mut self, hub: HubId) {
-        let children = u32::try_from(self.children.count()).unwrap_or(u32::MAX);
+        let children = u32::try_from(self.children.instance_count()).unwrap_or(u32::MAX);
         let sample = LoadSample { children, ..self.shared.runtime.load() };
         self.follow_ups.push_back(Input::Load { hub, sample });
     }
@@ -171,7 +171,7 @@ impl Driver {
         }
         let has_no_state = matches!(event, HookEvent::MigrationFailed { id, .. } if self.is_stateless(hub, id));
         match self.node.hub(hub) {
-            core if has_no_state => core.into_iter().for_each(|core| self.journal.skip_loss(core)),
+            core if has_no_state => core.into_iter().for_each(|core| self.journal.skip_stateless_loss(core)),
             Some(core) => self.journal.record_hook(now, core, event),
             None => self.journal.record_closing(hub, event),
         }
@@ -209,7 +209,7 @@ impl Driver {
         }
         let (lookup, found) = core.lookup_running(child).unzip();
         if lookup.is_none() {
-            self.journal.forget(id, child);
+            self.journal.forget_child(id, child);
         }
         self.unseen_children.update(hub, child, lookup.as_ref());
         let spec = lookup.as_ref().and_then(|lookup| lookup.spec.as_ref());

@@ -29,7 +29,7 @@ pub(crate) struct Inbox {
     wakers: [Waker; 4],
     /// A bit set of the channels that have no waker registered at present. They cannot wake the driver, so the next
     /// wait must poll them anyway.
-    unregistered: u8,
+    channels_without_waker: u8,
     pub(crate) write_results: Vec<WriteResult>,
     pub(crate) commands: Vec<Command>,
     pub(crate) reports: Vec<ChildReport>,
@@ -98,7 +98,7 @@ impl Inbox {
         Self {
             wakers: Source::ALL.map(|source| Arc::new(ChannelWaker(signals.clone(), source)).into()),
             ready_channels: signals,
-            unregistered: u8::MAX,
+            channels_without_waker: u8::MAX,
             from_handles,
             from_children,
             from_links,
@@ -129,7 +129,8 @@ impl Inbox {
         poll_fn(|cx| {
             self.has_slept = std::mem::replace(&mut was_polled, true);
             self.ready_channels.driver.register(cx.waker());
-            let signalled = self.ready_channels.bits.swap(0, Ordering::AcqRel) | std::mem::take(&mut self.unregistered);
+            let signalled =
+                self.ready_channels.bits.swap(0, Ordering::AcqRel) | std::mem::take(&mut self.channels_without_waker);
             let mut any = false;
             for (source, waker) in Source::ALL.into_iter().zip(&self.wakers).filter(|(it, _)| signalled & it.bit() != 0)
             {
@@ -153,7 +154,7 @@ impl Inbox {
                 };
                 // A closed channel is not polled again. Only the store's channel closes, on a node without a store.
                 if matches!(received, Poll::Ready(1..)) {
-                    (any, self.unregistered) = (true, self.unregistered | source.bit());
+                    (any, self.channels_without_waker) = (true, self.channels_without_waker | source.bit());
                 }
             }
             if !self.dropped_monitors.is_empty() {

@@ -85,7 +85,7 @@ impl Driver {
         }
         let is_saved = self.saver.is_some();
         // With a store, count only running children: a saved child that is not running loses nothing.
-        let all = if is_saved { view.copies().values().sum() } else { view.len() };
+        let all = if is_saved { view.copy_counts().values().sum() } else { view.len() };
         let has_stateless = !handle.shared().stateless_kinds.is_empty();
         let stateless =
             has_stateless.then(|| view.dump()).into_iter().flat_map(BTreeMap::into_values).filter(|child| {

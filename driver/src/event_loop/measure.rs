@@ -19,9 +19,9 @@ const METADATA: Metadata<'_> = Metadata::new(module_path!(), Level::INFO, Some(m
 #[derive(Default)]
 pub(super) struct Meter {
     next_report_at: Time,
-    counters: HashMap<Key, u64>,
+    reported_counters: HashMap<Key, u64>,
     /// The reported gauges, each with whether the current round has set it.
-    gauges: HashMap<Key, bool>,
+    reported_gauges: HashMap<Key, bool>,
 }
 
 /// Reports metrics under the labels of one node, or of one of its hubs.
@@ -48,12 +48,12 @@ impl MetricScope<'_> {
     fn set_labelled_gauge(&mut self, name: &'static str, more: Option<(&'static str, &str)>, value: f64) {
         let key = self.key(name, more);
         with_recorder(|recorder| recorder.register_gauge(&key, &METADATA).set(value));
-        self.meter.gauges.insert(key, true);
+        self.meter.reported_gauges.insert(key, true);
     }
 
     fn count(&mut self, name: &'static str, more: Option<(&'static str, &str)>, total: u64) {
         let key = self.key(name, more);
-        let reported = self.meter.counters.entry(key.clone()).or_default();
+        let reported = self.meter.reported_counters.entry(key.clone()).or_default();
         let increase = total.saturating_sub(std::mem::replace(reported, total));
         with_recorder(|recorder| recorder.register_counter(&key, &METADATA).increment(increase));
     }
@@ -73,7 +73,7 @@ impl Meter {
 
     /// Zeroes the gauges that this round did not set, such as the instance count of a node that has left.
     fn end_round(&mut self) {
-        self.gauges.retain(|key, reported| {
+        self.reported_gauges.retain(|key, reported| {
             if !std::mem::take(reported) {
                 with_recorder(|recorder| recorder.register_gauge(key, &METADATA).set(0.0));
                 return false;
@@ -188,7 +188,7 @@ impl Driver {
         scope.count("process_hub_start_failures_total", None, counts.failed_starts);
         scope.count("process_hub_child_failures_total", None, counts.failed);
         scope.count("process_hub_restarts_total", None, counts.restarted);
-        scope.count("process_hub_locks_total", None, counts.locks);
+        scope.count("process_hub_locks_total", None, counts.quorum_losses);
         scope.count("process_hub_lost_states_total", None, counts.lost_states);
         scope.count("process_hub_duplicates_total", None, counts.duplicates);
         let (into, out) = (Some(("direction", "in")), Some(("direction", "out")));

@@ -67,7 +67,7 @@ impl Driver {
             let missing =
                 Vec::from_iter(core.remembered_nodes().filter(|it| *it != me).map(NodeId::as_str).take(MAX_NAMED));
             if *peers != Peers::Awaited || missing.is_empty() || core.readiness().is_err() {
-                layer.vitals().withdraw(CHECK);
+                layer.vitals().withdraw_symptoms(CHECK);
                 continue;
             }
             let missing = missing.join(", ");

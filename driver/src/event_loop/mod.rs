@@ -126,7 +126,7 @@ struct Driver {
     /// The addresses to join, as configured.
     seeds: Vec<Addr>,
     /// Limits the rate of log lines about specs that this node cannot read.
-    unreadable_log: crate::log_backoff::Trouble,
+    unreadable_spec_backoff: crate::log_backoff::Trouble,
     declared_specs: metadata::DeclaredSpecs,
 }
 
@@ -198,7 +198,7 @@ impl Driver {
             settings_monitor: settings::SettingsMonitor::default(),
             quorum_monitor: quorum::QuorumMonitor::default(),
             seeds: Vec::new(),
-            unreadable_log: Default::default(),
+            unreadable_spec_backoff: Default::default(),
             declared_specs: Default::default(),
         }
     }

@@ -29,11 +29,11 @@ pub(super) struct Persister {
     store: Store,
     results: mpsc::UnboundedSender<WriteResult>,
     /// The latest write of each hub, until the store confirms it. An entry stays even if its hub closes.
-    unconfirmed: LiteMap<HubId, Unconfirmed>,
+    unconfirmed: LiteMap<HubId, UnconfirmedWrite>,
     log_backoffs: LiteMap<HubId, Trouble>,
 }
 
-struct Unconfirmed {
+struct UnconfirmedWrite {
     number: u64,
     state: Box<SavedState>,
     /// If true, the write has failed and is repeated at `due_at`. If false, the store counts as hung from `due_at` on.
@@ -63,7 +63,7 @@ impl Persister {
 
     pub(super) fn write(&mut self, now: Time, number: u64, state: Box<SavedState>) {
         let Some(states) = self.store.0.states() else { return };
-        let write = Unconfirmed { number, state: state.clone(), has_failed: false, due_at: now + HANG_TIMEOUT };
+        let write = UnconfirmedWrite { number, state: state.clone(), has_failed: false, due_at: now + HANG_TIMEOUT };
         self.unconfirmed.insert(state.hub().clone(), write);
         states.save_state(StateWrite { state, number, results: self.results.clone() });
     }
@@ -110,7 +110,7 @@ impl Persister {
             if self.log_backoffs.entry(hub.clone()).or_default().happened(now).is_some() {
                 tracing::error!(target: LOG, %hub, "the hub's state is not saved: its disk hangs, or is too slow");
             }
-            self.unconfirmed.insert(hub, Unconfirmed { due_at: now + HANG_TIMEOUT, ..write });
+            self.unconfirmed.insert(hub, UnconfirmedWrite { due_at: now + HANG_TIMEOUT, ..write });
         }
     }
 
@@ -122,7 +122,7 @@ impl Persister {
             for result in inbox.take_write_results() {
                 self.write_finished(now, result);
             }
-            let is_given_up = |write: &Unconfirmed| now >= if write.has_failed { retry_until } else { until };
+            let is_given_up = |write: &UnconfirmedWrite| now >= if write.has_failed { retry_until } else { until };
             if self.unconfirmed.values().all(is_given_up) {
                 break;
             }

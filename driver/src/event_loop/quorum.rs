@@ -17,10 +17,10 @@ const LOG: &str = "process_hub::driver::quorum";
 /// appears, or when a node's intention to leave changes.
 const POLL_PERIOD: Duration = Duration::from_millis(200);
 /// How often the driver checks whether a hub remembers too many nodes. The check needs a scan.
-const HISTORY_PERIOD: Duration = Duration::from_secs(10);
+const HISTORY_CHECK_PERIOD: Duration = Duration::from_secs(10);
 /// A hub that stays locked for this long is logged again. Most locks end sooner, and so does a new node's search for
 /// peers.
-const LONG_LOCK: Duration = Duration::from_secs(4);
+const LONG_LOCK_THRESHOLD: Duration = Duration::from_secs(4);
 /// A leaving node whose children still serve after this long without a target waits for one. Otherwise they stop
 /// sooner.
 const NO_TARGET_GRACE: Duration = Duration::from_secs(1);
@@ -53,7 +53,7 @@ impl Driver {
         let monitor = &mut self.quorum_monitor;
         let checks_history = monitor.history_check_at <= now;
         if checks_history {
-            monitor.history_check_at = now + HISTORY_PERIOD;
+            monitor.history_check_at = now + HISTORY_CHECK_PERIOD;
         }
         monitor.hubs.retain(|hub, _| self.node.hub(hub).is_some());
         for core in self.node.hubs() {
@@ -63,7 +63,7 @@ impl Driver {
             let (id, me) = (&core.config().id, &self.node.member().node);
             let last = if core.phase() == Phase::Leaving { self.node.last_copies(id) } else { None };
             let serving = last.filter(|_| {
-                self.children.hub(id).is_some_and(|hub| hub.shared().view.copies().keys().any(|it| it.node == *me))
+                self.children.hub(id).is_some_and(|hub| hub.shared().view.copy_counts().keys().any(|it| it.node == *me))
             });
             troubles.log_no_target(now, serving);
             if checks_history {
@@ -90,7 +90,7 @@ impl LogBackoffs {
         let code = back_off.map_or(lock.code(), |why| why.code());
         self.lock.take_if(|(cause, ..)| *cause != code);
         let (cause, since, trouble) = self.lock.get_or_insert_with(|| (code, now, Trouble::default()));
-        if now.since(*since) >= LONG_LOCK && trouble.happened(now).is_some() {
+        if now.since(*since) >= LONG_LOCK_THRESHOLD && trouble.happened(now).is_some() {
             let hub = &core.config().id;
             match back_off {
                 Some(why) => tracing::warn!(target: LOG, %hub, cause, "{why}"),

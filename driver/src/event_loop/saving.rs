@@ -54,7 +54,7 @@ struct HubSaveState {
     /// When the oldest unsaved change was noticed.
     dirty_since: Option<Time>,
     /// Callers that wait for a save that has yet to begin.
-    next_callers: Vec<Answer>,
+    next_save_callers: Vec<Answer>,
     /// Callers that wait for the save that began last.
     callers: Vec<Answer>,
 }
@@ -80,7 +80,7 @@ struct ActiveSave {
 }
 
 /// The result of offering the next part to the store.
-enum Offered {
+enum PartOfferResult {
     Taken,
     NoRoom,
     /// No part was left: the store has the whole save.
@@ -126,10 +126,10 @@ impl Saver {
     /// Requests a save, and answers once a save that began after this call is written.
     pub(super) fn save_now(&mut self, now: Time, hub: HubId, answer: Answer) {
         let Some(kept) = self.hubs.get_mut(&hub) else { return drop(answer.send(Err(SaveError::NoStore(hub)))) };
-        if kept.active_save.is_none() && kept.callers.is_empty() && kept.next_callers.is_empty() {
+        if kept.active_save.is_none() && kept.callers.is_empty() && kept.next_save_callers.is_empty() {
             kept.due_at = now;
         }
-        kept.next_callers.push(answer);
+        kept.next_save_callers.push(answer);
     }
 
     /// When `save_due_parts` next has work to do.
@@ -156,15 +156,15 @@ impl Saver {
             kept.due_at = match kept.begin(hub, &self.store, now) {
                 false => now + MIN_SAVE_PAUSE,
                 true => match kept.offer_part(hub, &self.store) {
-                    Offered::NoRoom => {
+                    PartOfferResult::NoRoom => {
                         outcome = Outcome::Pending;
                         now + RETRY_DELAY
                     }
-                    Offered::Taken => now + runtime.now().since(now) * PAUSE_FACTOR,
-                    Offered::Complete => now + MIN_SAVE_PAUSE.max(kept.end(now) * 4),
+                    PartOfferResult::Taken => now + runtime.now().since(now) * PAUSE_FACTOR,
+                    PartOfferResult::Complete => now + MIN_SAVE_PAUSE.max(kept.end(now) * 4),
                 },
             };
-            let awaited = !kept.callers.is_empty() || !kept.next_callers.is_empty();
+            let awaited = !kept.callers.is_empty() || !kept.next_save_callers.is_empty();
             if awaited && kept.active_save.is_none() {
                 kept.due_at = now + RETRY_DELAY;
             }
@@ -191,19 +191,19 @@ impl HubSaveState {
     /// Answers the callers whose save is written. Returns a pause if no further save may begin yet.
     fn answer_callers(&mut self, outcome: Outcome) -> Option<Duration> {
         self.callers.retain(|caller| !caller.is_closed());
-        self.next_callers.retain(|caller| !caller.is_closed());
+        self.next_save_callers.retain(|caller| !caller.is_closed());
         match outcome {
             _ if self.active_save.is_some() => return None,
             Outcome::Pending if !self.callers.is_empty() => return Some(RETRY_DELAY),
             // Retry a failing disk only at the usual interval.
             Outcome::Lost if !self.callers.is_empty() => {
-                self.next_callers.append(&mut self.callers);
+                self.next_save_callers.append(&mut self.callers);
                 return Some(MIN_SAVE_PAUSE);
             }
             Outcome::Written => self.callers.drain(..).for_each(|caller| drop(caller.send(Ok(())))),
             Outcome::Pending | Outcome::Lost => {}
         }
-        self.callers.append(&mut self.next_callers);
+        self.callers.append(&mut self.next_save_callers);
         None
     }
 
@@ -262,21 +262,23 @@ impl HubSaveState {
     }
 
     /// Offers the next part to the store.
-    fn offer_part(&mut self, hub: &Hub, store: &Store) -> Offered {
+    fn offer_part(&mut self, hub: &Hub, store: &Store) -> PartOfferResult {
         let Some(ActiveSave { saving, pending_part: waits, .. }) = &mut self.active_save else {
-            return Offered::Complete;
+            return PartOfferResult::Complete;
         };
         let waited = waits.take();
         let makes_headway = waited.is_some();
-        let Some(part) = waited.or_else(|| hub.save_part(saving).map(Box::new)) else { return Offered::Complete };
+        let Some(part) = waited.or_else(|| hub.save_part(saving).map(Box::new)) else {
+            return PartOfferResult::Complete;
+        };
         match store.0.save(part) {
             Ok(()) => {
                 self.stalled_since = self.stalled_since.filter(|_| !makes_headway);
-                Offered::Taken
+                PartOfferResult::Taken
             }
             Err(part) => {
                 *waits = Some(part);
-                Offered::NoRoom
+                PartOfferResult::NoRoom
             }
         }
     }
@@ -290,9 +292,9 @@ impl HubSaveState {
             }
             loop {
                 match self.offer_part(hub, store) {
-                    Offered::Taken => {}
-                    Offered::NoRoom => return false,
-                    Offered::Complete => break,
+                    PartOfferResult::Taken => {}
+                    PartOfferResult::NoRoom => return false,
+                    PartOfferResult::Complete => break,
                 }
             }
             self.end(now);

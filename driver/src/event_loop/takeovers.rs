@@ -24,19 +24,19 @@ const LOG: &str = "process_hub::driver::takeovers";
 #[derive(Debug, Default)]
 pub(super) struct Takeovers {
     members: Vec<Member>,
-    lost: LiteMap<NodeId, Loss>,
-    waiting: BTreeMap<u64, Waiting>,
+    lost: LiteMap<NodeId, NodeLoss>,
+    waiting: BTreeMap<u64, WaitingInstance>,
     due: BTreeSet<(Time, u64)>,
 }
 
 #[derive(Debug)]
-struct Loss {
+struct NodeLoss {
     at: Time,
     is_logged: bool,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct WaitingInstance {
     job: Job,
     node: NodeId,
     until: Time,
@@ -66,7 +66,7 @@ impl Takeovers {
         self.lost.retain(|_, loss| now.since(loss.at) < longest);
         let before = std::mem::replace(&mut self.members, members.to_vec());
         for member in before.into_iter().filter(|member| members.binary_search(member).is_err()) {
-            self.lost.insert(member.node, Loss { at: now, is_logged: false });
+            self.lost.insert(member.node, NodeLoss { at: now, is_logged: false });
         }
     }
 
@@ -84,14 +84,14 @@ impl Takeovers {
     }
 
     /// Holds a job until `delay` after the loss of `node`. Returns the job if that node is already back.
-    pub(super) fn hold(&mut self, job: Job, node: NodeId, delay: Duration) -> Option<Job> {
+    pub(super) fn delay_start(&mut self, job: Job, node: NodeId, delay: Duration) -> Option<Job> {
         let Some(loss) = self.lost.get_mut(&node) else { return Some(job) };
         if !std::mem::replace(&mut loss.is_logged, true) {
             tracing::info!(target: LOG, hub = %job.hub.id(), %node, ?delay, "children wait for their lost node before they start here");
         }
         let until = loss.at + delay;
         self.due.insert((until, job.sequence));
-        self.waiting.insert(job.sequence, Waiting { job, node, until });
+        self.waiting.insert(job.sequence, WaitingInstance { job, node, until });
         invariant!(self.due.len() == self.waiting.len(), "each delayed takeover has one deadline");
         None
     }

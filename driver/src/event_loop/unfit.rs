@@ -42,7 +42,7 @@ impl Driver {
         // Do not warn if the spec requires labels: they are the intended way to keep a child off nodes that lack its
         // kind.
         if spec.requires.is_empty()
-            && let Some(times) = self.unreadable_log.happened(now)
+            && let Some(times) = self.unreadable_spec_backoff.happened(now)
         {
             tracing::warn!(target: LOG, %hub, child = %spec.id, reason = reason.to_string(), times, "this node cannot read a child's spec: the child stays on other nodes, if any can run it");
         }

@@ -21,7 +21,7 @@ use crate::hooks::{Change, HookHandler, Hooks};
 use crate::kinds::Kinds;
 use crate::layer::{Extension, Extensions, Layer};
 use crate::resources::{Needs, Resources};
-use crate::shared::{Command, Hub, HubShared, NodeShared, Obstacles, OnBlocked, await_answer};
+use crate::shared::{Command, Hub, HubShared, NodeShared, OnBlocked, ReadinessObstacles, await_answer};
 use crate::strategy_guard::{guard_distribution, guard_strategies};
 use crate::timing::Timing;
 use crate::view::ReadView;
@@ -226,7 +226,10 @@ impl HubBuilder {
         let timing = Timing::new(&node.member.node, &config.id, &kinds);
         let extensions = self.extensions.share();
         let hub = Hub(Arc::new(HubShared {
-            obstacles: Mutex::new(Obstacles { core: Some(NotReady::Joining), ..Obstacles::default() }),
+            obstacles: Mutex::new(ReadinessObstacles {
+                core: Some(NotReady::Joining),
+                ..ReadinessObstacles::default()
+            }),
             extensions: extensions.clone(),
             stateless_kinds: self.stateless_kinds,
             placement_changed: watch::Sender::new(()),

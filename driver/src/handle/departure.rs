@@ -54,9 +54,9 @@ pub(super) async fn depart(
         // Programs take `NotReady::Leaving` as final, so a leave that may yet be refused does not report it.
         let is_forced = !matches!(request(deadline), Request::TryLeave { .. });
         if is_forced && poll_fn(|cx| Poll::Ready(poll_tasks(cx).is_pending())).await {
-            hubs.iter().for_each(|hub| hub.shared().change_obstacles(|obstacles| obstacles.forced_leaves += 1));
+            hubs.iter().for_each(|hub| hub.shared().update_readiness(|obstacles| obstacles.forced_leaves += 1));
             poll_fn(poll_tasks).await;
-            hubs.iter().for_each(|hub| hub.shared().change_obstacles(|obstacles| obstacles.forced_leaves -= 1));
+            hubs.iter().for_each(|hub| hub.shared().update_readiness(|obstacles| obstacles.forced_leaves -= 1));
         } else {
             poll_fn(poll_tasks).await;
         }

@@ -137,7 +137,7 @@ impl<'a> ChildQuery<'a> {
     #[must_use]
     pub fn copies_by_node(&self) -> BTreeMap<NodeId, usize> {
         if !self.is_filtered() {
-            return self.hub.0.view.copies().into_iter().map(|(member, count)| (member.node, count)).collect();
+            return self.hub.0.view.copy_counts().into_iter().map(|(member, count)| (member.node, count)).collect();
         }
         let mut counts = BTreeMap::new();
         for copy in self.lookups().into_values().flat_map(|child| child.placements) {

@@ -92,7 +92,7 @@ pub(super) async fn start(hub: Hub, mut children: Vec<ChildSpec>, min_nodes: usi
         children.retain(|spec| failed.ids.contains(&spec.id));
         pause = MAX_BACKOFF.min(pause * 2);
     }
-    layer.vitals().withdraw(CHECK);
+    layer.vitals().withdraw_symptoms(CHECK);
     Ok(())
 }
 

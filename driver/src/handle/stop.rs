@@ -58,7 +58,7 @@ impl StopChildren {
     pub async fn initiate(mut self) -> Result<(), StopError> {
         self.options.wait = false;
         let save_wait = self.save_wait()?;
-        let (hub, request) = self.request();
+        let (hub, request) = self.build_request();
         match ask(hub.commands(), request).await? {
             Reply::Stop(outcome) => match outcome? {
                 StopOutcome::Initiated => Ok(save_wait.wait(&hub).await?),
@@ -74,7 +74,7 @@ impl StopChildren {
     /// When the node was shut down.
     pub async fn submit(self) -> Result<Pending<StopResult, StopError>, Closed> {
         let save_wait = self.save_wait();
-        let (hub, request) = self.request();
+        let (hub, request) = self.build_request();
         submit_durably(hub, request, save_wait, outcome).await
     }
 
@@ -82,7 +82,7 @@ impl StopChildren {
         SaveWait::new(&self.hub, self.wait_for_save, self.options.timeout)
     }
 
-    fn request(self) -> (Hub, Request) {
+    fn build_request(self) -> (Hub, Request) {
         let Self { hub, ids, options, .. } = self;
         let id = hub.id().clone();
         (hub, Request::Stop { hub: id, ids, options })

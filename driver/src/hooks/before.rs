@@ -23,10 +23,10 @@ use crate::watch;
 const MEMBERSHIP_HOOKS: [HookKind; 3] = [HookKind::PreNodeJoin, HookKind::PreNodeLeave, HookKind::PreRedistribution];
 
 /// The time that the core allows beyond the handlers' timeouts, for the way to the handlers and back.
-const MARGIN: Duration = Duration::from_secs(1);
+const HANDLER_TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 
 /// Whether handlers of this kind can run before an action.
-pub(super) fn has_action(kind: HookKind) -> bool {
+pub(super) fn can_precede_action(kind: HookKind) -> bool {
     MEMBERSHIP_HOOKS.contains(&kind) || matches!(kind, HookKind::PreChildrenStart | HookKind::PreChildrenRedistribution)
 }
 
@@ -64,7 +64,7 @@ impl HandlerTimeouts {
 
     fn after_members(self, own: Option<Duration>) -> Duration {
         let sum = self.members.into_iter().chain(own).reduce(Duration::saturating_add);
-        sum.map_or(Duration::ZERO, |sum| sum.saturating_add(MARGIN))
+        sum.map_or(Duration::ZERO, |sum| sum.saturating_add(HANDLER_TIMEOUT_MARGIN))
     }
 }
 

@@ -156,7 +156,7 @@ impl HookHandler {
             Callback::Notify(event, _) if event != TypeId::of::<HookEvent>() => kind == HookKind::Custom,
             Callback::Notify(..) => !matches!(kind, HookKind::ChildDataAlter | HookKind::Custom),
         };
-        takes && (!self.is_before || before::has_action(kind))
+        takes && (!self.is_before || before::can_precede_action(kind))
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use crate::child::Child;
 use crate::context::Context;
 use crate::instance::catch_panic;
-use crate::instance::deferral::Deferral;
+use crate::instance::deferral::MoveDeferral;
 use crate::instance::mailbox::Freeze;
 use crate::instance::reply::DeferredReplies;
 use crate::instance::sources::Sources;
@@ -40,7 +40,7 @@ pub(crate) struct Background<C: Child> {
     pub(crate) deferred: Option<Arc<DeferredReplies<C>>>,
     /// A handover that waits for deferred replies, and the timer that limits the wait.
     pub(crate) handover: Option<Box<(Freeze, BoxFuture<()>)>>,
-    pub(crate) deferral: Option<Box<Deferral>>,
+    pub(crate) deferral: Option<Box<MoveDeferral>>,
     #[cfg(feature = "streams")]
     pub(crate) publishing: Option<crate::streams::PublishGuard>,
     is_timers_turn: bool,

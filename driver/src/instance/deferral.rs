@@ -16,12 +16,12 @@ impl PendingLimit {
 
 /// How long an instance defers a move.
 #[derive(Debug, Default)]
-pub(crate) struct Deferral {
+pub(crate) struct MoveDeferral {
     limit: Duration,
     unread: PendingLimit,
 }
 
-impl Deferral {
+impl MoveDeferral {
     /// Sets the time limit. Returns a report to send to the driver if the limit has changed and no earlier report is
     /// still unread.
     pub(crate) fn set(&mut self, limit: Duration) -> Option<PendingLimit> {

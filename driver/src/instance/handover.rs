@@ -16,7 +16,7 @@ use crate::state::State;
 
 /// Delays a handover until the child has sent its deferred replies. Returns `freeze` if there is no need to wait.
 pub(super) fn wait_for_replies<C: Child>(ctx: &mut Context<C>, freeze: Freeze) -> Option<Freeze> {
-    if ctx.deferred().is_none() {
+    if ctx.deferred_replies().is_none() {
         return Some(freeze);
     }
     // Wait at most half of the remaining time; the other half is for `prepare_handover`.

@@ -19,7 +19,7 @@ pub(super) fn set_timer<C: Child>(ctx: &mut Context<C>, mailbox: &Arc<Mailbox>) 
     let (period, mailbox) = ((timeout / IDLE_TICKS.into()).max(Duration::from_millis(1)), mailbox.clone());
     ctx.run_after(period, move |_, ctx| {
         let streams = ctx.background.as_ref().is_some_and(|background| background.streamed_replies > 0);
-        mailbox.count_idle_tick(streams || ctx.deferred().is_some_and(|deferred| deferred.owes_replies()));
+        mailbox.count_idle_tick(streams || ctx.deferred_replies().is_some_and(|deferred| deferred.owes_replies()));
         if mailbox.is_idle() {
             super::report(ctx, ChildEvent::Idle);
         }

@@ -15,7 +15,7 @@ use process_hub_core::{CallKey, StateUse, StopReason, Time};
 use crate::direct::message::{AnyCall, AnyCast};
 use crate::direct::remote::SharedShortcut;
 use crate::instance::catch_panic;
-use crate::instance::progress::Progress;
+use crate::instance::progress::CallbackProgress;
 
 /// After this many direct casts to one mailbox, the sender yields, so that the child gets a chance to run even if both
 /// share a thread.
@@ -87,7 +87,7 @@ pub(crate) struct Mailbox {
     killed: AtomicBool,
     /// How often the idle timer has fired since the last message.
     idle_ticks: AtomicU8,
-    pub(crate) progress: Progress,
+    pub(crate) progress: CallbackProgress,
 }
 
 #[derive(Debug, Default)]

@@ -147,7 +147,7 @@ async fn begin<C: Child>(job: Job) -> Option<LiveInstance<C>> {
                 if !standby {
                     serving::begin(&mut child, &mut ctx).await;
                 }
-                ctx.report_deferral(&child);
+                ctx.report_move_deferral(&child);
                 Ok(child)
             };
             guarded(&mailbox, start).await
@@ -240,7 +240,7 @@ impl<C: Child> LiveInstance<C> {
     /// Runs callbacks until the instance ends.
     async fn serve(&mut self) -> ExitReason {
         loop {
-            self.ctx.report_deferral(&self.child);
+            self.ctx.report_move_deferral(&self.child);
             self.callbacks_since_yield += 1;
             if self.callbacks_since_yield == CALLBACKS_BEFORE_YIELD {
                 self.callbacks_since_yield = 0;
@@ -434,7 +434,7 @@ async fn handle_message<C: Child>(
     message: C::Message,
     mut caller: Option<Caller<C>>,
 ) -> Outcome {
-    if let Some(deferred) = ctx.deferred() {
+    if let Some(deferred) = ctx.deferred_replies() {
         deferred.discard_unbound();
     }
     let is_encoded = matches!(caller, Some(Caller::Encoded(..)));
@@ -445,11 +445,11 @@ async fn handle_message<C: Child>(
         reply = Some(child.handle(message, ctx).await);
         // Report the result of `Child::defer_move` to the driver before replying. A caller that receives a reply such
         // as "the job has begun" can then be sure that the child's move to another node is already deferred.
-        ctx.report_deferral(child);
+        ctx.report_move_deferral(child);
     };
     let outcome = match guarded(mailbox, handle).await {
         Ok(()) => {
-            if let Some(deferred) = ctx.deferred() {
+            if let Some(deferred) = ctx.deferred_replies() {
                 caller = caller.and_then(|caller| deferred.bind(caller));
             }
             if let Some(caller) = caller

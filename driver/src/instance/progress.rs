@@ -11,9 +11,9 @@ const UNOBSERVED: u32 = 1;
 const OBSERVED: u32 = 2;
 
 #[derive(Debug, Default)]
-pub(crate) struct Progress(AtomicU32);
+pub(crate) struct CallbackProgress(AtomicU32);
 
-impl Progress {
+impl CallbackProgress {
     #[inline]
     pub(crate) fn callback_begins(&self) {
         self.0.store(UNOBSERVED, Relaxed);

@@ -63,7 +63,9 @@ impl<C: Child> LiveInstance<C> {
             Todo::Inbox(NextAction::Role(..)) => (Callback::RoleChanged, None),
             // `Freeze` calls `prepare_handover` directly only if there are no deferred replies. Otherwise it first
             // waits for them, and the callback runs later, as `Todo::Prepare`.
-            Todo::Inbox(NextAction::Freeze(_)) if self.ctx.deferred().is_none() => (Callback::PrepareHandover, None),
+            Todo::Inbox(NextAction::Freeze(_)) if self.ctx.deferred_replies().is_none() => {
+                (Callback::PrepareHandover, None)
+            }
             Todo::Prepare(_) => (Callback::PrepareHandover, None),
             Todo::Inbox(NextAction::AcceptState(AcceptState { state, why, .. })) if !state.is_empty() => {
                 (if *why == StateUse::Handover { Callback::AcceptHandover } else { Callback::Merge }, None)

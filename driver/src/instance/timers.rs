@@ -27,14 +27,14 @@ enum TimerKind<M> {
 const MAX_SCANNED: usize = 16;
 
 /// The due time of each timer, by its number.
-struct Index(BTreeMap<u64, Time>);
+struct DueTimeIndex(BTreeMap<u64, Time>);
 
 /// An instance's timers, ordered by due time, then by the order in which they were set.
 pub(crate) struct Timers<M> {
     due: BTreeMap<(Time, u64), TimerKind<M>>,
     /// Built when one of more than [`MAX_SCANNED`] timers is cancelled, so that other children need no memory for an
     /// index.
-    index: Option<Box<Index>>,
+    index: Option<Box<DueTimeIndex>>,
     next: u64,
     sleep: Option<(Time, BoxFuture<()>)>,
 }
@@ -72,7 +72,7 @@ impl<M> Timers<M> {
         if self.index.is_none() && self.due.len() <= MAX_SCANNED {
             return self.due.retain(|(_, number), _| *number != timer.number);
         }
-        let build = || Box::new(Index(self.due.keys().map(|(at, number)| (*number, *at)).collect()));
+        let build = || Box::new(DueTimeIndex(self.due.keys().map(|(at, number)| (*number, *at)).collect()));
         if let Some(at) = self.index.get_or_insert_with(build).0.remove(&timer.number) {
             self.due.remove(&(at, timer.number));
         }

@@ -63,7 +63,7 @@ struct Options {
     /// The timeout's name in log lines.
     timeout_name: &'static str,
     delay: Duration,
-    probes: Option<Arc<dyn Probed>>,
+    readiness_probes: Option<Arc<dyn Probed>>,
     on_change: Box<dyn Fn(bool) + Send + Sync>,
 }
 
@@ -106,7 +106,7 @@ impl Signals {
             has_custom_timeout: false,
             timeout_name: "the leave's timeout",
             delay: Duration::from_secs(2),
-            probes: None,
+            readiness_probes: None,
             on_change: Box::new(|_| {}),
         };
         LeaveOnSignal { options, signals: self, forced: Box::pin(std::future::pending()) }
@@ -123,7 +123,7 @@ impl LeaveOnSignal {
 
     /// Makes `/v1/ready` fail before the node leaves. Pass `Admin::probes`.
     pub fn probes(mut self, probes: Arc<impl Probed>) -> Self {
-        self.options.probes = Some(probes);
+        self.options.readiness_probes = Some(probes);
         self
     }
 

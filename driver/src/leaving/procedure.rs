@@ -155,7 +155,7 @@ impl Leave<'_> {
             }
             self.wind_down_guards.clear();
             if std::mem::take(&mut self.is_announced) {
-                self.options.probes.iter().for_each(|probes| probes.stay());
+                self.options.readiness_probes.iter().for_each(|probes| probes.stay());
                 (self.options.on_change)(false);
             }
             self.clock.sleep(wait).await;
@@ -183,7 +183,7 @@ impl Leave<'_> {
         if !std::mem::replace(&mut self.is_announced, true) {
             (self.options.on_change)(true);
         }
-        self.options.probes.as_ref().is_some_and(|probes| probes.leave())
+        self.options.readiness_probes.as_ref().is_some_and(|probes| probes.leave())
     }
 
     /// Reports the node as leaving, and gives load balancers time to switch.

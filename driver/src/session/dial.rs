@@ -33,7 +33,7 @@ const MAX_DIALS: usize = 32;
 /// Why a dial gave no link. When a name resolves to several addresses, the last of their reasons in this order is
 /// reported: an existing link, or else the failure that most suggests that a node is there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum NoLink {
+pub(crate) enum NoLinkReason {
     Myself,
     Refused,
     Unreachable,
@@ -43,7 +43,7 @@ pub(crate) enum NoLink {
     Duplicate,
 }
 
-impl NoLink {
+impl NoLinkReason {
     /// The event that ends the core's dial of `addr`.
     pub(crate) fn event(self, addr: Addr) -> LinkEvent {
         let reason = match self {
@@ -63,7 +63,7 @@ impl NoLink {
 pub(crate) async fn dial<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, addr: Addr) {
     let Some(looking) = links.addresses.begin_lookup(&addr) else {
         // An earlier look-up of this address is still running.
-        return links.report_failed(&addr, NoLink::Unreachable).await;
+        return links.report_failed(&addr, NoLinkReason::Unreachable).await;
     };
     let found = {
         let mut answer = pin!(links.transport.resolve(&addr));
@@ -71,7 +71,7 @@ pub(crate) async fn dial<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, addr
             Some(found) => found,
             None => {
                 links.log_link_failure(&addr, UNREACHABLE_TEXT, "the look-up takes long: do the name servers answer?");
-                links.report_failed(&addr, NoLink::Unreachable).await;
+                links.report_failed(&addr, NoLinkReason::Unreachable).await;
                 answer.await
             }
         }
@@ -117,7 +117,7 @@ async fn dial_all<R: Runtime, T: Transport>(
     links: &Arc<Links<R, T>>,
     addr: &Addr,
     found: Vec<Addr>,
-) -> Result<(), NoLink> {
+) -> Result<(), NoLinkReason> {
     if found == [addr.clone()] {
         let (stream, proved) = open(links, addr, addr).await?;
         links.offer_and_run(stream, proved, Some(Dialled { requested: addr.clone(), reached: addr.clone() })).await;
@@ -133,7 +133,7 @@ async fn dial_all<R: Runtime, T: Transport>(
     drop(sender);
     let mut result = Err(failure);
     while let Some(outcome) = outcomes.recv().await {
-        result = result.or_else(|earlier: NoLink| outcome.map_err(|reason| earlier.max(reason)));
+        result = result.or_else(|earlier: NoLinkReason| outcome.map_err(|reason| earlier.max(reason)));
     }
     result
 }
@@ -143,22 +143,22 @@ fn choose_addresses<R: Runtime, T: Transport>(
     links: &Links<R, T>,
     addr: &Addr,
     found: Vec<Addr>,
-) -> (Vec<Addr>, NoLink) {
+) -> (Vec<Addr>, NoLinkReason) {
     let mut failure = match found.is_empty() {
-        true => NoLink::Unreachable,
-        false => NoLink::Myself,
+        true => NoLinkReason::Unreachable,
+        false => NoLinkReason::Myself,
     };
     let mut strangers = Vec::new();
     for at in found {
         match links.addresses.listener(&at) {
             Some(Listener::Myself) => {}
-            Some(Listener::Linked) => failure = NoLink::Duplicate,
+            Some(Listener::Linked) => failure = NoLinkReason::Duplicate,
             None => strangers.push(at),
         }
     }
     // Nodes often share one list of names to join, so a name that resolves only to this node is normal once the node
     // has links. Log it only if there are none.
-    let is_alone = failure == NoLink::Myself && strangers.is_empty() && !links.addresses.has_link();
+    let is_alone = failure == NoLinkReason::Myself && strangers.is_empty() && !links.addresses.has_link();
     if is_alone && links.count_failure(addr, ONLY_SELF_TEXT).is_some() {
         tracing::info!(%addr, "{ONLY_SELF_TEXT}");
     }
@@ -174,7 +174,7 @@ fn choose_addresses<R: Runtime, T: Transport>(
 async fn dial_one<R: Runtime, T: Transport>(
     links: Arc<Links<R, T>>,
     dialled: Dialled,
-    outcome: mpsc::UnboundedSender<Result<(), NoLink>>,
+    outcome: mpsc::UnboundedSender<Result<(), NoLinkReason>>,
 ) {
     match open(&links, &dialled.requested, &dialled.reached).await {
         Ok((stream, proved)) => {
@@ -185,7 +185,7 @@ async fn dial_one<R: Runtime, T: Transport>(
         Err(reason) => {
             // Report the rejection in a separate event: the dial has only one overall result, which would hide the
             // rejection if another of the name's addresses has a link.
-            if reason == NoLink::Rejected {
+            if reason == NoLinkReason::Rejected {
                 links.report(SearchEvent::Rejected { seed: dialled.requested, at: dialled.reached }).await;
             }
             let _ = outcome.send(Err(reason));
@@ -200,7 +200,7 @@ async fn connect<R: Runtime, T: Transport>(
     links: &Links<R, T>,
     named: &Addr,
     at: &Addr,
-) -> Result<Connection<T::Stream>, NoLink> {
+) -> Result<Connection<T::Stream>, NoLinkReason> {
     let accepted = Notify::new();
     let is_silent = AtomicBool::new(false);
     let on_accept = || accepted.notify_one();
@@ -219,13 +219,13 @@ async fn connect<R: Runtime, T: Transport>(
         Some(Ok(connection)) => return Ok(connection),
         Some(Err(ConnectError::Refused)) => {
             links.report(SearchEvent::Refused { at: at.clone() }).await;
-            NoLink::Refused
+            NoLinkReason::Refused
         }
         None if is_silent.load(Ordering::Relaxed) => links.report_silent(named, at, TIMED_OUT_TEXT).await,
-        Some(Err(ConnectError::Unreachable)) | None => NoLink::Unreachable,
+        Some(Err(ConnectError::Unreachable)) | None => NoLinkReason::Unreachable,
         Some(Err(ConnectError::Other(error))) if is_rejection(&error) => {
             links.log_rejection(named, CANNOT_JOIN_TEXT, &error.to_string());
-            NoLink::Rejected
+            NoLinkReason::Rejected
         }
         Some(Err(ConnectError::Other(error))) if is_close(&error) => {
             links.report_silent(named, at, UNSECURED_TEXT).await
@@ -239,7 +239,7 @@ pub(super) async fn open<R: Runtime, T: Transport>(
     links: &Links<R, T>,
     addr: &Addr,
     at: &Addr,
-) -> Result<(T::Stream, Proved), NoLink> {
+) -> Result<(T::Stream, Proved), NoLinkReason> {
     let Links { runtime, transport, limits, .. } = links;
     let named = if addr == at { addr.clone() } else { Addr::new(format!("{addr} ({at})")) };
     let connection = connect(links, &named, at).await?;
@@ -266,7 +266,7 @@ pub(super) async fn open<R: Runtime, T: Transport>(
     };
     let rejected = |why: String| {
         links.log_rejection(&named, CANNOT_JOIN_TEXT, &why);
-        NoLink::Rejected
+        NoLinkReason::Rejected
     };
     let unanswered = |why| links.report_unanswered(&named, at, has_answered, why);
     let failure = match outcome {
@@ -277,15 +277,15 @@ pub(super) async fn open<R: Runtime, T: Transport>(
         Some(Err(Refusal::Open(OpenError::Handshake(HandshakeError::Myself)))) => {
             links.addresses.record_answer(at, &links.node.member);
             links.report_answered(addr, at, &[&links.node.advertised_addr, &links.node.listen_addr]).await;
-            return Err(NoLink::Myself);
+            return Err(NoLinkReason::Myself);
         }
         Some(Err(Refusal::Open(OpenError::Handshake(why @ HandshakeError::Version { .. })))) => {
             links.log_incompatible(&named, &why);
-            NoLink::Rejected
+            NoLinkReason::Rejected
         }
         Some(Err(Refusal::Open(OpenError::Handshake(HandshakeError::NameTaken { holder, addr, by })))) => {
             links.report(SearchEvent::NameTaken { holder, addr, by }).await;
-            NoLink::Rejected
+            NoLinkReason::Rejected
         }
         Some(Err(Refusal::Stream(broken))) => match transport.explain(&broken) {
             Some(why) => rejected(why),
@@ -340,10 +340,10 @@ impl<R: Runtime, T: Transport> Links<R, T> {
 
     /// Names an address to join at which a lone node finds no process. The first node of a cluster does so too, so the
     /// line is no warning.
-    fn log_vacant_seed(&self, addr: &Addr, reason: NoLink) {
+    fn log_vacant_seed(&self, addr: &Addr, reason: NoLinkReason) {
         let why = match reason {
-            NoLink::Refused => "the host refuses connections to this port",
-            NoLink::Unreachable => "the host is not reached",
+            NoLinkReason::Refused => "the host refuses connections to this port",
+            NoLinkReason::Unreachable => "the host is not reached",
             _ => return,
         };
         if self.seeds.contains(addr) && !self.addresses.has_link() && self.count_failure(addr, why).is_some() {
@@ -365,21 +365,21 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         self.report(SearchEvent::Answered { at: at.clone(), is_direct }).await;
     }
 
-    async fn report_silent(&self, named: &Addr, at: &Addr, why: &str) -> NoLink {
+    async fn report_silent(&self, named: &Addr, at: &Addr, why: &str) -> NoLinkReason {
         self.log_link_failure(named, "no node answers at this address", why);
         self.report(SearchEvent::Silent { at: at.clone() }).await;
-        NoLink::Unanswered
+        NoLinkReason::Unanswered
     }
 
     /// Reports a handshake that has closed or timed out. `why` is the cause to log if no byte has arrived.
-    async fn report_unanswered(&self, named: &Addr, at: &Addr, has_begun: bool, why: &str) -> NoLink {
+    async fn report_unanswered(&self, named: &Addr, at: &Addr, has_begun: bool, why: &str) -> NoLinkReason {
         if !has_begun {
             return self.report_silent(named, at, why).await;
         }
         let why = "the handshake breaks off after the first answer: check the network, and any proxy in between";
         self.log_link_failure(named, CANNOT_JOIN_TEXT, why);
         self.report(SearchEvent::BrokeOff { at: at.clone() }).await;
-        NoLink::Unanswered
+        NoLinkReason::Unanswered
     }
 
     pub(super) async fn report(&self, event: SearchEvent) {
@@ -397,12 +397,12 @@ impl<R: Runtime, T: Transport> Links<R, T> {
     }
 
     /// Logs a failure to resolve or connect. An unknown name may be misspelt, or its DNS record may not exist yet.
-    fn log_unreachable(&self, addr: &Addr, error: &io::Error) -> NoLink {
+    fn log_unreachable(&self, addr: &Addr, error: &io::Error) -> NoLinkReason {
         self.log_link_failure(addr, UNREACHABLE_TEXT, &error.to_string());
-        NoLink::Unreachable
+        NoLinkReason::Unreachable
     }
 
-    async fn report_failed(&self, addr: &Addr, reason: NoLink) {
+    async fn report_failed(&self, addr: &Addr, reason: NoLinkReason) {
         tracing::debug!(%addr, ?reason, "a dial gave no link");
         let _ = self.events.send(SessionEvent::DialFailed { addr: addr.clone(), reason }).await;
     }

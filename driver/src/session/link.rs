@@ -28,9 +28,9 @@ use crate::wait::{unless, within, write_all};
 pub(crate) const MAX_CHUNK_BYTES: usize = 64 << 10;
 /// A write buffer that has grown beyond this size is freed. Shrinking would copy the buffer, and so would growing.
 const MAX_BUFFER_BYTES: usize = 256 << 10;
-/// If a large write takes this long, the link counts as slow for [`SLOW_FOR`], and sends large messages in parts.
-const SLOW_WRITE: Duration = Duration::from_millis(20);
-const SLOW_FOR: Duration = Duration::from_secs(60);
+/// If a large write takes this long, the link counts as slow for [`SLOW_MODE_DURATION`], and sends large messages in parts.
+const SLOW_WRITE_THRESHOLD: Duration = Duration::from_millis(20);
+const SLOW_MODE_DURATION: Duration = Duration::from_secs(60);
 /// How long a link that this node has closed keeps reading, while it waits for the peer to close it too.
 const LINGER: Duration = Duration::from_millis(500);
 
@@ -187,7 +187,11 @@ impl<R: Runtime> Link<R> {
                     write_all(&self.runtime, self.write_timeout, stream, &buffer[written..]).await?;
                     if let Some(began) = began {
                         let now = self.runtime.now();
-                        slow_until = if now.since(began) >= SLOW_WRITE { now + SLOW_FOR } else { slow_until };
+                        slow_until = if now.since(began) >= SLOW_WRITE_THRESHOLD {
+                            now + SLOW_MODE_DURATION
+                        } else {
+                            slow_until
+                        };
                         self.outbox.allow_parts((now < slow_until).then_some(self.version));
                     }
                     self.node.stats.bytes_sent.add(len as u64);

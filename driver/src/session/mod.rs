@@ -30,7 +30,7 @@ use crate::session::urgent::Urgent;
 pub(crate) use process_hub_core::links::LinkId;
 
 pub(crate) use crate::session::accept::{Links, ListenGuard, accept};
-pub(crate) use crate::session::dial::{NoLink, dial, resolve_periodically};
+pub(crate) use crate::session::dial::{NoLinkReason, dial, resolve_periodically};
 pub(crate) use crate::session::handshake::Credentials;
 pub(crate) use crate::session::survey::survey;
 
@@ -48,7 +48,7 @@ pub(crate) enum SessionEvent {
     /// The link is closed.
     Down { link: LinkId, member: Member, why: SmolStr },
     /// A dial failed.
-    DialFailed { addr: Addr, reason: NoLink },
+    DialFailed { addr: Addr, reason: NoLinkReason },
     /// Progress in the search for other nodes: a DNS look-up has ended, or a handshake has ended.
     Search(SearchEvent),
     /// No more connections are accepted.

@@ -10,7 +10,7 @@ use tracing::Instrument;
 use crate::runtime::Runtime;
 use crate::session::Dialled;
 use crate::session::accept::Links;
-use crate::session::dial::{NoLink, open};
+use crate::session::dial::{NoLinkReason, open};
 use crate::transport::Transport;
 use crate::wait::within;
 
@@ -48,7 +48,7 @@ async fn visit<R: Runtime, T: Transport>(links: &Arc<Links<R, T>>, seed: Addr, a
             links.runtime.spawn(link.in_current_span());
         }
         // The core drops a rejection once its address gives another answer, but here that may come from another node.
-        Err(NoLink::Rejected) => {
+        Err(NoLinkReason::Rejected) => {
             links.report(SearchEvent::Rejected { seed, at: Addr::new(format!("a node behind {at}")) }).await;
         }
         _ => {}

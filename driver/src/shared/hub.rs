@@ -65,7 +65,7 @@ pub(crate) struct HubShared {
     pub(crate) phase: watch::Sender<Option<Phase>>,
     /// Whether this node is ready in the hub.
     pub(crate) readiness: watch::Sender<Result<(), NotReady>>,
-    pub(crate) obstacles: Mutex<Obstacles>,
+    pub(crate) obstacles: Mutex<ReadinessObstacles>,
     pub(crate) extensions: Vec<Arc<dyn crate::layer::Extension>>,
     /// The kinds of children that an extension starts. These children have no state to lose.
     pub(crate) stateless_kinds: Vec<&'static str>,
@@ -78,7 +78,7 @@ pub(crate) struct HubShared {
 
 /// The reasons why this node is not ready.
 #[derive(Debug, Default)]
-pub(crate) struct Obstacles {
+pub(crate) struct ReadinessObstacles {
     /// How many forced leaves wait for the work of extensions.
     pub(crate) forced_leaves: usize,
     pub(crate) core: Option<NotReady>,
@@ -115,10 +115,10 @@ impl HubShared {
 
     /// Publishes this node's readiness, if it has changed.
     pub(crate) fn publish_readiness(&self, now: Result<(), NotReady>) {
-        self.change_obstacles(|obstacles| obstacles.core = now.err());
+        self.update_readiness(|obstacles| obstacles.core = now.err());
     }
 
-    pub(crate) fn change_obstacles(&self, change: impl FnOnce(&mut Obstacles)) {
+    pub(crate) fn update_readiness(&self, change: impl FnOnce(&mut ReadinessObstacles)) {
         let mut obstacles = self.obstacles.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut obstacles);
         let leaving = (obstacles.forced_leaves > 0).then_some(NotReady::Leaving);

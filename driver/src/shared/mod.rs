@@ -8,6 +8,6 @@ mod report;
 pub use hub::{Hub, OnBlocked};
 
 pub(crate) use command::{Command, MailboxCheck, ask, await_answer, last_copies, submit};
-pub(crate) use hub::{HubShared, HubSlot, Obstacles};
+pub(crate) use hub::{HubShared, HubSlot, ReadinessObstacles};
 pub(crate) use node::NodeShared;
 pub(crate) use report::{ChildReport, ChildReports, Report};

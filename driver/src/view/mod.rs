@@ -95,7 +95,7 @@ struct MemberCell {
     member: Member,
     is_alive: AtomicBool,
     /// The number of copies on the member. Counting on demand would block the driver while all rows are read.
-    copies: AtomicUsize,
+    copy_count: AtomicUsize,
 }
 
 impl ReadView {
@@ -172,7 +172,7 @@ impl ReadView {
         }
         let mut shard = self.shard(hash).write().unwrap_or_else(PoisonError::into_inner);
         let old = shard.get_mut(hash, id);
-        recount(old.as_deref(), row.as_ref());
+        update_copy_counts(old.as_deref(), row.as_ref());
         let known = old.as_ref().and_then(|old| old.spec.as_ref()).map(Arc::as_ptr);
         let new_spec = row.as_ref().and_then(|row| row.spec.as_ref()).filter(|spec| known != Some(Arc::as_ptr(spec)));
         let mut applied = RowChange { came_from: None, new_spec: new_spec.cloned() };
@@ -273,7 +273,7 @@ impl ReadView {
         let cell = Arc::new(MemberCell {
             member: member.clone(),
             is_alive: AtomicBool::new(true),
-            copies: AtomicUsize::new(0),
+            copy_count: AtomicUsize::new(0),
         });
         cells.insert(member, cell.clone());
         cell
@@ -407,9 +407,9 @@ impl ReadView {
     }
 
     /// The number of running copies on each current member. Members without copies are omitted.
-    pub(crate) fn copies(&self) -> BTreeMap<Member, usize> {
+    pub(crate) fn copy_counts(&self) -> BTreeMap<Member, usize> {
         let cells = self.member_cells.lock().unwrap_or_else(PoisonError::into_inner);
-        let counts = cells.values().map(|cell| (cell.member.clone(), cell.copies.load(Ordering::Relaxed)));
+        let counts = cells.values().map(|cell| (cell.member.clone(), cell.copy_count.load(Ordering::Relaxed)));
         counts.filter(|(_, count)| *count > 0).collect()
     }
 
@@ -460,13 +460,13 @@ impl ReadView {
 
 /// Updates the members' copy counts when `new` replaces `old`. A member with a copy in both rows is not touched, so
 /// readers never see its count flicker.
-fn recount(old: Option<&Row>, new: Option<&Row>) {
+fn update_copy_counts(old: Option<&Row>, new: Option<&Row>) {
     fn exclusive_counts<'a>(row: Option<&'a Row>, other: Option<&'a Row>) -> impl Iterator<Item = &'a AtomicUsize> {
         let cells = |row: Option<&'a Row>| row.into_iter().flat_map(Row::live).map(|placed| &placed.member);
         let first = cells(row)
             .enumerate()
             .filter(move |(at, cell)| !cells(row).take(*at).chain(cells(other)).any(|same| Arc::ptr_eq(same, cell)));
-        first.map(|(_, cell)| &cell.copies)
+        first.map(|(_, cell)| &cell.copy_count)
     }
     for copies in exclusive_counts(old, new) {
         copies.fetch_sub(1, Ordering::Relaxed);

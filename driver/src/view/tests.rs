@@ -31,7 +31,7 @@ fn lookups_return_the_applied_rows() {
     assert_eq!(view.pid(&id("a")).unwrap().to_string(), "n1/1/7");
     assert_eq!(view.list(Some(&n1), |_| true).len(), 1);
     assert_eq!(view.list(None, |_| true).len(), 2);
-    assert_eq!(view.copies(), BTreeMap::from([(n1.clone(), 1), (n2.clone(), 1)]));
+    assert_eq!(view.copy_counts(), BTreeMap::from([(n1.clone(), 1), (n2.clone(), 1)]));
     view.apply(&id("a"), None, true);
     assert_eq!((view.pid(&id("a")), view.lookup(&id("a")), view.len()), (None, None, 1));
 }
@@ -54,9 +54,9 @@ fn departed_members_are_hidden_at_once() {
     assert_eq!(view.pid(&id("b")).unwrap().sequence, 9);
     view.apply(&id("b"), lookup("b", &[(&n2, 10)]), true);
     view.apply(&id("a"), lookup("a", &[(&n2, 7)]), true);
-    assert_eq!(view.copies(), BTreeMap::from([(n2.clone(), 2)]), "counts follow returns, restarts and moves");
+    assert_eq!(view.copy_counts(), BTreeMap::from([(n2.clone(), 2)]), "counts follow returns, restarts and moves");
     view.apply(&id("a"), None, true);
-    assert_eq!(view.copies(), BTreeMap::from([(n2, 1)]));
+    assert_eq!(view.copy_counts(), BTreeMap::from([(n2, 1)]));
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn unseen_copy_still_counts_as_predecessor() {
     let view = ReadView::new(3, n1.clone());
     view.apply(&id("a"), lookup("a", &[]), true);
     view.record_predecessor(&id("a"), &Pid { node: n2.node.clone(), boot: n2.boot, sequence: 4 });
-    assert_eq!((view.pid(&id("a")), view.copies().len()), (None, 0));
+    assert_eq!((view.pid(&id("a")), view.copy_counts().len()), (None, 0));
     assert_eq!(view.apply(&id("a"), lookup("a", &[(&n1, 1)]), true).came_from, Some(n2.node));
 }
 

@@ -104,12 +104,12 @@ impl Vitals {
         lock(&self.0).slow_starters.insert(kind);
     }
 
-    pub(crate) fn allows_slow_starts(&self, kind: &str) -> bool {
+    pub(crate) fn is_slow_start_kind(&self, kind: &str) -> bool {
         lock(&self.0).slow_starters.contains(kind)
     }
 
     /// Ends the symptoms of a check before they expire.
-    pub(crate) fn withdraw(&self, check: &str) {
+    pub(crate) fn withdraw_symptoms(&self, check: &str) {
         lock(&self.0).symptoms.retain(|(of, _), _| of != check);
     }
 

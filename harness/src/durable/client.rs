@@ -10,7 +10,7 @@ use process_hub_durable::{Durable, DurableError, DurableHub, DurableRef, ErrorKi
 use rand::RngExt;
 
 use crate::client::text_of;
-use crate::cluster::{Cluster, TIMEOUT};
+use crate::cluster::{Cluster, WAIT_TIMEOUT};
 use crate::failure::Promise;
 use crate::gate::Cause;
 use crate::log::Event;
@@ -38,8 +38,8 @@ impl Cluster {
     ) -> Result<D::Reply, DurableError> {
         let key = {
             let mut log = lock(&self.world.log);
-            log.key_count += 1;
-            format!("simulated caller {}", log.key_count)
+            log.idempotency_key_count += 1;
+            format!("simulated caller {}", log.idempotency_key_count)
         };
         self.request_durable::<D>(id, text_of(&message), async |child| child.call_once(&key, message.clone()).await)
             .await
@@ -98,13 +98,13 @@ impl Cluster {
         ask: impl AsyncFn(DurableRef<D>) -> Result<D::Reply, DurableError>,
     ) -> Result<D::Reply, DurableError> {
         let mut via = rng_stream(self.world.seed, &format!("call {id} {text}")).random_range(0..self.size());
-        via += (self.plan.timing % self.size() as u64) as usize;
-        let (mut timeout, mut deadline) = (FIRST_ATTEMPT, self.world.now() + TIMEOUT);
+        via += (self.plan.timing_seed % self.size() as u64) as usize;
+        let (mut timeout, mut deadline) = (FIRST_ATTEMPT, self.world.now() + WAIT_TIMEOUT);
         let (began, call_name) = (self.world.now(), || format!("the call of {} \"{id}\" with {text}", D::KIND));
         let shown = if lock(&self.world.log).is_polling { Event::Detail } else { Event::Note };
         loop {
             let mut order = (1..=self.size()).map(|step| (via + step) % self.size());
-            via = order.find(|index| self.machines[*index].running().is_some()).unwrap_or(via);
+            via = order.find(|index| self.machines[*index].running_node().is_some()).unwrap_or(via);
             let note =
                 |text| self.world.log(via, if timeout == FIRST_ATTEMPT { shown(text) } else { Event::Detail(text) });
             note(format!("A caller sends {text} to {} \"{id}\" through {}.", D::KIND, name(via)));
@@ -146,7 +146,7 @@ impl Cluster {
             };
             note(format!("{text} is not acknowledged: {problem}. The caller retries."));
             if self.has_faults() {
-                deadline = self.world.now() + TIMEOUT;
+                deadline = self.world.now() + WAIT_TIMEOUT;
             } else if self.world.now() > deadline {
                 self.world.fail(
                     Promise::Progress,
@@ -183,7 +183,7 @@ impl Cluster {
             "{} \"{id}\" has no record: call it first",
             D::KIND
         );
-        *lock(&self.world.longest_wait) = None;
+        *lock(&self.world.max_durable_wait) = None;
         self.world.log(0, Event::Fault(format!("The test damages the record of {} \"{id}\".", D::KIND)));
     }
 }

@@ -16,7 +16,7 @@ use rand::RngExt;
 
 use super::moments::Contents;
 use super::operator::Operator;
-use crate::cluster::{Cluster, TIMEOUT};
+use crate::cluster::{Cluster, WAIT_TIMEOUT};
 use crate::failure::Promise;
 use crate::log::Event;
 use crate::machine::Running;
@@ -44,7 +44,7 @@ impl Cluster {
 
     pub(crate) async fn move_store(&self, via: usize) {
         let world = &*self.world;
-        (*lock(&world.longest_wait), *lock(&world.store_faults.moving)) = (None, Move::Begun);
+        (*lock(&world.max_durable_wait), *lock(&world.store_faults.moving)) = (None, Move::Begun);
         // A repeated move finds the children that an earlier one has left in the new store.
         let (store, seeds) = (Memory::default(), Mutex::new(rng_stream(world.seed, "new store")));
         let is_moot = || *lock(&world.store_faults.moving) == Move::Finished;
@@ -65,10 +65,10 @@ impl Cluster {
         is_moot: impl Fn() -> bool,
         command: impl AsyncFn(&Running) -> Result<(), ChildError>,
     ) {
-        let mut deadline = self.world.now().max(self.began_at() + self.plan.window.end) + TIMEOUT;
+        let mut deadline = self.world.now().max(self.began_at() + self.plan.window.end) + WAIT_TIMEOUT;
         for via in (first..).map(|turn| turn % self.size()).take_while(|_| !is_moot()) {
             let log_fault = |text: String| self.world.log(via, Event::Fault(text));
-            let problem = match self.machines[via].running() {
+            let problem = match self.machines[via].running_node() {
                 Some(node) => {
                     log_fault(format!("An operator begins a {description} through {}.", name(via)));
                     match while_alive(&node, command(&node)).await {
@@ -80,7 +80,7 @@ impl Cluster {
             };
             log_fault(format!("The {description} fails: {problem}."));
             if self.world.store_faults.has_outage(self.world.now()) {
-                deadline = self.world.now() + TIMEOUT;
+                deadline = self.world.now() + WAIT_TIMEOUT;
             } else if self.world.now() > deadline {
                 let text = format!("a {description} has failed for two simulated minutes: {problem}");
                 return self.world.record_violation(Promise::Progress, text);

@@ -11,7 +11,7 @@ use crate::invariants::Verdict;
 
 pub(super) type Contents = BTreeMap<Key, Content>;
 
-pub(super) fn contents(tables: &Tables) -> Contents {
+pub(super) fn stored_by_child(tables: &Tables) -> Contents {
     let inbox = tables.inbox.0.iter().filter_map(|((hub, _), it)| Some(key(hub, &it.kind, it.id.parse().ok()?)));
     tables.heads.keys().cloned().chain(inbox).map(|key| (key.clone(), Content::stored(tables, &key))).collect()
 }
@@ -33,7 +33,7 @@ pub(super) struct Moments {
 
 impl Moments {
     pub(super) fn new(tables: &Tables) -> Self {
-        Self { first: contents(tables), changes: Vec::new() }
+        Self { first: stored_by_child(tables), changes: Vec::new() }
     }
 
     pub(super) fn changed(&mut self, tables: &Tables, key: &Key) {

@@ -19,7 +19,7 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use super::mail::Mail;
-use super::moments::{Contents, Moments, contents, differing};
+use super::moments::{Contents, Moments, differing, stored_by_child};
 use super::oracle::{Oracle, named};
 use super::story;
 use super::unnoticed::Watch;
@@ -138,7 +138,7 @@ impl Store {
     /// A move has finished with these tables. The oracle goes on from the former store, and so notices later losses too.
     pub(super) fn moved(&self, world: &World, tables: Tables) {
         let State { sites: [former, next], current, .. } = &mut *lock(&self.state);
-        if let Some(key) = differing(&contents(&former.tables), &contents(&tables)).first() {
+        if let Some(key) = differing(&stored_by_child(&former.tables), &stored_by_child(&tables)).first() {
             world.record_violation(
                 Promise::NoCallLost,
                 format!("the move has not copied {} as it is stored", named(key)),
@@ -147,7 +147,7 @@ impl Store {
         for key in tables.heads.keys() {
             let epoch_in = |tables: &Tables| epoch(&tables.heads.get(key)?.1.body);
             if let Some((before, after)) = epoch_in(&former.tables).zip(epoch_in(&tables)) {
-                lock(&world.subscriptions).moved(kind_of(key), &key.id, before, after);
+                lock(&world.subscriptions).record_store_move(kind_of(key), &key.id, before, after);
             }
         }
         (next.tables, *current) = (tables, 1);
@@ -181,7 +181,7 @@ impl State {
         }
         self.backups.values_mut().for_each(|moments| moments.changed(&self.sites[site].tables, &write.key));
         for turn in turns {
-            lock(&world.log).paths.stored(kind, turn);
+            lock(&world.log).path_coverage.stored(kind, turn);
             report(world, self.mail.stored(&write.key, turn));
             self.watch.stored(world, &write.key, self.wall_ms, turn);
             let outage = lock(&world.store_faults.outage).stored(world.now(), self.wall_ms, turn);
@@ -194,7 +194,7 @@ impl State {
         report(world, self.oracle.landed(write, self.sites[site].tables.rows.get(&write.key)));
         for event in self.oracle.events(write.version) {
             let epoch = write.row.as_ref().and_then(|row| epoch(&row.body)).unwrap_or_default();
-            lock(&world.subscriptions).stored(world.now(), kind, &write.key.id, epoch, event);
+            lock(&world.subscriptions).record_stored_event(world.now(), kind, &write.key.id, epoch, event);
         }
         Written::Done
     }

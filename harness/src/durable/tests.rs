@@ -6,7 +6,7 @@ use process_hub_durable::simulation::{Applied, Asked, CallName, Cause, Ended, Or
 use process_hub_durable::store::{Key, Version};
 
 use super::mail::Mail;
-use super::moments::{Contents, Moments, contents};
+use super::moments::{Contents, Moments, stored_by_child};
 use super::oracle::Oracle;
 use crate::failure::Promise;
 use crate::invariants::Verdict;
@@ -85,6 +85,6 @@ fn a_backup_must_equal_the_store_at_some_moment() {
     let mut message = InboxMessage::default();
     (message.kind, message.id) = ("kind".to_owned(), "a".to_owned());
     tables.inbox.0.insert(("hub".into(), 1), message);
-    assert_eq!(broken(Moments::new(&tables).check(&contents(&tables))), None);
+    assert_eq!(broken(Moments::new(&tables).check(&stored_by_child(&tables))), None);
     assert_eq!(broken(Moments::new(&tables).check(&Contents::new())), Some(Promise::ConsistentBackup));
 }

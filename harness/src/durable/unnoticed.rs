@@ -15,14 +15,14 @@ use crate::world::{World, lock};
 impl World {
     /// Fails the run if planned acts are its only faults.
     pub(super) fn noticed(&self, text: String) {
-        if lock(&self.longest_wait).is_some() {
+        if lock(&self.max_durable_wait).is_some() {
             self.record_violation(Promise::Unnoticed, text);
         }
     }
 
     /// Checks the wait of work that was due at `since`, and happens now.
     pub(super) fn waited(&self, since: Duration, work: impl FnOnce() -> String) {
-        let (wait, limit) = (self.now().saturating_sub(since), *lock(&self.longest_wait));
+        let (wait, limit) = (self.now().saturating_sub(since), *lock(&self.max_durable_wait));
         if let Some(limit) = limit.filter(|limit| wait > *limit) {
             self.noticed(format!("{} has waited for {wait:.1?}, and `Faults::longest_wait` is {limit:?}", work()));
         }

@@ -29,7 +29,7 @@ pub(super) struct Child {
 struct Start {
     spec: ChildSpec,
     /// How often the spec may have been declared.
-    declarations: u64,
+    declaration_count: u64,
 }
 
 #[derive(Clone)]
@@ -52,13 +52,13 @@ impl Child {
     /// The number of the start with this spec. Metadata can change, and so does not count.
     pub(super) fn start_number(&mut self, spec: &ChildSpec) -> u64 {
         let known = self.starts.iter().position(|it| it.spec.kind == spec.kind && it.spec.args == spec.args);
-        self.starts.extend(known.is_none().then(|| Start { spec: spec.clone(), declarations: 0 }));
+        self.starts.extend(known.is_none().then(|| Start { spec: spec.clone(), declaration_count: 0 }));
         known.map_or(self.starts.len(), |at| at + 1) as u64
     }
 
     /// Changes how often a start may have been declared, and returns the new count.
-    pub(super) fn adjust_declarations(&mut self, start: u64, change: i64) -> u64 {
-        let count = &mut self.starts[start as usize - 1].declarations;
+    pub(super) fn adjust_declaration_count(&mut self, start: u64, change: i64) -> u64 {
+        let count = &mut self.starts[start as usize - 1].declaration_count;
         *count = count.saturating_add_signed(change);
         let count = *count;
         self.relax_for_repeats();
@@ -78,7 +78,7 @@ impl Child {
     }
 
     fn has_repeats(&self) -> bool {
-        self.starts.iter().any(|start| start.declarations > 1)
+        self.starts.iter().any(|start| start.declaration_count > 1)
     }
 
     /// A new start with the spec of a removed one looks like that start's return.
@@ -89,7 +89,7 @@ impl Child {
     }
 
     /// The snapshot with these bytes. Of equal ones, this prefers an instance outside `merged`, and then the latest.
-    pub(super) fn snapshot(&self, bytes: &Bytes, merged: &[Pid]) -> Option<&Snapshot> {
+    pub(super) fn find_snapshot(&self, bytes: &Bytes, merged: &[Pid]) -> Option<&Snapshot> {
         self.snapshots
             .iter()
             .filter(|it| it.bytes == bytes)

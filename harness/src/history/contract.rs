@@ -92,7 +92,7 @@ impl Contract {
     }
 
     /// Takes the hashes of a node's view and declared children, if the node is ready.
-    pub(super) fn observe(&mut self, machine: usize, hashes: Option<(u64, u64)>) {
+    pub(super) fn observe_node_hashes(&mut self, machine: usize, hashes: Option<(u64, u64)>) {
         if let status @ (NodeStatus::Unready | NodeStatus::Ready(..)) = &mut self.statuses[machine] {
             *status = hashes.map_or(NodeStatus::Unready, |(view, declared)| NodeStatus::Ready(view, declared));
             self.is_converged =
@@ -109,12 +109,12 @@ impl Contract {
     }
 
     /// An operator may keep children off this machine.
-    pub(super) fn cordon(&mut self, machine: usize) {
+    pub(super) fn record_cordon(&mut self, machine: usize) {
         self.cordoned.insert(machine);
         self.weaken_if_no_target();
     }
 
-    pub(super) fn leave(&mut self, machine: usize, deadline: Duration) {
+    pub(super) fn record_leave(&mut self, machine: usize, deadline: Duration) {
         self.remove_node(machine, NodeStatus::Leaving);
         if deadline < MIN_PLANNED_TIMEOUT {
             self.record_disturbance();
@@ -139,7 +139,7 @@ impl Contract {
         // Only in a whole and healthy cluster do the others know all that the node knew.
         let is_shared = std::mem::take(&mut self.is_converged) && self.level <= Faults::Crashes && staying > 0;
         let memory = if is_shared { Memory::Shared } else { Memory::Lost };
-        self.weaken_to(Faults::of_node_loss(memory, staying, self.quorum().0));
+        self.weaken_to(Faults::of_node_loss(memory, staying, self.quorum_guarantees().0));
         self.is_quorum_void |= staying == 0 && self.lacks_a_disk;
         self.weaken_if_no_target();
     }
@@ -159,7 +159,7 @@ impl Contract {
     }
 
     /// How many nodes certainly keep the hub unlocked, and whether two sides can never both serve.
-    fn quorum(&self) -> (usize, bool) {
+    fn quorum_guarantees(&self) -> (usize, bool) {
         let size = self.statuses.len();
         match self.config.as_ref().map(|config| &config.partition) {
             Some(Partition::Divergence) => (0, false),
@@ -174,7 +174,7 @@ impl Contract {
     }
 
     /// The checks whose premises have held until now.
-    pub(super) fn checks(&self, now: Duration) -> Vec<Check> {
+    pub(super) fn applicable_checks(&self, now: Duration) -> Vec<Check> {
         let Some(config) = &self.config else { return Check::ALWAYS.to_vec() };
         let is_alone = config.redundancy == Redundancy::Singularity;
         let has_one_active = is_alone
@@ -183,7 +183,7 @@ impl Contract {
         let hands_over = is_alone && config.migration.hands_over();
         let usual = if is_cold { Migration::cold_swap() } else { Migration::hot_swap() };
         let mut premises = Premises::new(self.level);
-        premises.has_quorum = self.quorum().1 && !self.is_quorum_void;
+        premises.has_quorum = self.quorum_guarantees().1 && !self.is_quorum_void;
         premises.has_long_pauses = self.longest_pause(now) >= config.pause_bound;
         // Nothing is known about a user's custom strategy.
         premises.may_delay_children = matches!(config.distribution, Distribution::Guided | Distribution::Custom(_))
@@ -216,19 +216,22 @@ mod tests {
         config.migration = Migration::cold_swap().with_handover();
         for machine in 0..3 {
             contract.hub_opened(machine, &config);
-            contract.observe(machine, Some((1, 1)));
+            contract.observe_node_hashes(machine, Some((1, 1)));
         }
         acts(&mut contract);
-        let kept = contract.checks(Duration::from_secs(2));
+        let kept = contract.applicable_checks(Duration::from_secs(2));
         Check::ALL.iter().copied().filter(|check| !kept.contains(check)).collect()
     }
 
     #[test]
     fn a_fault_disables_only_the_checks_whose_premise_it_breaks() {
-        assert_eq!(disabled_checks("majority:3", |it| it.leave(0, MIN_PLANNED_TIMEOUT)), []);
+        assert_eq!(disabled_checks("majority:3", |it| it.record_leave(0, MIN_PLANNED_TIMEOUT)), []);
         assert_eq!(disabled_checks("majority:3", |it| it.node_ended(0, true, Duration::ZERO)), [Served]);
         assert_eq!(disabled_checks("majority:3", Contract::record_disturbance), [Moved, Served]);
-        assert_eq!(disabled_checks("majority:3", |it| (0..3).for_each(|machine| it.cordon(machine))), [Moved, Served]);
+        assert_eq!(
+            disabled_checks("majority:3", |it| (0..3).for_each(|machine| it.record_cordon(machine))),
+            [Moved, Served]
+        );
         let two_crashes = |it: &mut Contract| (0..2).for_each(|machine| it.node_ended(machine, true, Duration::ZERO));
         assert_eq!(disabled_checks("majority:3", two_crashes), [Survives, Stopped, Moved, Served]);
         let pause = |it: &mut Contract| it.record_fault(ClusterFault::Pause(0), Duration::ZERO);

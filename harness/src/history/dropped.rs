@@ -19,11 +19,11 @@ pub(crate) fn hands_over(config: &HubConfig, child: &ChildSpec) -> bool {
 }
 
 #[derive(Default)]
-pub(crate) struct States {
+pub(crate) struct StateLossTracker {
     /// The states that no other instance has taken, by machine and child.
     held: BTreeMap<(usize, ChildId), HeldState>,
     /// How many of its lost states each machine's node has reported.
-    reported: BTreeMap<usize, u64>,
+    reported_loss_counts: BTreeMap<usize, u64>,
 }
 
 struct HeldState {
@@ -32,8 +32,8 @@ struct HeldState {
     has_snapshot: bool,
 }
 
-impl States {
-    pub(crate) fn serves(&mut self, world: &World, machine: usize, spec: &Arc<ChildSpec>) {
+impl StateLossTracker {
+    pub(crate) fn record_serving(&mut self, world: &World, machine: usize, spec: &Arc<ChildSpec>) {
         if lock(&world.log).keeps_events {
             self.held.insert((machine, spec.id.clone()), HeldState { spec: spec.clone(), has_snapshot: false });
         }
@@ -60,13 +60,20 @@ impl States {
     }
 
     pub(crate) fn node_ended(&mut self, world: &World, machine: usize, cause: &str) {
-        self.reported.remove(&machine);
+        self.reported_loss_counts.remove(&machine);
         for (_, held) in self.held.extract_if(.., |(there, _), _| *there == machine) {
             world.log(machine, Event::Dropped(held.spec, cause.to_owned()));
         }
     }
 
-    pub(crate) fn effect(&mut self, world: &World, machine: usize, node: &Node, watched: &HubId, effect: &Effect) {
+    pub(crate) fn observe_effect(
+        &mut self,
+        world: &World,
+        machine: usize,
+        node: &Node,
+        watched: &HubId,
+        effect: &Effect,
+    ) {
         let is_declared = |id| node.hub(watched).and_then(|core| core.registry().lookup(id)?.spec).is_some();
         match effect {
             Effect::Stop { hub, id, why, .. } if hub == watched => {
@@ -81,7 +88,7 @@ impl States {
             }
             // The same event reports a move that fails and loses nothing.
             Effect::Hook { hub, event: HookEvent::MigrationFailed { id, reason, .. } } if hub == watched => {
-                let reported = self.reported.entry(machine).or_default();
+                let reported = self.reported_loss_counts.entry(machine).or_default();
                 if node.hub(hub).is_none_or(|core| core.lost_states() > *reported) {
                     *reported += 1;
                     self.log_dropped(world, machine, id, reason);

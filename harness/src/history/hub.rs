@@ -12,7 +12,7 @@ use process_hub_checks::{Check, Checker, Event, Part, Violation};
 
 use super::child::{Child, HUB_CHECKS, Snapshot};
 use super::contract::Contract;
-use super::dropped::{States, hands_over};
+use super::dropped::{StateLossTracker, hands_over};
 use super::requests::{Requests, operation_of};
 use crate::excerpt::LineKind;
 use crate::failure::Promise;
@@ -42,7 +42,7 @@ pub(crate) struct HubHistory {
     /// Since when a node has waited for a callback of each instance.
     callback_pending_since: BTreeMap<InstanceKey, Duration>,
     view_hashes: BTreeMap<usize, u64>,
-    states: States,
+    state_losses: StateLossTracker,
 }
 
 pub(super) struct Instance {
@@ -82,7 +82,7 @@ impl HubHistory {
             judges_children,
             callback_pending_since: awaited,
             view_hashes,
-            states,
+            state_losses: states,
         }
     }
 
@@ -91,7 +91,7 @@ impl HubHistory {
     }
 
     /// Judges the lookups of a cluster that should be at rest. `late` means that the cluster has had time for that.
-    pub(crate) fn judge(&mut self, world: &World, mut part: Part, hubs: &[Hub], late: bool) -> Verdict {
+    pub(crate) fn judge_lookups(&mut self, world: &World, mut part: Part, hubs: &[Hub], late: bool) -> Verdict {
         let (mut specs, first) = (BTreeMap::new(), &hubs[0].member().node);
         for hub in hubs {
             for (id, ChildLookup { spec, placements, .. }) in hub.children().lookups() {
@@ -130,12 +130,12 @@ impl HubHistory {
             child.checker.process_ended(&node, has_crashed);
             child.listed_on.remove(&machine);
         }
-        self.states.node_ended(world, machine, cause);
+        self.state_losses.node_ended(world, machine, cause);
     }
 
-    pub(super) fn input(&mut self, world: &World, machine: usize, input: &Input) {
+    pub(super) fn observe_input(&mut self, world: &World, machine: usize, input: &Input) {
         match input {
-            Input::Request { id, request } => self.asked(world, machine, *id, request),
+            Input::Request { id, request } => self.record_request(world, machine, *id, request),
             Input::Child { hub, sequence, event } if *hub == self.id => {
                 self.on_child_event(world, (machine, *sequence), event)
             }
@@ -159,13 +159,13 @@ impl HubHistory {
                 self.record_serving(world, key);
             }
             ChildEvent::Replied { call, reply: Ok(reply) } => {
-                let operation = self.requests.handling.remove(call);
+                let operation = self.requests.calls_in_progress.remove(call);
                 self.requests.delivered.extend(operation.map(|operation| (operation, Some(reply.clone()))));
                 return self.transcribe(world, key, "replies", reply);
             }
             ChildEvent::State { state: Ok(bytes), .. } | ChildEvent::TracedState { state: Ok(bytes), .. } => {
                 if !it.serves {
-                    self.states.snapshot_created(key.0, id);
+                    self.state_losses.snapshot_created(key.0, id);
                 }
                 let (token, operations) = (it.token.clone(), it.operations.iter().copied().collect());
                 self.child(id).snapshots.push(Snapshot {
@@ -177,15 +177,15 @@ impl HubHistory {
             }
             ChildEvent::State { .. } | ChildEvent::TracedState { .. } => self.contract.record_disturbance(),
             ChildEvent::StateTaken { result } => self.on_snapshot_result(world, key, result.is_ok()),
-            ChildEvent::StartFailed { .. } => self.ended(world, key),
-            ChildEvent::Ending { .. } | ChildEvent::Idle => return self.finished(world, key.0, id),
+            ChildEvent::StartFailed { .. } => self.instance_ended(world, key),
+            ChildEvent::Ending { .. } | ChildEvent::Idle => return self.child_finished(world, key.0, id),
             ChildEvent::Exited { reason } => {
                 if it.spec.restart != Restart::Permanent && !matches!(reason, ExitReason::Shutdown | ExitReason::Killed)
                 {
-                    self.finished(world, key.0, id);
+                    self.child_finished(world, key.0, id);
                 }
-                self.ended(world, key);
-                self.states.exited(world, key.0, id, reason);
+                self.instance_ended(world, key);
+                self.state_losses.exited(world, key.0, id, reason);
             }
             _ => return,
         }
@@ -199,7 +199,7 @@ impl HubHistory {
         };
         let (id, instance) = (&it.spec.id.clone(), &it.pid.clone());
         // No message has the number 0, so the checker rejects a state that no instance has given.
-        let snapshot = self.children.get(id).and_then(|child| child.snapshot(&bytes, &it.merged)).cloned();
+        let snapshot = self.children.get(id).and_then(|child| child.find_snapshot(&bytes, &it.merged)).cloned();
         let (from, state) = &snapshot.map_or_else(|| (instance.clone(), vec![0]), |it| (it.instance, it.operations));
         let event = if why == StateUse::Handover {
             it.operations.clear();
@@ -210,15 +210,15 @@ impl HubHistory {
         };
         it.operations.extend(state);
         self.record(world, id, event);
-        self.states.snapshot_consumed(id);
+        self.state_losses.snapshot_consumed(id);
     }
 
-    fn finished(&mut self, world: &World, machine: usize, id: &ChildId) {
+    fn child_finished(&mut self, world: &World, machine: usize, id: &ChildId) {
         self.child(id).record_possible_removal();
         self.record(world, id, Event::Finished { node: &node(machine) });
     }
 
-    fn ended(&mut self, world: &World, key: InstanceKey) {
+    fn instance_ended(&mut self, world: &World, key: InstanceKey) {
         let Some(it) = self.instances.remove(&key) else { return };
         if !it.is_stopping {
             self.contract.record_disturbance();
@@ -228,19 +228,20 @@ impl HubHistory {
         self.record(world, &it.spec.id, event);
     }
 
-    pub(super) fn effects(&mut self, world: &World, machine: usize, node: &Node, effects: &Effects) {
+    pub(super) fn observe_effects(&mut self, world: &World, machine: usize, node: &Node, effects: &Effects) {
         self.detect_false_suspicions(world, machine, node);
         for effect in effects.iter() {
-            self.states.effect(world, machine, node, &self.id, effect);
-            self.effect(world, machine, node, effect);
+            self.state_losses.observe_effect(world, machine, node, &self.id, effect);
+            self.observe_effect(world, machine, node, effect);
         }
         let ready = node.hub(&self.id).filter(|core| core.readiness().is_ok());
-        self.contract.observe(machine, ready.map(|core| (core.view_hash(), core.registry().declared_digest())));
+        self.contract
+            .observe_node_hashes(machine, ready.map(|core| (core.view_hash(), core.registry().declared_digest())));
     }
 
-    fn effect(&mut self, world: &World, machine: usize, node: &Node, effect: &Effect) {
+    fn observe_effect(&mut self, world: &World, machine: usize, node: &Node, effect: &Effect) {
         match effect {
-            Effect::Reply { id, reply } => self.answered(world, machine, *id, reply),
+            Effect::Reply { id, reply } => self.record_reply(world, machine, *id, reply),
             Effect::Trace(trace) => self.requests.next_delivered = operation_of(trace),
             Effect::Deliver { hub, sequence, payload, .. } => {
                 let operation = self.requests.next_delivered.take();
@@ -249,10 +250,12 @@ impl HubHistory {
                     self.transcribe(world, (machine, *sequence), "receives", payload);
                 }
             }
-            Effect::RegistryChanged { hub, id } if *hub == self.id => drop(self.look_up(world, machine, node, id)),
+            Effect::RegistryChanged { hub, id } if *hub == self.id => {
+                drop(self.record_lookup(world, machine, node, id))
+            }
             Effect::Start { hub, spec, pid, token, role, standby } if *hub == self.id => {
                 // Hook handlers may have altered the instance's own spec.
-                let spec = self.look_up(world, machine, node, &spec.id).unwrap_or_else(|| spec.clone());
+                let spec = self.record_lookup(world, machine, node, &spec.id).unwrap_or_else(|| spec.clone());
                 let start = self.child(&spec.id).start_number(&spec);
                 self.child(&spec.id).begun.insert(pid.clone());
                 self.record(world, &spec.id, Event::Began { instance: pid, start });
@@ -329,14 +332,14 @@ impl HubHistory {
         let serves = it.serves && !it.is_stopping;
         let event = if serves { Event::Serves { instance, role: it.role, token } } else { Event::Frozen { instance } };
         if serves && it.hands_over {
-            self.states.serves(world, key.0, &it.spec);
+            self.state_losses.record_serving(world, key.0, &it.spec);
         }
         report_violation(world, self.checker.record(id, event));
         self.record(world, id, event);
     }
 
     /// Records and returns the spec that a node lists.
-    fn look_up(&mut self, world: &World, machine: usize, node: &Node, id: &ChildId) -> Option<Arc<ChildSpec>> {
+    fn record_lookup(&mut self, world: &World, machine: usize, node: &Node, id: &ChildId) -> Option<Arc<ChildSpec>> {
         let mut declared = node.hub(&self.id)?.registry().declared(id);
         let (spec, child) = (declared.next().cloned(), self.child(id));
         if declared.next().is_some() {
@@ -366,14 +369,14 @@ impl HubHistory {
 
     fn checks(&mut self, world: &World) -> Vec<Check> {
         self.detect_slow_callbacks(world);
-        if self.judges_children { self.contract.checks(world.now()) } else { Vec::new() }
+        if self.judges_children { self.contract.applicable_checks(world.now()) } else { Vec::new() }
     }
 
     /// A node that drops a live member shows an unhealthy network, also if the test has used the simulator's own faults.
     fn detect_false_suspicions(&mut self, world: &World, machine: usize, of: &Node) {
         let Some(core) = of.hub(&self.id).filter(|_| self.contract.is_converged()) else { return };
         if self.view_hashes.insert(machine, core.view_hash()) != Some(core.view_hash())
-            && core.view().len() < world.size
+            && core.view().len() < world.cluster_size
         {
             self.contract.record_disturbance();
         }

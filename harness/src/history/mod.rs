@@ -22,7 +22,7 @@ pub(crate) use self::hub::HubHistory;
 use crate::world::{World, lock};
 
 pub(crate) struct History {
-    size: usize,
+    cluster_size: usize,
     /// Whether the checks of `child` are on. Outside a `Simulation`, a test injects faults that no contract knows of.
     pub(crate) judges_children: bool,
     hubs: BTreeMap<HubId, HubHistory>,
@@ -45,13 +45,13 @@ impl World {
 
 impl History {
     pub(crate) fn new(size: usize) -> Self {
-        Self { size, judges_children: false, hubs: BTreeMap::new(), lasting_faults: BTreeSet::new() }
+        Self { cluster_size: size, judges_children: false, hubs: BTreeMap::new(), lasting_faults: BTreeSet::new() }
     }
 
     /// Names a hub to follow. The scenario may open others.
-    pub(crate) fn watch(&mut self, id: &HubId) {
+    pub(crate) fn watch_hub(&mut self, id: &HubId) {
         self.hubs.entry(id.clone()).or_insert_with(|| {
-            let mut hub = HubHistory::new(id.clone(), self.size, self.judges_children);
+            let mut hub = HubHistory::new(id.clone(), self.cluster_size, self.judges_children);
             self.lasting_faults.iter().for_each(|act| hub.contract.record_fault(*act, Default::default()));
             hub
         });
@@ -79,11 +79,11 @@ impl History {
         }
     }
 
-    pub(crate) fn input(&mut self, world: &World, machine: usize, input: &Input) {
-        self.hubs.values_mut().for_each(|hub| hub.input(world, machine, input));
+    pub(crate) fn observe_input(&mut self, world: &World, machine: usize, input: &Input) {
+        self.hubs.values_mut().for_each(|hub| hub.observe_input(world, machine, input));
     }
 
-    pub(crate) fn effects(&mut self, world: &World, machine: usize, node: &Node, effects: &Effects) {
-        self.hubs.values_mut().for_each(|hub| hub.effects(world, machine, node, effects));
+    pub(crate) fn observe_effects(&mut self, world: &World, machine: usize, node: &Node, effects: &Effects) {
+        self.hubs.values_mut().for_each(|hub| hub.observe_effects(world, machine, node, effects));
     }
 }

@@ -27,7 +27,7 @@ pub(super) struct Requests {
     /// The message whose trace is the latest effect. Its delivery is the next effect.
     pub(super) next_delivered: Option<u64>,
     /// The calls that instances are handling.
-    pub(super) handling: BTreeMap<CallKey, u64>,
+    pub(super) calls_in_progress: BTreeMap<CallKey, u64>,
 }
 
 pub(super) enum OpenRequest {
@@ -69,18 +69,18 @@ impl HubHistory {
         self.requests.open.insert((machine, id), OpenRequest::Message { child, operation, has_time });
     }
 
-    pub(crate) fn handles(&mut self, world: &World, key: InstanceKey, call: Option<&CallKey>, trace: &Trace) {
+    pub(crate) fn record_handling(&mut self, world: &World, key: InstanceKey, call: Option<&CallKey>, trace: &Trace) {
         let Some((it, operation)) = self.instances.get_mut(&key).zip(operation_of(trace)) else { return };
         it.operations.insert(operation);
         let (child, instance) = (it.spec.id.clone(), &it.pid.clone());
         match call {
-            Some(call) => drop(self.requests.handling.insert(call.clone(), operation)),
+            Some(call) => drop(self.requests.calls_in_progress.insert(call.clone(), operation)),
             None => drop(self.requests.delivered.remove(&operation)),
         }
         self.record(world, &child, Event::Handled { instance, operation });
     }
 
-    pub(super) fn asked(&mut self, world: &World, machine: usize, id: RequestId, request: &Request) {
+    pub(super) fn record_request(&mut self, world: &World, machine: usize, id: RequestId, request: &Request) {
         let open = match request {
             Request::OpenHub(config, _) if config.id == self.id => return self.contract.hub_opened(machine, config),
             Request::Start { hub, children, .. } if *hub == self.id => {
@@ -104,13 +104,13 @@ impl HubHistory {
             }
             Request::LeaveHub { hub, .. } | Request::TryLeave { hub: Some(hub), .. } if *hub != self.id => return,
             Request::Leave { deadline } | Request::LeaveHub { deadline, .. } | Request::TryLeave { deadline, .. } => {
-                self.contract.leave(machine, *deadline);
+                self.contract.record_leave(machine, *deadline);
                 OpenRequest::Leave
             }
             Request::ResetClusterSize { hub, .. } if *hub == self.id => return self.contract.record_override(),
             Request::Steer { hub, act } if *hub == self.id => {
                 return match act {
-                    Steer::Cordon | Steer::Drain { .. } | Steer::Weight(_) => self.contract.cordon(machine),
+                    Steer::Cordon | Steer::Drain { .. } | Steer::Weight(_) => self.contract.record_cordon(machine),
                     Steer::Forget { .. } | Steer::Set { .. } => self.contract.record_override(),
                     _ => {}
                 };
@@ -125,14 +125,14 @@ impl HubHistory {
             self.contract.record_disturbance();
         }
         let start = self.child(&spec.id).start_number(spec);
-        if self.child(&spec.id).adjust_declarations(start, declarations.into()) == u64::from(declarations) {
+        if self.child(&spec.id).adjust_declaration_count(start, declarations.into()) == u64::from(declarations) {
             // This also replaces the refusal of an earlier request with the same spec.
             self.record(world, &spec.id, Event::Started { node: &node(machine), start, outcome: Outcome::Unknown });
         }
         start
     }
 
-    pub(super) fn answered(&mut self, world: &World, machine: usize, id: RequestId, reply: &Reply) {
+    pub(super) fn record_reply(&mut self, world: &World, machine: usize, id: RequestId, reply: &Reply) {
         let Some(open) = self.requests.open.remove(&(machine, id)) else { return };
         let node = &node(machine);
         match (open, reply) {
@@ -140,8 +140,8 @@ impl HubHistory {
                 for (child, start) in starts {
                     let outcome = Outcome::of_start(reply, &child);
                     let is_refused = outcome == Outcome::Refused;
-                    let is_only =
-                        self.child(&child).adjust_declarations(start, -i64::from(is_refused)) == u64::from(!is_refused);
+                    let is_only = self.child(&child).adjust_declaration_count(start, -i64::from(is_refused))
+                        == u64::from(!is_refused);
                     if is_only || outcome == Outcome::Succeeded {
                         self.record(world, &child, Event::Started { node, start, outcome });
                     }

@@ -18,7 +18,7 @@ pub(crate) fn micros(span: Duration) -> u64 {
 }
 
 /// Grows a row-major `hosts` × `hosts` matrix by one row and one column of `fill`.
-pub(crate) fn widened<T: Clone>(matrix: &[T], hosts: usize, fill: &T) -> Vec<T> {
+pub(crate) fn grown_matrix<T: Clone>(matrix: &[T], hosts: usize, fill: &T) -> Vec<T> {
     let wide = hosts + 1;
     let cell = |at: usize| {
         let (from, to) = (at / wide, at % wide);

@@ -45,7 +45,7 @@ pub(crate) fn child_id(number: usize) -> ChildId {
     }
 }
 
-/// The child kind that some get-or-start requests ask for instead of [`counter`]. Children of both kinds behave the
+/// The child kind that some get-or-start requests ask for instead of [`counter_kind`]. Both kinds behave the
 /// same.
 pub(crate) fn other_kind() -> Kind {
     match Kind::new("other") {
@@ -55,7 +55,7 @@ pub(crate) fn other_kind() -> Kind {
 }
 
 /// The usual kind of simulated children.
-pub(crate) fn counter() -> Kind {
+pub(crate) fn counter_kind() -> Kind {
     match Kind::new("counter") {
         Ok(kind) => kind,
         Err(error) => unreachable!("a short name: {error}"),

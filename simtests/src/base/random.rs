@@ -233,7 +233,7 @@ impl Random {
     }
 
     /// A random wait, uniform between a tenth of `mean` and twice `mean`.
-    pub(crate) fn wait(&mut self, mean: u64) -> u64 {
+    pub(crate) fn draw_wait(&mut self, mean: u64) -> u64 {
         self.between((mean / 10).max(1), mean.saturating_mul(2).max(1))
     }
 }

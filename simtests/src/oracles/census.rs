@@ -34,7 +34,7 @@ fn under_replicated(hub: &Hub) -> Vec<(ChildId, usize, usize)> {
 pub(crate) fn take_census(hub: &Hub) -> Census {
     let registry = hub.registry();
     Census {
-        copies: hub.copies(),
+        wanted_copies: hub.copies(),
         under_replicated: under_replicated(hub),
         steering: hub.steering(),
         rows: registry
@@ -46,8 +46,8 @@ pub(crate) fn take_census(hub: &Hub) -> Census {
         locked: hub.is_locked(),
         open_requests: hub.open_requests(),
         moves: hub.migrations(),
-        local: hub.local().map(|(id, sequence)| (id.clone(), sequence)).collect(),
-        size: None,
+        local_instances: hub.local().map(|(id, sequence)| (id.clone(), sequence)).collect(),
+        state_bytes: None,
     }
 }
 

@@ -15,9 +15,9 @@ use crate::base::HostId;
 #[derive(Debug, Default)]
 pub(super) struct NoStaleRead {
     /// The number of writes of each child, and the copy that wrote last.
-    written: BTreeMap<ChildId, (u64, Key)>,
+    writes_by_child: BTreeMap<ChildId, (u64, Key)>,
     /// The number of writes that each standby saw at its start; `None` once it has received a handed-over state.
-    read: BTreeMap<Key, Option<u64>>,
+    writes_seen_by_standby: BTreeMap<Key, Option<u64>>,
 }
 
 impl Oracle for NoStaleRead {
@@ -33,24 +33,24 @@ impl Oracle for NoStaleRead {
         let key = |host: HostId, sequence: u64| (host, truth.hosts[host].incarnation, sequence);
         match *seen {
             Seen::Effect { host, effect: Effect::Start { spec, pid, standby: true, .. } } => {
-                let written = self.written.get(&spec.id).map_or(0, |(count, _)| *count);
-                self.read.insert(key(host, pid.sequence), Some(written));
+                let written = self.writes_by_child.get(&spec.id).map_or(0, |(count, _)| *count);
+                self.writes_seen_by_standby.insert(key(host, pid.sequence), Some(written));
             }
             Seen::Applied { host, sequence, .. } => {
                 let Some(instance) = truth.instance(host, sequence) else { return };
-                let written = self.written.entry(instance.id.clone()).or_insert((0, key(host, sequence)));
+                let written = self.writes_by_child.entry(instance.id.clone()).or_insert((0, key(host, sequence)));
                 *written = (written.0 + 1, key(host, sequence));
             }
             Seen::StateAdopted { host, sequence, .. } => {
-                if let Some(read) = self.read.get_mut(&key(host, sequence)) {
+                if let Some(read) = self.writes_seen_by_standby.get_mut(&key(host, sequence)) {
                     *read = None;
                 }
             }
             Seen::Serving { host, sequence } => {
-                let Some(read) = self.read.remove(&key(host, sequence)) else { return };
-                let Some(read) = read else { return verdict.checked() };
+                let Some(read) = self.writes_seen_by_standby.remove(&key(host, sequence)) else { return };
+                let Some(read) = read else { return verdict.count_check() };
                 let Some(id) = truth.instance(host, sequence).map(|instance| &instance.id) else { return };
-                let Some((count, writer)) = self.written.get(id) else { return };
+                let Some((count, writer)) = self.writes_by_child.get(id) else { return };
                 // Accept missed writes if the writer still runs: copies on both sides of a partition may write at the
                 // same time.
                 let is_over =

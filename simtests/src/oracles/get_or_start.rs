@@ -26,7 +26,7 @@ pub(super) struct DeclaredOnce {
     /// whether the first was ready before then.
     in_view_since: BTreeMap<(IncarnationKey, IncarnationKey), (u64, bool)>,
     /// The nodes that have become ready.
-    ready: BTreeSet<IncarnationKey>,
+    ready_nodes: BTreeSet<IncarnationKey>,
 }
 
 impl DeclaredOnce {
@@ -37,10 +37,12 @@ impl DeclaredOnce {
             here.view.iter().filter_map(|member| truth.members.get(member).copied()).collect();
         self.in_view_since.retain(|(one, other), _| one.0 != host || *one == incarnation && view.contains(other));
         for other in view {
-            self.in_view_since.entry((incarnation, other)).or_insert((truth.now, self.ready.contains(&incarnation)));
+            self.in_view_since
+                .entry((incarnation, other))
+                .or_insert((truth.now, self.ready_nodes.contains(&incarnation)));
         }
         if !truth.is_down_or_joining(host) {
-            self.ready.insert(incarnation);
+            self.ready_nodes.insert(incarnation);
         }
     }
 
@@ -57,17 +59,21 @@ impl DeclaredOnce {
     }
 
     fn judge(&self, incarnation: IncarnationKey, id: &ChildId, version: u64, truth: &Truth, verdict: &mut Verdict<'_>) {
-        verdict.checked();
+        verdict.count_check();
         for other in self.listed_versions.get(id).into_iter().flatten().filter(|other| **other != version) {
             let Some(start) = truth.ledger.starts.get(other) else { continue };
             let text = match self.declared.get(other) {
                 Some(at)
                     if is_in_force(start)
-                        && (start.by == incarnation || self.must_know(start.by, incarnation, *at, truth)) =>
+                        && (start.declared_by == incarnation
+                            || self.must_know(start.declared_by, incarnation, *at, truth)) =>
                 {
-                    let since =
-                        [(start.by, incarnation), (incarnation, start.by)].map(|pair| self.in_view_since.get(&pair));
-                    format!("which n{} declared at {at} us; in each other's view since {since:?}", start.by.0 + 1)
+                    let since = [(start.declared_by, incarnation), (incarnation, start.declared_by)]
+                        .map(|pair| self.in_view_since.get(&pair));
+                    format!(
+                        "which n{} declared at {at} us; in each other's view since {since:?}",
+                        start.declared_by.0 + 1
+                    )
                 }
                 _ if start.is_wanted() && start.listed_by.contains(&incarnation) => {
                     "which this node has shown".to_owned()
@@ -104,7 +110,8 @@ impl Oracle for DeclaredOnce {
                 }
                 self.listed_versions.entry(id.clone()).or_default().insert(version);
                 let start = truth.ledger.starts.get(&version);
-                if ledger::is_from_get_or_start(version) && start.is_some_and(|start| start.by == incarnation) {
+                if ledger::is_from_get_or_start(version) && start.is_some_and(|start| start.declared_by == incarnation)
+                {
                     self.judge(incarnation, id, version, truth, verdict);
                     self.declared.insert(version, truth.now);
                 }
@@ -118,16 +125,16 @@ impl Oracle for DeclaredOnce {
 /// caller's own spec. After `Found`, the caller's node lists an instance that has run with the caller's kind.
 #[derive(Debug, Default)]
 pub(super) struct SuccessMeansRan {
-    open: BTreeMap<(HostId, RequestId), ChildSpec>,
+    open_requests: BTreeMap<(HostId, RequestId), ChildSpec>,
     /// The kind of each instance.
     kinds: BTreeMap<Pid, Kind>,
     /// The starts made by get-or-start requests, identified by version, of which an instance has served.
-    served: BTreeSet<u64>,
+    served_versions: BTreeSet<u64>,
     /// The instances that each host's registry lists.
     listed: BTreeMap<(HostId, ChildId), Vec<Pid>>,
     /// The `Found` replies to check at the end of this step. They may rely on a registry change that the oracles see
     /// only after the step's effects.
-    found: Vec<(HostId, ChildSpec)>,
+    pending_found_replies: Vec<(HostId, ChildSpec)>,
 }
 
 impl SuccessMeansRan {
@@ -150,33 +157,33 @@ impl Oracle for SuccessMeansRan {
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         match *seen {
             Seen::Input { host, input: Input::Request { id, request: Request::GetOrStart { spec, .. } } } => {
-                self.open.insert((host, *id), spec.clone());
+                self.open_requests.insert((host, *id), spec.clone());
             }
             Seen::Effect { effect: Effect::Start { spec, pid, .. }, .. } => {
                 self.kinds.insert(pid.clone(), spec.kind.clone());
             }
             Seen::Serving { host, sequence } => {
                 let version = truth.instance(host, sequence).map(|instance| instance.version);
-                self.served.extend(version.filter(|version| ledger::is_from_get_or_start(*version)));
+                self.served_versions.extend(version.filter(|version| ledger::is_from_get_or_start(*version)));
             }
             Seen::Row { host, id, lookup, .. } => {
                 let pids = lookup.into_iter().flat_map(|row| &row.placements).map(|place| place.pid.clone());
                 self.listed.insert((host, id.clone()), pids.collect());
             }
             Seen::Effect { host, effect: Effect::Reply { id, reply: Reply::GetOrStart(outcome) } } => {
-                let Some(spec) = self.open.remove(&(host, *id)) else { return };
+                let Some(spec) = self.open_requests.remove(&(host, *id)) else { return };
                 match outcome {
                     Ok(GetOrStartOutcome::Started) => {
-                        let ran = self.served.range(ledger::attempt_versions(&spec)).next().is_some();
+                        let ran = self.served_versions.range(ledger::attempt_versions(&spec)).next().is_some();
                         verdict.check(ran, host, &spec.id, || format!("request {} has started nothing that ran", id.0));
                     }
-                    Ok(_) if self.is_listed(host, &spec, truth) => verdict.checked(),
-                    Ok(_) => self.found.push((host, spec)),
+                    Ok(_) if self.is_listed(host, &spec, truth) => verdict.count_check(),
+                    Ok(_) => self.pending_found_replies.push((host, spec)),
                     Err(_) => {}
                 }
             }
             Seen::Step { .. } => {
-                while let Some((host, spec)) = self.found.pop() {
+                while let Some((host, spec)) = self.pending_found_replies.pop() {
                     verdict.check(self.is_listed(host, &spec, truth), host, &spec.id, || {
                         let listed = self.listed.get(&(host, spec.id.clone()));
                         format!("it is found, and none of {listed:?} has run with the kind {}", spec.kind)

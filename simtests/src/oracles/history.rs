@@ -190,7 +190,7 @@ impl History {
                 let Some(from) = truth.instances.get(&state.source) else { return };
                 record(Event::Merged { instance, from: &from.pid, state: operations });
             }
-            Seen::Ended { .. } => record(Event::Ended { instance, by_itself: this.stopping.is_none() }),
+            Seen::Ended { .. } => record(Event::Ended { instance, by_itself: this.stop_reason.is_none() }),
             Seen::Input { input: Input::Child { event: ChildEvent::Idle, .. }, .. } => {
                 record(Event::Finished { node: &instance.node })
             }

@@ -17,15 +17,15 @@ const STAGES: [&str; 4] = ["pre_node", "pre_redistribution", "post_redistributio
 #[derive(Debug, Default)]
 struct HookLog {
     /// Starts announced by `pre_children_start` and not yet carried out.
-    announced: BTreeMap<ChildId, u32>,
+    announced_starts: BTreeMap<ChildId, u32>,
     /// Instances whose spec was passed to the `child_data_alter` hook handlers, and which have not started yet.
     altering: BTreeSet<u64>,
     started: BTreeSet<u64>,
     posted: BTreeSet<u64>,
     /// Announced starts that have had no `post_children_start` yet.
-    open: BTreeMap<ChildId, u32>,
+    unfinished_starts: BTreeMap<ChildId, u32>,
     /// How often each stage was emitted for a node's join (`true`) or leave (`false`).
-    stages: BTreeMap<(NodeId, bool), [u32; 4]>,
+    stage_counts: BTreeMap<(NodeId, bool), [u32; 4]>,
 }
 
 /// HOOKORDER: hooks fire in order. For a start: pre_children_start, child_data_alter, post_children_start,
@@ -37,18 +37,18 @@ pub(super) struct HookOrder {
 }
 
 impl HookOrder {
-    fn hook(&mut self, host: HostId, event: &HookEvent, truth: &Truth, verdict: &mut Verdict<'_>) {
+    fn on_hook(&mut self, host: HostId, event: &HookEvent, truth: &Truth, verdict: &mut Verdict<'_>) {
         let log = self.logs.entry(host).or_default();
         match event {
             HookEvent::PreChildrenStart { children } => {
                 for id in children {
-                    *log.announced.entry(id.clone()).or_default() += 1;
-                    *log.open.entry(id.clone()).or_default() += 1;
+                    *log.announced_starts.entry(id.clone()).or_default() += 1;
+                    *log.unfinished_starts.entry(id.clone()).or_default() += 1;
                 }
             }
             HookEvent::PostChildrenStart { children } => {
                 for StartedChild { id, outcome, .. } in children {
-                    let open = log.open.entry(id.clone()).or_default();
+                    let open = log.unfinished_starts.entry(id.clone()).or_default();
                     verdict.check(*open > 0, host, id, || {
                         "post_children_start more often than pre_children_start".to_owned()
                     });
@@ -82,7 +82,7 @@ fn up(event: TopologyChange) -> bool {
 
 impl HookLog {
     fn check_announced(&mut self, host: HostId, id: &ChildId, event_name: &str, verdict: &mut Verdict<'_>) {
-        let announced = self.announced.get_mut(id).filter(|count| **count > 0);
+        let announced = self.announced_starts.get_mut(id).filter(|count| **count > 0);
         let holds = announced.is_some();
         if let Some(count) = announced {
             *count -= 1;
@@ -92,9 +92,9 @@ impl HookLog {
 
     fn stage(&mut self, host: HostId, nodes: &[NodeId], up: bool, stage: usize, verdict: &mut Verdict<'_>) {
         for node in nodes {
-            let stages = self.stages.entry((node.clone(), up)).or_default();
+            let stages = self.stage_counts.entry((node.clone(), up)).or_default();
             stages[stage] += 1;
-            verdict.checked();
+            verdict.count_check();
             if stage > 0 && stages[stage] > stages[stage - 1] {
                 let way = if up { "up" } else { "down" };
                 let text = format!("{} of {node} ({way}) before {}", STAGES[stage], STAGES[stage - 1]);
@@ -105,18 +105,18 @@ impl HookLog {
 
     /// Checks that an idle node has finished every hook sequence that it began.
     fn check_all_finished(&self, host: HostId, verdict: &mut Verdict<'_>) {
-        for ((node, up), stages) in &self.stages {
-            verdict.checked();
+        for ((node, up), stages) in &self.stage_counts {
+            verdict.count_check();
             if let Some(stage) = (1..STAGES.len()).find(|stage| stages[*stage] < stages[stage - 1]) {
                 let way = if *up { "up" } else { "down" };
                 let text = format!("{} of {node} ({way}) and no {} after it", STAGES[stage - 1], STAGES[stage]);
                 verdict.fails(Some(host), None, text);
             }
         }
-        for (id, count) in &self.announced {
+        for (id, count) in &self.announced_starts {
             verdict.check(*count == 0, host, id, || "pre_children_start, and no start after it".to_owned());
         }
-        for (id, count) in &self.open {
+        for (id, count) in &self.unfinished_starts {
             verdict
                 .check(*count == 0, host, id, || "pre_children_start, and no post_children_start after it".to_owned());
         }
@@ -135,7 +135,7 @@ impl Oracle for HookOrder {
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         match *seen {
             Seen::Booted { host, .. } => drop(self.logs.insert(host, HookLog::default())),
-            Seen::Effect { host, effect: Effect::Hook { event, .. } } => self.hook(host, event, truth, verdict),
+            Seen::Effect { host, effect: Effect::Hook { event, .. } } => self.on_hook(host, event, truth, verdict),
             Seen::Effect { host, effect: Effect::Alter { pid, spec, .. } } => {
                 let log = self.logs.entry(host).or_default();
                 log.altering.insert(pid.sequence);
@@ -179,7 +179,7 @@ pub(super) struct HooksFireOnce {
 }
 
 impl HooksFireOnce {
-    fn hook(&mut self, host: HostId, event: &HookEvent, verdict: &mut Verdict<'_>) {
+    fn on_hook(&mut self, host: HostId, event: &HookEvent, verdict: &mut Verdict<'_>) {
         if let HookEvent::HandoverDelivered { node, children } = event {
             for id in children {
                 let taken = self.adopted.contains(&(node.clone(), id.clone()));
@@ -206,20 +206,20 @@ impl HooksFireOnce {
             HookEvent::PreNodeLeave { node } => (None, state.present.remove(node)),
             _ => return,
         };
-        verdict.checked();
+        verdict.count_check();
         if !once {
             verdict.fails(Some(host), id, format!("told twice, or out of nothing: {event:?}"));
         }
     }
 
-    fn census(&self, host: HostId, census: &Census, verdict: &mut Verdict<'_>) {
+    fn check_census(&self, host: HostId, census: &Census, verdict: &mut Verdict<'_>) {
         let Some(state) = self.states.get(&host).filter(|state| state.has_registered) else { return };
         let listed: BTreeSet<(ChildId, Pid)> = census
             .rows
             .iter()
             .flat_map(|(id, lookup, _)| lookup.placements.iter().map(|placed| (id.clone(), placed.pid.clone())))
             .collect();
-        verdict.checked();
+        verdict.count_check();
         if let Some((id, pid)) = listed.symmetric_difference(&state.registered).next() {
             let text = format!(
                 "{pid} is listed: {}, and was told: {}",
@@ -248,8 +248,8 @@ impl Oracle for HooksFireOnce {
                     self.adopted.insert((instance.pid.node.clone(), instance.id.clone()));
                 }
             }
-            Seen::Effect { host, effect: Effect::Hook { event, .. } } => self.hook(host, event, verdict),
-            Seen::Census { host, census } => self.census(host, census, verdict),
+            Seen::Effect { host, effect: Effect::Hook { event, .. } } => self.on_hook(host, event, verdict),
+            Seen::Census { host, census } => self.check_census(host, census, verdict),
             _ => {}
         }
     }

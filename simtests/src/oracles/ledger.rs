@@ -21,7 +21,7 @@ use crate::base::HostId;
 
 /// The child arguments that carry `version`, the unique number of a start.
 #[must_use]
-pub(crate) fn args(version: u64) -> Bytes {
+pub(crate) fn args_with_version(version: u64) -> Bytes {
     Bytes::copy_from_slice(&version.to_le_bytes())
 }
 
@@ -31,15 +31,15 @@ pub(crate) fn version(spec: &ChildSpec) -> u64 {
     spec.args.first_chunk::<8>().map_or(0, |bytes| u64::from_le_bytes(*bytes))
 }
 
-/// The range of versions reserved for get-or-start requests. Each request has `ATTEMPTS` of them.
+/// The range of versions reserved for get-or-start requests. Each request has `VERSIONS_PER_REQUEST` of them.
 const GET_OR_START_VERSIONS: Range<u64> = 1 << 56..1 << 57;
-const ATTEMPTS: u64 = 1_000_000;
+const VERSIONS_PER_REQUEST: u64 = 1_000_000;
 
 /// The child arguments for the get-or-start with this number: its first version, and the suffix `+attempt`. The suffix
 /// makes the core increment the version after each attempt to start the child.
 #[must_use]
 pub(crate) fn get_or_start_args(number: u64) -> Vec<u8> {
-    [(GET_OR_START_VERSIONS.start + number * ATTEMPTS).to_le_bytes(), *b"+attempt"].concat()
+    [(GET_OR_START_VERSIONS.start + number * VERSIONS_PER_REQUEST).to_le_bytes(), *b"+attempt"].concat()
 }
 
 /// Whether this version belongs to a get-or-start.
@@ -51,7 +51,7 @@ pub(crate) fn is_from_get_or_start(version: u64) -> bool {
 /// The versions that a get-or-start with this spec may use, one for each attempt.
 #[must_use]
 pub(crate) fn attempt_versions(spec: &ChildSpec) -> Range<u64> {
-    version(spec)..version(spec) + ATTEMPTS
+    version(spec)..version(spec) + VERSIONS_PER_REQUEST
 }
 
 /// A host and the number of one of its incarnations.
@@ -63,7 +63,7 @@ pub(crate) struct Start {
     /// The child to start.
     pub(crate) id: Option<ChildId>,
     /// The node incarnation that received the request or, for a get-or-start, declared the child.
-    pub(crate) by: IncarnationKey,
+    pub(crate) declared_by: IncarnationKey,
     /// The start was refused, so it must never run.
     pub(crate) refused: bool,
     /// The start was accepted.
@@ -232,7 +232,7 @@ fn note_get_or_start(truth: &mut Truth, host: HostId, spec: &ChildSpec) {
         return;
     }
     let by = (host, truth.hosts[host].incarnation);
-    truth.ledger.starts.insert(version, Start { id: Some(spec.id.clone()), by, ..Start::default() });
+    truth.ledger.starts.insert(version, Start { id: Some(spec.id.clone()), declared_by: by, ..Start::default() });
     truth.ledger.learn(host, &spec.id, version);
 }
 
@@ -247,7 +247,7 @@ fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {
             let ledger = &mut truth.ledger;
             let versions: Vec<_> = children.iter().map(|spec| (spec.id.clone(), version(spec))).collect();
             for (id, version) in &versions {
-                let start = Start { id: Some(id.clone()), by, ..Start::default() };
+                let start = Start { id: Some(id.clone()), declared_by: by, ..Start::default() };
                 ledger.starts.insert(*version, start);
                 ledger.learn(host, id, *version);
             }
@@ -274,7 +274,7 @@ fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {
             truth.ledger.learn(host, &entry.spec.id, version(&entry.spec));
         }),
         Input::Child { sequence, event: ChildEvent::Exited { reason }, .. } => {
-            ended(truth, host, *sequence, reason);
+            note_child_exit(truth, host, *sequence, reason);
         }
         Input::Child { sequence, event: ChildEvent::Idle, .. } => {
             if let Some(id) = truth.instance(host, *sequence).map(|instance| instance.id.clone()) {
@@ -293,7 +293,7 @@ fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {
 }
 
 /// If the child's restart rule forbids a restart after this exit, records the exit as a stop on the instance's node.
-fn ended(truth: &mut Truth, host: HostId, sequence: u64, reason: &ExitReason) {
+fn note_child_exit(truth: &mut Truth, host: HostId, sequence: u64, reason: &ExitReason) {
     let Some(instance) = truth.instance(host, sequence) else { return };
     if !instance.ends_its_child(reason) {
         return;

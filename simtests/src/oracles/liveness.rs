@@ -27,7 +27,7 @@ impl Oracle for NothingOpen {
             return;
         }
         for (host, census) in &truth.census {
-            verdict.checked();
+            verdict.count_check();
             if !census.settled {
                 verdict.fails(Some(*host), None, "it is not settled");
             }
@@ -40,7 +40,7 @@ impl Oracle for NothingOpen {
             let real = truth.live.iter().flat_map(|(id, keys)| keys.iter().map(move |key| (id, key)));
             let real: BTreeSet<_> =
                 real.filter(|(_, key)| key.0 == *host).map(|(id, key)| (id.clone(), key.2)).collect();
-            let reported: BTreeSet<_> = census.local.iter().cloned().collect();
+            let reported: BTreeSet<_> = census.local_instances.iter().cloned().collect();
             if real != reported {
                 let odd: Vec<_> = real.symmetric_difference(&reported).take(5).collect();
                 verdict.fails(Some(*host), None, format!("its own list of instances is wrong in {odd:?}"));
@@ -93,7 +93,7 @@ impl Oracle for QuietWhenConverged {
                     + others * (2 * each(bounds.keepalive) + 4 * each(bounds.sync) + leases)
                     + 64;
                 for host in &truth.survivors {
-                    verdict.checked();
+                    verdict.count_check();
                     let sent = self.sent.get(host).copied().unwrap_or(0);
                     if sent > bound {
                         verdict.fails(Some(*host), None, format!("{sent} messages in {span} us, {bound} are allowed"));
@@ -124,7 +124,7 @@ impl Oracle for NewNodeJoins {
 
     fn see(&mut self, seen: &Seen<'_>, _: &Truth, verdict: &mut Verdict<'_>) {
         let Seen::Joined { host, problem } = *seen else { return };
-        verdict.checked();
+        verdict.count_check();
         if let Some(problem) = problem {
             verdict.fails(Some(host), None, problem);
         }
@@ -146,7 +146,7 @@ impl Oracle for PromptReplies {
 
     fn see(&mut self, seen: &Seen<'_>, _: &Truth, verdict: &mut Verdict<'_>) {
         let Seen::TrialRequest { host, description, problem } = *seen else { return };
-        verdict.checked();
+        verdict.count_check();
         if let Some(problem) = problem {
             verdict.fails(Some(host), None, format!("{description}: {problem}"));
         }
@@ -178,14 +178,14 @@ impl Oracle for BoundedMemory {
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         let Seen::Census { host, census } = *seen else { return };
-        let Some(size) = census.size else { return };
+        let Some(size) = census.state_bytes else { return };
         let incarnations: u32 = truth.hosts.iter().map(|host| host.incarnation).sum();
         let bound = BASE_BYTES
             + BYTES_PER_HOST * truth.hosts.len()
             + BYTES_PER_INCARNATION * incarnations as usize
             + BYTES_PER_CHILD * census.rows.len()
             + BYTES_PER_TOMBSTONE * truth.ledger.starts.len().min(MAX_TOMBSTONES);
-        verdict.checked();
+        verdict.count_check();
         if size > bound {
             let text = format!("{size} bytes of state with {} children, {bound} are allowed", census.rows.len());
             verdict.fails(Some(host), None, text);

@@ -60,14 +60,14 @@ pub(crate) struct Observer {
 #[derive(Debug)]
 struct OracleEntry {
     id: &'static str,
-    checked: u64,
+    check_count: u64,
     oracle: Box<dyn Oracle>,
 }
 
 /// The invariants that honest members keep even if a malicious member sends arbitrary messages.
-pub(crate) const DESPITE_INSIDER: [&str; 4] = ["LOCAL", "OWNROWS", "BOUNDED", "ROBUST"];
+pub(crate) const ORACLES_DESPITE_INSIDER: [&str; 4] = ["LOCAL", "OWNROWS", "BOUNDED", "ROBUST"];
 /// Further invariants that hold if the malicious member does not impersonate others.
-pub(crate) const WITHOUT_IMPERSONATION: [&str; 4] = ["NEWEST", "INVIEW", "CONVERGED", "FINISHED"];
+pub(crate) const ORACLES_WITHOUT_IMPERSONATION: [&str; 4] = ["NEWEST", "INVIEW", "CONVERGED", "FINISHED"];
 
 /// One of each oracle.
 fn all() -> Vec<Box<dyn Oracle>> {
@@ -114,7 +114,7 @@ impl Observer {
     /// Creates all oracles for a cluster of `hosts` hosts.
     #[must_use]
     pub(crate) fn new(hosts: usize, bounds: Bounds) -> Self {
-        let watcher = |oracle: Box<dyn Oracle>| OracleEntry { id: oracle.id(), checked: 0, oracle };
+        let watcher = |oracle: Box<dyn Oracle>| OracleEntry { id: oracle.id(), check_count: 0, oracle };
         let oracles: Vec<OracleEntry> = all().into_iter().map(watcher).collect();
         let wanted = (0..kind::COUNT)
             .map(|bit| {
@@ -139,8 +139,8 @@ impl Observer {
         self.history.see(seen, &self.truth, &mut self.violations);
         self.proofs.see(seen, &self.truth, &mut self.violations);
         for index in &self.wanted[seen.kind().trailing_zeros() as usize] {
-            let OracleEntry { id, checked, oracle } = &mut self.oracles[*index];
-            let mut verdict = Verdict { now, oracle: id, checked, violations: &mut self.violations };
+            let OracleEntry { id, check_count: checked, oracle } = &mut self.oracles[*index];
+            let mut verdict = Verdict { now, oracle: id, check_count: checked, violations: &mut self.violations };
             oracle.see(seen, &self.truth, &mut verdict);
         }
         self.exempt_insider();
@@ -158,8 +158,8 @@ impl Observer {
             let insider = self.truth.insider;
             let of_others = !self.truth.insider_impersonates;
             let asked = |found: &Violation| {
-                let asked = DESPITE_INSIDER.contains(&found.oracle)
-                    || of_others && WITHOUT_IMPERSONATION.contains(&found.oracle);
+                let asked = ORACLES_DESPITE_INSIDER.contains(&found.oracle)
+                    || of_others && ORACLES_WITHOUT_IMPERSONATION.contains(&found.oracle);
                 asked && found.host != insider
             };
             self.violations.retain(asked);
@@ -173,9 +173,9 @@ impl Observer {
 
     /// The number of checks that each oracle has made.
     #[must_use]
-    pub(crate) fn checked(&self) -> BTreeMap<&'static str, u64> {
+    pub(crate) fn check_counts(&self) -> BTreeMap<&'static str, u64> {
         let checks = Check::ALL.iter().map(|check| (check.name(), self.history.checker.judged(*check)));
-        let oracles = self.oracles.iter().map(|watcher| (watcher.id, watcher.checked));
-        oracles.chain(checks).chain(self.proofs.checked()).collect()
+        let oracles = self.oracles.iter().map(|watcher| (watcher.id, watcher.check_count));
+        oracles.chain(checks).chain(self.proofs.check_counts()).collect()
     }
 }

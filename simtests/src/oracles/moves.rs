@@ -18,7 +18,7 @@ use super::truth::Truth;
 pub(super) struct DeterministicOwners {
     /// The children that are exempt from the check: those that an operator has moved, those that some node cannot
     /// run, and those that require labels.
-    exempt: BTreeSet<ChildId>,
+    exempt_children: BTreeSet<ChildId>,
     unfit: super::unfit::Unfit,
     /// Whether all children are exempt from the check, because placement was influenced by a load balancer, a caller's
     /// choice of nodes, a cordon, a drain or a changed weight.
@@ -35,7 +35,7 @@ impl DeterministicOwners {
         match seen {
             Seen::Input { input: Input::Request { request, .. }, .. } => match request {
                 Request::Steer { act: Steer::Migrate { id, .. }, .. } => {
-                    self.exempt.insert(id.clone());
+                    self.exempt_children.insert(id.clone());
                     self.has_pins = true;
                 }
                 // 1 is the default weight, so setting it changes nothing.
@@ -48,7 +48,7 @@ impl DeterministicOwners {
                     // Exempt the children that require labels: operators may change the nodes' labels, and with them
                     // these children's owners.
                     let asks = children.iter().filter(|spec| !spec.requires.is_empty());
-                    self.exempt.extend(asks.map(|spec| spec.id.clone()));
+                    self.exempt_children.extend(asks.map(|spec| spec.id.clone()));
                 }
                 _ => {}
             },
@@ -63,7 +63,7 @@ impl DeterministicOwners {
     fn judge_shards(&self, truth: &Truth, verdict: &mut Verdict<'_>) {
         let Some((host, census)) = truth.census.first_key_value() else { return };
         let is_by_hash = !(truth.bounds.guided || truth.bounds.by_spec || self.has_pins || census.steering.paused);
-        if !is_by_hash || truth.older_release || census.copies != 1 {
+        if !is_by_hash || truth.older_release || census.wanted_copies != 1 {
             return;
         }
         let mut counts: BTreeMap<(&Labels, &NodeId), u32> = BTreeMap::new();
@@ -86,7 +86,7 @@ impl DeterministicOwners {
 #[derive(Debug, Default)]
 pub(super) struct Guided {
     /// The nodes that the caller chose for each start, keyed by the start's version.
-    mapped: BTreeMap<u64, Vec<NodeId>>,
+    chosen_nodes: BTreeMap<u64, Vec<NodeId>>,
     migrated: BTreeMap<ChildId, BTreeSet<NodeId>>,
 }
 
@@ -101,7 +101,7 @@ impl Guided {
         }
         for (id, row, _) in &census.rows {
             let Some(spec) = &row.spec else { continue };
-            let Some(mapped) = self.mapped.get(&version(spec)) else { continue };
+            let Some(mapped) = self.chosen_nodes.get(&version(spec)) else { continue };
             let nodes: BTreeSet<&NodeId> = mapped.iter().chain(self.migrated.get(id).into_iter().flatten()).collect();
             let takes = |node: &NodeId| {
                 let steering = census.steering.nodes.get(node);
@@ -110,7 +110,7 @@ impl Guided {
                 })
             };
             let away = nodes.iter().filter(|node| !takes(node)).count();
-            let should = census.copies.min(mapped.len().saturating_sub(away));
+            let should = census.wanted_copies.min(mapped.len().saturating_sub(away));
             let runs = truth.live(id).iter().filter(|key| truth.survivors.contains(&key.0)).count();
             verdict.check(runs >= should, *first, id, || {
                 format!("{runs} copies run, and {should} could: it is mapped to {mapped:?}, and {away} of {nodes:?} are away")
@@ -139,12 +139,12 @@ impl Oracle for Guided {
                     let Some(mapping) = &options.child_mapping else { return };
                     let mapped =
                         children.iter().filter_map(|spec| Some((version(spec), mapping.get(&spec.id)?.clone())));
-                    self.mapped.extend(mapped);
+                    self.chosen_nodes.extend(mapped);
                 }
                 _ => {}
             },
             Seen::Effect { host, effect: Effect::Start { spec, pid, .. } } => {
-                let Some(nodes) = self.mapped.get(&version(spec)) else { return };
+                let Some(nodes) = self.chosen_nodes.get(&version(spec)) else { return };
                 let migrated = self.migrated.get(&spec.id).is_some_and(|nodes| nodes.contains(&pid.node));
                 verdict.check(nodes.contains(&pid.node) || migrated, host, &spec.id, || {
                     format!("{pid} is started, and it is mapped to {nodes:?}")
@@ -170,7 +170,7 @@ impl Oracle for DeterministicOwners {
         }
         self.note(seen);
         if let Some(unfit) = self.unfit.see(seen, truth) {
-            self.exempt.insert(unfit);
+            self.exempt_children.insert(unfit);
             self.has_pins = true;
         }
         if self.settings_generation != truth.settings_generation {
@@ -178,7 +178,7 @@ impl Oracle for DeterministicOwners {
             self.settings_generation = truth.settings_generation;
         }
         let Seen::Row { host, id, lookup, owners } = *seen else { return };
-        if self.are_all_exempt || self.exempt.contains(id) || truth.has_mixed_settings {
+        if self.are_all_exempt || self.exempt_children.contains(id) || truth.has_mixed_settings {
             return;
         }
         if truth.bounds.by_spec && lookup.is_none_or(|row| row.spec.is_none()) {

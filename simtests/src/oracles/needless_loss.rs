@@ -35,7 +35,7 @@ impl Oracle for SurvivesShortOutage {
         self.outage.see(seen, truth);
         let (Some(length), Some(began)) = (short, began) else { return };
         match *seen {
-            Seen::Probe if self.outage.began_at(truth).is_none() => verdict.checked(),
+            Seen::Probe if self.outage.began_at(truth).is_none() => verdict.count_check(),
             Seen::Effect { host, effect: Effect::Stop { id, sequence, why, .. } } => {
                 // Only children that were up before the outage must stay where they are. A child that started during it
                 // may have been placed under a temporary membership, so it may move.
@@ -57,7 +57,7 @@ impl Oracle for SurvivesShortOutage {
 pub(super) struct KeepsState {
     outage: Outage,
     /// For each child, the last instance that served until its hub lost the quorum.
-    ended: BTreeMap<ChildId, Key>,
+    ended_by_lock: BTreeMap<ChildId, Key>,
     /// The instances that have adopted a state during the outage.
     adopters: BTreeSet<Key>,
     /// The hosts that another node did not see as members when, during the outage, it asked for a quorum's permission
@@ -68,7 +68,7 @@ pub(super) struct KeepsState {
 impl KeepsState {
     fn serves(&mut self, key: Key, truth: &Truth, verdict: &mut Verdict<'_>) {
         let Some(instance) = truth.instances.get(&key) else { return };
-        let Some(last) = self.ended.remove(&instance.id).filter(|last| *last != key) else { return };
+        let Some(last) = self.ended_by_lock.remove(&instance.id).filter(|last| *last != key) else { return };
         let before = &truth.instances[&last];
         if before.version == instance.version && !self.excluded_hosts.contains(&last.0) {
             verdict.check(self.adopters.contains(&key), key.0, &instance.id, || {
@@ -97,7 +97,7 @@ impl Oracle for KeepsState {
         }
         self.outage.see(seen, truth);
         if self.outage.began_at(truth).is_none() {
-            (self.ended, self.adopters, self.excluded_hosts) = Default::default();
+            (self.ended_by_lock, self.adopters, self.excluded_hosts) = Default::default();
             return;
         }
         let key = |host: HostId, sequence| (host, truth.hosts[host].incarnation, sequence);
@@ -107,7 +107,7 @@ impl Oracle for KeepsState {
                     .instance(host, *sequence)
                     .is_some_and(|instance| instance.known_up && instance.up_at.is_some()) =>
             {
-                self.ended.insert(id.clone(), key(host, *sequence));
+                self.ended_by_lock.insert(id.clone(), key(host, *sequence));
             }
             Seen::Effect {
                 host,

@@ -6,12 +6,12 @@ use process_hub_core::id::{NodeId, Pid};
 use process_hub_core::steering::NodeSteering;
 
 use super::seen::{Census, Oracle, Seen, Verdict, kind};
-use super::steering::misplaced;
+use super::steering::misplacement_reason;
 use super::truth::Truth;
 use crate::base::HostId;
 
 /// The first host's census, which those of all other hosts must equal.
-fn reference(truth: &Truth) -> Option<(&HostId, &Census)> {
+fn reference_census(truth: &Truth) -> Option<(&HostId, &Census)> {
     truth.census.first_key_value()
 }
 
@@ -32,9 +32,9 @@ impl Oracle for Agreement {
         if !matches!(seen, Seen::Converged) {
             return;
         }
-        let Some((first, one)) = reference(truth) else { return };
+        let Some((first, one)) = reference_census(truth) else { return };
         for (host, census) in &truth.census {
-            verdict.checked();
+            verdict.count_check();
             // AGREE compares the lookups.
             let odd = census.rows.iter().zip(&one.rows).find(|(own, other)| own.2 != other.2);
             if let Some(((id, _, owners), _)) = odd {
@@ -81,7 +81,7 @@ impl Oracle for Placed {
         if !matches!(seen, Seen::Converged) {
             return;
         }
-        let Some((first, census)) = reference(truth) else { return };
+        let Some((first, census)) = reference_census(truth) else { return };
         for (id, row, owners) in &census.rows {
             let Some(spec) = &row.spec else { continue };
             let live: Vec<_> = truth.live(id).iter().filter(|key| truth.survivors.contains(&key.0)).collect();
@@ -116,7 +116,7 @@ impl Oracle for Placed {
                 let found = found_text(found.collect());
                 format!("start {version} belongs to {owners:?} and runs as {found}")
             });
-            if let Some(text) = misplaced(spec, &places, census, truth) {
+            if let Some(text) = misplacement_reason(spec, &places, census, truth) {
                 verdict.fails(Some(*first), Some(id), text);
             }
         }

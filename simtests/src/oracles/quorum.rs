@@ -98,7 +98,7 @@ impl NoStartWhenLocked {
             let instance = &truth.instances[key];
             let lasts = truth.now - instance.ordered_at.max(*since);
             if lasts > truth.bounds.stop + truth.bounds.slack {
-                verdict.check(instance.stopping.is_some(), key.0, &instance.id, || {
+                verdict.check(instance.stop_reason.is_some(), key.0, &instance.id, || {
                     format!("{} goes on although the hub is locked for {lasts} us", instance.pid)
                 });
             }

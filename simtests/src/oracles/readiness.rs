@@ -52,7 +52,7 @@ impl Oracle for NoEarlyFounding {
                 let Some(obstacles) = self.joining.get_mut(&host) else { return };
                 match event {
                     LinkEvent::Failed { addr, reason: DialFailure::Rejected, .. } => {
-                        verdict.checked();
+                        verdict.count_check();
                         obstacles.insert((addr.clone(), JoinObstacle::Rejected), truth.now + WAIT_AFTER_REJECTION);
                     }
                     LinkEvent::Failed { reason: DialFailure::Unreachable, .. } => {}
@@ -66,7 +66,7 @@ impl Oracle for NoEarlyFounding {
                 let Some(obstacles) = self.joining.get_mut(&host) else { return };
                 match event {
                     SearchEvent::LookingUp { seed } if *seed != address(host) => {
-                        verdict.checked();
+                        verdict.count_check();
                         obstacles.insert((seed.clone(), JoinObstacle::Unresolved), u64::MAX);
                     }
                     SearchEvent::Resolved { seed } => drop(obstacles.remove(&(seed.clone(), JoinObstacle::Unresolved))),
@@ -76,7 +76,7 @@ impl Oracle for NoEarlyFounding {
             Seen::View { host, phase: Phase::Ready, view, .. } => {
                 // With leases, a lone founder stays locked.
                 if self.restarted.remove(&host) && view.len() == 1 && truth.bounds.lease == 0 {
-                    verdict.checked();
+                    verdict.count_check();
                     let mut met = truth.hosts[host].met_while_joining.iter().filter_map(|member| truth.host_of(member));
                     let serves = |other: HostId| truth.hosts[other].phase == Some(Phase::Ready);
                     if let Some(lost) = met.find(|other| serves(*other) && truth.is_cut(*other, host)) {

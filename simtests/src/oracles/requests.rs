@@ -19,7 +19,7 @@ use crate::base::HostId;
 pub(super) struct AnsweredOnce {
     open: BTreeMap<(HostId, RequestId), Deadline>,
     /// For each host, the total time of its past stalls, and the start of the current stall.
-    stalled: BTreeMap<HostId, (u64, Option<u64>)>,
+    stall_times: BTreeMap<HostId, (u64, Option<u64>)>,
 }
 
 #[derive(Debug)]
@@ -68,7 +68,7 @@ impl AnsweredOnce {
         let of_locked = self.open.iter_mut().filter(|((host, _), _)| truth.hosts[*host].locked);
         of_locked.for_each(|(_, due)| due.at = due.at.max(due.if_locked));
         for ((host, id), due) in self.open.iter_mut().filter(|(_, due)| !due.is_reported && due.at < truth.now) {
-            let (total, since) = self.stalled.get(host).copied().unwrap_or_default();
+            let (total, since) = self.stall_times.get(host).copied().unwrap_or_default();
             let stalled = total - due.stalled;
             if since.is_none() && due.at + stalled + truth.bounds.slack < truth.now {
                 due.is_reported = true;
@@ -90,8 +90,8 @@ impl Oracle for AnsweredOnce {
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         match *seen {
             Seen::Input { host, input: Input::Request { id, request } } => {
-                let stalled = self.stalled.get(&host).map_or(0, |stalled| stalled.0);
-                let waits = truth.is_down_or_joining(host) || truth.window.is_some();
+                let stalled = self.stall_times.get(&host).map_or(0, |stalled| stalled.0);
+                let waits = truth.is_down_or_joining(host) || truth.send_window.is_some();
                 let deadline = match request {
                     // Even a start or stop that is not awaited may take its full timeout here: it waits until the node
                     // has joined, and until the limit on unacknowledged data (the send window) lets it be sent.
@@ -119,17 +119,17 @@ impl Oracle for AnsweredOnce {
                 }
             }
             Seen::Effect { host, effect: Effect::Reply { id, .. } } => {
-                verdict.checked();
+                verdict.count_check();
                 if self.open.remove(&(host, *id)).is_none() {
                     verdict.fails(Some(host), None, format!("request {} is answered again, or was never asked", id.0));
                 }
             }
             Seen::Died { host } => {
                 self.open.retain(|(other, _), _| *other != host);
-                self.stalled.remove(&host);
+                self.stall_times.remove(&host);
             }
             Seen::Stalled { host, on } => {
-                let entry = self.stalled.entry(host).or_default();
+                let entry = self.stall_times.entry(host).or_default();
                 match (on, entry.1) {
                     (true, None) => entry.1 = Some(truth.now),
                     (false, Some(since)) => *entry = (entry.0 + truth.now - since, None),
@@ -152,7 +152,13 @@ pub(super) struct TruthfulReplies {
 }
 
 impl TruthfulReplies {
-    fn started(&self, key: (HostId, RequestId), result: &StartResult, truth: &Truth, verdict: &mut Verdict<'_>) {
+    fn check_start_reply(
+        &self,
+        key: (HostId, RequestId),
+        result: &StartResult,
+        truth: &Truth,
+        verdict: &mut Verdict<'_>,
+    ) {
         let Some((asked, versions)) = self.starts.get(&key) else { return };
         for (id, pids) in &result.started {
             for pid in pids {
@@ -180,7 +186,13 @@ impl TruthfulReplies {
         }
     }
 
-    fn stopped(&self, key: (HostId, RequestId), result: &StopResult, truth: &Truth, verdict: &mut Verdict<'_>) {
+    fn check_stop_reply(
+        &self,
+        key: (HostId, RequestId),
+        result: &StopResult,
+        truth: &Truth,
+        verdict: &mut Verdict<'_>,
+    ) {
         let Some((asked, versions)) = self.stops.get(&key) else { return };
         for (id, nodes) in &result.stopped {
             for node in nodes {
@@ -224,8 +236,8 @@ impl Oracle for TruthfulReplies {
             Seen::Effect { host, effect: Effect::Reply { id, reply } } => {
                 let key = (host, *id);
                 match reply {
-                    Reply::Start(Ok(StartOutcome::Done(result))) => self.started(key, result, truth, verdict),
-                    Reply::Stop(Ok(StopOutcome::Done(result))) => self.stopped(key, result, truth, verdict),
+                    Reply::Start(Ok(StartOutcome::Done(result))) => self.check_start_reply(key, result, truth, verdict),
+                    Reply::Stop(Ok(StopOutcome::Done(result))) => self.check_stop_reply(key, result, truth, verdict),
                     _ => {}
                 }
                 self.starts.remove(&key);

@@ -17,9 +17,9 @@ use crate::base::HostId;
 #[derive(Debug, Default)]
 pub(super) struct RestartRule {
     /// For each host, the starts that have ended there and must not restart.
-    done: BTreeMap<HostId, BTreeSet<u64>>,
+    finished_starts: BTreeMap<HostId, BTreeSet<u64>>,
     /// The failures of each start, by host, child and version.
-    failed: BTreeMap<(HostId, ChildId, u64), FailureHistory>,
+    failure_histories: BTreeMap<(HostId, ChildId, u64), FailureHistory>,
 }
 
 /// The times of the failure that awaits a restart, of earlier failures, and of recent restarts.
@@ -42,20 +42,21 @@ impl RestartRule {
             return;
         }
         if instance.ends_its_child(reason) {
-            self.done.entry(host).or_default().insert(instance.version);
+            self.finished_starts.entry(host).or_default().insert(instance.version);
         } else {
-            self.failed.entry((host, instance.id.clone(), instance.version)).or_default().at = Some(truth.now);
+            self.failure_histories.entry((host, instance.id.clone(), instance.version)).or_default().at =
+                Some(truth.now);
         }
     }
 
     fn started(&mut self, host: HostId, id: &ChildId, version: u64, truth: &Truth, verdict: &mut Verdict<'_>) {
-        if self.done.get(&host).is_some_and(|done| done.contains(&version)) {
+        if self.finished_starts.get(&host).is_some_and(|done| done.contains(&version)) {
             verdict.fails(Some(host), Some(id), format!("start {version} ended for good here, and is started again"));
         }
-        let Some(failed) = self.failed.get_mut(&(host, id.clone(), version)) else { return };
+        let Some(failed) = self.failure_histories.get_mut(&(host, id.clone(), version)) else { return };
         let Some(at) = failed.at.take() else { return };
         let limited = std::mem::take(&mut failed.is_rate_limited);
-        verdict.checked();
+        verdict.count_check();
         // Shorten each time span by the hub's drift, and at least by 0.1 %, because the node's clock may run too fast.
         let fast = |span: u64| span - (span / 1_000).max((span * truth.bounds.drift).div_ceil(1_000_000));
         let window = fast(truth.bounds.restart_window);
@@ -95,20 +96,21 @@ impl Oracle for RestartRule {
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         match *seen {
             Seen::Booted { host, .. } => {
-                self.done.remove(&host);
-                self.failed.retain(|(other, ..), _| *other != host);
+                self.finished_starts.remove(&host);
+                self.failure_histories.retain(|(other, ..), _| *other != host);
             }
             Seen::Input { host, input: Input::Child { sequence, event: ChildEvent::Exited { reason }, .. } } => {
                 self.exited(host, *sequence, reason, truth);
             }
             Seen::Input { host, input: Input::Child { sequence, event: ChildEvent::StartFailed { .. }, .. } } => {
-                let Some(instance) = truth.instance(host, *sequence).filter(|one| one.stopping.is_none()) else {
+                let Some(instance) = truth.instance(host, *sequence).filter(|one| one.stop_reason.is_none()) else {
                     return;
                 };
-                self.failed.entry((host, instance.id.clone(), instance.version)).or_default().at = Some(truth.now);
+                self.failure_histories.entry((host, instance.id.clone(), instance.version)).or_default().at =
+                    Some(truth.now);
             }
             Seen::Effect { host, effect: Effect::Hook { event: HookEvent::RestartIntensityReached { id }, .. } } => {
-                let its = self.failed.iter_mut().filter(|((at, of, _), _)| (at, of) == (&host, id));
+                let its = self.failure_histories.iter_mut().filter(|((at, of, _), _)| (at, of) == (&host, id));
                 its.for_each(|(_, failed)| failed.is_rate_limited = true);
             }
             Seen::Effect { host, effect: Effect::Start { spec, .. } } => {

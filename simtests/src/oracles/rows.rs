@@ -52,7 +52,7 @@ impl Oracle for Monotonic {
             }
             Seen::Size { host, size } => {
                 let before = self.sizes.insert(host, size).unwrap_or_default();
-                verdict.checked();
+                verdict.count_check();
                 // The size may also shrink if a malicious member (`insider`) can forge a reset, or if the settings have
                 // changed (`has_switched_settings`), because a new partition strategy starts with its own size.
                 if size < before && !self.may_shrink && !truth.has_switched_settings && truth.insider.is_none() {
@@ -99,7 +99,7 @@ impl OwnRows {
                 let mut earlier = truth.instances.range((key.0, key.1, 0)..key).map(|(_, instance)| instance);
                 earlier
                     .rfind(|one| one.id == row.id)
-                    .is_some_and(|last| last.gone_at.is_some() && last.stopping.is_none())
+                    .is_some_and(|last| last.gone_at.is_some() && last.stop_reason.is_none())
             };
             let real =
                 if (row.state, row.token) == (RowState::Starting, 0) { restarts() } else { instance == Some(&row.id) };
@@ -130,7 +130,7 @@ impl Oracle for OwnRows {
                     }
                 }
                 Message::Relayed { origin, .. } => {
-                    verdict.checked();
+                    verdict.count_check();
                     if !self.relayed.get(&host).is_some_and(|asked| asked.contains(origin)) {
                         verdict.fails(Some(host), None, format!("it relays for {origin}, who never asked"));
                     }
@@ -251,7 +251,7 @@ impl Oracle for SameSettings {
             }
         }
         let Seen::View { host, view, .. } = *seen else { return };
-        verdict.checked();
+        verdict.count_check();
         let kind = |host: HostId| truth.hosts[host].encoding;
         let other = |member: &&Member| truth.host_of(member).is_some_and(|there| kind(there) != kind(host));
         if let Some(member) = view.iter().find(other) {

@@ -186,11 +186,11 @@ impl Seen<'_> {
 pub(crate) struct StepSize {
     /// The number of children named in the input, plus the buffered out-of-order changes, which the step may also
     /// apply.
-    pub(crate) input: usize,
+    pub(crate) input_children: usize,
     /// The number of effects emitted.
     pub(crate) effects: usize,
     /// The number of children named in replies and outgoing messages.
-    pub(crate) output: usize,
+    pub(crate) output_children: usize,
     /// Records and instances that the step looked at.
     pub(crate) visited: usize,
     /// The number of requests that are still unanswered after the step.
@@ -198,7 +198,7 @@ pub(crate) struct StepSize {
     /// The largest count of unacknowledged bytes for one member, and of queued messages for one child.
     pub(crate) backlog: (usize, usize),
     /// The largest count of unacknowledged bytes for one member before the step.
-    pub(crate) unacknowledged: usize,
+    pub(crate) unacknowledged_bytes: usize,
     /// Ticks in a row without any time passing.
     pub(crate) spins: u32,
 }
@@ -209,7 +209,7 @@ pub(crate) struct Census {
     /// Everything its registry lists, each child with its owners.
     pub(crate) rows: Vec<(ChildId, Lookup, Vec<NodeId>)>,
     /// The wanted number of copies of each child, given enough nodes.
-    pub(crate) copies: usize,
+    pub(crate) wanted_copies: usize,
     /// Children with too few owners, each with the actual and the expected number.
     pub(crate) under_replicated: Vec<(ChildId, usize, usize)>,
     /// The operators' settings: cordons, drains, weights, labels and the pause.
@@ -225,10 +225,10 @@ pub(crate) struct Census {
     /// The number of child migrations in progress.
     pub(crate) moves: usize,
     /// The local instances that the hub lists.
-    pub(crate) local: Vec<(ChildId, u64)>,
+    pub(crate) local_instances: Vec<(ChildId, u64)>,
     /// The size of the hub's `Debug` output in bytes, as a measure of its memory use; `None` if the hub has not yet had
     /// time to discard expired state.
-    pub(crate) size: Option<usize>,
+    pub(crate) state_bytes: Option<usize>,
 }
 
 /// A violation of an invariant.
@@ -264,14 +264,14 @@ impl fmt::Display for Violation {
 pub(crate) struct Verdict<'a> {
     pub(crate) now: u64,
     pub(crate) oracle: &'static str,
-    pub(crate) checked: &'a mut u64,
+    pub(crate) check_count: &'a mut u64,
     pub(crate) violations: &'a mut Vec<Violation>,
 }
 
 impl Verdict<'_> {
     /// Counts one check, which shows that the run exercised the oracle.
-    pub(crate) fn checked(&mut self) {
-        *self.checked += 1;
+    pub(crate) fn count_check(&mut self) {
+        *self.check_count += 1;
     }
 
     /// Records a violation.
@@ -282,7 +282,7 @@ impl Verdict<'_> {
 
     /// Counts one check, and records a violation unless `holds`.
     pub(crate) fn check(&mut self, holds: bool, host: HostId, child: &ChildId, text: impl FnOnce() -> String) {
-        self.checked();
+        self.count_check();
         if !holds {
             self.fails(Some(host), Some(child), text());
         }

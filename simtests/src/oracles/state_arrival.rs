@@ -20,17 +20,17 @@ use crate::base::HostId;
 #[derive(Debug, Default)]
 pub(super) struct StateArrives {
     /// Copies that have ended and whose state has not been adopted.
-    states: BTreeMap<Key, ChildId>,
+    unadopted_states: BTreeMap<Key, ChildId>,
     adopted: BTreeSet<Key>,
     /// Copies whose nodes have reported a failure since they last began to serve.
-    reported: BTreeSet<Key>,
+    failure_reported: BTreeSet<Key>,
     /// Running copies that were asked for their states since they last began to serve.
     snapshot_requested: BTreeSet<Key>,
 }
 
 impl StateArrives {
     fn forget(&mut self, host: HostId, child: Option<&ChildId>) {
-        self.states.retain(|key, id| key.0 != host || child.is_some_and(|child| child != id));
+        self.unadopted_states.retain(|key, id| key.0 != host || child.is_some_and(|child| child != id));
     }
 }
 
@@ -46,11 +46,11 @@ impl Oracle for StateArrives {
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         if !truth.bounds.all_hand_over {
-            self.states.clear();
+            self.unadopted_states.clear();
             return;
         }
         if let Seen::Serving { host, sequence } = *seen {
-            self.reported.remove(&(host, truth.hosts[host].incarnation, sequence));
+            self.failure_reported.remove(&(host, truth.hosts[host].incarnation, sequence));
             self.snapshot_requested.remove(&(host, truth.hosts[host].incarnation, sequence));
         }
         match *seen {
@@ -69,7 +69,8 @@ impl Oracle for StateArrives {
                 // Exempt a copy that has only just started. A node checks its lease before it handles an input, so it
                 // may lose its quorum before it learns that the copy is up.
                 let has_state = instance.serves() && instance.known_up && truth.just_started != Some((host, *sequence));
-                let unasked = has_state && !self.reported.contains(&key) && !self.snapshot_requested.contains(&key);
+                let unasked =
+                    has_state && !self.failure_reported.contains(&key) && !self.snapshot_requested.contains(&key);
                 verdict.check(!unasked, host, id, || format!("{} ends in a lock without its state", instance.pid));
             }
             Seen::Ended { host, sequence } => {
@@ -78,38 +79,39 @@ impl Oracle for StateArrives {
                 let serves = |other: &Key| truth.instances[other].serves();
                 let outranked = !truth.bounds.merges && truth.live(&instance.id).iter().any(serves);
                 // A lock also owes a report for a copy that never answered.
-                let is_awaited = self.snapshot_requested.remove(&key) && instance.stopping == Some(StopReason::Locked);
+                let is_awaited =
+                    self.snapshot_requested.remove(&key) && instance.stop_reason == Some(StopReason::Locked);
                 let given = is_awaited
-                    || instance.frozen && matches!(instance.stopping, Some(StopReason::Moved | StopReason::Locked));
+                    || instance.frozen && matches!(instance.stop_reason, Some(StopReason::Moved | StopReason::Locked));
                 let declared = truth.ledger.listed_version(host, &instance.id) == Some(instance.version);
-                let keeps = declared && !self.reported.contains(&key);
+                let keeps = declared && !self.failure_reported.contains(&key);
                 if given && keeps && !outranked && !self.adopted.contains(&key) {
-                    self.states.insert(key, instance.id.clone());
+                    self.unadopted_states.insert(key, instance.id.clone());
                 }
             }
-            Seen::Serving { host, sequence } if !truth.bounds.merges && !self.states.is_empty() => {
+            Seen::Serving { host, sequence } if !truth.bounds.merges && !self.unadopted_states.is_empty() => {
                 let Some(instance) = truth.instance(host, sequence) else { return };
                 let together = |key: &Key| truth.settled_together(host, key.0).is_some();
-                self.states.retain(|key, id| *id != instance.id || together(key));
+                self.unadopted_states.retain(|key, id| *id != instance.id || together(key));
             }
             Seen::StateAdopted { state, .. } => {
                 self.adopted.insert(state.source);
-                self.states.remove(&state.source);
+                self.unadopted_states.remove(&state.source);
             }
             Seen::Died { host } => self.forget(host, None),
             Seen::Effect { host, effect: Effect::Hook { event: HookEvent::MigrationFailed { id, .. }, .. } } => {
                 self.forget(host, Some(id));
-                self.reported.extend(truth.live(id).iter().filter(|key| key.0 == host).copied());
+                self.failure_reported.extend(truth.live(id).iter().filter(|key| key.0 == host).copied());
             }
             Seen::Row { host, id, lookup, .. } => {
                 let declared = lookup.and_then(|row| row.spec.as_ref()).map(|spec| version(spec));
-                self.states.retain(|key, child| {
+                self.unadopted_states.retain(|key, child| {
                     key.0 != host || child != id || declared == Some(truth.instances[key].version)
                 });
             }
             Seen::Converged => {
                 // Check only the surviving hosts: a host that is cut off for good keeps its states until they expire.
-                for (key, id) in self.states.iter().filter(|(key, _)| truth.survivors.contains(&key.0)) {
+                for (key, id) in self.unadopted_states.iter().filter(|(key, _)| truth.survivors.contains(&key.0)) {
                     let text = format!("the state of {} was not taken, and nobody was told", truth.instances[key].pid);
                     verdict.fails(Some(key.0), Some(id), text);
                 }

@@ -12,7 +12,12 @@ use super::truth::{Instance, Truth};
 /// A node is eligible if it is neither cordoned nor draining, has a positive weight and the required labels, and runs
 /// no copy yet. While an eligible node exists, no draining node may keep a copy and all wanted copies must run, even if
 /// an operator has paused the hub. Guided and custom distributions are exempt.
-pub(super) fn misplaced(spec: &ChildSpec, places: &[&Instance], census: &Census, truth: &Truth) -> Option<String> {
+pub(super) fn misplacement_reason(
+    spec: &ChildSpec,
+    places: &[&Instance],
+    census: &Census,
+    truth: &Truth,
+) -> Option<String> {
     if truth.bounds.guided || truth.bounds.by_spec || census.locked {
         return None;
     }
@@ -26,6 +31,6 @@ pub(super) fn misplaced(spec: &ChildSpec, places: &[&Instance], census: &Census,
     if let Some(place) = places.iter().find(drains) {
         return Some(format!("{} runs on a node that drains, and {taker} could take it", place.pid));
     }
-    (places.len() < census.copies)
-        .then(|| format!("{} of {} copies run, and {taker} could take one", places.len(), census.copies))
+    (places.len() < census.wanted_copies)
+        .then(|| format!("{} of {} copies run, and {taker} could take one", places.len(), census.wanted_copies))
 }

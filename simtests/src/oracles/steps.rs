@@ -43,14 +43,15 @@ impl Oracle for BoundedQueues {
                 let (bytes, messages) = size.backlog;
                 // Allow one more effect for each unacknowledged batch, because a node resends these batches when a
                 // route to the member opens again.
-                let again = truth.hosts.len() * size.unacknowledged / MIN_BATCH_BYTES;
-                let bound = MAX_EFFECTS_PER_CHILD * (truth.max_slice + size.input) + 64 * truth.hosts.len() + again;
-                verdict.checked();
+                let again = truth.hosts.len() * size.unacknowledged_bytes / MIN_BATCH_BYTES;
+                let bound =
+                    MAX_EFFECTS_PER_CHILD * (truth.max_slice + size.input_children) + 64 * truth.hosts.len() + again;
+                verdict.count_check();
                 if size.effects > bound {
-                    let text = format!("{} effects from one input of {} items", size.effects, size.input);
+                    let text = format!("{} effects from one input of {} items", size.effects, size.input_children);
                     verdict.fails(Some(host), None, text);
                 }
-                if bytes > 2 * truth.window.unwrap_or(limits::WINDOW) {
+                if bytes > 2 * truth.send_window.unwrap_or(limits::WINDOW) {
                     verdict.fails(Some(host), None, format!("{bytes} bytes to one member are not acknowledged"));
                 }
                 if messages > limits::WAITING_MESSAGES {
@@ -106,11 +107,11 @@ impl Oracle for NoLoop {
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         let Seen::Step { host, size } = *seen else { return };
-        verdict.checked();
+        verdict.count_check();
         if size.spins == MAX_SPINS {
             verdict.fails(Some(host), None, format!("{MAX_SPINS} steps in one moment"));
         }
-        let volume = size.input + size.effects + size.output;
+        let volume = size.input_children + size.effects + size.output_children;
         if size.visited > MAX_VISITS_PER_CHILD * (truth.max_slice + volume) + MAX_EXTRA_VISITS {
             let text = format!("{} looks at children in one step, which is told and tells of {volume}", size.visited);
             verdict.fails(Some(host), None, text);
@@ -134,7 +135,7 @@ impl Oracle for RegistryCounters {
 
     fn see(&mut self, seen: &Seen<'_>, _: &Truth, verdict: &mut Verdict<'_>) {
         let Seen::Audited { host, mismatch: wrong } = *seen else { return };
-        verdict.checked();
+        verdict.count_check();
         if let Some(wrong) = wrong {
             verdict.fails(Some(host), None, wrong);
         }
@@ -149,7 +150,7 @@ const ACK_TIMEOUT: u64 = 499_000;
 #[derive(Debug, Default)]
 pub(super) struct NoNeedlessResend {
     /// The last batch that each host has sent to each member: epoch, number, and when.
-    last: BTreeMap<(HostId, NodeId, HubId), (u32, u64, u64)>,
+    last_batches: BTreeMap<(HostId, NodeId, HubId), (u32, u64, u64)>,
     is_disabled: bool,
 }
 
@@ -172,15 +173,15 @@ impl Oracle for NoNeedlessResend {
         if let Seen::Input { host, input: Input::Link(LinkEvent::Up { member, .. } | LinkEvent::Down { member }) } =
             seen
         {
-            self.last.retain(|(from, to, _), _| (from, to) != (host, &member.node));
+            self.last_batches.retain(|(from, to, _), _| (from, to) != (host, &member.node));
         }
         let Seen::Effect { host, effect: Effect::Send { to, message: Packet(Message::Hub { hub, body }), .. } } = *seen
         else {
             return;
         };
         let HubMessage::Batch { epoch, number, .. } = *body else { return };
-        verdict.checked();
-        let last = self.last.entry((host, to.node.clone(), hub.clone())).or_default();
+        verdict.count_check();
+        let last = self.last_batches.entry((host, to.node.clone(), hub.clone())).or_default();
         if (last.0, last.1) < (epoch, number) {
             *last = (epoch, number, truth.now);
         } else if truth.now >= last.2 + ACK_TIMEOUT {

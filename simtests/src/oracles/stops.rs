@@ -17,7 +17,7 @@ use crate::base::HostId;
 pub(super) struct ConfirmedStops {
     open: BTreeMap<(HostId, RequestId), OpenStop>,
     /// The versions of stopped starts, with the nodes that must not run them.
-    ended: BTreeSet<(u64, IncarnationKey)>,
+    stopped_starts: BTreeSet<(u64, IncarnationKey)>,
 }
 
 #[derive(Debug)]
@@ -47,7 +47,7 @@ impl ConfirmedStops {
                 open.members.contains(&(key.0, key.1)) && instance.version == version && instance.serves()
             });
             verdict.check(serves.is_none(), host, id, || format!("its stop has succeeded, and {serves:?} serves"));
-            self.ended.extend(open.members.iter().map(|member| (version, *member)));
+            self.stopped_starts.extend(open.members.iter().map(|member| (version, *member)));
         }
     }
 
@@ -83,7 +83,7 @@ impl ConfirmedStops {
                 }
             }
             Seen::Effect { host, effect: Effect::Start { spec, pid, .. } }
-                if self.ended.contains(&(version(spec), (host, truth.hosts[host].incarnation))) =>
+                if self.stopped_starts.contains(&(version(spec), (host, truth.hosts[host].incarnation))) =>
             {
                 verdict.fails(Some(host), Some(&spec.id), format!("{pid} is started after its stop has succeeded"));
             }

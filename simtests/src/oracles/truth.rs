@@ -13,7 +13,7 @@ use super::ledger;
 use super::ledger::Ledger;
 use super::seen::{Census, Seen};
 use crate::base::names::node_name;
-use crate::base::{HostId, widened};
+use crate::base::{HostId, grown_matrix};
 
 /// Identifies an instance: its host, the host's incarnation, and its sequence number there.
 pub(crate) type Key = (HostId, u32, u64);
@@ -48,7 +48,7 @@ pub(crate) struct Instance {
     /// When its node learned of its end, or died.
     pub(crate) gone_at: Option<u64>,
     /// The reason why it was ordered to stop, if it was.
-    pub(crate) stopping: Option<StopReason>,
+    pub(crate) stop_reason: Option<StopReason>,
     /// Whether its hub has locked since it started. The order to stop then follows its last snapshot.
     pub(crate) was_locked: bool,
 }
@@ -62,7 +62,7 @@ impl Instance {
 
     /// Whether its node has begun to end it, so that its exit does not fall under its restart rule.
     pub(crate) fn is_being_ended(&self) -> bool {
-        self.stopping.is_some() || self.was_locked
+        self.stop_reason.is_some() || self.was_locked
     }
 
     /// Whether an exit for `reason` ends the child for good under its restart rule.
@@ -146,7 +146,7 @@ pub(crate) struct Truth {
     /// Some node has changed its settings while it ran.
     pub(crate) has_switched_settings: bool,
     /// The send window per member in bytes, if the run uses a small one. Requests may then wait for room.
-    pub(crate) window: Option<usize>,
+    pub(crate) send_window: Option<usize>,
     /// The maximum number of children with pending work that a node may process in one step.
     pub(crate) max_slice: usize,
     /// The name of each host's node.
@@ -190,7 +190,7 @@ impl Truth {
     /// Adds a host that has not booted yet.
     pub(crate) fn add_host(&mut self) {
         let hosts = self.hosts.len();
-        self.cuts = widened(&self.cuts, hosts, &false);
+        self.cuts = grown_matrix(&self.cuts, hosts, &false);
         self.hosts.push(HostTruth::default());
         self.names.push(node_name(hosts));
         self.ledger.add_host();
@@ -242,7 +242,7 @@ impl Truth {
 
     /// How long two copies of a child may both run after the sides of a partition agree on one view again. The time is
     /// longer if a step processes few children, because each small batch needs an exchange with another node.
-    pub(crate) fn overlap(&self) -> u64 {
+    pub(crate) fn allowed_overlap(&self) -> u64 {
         let words = (self.live.len() / self.max_slice.max(1)) as u64 * self.bounds.delay;
         // If a child was started twice, a node may learn which start wins only from the last member that it compares
         // registries with. Each message of a comparison lists `slices / 2` children, and takes a round trip.
@@ -281,28 +281,28 @@ impl Truth {
                     disturbed_at: now,
                     ..HostTruth::default()
                 };
-                self.settle();
+                self.update_settled_since();
             }
             Seen::EncodingSet { host, encoding } => self.hosts[host].encoding = encoding,
             Seen::Died { host } => self.died(host),
             Seen::Stalled { host, on } => {
                 self.hosts[host].stalled = on;
                 self.hosts[host].disturbed_at = now;
-                self.settle();
+                self.update_settled_since();
             }
             Seen::Cut { from, to, on } => {
                 let hosts = self.hosts.len();
                 self.cuts[from * hosts + to] = on;
                 self.hosts[from].disturbed_at = now;
                 self.hosts[to].disturbed_at = now;
-                self.settle();
+                self.update_settled_since();
             }
             Seen::Disturbed { host } => {
                 self.hosts[host].disturbed_at = now;
-                self.settle();
+                self.update_settled_since();
             }
             Seen::View { host, member, view, hash, phase } => self.on_view(host, member, view, hash, phase),
-            Seen::Effect { host, effect } => self.effect(host, effect),
+            Seen::Effect { host, effect } => self.on_effect(host, effect),
             Seen::Input { host, input: Input::Child { sequence, event, .. } } => {
                 if matches!(event, ChildEvent::Exited { .. } | ChildEvent::StartFailed { .. }) {
                     self.record_gone((host, self.hosts[host].incarnation, *sequence));
@@ -345,7 +345,7 @@ impl Truth {
         self.instances.get_mut(&key)
     }
 
-    fn effect(&mut self, host: HostId, effect: &Effect) {
+    fn on_effect(&mut self, host: HostId, effect: &Effect) {
         let incarnation = self.hosts[host].incarnation;
         match effect {
             Effect::Start { spec, pid, token, role, standby, .. } => {
@@ -364,7 +364,7 @@ impl Truth {
                     frozen: false,
                     down_at: None,
                     gone_at: None,
-                    stopping: None,
+                    stop_reason: None,
                     was_locked: false,
                 };
                 self.instances.insert(key, instance);
@@ -377,7 +377,7 @@ impl Truth {
             }
             Effect::Stop { sequence, why, .. } => {
                 if let Some(instance) = self.instance_mut(host, *sequence) {
-                    instance.stopping = Some(*why);
+                    instance.stop_reason = Some(*why);
                 }
             }
             Effect::Hook { event: HookEvent::QuorumLost { .. }, .. } => {
@@ -422,7 +422,7 @@ impl Truth {
         host.phase = None;
         host.stalled = false;
         host.disturbed_at = self.now;
-        self.settle();
+        self.update_settled_since();
     }
 
     fn on_view(&mut self, host: HostId, member: &Member, view: &[Member], hash: u64, phase: Phase) {
@@ -441,7 +441,7 @@ impl Truth {
             truth.phase = Some(phase);
             truth.disturbed_at = self.now;
         }
-        self.settle();
+        self.update_settled_since();
     }
 
     /// Whether frames flow between two hosts, both ways.
@@ -457,7 +457,7 @@ impl Truth {
     /// Computes for each host since when its view has been settled: all members are connected both ways, share the view
     /// and are not stalled, and no other node is within reach. The time may be in the future if relays must first
     /// replace a link.
-    fn settle(&mut self) {
+    fn update_settled_since(&mut self) {
         let settled: Vec<Option<u64>> = (0..self.hosts.len()).map(|host| self.settled_since(host)).collect();
         for (host, since) in self.hosts.iter_mut().zip(settled) {
             host.settled_since = since;

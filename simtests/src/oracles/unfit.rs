@@ -13,7 +13,7 @@ use crate::base::HostId;
 #[derive(Debug, Default)]
 pub(super) struct Unfit {
     /// The failures after which the hubs move a child, if they do.
-    limit: Option<u32>,
+    max_failures: Option<u32>,
     failures: BTreeMap<(HostId, ChildId), u32>,
 }
 
@@ -24,7 +24,7 @@ impl Unfit {
         match input {
             Input::Unreadable { id, .. } | Input::CannotRun { id, .. } => Some(id.clone()),
             Input::Request { request: Request::OpenHub(_, options), .. } => {
-                self.limit = options.move_after_failures.values().copied().min();
+                self.max_failures = options.move_after_failures.values().copied().min();
                 None
             }
             Input::Child {
@@ -32,9 +32,9 @@ impl Unfit {
                 event: ChildEvent::StartFailed { .. } | ChildEvent::Exited { reason: ExitReason::Error(_) },
                 ..
             } => {
-                let (limit, instance) = (self.limit?, truth.instance(host, *sequence)?);
+                let (limit, instance) = (self.max_failures?, truth.instance(host, *sequence)?);
                 let failures = self.failures.entry((host, instance.id.clone())).or_default();
-                *failures += u32::from(instance.stopping.is_none());
+                *failures += u32::from(instance.stop_reason.is_none());
                 (*failures >= limit).then(|| instance.id.clone())
             }
             _ => None,

@@ -120,35 +120,35 @@ impl Client {
             return self.metadata_editors.run_one(world).into_iter().collect();
         }
         if self.get_or_start_callers.next_at == self.next_time() {
-            return self.get_or_start_callers.run_one(&world.up()).into_iter().collect();
+            return self.get_or_start_callers.run_one(&world.running_hosts()).into_iter().collect();
         }
         self.begin();
         if let Some((_, host)) = self.timed_request.take_if(|(at, _)| *at < self.next_at) {
             world.count("request_aimed");
             return self.one(&[host]).into_iter().filter(|_| world.is_up(host)).collect();
         }
-        self.next_at += self.random.wait(self.plan.mean_interval);
+        self.next_at += self.random.draw_wait(self.plan.mean_interval);
         if self.plan.start_all_at.take().is_some() {
-            return self.random.pick(&world.up()).map(|host| self.start_all(host)).into_iter().collect();
+            return self.random.pick(&world.running_hosts()).map(|host| self.start_all(host)).into_iter().collect();
         }
-        self.flurry(world);
+        self.maybe_start_flurry(world);
         let mut random = Random::keyed(self.seed, Purpose::Clients, [self.drawn, 0]);
         if self.has_timed_requests && self.awaited_moment.is_none() && random.chance(TIMED_SHARE) {
             self.awaited_moment = random.pick(&Moment::ALL);
         }
-        let storm = self.random.chance(self.plan.storms);
+        let storm = self.random.chance(self.plan.burst_share);
         let times = if storm { self.random.log_between(10, 200) } else { 1 };
         if storm {
             world.count("storm");
         }
-        let up = world.up();
+        let up = world.running_hosts();
         (0..times).filter_map(|_| self.one(&up)).collect()
     }
 
     /// Occasionally starts a flurry: a quick series of requests for the same one or two children, from random hosts.
-    fn flurry(&mut self, world: &mut World) {
+    fn maybe_start_flurry(&mut self, world: &mut World) {
         let mut random = Random::keyed(self.seed, Purpose::Clients, [self.drawn, 2]);
-        if self.flurry.1 == 0 && random.chance(self.plan.flurries) {
+        if self.flurry.1 == 0 && random.chance(self.plan.flurry_share) {
             world.count("flurry");
             let mut children: Vec<_> = (0..random.between(1, 2)).map(|_| random.below(self.children)).collect();
             children.dedup();
@@ -162,7 +162,7 @@ impl Client {
 
     fn start_all(&mut self, host: HostId) -> Act {
         let children = (0..self.children).map(|child| self.declared(child)).collect();
-        let (timeout, mapped) = (self.plan.timeout, self.nodes_per_child);
+        let (timeout, mapped) = (self.plan.max_timeout, self.nodes_per_child);
         Act::Start { host, children, wait: true, timeout, check_existing: false, rollback: false, mapped }
     }
 
@@ -174,14 +174,17 @@ impl Client {
     fn one(&mut self, up: &[HostId]) -> Option<Act> {
         self.begin();
         let host = self.random.pick(up)?;
-        let steering =
-            if self.flurry.1 > 0 { self.plan.steering.max(FLURRY_STEERING_SHARE) } else { self.plan.steering };
+        let steering = if self.flurry.1 > 0 {
+            self.plan.steering_share.max(FLURRY_STEERING_SHARE)
+        } else {
+            self.plan.steering_share
+        };
         let steers = self.random.chance(steering);
-        Some(if steers { self.steer(host) } else { self.request(host) })
+        Some(if steers { self.draw_operator_request(host) } else { self.request(host) })
     }
 
     fn request(&mut self, host: HostId) -> Act {
-        let weights = if self.flurry.1 > 0 { FLURRY } else { self.plan.weights };
+        let weights = if self.flurry.1 > 0 { FLURRY } else { self.plan.request_weights };
         let total: u64 = weights.iter().sum();
         let mut drawn = self.random.between(0, total - 1);
         let which = weights.iter().position(|weight| {
@@ -189,7 +192,7 @@ impl Client {
             drawn = drawn.saturating_sub(*weight);
             here
         });
-        let timeout = self.random.log_between(self.plan.min_timeout, self.plan.timeout);
+        let timeout = self.random.log_between(self.plan.min_timeout, self.plan.max_timeout);
         match which {
             Some(0) => {
                 let wait = self.random.chance(700_000);
@@ -206,7 +209,7 @@ impl Client {
                 let operation = self.next_number();
                 // Some calls use the longest timeout. The oracles allow a serving child almost that long to answer, so
                 // they cannot judge calls that time out sooner.
-                let timeout = if operation.is_multiple_of(4) { self.plan.timeout } else { timeout };
+                let timeout = if operation.is_multiple_of(4) { self.plan.max_timeout } else { timeout };
                 // Only a repeated call finds a shortcut.
                 let again = self.last_call.filter(|_| self.flurry.1 == 0 && self.random.coin());
                 let (host, child) = again.unwrap_or_else(|| (host, self.child()));
@@ -218,10 +221,10 @@ impl Client {
     }
 
     /// Draws an operator's request, such as a migration, a cordon, a drain or a query.
-    fn steer(&mut self, host: HostId) -> Act {
-        let timeout = self.random.log_between(self.plan.min_timeout, self.plan.timeout);
+    fn draw_operator_request(&mut self, host: HostId) -> Act {
+        let timeout = self.random.log_between(self.plan.min_timeout, self.plan.max_timeout);
         let (child, to) = (self.child(), self.random.below(self.nodes));
-        if self.plan.moves > 0 && self.random.chance(self.plan.moves) {
+        if self.plan.migration_share > 0 && self.random.chance(self.plan.migration_share) {
             return Act::Migrate { host, child, to, timeout };
         }
         // With `plan.steers_nodes`, cordons, drains, weights and labels replace the migrations.
@@ -248,7 +251,7 @@ impl Client {
         if self.flurry.1 > 0 {
             return self.flurry.0.clone();
         }
-        let count = self.random.log_between(1, self.plan.batch as u64) as usize;
+        let count = self.random.log_between(1, self.plan.max_batch as u64) as usize;
         let mut children: Vec<_> = (0..self.children).collect();
         self.random.shuffle(&mut children);
         children.truncate(count);

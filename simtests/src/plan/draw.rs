@@ -26,14 +26,14 @@ const TIMED_SHARE: u32 = 200_000;
 /// In profiles that save time by sampling, only one seed in this many waits for the whole time allowed for convergence
 /// and then checks that the cluster stays idle. The others move on once the nodes have agreed for an eighth of that
 /// time.
-const QUIET_SAMPLE: u64 = 20;
+const QUIET_ONE_IN: u64 = 20;
 
 /// The upper limit on the anti-entropy interval (the time between registry comparisons) in seeds that lengthen it.
 const MAX_SYNC_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The probability, in millionths, that a cluster with disks restarts with other hub settings. `RECONFIGURED_DISKS`
 /// applies instead under `Focus::Disks`.
-const RECONFIGURED: u32 = 60_000;
+const RECONFIGURED_SHARE: u32 = 60_000;
 const RECONFIGURED_DISKS: u32 = 300_000;
 
 impl Plan {
@@ -57,7 +57,7 @@ impl Plan {
         if options.profile == Profile::Insider {
             // Use no quorum with a malicious member: it could inflate the cluster size, and so lock the hub until an
             // operator resets the size.
-            strategies::want(&mut options.wanted, "divergence").unwrap_or_default();
+            strategies::require_strategy(&mut options.wanted, "divergence").unwrap_or_default();
         }
         let is_fixed = options.fixed_strategies().next().is_some();
         let focus = Focus::draw(&mut options);
@@ -119,29 +119,29 @@ impl Plan {
             quiet_phases: Vec::new(),
             children,
             faults_until: seconds * SECOND,
-            net: NetFaults { jitter, codec: random.chance(300_000), ..NetFaults::default() },
+            net: NetFaults { jitter, uses_codec: random.chance(300_000), ..NetFaults::default() },
             child_faults: ChildFaults::default(),
             families: BTreeMap::new(),
             steps: Vec::new(),
             script: Vec::new(),
-            lost: Vec::new(),
+            lost_hosts: Vec::new(),
             branch: options.branch,
             timed_share: 0,
             target_moment: None,
             follow_up_share: 0,
             drill: None,
-            restarts: true,
-            heals: true,
+            restarts_during_faults: true,
+            heals_during_faults: true,
             is_fault_free: calm,
             has_permanent_losses: options.profile == Profile::Permanent,
             converges: options.profile != Profile::Hell,
-            long_quiet: !options.profile.samples_quiet() || options.seed.is_multiple_of(QUIET_SAMPLE),
-            ends_early: options.profile.samples_quiet() && !options.seed.is_multiple_of(QUIET_SAMPLE),
+            long_quiet: !options.profile.samples_quiet() || options.seed.is_multiple_of(QUIET_ONE_IN),
+            ends_early: options.profile.samples_quiet() && !options.seed.is_multiple_of(QUIET_ONE_IN),
             aliases: Vec::new(),
-            lower_boots: 0,
+            lower_boot_rate: 0,
             has_disks: false,
             disks_lag: false,
-            mailbox: None,
+            mailbox_capacity: None,
             has_second_hub: false,
             insider: None,
             late_nodes: 0,
@@ -151,7 +151,7 @@ impl Plan {
         };
         let mut steering = Random::new(options.seed, Stream::Steering);
         if steering.chance(333_333) {
-            plan.client.steering = u32::try_from(steering.log_between(20_000, 300_000)).unwrap_or(0);
+            plan.client.steering_share = u32::try_from(steering.log_between(20_000, 300_000)).unwrap_or(0);
         }
         if options.profile == Profile::Insider {
             plan.insider = Some(Random::new(options.seed, Stream::Insider).below(plan.world.nodes.len()));
@@ -161,7 +161,7 @@ impl Plan {
         }
         plan.draw_aliases(&mut random);
         if let Some((focus, random)) = focus.as_mut().filter(|_| !calm) {
-            focus.shape(&mut plan, options, random);
+            focus.shape_plan(&mut plan, options, random);
         }
         match usual {
             Some(Preset::Chart) => {
@@ -198,7 +198,7 @@ impl Plan {
         if matches!(hub.synchronization, Synchronization::PubSub { .. }) {
             hub.synchronization = usual.synchronization;
         }
-        (plan.mailbox, plan.late_nodes, plan.has_second_hub, plan.has_disks, plan.disks_lag) =
+        (plan.mailbox_capacity, plan.late_nodes, plan.has_second_hub, plan.has_disks, plan.disks_lag) =
             (None, 0, false, false, false);
         (plan.world.delay, plan.net) = (1_000, NetFaults { jitter: 500_000, ..NetFaults::default() });
         plan.child_faults = ChildFaults { ends_in_error: 10_000, start_slow: 10_000, ..ChildFaults::default() };
@@ -210,15 +210,16 @@ impl Plan {
             (Family::Rolling, 40),
         ];
         plan.families = monthly.into_iter().map(|(family, seconds)| (family, seconds * SECOND)).collect();
-        (plan.restarts, plan.heals, plan.lower_boots, plan.timed_share) = (true, true, 0, TIMED_SHARE);
+        (plan.restarts_during_faults, plan.heals_during_faults, plan.lower_boot_rate, plan.timed_share) =
+            (true, true, 0, TIMED_SHARE);
         plan.follow_up_share = 0;
         plan.client = ClientPlan {
             mean_interval: SECOND / 10,
-            batch: 10,
-            weights: [4, 2, 10, 2],
-            steering: 0,
-            flurries: 0,
-            storms: 0,
+            max_batch: 10,
+            request_weights: [4, 2, 10, 2],
+            steering_share: 0,
+            flurry_share: 0,
+            burst_share: 0,
             ..plan.client
         };
         plan.aliases.clear();
@@ -241,7 +242,7 @@ impl Plan {
             }
         }
         // In some seeds, crashes and cuts last until the faults are over.
-        (self.restarts, self.heals) = (!random.chance(100_000), !random.chance(100_000));
+        (self.restarts_during_faults, self.heals_during_faults) = (!random.chance(100_000), !random.chance(100_000));
         self.timed_share = TIMED_SHARE;
         let mut rate = |most: u32| {
             let (on, rate) = (random.coin(), random.log_between(1_000, u64::from(most)));
@@ -255,7 +256,7 @@ impl Plan {
         self.child_faults.ends_normally = rate(100_000);
         self.child_faults.hangs_on_stop = rate(300_000);
         self.child_faults.call_fails = rate(100_000);
-        self.lower_boots = rate(500_000);
+        self.lower_boot_rate = rate(500_000);
         if self.world.bounds.hands_over {
             self.child_faults.state_refused = rate(200_000);
             self.child_faults.state_hangs = rate(50_000);
@@ -279,7 +280,7 @@ impl Plan {
         self.has_disks = random.coin();
         let mut random = Random::new(self.world.seed, Stream::Hosts);
         self.disks_lag = random.coin() && self.has_disks;
-        self.mailbox = random.chance(300_000).then(|| random.log_between(1, 64) as usize);
+        self.mailbox_capacity = random.chance(300_000).then(|| random.log_between(1, 64) as usize);
         if self.world.bounds.hands_over && random.coin() {
             self.child_faults.adopt_slow = u32::try_from(random.log_between(30_000, 500_000)).unwrap_or(0);
         }
@@ -332,8 +333,8 @@ impl Plan {
         self.child_faults.event_delayed = small(rate(300_000, 3_000, 300_000));
         self.child_faults.state_stale = small(rate(500_000, 100_000, 1_000_000));
         self.child_faults.slow_states = small(rate(200_000, 30_000, 500_000));
-        self.client.flurries = small(rate(500_000, 5_000, 300_000));
-        self.conditions.window = random.chance(200_000).then(|| random.log_between(4 << 10, 64 << 10) as usize);
+        self.client.flurry_share = small(rate(500_000, 5_000, 300_000));
+        self.conditions.send_window = random.chance(200_000).then(|| random.log_between(4 << 10, 64 << 10) as usize);
         if random.chance(250_000) && self.insider.is_none() {
             self.conditions.seed_nodes = random.between(1, 2) as usize;
         }
@@ -342,7 +343,7 @@ impl Plan {
             let (on, rate) = (random.chance(share), random.log_between(low, high));
             u32::try_from(if on || hell { rate } else { 0 }).unwrap_or(0)
         };
-        self.conditions.disk_fails = rate(300_000, 100_000, 1_000_000);
+        self.conditions.disk_failure_rate = rate(300_000, 100_000, 1_000_000);
         self.child_faults.altered_badly = rate(500_000, 100_000, 500_000);
         self.child_faults.start_hangs = rate(300_000, 1_000, 100_000);
         self.conditions.clocks_jump = random.chance(200_000);
@@ -362,7 +363,7 @@ impl Plan {
         if self.conditions.max_slice.is_some() && random.chance(100_000) {
             // Use many children, so that the limit per step is small in comparison.
             self.children = self.children.max(random.log_between(300, 600) as usize);
-            self.client.batch = self.children / 2;
+            self.client.max_batch = self.children / 2;
         }
     }
 
@@ -383,7 +384,7 @@ impl Plan {
     /// in seeds with operator requests. Also draws whether the load balancer's leader crashes occasionally.
     fn draw_lasting_steering(&mut self) {
         let mut random = Random::new(self.world.seed, Stream::LastingSteering);
-        let share = if self.client.steering > 0 { 300_000 } else { 60_000 };
+        let share = if self.client.steering_share > 0 { 300_000 } else { 60_000 };
         self.conditions.has_lasting_steering = self.converges && self.insider.is_none() && random.chance(share);
         let is_balanced = matches!(self.world.hub.distribution, Distribution::CentralizedLoadBalancer(_));
         if is_balanced && !self.is_fault_free && !self.conditions.has_overlong_stalls && random.coin() {
@@ -418,14 +419,14 @@ impl Plan {
     /// for each child.
     fn draw_initial_hub(&mut self, profile: Profile) {
         let mut random = Random::new(self.world.seed, Stream::InitialHub);
-        let share = if self.focus == Some(Focus::Disks) { RECONFIGURED_DISKS } else { RECONFIGURED };
+        let share = if self.focus == Some(Focus::Disks) { RECONFIGURED_DISKS } else { RECONFIGURED_SHARE };
         if !self.has_disks || !profile.draws_strategies() || !random.chance(share) {
             return;
         }
         let (hub, mut wanted) = (&self.world.hub, Wanted::default());
         let frame = RunFacts { nodes: self.world.nodes.len(), sync_interval: hub.synchronization.sync_interval() };
         let mut before = hub.clone();
-        let placed = strategies::want(&mut wanted, self.strategies[0]);
+        let placed = strategies::require_strategy(&mut wanted, self.strategies[0]);
         if placed.and_then(|()| strategies::draw(&mut before, random.next_u64(), &wanted, frame)).is_ok() {
             self.initial_hub = Some(before).filter(|_| hub.distribution != Distribution::Guided);
         }
@@ -481,7 +482,7 @@ impl Plan {
         let (window, slice) = (random.log_between(4 << 10, 16 << 10), random.log_between(1, 16));
         let which = random.below(3);
         if which != 0 {
-            self.conditions.window.get_or_insert(window as usize);
+            self.conditions.send_window.get_or_insert(window as usize);
         }
         if which != 1 {
             self.conditions.max_slice.get_or_insert(slice as usize);
@@ -514,15 +515,15 @@ fn draw_client(random: &mut Random, bounds: &Bounds) -> ClientPlan {
     ClientPlan {
         start_all_at: None,
         mean_interval: random.log_between(SECOND / 100, 2 * SECOND),
-        batch: random.log_between(1, 20) as usize,
-        weights: [random.between(1, 10), random.between(0, 10), random.between(0, 10), random.between(0, 3)],
-        storms: u32::try_from(random.log_between(1, 20_000)).unwrap_or(0),
-        steering: 0,
-        moves: 0,
+        max_batch: random.log_between(1, 20) as usize,
+        request_weights: [random.between(1, 10), random.between(0, 10), random.between(0, 10), random.between(0, 3)],
+        burst_share: u32::try_from(random.log_between(1, 20_000)).unwrap_or(0),
+        steering_share: 0,
+        migration_share: 0,
         steers_nodes: false,
-        flurries: 0,
+        flurry_share: 0,
         min_timeout: 50_000,
-        timeout: (bounds.convergence_time(0) / 2).min(20 * SECOND),
+        max_timeout: (bounds.convergence_time(0) / 2).min(20 * SECOND),
     }
 }
 

@@ -76,7 +76,7 @@ impl Drill {
     }
 
     /// The name under which a run counts the drill.
-    pub(crate) fn counter(self) -> &'static str {
+    pub(crate) fn counter_name(self) -> &'static str {
         match self {
             Drill::ShortCuts => "drill_short_cuts",
             Drill::Outage => "drill_outage",

@@ -3,7 +3,7 @@
 use super::drill::Drill;
 
 /// The faults that a sweep must have seen, by the names under which they are counted.
-pub(crate) const EXPECTED: [&str; 106] = [
+pub(crate) const EXPECTED_FAULTS: [&str; 106] = [
     "crash",
     "silent_crash",
     "restart",
@@ -177,7 +177,7 @@ pub(crate) const EXPECTED_IN_LONG_SWEEPS: [&str; 38] = [
 
 /// Returns the counter names of the drills that a sweep must run. Some drills fit only one seed in two hundred.
 pub(crate) fn expected_drills() -> impl Iterator<Item = &'static str> {
-    <Drill as clap::ValueEnum>::value_variants().iter().map(|drill| drill.counter())
+    <Drill as clap::ValueEnum>::value_variants().iter().map(|drill| drill.counter_name())
 }
 
 /// Expected faults of the `insider` profile.

@@ -113,7 +113,7 @@ impl Focus {
         if options.fixed_strategies().next().is_none() {
             let divergence = (focus == Focus::Sides).then_some("divergence");
             for strategy in needs.iter().copied().chain(divergence) {
-                strategies::want(&mut options.wanted, strategy).unwrap_or_default();
+                strategies::require_strategy(&mut options.wanted, strategy).unwrap_or_default();
             }
         }
         Some((focus, random))
@@ -170,7 +170,7 @@ impl Focus {
     }
 
     /// Adjusts the mix of requests and the fault rates for this focus.
-    pub(crate) fn shape(self, plan: &mut Plan, options: &Options, random: &mut Random) {
+    pub(crate) fn shape_plan(self, plan: &mut Plan, options: &Options, random: &mut Random) {
         // Drop most other faults: they would keep the run from reaching the cases of interest.
         plan.families.retain(|_, _| random.chance(400_000));
         let mut often = |most: u64| {
@@ -179,10 +179,10 @@ impl Focus {
         let (client, faults) = (&mut plan.client, &mut plan.child_faults);
         match self {
             Focus::Moves => {
-                client.steering = 300_000 + often(600_000);
-                client.moves = 800_000;
-                client.flurries = often(400_000);
-                client.weights = [2, 1, 10, 3];
+                client.steering_share = 300_000 + often(600_000);
+                client.migration_share = 800_000;
+                client.flurry_share = often(400_000);
+                client.request_weights = [2, 1, 10, 3];
                 for rate in [
                     &mut faults.state_refused,
                     &mut faults.state_hangs,
@@ -201,30 +201,30 @@ impl Focus {
                 }
             }
             Focus::Sides => {
-                client.weights = [2, 1, 10, 1];
+                client.request_weights = [2, 1, 10, 1];
                 plan.families.insert(Family::Partition, 3 * SECOND);
                 for rate in [&mut faults.adopt_refused, &mut faults.adopt_hangs, &mut faults.adopt_slow] {
                     *rate = often(400_000);
                 }
             }
             Focus::Restarts => {
-                client.weights = [4, 1, 2, 0];
+                client.request_weights = [4, 1, 2, 0];
                 (faults.crash_looping, faults.ends_in_error) = (300_000 + often(600_000), often(800_000));
                 (faults.start_fails, faults.ends_normally) = (often(500_000), often(300_000));
             }
-            Focus::Names => client.weights = [5, 5, 1, 0],
+            Focus::Names => client.request_weights = [5, 5, 1, 0],
             Focus::Disks => {
-                client.weights = [3, 3, 1, 0];
+                client.request_weights = [3, 3, 1, 0];
                 (plan.has_disks, plan.disks_lag) = (true, random.coin());
                 plan.families.insert(Family::Save, random.log_between(SECOND / 10, 2 * SECOND));
                 plan.families.insert(Family::Blackout, random.log_between(2 * SECOND, 10 * SECOND));
             }
             Focus::Roles => {
-                (client.weights, client.steering) = ([4, 1, 1, 0], often(400_000));
+                (client.request_weights, client.steering_share) = ([4, 1, 1, 0], often(400_000));
                 faults.hangs_on_stop = often(800_000);
             }
             Focus::Leases => {
-                client.weights = [4, 1, 1, 0];
+                client.request_weights = [4, 1, 1, 0];
                 plan.families.retain(|family, _| *family != Family::Crash);
                 if random.coin() {
                     plan.families.insert(Family::CutBothWays, SECOND);
@@ -234,14 +234,14 @@ impl Focus {
                 }
             }
             Focus::Leavers => {
-                (client.weights, faults.hangs_on_stop) = ([4, 1, 1, 0], 600_000);
+                (client.request_weights, faults.hangs_on_stop) = ([4, 1, 1, 0], 600_000);
                 // Drop the other faults and space the leaves out: nodes must leave one at a time, or the quorum is
                 // lost.
                 plan.families.retain(|family, _| *family == Family::Save);
                 plan.families.insert(Family::Leave, 8 * SECOND);
             }
             Focus::Upgrades => {
-                client.weights = [3, 1, 6, 1];
+                client.request_weights = [3, 1, 6, 1];
                 plan.families.clear();
                 // The new version's encoding may be incompatible with the old one.
                 let apart = random.chance(300_000);
@@ -253,16 +253,17 @@ impl Focus {
                 }
             }
             Focus::Majorities => {
-                client.weights = [4, 1, 1, 0];
+                client.request_weights = [4, 1, 1, 0];
                 plan.families.retain(|family, _| *family == Family::Save);
                 plan.families.insert(Family::Hinge, 4 * SECOND);
             }
             Focus::Operators => {
-                (client.weights, client.steering, client.steers_nodes) = ([3, 1, 2, 0], 300_000 + often(600_000), true);
+                (client.request_weights, client.steering_share, client.steers_nodes) =
+                    ([3, 1, 2, 0], 300_000 + often(600_000), true);
                 plan.families.insert(Family::Crash, random.log_between(SECOND, 10 * SECOND));
             }
             Focus::Margins => {
-                client.weights = [4, 1, 1, 0];
+                client.request_weights = [4, 1, 1, 0];
                 *faults = ChildFaults { hangs_on_stop: 900_000, ..ChildFaults::default() };
                 plan.families = [(Family::Lease, 2 * SECOND)].into();
                 (plan.world.delay, plan.conditions.frame_gap) = (random.log_between(100, 1_000), 0);
@@ -274,8 +275,8 @@ impl Focus {
                 }
             }
             Focus::Relays => {
-                (client.weights, client.moves) = ([4, 3, 6, 1], 800_000);
-                client.steering = 100_000 + often(400_000);
+                (client.request_weights, client.migration_share) = ([4, 3, 6, 1], 800_000);
+                client.steering_share = 100_000 + often(400_000);
                 plan.families = [(Family::Detour, 2 * SECOND)].into();
                 if random.chance(300_000) {
                     let loss = if random.coin() { Family::Crash } else { Family::Silence };
@@ -284,13 +285,15 @@ impl Focus {
                 (plan.net.relayed_late, plan.conditions.seed_nodes, plan.conditions.has_timely_relays) = (0, 0, true);
             }
             Focus::Outages => {
-                (client.weights, client.steering, client.flurries) = ([3, 1, 6, 1], 0, 0);
+                (client.request_weights, client.steering_share, client.flurry_share) = ([3, 1, 6, 1], 0, 0);
                 *faults = ChildFaults::default();
-                plan.net = NetFaults { jitter: plan.net.jitter, codec: plan.net.codec, ..NetFaults::default() };
+                plan.net =
+                    NetFaults { jitter: plan.net.jitter, uses_codec: plan.net.uses_codec, ..NetFaults::default() };
                 (plan.families, plan.timed_share, plan.late_nodes) = ([(Family::Timed, 2 * SECOND)].into(), 0, 0);
             }
             Focus::Takeovers => {
-                (client.weights, client.steering, client.moves) = ([2, 1, 10, 3], 300_000 + often(600_000), 800_000);
+                (client.request_weights, client.steering_share, client.migration_share) =
+                    ([2, 1, 10, 3], 300_000 + often(600_000), 800_000);
                 (faults.adopt_slow, faults.state_slow, faults.start_slow) =
                     (often(400_000), often(400_000), often(400_000));
                 // Keep the other faults rare, so that the quorum lasts until the next move.
@@ -300,8 +303,8 @@ impl Focus {
             }
             Focus::Crowds => {
                 // Use operator commands: they change the view without waiting for a node's loss to be detected.
-                (client.weights, client.batch) = ([5, 3, 1, 0], 30);
-                (client.steering, client.steers_nodes) = (often(300_000), true);
+                (client.request_weights, client.max_batch) = ([5, 3, 1, 0], 30);
+                (client.steering_share, client.steers_nodes) = (often(300_000), true);
                 (faults.start_slow, faults.start_hangs) = (400_000 + often(500_000), often(100_000));
                 plan.conditions.max_slice = Some(random.between(1, 3) as usize);
                 for family in [Family::Crash, Family::Leave, Family::Timed] {
@@ -310,7 +313,7 @@ impl Focus {
                 plan.target_moment = Some(Moment::Start);
             }
             Focus::Age => {
-                (plan.heals, plan.conditions.seed_nodes) = (false, random.below(3));
+                (plan.heals_during_faults, plan.conditions.seed_nodes) = (false, random.below(3));
                 plan.families.retain(|family, _| *family == Family::Crash);
                 plan.families.insert(Family::Partition, 20 * SECOND);
             }

@@ -25,10 +25,10 @@ pub(super) struct GetOrStartCallers {
     burst: (usize, u64),
     /// The number of the last request.
     last_number: u64,
-    /// The random stream that decides which requests are cancelled. `cancel` holds a pending cancellation, which is
+    /// The random stream that decides which requests are cancelled. `pending_cancel` holds a cancellation, which is
     /// then the next action.
-    cancels: Random,
-    cancel: Option<Act>,
+    cancel_random: Random,
+    pending_cancel: Option<Act>,
 }
 
 impl GetOrStartCallers {
@@ -37,25 +37,25 @@ impl GetOrStartCallers {
         let (on, every) = (random.coin(), random.log_between(SECOND / 10, 3 * SECOND));
         // A small run has few requests of every kind.
         let every = if plan.steps.is_empty() { every } else { 3 * SECOND + every };
-        let next = if on && plan.client.start_all_at != Some(u64::MAX) { random.wait(every) } else { u64::MAX };
+        let next = if on && plan.client.start_all_at != Some(u64::MAX) { random.draw_wait(every) } else { u64::MAX };
         let (cancels, children) = (Random::new(plan.world.seed, Stream::Cancels), plan.children);
         Self {
             random,
             children,
-            timeout: plan.client.timeout,
+            timeout: plan.client.max_timeout,
             mean_interval: every,
             next_at: next,
             burst: (0, 0),
             last_number: 0,
-            cancels,
-            cancel: None,
+            cancel_random: cancels,
+            pending_cancel: None,
         }
     }
 
     /// Returns the next request, which goes to one of the hosts in `up`. Most bursts begin by stopping the child that
     /// they ask for.
     pub(super) fn run_one(&mut self, up: &[HostId]) -> Option<Act> {
-        if let Some(cancel) = self.cancel.take() {
+        if let Some(cancel) = self.pending_cancel.take() {
             self.advance();
             return Some(cancel);
         }
@@ -71,10 +71,10 @@ impl GetOrStartCallers {
             }
         }
         self.burst.1 -= 1;
-        self.cancel =
-            host.filter(|_| self.cancels.chance(100_000)).map(|host| Act::Cancel { host, child: self.burst.0 });
-        if self.cancel.is_some() {
-            self.next_at += self.cancels.log_between(10, 50_000);
+        self.pending_cancel =
+            host.filter(|_| self.cancel_random.chance(100_000)).map(|host| Act::Cancel { host, child: self.burst.0 });
+        if self.pending_cancel.is_some() {
+            self.next_at += self.cancel_random.log_between(10, 50_000);
         } else {
             self.advance();
         }
@@ -91,7 +91,10 @@ impl GetOrStartCallers {
     /// Draws the time of the next request: after a short wait if the current burst continues, otherwise at the start of
     /// the next burst.
     fn advance(&mut self) {
-        self.next_at +=
-            if self.burst.1 > 0 { self.random.log_between(1, 20_000) } else { self.random.wait(self.mean_interval) };
+        self.next_at += if self.burst.1 > 0 {
+            self.random.log_between(1, 20_000)
+        } else {
+            self.random.draw_wait(self.mean_interval)
+        };
     }
 }

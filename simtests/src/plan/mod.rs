@@ -43,7 +43,7 @@ use crate::world::{NetFaults, WorldConfig};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Conditions {
     /// A small send window per member, in bytes; `None` for the default.
-    pub(crate) window: Option<usize>,
+    pub(crate) send_window: Option<usize>,
     /// A small limit on the children that one step examines; `None` for the default.
     pub(crate) max_slice: Option<usize>,
     /// How many child starts each part of a save holds, if disks are slow and write a save part by part.
@@ -53,7 +53,7 @@ pub(crate) struct Conditions {
     /// How many nodes, counted from the first, are seed nodes that the others join through; 0 means all.
     pub(crate) seed_nodes: usize,
     /// How often a disk is unreadable when its process starts, in millionths.
-    pub(crate) disk_fails: u32,
+    pub(crate) disk_failure_rate: u32,
     /// Whether wall clocks are far ahead now and then.
     pub(crate) clocks_jump: bool,
     /// Whether processes stall for longer than the hub's `pause_bound`. Two copies of a child may then serve despite a
@@ -75,23 +75,23 @@ pub(crate) struct ClientPlan {
     /// The mean wait between two requests, in microseconds.
     pub(crate) mean_interval: u64,
     /// The most children in one start or stop.
-    pub(crate) batch: usize,
+    pub(crate) max_batch: usize,
     /// The relative frequencies of start, stop, call and cast requests, in that order.
-    pub(crate) weights: [u64; 4],
+    pub(crate) request_weights: [u64; 4],
     /// How often a request is an operator's, in millionths.
-    pub(crate) steering: u32,
+    pub(crate) steering_share: u32,
     /// The probability, in millionths, that an operator's request is made a migration outright. The remaining requests
     /// are drawn from the usual mix, which also includes migrations.
-    pub(crate) moves: u32,
+    pub(crate) migration_share: u32,
     /// Whether operators mostly act on nodes (cordon, drain, weight) instead of migrating children.
     pub(crate) steers_nodes: bool,
     /// How often a request starts a flurry, a quick series of requests for the same children, in millionths.
-    pub(crate) flurries: u32,
+    pub(crate) flurry_share: u32,
     /// The probability, in millionths, that a burst of simultaneous requests is sent instead of a single request.
-    pub(crate) storms: u32,
+    pub(crate) burst_share: u32,
     /// The shortest and the longest deadline of a request, in microseconds.
     pub(crate) min_timeout: u64,
-    pub(crate) timeout: u64,
+    pub(crate) max_timeout: u64,
 }
 
 /// Everything that is drawn from a seed before the run starts.
@@ -118,7 +118,7 @@ pub(crate) struct Plan {
     /// none of its acts is left out.
     pub(crate) script: Vec<(u64, u32, Act)>,
     /// The hosts that the script loses for good.
-    pub(crate) lost: Vec<HostId>,
+    pub(crate) lost_hosts: Vec<HostId>,
     pub(crate) branch: Option<Branch>,
     /// The share of faults that are timed to hit a protocol step, such as a handover, in millionths.
     pub(crate) timed_share: u32,
@@ -130,9 +130,9 @@ pub(crate) struct Plan {
     /// operation or fault is tried.
     pub(crate) drill: Option<Drill>,
     /// Whether crashed hosts restart before the faults are over.
-    pub(crate) restarts: bool,
+    pub(crate) restarts_during_faults: bool,
     /// Whether cuts are healed before the faults are over.
-    pub(crate) heals: bool,
+    pub(crate) heals_during_faults: bool,
     /// Whether the run has no faults.
     pub(crate) is_fault_free: bool,
     /// Whether some nodes are lost for good.
@@ -146,13 +146,13 @@ pub(crate) struct Plan {
     /// Pairs of nodes in which the first dials the second at an address other than its advertised one.
     pub(crate) aliases: Vec<(usize, usize)>,
     /// How often a node restarts with a lower boot number than before, in millionths.
-    pub(crate) lower_boots: u32,
+    pub(crate) lower_boot_rate: u32,
     /// Whether declared children are saved to disk and survive restarts.
     pub(crate) has_disks: bool,
     /// Whether saves happen only occasionally, so that a disk may be out of date.
     pub(crate) disks_lag: bool,
     /// The capacity of a child's mailbox, in messages; `None` for no limit.
-    pub(crate) mailbox: Option<usize>,
+    pub(crate) mailbox_capacity: Option<usize>,
     /// Whether each node has a second hub.
     pub(crate) has_second_hub: bool,
     /// The node that forges messages, if any.
@@ -196,7 +196,7 @@ impl Plan {
             self.net.jitter,
             self.world.hub.stop_timeout,
             self.world.hub.barrier_timeout,
-            self.net.codec,
+            self.net.uses_codec,
             self.initial_hub.as_ref().map(|hub| (&hub.redundancy, &hub.migration, &hub.partition)),
             families.join(" "),
             self.child_faults,
@@ -205,11 +205,11 @@ impl Plan {
             self.net.corrupted,
             self.net.timer_twice,
             self.timed_share,
-            self.lower_boots,
-            self.client.steering,
+            self.lower_boot_rate,
+            self.client.steering_share,
             self.has_disks,
             self.disks_lag,
-            self.mailbox,
+            self.mailbox_capacity,
             self.late_nodes,
             self.has_second_hub,
             self.net.misdelivered,

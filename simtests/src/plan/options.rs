@@ -44,7 +44,7 @@ impl Options {
     /// # Errors
     /// If there is no such strategy, or it is incompatible with those already fixed. Nothing is changed then.
     pub fn with(mut self, strategy: &str) -> Result<Options, String> {
-        strategies::want(&mut self.wanted, strategy)?;
+        strategies::require_strategy(&mut self.wanted, strategy)?;
         let frame = RunFacts { nodes: 3, sync_interval: Duration::from_secs(1) };
         strategies::draw(&mut HubConfig::new(hub_id()), 0, &self.wanted, frame)?;
         Ok(self)

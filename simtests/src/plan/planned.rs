@@ -50,11 +50,11 @@ impl Plan {
         let mut options = Options { nodes: Some(nodes), ..*options };
         let is_free = options.fixed_strategies().next().is_none();
         if is_free && random.chance(800_000) {
-            strategies::want(&mut options.wanted, "cold-handover").unwrap_or_default();
+            strategies::require_strategy(&mut options.wanted, "cold-handover").unwrap_or_default();
         }
         let usual = (is_free && random.chance(700_000)).then(|| Preset::draw(&mut options)).flatten();
         for names in STRATEGIES.iter().filter(|_| is_free && usual.is_none()) {
-            strategies::want(&mut options.wanted, names[random.below(names.len())]).unwrap_or_default();
+            strategies::require_strategy(&mut options.wanted, names[random.below(names.len())]).unwrap_or_default();
         }
         let mut plan = Plan::draw_with(&options, None, usual);
         let faults = if options.profile == Profile::Crashes { &CRASHES[..] } else { &[] };
@@ -64,8 +64,9 @@ impl Plan {
         let Conditions { max_slice: slice, starts_per_part: part, .. } = plan.conditions;
         (plan.child_faults, plan.conditions) =
             (ChildFaults::default(), Conditions { max_slice: slice, starts_per_part: part, ..Conditions::default() });
-        (plan.is_fault_free, plan.restarts, plan.heals, plan.has_second_hub) = (false, true, true, false);
-        (plan.initial_hub, plan.mailbox, plan.lower_boots, plan.follow_up_share, plan.timed_share) =
+        (plan.is_fault_free, plan.restarts_during_faults, plan.heals_during_faults, plan.has_second_hub) =
+            (false, true, true, false);
+        (plan.initial_hub, plan.mailbox_capacity, plan.lower_boot_rate, plan.follow_up_share, plan.timed_share) =
             (None, None, 0, 0, 300_000);
         (plan.long_quiet, plan.ends_early, plan.children) = (false, true, options.children.unwrap_or(children));
         plan.late_nodes = random.below(nodes.saturating_sub(3) + 1);
@@ -73,14 +74,14 @@ impl Plan {
         plan.client = ClientPlan {
             start_all_at: Some(START_ALL_AT),
             mean_interval: random.log_between(SECOND / 50, SECOND / 4),
-            batch: 3,
-            weights: [3, 1, 24, 6],
-            steering: 150_000,
-            moves: 600_000,
-            flurries: 30_000,
-            storms: 0,
+            max_batch: 3,
+            request_weights: [3, 1, 24, 6],
+            steering_share: 150_000,
+            migration_share: 600_000,
+            flurry_share: 30_000,
+            burst_share: 0,
             min_timeout: MIN_DRAWN_TIMEOUT,
-            timeout: 2 * MIN_DRAWN_TIMEOUT,
+            max_timeout: 2 * MIN_DRAWN_TIMEOUT,
             ..plan.client
         };
         plan

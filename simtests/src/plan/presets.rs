@@ -8,7 +8,7 @@ use crate::base::names::hub_id;
 use crate::base::random::{Random, Stream};
 
 /// How many of the runs that could have usual settings get them, in millionths.
-const SHARE: u32 = 800_000;
+const PRESET_SHARE: u32 = 800_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Preset {
@@ -25,9 +25,9 @@ impl Preset {
         let mut random = Random::new(options.seed, Stream::Preset);
         let fits = |usual: &Self| options.fixed_strategies().all(|wanted| usual.strategies().contains(&wanted));
         let fitting: Vec<_> = Self::ALL.into_iter().filter(fits).collect();
-        let usual = random.pick(&fitting).filter(|_| random.chance(SHARE))?;
+        let usual = random.pick(&fitting).filter(|_| random.chance(PRESET_SHARE))?;
         for strategy in usual.strategies() {
-            strategies::want(&mut options.wanted, strategy).unwrap_or_default();
+            strategies::require_strategy(&mut options.wanted, strategy).unwrap_or_default();
         }
         Some(usual)
     }

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::expected::{EXPECTED, EXPECTED_IN_LONG_SWEEPS, EXPECTED_OF_INSIDERS, EXPECTED_OF_STRATEGIES};
-use crate::oracles::{DESPITE_INSIDER, WITHOUT_IMPERSONATION};
+use super::expected::{EXPECTED_FAULTS, EXPECTED_IN_LONG_SWEEPS, EXPECTED_OF_INSIDERS, EXPECTED_OF_STRATEGIES};
+use crate::oracles::{ORACLES_DESPITE_INSIDER, ORACLES_WITHOUT_IMPERSONATION};
 
 /// Selects which faults a run has, and how severe they are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
@@ -112,14 +112,15 @@ impl Profile {
             // A calm run has no faults. So the oracle `SUPERVISED` has no child restart to check, and the oracle
             // `READY` has no rejected node to check. Monitors are drawn with the faults.
             Profile::Calm => {
-                let faults = [&EXPECTED[..], &EXPECTED_OF_STRATEGIES, &EXPECTED_IN_LONG_SWEEPS];
+                let faults = [&EXPECTED_FAULTS[..], &EXPECTED_OF_STRATEGIES, &EXPECTED_IN_LONG_SWEEPS];
                 !faults.concat().contains(&oracle_or_fault)
                     && !["SUPERVISED", "READY", "MONITORS"].contains(&oracle_or_fault)
             }
             // With a member that forges messages, only the oracles in these two lists apply.
-            Profile::Insider => {
-                DESPITE_INSIDER.iter().chain(&WITHOUT_IMPERSONATION).any(|oracle| *oracle == oracle_or_fault)
-            }
+            Profile::Insider => ORACLES_DESPITE_INSIDER
+                .iter()
+                .chain(&ORACLES_WITHOUT_IMPERSONATION)
+                .any(|oracle| *oracle == oracle_or_fault),
             // The steps of a small run are there for the oracles of quorums and handovers.
             Profile::Small | Profile::Chain | Profile::LongChain | Profile::Script => {
                 ["SINGLE", "TOKENS", "LOCKED", "HANDOVER", "request_forget"].contains(&oracle_or_fault)

@@ -62,7 +62,7 @@ impl Plan {
         let partition = ["majority-quorum", "majority-quorum", "static-quorum", "divergence"][random.below(4)];
         let mut usual = None;
         if options.fixed_strategies().next().is_none() {
-            strategies::want(&mut options.wanted, partition).unwrap_or_default();
+            strategies::require_strategy(&mut options.wanted, partition).unwrap_or_default();
             usual = Preset::draw(&mut options);
         }
         let mut plan = Plan::draw_with(&options, None, usual);
@@ -71,26 +71,28 @@ impl Plan {
         if random.coin() {
             plan.child_faults = ChildFaults::default();
         }
-        let Conditions { window, max_slice: slice, starts_per_part: part, two_releases, .. } = plan.conditions;
+        let Conditions { send_window: window, max_slice: slice, starts_per_part: part, two_releases, .. } =
+            plan.conditions;
         plan.conditions = Conditions {
-            window,
+            send_window: window,
             max_slice: slice,
             starts_per_part: part,
             two_releases: two_releases && random.coin(),
             ..Conditions::default()
         };
-        (plan.is_fault_free, plan.restarts, plan.heals, plan.has_second_hub) = (false, true, true, false);
+        (plan.is_fault_free, plan.restarts_during_faults, plan.heals_during_faults, plan.has_second_hub) =
+            (false, true, true, false);
         (plan.initial_hub, plan.late_nodes, plan.follow_up_share, plan.timed_share) = (None, 0, 0, 300_000);
         (plan.long_quiet, plan.ends_early, plan.children) = (false, true, options.children.unwrap_or(CHILDREN));
         plan.client = ClientPlan {
             start_all_at: Some(START_ALL_AT),
             mean_interval: random.log_between(SECOND / 5, 2 * SECOND),
-            batch: 3,
-            weights: [3, 1, 4, 1],
-            steering: 300_000,
-            moves: 700_000,
-            flurries: 100_000,
-            storms: 0,
+            max_batch: 3,
+            request_weights: [3, 1, 4, 1],
+            steering_share: 300_000,
+            migration_share: 700_000,
+            flurry_share: 100_000,
+            burst_share: 0,
             ..plan.client
         };
         plan.draw_steps(&mut random);
@@ -99,7 +101,7 @@ impl Plan {
 
     /// The faults that a step of this run can begin, each as often as its weight.
     pub(super) fn small_faults(&self) -> Vec<Family> {
-        let faults = FAULTS.into_iter().filter(|(family, _)| self.allows(*family));
+        let faults = FAULTS.into_iter().filter(|(family, _)| self.allows_family(*family));
         faults.flat_map(|(family, weight)| vec![family; weight]).collect()
     }
 

@@ -105,9 +105,13 @@ const AXES: [Axis; 5] = [
     Axis {
         choices: &[
             Choice { name: "cold-swap", weight: 2, set: |hub, _, _| hub.migration = Migration::cold_swap() },
-            Choice { name: "cold-handover", weight: 3, set: |hub, random, _| hub.migration = cold(random) },
-            Choice { name: "hot-swap", weight: 2, set: |hub, random, _| hub.migration = hot(random, false) },
-            Choice { name: "hot-handover", weight: 4, set: |hub, random, _| hub.migration = hot(random, true) },
+            Choice { name: "cold-handover", weight: 3, set: |hub, random, _| hub.migration = draw_cold_swap(random) },
+            Choice { name: "hot-swap", weight: 2, set: |hub, random, _| hub.migration = draw_hot_swap(random, false) },
+            Choice {
+                name: "hot-handover",
+                weight: 4,
+                set: |hub, random, _| hub.migration = draw_hot_swap(random, true),
+            },
             Choice { name: "autonomous", weight: 1, set: |hub, _, _| hub.migration = Migration::Autonomous },
         ],
         extra_choices: &[Choice {
@@ -212,7 +216,7 @@ fn draw_model(random: &mut Random) -> Model {
 }
 
 /// Draws a cold swap with handover. Its timeouts are short enough to expire within a run.
-fn cold(random: &mut Random) -> Migration {
+fn draw_cold_swap(random: &mut Random) -> Migration {
     Migration::ColdSwap {
         handover: true,
         state_ttl: Duration::from_millis(random.log_between(500, 20_000)),
@@ -221,7 +225,7 @@ fn cold(random: &mut Random) -> Migration {
 }
 
 /// Draws a hot swap. Its timeouts are short enough to expire within a run.
-fn hot(random: &mut Random, handover: bool) -> Migration {
+fn draw_hot_swap(random: &mut Random, handover: bool) -> Migration {
     Migration::HotSwap {
         handover,
         state_query_timeout: Duration::from_millis(random.log_between(50, 1_000)),
@@ -324,7 +328,7 @@ fn pick(choices: &'static [Choice], random: &mut Random) -> &'static Choice {
 ///
 /// # Errors
 /// If there is no strategy of that name. The error lists the valid names.
-pub(crate) fn want(wanted: &mut Wanted, name: &str) -> Result<(), String> {
+pub(crate) fn require_strategy(wanted: &mut Wanted, name: &str) -> Result<(), String> {
     for (axis, wanted) in AXES.iter().zip(wanted) {
         if let Some(choice) = axis.all().find(|choice| choice.name == name) {
             *wanted = Some(choice.name);
@@ -388,11 +392,11 @@ mod tests {
     fn only_known_strategies_can_be_fixed() {
         for choice in AXES.iter().flat_map(Axis::all) {
             let mut wanted = Wanted::default();
-            want(&mut wanted, choice.name).expect("the strategy exists");
+            require_strategy(&mut wanted, choice.name).expect("the strategy exists");
             let names = draw(&mut HubConfig::new(hub_id()), 7, &wanted, FACTS).expect("a single strategy is valid");
             assert!(names.contains(&choice.name));
         }
-        assert!(want(&mut Wanted::default(), "hope").is_err());
+        assert!(require_strategy(&mut Wanted::default(), "hope").is_err());
     }
 
     #[test]

@@ -27,13 +27,13 @@ struct Caller {
     /// Whether this step handles a new call.
     is_new_call: bool,
     /// The call whose reply has arrived in this step.
-    due: Option<(RequestId, Member)>,
+    answered_call: Option<(RequestId, Member)>,
 }
 
 #[derive(Debug, Default)]
 struct Host {
     /// When each call was first delivered; `None` for a call that was reported as missed.
-    calls: BTreeMap<CallKey, Option<u64>>,
+    first_delivered_at: BTreeMap<CallKey, Option<u64>>,
     /// The calls that the node has delivered or returned, also of callers outside the view.
     delivered: BTreeSet<CallKey>,
     /// The call among these whose frame arrives again in this step.
@@ -41,7 +41,7 @@ struct Host {
     /// The instance that has each unanswered call.
     unanswered: BTreeMap<CallKey, u64>,
     /// The calls that this step must answer.
-    due: Vec<CallKey>,
+    calls_to_answer: Vec<CallKey>,
 }
 
 impl Checks {
@@ -73,7 +73,7 @@ impl Caller {
             }
             Event::Received(from, HubMessage::CallReply { number, reply }) => {
                 let is_final = !matches!(reply, Err(CallError::NotFound(_)));
-                self.due = self.returned(from, *number).filter(|_| is_final).map(|id| (id, from.clone()));
+                self.answered_call = self.returned(from, *number).filter(|_| is_final).map(|id| (id, from.clone()));
             }
             Event::Received(from, HubMessage::CallReport(report)) => {
                 report.missed.iter().for_each(|number| _ = self.returned(from, *number));
@@ -81,7 +81,7 @@ impl Caller {
             // REPLY: a member's reply reaches its caller in the same step.
             Event::StepEnded => {
                 self.is_new_call = false;
-                if let Some((id, from)) = self.due.take().filter(|(_, from)| at.has_member(from)) {
+                if let Some((id, from)) = self.answered_call.take().filter(|(_, from)| at.has_member(from)) {
                     at.check("REPLY", !self.open.contains_key(&id), || format!("the node drops a reply of {from}"));
                 }
             }
@@ -121,28 +121,33 @@ impl Host {
         self.see_repeats(at, event);
         match event {
             Event::Effect(Effect::Deliver { sequence, call: Some(call), .. }) if at.has_member(&call.caller) => {
-                let is_missed = self.calls.entry(call.clone()).or_insert(Some(at.truth.now)).is_none();
+                let is_missed = self.first_delivered_at.entry(call.clone()).or_insert(Some(at.truth.now)).is_none();
                 at.check("MISSED", !is_missed, || format!("the node delivers {call:?} after reporting it as missed"));
                 self.unanswered.insert(call.clone(), *sequence);
             }
-            Event::Sent(to, HubMessage::CallReport(report)) => self.check_report(at, to, report),
+            Event::Sent(to, HubMessage::CallReport(report)) => self.check_missed_report(at, to, report),
             Event::Sent(to, &HubMessage::CallReply { number, .. }) => {
                 self.unanswered.remove(&CallKey { caller: to.clone(), number });
             }
             // The handover takes over the mailbox.
             Event::Effect(Effect::TakeState { sequence, .. }) => self.unanswered.retain(|_, of| of != sequence),
-            Event::Input(Input::Child { event: ChildEvent::Replied { call, .. }, .. }) => self.due.push(call.clone()),
-            Event::Input(Input::Child { sequence, event: ChildEvent::Exited { .. }, .. }) => {
-                self.due.extend(self.unanswered.iter().filter(|(_, of)| *of == sequence).map(|(call, _)| call.clone()));
+            Event::Input(Input::Child { event: ChildEvent::Replied { call, .. }, .. }) => {
+                self.calls_to_answer.push(call.clone())
             }
-            Event::Input(Input::Child { event: ChildEvent::Refused { call }, .. }) => self.due.push(call.clone()),
+            Event::Input(Input::Child { sequence, event: ChildEvent::Exited { .. }, .. }) => {
+                self.calls_to_answer
+                    .extend(self.unanswered.iter().filter(|(_, of)| *of == sequence).map(|(call, _)| call.clone()));
+            }
+            Event::Input(Input::Child { event: ChildEvent::Refused { call }, .. }) => {
+                self.calls_to_answer.push(call.clone())
+            }
             Event::Input(Input::Child { event: ChildEvent::Unhandled { queued }, .. }) => {
-                self.due.extend(queued.iter().filter_map(|message| message.call.clone()));
+                self.calls_to_answer.extend(queued.iter().filter_map(|message| message.call.clone()));
             }
             // REPLY: a host answers a member's call in the step in which the instance replies, returns the call or
             // ends.
             Event::StepEnded => {
-                while let Some(call) = self.due.pop() {
+                while let Some(call) = self.calls_to_answer.pop() {
                     let is_owed = self.unanswered.remove(&call).is_some() && at.has_member(&call.caller);
                     at.check("REPLY", !is_owed, || format!("the node leaves {call:?} unanswered"));
                 }
@@ -152,15 +157,19 @@ impl Host {
     }
 
     /// MISSED: no call is both delivered and reported as missed, and a host knows the outcome of its recent calls.
-    fn check_report(&mut self, at: &CheckContext<'_>, to: &Member, report: &CallReport) {
+    fn check_missed_report(&mut self, at: &CheckContext<'_>, to: &Member, report: &CallReport) {
         let key = |number: &u64| CallKey { caller: to.clone(), number: *number };
         for call in report.missed.iter().map(key) {
-            let is_missed = self.calls.entry(call.clone()).or_default().is_none();
+            let is_missed = self.first_delivered_at.entry(call.clone()).or_default().is_none();
             at.check("MISSED", is_missed, || format!("the node reports {call:?} as missed after delivering it"));
         }
         for call in report.unknown.iter().map(key) {
-            let is_old =
-                self.calls.get(&call).copied().flatten().is_none_or(|since| since + REPLY_RETENTION < at.truth.now);
+            let is_old = self
+                .first_delivered_at
+                .get(&call)
+                .copied()
+                .flatten()
+                .is_none_or(|since| since + REPLY_RETENTION < at.truth.now);
             at.check("MISSED", is_old, || format!("the node has already forgotten {call:?}"));
         }
     }

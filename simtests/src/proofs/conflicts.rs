@@ -13,7 +13,7 @@ use crate::oracles::seen::Seen;
 pub(super) struct Checks {
     nodes: Vec<Replica>,
     /// The counter in the dot of each start that a node has sent.
-    counters: BTreeMap<u64, u64>,
+    dot_counters: BTreeMap<u64, u64>,
     /// The starts that their nodes declared before any hello had arrived.
     declared_alone: BTreeSet<u64>,
 }
@@ -23,7 +23,7 @@ struct Replica {
     has_met_peer: bool,
     listed: BTreeMap<ChildId, u64>,
     /// The highest version that the node has sent of each dot's pin.
-    pins: BTreeMap<(Member, u64), u64>,
+    highest_pin_versions: BTreeMap<(Member, u64), u64>,
 }
 
 impl Checks {
@@ -31,7 +31,7 @@ impl Checks {
         match event {
             Event::Received(_, HubMessage::Hello(_)) => at.node_entry(&mut self.nodes).has_met_peer = true,
             Event::Other(&Seen::Row { id, lookup, .. }) => match lookup.and_then(|row| row.spec.as_deref()) {
-                Some(spec) => self.listed(at, id, version(spec)),
+                Some(spec) => self.check_winner(at, id, version(spec)),
                 None => _ = at.node_entry(&mut self.nodes).listed.remove(id),
             },
             // PIN: a node lists no pin below one that it has sent before.
@@ -56,7 +56,7 @@ impl Checks {
     /// LONE: a start that a node declared alone has a counter of at least 2^47.
     fn sent(&mut self, at: &CheckContext<'_>, starts: &[WireEntry]) {
         for WireEntry { dot, spec } in starts {
-            self.counters.insert(version(spec), dot.counter);
+            self.dot_counters.insert(version(spec), dot.counter);
             if self.declared_alone.remove(&version(spec)) {
                 at.check("LONE", dot.counter >= 1 << 47, || format!("{} was started alone, and has {dot:?}", spec.id));
             }
@@ -64,14 +64,16 @@ impl Checks {
     }
 
     /// WINNER: a start that nobody has stopped yields only to a start with a lower dot.
-    fn listed(&mut self, at: &CheckContext<'_>, id: &ChildId, start: u64) {
+    fn check_winner(&mut self, at: &CheckContext<'_>, id: &ChildId, start: u64) {
         let (own, starts, host) = (at.node_entry(&mut self.nodes), &at.truth.ledger.starts, at.node.host);
-        if !own.has_met_peer && starts.get(&start).is_some_and(|it| it.by == (host, at.truth.hosts[host].incarnation)) {
+        if !own.has_met_peer
+            && starts.get(&start).is_some_and(|it| it.declared_by == (host, at.truth.hosts[host].incarnation))
+        {
             self.declared_alone.insert(start);
         }
         if let Some(before) = own.listed.insert(id.clone(), start).filter(|before| *before != start)
             && starts.get(&before).is_some_and(|it| it.has_succeeded && it.is_wanted())
-            && let Some((loser, winner)) = self.counters.get(&before).zip(self.counters.get(&start))
+            && let Some((loser, winner)) = self.dot_counters.get(&before).zip(self.dot_counters.get(&start))
         {
             at.check("WINNER", winner <= loser, || {
                 format!("start {before} of {id} yields, with counter {loser} against {winner}")
@@ -82,7 +84,8 @@ impl Checks {
 
 impl Replica {
     fn raise(&mut self, origins: &[Member], WireAssign { dot, assignment, .. }: &WireAssign) -> u64 {
-        let highest = self.pins.entry((origins[usize::from(dot.origin)].clone(), dot.counter)).or_default();
+        let highest =
+            self.highest_pin_versions.entry((origins[usize::from(dot.origin)].clone(), dot.counter)).or_default();
         *highest = assignment.version.max(*highest);
         *highest
     }

@@ -13,7 +13,7 @@ use crate::base::HostId;
 use crate::oracles::seen::Seen;
 
 /// The counter by which a context says that an incarnation is closed.
-const CLOSED: u64 = u64::MAX;
+const CLOSED_COUNTER: u64 = u64::MAX;
 
 /// The highest counter of each incarnation's dots.
 type VersionVector = BTreeMap<Member, u64>;
@@ -34,7 +34,7 @@ pub(super) struct Checks {
     nodes: Vec<Replica>,
     dots: BTreeMap<(Member, u64), ChildId>,
     forgotten: BTreeSet<NodeId>,
-    tokens: BTreeMap<HostId, Tokens>,
+    tokens: BTreeMap<HostId, HighestTokens>,
 }
 
 #[derive(Debug, Default)]
@@ -42,17 +42,17 @@ struct Replica {
     /// The last context that the node has sent; `None` until it has sent one since it read its disk.
     context: Option<Vec<WireSeen>>,
     /// The dots that the node has restored or received, or that the context of an earlier comparison covered.
-    learned: VersionVector,
+    learned_dots: VersionVector,
     /// The round and the context of the last comparison with each member in which ranges differed.
     comparing: BTreeMap<Member, (u32, Vec<WireSeen>)>,
     /// The question that this step handles: its sender, its round and its digest of incarnations.
     current_pull: Option<(Member, u32, u64)>,
     /// The dots that each name has acknowledged. The other members of all views so far have an entry.
-    acknowledged: BTreeMap<NodeId, VersionVector>,
+    acknowledged_dots: BTreeMap<NodeId, VersionVector>,
     /// The names that had an entry when the node sent `context`.
     known_names: BTreeSet<NodeId>,
     /// The last closed boot of each name in any context that the node has sent or received.
-    closed: BTreeMap<NodeId, Boot>,
+    closed_boots: BTreeMap<NodeId, Boot>,
     /// The highest token that the host had issued when its restored disk was saved.
     restored_token: Option<(u32, u64)>,
 }
@@ -60,7 +60,7 @@ struct Replica {
 /// The highest token that a host's incarnation has issued: by now, and when a save, the last whole save, and the
 /// backup's save began.
 #[derive(Clone, Copy, Debug, Default)]
-struct Tokens {
+struct HighestTokens {
     issued: Option<(u32, u64)>,
     saving: Option<(u32, u64)>,
     saved: Option<(u32, u64)>,
@@ -91,7 +91,7 @@ impl Checks {
             Event::Sent(to, body) => {
                 if let Some(context) = context_of(body) {
                     own.check_names(at, to, body);
-                    own.check_join(at, to, body);
+                    own.check_context_join(at, to, body);
                     own.check_closing(at, &context.seen, &self.forgotten);
                 }
                 // DOT: a dot names one child, whichever boot a restarted node has risen to.
@@ -127,7 +127,7 @@ impl Checks {
                     Seen::BackupRestored { .. } => tokens.saved = tokens.backup,
                     Seen::View { member, view, .. } => {
                         for other in view.iter().filter(|other| other.node != member.node) {
-                            own.acknowledged.entry(other.node.clone()).or_default();
+                            own.acknowledged_dots.entry(other.node.clone()).or_default();
                         }
                     }
                     _ => {}
@@ -149,13 +149,13 @@ impl Replica {
     }
 
     fn note_closed(&mut self, seen: &[WireSeen]) {
-        for Member { node, boot } in seen.iter().filter(|it| it.upto == CLOSED).map(|it| &it.origin) {
-            self.closed.entry(node.clone()).and_modify(|last| *last = *boot.max(last)).or_insert(*boot);
+        for Member { node, boot } in seen.iter().filter(|it| it.upto == CLOSED_COUNTER).map(|it| &it.origin) {
+            self.closed_boots.entry(node.clone()).and_modify(|last| *last = *boot.max(last)).or_insert(*boot);
         }
     }
 
     fn learn<'a>(&mut self, origins: &[Member], dots: impl Iterator<Item = &'a WireDot>) {
-        dots.for_each(|dot| raise(&mut self.learned, &origins[usize::from(dot.origin)], dot.counter));
+        dots.for_each(|dot| raise(&mut self.learned_dots, &origins[usize::from(dot.origin)], dot.counter));
     }
 
     fn received(&mut self, from: &Member, body: &HubMessage) {
@@ -169,30 +169,31 @@ impl Replica {
             HubMessage::Listing { origins, entries, .. } => {
                 return self.learn(origins, entries.iter().map(|it| &it.dot));
             }
-            HubMessage::Same { .. } => join(&mut self.learned, seen),
+            HubMessage::Same { .. } => join(&mut self.learned_dots, seen),
             HubMessage::Digests { round, .. } => {
                 let (last, held) = self.comparing.entry(from.clone()).or_default();
                 if std::mem::replace(last, *round) != *round {
-                    join(&mut self.learned, &std::mem::take(held));
+                    join(&mut self.learned_dots, &std::mem::take(held));
                 }
                 held.extend_from_slice(seen);
             }
             _ => return,
         }
-        join(self.acknowledged.entry(from.node.clone()).or_default(), seen);
+        join(self.acknowledged_dots.entry(from.node.clone()).or_default(), seen);
     }
 
     /// JOIN: while a node still asks a member for ranges, its context covers nothing that only that member's context
     /// has shown it.
-    fn check_join(&self, at: &CheckContext<'_>, to: &Member, body: &HubMessage) {
+    fn check_context_join(&self, at: &CheckContext<'_>, to: &Member, body: &HubMessage) {
         let HubMessage::PullRange { round, context, .. } = body else { return };
         if self.context.is_none() || self.comparing.get(to).is_none_or(|(last, _)| last != round) {
             return;
         }
-        let mut learned = self.learned.clone();
+        let mut learned = self.learned_dots.clone();
         self.comparing.iter().filter(|(other, _)| *other != to).for_each(|(_, (_, seen))| join(&mut learned, seen));
         let is_mine = |origin: &Member| origin.node == crate::base::names::node_name(at.node.host);
-        let is_early = |it: &&WireSeen| it.upto != CLOSED && it.upto > learned.get(&it.origin).copied().unwrap_or(0);
+        let is_early =
+            |it: &&WireSeen| it.upto != CLOSED_COUNTER && it.upto > learned.get(&it.origin).copied().unwrap_or(0);
         let early = context.seen.iter().filter(is_early).find(|it| !is_mine(&it.origin));
         at.check("JOIN", early.is_none(), || format!("it covers {early:?} before the last range of {to}"));
     }
@@ -201,27 +202,29 @@ impl Replica {
     /// forgotten, has acknowledged all their dots that it had seen.
     fn check_closing(&mut self, at: &CheckContext<'_>, seen: &[WireSeen], forgotten: &BTreeSet<NodeId>) {
         let Some(before) = self.context.take() else {
-            join(&mut self.learned, seen);
+            join(&mut self.learned_dots, seen);
             self.note_closed(seen);
             return self.context = Some(seen.to_vec());
         };
-        let is_first = |it: &&WireSeen| it.upto == CLOSED && self.closed.get(&it.origin.node) < Some(&it.origin.boot);
+        let is_first = |it: &&WireSeen| {
+            it.upto == CLOSED_COUNTER && self.closed_boots.get(&it.origin.node) < Some(&it.origin.boot)
+        };
         for closed in seen.iter().filter(is_first).map(|it| &it.origin) {
             let is_closed = |it: &&WireSeen| it.origin.node == closed.node && it.origin.boot <= closed.boot;
             let problem = |dots: &VersionVector| {
-                let mut open = before.iter().filter(is_closed).filter(|it| it.upto != CLOSED);
+                let mut open = before.iter().filter(is_closed).filter(|it| it.upto != CLOSED_COUNTER);
                 open.any(|it| dots.get(&it.origin).copied().unwrap_or(0) < it.upto)
             };
             let silent = self
-                .acknowledged
+                .acknowledged_dots
                 .iter()
                 .filter(|(name, _)| self.known_names.contains(*name))
                 .find(|(name, dots)| !forgotten.contains(*name) && problem(dots));
             at.check("CLOSE", silent.is_none(), || format!("it closes {closed} after {before:?}, despite {silent:?}"));
         }
         self.note_closed(seen);
-        if self.known_names.len() < self.acknowledged.len() {
-            self.known_names = self.acknowledged.keys().cloned().collect();
+        if self.known_names.len() < self.acknowledged_dots.len() {
+            self.known_names = self.acknowledged_dots.keys().cloned().collect();
         }
         self.context = Some(if before == seen { before } else { seen.to_vec() });
     }

@@ -20,14 +20,14 @@ pub(super) struct Checks {
 struct Registry {
     listed: BTreeMap<ChildId, u64>,
     /// The tick at which the node removed each start.
-    removed: BTreeMap<u64, u64>,
+    removal_ticks: BTreeMap<u64, u64>,
 }
 
 #[derive(Debug, Default)]
 struct NodeState {
     gaps: BTreeMap<Member, Gap>,
     /// The members of the last confirmed view, and the tick of that confirmation.
-    confirmed: (Vec<Member>, u64),
+    confirmed_view: (Vec<Member>, u64),
 }
 
 /// The newest stream from one member.
@@ -82,7 +82,7 @@ impl Checks {
             }
             Event::Other(Seen::Confirmed { .. }) => own.confirmed(at),
             Event::Other(&Seen::Row { id, lookup, .. }) => {
-                let Registry { listed, removed } = at.node_entry(&mut self.registries);
+                let Registry { listed, removal_ticks: removed } = at.node_entry(&mut self.registries);
                 match lookup.and_then(|row| row.spec.as_deref()) {
                     Some(spec) => _ = listed.insert(id.clone(), version(spec)),
                     None => removed.extend(listed.remove(id).map(|start| (start, tick))),
@@ -97,8 +97,8 @@ impl NodeState {
     /// With leases, the comparison with a member that the node has just met must begin after all marks.
     fn confirmed(&mut self, at: &CheckContext<'_>) {
         let node = at.node;
-        let (before, then) = std::mem::replace(&mut self.confirmed, (node.view.clone(), at.record.tick));
-        let marked = node.others(at.record).filter_map(|(_, other)| other.first_marked_at(node.hash)).max();
+        let (before, then) = std::mem::replace(&mut self.confirmed_view, (node.view.clone(), at.record.tick));
+        let marked = node.stable_peers(at.record).filter_map(|(_, other)| other.first_marked_at(node.view_hash)).max();
         let Some(marked) = marked.filter(|_| node.is_guarded() && node.rules.len() == 1) else { return };
         for (member, gap) in &mut self.gaps {
             if node.view.contains(member) && !before.contains(member) && gap.since > then {
@@ -110,11 +110,11 @@ impl NodeState {
     /// GAP: a node begins an instance only once each member has answered a comparison that began after the gap. MET:
     /// the instance is of no start that a member had removed by then.
     fn check_start(&mut self, at: &CheckContext<'_>, spec: &ChildSpec, registries: &[Registry]) {
-        for (member, other) in at.node.others(at.record) {
+        for (member, other) in at.node.stable_peers(at.record) {
             let (Some(gap), id) = (self.gaps.get_mut(member), &spec.id) else { continue };
             let has_compared = gap.answered > gap.since;
             gap.check(at, "GAP", has_compared, || format!("the node starts {id} before comparing with {member}"));
-            let removed = registries.get(other.id).and_then(|registry| registry.removed.get(&version(spec)));
+            let removed = registries.get(other.id).and_then(|registry| registry.removal_ticks.get(&version(spec)));
             let stands = removed.is_none_or(|removed| *removed > gap.since);
             gap.check(at, "MET", stands, || {
                 format!("the node starts {id} after meeting {member}, which had stopped it")

@@ -23,21 +23,22 @@ pub(super) struct Checks {
 #[derive(Debug, Default)]
 struct NodeState {
     /// The numbers of the grants that have arrived for each view and child, and how many instances began on them.
-    received: BTreeMap<(u64, ChildId), (BTreeSet<u64>, usize)>,
+    received_grants: BTreeMap<(u64, ChildId), (BTreeSet<u64>, usize)>,
     /// The sequence number of each child's last instance.
     last_sequences: BTreeMap<ChildId, u64>,
     /// The highest sequence number of each child's rows that the node has sent, and of those that it has removed.
-    rows: BTreeMap<ChildId, (u64, u64)>,
+    highest_row_sequences: BTreeMap<ChildId, (u64, u64)>,
     /// The tick at which the node last sent a change of its claim on each child.
     claimed_at: BTreeMap<ChildId, u64>,
     /// The number of the last grant that the node has sent, and its withdrawals that have not arrived yet.
-    issued: u64,
+    last_grant_number: u64,
     withdrawals: Vec<WireGrant>,
 }
 
 /// Whether the step needs grants, and has one view from beginning to end.
 fn needs_grants(node: &Node) -> bool {
-    node.hash == node.hash_before && node.config.as_ref().is_some_and(|it| it.migration != Migration::Autonomous)
+    node.view_hash == node.view_hash_before
+        && node.config.as_ref().is_some_and(|it| it.migration != Migration::Autonomous)
 }
 
 impl Checks {
@@ -51,13 +52,14 @@ impl Checks {
             }
             // GRANTED: without a handover, only a grant ends a copy for a move.
             Event::Effect(Effect::Stop { id, why: StopReason::Moved, .. }) => {
-                let is_granted = at.node_entry(&mut self.nodes).received.contains_key(&(at.node.hash, id.clone()));
+                let is_granted =
+                    at.node_entry(&mut self.nodes).received_grants.contains_key(&(at.node.view_hash, id.clone()));
                 if !is_granted
                     && needs_grants(at.node)
                     && !at.truth.bounds.hands_over
                     && !at.truth.has_switched_settings
                 {
-                    self.acts_as_home(at, at.node.hash, id);
+                    self.acts_as_home(at, at.node.view_hash, id);
                 }
             }
             Event::Sent(_, body) => at.record.own_batch(at.node.id, body).into_iter().for_each(|it| self.sent(at, it)),
@@ -65,7 +67,7 @@ impl Checks {
                 let Some((batch, origin)) = batch_of(body) else { return };
                 for grant in batch.grants.iter().filter(|grant| grant.to == at.truth.names[at.node.host]) {
                     if grant.act.is_some() {
-                        let received = &mut at.node_entry(&mut self.nodes).received;
+                        let received = &mut at.node_entry(&mut self.nodes).received_grants;
                         received.entry((grant.view.0, grant.id.clone())).or_default().0.insert(grant.number);
                     } else if let Some(home) =
                         at.record.node(origin.unwrap_or(from)).and_then(|it| self.nodes.get_mut(it.id))
@@ -89,15 +91,17 @@ impl Checks {
     /// GRANTED: a grant begins one instance. A restart needs no grant, if its claim has lasted.
     fn check_start(&mut self, at: &CheckContext<'_>, spec: &ChildSpec) {
         let (own, id) = (at.node_entry(&mut self.nodes), &spec.id);
-        let restarts =
-            |last: &u64| at.instance(*last).is_none_or(|it| it.stopping.is_none() || it.standby && it.up_at.is_none());
-        let has_lapsed = |last: &u64| own.rows.get(id).is_some_and(|(sent, gone)| gone >= sent.max(last));
+        let restarts = |last: &u64| {
+            at.instance(*last).is_none_or(|it| it.stop_reason.is_none() || it.standby && it.up_at.is_none())
+        };
+        let has_lapsed =
+            |last: &u64| own.highest_row_sequences.get(id).is_some_and(|(sent, gone)| gone >= sent.max(last));
         if own.last_sequences.get(id).is_some_and(|last| restarts(last) && !has_lapsed(last)) {
             return;
         }
-        match own.received.get_mut(&(at.node.hash, id.clone())) {
+        match own.received_grants.get_mut(&(at.node.view_hash, id.clone())) {
             Some((grants, used)) if *used < grants.len() => *used += 1,
-            _ => self.acts_as_home(at, at.node.hash, id),
+            _ => self.acts_as_home(at, at.node.view_hash, id),
         }
         check_copies(at, spec);
     }
@@ -107,15 +111,15 @@ impl Checks {
         at.node_entry(&mut self.nodes).claimed_at.extend(changed.map(|id| (id.clone(), at.record.tick)));
         let rows = batch.rows.iter().map(|row| (&row.id, row.sequence, 0));
         for (id, sent, gone) in rows.chain(batch.gone.iter().map(|gone| (&gone.id, 0, gone.sequence))) {
-            let highest = at.node_entry(&mut self.nodes).rows.entry(id.clone()).or_default();
+            let highest = at.node_entry(&mut self.nodes).highest_row_sequences.entry(id.clone()).or_default();
             *highest = (highest.0.max(sent), highest.1.max(gone));
         }
         for grant in &batch.grants {
             let own = at.node_entry(&mut self.nodes);
-            if grant.number <= own.issued {
+            if grant.number <= own.last_grant_number {
                 continue;
             }
-            own.issued = grant.number;
+            own.last_grant_number = grant.number;
             own.withdrawals.retain(|withdrawal| withdrawal.view == grant.view);
             if grant.act.is_none() {
                 own.withdrawals.push(grant.clone());
@@ -144,17 +148,18 @@ impl Checks {
 /// holds its place until it has ended. Hot swap adds one place for each copy.
 fn check_copies(at: &CheckContext<'_>, spec: &ChildSpec) {
     let (node, truth) = (at.node, at.truth);
-    let epoch =
-        |of: &Node| Some(*of.marks.last_key_value().filter(|(_, (mark, _))| [mark.view, of.hash] == [node.hash; 2])?.0);
-    let agree = epoch(node).is_some() && node.others(at.record).all(|(_, other)| epoch(other) == epoch(node));
+    let epoch = |of: &Node| {
+        Some(*of.marks.last_key_value().filter(|(_, (mark, _))| [mark.view, of.view_hash] == [node.view_hash; 2])?.0)
+    };
+    let agree = epoch(node).is_some() && node.stable_peers(at.record).all(|(_, other)| epoch(other) == epoch(node));
     let Some(config) = node.config.as_ref().filter(|_| agree && !truth.has_mixed_settings) else { return };
     let is_member = |host, incarnation| {
         host != node.host && node.view.iter().any(|it| truth.members.get(it) == Some(&(host, incarnation)))
     };
     let others = truth.live(&spec.id).iter().filter(|key| is_member(key.0, key.1)).map(|key| &truth.instances[key]);
     let is_cold = matches!(config.migration, Migration::ColdSwap { .. });
-    let others =
-        others.filter(|it| it.version == version(spec) && it.down_at.is_none() && (is_cold || it.stopping.is_none()));
+    let others = others
+        .filter(|it| it.version == version(spec) && it.down_at.is_none() && (is_cold || it.stop_reason.is_none()));
     let others: Vec<_> = others.map(|it| &it.pid).collect();
     let places = config.redundancy.copies(node.view.len()) * if is_cold { 1 } else { 2 };
     at.check("COPIES", others.len() < places, || format!("the node starts {} beside {others:?}", spec.id));

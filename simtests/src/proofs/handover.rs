@@ -28,7 +28,7 @@ struct Copy {
     /// The standbys that have reported that they have this copy's state, each with the attempt.
     adopted_by: BTreeSet<(Member, u64, u32)>,
     /// The standby that was sent `Commit`, and this copy's token at that time.
-    committed: Option<(Member, u64, Token)>,
+    committed_standby: Option<(Member, u64, Token)>,
     /// The state that the copy is being given, and those that went into the copy.
     incoming_state: Option<u64>,
     ancestors: BTreeSet<u64>,
@@ -39,7 +39,7 @@ struct Copy {
 
 impl Copy {
     /// MERGE: while a copy takes a state, it gets no other state and gives no snapshot.
-    fn check_idle(&self, at: &CheckContext<'_>, id: &ChildId) {
+    fn check_not_adopting(&self, at: &CheckContext<'_>, id: &ChildId) {
         let is_idle = self.incoming_state.is_none() || self.deadline <= at.truth.now;
         at.check("MERGE", is_idle, || format!("the node interrupts {id}, which is taking a state"));
     }
@@ -67,10 +67,10 @@ impl Checks {
                 let copy = copies.entry(*source).or_default();
                 let is_taken = copy.adopted_by.contains(&(target.clone(), *to, *attempt));
                 at.check("COMMIT", is_taken && !instance.serves(), || format!("it commits {id}; taken: {is_taken}"));
-                copy.committed = Some((target.clone(), *to, instance.token.clone()));
+                copy.committed_standby = Some((target.clone(), *to, instance.token.clone()));
             }
             Event::Effect(Effect::Serve { sequence, token, .. }) => {
-                if let Some(committed) = copies.get_mut(sequence).and_then(|copy| copy.committed.take()) {
+                if let Some(committed) = copies.get_mut(sequence).and_then(|copy| copy.committed_standby.take()) {
                     check_resume(at, &committed, token);
                 }
             }
@@ -86,12 +86,12 @@ impl Checks {
                     StateUse::Merge { .. } => !copy.ancestors.contains(&state) || copy.ancestors.len() > MAX_ANCESTORS,
                 };
                 at.check("MERGE", is_new, || format!("{id} is given a state too many: {why:?}"));
-                copy.check_idle(at, id);
+                copy.check_not_adopting(at, id);
                 copy.incoming_state = Some(state);
                 copy.deadline = at.truth.now + at.node.true_duration(micros(*deadline)).saturating_sub(3);
             }
             Event::Effect(Effect::TakeState { id, sequence, .. }) => {
-                copies.get(sequence).into_iter().for_each(|copy| copy.check_idle(at, id));
+                copies.get(sequence).into_iter().for_each(|copy| copy.check_not_adopting(at, id));
             }
             Event::Input(Input::Child { sequence, event: ChildEvent::StateTaken { result }, .. }) => {
                 let copy = copies.entry(*sequence).or_default();

@@ -27,12 +27,12 @@ struct NodeState {
     min_quorum: Option<usize>,
     /// The ballot after which each member has asked, and the standbys that were reported as not having served.
     asked_ballots: BTreeMap<Member, u64>,
-    unserved: BTreeSet<u64>,
+    unserved_standbys: BTreeSet<u64>,
     /// The instance of each snapshot, by its hash, and the standby that each frozen instance was committed to.
     snapshots: BTreeMap<u64, u64>,
-    committed: BTreeMap<u64, (Member, u64)>,
+    committed_standbys: BTreeMap<u64, (Member, u64)>,
     /// The instances that ran when the hub locked, each with the standby that it was committed to then.
-    kept: BTreeMap<u64, Option<(Member, u64)>>,
+    instances_at_lock: BTreeMap<u64, Option<(Member, u64)>>,
     /// The reports since the last lock, by the hash of their view.
     reports: BTreeMap<u64, Vec<(Member, WireHistory)>>,
 }
@@ -86,14 +86,15 @@ impl Checks {
             }
             Event::Effect(Effect::Hook { event: HookEvent::QuorumLost { .. }, .. }) => {
                 for key in at.truth.live.values().flatten().filter(|key| key.0 == node.host) {
-                    let committed = own.committed.remove(&key.2).filter(|_| at.truth.instances[key].stopping.is_none());
-                    own.kept.entry(key.2).or_insert(committed);
+                    let committed =
+                        own.committed_standbys.remove(&key.2).filter(|_| at.truth.instances[key].stop_reason.is_none());
+                    own.instances_at_lock.entry(key.2).or_insert(committed);
                 }
                 own.reports.clear();
             }
             Event::Effect(Effect::Serve { sequence, .. }) => {
-                own.committed.remove(sequence);
-                if own.unserved.contains(sequence) {
+                own.committed_standbys.remove(sequence);
+                if own.unserved_standbys.contains(sequence) {
                     at.check("REPORT", false, || format!("standby {sequence} serves after it was reported"));
                 }
             }
@@ -101,11 +102,14 @@ impl Checks {
                 own.snapshots.insert(stable_hash(state), *sequence);
             }
             Event::Effect(Effect::GiveState { state, .. }) => {
-                own.snapshots.get(&stable_hash(state)).into_iter().for_each(|source| own.check_use(at, *source));
+                own.snapshots
+                    .get(&stable_hash(state))
+                    .into_iter()
+                    .for_each(|source| own.check_kept_state_use(at, *source));
             }
             Event::Sent(member, HubMessage::Handover { source, to, step, .. }) => match step {
-                HandoverStep::Commit => drop(own.committed.insert(*source, (member.clone(), *to))),
-                HandoverStep::Offer { .. } | HandoverStep::OfferWithId { .. } => own.check_use(at, *source),
+                HandoverStep::Commit => drop(own.committed_standbys.insert(*source, (member.clone(), *to))),
+                HandoverStep::Offer { .. } | HandoverStep::OfferWithId { .. } => own.check_kept_state_use(at, *source),
                 _ => {}
             },
             Event::Received(from, HubMessage::HistoryAsk { since, .. }) => {
@@ -115,7 +119,7 @@ impl Checks {
                 own.reports.entry(view.0).or_default().push((from.clone(), history.clone()));
             }
             Event::Sent(to, HubMessage::History { history, .. }) => {
-                own.unserved.extend(&history.unserved);
+                own.unserved_standbys.extend(&history.unserved);
                 self.check_report(at, to, history);
             }
             _ => {}
@@ -149,8 +153,8 @@ impl Checks {
 impl NodeState {
     /// PROVEN: a node uses a state that it kept through a lock only once, in one view, all members have sent a whole
     /// report without the child (2, 3), a quorum's reports reach back (1), and no committed standby has served (4).
-    fn check_use(&self, at: &CheckContext<'_>, source: u64) {
-        let Some((committed, instance)) = self.kept.get(&source).zip(at.instance(source)) else { return };
+    fn check_kept_state_use(&self, at: &CheckContext<'_>, source: u64) {
+        let Some((committed, instance)) = self.instances_at_lock.get(&source).zip(at.instance(source)) else { return };
         let is_clean = |report: &WireHistory| report.is_whole && !report.started.contains(&hash(&instance.id));
         let proves = |view: &u64| {
             let reports = self.reports.get(view).map_or(&[][..], Vec::as_slice);

@@ -18,12 +18,12 @@ pub(super) struct Checks {
 struct Presence {
     phase: Option<Phase>,
     /// The earliest deadline of a leave.
-    deadline: Option<u64>,
+    leave_deadline: Option<u64>,
     /// Whether any node has answered a comparison of this node, and whether this step handles such an answer.
     has_compared: bool,
     is_comparing: bool,
     /// The peer whose stream the node has acknowledged last, and when.
-    acknowledged: Option<(Member, u64)>,
+    last_acknowledged_peer: Option<(Member, u64)>,
 }
 
 impl Checks {
@@ -36,25 +36,25 @@ impl Checks {
                 ..
             }) => {
                 let ends = now + node.true_duration(micros(*deadline).min(86_400 * SECOND)).saturating_sub(3);
-                own.deadline = Some(own.deadline.map_or(ends, |earlier| earlier.min(ends)));
+                own.leave_deadline = Some(own.leave_deadline.map_or(ends, |earlier| earlier.min(ends)));
             }
             // LEAVE: a leave ends beside a running instance only at its deadline, and its answer counts those
             // instances.
             Event::Effect(Effect::Reply { reply: Reply::Left(left) | Reply::HubLeft(Ok(left)), .. }) => {
                 let running = at.truth.live.values().flatten().filter(|key| key.0 == node.host).count() as u64;
-                let may_end = running == 0 || own.deadline <= Some(now) && running <= *left;
+                let may_end = running == 0 || own.leave_deadline <= Some(now) && running <= *left;
                 at.check("LEAVE", may_end, || format!("the node leaves {running} instances, and reports {left}"));
             }
             Event::Sent(to, HubMessage::BatchAck { .. }) if node.view.len() == 1 => {
-                own.acknowledged = Some((to.clone(), now))
+                own.last_acknowledged_peer = Some((to.clone(), now))
             }
-            Event::Received(_, HubMessage::Bye) | Event::Sent(_, HubMessage::Bye) => own.acknowledged = None,
+            Event::Received(_, HubMessage::Bye) | Event::Sent(_, HubMessage::Bye) => own.last_acknowledged_peer = None,
             Event::Received(_, HubMessage::Same { .. } | HubMessage::Digests { .. }) => {
                 (own.has_compared, own.is_comparing) = (true, true);
             }
             Event::Other(&Seen::View { phase, .. }) => {
                 let before = own.phase.replace(phase);
-                if (before, phase) == (Some(Phase::Ready), Phase::Leaving) && own.deadline.is_some() {
+                if (before, phase) == (Some(Phase::Ready), Phase::Leaving) && own.leave_deadline.is_some() {
                     self.check_last_leaver(at);
                 }
             }
@@ -66,7 +66,7 @@ impl Checks {
                 at.check("STAYS", dropped.is_none(), || format!("a comparison removes {dropped:?}"));
             }
             // LEAVE: a leaving node begins no instance.
-            Event::Effect(_) if own.phase == Some(Phase::Leaving) && node.hash == node.hash_before => {
+            Event::Effect(_) if own.phase == Some(Phase::Leaving) && node.view_hash == node.view_hash_before => {
                 if let Some(spec) = at.starting_child(event) {
                     at.check("LEAVE", false, || format!("the leaving node starts {}", spec.id));
                 }
@@ -77,7 +77,7 @@ impl Checks {
 
     /// LEAVE: the only ready node does not begin to leave while a joiner has yet to compare.
     fn check_last_leaver(&self, at: &CheckContext<'_>) {
-        let Some((member, since)) = &self.nodes[at.node.id].acknowledged else { return };
+        let Some((member, since)) = &self.nodes[at.node.id].last_acknowledged_peer else { return };
         let joins = at.truth.host_of(member).is_some_and(|host| at.truth.is_down_or_joining(host));
         if joins && at.node.view.len() == 1 && at.truth.now < since + MIN_DETECTION_TIME {
             let has_list =

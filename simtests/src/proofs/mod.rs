@@ -161,7 +161,7 @@ impl<'a> Event<'a> {
 /// The number of cases that each check has judged, and the violations that are not yet passed on.
 #[derive(Debug, Default)]
 struct Findings {
-    checked: BTreeMap<&'static str, u64>,
+    check_counts: BTreeMap<&'static str, u64>,
     violations: Vec<Violation>,
 }
 
@@ -177,7 +177,7 @@ impl CheckContext<'_> {
     /// Counts one judged case of a step, and records a violation unless the step `holds`.
     fn check(&self, step: &'static str, holds: bool, text: impl FnOnce() -> String) {
         let mut findings = self.findings.borrow_mut();
-        *findings.checked.entry(step).or_default() += 1;
+        *findings.check_counts.entry(step).or_default() += 1;
         if !holds {
             let (time, host) = (self.truth.now, Some(self.node.host));
             findings.violations.push(Violation { oracle: step, time, host, child: None, text: text() });
@@ -202,7 +202,7 @@ impl CheckContext<'_> {
 
     /// Whether this other member is in the view both before and after the step.
     fn has_member(&self, member: &Member) -> bool {
-        self.node.others(self.record).any(|(other, _)| other == member)
+        self.node.stable_peers(self.record).any(|(other, _)| other == member)
     }
 
     /// This node's entry in a table that has one for each process.
@@ -266,8 +266,8 @@ impl Proofs {
     }
 
     /// The number of cases that each check has judged.
-    pub(crate) fn checked(&self) -> BTreeMap<&'static str, u64> {
-        let checked = &self.findings.borrow().checked;
+    pub(crate) fn check_counts(&self) -> BTreeMap<&'static str, u64> {
+        let checked = &self.findings.borrow().check_counts;
         STEPS.into_iter().map(|step| (step, checked.get(step).copied().unwrap_or(0))).collect()
     }
 }

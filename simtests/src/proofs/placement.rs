@@ -40,7 +40,7 @@ impl Checks {
                 let own = at.node_entry(&mut self.nodes);
                 if role == Role::Passive {
                     own.passive.insert(sequence);
-                } else if own.passive.remove(&sequence) && at.node.hash == at.node.hash_before {
+                } else if own.passive.remove(&sequence) && at.node.view_hash == at.node.view_hash_before {
                     own.check_promotion(at, sequence);
                 }
             }
@@ -85,8 +85,9 @@ impl NodeState {
     fn check_promotion(&self, at: &CheckContext<'_>, sequence: u64) {
         let node = at.node;
         let epoch = node.marks.keys().next_back().copied().unwrap_or(0);
-        let has_marked = |other: Process| self.arrived_marks.get(&(other, node.hash)).is_some_and(|it| *it >= epoch);
-        let silent: Vec<_> = node.others(at.record).filter(|(_, it)| !has_marked(it.id)).map(|it| it.0).collect();
+        let has_marked =
+            |other: Process| self.arrived_marks.get(&(other, node.view_hash)).is_some_and(|it| *it >= epoch);
+        let silent: Vec<_> = node.stable_peers(at.record).filter(|(_, it)| !has_marked(it.id)).map(|it| it.0).collect();
         at.check("HOME", silent.is_empty(), || {
             format!("it promotes instance {sequence} without the marks of {silent:?}")
         });

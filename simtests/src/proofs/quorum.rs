@@ -7,7 +7,7 @@ use process_hub_core::driver::Effect;
 use process_hub_core::id::Member;
 use process_hub_core::internals::{HubMessage, Known, Mark, Standing};
 
-use super::record::{Answer, LeaseRule, MIN_PROTOCOL, Process};
+use super::record::{LeaseAnswer, LeaseRule, MIN_PROTOCOL, Process};
 use super::{CheckContext, Event};
 use crate::base::{HostId, micros};
 use crate::oracles::seen::Seen;
@@ -28,11 +28,11 @@ struct LeaseHolder {
     /// The tick at which the node got each lease, and the time by which the instances under that lease have ended.
     leases: Vec<(u64, u64)>,
     /// The ballot that the node's rounds ask for, and the tick at which the first of those rounds began.
-    confirming: Option<(u64, u64)>,
+    requested_ballot: Option<(u64, u64)>,
     /// The lineage of the last confirmed view.
     lineage: Option<u32>,
     /// The promises that this incarnation has on its disk.
-    disk: Option<(Known, Vec<Member>)>,
+    promises_on_disk: Option<(Known, Vec<Member>)>,
     /// The lease request that this step handles: its sender, its round and its quorum state.
     current_request: Option<(Member, u64, Known)>,
 }
@@ -55,9 +55,9 @@ impl Checks {
         let (node, own) = (at.node, at.node_entry(&mut self.nodes));
         match event {
             Event::Other(&Seen::StatePersisted { promises, .. }) => {
-                own.disk = promises.map(|(known, grantees)| (known, grantees.to_vec()));
+                own.promises_on_disk = promises.map(|(known, grantees)| (known, grantees.to_vec()));
             }
-            Event::Other(&Seen::Leased { until, .. }) => own.leased(at, until),
+            Event::Other(&Seen::Leased { until, .. }) => own.check_lease(at, until),
             Event::Other(&Seen::Confirmed { ballot, .. }) => self.confirmed(at, ballot),
             Event::Other(Seen::Died { .. }) => {
                 *own = LeaseHolder::default();
@@ -70,9 +70,9 @@ impl Checks {
                 self.votes.entry(node.host).or_default().retain(|_, vote| is_kept(vote));
             }
             Event::Sent(_, &HubMessage::LeaseAsk { ballot, .. })
-                if own.confirming.is_none_or(|(last, _)| last != ballot) =>
+                if own.requested_ballot.is_none_or(|(last, _)| last != ballot) =>
             {
-                own.confirming = Some((ballot, at.record.tick));
+                own.requested_ballot = Some((ballot, at.record.tick));
             }
             Event::Received(from, &HubMessage::LeaseAsk { round, known, .. }) => {
                 own.current_request = Some((from.clone(), round, known));
@@ -80,9 +80,9 @@ impl Checks {
             Event::StepEnded => own.current_request = None,
             Event::Sent(to, &HubMessage::LeaseGrant { round, granted: true, mark, standing, known }) => {
                 own.check_size(at, to, round, known);
-                own.granted(at, to, standing, known);
+                own.check_lease_grant(at, to, standing, known);
                 if standing != Standing::Waited {
-                    self.voted(at, to, round, mark, known.ballot);
+                    self.check_vote(at, to, round, mark, known.ballot);
                 }
             }
             Event::Sent(_, HubMessage::LeaseRelease { .. })
@@ -104,17 +104,17 @@ impl Checks {
 
     /// FENCE: a node answers from within a view only F after its last vote for any outsider. RESTART: its vote confirms
     /// the view only its present F after such votes of its earlier incarnations.
-    fn voted(&mut self, at: &CheckContext<'_>, to: &Member, round: u64, mark: u64, ballot: u64) {
+    fn check_vote(&mut self, at: &CheckContext<'_>, to: &Member, round: u64, mark: u64, ballot: u64) {
         let (node, now) = (at.node, at.truth.now);
         let votes = self.votes.entry(node.host).or_default();
-        if mark != 0 && node.hash == node.hash_before {
+        if mark != 0 && node.view_hash == node.view_hash_before {
             let confirms = node.marks.get(&mark).is_some_and(|(mark, _)| ballot > mark.ballot);
             let counts = |vote: &Vote| vote.by == node.id || confirms && at.record.nodes[vote.by].is_guarded();
             for (member, vote) in votes.iter().filter(|(member, vote)| !node.view.contains(member) && counts(vote)) {
                 let (step, ends) = if vote.by == node.id {
                     ("FENCE", vote.fence_ends_at)
                 } else {
-                    ("RESTART", vote.fence_ends_at.min(vote.given_at + node.fence()))
+                    ("RESTART", vote.fence_ends_at.min(vote.given_at + node.true_fence_duration()))
                 };
                 at.check(step, ends <= now, || {
                     format!("it votes in a view without {member}, {} us too early", ends - now)
@@ -128,14 +128,15 @@ impl Checks {
             by: node.id,
             round: round.max(last.0),
             given_at: now,
-            fence_ends_at: (now + node.fence()).max(last.1),
+            fence_ends_at: (now + node.true_fence_duration()).max(last.1),
         };
         votes.insert(to.clone(), vote);
     }
 
     fn confirmed(&mut self, at: &CheckContext<'_>, ballot: (u32, u64)) {
         let own = at.node_entry(&mut self.nodes);
-        let began = own.confirming.filter(|(asked, _)| *asked == ballot.1).map_or(at.record.tick, |(_, tick)| tick);
+        let began =
+            own.requested_ballot.filter(|(asked, _)| *asked == ballot.1).map_or(at.record.tick, |(_, tick)| tick);
         own.lineage = Some(ballot.0);
         // The other two arguments assume that any two quorums share a member.
         if !at.truth.bounds.tokens {
@@ -173,11 +174,11 @@ impl Checks {
     /// exceeds that of each other view that was confirmed before its rounds began.
     fn check_ballot(&mut self, at: &CheckContext<'_>, ballot: (u32, u64), began: u64) {
         let is_rival = |(other, (view, tick)): &(&(u32, u64), &(u64, u64))| {
-            *view != at.node.hash && (**other == ballot || *tick < began)
+            *view != at.node.view_hash && (**other == ballot || *tick < began)
         };
         let rival = self.ballots.range(ballot..=(ballot.0, u64::MAX)).find(is_rival).map(|(other, _)| other);
         at.check("BALLOT", rival.is_none(), || format!("it confirms {ballot:?} after another view had {rival:?}"));
-        self.ballots.entry(ballot).or_insert((at.node.hash, at.record.tick));
+        self.ballots.entry(ballot).or_insert((at.node.view_hash, at.record.tick));
     }
 }
 
@@ -186,13 +187,14 @@ impl Checks {
 fn check_round(at: &CheckContext<'_>, ballot: u64) {
     let (node, record) = (at.node, at.record);
     let others = || node.view.iter().filter_map(|member| record.node(member)).filter(|other| other.id != node.id);
-    let follows_marks = |answer: &Answer| {
-        let precedes =
-            |(mark, tick): &(Mark, u64)| mark.view == node.hash && mark.ballot < ballot && *tick < answer.round.tick;
+    let follows_marks = |answer: &LeaseAnswer| {
+        let precedes = |(mark, tick): &(Mark, u64)| {
+            mark.view == node.view_hash && mark.ballot < ballot && *tick < answer.round.tick
+        };
         others().all(|other| other.marks.get(&answer.mark).is_some_and(precedes))
     };
-    let is_good = |answer: &&Answer| answer.granted && answer.round.ballot == ballot && follows_marks(answer);
-    let good: Vec<&Answer> = node.answers.iter().filter(is_good).collect();
+    let is_good = |answer: &&LeaseAnswer| answer.granted && answer.round.ballot == ballot && follows_marks(answer);
+    let good: Vec<&LeaseAnswer> = node.answers.iter().filter(is_good).collect();
     let all: BTreeSet<_> = good.iter().map(|answer| &answer.from).collect();
     let votes: BTreeSet<_> =
         good.iter().filter(|it| it.is_vote() && it.quorum_state.ballot >= ballot).map(|it| &it.from).collect();
@@ -204,25 +206,25 @@ fn check_round(at: &CheckContext<'_>, ballot: u64) {
 impl LeaseHolder {
     /// LEASE: a lease ends at most one `lease` after the node asked for each vote of a quorum, and none of those votes
     /// is from an epoch that the node has left. Its own vote needs its disk like any other.
-    fn leased(&mut self, at: &CheckContext<'_>, until: u64) {
+    fn check_lease(&mut self, at: &CheckContext<'_>, until: u64) {
         let (node, now) = (at.node, at.truth.now);
         let after_lease = node.rule().map_or(0, |rule| micros(rule.after_lease));
         self.leases.push((at.record.tick, until + after_lease));
         if until <= std::mem::replace(&mut self.lease_until, until) {
             return;
         }
-        let is_in_epoch = |answer: &Answer| {
+        let is_in_epoch = |answer: &LeaseAnswer| {
             let protocol = || at.record.node(&answer.from).map_or(0, |voter| voter.protocol.min(node.protocol));
             answer.quorum_state.epoch >= node.quorum_state.epoch || protocol() < MIN_PROTOCOL
         };
         // The step that switches to a shorter lease may first have got a lease of the former length.
         let former = node.rules.iter().nth_back(1).and_then(Option::as_ref);
         let before = former.filter(|_| node.has_switched).map_or(0, |rule| node.true_duration(micros(rule.lease)));
-        let asked = until.saturating_sub(node.lease().max(before));
+        let asked = until.saturating_sub(node.true_lease_duration().max(before));
         let votes = node.answers.iter().filter(|it| it.round.began_at >= asked && it.is_vote() && is_in_epoch(it));
         let voters: BTreeSet<_> = votes.map(|answer| &answer.from.node).collect();
         let is_me = |member| at.record.node(member).is_some_and(|it| it.id == node.id);
-        let is_saved = self.disk.as_ref().is_some_and(|(_, grantees)| grantees.iter().any(is_me));
+        let is_saved = self.promises_on_disk.as_ref().is_some_and(|(_, grantees)| grantees.iter().any(is_me));
         let own = is_saved || !(at.truth.saves_states && node.is_guarded()) || node.has_switched;
         // A node that served without a lease takes its first one unasked.
         let needed = if node.has_switched && !former.is_some_and(LeaseRule::is_guarded) { 1 } else { node.quorum().0 };
@@ -243,7 +245,7 @@ impl LeaseHolder {
 
     /// GRANT: a node grants a lease only within its view, and to a node that has had its rule. VOTE: with a disk, it
     /// votes only if the disk names the asker and the epoch, and reports no ballot that the disk lacks.
-    fn granted(&self, at: &CheckContext<'_>, to: &Member, standing: Standing, known: Known) {
+    fn check_lease_grant(&self, at: &CheckContext<'_>, to: &Member, standing: Standing, known: Known) {
         let node = at.node;
         let is_member = node.view.contains(to) || node.view_before().contains(to);
         at.check("GRANT", is_member, || format!("it grants a lease to {to}, which is not in its view"));
@@ -256,8 +258,8 @@ impl LeaseHolder {
             let holds = |(saved, grantees): &(Known, Vec<Member>)| {
                 saved.epoch == known.epoch && saved.ballot >= known.ballot && grantees.contains(to)
             };
-            at.check("VOTE", self.disk.as_ref().is_some_and(holds), || {
-                format!("it votes for {to} with {known:?}, and its disk has {:?}", self.disk)
+            at.check("VOTE", self.promises_on_disk.as_ref().is_some_and(holds), || {
+                format!("it votes for {to} with {known:?}, and its disk has {:?}", self.promises_on_disk)
             });
         }
     }

@@ -30,16 +30,16 @@ pub(super) struct LeaseRule {
 
 /// An answer to a round of lease requests.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct LeaseAnswer {
     pub(super) from: Member,
-    pub(super) round: Round,
+    pub(super) round: LeaseRound,
     pub(super) granted: bool,
     pub(super) mark: u64,
     pub(super) standing: Standing,
     pub(super) quorum_state: Known,
 }
 
-impl Answer {
+impl LeaseAnswer {
     pub(super) fn is_vote(&self) -> bool {
         self.granted && self.standing != Standing::Waited
     }
@@ -47,7 +47,7 @@ impl Answer {
 
 /// A round of lease requests, with the time and the tick of its first message.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Round {
+pub(super) struct LeaseRound {
     pub(super) number: u64,
     pub(super) ballot: u64,
     pub(super) began_at: u64,
@@ -68,8 +68,8 @@ pub(super) struct Node {
     /// The rules so far, the present one last. `None` stands for a strategy without leases.
     pub(super) rules: Vec<Option<LeaseRule>>,
     pub(super) view: Vec<Member>,
-    pub(super) hash: u64,
-    pub(super) hash_before: u64,
+    pub(super) view_hash: u64,
+    pub(super) view_hash_before: u64,
     /// The members of each view by its hash, and the tick at which the node first had that view.
     pub(super) views: BTreeMap<u64, (Vec<Member>, u64)>,
     pub(super) size: u32,
@@ -81,8 +81,8 @@ pub(super) struct Node {
     pub(super) quorum_state: Known,
     sending: Known,
     /// The rounds of the last two leases, and their answers.
-    pub(super) rounds: VecDeque<Round>,
-    pub(super) answers: Vec<Answer>,
+    pub(super) rounds: VecDeque<LeaseRound>,
+    pub(super) answers: Vec<LeaseAnswer>,
 }
 
 impl Node {
@@ -114,23 +114,23 @@ impl Node {
     }
 
     /// How long a lease really lasts on this node's clock, rounded up.
-    pub(super) fn lease(&self) -> u64 {
+    pub(super) fn true_lease_duration(&self) -> u64 {
         self.rule().map_or(0, |rule| self.true_duration(micros(rule.lease)) + 3)
     }
 
     /// How long F really lasts on this node's clock, rounded down.
-    pub(super) fn fence(&self) -> u64 {
+    pub(super) fn true_fence_duration(&self) -> u64 {
         let Some(LeaseRule { lease, after_lease, drift, .. }) = self.rule() else { return 0 };
         let drift = u64::from(*drift);
         self.true_duration(micros(*lease + *after_lease) * (1_000_000 + drift) / (1_000_000 - drift)).saturating_sub(3)
     }
 
     pub(super) fn view_before(&self) -> &[Member] {
-        self.views.get(&self.hash_before).map_or(&[], |(members, _)| members)
+        self.views.get(&self.view_hash_before).map_or(&[], |(members, _)| members)
     }
 
     /// The other members that were in the view both before and after this step.
-    pub(super) fn others<'a>(&'a self, record: &'a Record) -> impl Iterator<Item = (&'a Member, &'a Node)> {
+    pub(super) fn stable_peers<'a>(&'a self, record: &'a Record) -> impl Iterator<Item = (&'a Member, &'a Node)> {
         let stayed = self.view.iter().filter(|member| self.view_before().contains(member));
         stayed.filter_map(|member| Some((member, record.node(member)?))).filter(|(_, node)| node.id != self.id)
     }
@@ -146,7 +146,7 @@ impl Node {
     }
 
     pub(super) fn end_step(&mut self) {
-        (self.hash_before, self.size_before, self.min_size) = (self.hash, self.size, self.size);
+        (self.view_hash_before, self.size_before, self.min_size) = (self.view_hash, self.size, self.size);
         (self.quorum_state, self.has_switched) = (self.sending, false);
     }
 
@@ -169,10 +169,10 @@ impl Node {
         if let HubMessage::LeaseAsk { round: number, ballot, .. } = *body
             && self.rounds.back().is_none_or(|last| last.number < number)
         {
-            let oldest = now.saturating_sub(2 * self.lease());
+            let oldest = now.saturating_sub(2 * self.true_lease_duration());
             self.rounds.retain(|round| round.began_at >= oldest);
             self.answers.retain(|answer| answer.round.began_at >= oldest);
-            self.rounds.push_back(Round { number, ballot, began_at: now, tick });
+            self.rounds.push_back(LeaseRound { number, ballot, began_at: now, tick });
         }
     }
 }
@@ -243,7 +243,7 @@ impl Record {
             Event::Received(from, &HubMessage::LeaseGrant { round, granted, mark, standing, known }) => {
                 let Node { rounds, answers, .. } = &mut self.nodes[id];
                 let round = rounds.iter().rfind(|asked| asked.number == round).copied();
-                answers.extend(round.map(|round| Answer {
+                answers.extend(round.map(|round| LeaseAnswer {
                     from: from.clone(),
                     round,
                     granted,
@@ -256,7 +256,7 @@ impl Record {
             Event::Other(&Seen::View { member, view, hash, .. }) => {
                 self.members.insert(member.clone(), id);
                 let node = &mut self.nodes[id];
-                (node.view, node.hash) = (view.to_vec(), hash);
+                (node.view, node.view_hash) = (view.to_vec(), hash);
                 node.views.entry(hash).or_insert_with(|| (view.to_vec(), tick));
             }
             Event::Other(&Seen::Size { size, .. }) => {

@@ -71,7 +71,8 @@ impl Checks {
             // GOODBYE: a leave ends in time only once all members have received a goodbye after the last instance
             // ended.
             Event::StepEnded if own.has_left && !own.has_closed && !at.truth.hosts[at.node.host].locked => {
-                let all_know = at.node.others(at.record).all(|(_, other)| own.goodbye_receivers.contains(&other.id));
+                let all_know =
+                    at.node.stable_peers(at.record).all(|(_, other)| own.goodbye_receivers.contains(&other.id));
                 at.check("GOODBYE", all_know, || {
                     format!("it leaves before all of {:?} have its goodbye", at.node.view)
                 });
@@ -145,7 +146,7 @@ impl Sender {
     /// one other member has, or with leases a quorum. An acknowledgement counts only behind the batches that it names.
     fn replied(&mut self, at: &CheckContext<'_>, id: RequestId, reply: &Reply) {
         let (node, open) = (at.node, self.open.remove(&id).unwrap_or_default());
-        let others: Vec<Process> = node.others(at.record).map(|(_, other)| other.id).collect();
+        let others: Vec<Process> = node.stable_peers(at.record).map(|(_, other)| other.id).collect();
         let has = |other: Process, child: &ChildId| {
             let received = [Some(child.clone()), None].map(|child| open.received.get(&(other, child)));
             received.into_iter().flatten().any(|tick| self.peers.get(&other).is_some_and(|it| it.acknowledged > *tick))
@@ -153,9 +154,10 @@ impl Sender {
         match reply {
             Reply::Stop(Ok(StopOutcome::Done(result))) => {
                 for (child, _) in &result.stopped {
-                    if node.is_guarded() && node.hash == node.hash_before {
-                        let is_complete =
-                            node.others(at.record).all(|(_, other)| other.first_marked_at(node.hash).is_some());
+                    if node.is_guarded() && node.view_hash == node.view_hash_before {
+                        let is_complete = node
+                            .stable_peers(at.record)
+                            .all(|(_, other)| other.first_marked_at(node.view_hash).is_some());
                         at.check("REMOVED", is_complete, || {
                             format!("the stop of {child} succeeds in an incomplete view")
                         });

@@ -8,7 +8,7 @@ use process_hub_core::driver::{Input, LinkEvent, Request};
 use process_hub_core::id::{Member, NodeId};
 use process_hub_core::internals::{HubMessage, Standing, WireMemory};
 
-use super::record::{Answer, MIN_PROTOCOL, Process, quorum_state_of};
+use super::record::{LeaseAnswer, MIN_PROTOCOL, Process, quorum_state_of};
 use super::{CheckContext, Event};
 use crate::base::{HostId, micros};
 use crate::oracles::seen::Seen;
@@ -34,17 +34,17 @@ struct Entry {
     /// Whether this step handles an operator's reset.
     is_resetting: bool,
     /// The names in all lists that the node has received, and of the other members of its views.
-    listed: BTreeSet<NodeId>,
+    known_names: BTreeSet<NodeId>,
     /// The members that have voted for the node.
     witnesses: BTreeSet<Process>,
     has_voted: bool,
     /// The epoch on the node's disk, until the node first asks for a lease.
     saved_quorum_epoch: Option<u32>,
     /// The last list of names that the node has sent, and the highest epoch that it has sent or received.
-    memory: WireMemory,
+    last_sent_names: WireMemory,
     highest_quorum_epoch: u32,
     /// The places that the node has promised in this epoch.
-    promised: BTreeSet<Member>,
+    promised_places: BTreeSet<Member>,
     /// Whether this step handles an answer to a lease request. Only such a step takes a step of shrinking.
     handles_lease_answer: bool,
     /// The view and the new epoch of the node's last step of shrinking.
@@ -73,12 +73,12 @@ fn memory_of(body: &HubMessage) -> Option<&WireMemory> {
     }
 }
 
-fn count<'a>(answers: impl Iterator<Item = &'a Answer>) -> usize {
+fn count<'a>(answers: impl Iterator<Item = &'a LeaseAnswer>) -> usize {
     answers.map(|answer| &answer.from.node).collect::<BTreeSet<_>>().len()
 }
 
 /// RESET: a reset names each ready member of the view in which the operator ordered it.
-fn check_reset(at: &CheckContext<'_>, to: &Member, memory: &WireMemory) {
+fn check_size_reset(at: &CheckContext<'_>, to: &Member, memory: &WireMemory) {
     let is_ready = at.truth.host_of(to).is_some_and(|host| at.truth.hosts[host].phase == Some(Phase::Ready));
     if is_ready && at.node.view_before().contains(to) {
         at.check("RESET", memory.names.contains(&to.node), || format!("its reset omits {to}: {:?}", memory.names));
@@ -110,13 +110,13 @@ impl Checks {
             }
             Event::Other(Seen::Configured { .. }) => own.is_unguarded |= !node.is_guarded(),
             Event::Other(Seen::View { member, view, .. }) => {
-                own.listed.extend(view.iter().filter(|other| other != member).map(|other| other.node.clone()));
+                own.known_names.extend(view.iter().filter(|other| other != member).map(|other| other.node.clone()));
             }
             Event::Received(from, body) => own.received(at, from, body),
             Event::Sent(to, body) => {
                 if let &HubMessage::LeaseGrant { granted, standing: Standing::Counted, .. } = body {
                     if !granted {
-                        own.check_place(at, to);
+                        own.check_newcomer_place(at, to);
                     } else if !std::mem::replace(&mut own.has_voted, true) {
                         own.check_first_vote(at, to);
                     }
@@ -127,7 +127,7 @@ impl Checks {
                 if let HubMessage::Reset(memory) = body
                     && own.is_resetting
                 {
-                    check_reset(at, to, memory);
+                    check_size_reset(at, to, memory);
                 }
                 own.sent(at, body);
             }
@@ -155,15 +155,15 @@ impl Entry {
                 self.note_reading(at);
             }
             HubMessage::Reset(_) => self.may_found = true,
-            HubMessage::LeaseRelease { .. } | HubMessage::Bye => drop(self.promised.remove(from)),
+            HubMessage::LeaseRelease { .. } | HubMessage::Bye => drop(self.promised_places.remove(from)),
             _ => {}
         }
         if let Some(WireMemory { known, names, .. }) = memory_of(body) {
-            self.listed.extend(names.iter().cloned());
-            let mine = self.memory.known;
+            self.known_names.extend(names.iter().cloned());
+            let mine = self.last_sent_names.known;
             if known.epoch == mine.epoch + 1 && self.highest_quorum_epoch == mine.epoch && known.lineage <= mine.lineage
             {
-                self.joint_size = Some(names.iter().chain(&self.memory.names).collect::<BTreeSet<_>>().len());
+                self.joint_size = Some(names.iter().chain(&self.last_sent_names.names).collect::<BTreeSet<_>>().len());
             }
         }
         self.highest_quorum_epoch = self.highest_quorum_epoch.max(quorum_state_of(body).map_or(0, |known| known.epoch));
@@ -175,10 +175,10 @@ impl Entry {
             if known.epoch > self.highest_quorum_epoch && self.handles_lease_answer && !at.node.has_switched {
                 self.check_shrink_step(at, memory);
             }
-            self.memory.clone_from(memory);
+            self.last_sent_names.clone_from(memory);
         }
         if known.epoch != at.node.quorum_state.epoch {
-            self.promised.clear();
+            self.promised_places.clear();
         }
         self.highest_quorum_epoch = self.highest_quorum_epoch.max(known.epoch);
     }
@@ -192,7 +192,7 @@ impl Entry {
         let answers = || node.answers.iter().filter(|answer| Some(answer.round.number) == last);
         if count(answers().filter(|answer| answer.standing == Standing::Counted)) >= needed {
             self.read_quorum.get_or_insert(needed);
-        } else if at.truth.now >= node.booted_at + node.fence() {
+        } else if at.truth.now >= node.booted_at + node.true_fence_duration() {
             self.may_found |= count(answers().filter(|answer| answer.standing != Standing::Waiting)) + 1 >= most;
         }
     }
@@ -205,11 +205,11 @@ impl Entry {
         if host.incarnation == 1 || self.is_unguarded || self.inherited_from.is_some() && !self.is_stale {
             return;
         }
-        let has_waited = at.truth.now >= node.booted_at + node.fence() || node.rules.len() > 1;
+        let has_waited = at.truth.now >= node.booted_at + node.true_fence_duration() || node.rules.len() > 1;
         at.check("RESTART", has_waited && (self.read_quorum.is_some() || self.may_found), || {
             format!("it votes for {to} with the disk of {:?}; it has waited: {has_waited}", self.inherited_from)
         });
-        let is_new = host.member.as_ref().is_some_and(|me| !self.listed.contains(&me.node));
+        let is_new = host.member.as_ref().is_some_and(|me| !self.known_names.contains(&me.node));
         if let Some(needed) = self.read_quorum.filter(|_| is_new && node.grows() && !self.may_found) {
             at.check("GROW", self.witnesses.len() >= needed || node.rules.len() > 1, || {
                 format!("it votes for {to}, and {} of {needed} members know its name", self.witnesses.len())
@@ -220,25 +220,25 @@ impl Entry {
     /// FIRST: a node that has its promises from its disk asks for its first lease in a confirming round. A node that
     /// finds its name dropped in a later epoch, or its disk stale after F, reads from a quorum instead.
     fn check_first_round(&mut self, at: &CheckContext<'_>, ballot: u64, epoch: u32) {
-        let counts =
-            self.saved_quorum_epoch.take() == Some(epoch) && at.truth.now < at.node.booted_at + at.node.fence();
+        let counts = self.saved_quorum_epoch.take() == Some(epoch)
+            && at.truth.now < at.node.booted_at + at.node.true_fence_duration();
         if counts && at.node.is_guarded() && at.node.rules.len() == 1 {
             at.check("FIRST", ballot > 0, || "the restarted node asks for a lease before a confirming round".into());
         }
     }
 
     /// PLACE: where the number of names is fixed, a node promises a newcomer only a place that it has not given away.
-    fn check_place(&mut self, at: &CheckContext<'_>, to: &Member) {
-        let (node, is_new) = (at.node, |member: &Member| !self.listed.contains(&member.node));
-        let is_current = self.memory.known.epoch == self.highest_quorum_epoch && !node.has_switched;
+    fn check_newcomer_place(&mut self, at: &CheckContext<'_>, to: &Member) {
+        let (node, is_new) = (at.node, |member: &Member| !self.known_names.contains(&member.node));
+        let is_current = self.last_sent_names.known.epoch == self.highest_quorum_epoch && !node.has_switched;
         if !node.is_guarded() || node.grows() || self.inherited_from.is_some() || !is_current || !is_new(to) {
             return;
         }
-        self.promised.retain(|member| is_new(member) && !at.truth.has_died(member));
-        if self.promised.iter().all(|member| member.node != to.node) {
-            let taken = self.memory.names.len() + self.promised.len();
+        self.promised_places.retain(|member| is_new(member) && !at.truth.has_died(member));
+        if self.promised_places.iter().all(|member| member.node != to.node) {
+            let taken = self.last_sent_names.names.len() + self.promised_places.len();
             at.check("PLACE", taken < node.quorum().1, || format!("it promises {to} a place, and {taken} are taken"));
-            self.promised.insert(to.clone());
+            self.promised_places.insert(to.clone());
         }
     }
 
@@ -248,20 +248,26 @@ impl Entry {
     fn check_shrink_step(&mut self, at: &CheckContext<'_>, next: &WireMemory) {
         let (node, last) = (at.node, next.known.epoch - 1);
         let within = |hash| {
-            let has_marked =
-                move |it: &Answer| at.record.node(&it.from).is_some_and(|by| by.marked_at(hash, it.mark).is_some());
+            let has_marked = move |it: &LeaseAnswer| {
+                at.record.node(&it.from).is_some_and(|by| by.marked_at(hash, it.mark).is_some())
+            };
             node.answers.iter().filter(move |answer| answer.granted && has_marked(answer))
         };
         // The input that completes a round can also change the view, after the quorum's step.
-        let is_before = count(within(node.hash_before)) + 1 == node.view_before().len();
-        let (hash, view) = if is_before { (node.hash_before, node.view_before()) } else { (node.hash, &node.view[..]) };
+        let is_before = count(within(node.view_hash_before)) + 1 == node.view_before().len();
+        let (hash, view) =
+            if is_before { (node.view_hash_before, node.view_before()) } else { (node.view_hash, &node.view[..]) };
         let votes = count(within(hash).filter(|answer| answer.is_vote() && answer.quorum_state.epoch == last));
         let has_waited = count(within(hash)) + 1 == view.len() && votes + 1 >= node.quorum().0;
-        let keeps_names = self.memory.known.epoch != last || self.memory.names.iter().all(|it| next.names.contains(it));
+        let keeps_names = self.last_sent_names.known.epoch != last
+            || self.last_sent_names.names.iter().all(|it| next.names.contains(it));
         let may_lower = keeps_names && self.last_shrink_step == Some((hash, last));
         let is_small = next.known.size + u32::from(may_lower) >= node.size_before;
         at.check("SHRINK", has_waited && is_small, || {
-            format!("it steps from {:?} to {next:?} with {votes} votes, after {:?}", self.memory, self.last_shrink_step)
+            format!(
+                "it steps from {:?} to {next:?} with {votes} votes, after {:?}",
+                self.last_sent_names, self.last_shrink_step
+            )
         });
         self.last_shrink_step = Some((hash, next.known.epoch));
     }
@@ -302,8 +308,9 @@ impl Departure {
                     return;
                 }
                 let is_ready = |host: HostId| at.truth.hosts[host].phase == Some(Phase::Ready);
-                let all_leave =
-                    node.others(at.record).all(|(member, it)| self.leaving.contains(member) || !is_ready(it.host));
+                let all_leave = node
+                    .stable_peers(at.record)
+                    .all(|(member, it)| self.leaving.contains(member) || !is_ready(it.host));
                 let is_old =
                     |member| at.record.node(member).is_some_and(|it| it.id != node.id && it.protocol < MIN_PROTOCOL);
                 let behind = node.view.iter().filter(|member| self.queued_behind.contains(member) || is_old(member));

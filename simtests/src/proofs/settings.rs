@@ -26,10 +26,10 @@ struct NodeState {
     /// Whether this step handles a hello or an operator's order, which may bring other settings.
     may_adopt: bool,
     /// The highest rank that the node has sent, or has received from a member.
-    rank: Option<Rank>,
+    highest_rank: Option<Rank>,
     offered: Option<(Member, Option<Rank>)>,
     /// The ready members of the node's views so far.
-    met: BTreeSet<Member>,
+    met_members: BTreeSet<Member>,
 }
 
 /// The generation of settings, how many members have had them, and how many nodes wish for them.
@@ -68,9 +68,9 @@ impl Checks {
             }
             // GENERATION: a node's hellos have no lower rank than its earlier ones, or than those of its members.
             Event::Sent(_, HubMessage::Hello(hello)) => {
-                let before = std::mem::replace(&mut own.rank, rank(&hello.terms));
-                at.check("GENERATION", before <= own.rank, || {
-                    format!("the node goes from {before:?} to {:?}", own.rank)
+                let before = std::mem::replace(&mut own.highest_rank, rank(&hello.terms));
+                at.check("GENERATION", before <= own.highest_rank, || {
+                    format!("the node goes from {before:?} to {:?}", own.highest_rank)
                 });
             }
             // GENERATION: a node that rejects a member's settings has dropped that member from its view.
@@ -81,23 +81,23 @@ impl Checks {
             }
             Event::StepEnded => {
                 if let Some((_, rank)) = own.offered.take().filter(|(from, _)| at.has_member(from)) {
-                    own.rank = own.rank.map(|own| own.max(rank.unwrap_or(own)));
+                    own.highest_rank = own.highest_rank.map(|own| own.max(rank.unwrap_or(own)));
                 }
                 let is_ready = |it: &&Member| {
                     at.truth.host_of(it).is_some_and(|it| at.truth.hosts[it].phase == Some(Phase::Ready))
                 };
-                if node.hash != node.hash_before {
-                    own.met.extend(node.view.iter().filter(is_ready).cloned());
+                if node.view_hash != node.view_hash_before {
+                    own.met_members.extend(node.view.iter().filter(is_ready).cloned());
                 }
                 let is_author = !std::mem::take(&mut own.may_adopt) && node.has_switched;
                 let Some(next) = node.config.as_ref().filter(|_| is_author).map(|it| it.shared_fields()) else {
                     return;
                 };
-                let lost = own.met.iter().filter(is_ready).filter(|member| !node.view.contains(member)).count();
+                let lost = own.met_members.iter().filter(is_ready).filter(|member| !node.view.contains(member)).count();
                 at.check("WISH", lost < node.view.len() || self.has_forgotten_or_reset, || {
                     format!("the node changes the settings in {:?}, without {lost} nodes", node.view)
                 });
-                for (member, _) in node.others(at.record) {
+                for (member, _) in node.stable_peers(at.record) {
                     let has_wished = own.wishes.contains(&(member.clone(), digest(&next)));
                     at.check("WISH", has_wished, || format!("it imposes {next:?} on {member}"));
                 }

@@ -31,10 +31,10 @@ struct Outbound {
     stream_epoch: u32,
     began: u64,
     /// The highest epoch that the member has acknowledged in any way, and in a message of its own.
-    answered: u32,
-    acknowledged: u32,
+    answered_stream_epoch: u32,
+    acknowledged_stream_epoch: u32,
     /// The highest epoch that must not continue.
-    ended: u32,
+    ended_stream_epoch: u32,
     has_grants: bool,
 }
 
@@ -66,8 +66,10 @@ impl Checks {
             Event::Received(_, HubMessage::Rumor { origin, batch, .. }) => {
                 self.inbound(at, origin).into_iter().for_each(|inbound| _ = inbound.rumors.insert(batch.log));
             }
-            Event::Sent(to, &HubMessage::BatchAck { epoch, number, .. }) => self.check_order(at, to, epoch, number),
-            Event::Sent(_, HubMessage::Batch { batch, .. }) if batch.prompt != Prompt::All => check_deferral(at, batch),
+            Event::Sent(to, &HubMessage::BatchAck { epoch, number, .. }) => self.check_ack_order(at, to, epoch, number),
+            Event::Sent(_, HubMessage::Batch { batch, .. }) if batch.prompt != Prompt::All => {
+                check_ack_deferral(at, batch)
+            }
             _ => {}
         }
     }
@@ -82,7 +84,9 @@ impl Checks {
                 let out = streams.entry(to.clone()).or_default();
                 let is_listing = *number > 0 || batch.snapshot != Snapshot::Not;
                 at.check("STREAM", is_listing, || format!("the stream to {to} begins without a listing"));
-                at.check("STREAM", *epoch > out.ended, || format!("the node continues a stream that {to} has dropped"));
+                at.check("STREAM", *epoch > out.ended_stream_epoch, || {
+                    format!("the node continues a stream that {to} has dropped")
+                });
                 out.has_grants |= !batch.grants.is_empty();
                 if out.stream_epoch < *epoch {
                     (out.stream_epoch, out.began) = (*epoch, at.truth.now);
@@ -90,32 +94,37 @@ impl Checks {
             }
             // The node has dropped the member itself, and with the member its stream.
             Event::Sent(to, HubMessage::Hello(hello)) if hello.told == (0, 0) => {
-                streams.get_mut(to).into_iter().for_each(|out| out.answered = out.stream_epoch);
+                streams.get_mut(to).into_iter().for_each(|out| out.answered_stream_epoch = out.stream_epoch);
             }
             Event::Other(Seen::View { view, .. }) => {
                 let is_dropped = |member: &Member| !view.contains(member) && at.node.view_before().contains(member);
                 streams
                     .iter_mut()
                     .filter(|(to, _)| is_dropped(to))
-                    .for_each(|(_, out)| out.answered = out.stream_epoch);
+                    .for_each(|(_, out)| out.answered_stream_epoch = out.stream_epoch);
             }
             Event::Received(from, body) => {
                 let Some(out) = streams.get_mut(from) else { return };
                 match body {
-                    &HubMessage::BatchAck { epoch, .. } => out.acknowledged = out.acknowledged.max(epoch),
+                    &HubMessage::BatchAck { epoch, .. } => {
+                        out.acknowledged_stream_epoch = out.acknowledged_stream_epoch.max(epoch)
+                    }
                     HubMessage::Batch { batch, .. } => {
                         out.has_grants |= !batch.grants.is_empty();
-                        out.answered = if batch.acks.is_empty() { out.answered } else { out.stream_epoch };
+                        out.answered_stream_epoch =
+                            if batch.acks.is_empty() { out.answered_stream_epoch } else { out.stream_epoch };
                     }
                     HubMessage::Hello(hello) => match **hello {
-                        Hello { position: Some((epoch, _)), .. } => out.answered = out.answered.max(epoch),
+                        Hello { position: Some((epoch, _)), .. } => {
+                            out.answered_stream_epoch = out.answered_stream_epoch.max(epoch)
+                        }
                         Hello { known: Some(_), .. } => {}
-                        _ if out.acknowledged == out.stream_epoch => {
+                        _ if out.acknowledged_stream_epoch == out.stream_epoch => {
                             self.current_hello = Some((from.clone(), HelloOutcome::EndsStream(out.stream_epoch)))
                         }
                         Hello { told: (sender_epoch, _), .. } => {
                             let epoch = out.stream_epoch;
-                            let is_fresh = out.answered < epoch
+                            let is_fresh = out.answered_stream_epoch < epoch
                                 && !out.has_grants
                                 && at.truth.now < out.began + MIN_DETECTION_TIME;
                             let has_own = self
@@ -134,7 +143,7 @@ impl Checks {
                 let Some(out) = streams.get_mut(&member) else { return };
                 match greeted {
                     HelloOutcome::EndsStream(_) if !has_reacted => {}
-                    HelloOutcome::EndsStream(epoch) => out.ended = epoch,
+                    HelloOutcome::EndsStream(epoch) => out.ended_stream_epoch = epoch,
                     HelloOutcome::KeepsStream(_) if at.node.has_switched => {}
                     HelloOutcome::KeepsStream(epoch) => at.check("CROSSED", out.stream_epoch == epoch, || {
                         format!("a crossed hello of {member} begins a new stream")
@@ -146,7 +155,7 @@ impl Checks {
     }
 
     /// ORDER: a node acknowledges a batch only once that batch and all before it have arrived.
-    fn check_order(&mut self, at: &CheckContext<'_>, to: &Member, epoch: u32, number: u64) {
+    fn check_ack_order(&mut self, at: &CheckContext<'_>, to: &Member, epoch: u32, number: u64) {
         let Some(Inbound { streams, rumors }) = self.inbound(at, to) else { return };
         let (next, beyond) = streams.entry(epoch).or_default();
         let arrived = *next + (beyond.range(..=number).count() + rumors.len()) as u64;
@@ -155,7 +164,7 @@ impl Checks {
 }
 
 /// DEFER: no member may defer the acknowledgement of a stop, a pin, a grant, a mark or a new phase.
-fn check_deferral(at: &CheckContext<'_>, batch: &Batch) {
+fn check_ack_deferral(at: &CheckContext<'_>, batch: &Batch) {
     let Batch { stops, assigns, grants, installed, phase, .. } = batch;
     let may_wait =
         stops.is_empty() && assigns.is_empty() && grants.is_empty() && installed.is_none() && phase.is_none();

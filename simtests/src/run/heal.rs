@@ -5,27 +5,27 @@ use process_hub_core::config::Partition;
 use process_hub_core::quorum::{grants, most_names};
 
 use super::quiet::MAX_ONGOING_FAULT;
-use super::{PROBE_INTERVAL, Run, Source, Stage};
+use super::{DecisionSource, PROBE_INTERVAL, Run, Stage};
 use crate::base::HostId;
 use crate::plan::faults::serving_part;
 use crate::world::act::{Act, Decision, Operation};
 use crate::world::contract::Faults;
 
 /// In one seed in this many, two nodes stay cut off from each other after the faults end.
-const PERMANENT_CUT_SAMPLE: u64 = 17;
+const PERMANENT_CUT_ONE_IN: u64 = 17;
 
 impl Run {
     /// Ends the faults. Returns the hosts that must converge, or `None` if they cannot.
     pub(super) fn heal(&mut self) -> Option<Vec<HostId>> {
         let end = self.setup.faults_until;
         match &mut self.source {
-            Source::Drawn { chaos, .. } => {
+            DecisionSource::Drawn { chaos, .. } => {
                 self.world.run_until(end);
                 // A part that serves under another partition rule than the rest may have to adopt their rule, under
                 // which it has no quorum.
                 let serves = serving_part(&self.world).is_some() && self.world.has_one_partition_rule();
                 let act = chaos.heal(&self.world);
-                self.decide(end, act);
+                self.apply_unplanned_act(end, act);
                 self.restart_nodes();
                 if self.world.contract_state.contract.faults > Faults::Crashes {
                     self.reset_size(self.world.now, serves);
@@ -36,10 +36,10 @@ impl Run {
             }
             // In a replay, first carry out the remaining recorded decisions. If the next one then resets the cluster
             // size, the time allowed for convergence starts after that reset.
-            Source::Recorded(_) => {
+            DecisionSource::Recorded(_) => {
                 self.run_until(end);
                 self.restart_nodes();
-                if let Source::Recorded(decisions) = &self.source
+                if let DecisionSource::Recorded(decisions) = &self.source
                     && let Some(Decision { at, act: Act::ResetSize { .. }, .. }) = decisions.front()
                 {
                     self.run_until(*at);
@@ -75,7 +75,7 @@ impl Run {
     /// Whether the hosts in `survivors` can regain a quorum. In a shrunk run they may be unable to, because shrinking
     /// has removed nodes or an operator's reset of the cluster size.
     pub(super) fn can_recover(&self, survivors: &[HostId]) -> bool {
-        let Source::Recorded(next) = &self.source else { return true };
+        let DecisionSource::Recorded(next) = &self.source else { return true };
         if let Some((part, needed)) = serving_part(&self.world)
             && part.iter().filter(|host| survivors.contains(host)).count() >= needed
         {
@@ -99,7 +99,7 @@ impl Run {
         let remembers = |host: &&HostId| stays(**host) && self.world.hosts[**host].boots.len() == 1;
         let boots = |act: &Act| matches!(act, Act::Boot { .. });
         let resets = |act: &Act| matches!(act, Act::ResetSize { .. });
-        let since = self.applied.iter().rev().map(|done| &done.act).take_while(|act| !boots(act));
+        let since = self.applied_decisions.iter().rev().map(|done| &done.act).take_while(|act| !boots(act));
         let has_size_reset = || since.chain(next.front().map(|next| &next.act)).any(resets);
         let has_no_leases = self.world.insider.is_some() || self.bounds().lease == 0;
         survivors.len() >= needed
@@ -111,7 +111,7 @@ impl Run {
 
     /// The hosts that must converge, once the faults have ended.
     fn survivors(&self) -> Option<&Vec<HostId>> {
-        self.applied.iter().rev().find_map(|decision| match &decision.act {
+        self.applied_decisions.iter().rev().find_map(|decision| match &decision.act {
             Act::Heal { core: survivors, .. } => Some(survivors),
             _ => None,
         })
@@ -124,18 +124,18 @@ impl Run {
         let Some(survivors) = self
             .survivors()
             .filter(|survivors| survivors.len() > 2 && self.last_stage != Stage::Quiet)
-            .filter(|_| self.setup.relays || self.setup.seed.is_multiple_of(PERMANENT_CUT_SAMPLE))
+            .filter(|_| self.setup.relays || self.setup.seed.is_multiple_of(PERMANENT_CUT_ONE_IN))
             // Do not cut if only some nodes are seed nodes: the cut could separate a node from its only seed node.
             .filter(|_| self.setup.seeds == 0 && self.setup.drill.is_none())
         else {
             return;
         };
-        let at = usize::try_from(self.setup.seed / PERMANENT_CUT_SAMPLE).unwrap_or(0) % survivors.len();
+        let at = usize::try_from(self.setup.seed / PERMANENT_CUT_ONE_IN).unwrap_or(0) % survivors.len();
         let cuts = if self.setup.relays { survivors.len() - 2 } else { 1 };
         let pairs: Vec<_> =
             (1..=cuts).map(|after| (survivors[at], survivors[(at + after) % survivors.len()])).collect();
         for (from, to) in pairs.into_iter().flat_map(|(one, other)| [(one, other), (other, one)]) {
-            self.decide(self.world.now, Act::Cut { from, to });
+            self.apply_unplanned_act(self.world.now, Act::Cut { from, to });
         }
     }
 
@@ -148,18 +148,20 @@ impl Run {
         if self.bounds().lease == 0 || needless && !self.setup.seed.is_multiple_of(4) {
             return;
         }
-        let Some(Decision { act: Act::Heal { core: survivors, .. }, .. }) = self.applied.last() else { return };
+        let Some(Decision { act: Act::Heal { core: survivors, .. }, .. }) = self.applied_decisions.last() else {
+            return;
+        };
         if survivors.len() < nodes {
             return;
         }
         let Some(host) = survivors.first().copied() else { return };
         let size = u32::try_from(nodes).unwrap_or(u32::MAX);
-        self.decide(healed + self.bounds().converge / 4, Act::ResetSize { host, size });
+        self.apply_unplanned_act(healed + self.bounds().converge / 4, Act::ResetSize { host, size });
     }
 
     /// Resumes rebalancing again at time `at` if all of `survivors` is still paused. A concurrent pause on another node
     /// may have overridden the operator's first resume.
-    pub(super) fn resume(&mut self, survivors: &[HostId], at: u64) {
+    pub(super) fn resume_rebalancing(&mut self, survivors: &[HostId], at: u64) {
         let due = (at..at + PROBE_INTERVAL).contains(&self.world.now) && !self.world.has_lasting_steering;
         let paused = |host: &HostId| self.world.hub(*host).is_some_and(|hub| hub.steering().paused);
         // A node that is still joining refuses the command.

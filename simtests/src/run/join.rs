@@ -48,7 +48,7 @@ impl Run {
         if self.is_over() || !survivors.iter().all(serves) {
             return Vec::new();
         }
-        if !self.has_room() {
+        if !self.quorum_admits_newcomer() {
             return survivors;
         }
         // Notify the oracles that the quiet period is over.
@@ -106,7 +106,7 @@ impl Run {
 
     /// Whether the quorum rule allows one more node to join. The number of node names is limited, because with more
     /// names two parts of the cluster could both have a quorum.
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn quorum_admits_newcomer(&self) -> bool {
         let names = self.setup.nodes + 1;
         match self.world.hub_in_effect().partition {
             Partition::StaticQuorum { .. } => names < 2 * self.bounds().quorum,

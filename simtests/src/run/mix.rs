@@ -12,7 +12,7 @@ use crate::plan::profile::Profile;
 use crate::plan::{Options, small};
 
 /// One seed in this many branches from its small run. All branches together take as long as four `Swarm` runs.
-const BRANCH_SAMPLE: u64 = 47;
+const BRANCH_ONE_IN: u64 = 47;
 
 /// The reports of a seed's runs, up to the first that fails. If `options` fix anything, there is only that one run.
 pub(super) fn runs_of(options: &Options) -> Vec<Report> {
@@ -25,7 +25,7 @@ pub(super) fn runs_of(options: &Options) -> Vec<Report> {
     if passes(&reports) {
         reports.push(run_seed(&small));
     }
-    let rarest = rarest_state(&reports).filter(|_| options.seed.is_multiple_of(BRANCH_SAMPLE));
+    let rarest = rarest_state(&reports).filter(|_| options.seed.is_multiple_of(BRANCH_ONE_IN));
     for (profile, seed) in rotating_profiles(options.seed) {
         if passes(&reports) {
             reports.push(run_seed(&Options { seed, profile, ..*options }));

@@ -99,7 +99,7 @@ pub(crate) enum Stage {
 
 /// Where the decisions of a run (its timed faults and requests) come from.
 #[derive(Debug)]
-enum Source {
+enum DecisionSource {
     /// Drawn from the seed during the run.
     Drawn { chaos: Box<Chaos>, client: Box<Client> },
     /// Replayed from a recording.
@@ -119,9 +119,9 @@ struct Run {
     /// The time at which the run is cut short.
     ends_at: u64,
     world: World,
-    source: Source,
+    source: DecisionSource,
     /// The decisions carried out so far.
-    applied: Vec<Decision>,
+    applied_decisions: Vec<Decision>,
     probed_at: u64,
     /// Whether the hosts that must converge can find each other. In a shrunk run they may not.
     can_meet: bool,
@@ -203,7 +203,7 @@ pub(crate) fn replay_until(decisions: &Decisions, until: Stage) -> Result<(Stage
     run.last_stage = run.last_stage.min(until);
     run.world.trace.is_hashing = false;
     run.execute();
-    Ok((run.stage, run.world.observer.violations.into_iter().next(), run.world.inputs))
+    Ok((run.stage, run.world.observer.violations.into_iter().next(), run.world.input_count))
 }
 
 /// Runs the seed again and returns the last lines of its trace that concern the violation.
@@ -219,7 +219,7 @@ impl Run {
     fn draw(options: &Options) -> Self {
         let plan = Plan::draw(options);
         let setup = Setup::of(&plan);
-        let source = Source::Drawn { chaos: Box::new(Chaos::new(&plan)), client: Box::new(Client::new(&plan)) };
+        let source = DecisionSource::Drawn { chaos: Box::new(Chaos::new(&plan)), client: Box::new(Client::new(&plan)) };
         let config = match setup.world_config() {
             Ok(config) => config,
             Err(error) => unreachable!("what was drawn can be simulated: {error}"),
@@ -227,7 +227,7 @@ impl Run {
         let mut run = Self::new(setup, config, source);
         run.world.net_faults = plan.net.clone();
         run.world.child_faults = plan.child_faults;
-        run.world.disk_fails = plan.conditions.disk_fails;
+        run.world.disk_failure_rate = plan.conditions.disk_failure_rate;
         (run.about, run.strategies) = (plan.describe(), plan.strategies.to_vec());
         if !plan.converges {
             run.last_stage = Stage::Faults;
@@ -241,7 +241,7 @@ impl Run {
         let setup = decisions.setup.clone();
         let config = setup.world_config()?;
         let dice = Dice::replaying(setup.seed, &decisions.quirks, setup.prompt);
-        let mut run = Self::new(setup, config, Source::Recorded(decisions.decisions.iter().cloned().collect()));
+        let mut run = Self::new(setup, config, DecisionSource::Recorded(decisions.decisions.iter().cloned().collect()));
         run.world.dice = dice;
         run.about = format!("{} decisions and {} quirks", decisions.decisions.len(), decisions.quirks.len());
         if !decisions.heals() {
@@ -252,7 +252,7 @@ impl Run {
         Ok(run)
     }
 
-    fn new(setup: Setup, config: WorldConfig, source: Source) -> Self {
+    fn new(setup: Setup, config: WorldConfig, source: DecisionSource) -> Self {
         let watch = Observer::new(config.nodes.len(), config.bounds);
         let mut world = World::new(config, watch);
         setup.prepare(&mut world);
@@ -268,7 +268,7 @@ impl Run {
             ends_at: ends,
             world,
             source,
-            applied: done,
+            applied_decisions: done,
             probed_at: 0,
             can_meet: true,
             converged_after: None,
@@ -361,7 +361,7 @@ impl Run {
         while self.world.now < healed + bound && !self.is_over() {
             let until = (self.world.now + PROBE_INTERVAL).min(healed + bound);
             self.run_until(until);
-            self.resume(survivors, healed + bound / 4);
+            self.resume_rebalancing(survivors, healed + bound / 4);
             self.world.notify_oracles(&Seen::Probe);
             if !self.has_converged(survivors) {
                 last_bad = Some(self.world.now);
@@ -400,17 +400,17 @@ impl Run {
 
     /// Takes the next recorded decision, if it is due by `until`.
     fn next_recorded(&mut self, until: u64) -> Option<Decision> {
-        let Source::Recorded(decisions) = &mut self.source else { return None };
+        let DecisionSource::Recorded(decisions) = &mut self.source else { return None };
         decisions.pop_front_if(|decision| decision.at <= until && !self.world.dice.is_quiet)
     }
 
     fn has_more_to_do(&self) -> bool {
-        matches!(&self.source, Source::Recorded(decisions) if !decisions.is_empty())
+        matches!(&self.source, DecisionSource::Recorded(decisions) if !decisions.is_empty())
     }
 
     fn carry_out(&mut self, decision: Decision) {
         match &decision.act {
-            act if !self.world.admits(act) => return,
+            act if !self.world.admits_act(act) => return,
             Act::Heal { core: survivors, .. } => {
                 self.can_meet = self.world.can_meet(survivors) && self.can_recover(survivors)
             }
@@ -418,11 +418,11 @@ impl Run {
             _ => {}
         }
         decision.act.carry_out(&mut self.world);
-        self.applied.push(decision);
+        self.applied_decisions.push(decision);
     }
 
     /// Advances time to `at`, then carries out and records an unplanned action.
-    fn decide(&mut self, at: u64, act: Act) {
+    fn apply_unplanned_act(&mut self, at: u64, act: Act) {
         self.world.run_until(at);
         self.carry_out(Decision { at, fault: 0, act });
     }
@@ -431,14 +431,14 @@ impl Run {
     fn run_faults(&mut self) {
         while !self.is_over() {
             let world = self.world.next_time().unwrap_or(u64::MAX);
-            let (act, probe) = (self.next_act(), self.probed_at + PROBE_INTERVAL);
+            let (act, probe) = (self.next_act_time(), self.probed_at + PROBE_INTERVAL);
             let next = world.min(act).min(probe);
             if next > self.setup.faults_until {
                 break;
             }
             if next == world {
                 self.world.run_one();
-                if let Source::Drawn { chaos, client } = &mut self.source {
+                if let DecisionSource::Drawn { chaos, client } = &mut self.source {
                     let moments = std::mem::take(&mut self.world.moments);
                     chaos.on_moments(self.world.now, &moments);
                     client.on_moments(self.world.now, &moments);
@@ -455,12 +455,12 @@ impl Run {
     }
 
     /// The time of the next decision in the fault stage.
-    fn next_act(&self) -> u64 {
+    fn next_act_time(&self) -> u64 {
         let next = match &self.source {
-            Source::Drawn { chaos, client } => {
+            DecisionSource::Drawn { chaos, client } => {
                 chaos.next_time().map_or(client.next_time(), |at| at.min(client.next_time()))
             }
-            Source::Recorded(decisions) => match decisions.front() {
+            DecisionSource::Recorded(decisions) => match decisions.front() {
                 Some(Decision { act: Act::Heal { .. }, .. }) | None => u64::MAX,
                 Some(decision) => decision.at,
             },
@@ -470,7 +470,7 @@ impl Run {
 
     fn act(&mut self) {
         let decisions = match &mut self.source {
-            Source::Drawn { chaos, client } => match chaos.next_time().filter(|at| *at <= client.next_time()) {
+            DecisionSource::Drawn { chaos, client } => match chaos.next_time().filter(|at| *at <= client.next_time()) {
                 Some(at) => {
                     self.world.run_until(at);
                     chaos.run_one(&mut self.world).into_iter().collect()
@@ -482,7 +482,7 @@ impl Run {
                     acts.into_iter().map(|act| Decision { at, fault: 0, act }).collect()
                 }
             },
-            Source::Recorded(decisions) => {
+            DecisionSource::Recorded(decisions) => {
                 let next = decisions.pop_front();
                 self.world.run_until(next.as_ref().map_or(0, |decision| decision.at));
                 Vec::from_iter(next)
@@ -522,7 +522,7 @@ impl Run {
         let live = truth.live.values().flatten().filter(|key| survivors.contains(&key.0));
         // Do not count stopping instances: they may take long to end.
         let live = live.map(|key| &truth.instances[key]);
-        let live = live.filter(|instance| instance.serves() && instance.stopping.is_none()).count();
+        let live = live.filter(|instance| instance.serves() && instance.stop_reason.is_none()).count();
         hubs.iter().all(same) && first.view().len() == survivors.len() && live == wanted_copies(first)
     }
 
@@ -552,14 +552,14 @@ impl Run {
         for host in survivors {
             let Some(hub) = self.world.hub(*host) else { continue };
             let size = (!self.setup.brief).then(|| state_size(hub));
-            let census = Census { size, ..take_census(hub) };
+            let census = Census { state_bytes: size, ..take_census(hub) };
             self.world.notify_oracles(&Seen::Census { host: *host, census: &census });
-            self.world.audit(*host);
+            self.world.audit_registry(*host);
         }
     }
 
     fn report(self, seed: u64, repeat: String) -> (Report, Decisions) {
-        let mut decisions = Decisions::new(self.setup, self.applied, self.world.dice.recorded());
+        let mut decisions = Decisions::new(self.setup, self.applied_decisions, self.world.dice.recorded());
         decisions.violates = self.world.observer.violations.first().map(|violation| violation.oracle.to_owned());
         let report = Report {
             seed,
@@ -567,12 +567,12 @@ impl Run {
             about: self.about,
             strategies: self.strategies,
             trace_hash: format!("{:016x}", self.world.trace.hash()),
-            inputs: self.world.inputs,
+            inputs: self.world.input_count,
             sent: self.world.sent.iter().sum(),
             simulated: self.world.now,
             bound: self.convergence_bound,
             converged_after: self.converged_after,
-            checked: self.world.observer.checked().into_iter().collect(),
+            checked: self.world.observer.check_counts().into_iter().collect(),
             faults: self.world.counts.clone().into_iter().collect(),
             meetings: overlaps(&decisions.decisions),
             branches: self.world.reached_branches,

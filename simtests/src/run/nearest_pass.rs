@@ -11,7 +11,7 @@ use crate::world::act::Act;
 
 /// Limits how many inputs the simulated nodes may handle in one search: about 30 s of work on one core. There are two
 /// searches, one that omits a single group of events and one that omits several.
-const BUDGET: u64 = 4_000_000;
+const INPUT_BUDGET: u64 = 4_000_000;
 
 /// Searches for the passing run that is closest to a failing one. `history` belongs to the failing run; the passing run
 /// keeps its last `most_steps` steps. Returns `None` if the given run passes, or no passing run was found.
@@ -20,7 +20,7 @@ const BUDGET: u64 = 4_000_000;
 /// If the setup cannot be simulated. The error gives the reason.
 pub fn beside(decisions: &Decisions, history: &History, most_steps: usize) -> Result<Option<Beside>, String> {
     let mut failing = Run::repeat(decisions)?;
-    let log = failing.log();
+    let log = failing.execute_with_log();
     let Some(time) = failing.world.observer.violations.first().map(|violation| violation.time) else { return Ok(None) };
     let mut run = decisions.clone();
     if failing.stage == Stage::Faults {
@@ -52,7 +52,7 @@ fn is_heal(act: &Act) -> bool {
 
 impl Run {
     /// Like [`Run::execute`], but returns the time of each trace entry and the trace hash up to it.
-    fn log(&mut self) -> Vec<(u64, u64)> {
+    fn execute_with_log(&mut self) -> Vec<(u64, u64)> {
         self.world.trace.log = Some(Vec::new());
         self.execute();
         self.world.trace.log.take().unwrap_or_default()
@@ -76,7 +76,7 @@ impl Search {
     /// omits.
     fn nearest(&mut self) -> Option<(usize, Piece)> {
         let pieces = self.pieces();
-        self.inputs_left = BUDGET;
+        self.inputs_left = INPUT_BUDGET;
         let mut best: Option<(usize, Piece)> = None;
         for piece in pieces.iter().rev() {
             let same = self.try_without(piece);
@@ -90,7 +90,7 @@ impl Search {
     /// The fallback if omitting one piece is not enough. Omits ever more of the last pieces until the run passes, then
     /// restores those that make no difference.
     fn omit_several(&mut self, pieces: &[Piece]) -> Option<(usize, Piece)> {
-        self.inputs_left = BUDGET;
+        self.inputs_left = INPUT_BUDGET;
         let mut count = 1;
         let (mut same, mut out) = loop {
             if count >= pieces.len() {
@@ -155,9 +155,9 @@ impl Search {
             return None;
         }
         let mut run = Run::repeat(&self.without(out)).ok()?;
-        let log = run.log();
+        let log = run.execute_with_log();
         // Charge a fixed 200 inputs on top, because even a run that fails at once takes some time to set up.
-        self.inputs_left = self.inputs_left.saturating_sub(run.world.inputs + 200);
+        self.inputs_left = self.inputs_left.saturating_sub(run.world.input_count + 200);
         let same = || log.iter().zip(&self.log).take_while(|(one, other)| one == other).count();
         run.world.observer.violations.is_empty().then(same)
     }

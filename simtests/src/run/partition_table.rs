@@ -15,7 +15,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 const CHILDREN: usize = 24;
 /// How many clusters are simulated for one row of the table. The time of the cut advances by `CUT_TIME_STEP` from one
 /// cluster to the next, because its position in the probe schedule determines which node notices the cut first.
-const CUTS: u32 = 12;
+const CUTS_PER_ROW: u32 = 12;
 const CUT_TIME_STEP: Duration = Duration::from_millis(130);
 
 /// One shape of a partition.
@@ -72,10 +72,10 @@ struct Outcome {
     healed: Duration,
 }
 
-/// Simulates all `CUTS` partitions and returns the worst times.
-fn worst(shape: &Shape, partition: &Partition) -> Outcome {
+/// Simulates all `CUTS_PER_ROW` partitions and returns the worst times.
+fn worst_outcome(shape: &Shape, partition: &Partition) -> Outcome {
     let cut = |number| simulate(shape, partition.clone(), CUT_TIME_STEP * number);
-    (1..CUTS).map(cut).fold(cut(0), |worst, next| {
+    (1..CUTS_PER_ROW).map(cut).fold(cut(0), |worst, next| {
         assert!(worst.serving == next.serving && worst.locked == next.locked, "{}: who serves is chance", shape.name);
         Outcome {
             longest_overlap: worst.longest_overlap.max(next.longest_overlap),
@@ -147,7 +147,7 @@ fn list(nodes: &BTreeSet<String>, all: usize) -> String {
 }
 
 /// Formats a duration in whole seconds, rounded up, so that small timing differences do not change the table.
-fn time(span: Duration, zero: &str) -> String {
+fn format_seconds(span: Duration, zero: &str) -> String {
     if span.is_zero() { zero.to_owned() } else { format!("≤ {} s", span.as_millis().div_ceil(1_000)) }
 }
 
@@ -157,9 +157,10 @@ pub fn partition_table() -> String {
     let mut text = String::from(HEAD);
     for shape in shapes() {
         for (name, partition) in strategies(shape.nodes) {
-            let outcome = worst(&shape, &partition);
+            let outcome = worst_outcome(&shape, &partition);
             let (serving, locked) = (list(&outcome.serving, shape.nodes), list(&outcome.locked, shape.nodes));
-            let (twice, healed) = (time(outcome.longest_overlap, "never"), time(outcome.healed, "at once"));
+            let (twice, healed) =
+                (format_seconds(outcome.longest_overlap, "never"), format_seconds(outcome.healed, "at once"));
             // Writing to a String cannot fail.
             let _ = writeln!(text, "| {} | {name} | {serving} | {locked} | {twice} | {healed} |", shape.name);
         }

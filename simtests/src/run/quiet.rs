@@ -7,7 +7,7 @@ use process_hub_core::driver::{Reply, Request};
 use process_hub_core::request::Target;
 use process_hub_core::spec::Role;
 
-use super::{PROBE_INTERVAL, Run, Source};
+use super::{DecisionSource, PROBE_INTERVAL, Run};
 use crate::base::{HostId, SECOND, micros};
 
 /// How often the parts are judged, in microseconds, and how many times in a row they must be at rest.
@@ -31,7 +31,7 @@ impl Run {
         }
         self.world.end_quiet_phase(rollout);
         self.probed_at = self.world.now;
-        if let Source::Drawn { chaos, client } = &mut self.source
+        if let DecisionSource::Drawn { chaos, client } = &mut self.source
             && !self.world.healed
         {
             let span = self.world.now - began;
@@ -43,12 +43,12 @@ impl Run {
 
     /// Returns the hosts that serve in each part.
     fn await_rest(&mut self) -> Vec<Vec<HostId>> {
-        let until = self.world.now + MAX_ONGOING_FAULT + self.converges_within(&self.world.up());
+        let until = self.world.now + MAX_ONGOING_FAULT + self.converges_within(&self.world.running_hosts());
         // A slow link has recovered only once its slow frames have arrived, because later frames wait behind them.
         let recovered = self.world.net.last_arrival();
         let mut at_rest = 0;
-        while !self.world.parts().is_empty() && self.advance(POLL_INTERVAL).is_some() {
-            let parts = self.world.parts();
+        while !self.world.connected_parts().is_empty() && self.advance(POLL_INTERVAL).is_some() {
+            let parts = self.world.connected_parts();
             match parts.iter().map(|part| self.world.judge_part(part)).collect() {
                 Ok(serving) if at_rest + 1 >= IDLE_POLLS && self.world.now >= recovered => return serving,
                 Ok(_) => at_rest += 1,
@@ -78,6 +78,6 @@ impl Run {
         self.world.keep_replies = kept;
         let reply = self.world.replies.remove(&(host, id));
         let problem = (!matches!(reply, Some(Reply::Call(Ok(_))))).then(|| format!("answered with {reply:?}"));
-        self.expect(host, "a call in a quiet phase", problem)
+        self.report_check(host, "a call in a quiet phase", problem)
     }
 }

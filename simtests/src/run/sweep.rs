@@ -11,7 +11,7 @@ use super::mix::runs_of;
 use super::{Report, run, run_unhashed};
 use crate::oracles::Observer;
 use crate::plan::expected::{
-    EXPECTED, EXPECTED_IN_LONG_SWEEPS, EXPECTED_OF_INSIDERS, EXPECTED_OF_STRATEGIES, expected_drills,
+    EXPECTED_FAULTS, EXPECTED_IN_LONG_SWEEPS, EXPECTED_OF_INSIDERS, EXPECTED_OF_STRATEGIES, expected_drills,
 };
 use crate::plan::faults::all_overlaps;
 use crate::plan::profile::Profile;
@@ -31,11 +31,11 @@ const MIN_SEEDS_FOR_PAIRS: u64 = 3_000;
 const MIN_SEEDS_FOR_RARE: u64 = 5_000;
 
 /// Oracles that seldom have anything to check, each with the smallest sweep (in seeds) that must exercise it.
-const RARELY_CHECKED: [(&str, u64); 2] = [("CUT", 1_000), ("KEPT", 1_000)];
+const RARELY_CHECKED_ORACLES: [(&str, u64); 2] = [("CUT", 1_000), ("KEPT", 1_000)];
 
 /// Branches of the core that are taken fewer than ten times in a thousand seeds, each with the smallest sweep (in
 /// seeds) that must reach it.
-const RARELY_TAKEN: [(&str, u64); 5] = [
+const RARELY_TAKEN_BRANCHES: [(&str, u64); 5] = [
     ("CommitUnanswered", 5_000),
     ("FrozenCopyResumes", 5_000),
     ("StandbyAborted", 5_000),
@@ -44,7 +44,7 @@ const RARELY_TAKEN: [(&str, u64); 5] = [
 ];
 
 /// One seed in this many is run twice, and the two traces are compared.
-const RERUN_SAMPLE: u64 = 64;
+const RERUN_ONE_IN: u64 = 64;
 
 /// The combined results of a sweep.
 #[derive(Debug, Default, serde::Serialize)]
@@ -120,7 +120,7 @@ pub fn sweep(seeds: Range<u64>, options: &Options, jobs: usize, done: impl Fn(&R
 
 /// Runs one seed, and for some seeds checks that a second run gives the same trace.
 pub(super) fn run_seed(options: &Options) -> Report {
-    if !options.seed.is_multiple_of(RERUN_SAMPLE) {
+    if !options.seed.is_multiple_of(RERUN_ONE_IN) {
         return run_unhashed(options);
     }
     let mut report = run(options, false);
@@ -180,14 +180,14 @@ impl Summary {
         self.failed.sort_by_key(|report| report.seed);
         if self.seeds >= MIN_SEEDS_FOR_COMMON && options.focus.is_none() && options.drill.is_none() {
             let oracles = oracles().into_iter();
-            let rare = || RARELY_CHECKED.iter().chain(&crate::proofs::RARE_STEPS);
+            let rare = || RARELY_CHECKED_ORACLES.iter().chain(&crate::proofs::RARE_STEPS);
             let too_few = |oracle: &str| rare().any(|(rare, seeds)| *rare == oracle && self.seeds < *seeds);
             let oracles = oracles.filter(|oracle| !too_few(oracle));
             let unchecked = oracles.filter(|oracle| self.checked.get(oracle).is_none_or(|checked| *checked == 0));
             let drawn = options.profile.draws_strategies() && options.fixed_strategies().next().is_none();
             let of_strategies = EXPECTED_OF_STRATEGIES.into_iter().filter(|_| drawn);
             let rare = EXPECTED_IN_LONG_SWEEPS.into_iter().filter(|_| drawn && self.seeds >= MIN_SEEDS_FOR_RARE);
-            let expected = EXPECTED.into_iter().chain(of_strategies).chain(rare).chain(EXPECTED_OF_INSIDERS);
+            let expected = EXPECTED_FAULTS.into_iter().chain(of_strategies).chain(rare).chain(EXPECTED_OF_INSIDERS);
             let unseen = expected.filter(|fault| !self.faults.contains_key(fault));
             let never = unchecked.chain(unseen).filter(|never| options.profile.must_cover(never));
             self.never.extend(never.map(str::to_owned));
@@ -196,8 +196,9 @@ impl Summary {
                 self.never.extend(pairs.into_iter().filter(|pair| !self.pairs.contains_key(pair)));
             }
             if self.seeds >= MIN_SEEDS_FOR_BRANCHES && drawn && options.profile == Profile::Swarm {
-                let may_miss =
-                    |branch: &str| RARELY_TAKEN.iter().any(|(rare, seeds)| *rare == branch && self.seeds < *seeds);
+                let may_miss = |branch: &str| {
+                    RARELY_TAKEN_BRANCHES.iter().any(|(rare, seeds)| *rare == branch && self.seeds < *seeds)
+                };
                 let unreached = self.branches.iter().filter(|(branch, count)| **count == 0 && !may_miss(branch));
                 self.never.extend(unreached.map(|(branch, _)| format!("branch {branch}")));
                 self.never

@@ -24,9 +24,9 @@ const FIRST_OPERATION: u64 = u64::MAX / 2;
 /// How often a child refuses to snapshot or adopt a state, in millionths. It applies in a quarter of the trials.
 const STATE_REFUSAL_RATE: u32 = 300_000;
 /// One seed in this many has a trial, because a trial takes a third as long as a run.
-const SAMPLE: u64 = 4;
+const TRIAL_ONE_IN: u64 = 4;
 /// One further seed in this many has the trial with shards.
-const SHARDS_SAMPLE: u64 = 4 * SAMPLE;
+const SHARDS_ONE_IN: u64 = 4 * TRIAL_ONE_IN;
 /// How long the last node without a disk dials absent nodes that do not answer, before it leaves.
 const SUCCESSOR_SEARCH_TIME: u64 = 3 * SECOND;
 /// The timeout of a trial's requests, and the deadline of its leaves.
@@ -38,13 +38,13 @@ impl Run {
         if self.world.counts.contains_key(PERMANENT_CUT_COUNTER) {
             return self.check_relayed_requests(survivors);
         }
-        if self.setup.seed % SAMPLE == 1 && self.world.may_have_other_settings() {
+        if self.setup.seed % TRIAL_ONE_IN == 1 && self.world.may_have_other_settings() {
             return self.change_setting(survivors);
         }
         let is_balanced = matches!(self.world.hub_in_effect().distribution, Distribution::CentralizedLoadBalancer(_));
-        let drawn = self.setup.seed.is_multiple_of(if is_balanced { SAMPLE / 2 } else { SAMPLE });
+        let drawn = self.setup.seed.is_multiple_of(if is_balanced { TRIAL_ONE_IN / 2 } else { TRIAL_ONE_IN });
         let is_by_ring = self.world.hub_in_effect().distribution == Distribution::ConsistentHashing;
-        let has_shards = is_by_ring && self.setup.seed % SHARDS_SAMPLE == SHARDS_SAMPLE - 1;
+        let has_shards = is_by_ring && self.setup.seed % SHARDS_ONE_IN == SHARDS_ONE_IN - 1;
         // Under a quorum, run a trial only if all nodes are present: after losing nodes for good, the quorum may not
         // survive another loss.
         let spare = self.bounds().lease == 0 || (0..self.setup.nodes).all(|host| survivors.contains(&host));
@@ -71,10 +71,12 @@ impl Run {
         match random.below(6) {
             _ if self.is_over() => {}
             _ if is_balanced && random.coin() => self.lose_leader(survivors, &mut random),
-            _ if !self.has_room() && random.chance(250_000) => self.reject_newcomer(survivors, &mut random),
+            _ if !self.quorum_admits_newcomer() && random.chance(250_000) => {
+                self.reject_newcomer(survivors, &mut random)
+            }
             0 => _ = self.shut_down(survivors, &mut random),
-            1 => self.lose_target(survivors, &mut random),
-            2 => self.operate(survivors, &mut random),
+            1 => self.crash_migration_target(survivors, &mut random),
+            2 => self.steer_nodes_rapidly(survivors, &mut random),
             3 => self.lose_while_paused(survivors, &mut random),
             4 => self.roll_out(survivors, &mut random),
             _ => self.restart_all(survivors, &mut random),
@@ -286,7 +288,7 @@ impl Run {
     }
 
     /// Migrates children to a node that crashes at that moment and later restarts.
-    fn lose_target(&mut self, survivors: &[HostId], random: &mut Random) {
+    fn crash_migration_target(&mut self, survivors: &[HostId], random: &mut Random) {
         self.world.count("trial_lost_target");
         let (Some(target), Some(by)) = (random.pick(survivors), random.pick(survivors)) else { return };
         let ids = self.some_children(by, 4, random);
@@ -331,7 +333,7 @@ impl Run {
 
     /// Cordons nodes, drains them and changes their weights in quick succession. The cluster must converge while these
     /// commands are still in effect.
-    fn operate(&mut self, survivors: &[HostId], random: &mut Random) {
+    fn steer_nodes_rapidly(&mut self, survivors: &[HostId], random: &mut Random) {
         self.world.count("trial_operators");
         for _ in 0..random.between(2, 8) {
             let Some(host) = random.pick(survivors) else { return };
@@ -364,7 +366,7 @@ impl Run {
         self.world.notify_oracles(&Seen::Healed { survivors: &stay });
         let within = self.converges_within(&stay);
         self.expect_within(by, "a rescue in a pause", within, |run| {
-            run.unserved(&stay).filter(|_| !run.is_locked(&stay))
+            run.describe_unserved_child(&stay).filter(|_| !run.is_locked(&stay))
         });
         self.world.steer(by, Steer::Resume);
         self.world.boot(lost, false);
@@ -377,7 +379,7 @@ impl Run {
 
     /// Describes a declared child that has an owner but no serving copy, or no active copy although the hub requires
     /// one. Returns `None` if there is no such child.
-    fn unserved(&self, survivors: &[HostId]) -> Option<String> {
+    fn describe_unserved_child(&self, survivors: &[HostId]) -> Option<String> {
         let hub = survivors.first().and_then(|host| self.world.hub(*host))?;
         let truth = &self.world.observer.truth;
         let leads = |id: &ChildId| {

@@ -32,7 +32,7 @@ impl Run {
         let serving: Vec<_> = truth.live.values().flatten().copied().filter(serves).collect();
 
         self.world.notify_oracles(&Seen::Healed { survivors });
-        self.world.set(by, &field, &value);
+        self.world.set_shared_setting(by, &field, &value);
         self.agree(survivors);
         let Some(hub) = self.world.hub(by).filter(|_| !self.is_over()) else { return };
         let truth = &self.world.observer.truth;
@@ -47,7 +47,7 @@ impl Run {
         };
         let restarted = serving.iter().find_map(|key| {
             let instance = truth.instances.get(key).filter(|_| !makes_room(key))?;
-            let why = instance.stopping.filter(|_| hub.owners(&instance.id).contains(&&node_name(key.0)))?;
+            let why = instance.stop_reason.filter(|_| hub.owners(&instance.id).contains(&&node_name(key.0)))?;
             Some(format!(
                 "{field} = {value} has stopped {} of {} ({why:?}), which belongs there still",
                 instance.pid, instance.id

@@ -21,7 +21,7 @@ use search::UndecidedPieces;
 
 /// The total number of node inputs that all tries may use: about a minute on one core. Counting inputs instead of time
 /// makes the result the same on every machine.
-const BUDGET: u64 = 8_000_000;
+const INPUT_BUDGET: u64 = 8_000_000;
 
 /// The fixed cost of each try, in inputs: even a run that fails at once takes some time to set up.
 const SETUP_COST: u64 = 200;
@@ -61,7 +61,7 @@ pub fn shrink(decisions: &Decisions) -> Result<Shrunk, String> {
     best.violates = Some(violation.oracle.to_owned());
     let before = best.len();
     let (failed, seed) = (BTreeSet::new(), best.setup.seed);
-    let mut shrinker = Shrinker { best, violation, stage, tried: failed, tries: 0, inputs: 0, seed, reseeds: 0 };
+    let mut shrinker = Shrinker { best, violation, stage, tried_hashes: failed, tries: 0, inputs: 0, seed, reseeds: 0 };
     shrinker.truncate();
     loop {
         let size = shrinker.size();
@@ -88,7 +88,7 @@ struct Shrinker {
     /// How far a run has to go to show the violation.
     stage: Stage,
     /// Hashes of the runs that were already tried.
-    tried: BTreeSet<u64>,
+    tried_hashes: BTreeSet<u64>,
     tries: u64,
     inputs: u64,
     /// The original seed. `reseeds` counts the alternative seeds tried.
@@ -98,7 +98,7 @@ struct Shrinker {
 
 impl Shrinker {
     fn is_budget_spent(&self) -> bool {
-        self.inputs >= BUDGET
+        self.inputs >= INPUT_BUDGET
     }
 
     /// The size that each round must reduce: events, references to children, nodes, and seconds of faults.
@@ -118,7 +118,7 @@ impl Shrinker {
             return false;
         }
         let print = stable_hash(format!("{smaller:?}").as_bytes());
-        if !self.tried.insert(print) {
+        if !self.tried_hashes.insert(print) {
             return false;
         }
         self.tries += 1;
@@ -161,7 +161,7 @@ impl Shrinker {
         self.cap_all_waits();
         self.without_events(Grouping::ByFault);
         self.without_events(Grouping::Ungrouped);
-        self.without_names();
+        self.trim_request_children();
         self.merge_decisions();
         self.at_one_host();
         self.without_hosts();
@@ -169,7 +169,7 @@ impl Shrinker {
         self.smaller_quorum();
         self.earlier_quirks();
         self.plainer_setup();
-        self.without_pairs();
+        self.without_decision_pairs();
         self.shorten_waits();
     }
 
@@ -207,7 +207,7 @@ impl Shrinker {
 
     /// Removes as many of the `pieces` as possible. Each call of `leave_out` gets a copy of the same original run, so
     /// piece indices stay valid.
-    fn without(
+    fn remove_pieces(
         &mut self,
         pieces: usize,
         stands_out: impl Fn(usize) -> bool,
@@ -250,7 +250,7 @@ impl Shrinker {
             pieces.entry(together.quirk_key(run, at)).or_default().0.insert(decisions + at);
         }
         let pieces: Vec<_> = pieces.into_values().collect();
-        self.without(
+        self.remove_pieces(
             pieces.len(),
             |piece| pieces[piece].1,
             |run, out| {
@@ -267,7 +267,7 @@ impl Shrinker {
         let named: BTreeSet<HostId> = self.best.decisions.iter().flat_map(|decision| decision.act.hosts()).collect();
         let named: Vec<HostId> = named.into_iter().collect();
         let host = self.violation.host;
-        self.without(
+        self.remove_pieces(
             named.len(),
             |piece| Some(named[piece]) == host,
             |run, out| {
@@ -281,7 +281,7 @@ impl Shrinker {
             self.best.decisions.iter().flat_map(|decision| pieces::children(&decision.act)).collect();
         let named: Vec<usize> = named.into_iter().collect();
         let child = self.violation.child.clone();
-        self.without(
+        self.remove_pieces(
             named.len(),
             |piece| child.as_deref() == Some(child_id(named[piece]).as_str()),
             |run, out| {
@@ -291,12 +291,12 @@ impl Shrinker {
     }
 
     /// Removes individual children from requests.
-    fn without_names(&mut self) {
+    fn trim_request_children(&mut self) {
         let named = |(at, decision): (usize, &Decision)| {
             pieces::children(&decision.act).into_iter().map(move |child| (at, child))
         };
         let named: Vec<(usize, usize)> = self.best.decisions.iter().enumerate().flat_map(named).collect();
-        self.without(
+        self.remove_pieces(
             named.len(),
             |_| false,
             |run, out| {
@@ -312,7 +312,7 @@ impl Shrinker {
 
     /// Tries to remove pairs of decisions that can only be removed together: a cut and its end, a crash and the
     /// restart, a start and its stop.
-    fn without_pairs(&mut self) {
+    fn without_decision_pairs(&mut self) {
         let mut one = 0;
         while one < self.best.decisions.len() && self.best.decisions.len() <= MAX_PAIRWISE_DECISIONS {
             let mut other = one + 1;

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::World;
 use super::heal::heal;
 use super::observe::MAX_EFFECT_DELAY;
-use crate::base::names::{child_id, counter, node_name};
+use crate::base::names::{child_id, counter_kind, node_name};
 use crate::base::{HostId, host_name};
 use crate::oracles::ledger;
 use crate::oracles::seen::Seen;
@@ -375,7 +375,8 @@ impl Declared {
             Restarts::Transient => Restart::Transient,
             Restarts::Temporary => Restart::Temporary,
         };
-        let spec = ChildSpec::new(child_id(self.child), counter(), ledger::args(self.version)).restart(restart);
+        let spec = ChildSpec::new(child_id(self.child), counter_kind(), ledger::args_with_version(self.version))
+            .restart(restart);
         if self.tagged { spec.metadata(Metadata::new().with("tag", "some")) } else { spec }
     }
 }
@@ -427,8 +428,8 @@ impl Act {
                 world.boot(host, false);
             }
             Act::RollOut { ref order, deadline, setting } => world.roll_out(order, deadline, setting),
-            Act::Wish { host, ref field, ref value } => world.wish(host, field, value),
-            Act::Set { host, ref field, ref value } => world.set(host, field, value),
+            Act::Wish { host, ref field, ref value } => world.set_startup_flag(host, field, value),
+            Act::Set { host, ref field, ref value } => world.set_shared_setting(host, field, value),
             Act::Reconfigure => world.reconfigure(),
             Act::Save { host } => world.save(host),
             Act::KillLeaver { host } => {

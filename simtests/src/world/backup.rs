@@ -32,7 +32,7 @@ impl World {
         self.count(if is_noticed { "backup_with_state" } else { "backup_restored" });
         self.end_process(host, false);
         let this = &mut self.hosts[host];
-        (this.disk, this.saved, this.state.stored) = (backup.disk, None, backup.state.filter(|_| is_noticed));
+        (this.disk, this.last_save, this.state.stored) = (backup.disk, None, backup.state.filter(|_| is_noticed));
         self.observer.truth.has_disks = false;
         self.notify_oracles(&Seen::BackupRestored { host });
         self.boot(host, false);

@@ -8,7 +8,7 @@ use process_hub_core::id::ChildId;
 use super::World;
 use super::host::Arrival;
 use crate::base::HostId;
-use crate::base::names::counter;
+use crate::base::names::counter_kind;
 
 /// How a child fails on a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub(crate) struct Breakages {
 
 impl Breakages {
     pub(super) fn configure(&self, options: &mut HubOptions) {
-        options.move_after_failures.extend(self.max_failures.map(|limit| (counter(), limit)));
+        options.move_after_failures.extend(self.max_failures.map(|limit| (counter_kind(), limit)));
     }
 
     pub(super) fn fails_start(&self, host: HostId, child: &ChildId) -> bool {
@@ -51,7 +51,7 @@ impl World {
             && self.hub(host).is_some_and(|hub| hub.registry().lookup(child).is_some_and(|row| row.spec.is_some()))
             && self.breakages.reported.insert((host, self.hosts[host].incarnation, child.clone()))
         {
-            self.defer(host, Arrival::CannotRun { id: child.clone() });
+            self.defer_arrival(host, Arrival::CannotRun { id: child.clone() });
         }
     }
 

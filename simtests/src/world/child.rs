@@ -9,7 +9,7 @@ use process_hub_core::spec::ChildSpec;
 
 use super::World;
 use super::event::{ChildStep, Event};
-use super::host::{Arrival, Running, Stage};
+use super::host::{Arrival, RunningInstance, Stage};
 use super::quirks::{Occasion, QuirkKind, Roll};
 use crate::base::HostId;
 use crate::base::names::{child_id, hub_id};
@@ -63,7 +63,7 @@ pub(crate) struct ChildFaults {
 }
 
 impl World {
-    pub(crate) fn start_child(&mut self, host: HostId, incarnation: u32, running: Running, sequence: u64) {
+    pub(crate) fn start_child(&mut self, host: HostId, incarnation: u32, running: RunningInstance, sequence: u64) {
         let mut roll = self.dice.roll(Occasion::Start, host, running.id.as_str());
         let slow = self.dice.occurs(&roll, QuirkKind::StartSlow, self.child_faults.start_slow);
         let fails = self.dice.occurs(&roll, QuirkKind::StartFails, self.child_faults.start_fails);
@@ -82,7 +82,7 @@ impl World {
             self.count("child_hangs_on_start");
         }
         let step = if fails { ChildStep::Fail } else { ChildStep::Up };
-        let running = Running { hangs, ..running };
+        let running = RunningInstance { hangs_on_start: hangs, ..running };
         let Some(this) = &mut self.hosts[host].process else { return };
         this.instances.insert(sequence, running);
         self.draw_monitors(host, sequence);
@@ -95,7 +95,8 @@ impl World {
         self.defer_moves(host, Duration::ZERO);
         let fails = self.hosts[host].starts_fail;
         let Some(process) = &self.hosts[host].process else { return };
-        let hanging = process.instances.iter().filter(|(_, running)| running.hangs && running.stage == Stage::Starting);
+        let hanging =
+            process.instances.iter().filter(|(_, running)| running.hangs_on_start && running.stage == Stage::Starting);
         for (sequence, _) in hanging {
             let step = if fails { ChildStep::Fail } else { ChildStep::Up };
             self.queue
@@ -108,14 +109,14 @@ impl World {
         let Some(process) = &mut self.hosts[host].process else { return };
         let mut asking = Vec::new();
         for (sequence, running) in &mut process.instances {
-            if running.hub == hub_id() && (running.defers || running.stage == Stage::Up && !limit.is_zero()) {
-                running.defers = !limit.is_zero();
+            if running.hub == hub_id() && (running.defers_move || running.stage == Stage::Up && !limit.is_zero()) {
+                running.defers_move = !limit.is_zero();
                 asking.push(*sequence);
             }
         }
         for sequence in asking {
             self.count("child_defers_move");
-            self.defer(host, Arrival::DeferMove { sequence, limit });
+            self.defer_arrival(host, Arrival::DeferMove { sequence, limit });
         }
     }
 
@@ -139,12 +140,12 @@ impl World {
             spec
         };
         let Some(this) = &mut self.hosts[host].process else { return };
-        this.altering.insert(sequence, spec);
+        this.pending_altered_specs.insert(sequence, spec);
         self.queue.push(self.now + takes, Event::Child { host, incarnation, sequence, step: ChildStep::Altered });
     }
 
     pub(crate) fn stop_child(&mut self, host: HostId, incarnation: u32, sequence: u64, deadline: Duration) {
-        let Some(mut roll) = self.roll(Occasion::Stop, host, sequence) else { return };
+        let Some(mut roll) = self.fault_roll(Occasion::Stop, host, sequence) else { return };
         let hangs = self.dice.occurs(&roll, QuirkKind::HangsOnStop, self.child_faults.hangs_on_stop);
         let (gives_up, takes) = (roll.coin(), roll.span(20, 5_000));
         let deadline = self.hosts[host].clock.true_duration(deadline);
@@ -179,7 +180,7 @@ impl World {
             return self.queue.push(until, Event::Child { host, incarnation, sequence, step });
         }
         if step == ChildStep::Altered {
-            let Some(spec) = this.altering.remove(&sequence) else { return };
+            let Some(spec) = this.pending_altered_specs.remove(&sequence) else { return };
             let event = ChildEvent::Altered { spec };
             return self.send_child_event(host, Arrival::Child { hub: hub_id(), sequence, event });
         }
@@ -225,7 +226,7 @@ impl World {
     }
 
     fn child_up(&mut self, host: HostId, incarnation: u32, sequence: u64) {
-        let Some(mut roll) = self.roll(Occasion::Up, host, sequence) else { return };
+        let Some(mut roll) = self.fault_roll(Occasion::Up, host, sequence) else { return };
         let sick = self.dice.is_always_faulty(&roll.subject, self.child_faults.crash_looping);
         let fails = if sick { NEARLY_ALWAYS } else { self.child_faults.ends_in_error };
         let error = self.dice.occurs(&roll, QuirkKind::EndsInError, fails);
@@ -254,7 +255,7 @@ impl World {
 
     /// Returns the random draw (`Roll`) that decides the faults at an instance's next `occasion`, or `None` if the
     /// instance does not exist.
-    pub(crate) fn roll(&mut self, occasion: Occasion, host: HostId, sequence: u64) -> Option<Roll> {
+    pub(crate) fn fault_roll(&mut self, occasion: Occasion, host: HostId, sequence: u64) -> Option<Roll> {
         let running = self.hosts[host].process.as_ref()?.instances.get(&sequence)?;
         Some(self.dice.roll(occasion, host, running.id.as_str()))
     }

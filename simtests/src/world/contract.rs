@@ -65,7 +65,7 @@ pub(crate) struct ContractState {
     pub(super) is_whole: bool,
     has_formed: bool,
     /// The host that left or crashed while the cluster was whole. The others know all that it knew.
-    expendable: Option<HostId>,
+    expendable_host: Option<HostId>,
     /// The hosts that counted when the cluster was last whole, each with its rule. A host is removed when it loses the
     /// quorum's state, is forgotten or follows another rule.
     pub(super) voters: BTreeMap<HostId, Partition>,
@@ -86,7 +86,7 @@ impl ContractState {
             nodes,
             is_whole: false,
             has_formed: false,
-            expendable: None,
+            expendable_host: None,
             voters,
             quorum: 0,
         }
@@ -101,7 +101,7 @@ impl World {
     }
 
     /// Whether the act may happen now. After the heal every run is a script.
-    pub(crate) fn admits(&self, act: &Act) -> bool {
+    pub(crate) fn admits_act(&self, act: &Act) -> bool {
         !self.contract_state.is_enforced
             || matches!(act, Act::Heal { .. })
             || self.contract_after(act) == self.contract_state.contract
@@ -116,7 +116,7 @@ impl World {
         match *act {
             Act::Crash { host, .. } | Act::Leave { host, .. } | Act::RestoreBackup { host } if self.is_up(host) => {
                 if std::mem::take(&mut self.contract_state.is_whole) {
-                    self.contract_state.expendable = Some(host);
+                    self.contract_state.expendable_host = Some(host);
                 }
                 let truth = &self.observer.truth;
                 // A disk that its last incarnation has not written is taken for a backup.
@@ -170,7 +170,7 @@ impl World {
             let voters = booted.into_iter().filter(|host| !self.is_forgotten(*host));
             let voters = voters.map(|host| (host, first.config().partition.clone())).collect();
             (self.contract_state.voters, self.contract_state.quorum) = (voters, self.bounds_of(first.config()).quorum);
-            (self.contract_state.is_whole, self.contract_state.has_formed, self.contract_state.expendable) =
+            (self.contract_state.is_whole, self.contract_state.has_formed, self.contract_state.expendable_host) =
                 (true, true, None);
         }
     }
@@ -188,7 +188,7 @@ impl World {
     }
 
     fn is_expendable(&self, host: HostId) -> bool {
-        self.contract_state.expendable == Some(host) && (!self.is_up(host) || self.is_leaving(host))
+        self.contract_state.expendable_host == Some(host) && (!self.is_up(host) || self.is_leaving(host))
     }
 
     /// The strongest contract that holds after this act.
@@ -223,16 +223,30 @@ impl World {
             }
             // Operators empty only one node, so that another can always take the children.
             Act::Drain { host, .. } | Act::Weight { host, .. } | Act::Operate { host, .. } => planned_if(host == 0),
-            Act::Leave { host, deadline, .. } | Act::TryLeave { host, deadline } => self.after_leave(host, deadline),
+            Act::Leave { host, deadline, .. } | Act::TryLeave { host, deadline } => {
+                self.contract_after_leave(host, deadline)
+            }
             Act::RollOut { ref order, deadline, .. } => order.first().map_or(contract, |first| {
                 let is_idle = self.is_up(*first) && !self.has_leaver() && !self.has_cut();
-                self.after_leave(*first, deadline).with(if is_idle { Faults::Planned } else { Faults::Unforgotten })
+                self.contract_after_leave(*first, deadline).with(if is_idle {
+                    Faults::Planned
+                } else {
+                    Faults::Unforgotten
+                })
             }),
             Act::KillLeaver { host } if !self.is_leaving(host) => contract,
-            Act::Crash { host, .. } | Act::KillLeaver { host } => self.after_loss(host, true).with(Faults::Crashes),
-            Act::Retype { host } | Act::Upgrade { host, .. } => self.after_loss(host, true).with(Faults::Remembered),
-            Act::Skew { host } => Contract { quorum: false, ..self.after_loss(host, true).with(Faults::Remembered) },
-            Act::RestoreBackup { host } if self.is_up(host) => self.after_loss(host, false).with(Faults::Remembered),
+            Act::Crash { host, .. } | Act::KillLeaver { host } => {
+                self.contract_after_loss(host, true).with(Faults::Crashes)
+            }
+            Act::Retype { host } | Act::Upgrade { host, .. } => {
+                self.contract_after_loss(host, true).with(Faults::Remembered)
+            }
+            Act::Skew { host } => {
+                Contract { quorum: false, ..self.contract_after_loss(host, true).with(Faults::Remembered) }
+            }
+            Act::RestoreBackup { host } if self.is_up(host) => {
+                self.contract_after_loss(host, false).with(Faults::Remembered)
+            }
             Act::RestoreBackup { .. } => Contract { quorum: false, ..contract.with(Faults::Unforgotten) },
             Act::Reconfigure => Contract { quorum: false, ..contract.with(Faults::Unforgotten) },
             Act::Forget { gone, .. } if self.is_expendable(gone) && !self.is_up(gone) => planned_if(false),
@@ -262,13 +276,13 @@ impl World {
         hosts.clone().any(|one| truth.hosts[one].stalled || hosts.clone().any(|other| truth.is_cut(one, other)))
     }
 
-    fn after_leave(&self, host: HostId, deadline: u64) -> Contract {
+    fn contract_after_leave(&self, host: HostId, deadline: u64) -> Contract {
         let faults = if self.is_planned_timeout(deadline) { Faults::Planned } else { Faults::Remembered };
-        self.after_loss(host, false).with(faults)
+        self.contract_after_loss(host, false).with(faults)
     }
 
     /// The contract after the end of a host's process. With `saves`, the process writes its disk to the last.
-    fn after_loss(&self, host: HostId, saves: bool) -> Contract {
+    fn contract_after_loss(&self, host: HostId, saves: bool) -> Contract {
         let contract = self.contract_state.contract;
         if !self.is_up(host) {
             return contract;
@@ -276,7 +290,7 @@ impl World {
         let stays = |other: &HostId| {
             *other != host && !self.is_leaving(*other) && self.observer.truth.hosts[*other].phase == Some(Phase::Ready)
         };
-        let staying = self.up().into_iter().filter(stays).count();
+        let staying = self.running_hosts().into_iter().filter(stays).count();
         let is_spare = self.is_expendable(host) || self.contract_state.is_whole && self.rollout.is_none();
         let is_saved = saves && self.observer.truth.has_disks;
         let memory = if is_spare {

@@ -36,7 +36,7 @@ impl World {
     }
 
     /// On an orderly exit: finishes the save in progress, then saves any later changes.
-    pub(super) fn save_last(&mut self, host: HostId) {
+    pub(super) fn save_on_exit(&mut self, host: HostId) {
         while self.write_part(host) {}
         if self.begin_saving(host) {
             while self.write_part(host) {}
@@ -57,14 +57,14 @@ impl World {
             return false;
         }
         // Sometimes fail the save, as a full or failing disk would. The disk then keeps the previous save.
-        let rate = self.disk_fails / 4;
+        let rate = self.disk_failure_rate / 4;
         if !self.healed && self.dice.roll_for(QuirkKind::SaveFails, rate, Occasion::Save, host, "").is_some() {
             self.count("save_failed");
             return false;
         }
         let Some(hub) = self.hub(host) else { return false };
         let print = hub.saved_print();
-        if self.hosts[host].saved == Some((self.hosts[host].incarnation, print)) {
+        if self.hosts[host].last_save == Some((self.hosts[host].incarnation, print)) {
             self.count("nothing_to_save");
             return false;
         }
@@ -120,7 +120,7 @@ impl World {
             }
         });
         self.hosts[host].disk = disk.collect();
-        self.hosts[host].saved = Some((self.hosts[host].incarnation, unfinished.fingerprint));
+        self.hosts[host].last_save = Some((self.hosts[host].incarnation, unfinished.fingerprint));
         self.count("saved");
         self.notify_oracles(&Seen::Saved { host });
         if self.slow_disks && self.want_moments {
@@ -133,7 +133,7 @@ impl World {
 
     /// Called before a node starts. Draws whether the host's disk has failed, and if so erases it, so that the node
     /// starts without saved data.
-    pub(super) fn check_disk(&mut self, host: HostId) {
+    pub(super) fn maybe_fail_disk(&mut self, host: HostId) {
         if self.has_failed(host) {
             self.wipe(host);
         }
@@ -141,7 +141,7 @@ impl World {
 
     pub(crate) fn wipe(&mut self, host: HostId) {
         let this = &mut self.hosts[host];
-        (this.disk, this.saved, this.state.stored) = (Vec::new(), None, None);
+        (this.disk, this.last_save, this.state.stored) = (Vec::new(), None, None);
     }
 
     /// Restores a node from its disk. With slow disks, timers and urgent messages are handled between parts, as in the
@@ -205,7 +205,8 @@ impl World {
         if self.healed || parts == 0 {
             return false;
         }
-        let Some(mut roll) = self.dice.roll_for(QuirkKind::DiskFails, self.disk_fails, Occasion::Boot, host, "") else {
+        let Some(mut roll) = self.dice.roll_for(QuirkKind::DiskFails, self.disk_failure_rate, Occasion::Boot, host, "")
+        else {
             return false;
         };
         self.count("disk_failed");

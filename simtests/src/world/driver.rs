@@ -6,7 +6,7 @@ use process_hub_core::internals::{HandoverStep, HubMessage, Message};
 use process_hub_core::{Lane, LoadSample};
 
 use super::World;
-use super::host::{Arrival, Running};
+use super::host::{Arrival, RunningInstance};
 use super::moment::Moment;
 use super::net::{Frame, InFlight};
 use super::traffic::MessageClass;
@@ -26,7 +26,12 @@ impl World {
             Effect::Dial { addr } => self.dial(host, incarnation, &addr),
             Effect::Hangup { member, .. } => self.hangup(host, &member),
             Effect::Start { hub, pid, spec, standby, .. } => {
-                self.start_child(host, incarnation, Running::starting(hub, spec.id.clone(), standby), pid.sequence);
+                self.start_child(
+                    host,
+                    incarnation,
+                    RunningInstance::starting(hub, spec.id.clone(), standby),
+                    pid.sequence,
+                );
             }
             Effect::Alter { pid, spec, .. } => self.alter_child(host, incarnation, pid.sequence, spec),
             Effect::Stop { sequence, deadline, .. } => self.stop_child(host, incarnation, sequence, deadline),
@@ -76,7 +81,7 @@ impl World {
             children: u32::try_from(children).unwrap_or(u32::MAX),
             memory_bytes: random.log_between(1 << 20, 1 << 31),
         };
-        self.defer(host, Arrival::Load { hub, sample });
+        self.defer_arrival(host, Arrival::Load { hub, sample });
     }
 
     fn replied(&mut self, host: HostId, id: process_hub_core::id::RequestId, reply: Reply) {
@@ -85,7 +90,7 @@ impl World {
         }
         self.count_monitor(&reply);
         if matches!(reply, Reply::Left(_) | Reply::HubLeft(Ok(_))) {
-            self.left.push(host);
+            self.departed_hosts.push(host);
         }
         if let (Reply::Stayed(_), Some(process)) = (&reply, &mut self.hosts[host].process) {
             process.leaving.take_if(|leave| *leave == id);
@@ -97,7 +102,7 @@ impl World {
     }
 
     /// Queues an incoming event (`Arrival`) in the host's inbox, to be handled after the current step.
-    pub(crate) fn defer(&mut self, host: HostId, arrival: Arrival) {
+    pub(crate) fn defer_arrival(&mut self, host: HostId, arrival: Arrival) {
         self.hosts[host].inbox.push_back(arrival);
         let at = self.hosts[host].busy_until.max(self.now);
         self.wake_at(host, at);
@@ -106,7 +111,7 @@ impl World {
     fn send(&mut self, host: HostId, to: &Member, lane: Lane, message: Message) {
         let Some(peer) = self.host_named(&to.node) else { return };
         let number = self.history.as_mut().map_or(0, |history| history.sent(self.now, host, peer, &message));
-        let way = self.net.slot(host, peer).and_then(|number| {
+        let way = self.net.held_link(host, peer).and_then(|number| {
             let link = self.net.links.get(&number)?;
             let dir = usize::from(link.ends[0].host != host);
             (link.ends[1 - dir].member == *to).then_some((number, dir))
@@ -155,7 +160,7 @@ impl World {
 
     /// Encodes and decodes a message, in runs that have `codec` enabled.
     fn through_codec(&mut self, message: Message) -> Option<Message> {
-        if !self.net_faults.codec {
+        if !self.net_faults.uses_codec {
             return Some(message);
         }
         self.count("codec_round_trip");
@@ -189,7 +194,7 @@ impl World {
             Arrival::DialFailed { dial, reason } => self.dial_failed(host, dial, reason),
             Arrival::LateFrame { from, letter } => {
                 // Deliver a delayed relayed message over the current link to the node that relayed it (`from`).
-                let Some(link) = self.net.slot(host, from) else { return };
+                let Some(link) = self.net.held_link(host, from) else { return };
                 let Some(member) = self.net.links.get(&link).map(|link| {
                     let dir = usize::from(link.ends[0].host != from);
                     link.ends[dir].member.clone()
@@ -240,7 +245,7 @@ impl World {
     /// open.
     pub(super) fn peer_of(&self, host: HostId, link: u32, dir: usize) -> Option<Member> {
         let ends = &self.net.links.get(&link)?.ends;
-        let held = self.net.slot(host, ends[dir].host) == Some(link);
+        let held = self.net.held_link(host, ends[dir].host) == Some(link);
         (held && ends[1 - dir].host == host).then(|| ends[dir].member.clone())
     }
 
@@ -253,7 +258,7 @@ impl World {
         if let Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } = effect
             && let Some(moment) = Moment::of_exchange(body)
         {
-            let receiver = self.host_named(&to.node).filter(|_| self.inputs.is_multiple_of(2));
+            let receiver = self.host_named(&to.node).filter(|_| self.input_count.is_multiple_of(2));
             self.moments.push((receiver.unwrap_or(host), moment));
         }
         let is_receipt = match effect {
@@ -264,7 +269,7 @@ impl World {
         };
         // Offer only a third of these effects as targets for a fault. A waiting fault takes the first one offered, so
         // it would otherwise nearly always hit the first of a move's three steps.
-        if is_receipt && self.inputs.is_multiple_of(3) {
+        if is_receipt && self.input_count.is_multiple_of(3) {
             self.moments.push((host, Moment::Receipt));
         }
         let moment = match effect {

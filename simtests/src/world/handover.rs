@@ -8,14 +8,14 @@ use process_hub_core::{CallKey, Queued, StateUse};
 use super::World;
 use super::child::NEARLY_ALWAYS;
 use super::event::{ChildStep, Event};
-use super::host::{Arrival, Running, Stage};
+use super::host::{Arrival, RunningInstance, Stage};
 use super::quirks::{Occasion, QuirkKind};
 use crate::base::HostId;
 use crate::oracles::payload::{SimState, operation_of, reply_to};
 use crate::oracles::seen::Seen;
 
 impl World {
-    fn up_child(&mut self, host: HostId, incarnation: u32, sequence: u64) -> Option<&mut Running> {
+    fn up_child(&mut self, host: HostId, incarnation: u32, sequence: u64) -> Option<&mut RunningInstance> {
         let this = self.hosts[host].process.as_mut().filter(|this| this.number == incarnation)?;
         this.instances.get_mut(&sequence).filter(|running| running.stage == Stage::Up)
     }
@@ -30,16 +30,16 @@ impl World {
         call: Option<CallKey>,
         payload: Bytes,
     ) {
-        let mailbox = self.mailbox;
+        let mailbox = self.mailbox_capacity;
         let Some(running) = self.up_child(host, incarnation, sequence) else {
             let Some(call) = call else { return };
             let event = ChildEvent::Replied { call, reply: Err("no such instance runs".into()) };
-            return self.defer(host, Arrival::Child { hub, sequence, event });
+            return self.defer_arrival(host, Arrival::Child { hub, sequence, event });
         };
         if running.mailbox.len() >= mailbox {
             self.count("mailbox_full");
             let Some(call) = call else { return };
-            return self.defer(host, Arrival::Child { hub, sequence, event: ChildEvent::Refused { call } });
+            return self.defer_arrival(host, Arrival::Child { hub, sequence, event: ChildEvent::Refused { call } });
         }
         running.mailbox.push_back(Queued { call, payload });
         self.begin_next_message(host, incarnation, sequence);
@@ -51,23 +51,23 @@ impl World {
         let may = !running.is_handling && running.snapshot_attempt.is_none() && !running.frozen && !running.standby;
         if may && !running.mailbox.is_empty() {
             running.is_handling = true;
-            let takes = self.roll(Occasion::Handle, host, sequence).map_or(0, |mut roll| roll.span(5, 3_000));
+            let takes = self.fault_roll(Occasion::Handle, host, sequence).map_or(0, |mut roll| roll.span(5, 3_000));
             self.queue.push(self.now + takes, Event::Child { host, incarnation, sequence, step: ChildStep::Handle });
         }
     }
 
     /// Finishes the current message, and replies if it is a call.
     pub(crate) fn handle_message(&mut self, host: HostId, incarnation: u32, sequence: u64) {
-        let Some(roll) = self.roll(Occasion::Call, host, sequence) else { return };
+        let Some(roll) = self.fault_roll(Occasion::Call, host, sequence) else { return };
         let fails = self.dice.occurs(&roll, QuirkKind::CallFails, self.child_faults.call_fails);
         let Some(this) = self.hosts[host].process.as_mut() else { return };
         let Some(running) = this.instances.get_mut(&sequence) else { return };
         running.is_handling = false;
         let Some(Queued { call, payload }) = running.mailbox.pop_front() else { return };
         let operation = operation_of(&payload);
-        running.value += 1;
+        running.handled_count += 1;
         running.operations.push(operation);
-        let (hub, value) = (running.hub.clone(), running.value);
+        let (hub, value) = (running.hub.clone(), running.handled_count);
         self.notify_oracles(&Seen::Applied { host, sequence, operation });
         if let Some(call) = call {
             if fails {
@@ -82,7 +82,7 @@ impl World {
     /// Asks an instance for a snapshot of its state.
     pub(crate) fn request_snapshot(&mut self, host: HostId, incarnation: u32, sequence: u64, attempt: u32) {
         let faults = self.child_faults;
-        let Some(mut roll) = self.roll(Occasion::Freeze, host, sequence) else { return };
+        let Some(mut roll) = self.fault_roll(Occasion::Freeze, host, sequence) else { return };
         let hangs = self.dice.occurs(&roll, QuirkKind::StateHangs, faults.state_hangs);
         let always = self.dice.is_always_faulty(&roll.subject, faults.slow_states);
         let slow =
@@ -103,7 +103,7 @@ impl World {
     /// Completes a snapshot. The instance is then frozen and handles no messages.
     pub(crate) fn finish_snapshot(&mut self, host: HostId, incarnation: u32, sequence: u64, attempt: u32) {
         let faults = self.child_faults;
-        let Some(mut roll) = self.roll(Occasion::State, host, sequence) else { return };
+        let Some(mut roll) = self.fault_roll(Occasion::State, host, sequence) else { return };
         let refuses = self.dice.occurs(&roll, QuirkKind::StateRefused, faults.state_refused);
         let big = self.dice.occurs(&roll, QuirkKind::StateBig, faults.state_big);
         let len = if big { roll.span(300_000, 3_000_000) } else { roll.span(28, 2_000) };
@@ -127,7 +127,7 @@ impl World {
         (running.snapshot_attempt, running.frozen) = (None, true);
         let queued: Vec<Queued> = running.mailbox.drain(..).collect();
         let (hub, state) =
-            (running.hub.clone(), SimState { value: running.value, source: (host, incarnation, sequence) });
+            (running.hub.clone(), SimState { value: running.handled_count, source: (host, incarnation, sequence) });
         let state = state.encode(&running.operations, usize::try_from(len).unwrap_or(0));
         self.notify_oracles(&Seen::Frozen { host, sequence });
         if !queued.is_empty() {
@@ -157,7 +157,7 @@ impl World {
 
     /// Hands another instance's state to this instance.
     pub(crate) fn offer_state(&mut self, host: HostId, incarnation: u32, sequence: u64, state: Bytes, why: &StateUse) {
-        let Some(mut roll) = self.roll(Occasion::Give, host, sequence) else { return };
+        let Some(mut roll) = self.fault_roll(Occasion::Give, host, sequence) else { return };
         let hangs = self.dice.occurs(&roll, QuirkKind::TakeHangs, self.child_faults.adopt_hangs);
         let faults = self.child_faults;
         let always = self.dice.is_always_faulty(&roll.subject, faults.slow_states);
@@ -176,14 +176,14 @@ impl World {
 
     /// Completes a handover: the instance adopts, merges or refuses the state.
     pub(crate) fn finish_adoption(&mut self, host: HostId, incarnation: u32, sequence: u64) {
-        let Some(roll) = self.roll(Occasion::Take, host, sequence) else { return };
+        let Some(roll) = self.fault_roll(Occasion::Take, host, sequence) else { return };
         let refuses = self.dice.occurs(&roll, QuirkKind::TakeRefused, self.child_faults.adopt_refused);
         let Some(running) = self.up_child(host, incarnation, sequence) else { return };
         let Some((state, merge)) = running.incoming_state.take() else { return };
         let hub = running.hub.clone();
         let state = SimState::decode(&state).filter(|_| !refuses);
         if let Some((state, ref operations)) = state {
-            running.value = if merge { running.value.max(state.value) } else { state.value };
+            running.handled_count = if merge { running.handled_count.max(state.value) } else { state.value };
             running.operations.retain(|own| merge && !operations.contains(own));
             running.operations.extend(operations);
             self.count(if merge { "state_merged" } else { "state_given" });

@@ -16,7 +16,7 @@ pub(super) fn heal(world: &mut World, survivors: &[HostId], crashed: &[HostId], 
     world.want_moments = false;
     world.child_faults = ChildFaults::default();
     world.net_faults =
-        NetFaults { jitter: world.net_faults.jitter, codec: world.net_faults.codec, ..NetFaults::default() };
+        NetFaults { jitter: world.net_faults.jitter, uses_codec: world.net_faults.uses_codec, ..NetFaults::default() };
     let astray: Vec<_> = world.late_frames.iter_mut().filter_map(Option::take).collect();
     astray.iter().for_each(|(.., letter)| world.record_lost(letter.number, "it went astray"));
     let (hosts, encoding) = (world.hosts.len(), world.common_encoding());

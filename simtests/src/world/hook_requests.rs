@@ -63,7 +63,7 @@ impl World {
         };
         if let Some((_, request)) = act.request(self) {
             self.count("hook_asks");
-            self.defer(host, Arrival::Request { id, request });
+            self.defer_arrival(host, Arrival::Request { id, request });
         }
     }
 }

@@ -138,18 +138,18 @@ pub(crate) enum Stage {
 
 /// An instance that the driver of a host runs.
 #[derive(Clone, Debug)]
-pub(crate) struct Running {
+pub(crate) struct RunningInstance {
     pub(crate) hub: HubId,
     pub(crate) id: ChildId,
     pub(crate) stage: Stage,
     /// The instance takes seconds to start.
-    pub(crate) hangs: bool,
+    pub(crate) hangs_on_start: bool,
     /// The instance has asked to defer its move.
-    pub(crate) defers: bool,
+    pub(crate) defers_move: bool,
     /// The instance was asked to stop while it was still starting.
     pub(crate) is_stop_requested: bool,
     /// The child's state: a counter of handled messages.
-    pub(crate) value: u64,
+    pub(crate) handled_count: u64,
     /// The operations that went into the state.
     pub(crate) operations: Vec<u64>,
     pub(crate) mailbox: VecDeque<Queued>,
@@ -165,16 +165,16 @@ pub(crate) struct Running {
     pub(crate) incoming_state: Option<(bytes::Bytes, bool)>,
 }
 
-impl Running {
+impl RunningInstance {
     pub(crate) fn starting(hub: HubId, id: ChildId, standby: bool) -> Self {
         Self {
             hub,
             id,
-            hangs: false,
-            defers: false,
+            hangs_on_start: false,
+            defers_move: false,
             stage: Stage::Starting,
             is_stop_requested: false,
-            value: 0,
+            handled_count: 0,
             operations: Vec::new(),
             mailbox: VecDeque::new(),
             is_handling: false,
@@ -192,14 +192,14 @@ pub(crate) struct Process {
     pub(crate) number: u32,
     pub(crate) node: Node,
     pub(crate) shortcuts: super::shortcuts::Shortcuts,
-    pub(crate) instances: BTreeMap<u64, Running>,
+    pub(crate) instances: BTreeMap<u64, RunningInstance>,
     /// The cluster size that the hub last reported.
-    pub(crate) size: u32,
+    pub(crate) cluster_size: u32,
     /// The end of the lease, and the lineage and ballot, that the hub last reported.
     pub(crate) lease: Option<Time>,
     pub(crate) ballot: Option<(u32, u64)>,
     /// For each instance whose alter handler is still running, the spec that the handler will return.
-    pub(crate) altering: BTreeMap<u64, std::sync::Arc<process_hub_core::spec::ChildSpec>>,
+    pub(crate) pending_altered_specs: BTreeMap<u64, std::sync::Arc<process_hub_core::spec::ChildSpec>>,
     /// The view hash that was last seen, so that a change is noticed cheaply.
     pub(crate) view_hash: u64,
     pub(crate) phase: Option<process_hub_core::Phase>,
@@ -228,7 +228,7 @@ pub(crate) struct Host {
     /// Whether this host's hub has different settings from the other hosts.
     pub(crate) has_skewed_settings: bool,
     /// Which per-node setting is changed on this host, if any.
-    pub(crate) setting: Option<u8>,
+    pub(crate) changed_local_setting: Option<u8>,
     /// The version of the wire encoding that this host uses, relative to the version that all hosts start with.
     pub(crate) encoding: i8,
     /// The highest protocol version of each of the host's incarnations.
@@ -245,13 +245,13 @@ pub(crate) struct Host {
     /// The contents of the disk: the encoded parts of the last save that was completed.
     pub(crate) disk: Vec<Vec<u8>>,
     /// The incarnation that saved last, and the fingerprint of that save.
-    pub(crate) saved: Option<(u32, u64)>,
+    pub(crate) last_save: Option<(u32, u64)>,
     /// The save in progress.
     pub(crate) pending_save: Option<PendingSave>,
     pub(crate) state: StateFile,
     pub(crate) backup: Option<super::backup::Backup>,
     /// The last incarnation that an operator has tried to forget.
-    pub(crate) forgotten: Option<u32>,
+    pub(crate) forgotten_incarnation: Option<u32>,
     pub(crate) inbox: VecDeque<Arrival>,
     /// The host handles nothing until this time, because it is paused or slow.
     pub(crate) busy_until: u64,
@@ -276,17 +276,17 @@ impl Host {
             left_before: false,
             powered: true,
             has_skewed_settings: false,
-            setting: None,
+            changed_local_setting: None,
             encoding: 0,
             protocols: Vec::new(),
             retyped: None,
             backup: None,
-            forgotten: None,
+            forgotten_incarnation: None,
             resolves_from: None,
             starts_fail: false,
             boots: Vec::new(),
             disk: Vec::new(),
-            saved: None,
+            last_save: None,
             pending_save: None,
             state: StateFile::default(),
             inbox: VecDeque::new(),

@@ -23,10 +23,10 @@ impl World {
         if self.insider != Some(host) || !self.may_forge(body) {
             return;
         }
-        if self.captured.len() == MAX_CAPTURED {
-            self.captured.pop_front();
+        if self.insider_captures.len() == MAX_CAPTURED {
+            self.insider_captures.pop_front();
         }
-        self.captured.push_back(body.clone());
+        self.insider_captures.push_back(body.clone());
     }
 
     /// The message that a host really sends: `message`, or sometimes a forgery if the host is the insider.
@@ -69,8 +69,8 @@ impl World {
     }
 
     fn pick_received_message(&self, roll: &mut Roll) -> Option<HubMessage> {
-        let at = roll.below(self.captured.len().max(1));
-        self.captured.get(at).cloned()
+        let at = roll.below(self.insider_captures.len().max(1));
+        self.insider_captures.get(at).cloned()
     }
 }
 

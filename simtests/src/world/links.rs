@@ -15,7 +15,7 @@ use crate::base::names::{address, alias, node_name};
 use crate::base::random::{Purpose, Random};
 
 /// The retransmission interval of a connection attempt that gets no answer, in microseconds.
-const RETRANSMIT: u64 = 200_000;
+const RETRANSMIT_INTERVAL: u64 = 200_000;
 
 /// How often closing a link loses some of the frames in flight, in millionths.
 const TAIL_LOSS_RATE: u32 = 800_000;
@@ -31,7 +31,7 @@ impl World {
     }
 
     pub(crate) fn enqueue(&mut self, link: u32, dir: usize, lane: Lane, frame: Frame) {
-        let Some((from, to)) = self.net.direction(link, dir) else { return };
+        let Some((from, to)) = self.net.sender_and_receiver(link, dir) else { return };
         let at = self.now + self.draw_latency(from, to);
         let latest = self.latest_arrival();
         let Some(this) = self.net.links.get_mut(&link) else { return };
@@ -55,13 +55,13 @@ impl World {
     }
 
     pub(crate) fn frame_due(&mut self, link: u32, dir: usize, lane: Lane) {
-        let Some((from, to)) = self.net.direction(link, dir) else { return };
+        let Some((from, to)) = self.net.sender_and_receiver(link, dir) else { return };
         let cut = self.net.is_cut(from, to);
         let index = lane_index(lane);
-        let slot = self.net.slot(to, from);
+        let slot = self.net.held_link(to, from);
         let Some(this) = self.net.links.get_mut(&link) else { return };
         if cut {
-            this.dirs[dir].stalled[index] += 1;
+            this.dirs[dir].held_frame_counts[index] += 1;
             return;
         }
         let end = &this.ends[1 - dir];
@@ -137,13 +137,13 @@ impl World {
 
     /// The driver closes its end of a link after a corrupt frame.
     fn close_corrupted(&mut self, host: HostId, peer: HostId, link: u32) {
-        if self.net.slot(host, peer) != Some(link) {
+        if self.net.held_link(host, peer) != Some(link) {
             return self.close_end(link, host, false);
         }
         let Some(this) = self.net.links.get(&link) else { return };
         let member = this.ends[usize::from(this.ends[0].host != peer)].member.clone();
         self.close_end(link, host, false);
-        self.net.set_slot(host, peer, None);
+        self.net.set_held_link(host, peer, None);
         self.arrive(host, Arrival::Hungup { member });
     }
 
@@ -218,7 +218,9 @@ impl World {
         let dial = u32::try_from(self.net.dials.len()).unwrap_or(u32::MAX);
         self.net.dials.push(Dial { from: host, incarnation, to, addr: addr.into(), member, done: false });
         match to {
-            Some(to) if to == host => self.defer(host, Arrival::DialFailed { dial, reason: DialFailure::Myself }),
+            Some(to) if to == host => {
+                self.defer_arrival(host, Arrival::DialFailed { dial, reason: DialFailure::Myself })
+            }
             Some(to) => {
                 // The handshake takes three one-way trips: the dialler's hello, the peer's hello, and the dialler's
                 // proof that it knows the cluster's secret.
@@ -234,7 +236,7 @@ impl World {
     pub(crate) fn syn_due(&mut self, dial: u32) {
         let Dial { from, to: Some(to), done: false, .. } = self.net.dials[dial as usize] else { return };
         if self.net.is_cut(from, to) || self.net.is_cut(to, from) || !self.hosts[to].powered {
-            return self.queue.push(self.now + RETRANSMIT, Event::Syn { dial });
+            return self.queue.push(self.now + RETRANSMIT_INTERVAL, Event::Syn { dial });
         }
         if !self.is_up(to) {
             self.count("dial_refused");
@@ -309,7 +311,9 @@ impl World {
     /// Whether the driver of `host` keeps its existing link to `peer`, and rejects a new link to `member`, an
     /// incarnation of that peer.
     fn keeps_older_link(&self, host: HostId, peer: HostId, member: &Member, preferred: bool) -> bool {
-        let Some(link) = self.net.slot(host, peer).and_then(|link| self.net.links.get(&link)) else { return false };
+        let Some(link) = self.net.held_link(host, peer).and_then(|link| self.net.links.get(&link)) else {
+            return false;
+        };
         let end = usize::from(link.ends[0].host != peer);
         link.ends[end].member == *member && (link.is_preferred() || !preferred)
     }
@@ -317,7 +321,7 @@ impl World {
     /// Whether `peer` dialled the existing link between it and `host`. If so, a new dial from `peer` shows that `peer`
     /// has lost that link.
     fn dialled_by(&self, host: HostId, peer: HostId) -> bool {
-        let link = self.net.slot(host, peer).and_then(|link| self.net.links.get(&link));
+        let link = self.net.held_link(host, peer).and_then(|link| self.net.links.get(&link));
         link.is_some_and(|link| link.ends[0].host == peer)
     }
 
@@ -354,18 +358,18 @@ impl World {
         known: Option<process_hub_core::id::Boot>,
         dialled: Option<Addr>,
     ) {
-        if let Some(old) = self.net.slot(host, peer) {
+        if let Some(old) = self.net.held_link(host, peer) {
             self.count("link_replaced");
             self.close_end(old, host, false);
         }
-        self.net.set_slot(host, peer, Some(link));
+        self.net.set_held_link(host, peer, Some(link));
         let addr = self.hosts[peer].config.advertise.clone();
         self.step(host, Input::Link(LinkEvent::Up { member, addr, dialled, known }));
     }
 
     pub(crate) fn hangup(&mut self, host: HostId, member: &Member) {
         let Some(peer) = self.host_named(&member.node) else { return };
-        let Some(link) = self.net.slot(host, peer) else { return };
+        let Some(link) = self.net.held_link(host, peer) else { return };
         let Some(this) = self.net.links.get(&link) else { return };
         let end = usize::from(this.ends[0].host != peer);
         if this.ends[end].member != *member {
@@ -373,8 +377,8 @@ impl World {
         }
         self.count("hangup");
         self.close_end(link, host, false);
-        self.net.set_slot(host, peer, None);
-        self.defer(host, Arrival::Hungup { member: member.clone() });
+        self.net.set_held_link(host, peer, None);
+        self.defer_arrival(host, Arrival::Hungup { member: member.clone() });
     }
 
     /// Closes a host's end of a link. Its last frames may be lost. The peer sees the close unless the machine is
@@ -417,7 +421,7 @@ impl World {
     }
 
     pub(crate) fn fin_due(&mut self, link: u32, dir: usize) {
-        let Some((from, to)) = self.net.direction(link, dir) else { return };
+        let Some((from, to)) = self.net.sender_and_receiver(link, dir) else { return };
         let cut = self.net.is_cut(from, to);
         let Some(this) = self.net.links.get_mut(&link) else { return };
         if cut {
@@ -439,8 +443,8 @@ impl World {
     pub(crate) fn end_of_link(&mut self, host: HostId, link: u32, dir: usize) {
         let Some(this) = self.net.links.remove(&link) else { return };
         let peer = this.ends[dir].host;
-        if self.net.slot(host, peer) == Some(link) {
-            self.net.set_slot(host, peer, None);
+        if self.net.held_link(host, peer) == Some(link) {
+            self.net.set_held_link(host, peer, None);
             let member = this.ends[dir].member.clone();
             self.lose_link(this);
             self.step(host, Input::Link(LinkEvent::Down { member }));
@@ -451,18 +455,18 @@ impl World {
     pub(crate) fn exit(&mut self, host: HostId) {
         for (peer, link) in self.net.open_links(host) {
             self.close(link, host, false, false);
-            self.net.set_slot(host, peer, None);
+            self.net.set_held_link(host, peer, None);
         }
         self.count("left");
-        self.persist_last(host);
+        self.persist_on_exit(host);
         self.end_process(host, false);
         self.hosts[host].has_left = true;
     }
 
     /// The connection between two hosts breaks at both ends at once.
     pub(crate) fn disconnect(&mut self, one: HostId, other: HostId) -> bool {
-        let Some(link) = self.net.slot(one, other) else { return false };
-        if self.net.slot(other, one) != Some(link) {
+        let Some(link) = self.net.held_link(one, other) else { return false };
+        if self.net.held_link(other, one) != Some(link) {
             return false;
         }
         let mut members = Vec::new();
@@ -471,7 +475,7 @@ impl World {
                 let end = usize::from(this.ends[0].host != peer);
                 members.push((host, this.ends[end].member.clone()));
             }
-            self.net.set_slot(host, peer, None);
+            self.net.set_held_link(host, peer, None);
         }
         // Frames that have arrived are already delivered; those in flight are lost.
         if let Some(gone) = self.net.links.remove(&link) {
@@ -519,7 +523,7 @@ impl World {
                 let index = lane_index(lane);
                 let at = (self.now + way).max(direction.last_arrivals[index]);
                 direction.last_arrivals[index] = at;
-                for _ in 0..std::mem::take(&mut direction.stalled[index]) {
+                for _ in 0..std::mem::take(&mut direction.held_frame_counts[index]) {
                     self.queue.push(at, Event::Frame { link: *number, dir, lane });
                 }
             }
@@ -532,7 +536,7 @@ impl World {
 
     /// Simulates a full send queue on the link from `from` to `to`, until the time `until`.
     pub(crate) fn congest(&mut self, from: HostId, to: HostId, until: u64) {
-        let Some(link) = self.net.slot(from, to) else { return };
+        let Some(link) = self.net.held_link(from, to) else { return };
         let Some(this) = self.net.links.get_mut(&link) else { return };
         let dir = usize::from(this.ends[0].host != from);
         if std::mem::replace(&mut this.dirs[dir].congested, true) {

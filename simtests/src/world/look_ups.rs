@@ -31,7 +31,7 @@ impl World {
         let Some(from) = self.hosts[host].resolves_from else { return true };
         let (seed, resolves) = (addr.into(), from <= self.now || self.healed);
         let event = if resolves { SearchEvent::Resolved { seed } } else { SearchEvent::LookUpFailed { seed } };
-        self.defer(host, Arrival::Search(event));
+        self.defer_arrival(host, Arrival::Search(event));
         resolves
     }
 }

@@ -89,7 +89,7 @@ pub(crate) struct NetFaults {
     /// Timers that go off twice, in millionths.
     pub(crate) timer_twice: u32,
     /// Whether each message is encoded and decoded on its way.
-    pub(crate) codec: bool,
+    pub(crate) uses_codec: bool,
 }
 
 /// The number of steps between audits of a registry's counters.
@@ -134,12 +134,12 @@ pub(crate) struct World {
     /// Whether writing and reading each saved part takes time.
     pub(crate) slow_disks: bool,
     /// How often a disk is unreadable when a process starts, in millionths.
-    pub(crate) disk_fails: u32,
+    pub(crate) disk_failure_rate: u32,
     pub(crate) clocks_jump: bool,
     /// Whether some incarnations run the previous release.
     pub(crate) two_releases: bool,
     /// How many messages a child's mailbox holds.
-    pub(crate) mailbox: usize,
+    pub(crate) mailbox_capacity: usize,
     /// The minimum time between the arrivals of two frames in the same lane (a link's probe queue or bulk queue), in
     /// microseconds.
     pub(crate) frame_gap: u64,
@@ -147,9 +147,9 @@ pub(crate) struct World {
     pub(crate) has_lasting_steering: bool,
     /// Whether the current step handles a misaddressed message. The oracles do not count it as received.
     pub(crate) is_misdelivering: bool,
-    /// The malicious member, if any. `captured` holds the last messages that it received.
+    /// The malicious member, if any. `insider_captures` holds the last messages that it received.
     pub(crate) insider: Option<HostId>,
-    pub(crate) captured: VecDeque<HubMessage>,
+    pub(crate) insider_captures: VecDeque<HubMessage>,
     /// Whether each node has a second hub. `second_hub_requests` holds the requests sent to that hub.
     pub(crate) has_second_hub: bool,
     pub(crate) second_hub_requests: BTreeSet<RequestId>,
@@ -181,8 +181,8 @@ pub(crate) struct World {
     pub(crate) rollout: Option<Rollout>,
     pub(crate) settings: Settings,
     /// Hosts that left and whose process ended by itself.
-    pub(crate) left: Vec<HostId>,
-    pub(crate) inputs: u64,
+    pub(crate) departed_hosts: Vec<HostId>,
+    pub(crate) input_count: u64,
     next_request: u64,
     effects: Effects,
 }
@@ -212,10 +212,10 @@ impl World {
             has_disks: false,
             disks_lag: false,
             slow_disks: false,
-            disk_fails: 0,
+            disk_failure_rate: 0,
             clocks_jump: false,
             two_releases: false,
-            mailbox: usize::MAX,
+            mailbox_capacity: usize::MAX,
             frame_gap: 0,
             has_lasting_steering: false,
             is_misdelivering: false,
@@ -223,7 +223,7 @@ impl World {
             has_second_hub: false,
             second_hub_requests: BTreeSet::new(),
             is_second_hub_refilled: false,
-            captured: VecDeque::new(),
+            insider_captures: VecDeque::new(),
             observer: watch,
             trace: Trace::new(seed),
             history: None,
@@ -241,8 +241,8 @@ impl World {
             traffic: None,
             rollout: None,
             settings: Settings::default(),
-            left: Vec::new(),
-            inputs: 0,
+            departed_hosts: Vec::new(),
+            input_count: 0,
             next_request: 0,
             effects: Effects::new(),
             config,
@@ -263,7 +263,7 @@ impl World {
     }
 
     /// The hosts with a running node.
-    pub(crate) fn up(&self) -> Vec<HostId> {
+    pub(crate) fn running_hosts(&self) -> Vec<HostId> {
         (0..self.hosts.len()).filter(|host| self.is_up(*host)).collect()
     }
 
@@ -313,8 +313,8 @@ impl World {
             }
             _ => {}
         }
-        if leaves && let Some(joining) = self.joining(host) {
-            self.count(joining.counter());
+        if leaves && let Some(joining) = self.joining_phase(host) {
+            self.count(joining.leave_counter_name());
         }
         if let Some(process) = self.hosts[host].process.as_mut().filter(|_| leaves) {
             process.leaving = Some(id);
@@ -404,7 +404,7 @@ impl World {
             return;
         }
         while self.hosts[host].busy_until <= self.now {
-            if self.is_overdue(host) {
+            if self.is_timer_overdue(host) {
                 self.step(host, Input::Tick);
             } else {
                 let Some(arrival) = self.hosts[host].inbox.pop_front() else { return };
@@ -454,7 +454,7 @@ impl World {
     pub(crate) fn step(&mut self, host: HostId, input: Input) {
         let time = self.hosts[host].clock.at(self.now);
         let Some(number) = self.hosts[host].process.as_ref().map(|process| process.number) else { return };
-        self.inputs += 1;
+        self.input_count += 1;
         self.note_quirk();
         if !self.is_misdelivering && !self.is_second_hub_input(&input) {
             self.observer.see(self.now, &Seen::Input { host, input: &input });
@@ -483,7 +483,7 @@ impl World {
         let looked = self.hub(host).map_or(0, Hub::looked).saturating_sub(before);
         let mut output = 0;
         let count = effects.len();
-        self.charge(host, (count + looked) as u64, is_tick);
+        self.charge_step_time(host, (count + looked) as u64, is_tick);
         let viewed = self.observe_view(host);
         self.observe_lease(host);
         let mut changed = Vec::new();
@@ -513,21 +513,21 @@ impl World {
         let open = hub.map_or(0, Hub::open_requests);
         let waiting = hub.map_or((0, 0), Hub::waiting);
         let size = StepSize {
-            input: input_size + held,
+            input_children: input_size + held,
             effects: count,
-            output,
+            output_children: output,
             visited: looked,
             open_requests: open,
             backlog: waiting,
-            unacknowledged,
+            unacknowledged_bytes: unacknowledged,
             spins,
         };
         self.notify_oracles(&Seen::Step { host, size });
-        if self.inputs.is_multiple_of(AUDIT_INTERVAL) {
-            self.audit(host);
+        if self.input_count.is_multiple_of(AUDIT_INTERVAL) {
+            self.audit_registry(host);
         }
         self.plan_tick(host);
-        while let Some(host) = self.left.pop() {
+        while let Some(host) = self.departed_hosts.pop() {
             self.exit(host);
         }
     }

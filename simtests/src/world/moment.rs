@@ -48,7 +48,7 @@ impl Joining {
     pub(crate) const ALL: [Self; 5] =
         [Self::LookingUp, Self::Searching, Self::Founding, Self::Comparing, Self::AwaitingQuorum];
 
-    /// The phase of a hub that joins. `has_met_peer` is whether its node has a link.
+    /// The phase of a hub that joins. `has_met` is whether its node has a link.
     pub(super) fn of(hub: &Hub, has_met: bool) -> Option<Self> {
         Some(match hub.readiness().err().filter(|_| hub.phase() == Phase::Joining)? {
             NotReady::LookingUp | NotReady::LookUpFailed => Self::LookingUp,
@@ -60,7 +60,7 @@ impl Joining {
     }
 
     /// The name under which a leave in this phase is counted.
-    pub(super) fn counter(self) -> &'static str {
+    pub(super) fn leave_counter_name(self) -> &'static str {
         match self {
             Self::LookingUp => "leave_while_looking_up",
             Self::Searching => "leave_while_searching",

@@ -19,12 +19,12 @@ impl World {
             return;
         };
         let request = Request::Monitor { hub: self.hub_id().clone(), id: child.clone(), pid: instance.pid.clone() };
-        let up = self.up();
+        let up = self.running_hosts();
         for _ in 0..up.len().min(1 + roll.below(3)) {
             let (watcher, id) = (up[roll.below(up.len())], self.next_request_id());
-            self.defer(watcher, Arrival::Request { id, request: request.clone() });
+            self.defer_arrival(watcher, Arrival::Request { id, request: request.clone() });
             if roll.below(10) == 0 {
-                self.defer(watcher, Arrival::Cancel { id });
+                self.defer_arrival(watcher, Arrival::Cancel { id });
             }
         }
     }

@@ -6,7 +6,7 @@ use process_hub_core::Lane;
 use process_hub_core::id::{Addr, Boot, Member};
 use process_hub_core::internals::Message;
 
-use crate::base::{HostId, widened};
+use crate::base::{HostId, grown_matrix};
 
 /// A frame on a link.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ pub(crate) struct Direction {
     /// arrive before that time.
     pub(crate) last_arrivals: [u64; 2],
     /// For each lane (probe and bulk), how many frames should already have arrived but are held back by a cut.
-    pub(crate) stalled: [u32; 2],
+    pub(crate) held_frame_counts: [u32; 2],
     /// The sender has closed this direction.
     pub(crate) fin: bool,
     /// The other end will be notified of the close.
@@ -87,7 +87,7 @@ pub(crate) struct Dial {
 pub(crate) struct Net {
     hosts: usize,
     /// How many faults cut each direction at present.
-    cuts: Vec<u32>,
+    cut_counts: Vec<u32>,
     /// One-way delay of each direction, in microseconds.
     delay: Vec<u64>,
     /// How many times slower each direction is at present.
@@ -97,7 +97,7 @@ pub(crate) struct Net {
     pub(crate) links: BTreeMap<u32, Link>,
     next_link: u32,
     /// For each host and peer: the link that the host's driver holds open.
-    slots: Vec<Option<u32>>,
+    held_links: Vec<Option<u32>>,
     pub(crate) dials: Vec<Dial>,
 }
 
@@ -113,70 +113,70 @@ impl Net {
         let pairs = hosts * hosts;
         Self {
             hosts,
-            cuts: vec![0; pairs],
+            cut_counts: vec![0; pairs],
             delay: vec![delay; pairs],
             slowdown: vec![1; pairs],
             latency_draws: vec![0; pairs],
             links: BTreeMap::new(),
             next_link: 0,
-            slots: vec![None; pairs],
+            held_links: vec![None; pairs],
             dials: Vec::new(),
         }
     }
 
-    fn at(&self, from: HostId, to: HostId) -> usize {
+    fn pair_index(&self, from: HostId, to: HostId) -> usize {
         from * self.hosts + to
     }
 
     /// Adds a host, with no cuts between it and the others.
     pub(crate) fn add_host(&mut self, delay: u64) {
         let hosts = self.hosts;
-        self.cuts = widened(&self.cuts, hosts, &0);
-        self.delay = widened(&self.delay, hosts, &delay);
-        self.slowdown = widened(&self.slowdown, hosts, &1);
-        self.latency_draws = widened(&self.latency_draws, hosts, &0);
-        self.slots = widened(&self.slots, hosts, &None);
+        self.cut_counts = grown_matrix(&self.cut_counts, hosts, &0);
+        self.delay = grown_matrix(&self.delay, hosts, &delay);
+        self.slowdown = grown_matrix(&self.slowdown, hosts, &1);
+        self.latency_draws = grown_matrix(&self.latency_draws, hosts, &0);
+        self.held_links = grown_matrix(&self.held_links, hosts, &None);
         self.hosts += 1;
     }
 
     pub(crate) fn is_cut(&self, from: HostId, to: HostId) -> bool {
-        self.cuts[self.at(from, to)] > 0
+        self.cut_counts[self.pair_index(from, to)] > 0
     }
 
     /// Adds a cut of the traffic from `from` to `to`. Returns true if that direction had no cut before.
     pub(crate) fn cut(&mut self, from: HostId, to: HostId) -> bool {
-        let at = self.at(from, to);
-        self.cuts[at] += 1;
-        self.cuts[at] == 1
+        let at = self.pair_index(from, to);
+        self.cut_counts[at] += 1;
+        self.cut_counts[at] == 1
     }
 
     /// Removes one cut of the traffic from `from` to `to`. Returns true if it was the last one.
     pub(crate) fn uncut(&mut self, from: HostId, to: HostId) -> bool {
-        let at = self.at(from, to);
-        let was = self.cuts[at];
-        self.cuts[at] = was.saturating_sub(1);
+        let at = self.pair_index(from, to);
+        let was = self.cut_counts[at];
+        self.cut_counts[at] = was.saturating_sub(1);
         was == 1
     }
 
     /// Removes all cuts from the direction. Returns true if there were any.
     pub(crate) fn uncut_all(&mut self, from: HostId, to: HostId) -> bool {
-        let at = self.at(from, to);
-        std::mem::take(&mut self.cuts[at]) > 0
+        let at = self.pair_index(from, to);
+        std::mem::take(&mut self.cut_counts[at]) > 0
     }
 
     pub(crate) fn set_delay(&mut self, from: HostId, to: HostId, delay: u64) {
-        let at = self.at(from, to);
+        let at = self.pair_index(from, to);
         self.delay[at] = delay;
     }
 
     pub(crate) fn set_slow(&mut self, from: HostId, to: HostId, factor: u64) {
-        let at = self.at(from, to);
+        let at = self.pair_index(from, to);
         self.slowdown[at] = factor.max(1);
     }
 
     /// The direction's current latency before jitter, in microseconds.
     pub(crate) fn delay(&self, from: HostId, to: HostId) -> u64 {
-        let at = self.at(from, to);
+        let at = self.pair_index(from, to);
         self.delay[at].saturating_mul(self.slowdown[at])
     }
 
@@ -187,18 +187,18 @@ impl Net {
 
     /// Increments the number of random latencies drawn for frames from `from` to `to`, and returns the previous number.
     pub(crate) fn count_latency_draw(&mut self, from: HostId, to: HostId) -> u64 {
-        let at = self.at(from, to);
+        let at = self.pair_index(from, to);
         self.latency_draws[at] += 1;
         self.latency_draws[at] - 1
     }
 
-    pub(crate) fn slot(&self, host: HostId, peer: HostId) -> Option<u32> {
-        self.slots[self.at(host, peer)]
+    pub(crate) fn held_link(&self, host: HostId, peer: HostId) -> Option<u32> {
+        self.held_links[self.pair_index(host, peer)]
     }
 
-    pub(crate) fn set_slot(&mut self, host: HostId, peer: HostId, link: Option<u32>) {
-        let at = self.at(host, peer);
-        self.slots[at] = link;
+    pub(crate) fn set_held_link(&mut self, host: HostId, peer: HostId, link: Option<u32>) {
+        let at = self.pair_index(host, peer);
+        self.held_links[at] = link;
     }
 
     pub(crate) fn add_link(&mut self, ends: [End; 2]) -> u32 {
@@ -208,14 +208,14 @@ impl Net {
     }
 
     /// The sending and the receiving host of a direction.
-    pub(crate) fn direction(&self, link: u32, dir: usize) -> Option<(HostId, HostId)> {
+    pub(crate) fn sender_and_receiver(&self, link: u32, dir: usize) -> Option<(HostId, HostId)> {
         let link = self.links.get(&link)?;
         Some((link.ends[dir].host, link.ends[1 - dir].host))
     }
 
     /// The links of a host that its driver holds open, with the peer.
     pub(crate) fn open_links(&self, host: HostId) -> Vec<(HostId, u32)> {
-        (0..self.hosts).filter_map(|peer| self.slot(host, peer).map(|link| (peer, link))).collect()
+        (0..self.hosts).filter_map(|peer| self.held_link(host, peer).map(|link| (peer, link))).collect()
     }
 }
 

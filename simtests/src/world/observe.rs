@@ -53,10 +53,10 @@ impl World {
         (process.view_hash, process.phase) = (hash, Some(phase));
         let (size, locked) = (hub.cluster_size(), hub.is_locked());
         self.observer.truth.hosts[host].locked = locked;
-        let is_resized = std::mem::replace(&mut process.size, size) != size;
+        let is_resized = std::mem::replace(&mut process.cluster_size, size) != size;
         self.observe_settings(host, viewed);
         if self.want_moments && phase == Phase::Joining {
-            self.moments.extend(self.joining(host).map(|joining| (host, Moment::Joining(joining))));
+            self.moments.extend(self.joining_phase(host).map(|joining| (host, Moment::Joining(joining))));
         }
         if is_resized {
             self.observer.see(self.now, &Seen::Size { host, size });
@@ -80,8 +80,8 @@ impl World {
     }
 
     /// The phase of joining that a host is in.
-    pub(super) fn joining(&self, host: HostId) -> Option<Joining> {
-        Joining::of(self.hub(host)?, (0..self.hosts.len()).any(|other| self.net.slot(host, other).is_some()))
+    pub(super) fn joining_phase(&self, host: HostId) -> Option<Joining> {
+        Joining::of(self.hub(host)?, (0..self.hosts.len()).any(|other| self.net.held_link(host, other).is_some()))
     }
 
     /// Shows the oracles a lease that a step has renewed, and a view that it has confirmed.
@@ -109,7 +109,7 @@ impl World {
     }
 
     /// Has the hub's registry check its counters, and reports the result to the oracles.
-    pub(crate) fn audit(&mut self, host: HostId) {
+    pub(crate) fn audit_registry(&mut self, host: HostId) {
         let Some(audited) = self.hub(host).map(|hub| hub.registry().audit()) else { return };
         let seen = Seen::Audited { host, mismatch: audited.as_ref().err().map(String::as_str) };
         self.observer.see(self.now, &seen);

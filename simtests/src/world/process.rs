@@ -67,10 +67,10 @@ impl World {
             node,
             shortcuts: Default::default(),
             instances,
-            size: 0,
+            cluster_size: 0,
             lease: None,
             ballot: None,
-            altering,
+            pending_altered_specs: altering,
             view_hash: 0,
             phase: None,
             leaving: None,
@@ -86,7 +86,7 @@ impl World {
         self.begin_look_ups(host);
         let mut hub = self.config.hub.clone();
         hub.first_start = self.hosts[host].incarnation == 1;
-        if let Some(setting) = self.hosts[host].setting {
+        if let Some(setting) = self.hosts[host].changed_local_setting {
             change_local_setting(&mut hub, setting);
         }
         let second = hub.clone();
@@ -96,8 +96,8 @@ impl World {
             self.apply_flags(host, &mut hub);
         }
         self.note_wish(host, &hub);
-        self.check_disk(host);
-        self.mount(host);
+        self.maybe_fail_disk(host);
+        self.load_state_file(host);
         self.request(host, Request::OpenHub(hub.into(), options.clone()));
         if self.has_alter_handlers {
             self.arrive(host, Arrival::Altering);
@@ -121,7 +121,7 @@ impl World {
             return;
         }
         if self.has_disks && !self.disks_lag {
-            self.save_last(host);
+            self.save_on_exit(host);
         }
         self.abort_save(host);
         self.interrupt_write(host);
@@ -135,7 +135,7 @@ impl World {
         this.busy_until = 0;
         for (peer, link) in self.net.open_links(host) {
             self.close_end(link, host, silent);
-            self.net.set_slot(host, peer, None);
+            self.net.set_held_link(host, peer, None);
         }
         self.abandon_dials(host);
         for arrival in unread {

@@ -41,8 +41,8 @@ impl World {
 
     /// The groups of running hosts that are all linked with each other, can find each other, and have no link to any
     /// other host. The guarantees promise progress for no other shape.
-    pub(crate) fn parts(&self) -> Vec<Vec<HostId>> {
-        let (truth, up) = (&self.observer.truth, self.up());
+    pub(crate) fn connected_parts(&self) -> Vec<Vec<HostId>> {
+        let (truth, up) = (&self.observer.truth, self.running_hosts());
         let part_of = |host| Vec::from_iter(up.iter().copied().filter(|other| !truth.is_cut(host, *other)));
         let is_closed = |part: &Vec<HostId>| {
             let is_right =
@@ -59,7 +59,9 @@ impl World {
         for &host in part {
             let text = match self.hub(host).map_or(Err(NotReady::Leaving), Hub::readiness) {
                 _ if self.observer.truth.hosts[host].stalled || self.is_leaving(host) => "has not finished".to_owned(),
-                Err(reason) if !self.is_true_reason(reason, host, part) => format!("is not ready ({})", reason.code()),
+                Err(reason) if !self.is_true_unready_reason(reason, host, part) => {
+                    format!("is not ready ({})", reason.code())
+                }
                 readiness => {
                     serving.extend(readiness.is_ok().then_some(host));
                     continue;
@@ -101,7 +103,7 @@ impl World {
     }
 
     /// Whether the world gives a host this reason not to be ready.
-    fn is_true_reason(&self, reason: NotReady, host: HostId, part: &[HostId]) -> bool {
+    fn is_true_unready_reason(&self, reason: NotReady, host: HostId, part: &[HostId]) -> bool {
         let has_quorum = || match self.hub(host).map(|hub| &hub.config().partition) {
             Some(Partition::Divergence) => true,
             _ if self.has_conflicting_settings(part) => false,

@@ -110,6 +110,6 @@ impl World {
             return;
         }
         self.count("spec_unreadable");
-        self.defer(host, Arrival::Unreadable { id: child.clone() });
+        self.defer_arrival(host, Arrival::Unreadable { id: child.clone() });
     }
 }

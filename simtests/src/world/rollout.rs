@@ -40,7 +40,7 @@ impl World {
     pub(crate) fn reconfigure(&mut self) {
         let Some(later) = self.config.reconfigured.take() else { return };
         self.count("reconfigured");
-        self.up().into_iter().for_each(|host| self.crash(host, false));
+        self.running_hosts().into_iter().for_each(|host| self.crash(host, false));
         (self.config.hub, self.config.bounds) = *later;
         self.observer.truth.bounds = self.config.bounds;
         self.observer.truth.settings_generation += 1;
@@ -74,7 +74,7 @@ impl World {
                     rollout.step = Step::Leaves;
                 }
                 Step::Leaves if !self.is_up(host) => {
-                    self.hosts[host].setting = rollout.setting;
+                    self.hosts[host].changed_local_setting = rollout.setting;
                     self.boot(host, false);
                     rollout.step = Step::Starts;
                 }

@@ -15,9 +15,9 @@ impl World {
             return;
         }
         self.count("request_forget");
-        self.hosts[gone].forgotten = Some(self.hosts[gone].incarnation);
+        self.hosts[gone].forgotten_incarnation = Some(self.hosts[gone].incarnation);
         if self.config.bounds.majority {
-            let names = self.hosts.iter().filter(|host| host.forgotten.is_none()).count();
+            let names = self.hosts.iter().filter(|host| host.forgotten_incarnation.is_none()).count();
             self.lower_quorum(names / 2 + 1);
         }
         self.steer(host, Steer::Forget { node: node_name(gone) });
@@ -25,7 +25,7 @@ impl World {
 
     /// Whether an operator has tried to forget the host's running incarnation, which may then need a restart to rejoin.
     pub(super) fn is_forgotten(&self, host: HostId) -> bool {
-        self.hosts[host].forgotten == Some(self.hosts[host].incarnation)
+        self.hosts[host].forgotten_incarnation == Some(self.hosts[host].incarnation)
     }
 
     /// Asks `host` to reset the cluster's size.

@@ -13,7 +13,7 @@ use process_hub_core::{ExitReason, Hub};
 use super::World;
 use super::host::Arrival;
 use crate::base::HostId;
-use crate::base::names::counter;
+use crate::base::names::counter_kind;
 use crate::oracles::ledger;
 
 /// The number of children in the second hub.
@@ -32,7 +32,7 @@ fn children() -> Vec<ChildSpec> {
         Ok(id) => id,
         Err(error) => unreachable!("a short name: {error}"),
     };
-    (0..CHILDREN).map(|number| ChildSpec::new(id(number), counter(), ledger::args(0))).collect()
+    (0..CHILDREN).map(|number| ChildSpec::new(id(number), counter_kind(), ledger::args_with_version(0))).collect()
 }
 
 impl World {
@@ -123,7 +123,7 @@ impl World {
             _ => return,
         };
         self.count("second_hub");
-        self.defer(host, Arrival::Child { hub: name(), sequence, event });
+        self.defer_arrival(host, Arrival::Child { hub: name(), sequence, event });
     }
 
     /// Describes why the second hub has not converged on the `survivors`. `None` if it has, or does not exist.

@@ -23,9 +23,9 @@ pub(crate) struct Settings {
     /// For each host, the settings that its next process starts with, as if given by command-line flags.
     flags: BTreeMap<HostId, BTreeMap<String, String>>,
     /// The effective configuration of each host when it was last looked at.
-    last: BTreeMap<HostId, HubConfig>,
+    last_seen_configs: BTreeMap<HostId, HubConfig>,
     /// The hashes of all shared settings that the oracles' current limits take into account.
-    covered: BTreeSet<u64>,
+    covered_digests: BTreeSet<u64>,
     /// Whether a host has stalled. If the setup has no leases, the stall may have exceeded `pause_bound`.
     stalled: bool,
 }
@@ -36,13 +36,13 @@ fn digest(config: &HubConfig) -> u64 {
 
 impl World {
     /// Configures a host with this value of a setting from its next start on.
-    pub(crate) fn wish(&mut self, host: HostId, field: &str, value: &str) {
+    pub(crate) fn set_startup_flag(&mut self, host: HostId, field: &str, value: &str) {
         self.settings.flags.entry(host).or_default().insert(field.to_owned(), value.to_owned());
         self.expect_setting(field, value);
     }
 
     /// Changes a setting for the whole cluster, by an operator's request to this host.
-    pub(crate) fn set(&mut self, host: HostId, field: &str, value: &str) {
+    pub(crate) fn set_shared_setting(&mut self, host: HostId, field: &str, value: &str) {
         self.count("setting_ordered");
         self.note_act(&Act::Set { host, field: field.to_owned(), value: value.to_owned() });
         self.expect_setting(field, value);
@@ -71,7 +71,7 @@ impl World {
         // and their values for the other fields then take effect.
         for field in in_effect(self).keys() {
             if let Some(value) = in_effect(self).get(field).filter(|_| self.settings_differ()) {
-                self.set(host, field, value);
+                self.set_shared_setting(host, field, value);
                 self.run_until(self.now + 10 * self.config.bounds.delay + 1_000);
             }
         }
@@ -96,7 +96,7 @@ impl World {
     /// Takes account of the configuration that a process starts with. If it differs from the run's initial
     /// configuration, widens the oracles' time limits to cover it.
     pub(super) fn note_wish(&mut self, host: HostId, wish: &HubConfig) {
-        self.settings.last.remove(&host);
+        self.settings.last_seen_configs.remove(&host);
         let may_differ = self.hosts[host].has_skewed_settings || self.settings.flags.contains_key(&host);
         if may_differ && digest(wish) != digest(&self.config.hub) {
             self.count("other_wish");
@@ -117,8 +117,8 @@ impl World {
     fn watch_settings(&mut self) {
         if self.settings.initial_bounds.is_none() {
             self.settings.initial_bounds = Some(self.config.bounds);
-            self.settings.covered.insert(digest(&self.config.hub));
-            self.up().into_iter().for_each(|host| self.observe_settings(host, true));
+            self.settings.covered_digests.insert(digest(&self.config.hub));
+            self.running_hosts().into_iter().for_each(|host| self.observe_settings(host, true));
         }
     }
 
@@ -131,7 +131,7 @@ impl World {
         self.observer.truth.hosts[host].is_settled = is_settled;
         let Some(config) = config else { return };
         self.contract_state.voters.retain(|voter, rule| *voter != host || *rule == config.partition);
-        if self.settings.last.get(&host) != Some(&config) {
+        if self.settings.last_seen_configs.get(&host) != Some(&config) {
             let history = &mut self.observer.truth.hosts[host].settings_digests;
             let has_switched = history.last().is_some_and(|last| *last != digest(&config));
             history.push(digest(&config));
@@ -140,10 +140,10 @@ impl World {
                 self.count(if takes_part { "settings_switched" } else { "settings_adopted" });
             }
             self.set_bounds(self.config.bounds.with_times_of(&self.bounds_of(&config)));
-            self.settings.last.insert(host, config.clone());
+            self.settings.last_seen_configs.insert(host, config.clone());
         }
         let now = self.observer.truth.hosts[host].settings_digests.last().copied();
-        if takes_part && now.is_some_and(|now| self.settings.covered.insert(now)) {
+        if takes_part && now.is_some_and(|now| self.settings.covered_digests.insert(now)) {
             self.set_bounds(self.config.bounds.mixed_with(&self.bounds_of(&config)));
             self.observer.truth.has_mixed_settings = true;
         }
@@ -154,24 +154,24 @@ impl World {
         if !self.observer.truth.has_mixed_settings {
             return;
         }
-        let (truth, up) = (&self.observer.truth, self.up());
+        let (truth, up) = (&self.observer.truth, self.running_hosts());
         let hubs: Vec<&Hub> = up.iter().filter_map(|host| self.hub(*host)).collect();
         let rests =
             |hub: &&Hub| hub.is_settled() && hub.view().len() == up.len() && hub.view_hash() == hubs[0].view_hash();
-        let serves = |key| truth.instances[key].serves() && truth.instances[key].stopping.is_none();
+        let serves = |key| truth.instances[key].serves() && truth.instances[key].stop_reason.is_none();
         let is_calm = hubs.iter().all(rests) && truth.live.values().flatten().all(serves);
         let digests: BTreeSet<_> =
             up.iter().filter_map(|host| truth.hosts[*host].settings_digests.last().copied()).collect();
         // Wait a while after the last view change, because placement orders (grants) and registry updates may still be
         // in flight.
-        let is_old = up.iter().all(|host| truth.hosts[*host].view_since + truth.overlap() < self.now);
+        let is_old = up.iter().all(|host| truth.hosts[*host].view_since + truth.allowed_overlap() < self.now);
         if digests.len() != 1 || !(should_rest || is_calm && is_old) {
             return;
         }
         let all = hubs.iter().map(|hub| self.bounds_of(hub.config()));
         let Some(one) = all.reduce(|one, other| one.mixed_with(&other)) else { return };
         self.set_bounds(one.with_times_of(&self.config.bounds));
-        self.settings.covered = digests;
+        self.settings.covered_digests = digests;
         self.observer.truth.has_mixed_settings = false;
         self.observer.truth.settings_generation += 1;
     }
@@ -199,7 +199,7 @@ impl World {
     /// The hub configuration that the hosts currently use: the run's initial one, unless it has been changed.
     pub(crate) fn hub_in_effect(&self) -> &HubConfig {
         let takes_part = |host: &HostId| self.hub(*host).filter(|hub| hub.phase() != Phase::Joining);
-        self.up().iter().find_map(takes_part).map_or(&self.config.hub, Hub::config)
+        self.running_hosts().iter().find_map(takes_part).map_or(&self.config.hub, Hub::config)
     }
 
     /// Whether a host runs protocol version 2, which cannot change settings, in a run where settings may differ.
@@ -221,14 +221,15 @@ impl World {
 
     /// Whether the same partition rule is in effect on all running hosts.
     pub(crate) fn has_one_partition_rule(&self) -> bool {
-        let rules = self.up().into_iter().filter_map(|host| Some(&self.hub(host)?.config().partition));
+        let rules = self.running_hosts().into_iter().filter_map(|host| Some(&self.hub(host)?.config().partition));
         rules.collect::<Vec<_>>().windows(2).all(|pair| pair[0] == pair[1])
     }
 
     /// Whether the running hosts disagree about the shared settings, counting both the settings in effect and those in
     /// each node's own configuration.
     pub(crate) fn settings_differ(&self) -> bool {
-        let hubs = self.settings.initial_bounds.iter().flat_map(|_| self.up()).filter_map(|host| self.hub(host));
+        let hubs =
+            self.settings.initial_bounds.iter().flat_map(|_| self.running_hosts()).filter_map(|host| self.hub(host));
         hubs.flat_map(|hub| [digest(hub.config()), digest(hub.wish())]).collect::<BTreeSet<_>>().len() > 1
     }
 

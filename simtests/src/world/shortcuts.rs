@@ -14,14 +14,14 @@ use super::host::{Process, Stage};
 use crate::base::HostId;
 
 /// In one seed in this many all calls go through the core, as on an embedded node or with a flight recorder.
-const DISABLED_SAMPLE: u64 = 5;
+const DISABLED_ONE_IN: u64 = 5;
 
 /// The shortcuts of one node's first hub.
 #[derive(Debug, Default)]
 pub(crate) struct Shortcuts {
     open: BTreeMap<Member, Shortcut<RequestId>>,
     /// The shortcuts to open, renew or remove after the step.
-    due: BTreeSet<Member>,
+    pending_updates: BTreeSet<Member>,
     /// The remote copies that the core has called, and the local instances to which the core has delivered.
     routes: BTreeMap<ChildId, (Member, RemoteCopy)>,
     mailboxes: BTreeMap<ChildId, u64>,
@@ -38,7 +38,7 @@ impl Process {
 impl World {
     /// Passes an input to a shortcut, or else to the core.
     pub(super) fn handle(&mut self, host: HostId, now: Time, input: Input, effects: &mut Effects) {
-        let has_shortcuts = !self.is_misdelivering && !self.config.seed.is_multiple_of(DISABLED_SAMPLE);
+        let has_shortcuts = !self.is_misdelivering && !self.config.seed.is_multiple_of(DISABLED_ONE_IN);
         if has_shortcuts && let Some(taken) = self.offer(host, now, &input, effects) {
             return self.count(taken);
         }
@@ -70,7 +70,7 @@ impl World {
             hub.is_some_and(|hub| !hub.config().partition.is_leased() || hub.leased_until() > Some(now))
         };
         let mut send = |to: &Member, message| {
-            let link = self.observer.truth.members.get(to).and_then(|(peer, _)| self.net.slot(host, *peer));
+            let link = self.observer.truth.members.get(to).and_then(|(peer, _)| self.net.held_link(host, *peer));
             let link = link.and_then(|link| self.net.links.get(&link));
             let has_room = link.is_some_and(|link| !link.dirs[usize::from(link.ends[0].host != host)].congested);
             if has_room {
@@ -95,8 +95,8 @@ impl World {
             Input::Message { from, message } if message.traffic() != Traffic::Other => {
                 let deliver = |id: &ChildId, sequence, QueuedMessage { call, payload, .. }| {
                     let instance = instances.get(&sequence).filter(|_| mailboxes.get(id) == Some(&sequence));
-                    let fits =
-                        serves() && instance.is_some_and(|it| it.stage == Stage::Up && it.mailbox.len() < self.mailbox);
+                    let fits = serves()
+                        && instance.is_some_and(|it| it.stage == Stage::Up && it.mailbox.len() < self.mailbox_capacity);
                     if fits {
                         effects.push(Effect::Deliver { hub: ours.clone(), id: id.clone(), sequence, call, payload });
                     }
@@ -126,7 +126,7 @@ impl Shortcuts {
     fn before_step(&mut self, node: &mut Node, now: Time, input: &Input, all: bool, effects: &mut Effects) -> usize {
         match input {
             Input::Message { from, message } if matches!(message.traffic(), Traffic::ToChild { .. }) => {
-                self.due.insert(from.clone());
+                self.pending_updates.insert(from.clone());
             }
             Input::Link(LinkEvent::Up { member, .. } | LinkEvent::Down { member }) => self.close(Some(member)),
             _ => {}
@@ -136,7 +136,7 @@ impl Shortcuts {
             if all || concern.is_some_and(|concern| shortcut.has(&concern)) {
                 calls += shortcut.sent() + shortcut.delivered();
                 recall(node, now, shortcut, effects);
-                self.due.insert(peer.clone());
+                self.pending_updates.insert(peer.clone());
             }
         }
         calls
@@ -149,7 +149,7 @@ impl Shortcuts {
                 let traffic = message.traffic();
                 if matches!(traffic, Traffic::ToChild { hub, .. } | Traffic::ToNode { hub } if hub == ours) {
                     self.open.get_mut(to).into_iter().for_each(Shortcut::overtake);
-                    self.due.insert(to.clone());
+                    self.pending_updates.insert(to.clone());
                 }
                 if let Traffic::ToChild { id, reply: true, .. } = traffic
                     && let Some((peer, copy)) = node.remote_copy(ours, id)
@@ -177,12 +177,12 @@ impl Shortcuts {
     fn close(&mut self, only: Option<&Member>) {
         for (peer, shortcut) in self.open.iter_mut().filter(|(peer, _)| only.is_none_or(|it| it.node == peer.node)) {
             shortcut.close();
-            self.due.insert(peer.clone());
+            self.pending_updates.insert(peer.clone());
         }
     }
 
     fn lend(&mut self, node: &mut Node, hub: &HubId, now: Time, effects: &mut Effects) {
-        while let Some(peer) = self.due.pop_first() {
+        while let Some(peer) = self.pending_updates.pop_first() {
             let shortcut = self.open.entry(peer.clone()).or_insert_with(|| Shortcut::new(hub.clone(), peer.clone()));
             if !node.lend(shortcut) {
                 recall(node, now, shortcut, effects);

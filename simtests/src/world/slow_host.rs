@@ -12,7 +12,7 @@ const MAX_TURN_TIME: u64 = 5_000;
 
 impl World {
     /// Keeps a slow host busy for a step that has emitted or looked at `units` effects and children.
-    pub(super) fn charge(&mut self, host: HostId, units: u64, is_tick: bool) {
+    pub(super) fn charge_step_time(&mut self, host: HostId, units: u64, is_tick: bool) {
         let this = &mut self.hosts[host];
         if this.service_time == 0 {
             return;
@@ -25,7 +25,7 @@ impl World {
     }
 
     /// Whether a slow host's timer is so overdue that its driver handles it before further arrivals.
-    pub(super) fn is_overdue(&self, host: HostId) -> bool {
+    pub(super) fn is_timer_overdue(&self, host: HostId) -> bool {
         let this = &self.hosts[host];
         let has_waited = |at| this.clock.true_time_of(at).max(this.ticked_at) + MAX_TURN_TIME <= self.now;
         this.service_time > 0

@@ -31,7 +31,7 @@ pub(crate) struct StateFile {
     /// The write in progress, with its number.
     writing: Option<(u64, Vec<u8>)>,
     /// The latest write that was requested while another was in progress.
-    next: Option<(u64, Vec<u8>)>,
+    queued_write: Option<(u64, Vec<u8>)>,
     /// Until this time no write completes, unless the faults end first.
     pub(super) stalled_until: u64,
 }
@@ -43,7 +43,7 @@ fn decoded(bytes: &[u8]) -> SavedState {
 impl World {
     /// Passes the state that is stored on the host's disk, if any, to a node that is about to open its hub. Does
     /// nothing in runs without disks.
-    pub(super) fn mount(&mut self, host: HostId) {
+    pub(super) fn load_state_file(&mut self, host: HostId) {
         self.observer.truth.saves_states = self.has_disks;
         if !self.has_disks {
             return;
@@ -57,7 +57,7 @@ impl World {
         if let Err(error) = state.encode(&mut bytes) {
             return self.observer.fail("ROBUST", self.now, format!("a durable state has no encoding: {error}"));
         }
-        self.hosts[host].state.next = Some((number, bytes));
+        self.hosts[host].state.queued_write = Some((number, bytes));
         if self.hosts[host].state.writing.is_none() {
             self.begin_write(host, 0);
         }
@@ -66,7 +66,7 @@ impl World {
     /// Begins the next write after `delay`, or repeats the one in progress if there is no other.
     fn begin_write(&mut self, host: HostId, delay: u64) {
         let file = &mut self.hosts[host].state;
-        file.writing = file.next.take().or(file.writing.take());
+        file.writing = file.queued_write.take().or(file.writing.take());
         if file.writing.is_none() {
             return;
         }
@@ -86,7 +86,7 @@ impl World {
             self.count("state_write_stalled");
             return self.queue.push(self.now + RETRY_DELAY / 4, Event::Persist { host, incarnation });
         }
-        let rate = self.disk_fails / 2;
+        let rate = self.disk_failure_rate / 2;
         if !self.healed && self.dice.roll_for(QuirkKind::SaveFails, rate, Occasion::Save, host, RANDOM_KEY).is_some() {
             self.count("state_write_failed");
             return self.begin_write(host, RETRY_DELAY);
@@ -102,16 +102,16 @@ impl World {
     }
 
     /// On an orderly exit: finishes the last write.
-    pub(super) fn persist_last(&mut self, host: HostId) {
+    pub(super) fn persist_on_exit(&mut self, host: HostId) {
         let file = &mut self.hosts[host].state;
-        if let Some((_, bytes)) = file.next.take().or(file.writing.take()) {
+        if let Some((_, bytes)) = file.queued_write.take().or(file.writing.take()) {
             file.stored = Some(bytes);
         }
     }
 
     /// On a crash: the write in progress may have reached the disk, although the node never got its confirmation.
     pub(super) fn interrupt_write(&mut self, host: HostId) {
-        self.hosts[host].state.next = None;
+        self.hosts[host].state.queued_write = None;
         let Some((_, bytes)) = self.hosts[host].state.writing.take() else { return };
         self.count("state_write_interrupted");
         if self.dice.roll(Occasion::Part, host, RANDOM_KEY).coin() {

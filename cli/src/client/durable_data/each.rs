@@ -14,7 +14,7 @@ use super::id_list::IdList;
 use crate::api::durable::LinesRow;
 use crate::args::DurableEach;
 use crate::client::durable::{WAIT, check_key};
-use crate::client::http::segment;
+use crate::client::http::encode_segment;
 use crate::client::{parse_json_argument, resolve_hub};
 use crate::failure::{Failure, Outcome};
 use crate::input;
@@ -37,7 +37,8 @@ fn no_copy(error: io::Error) -> Failure {
 /// Copies the ids of a list to a temporary file, and counts them. So a bad line is found before any child has changed, and
 /// a search that feeds the list has ended by then.
 fn checked_copy(path: &Path) -> Outcome<(File, u64)> {
-    let bad = |problem: String| Failure::usage(format!("{}{problem}", input::name(path))).hint("nothing was changed");
+    let bad =
+        |problem: String| Failure::usage(format!("{}{problem}", input::display_name(path))).hint("nothing was changed");
     let source: Box<dyn BufRead> = match path == Path::new("-") {
         true => Box::new(io::stdin().lock()),
         false => Box::new(BufReader::new(File::open(path).map_err(|error| bad(format!(": {error}")))?)),
@@ -62,10 +63,13 @@ pub(in crate::client) fn change_each(args: &DurableEach, message: Option<&str>) 
     }
     let (copy, total) = checked_copy(&args.ids_from)?;
     if total == 0 {
-        warn(format_args!("{} has no id: check the command that has made the list", input::name(&args.ids_from)));
+        warn(format_args!(
+            "{} has no id: check the command that has made the list",
+            input::display_name(&args.ids_from)
+        ));
     }
     let (route, unreplied) = if message.is_some() { ("call-each", "null") } else { ("delete-each", "deleted") };
-    let (hub, route) = (resolve_hub(&args.at)?, format!("/{route}/{}", segment(&args.kind)));
+    let (hub, route) = (resolve_hub(&args.at)?, format!("/{route}/{}", encode_segment(&args.kind)));
     let (mut ids, mut progress) = (BufReader::new(copy).lines(), Progress::new());
     let (mut done, mut skipped, mut failed) = (0_u64, 0_u64, 0_u64);
     let again = "run the command again with the same --key: no child gets the effect twice";

@@ -11,7 +11,7 @@ use super::Progress;
 use crate::api::durable::KindsRow;
 use crate::args::DurableErase;
 use crate::client::durable::{WAIT, kinds};
-use crate::client::http::segment;
+use crate::client::http::encode_segment;
 use crate::client::{HubClient, resolve_hub, selectors};
 use crate::failure::{Failure, Outcome};
 use crate::output::{line, warn};
@@ -51,7 +51,7 @@ struct Eraser {
 impl Eraser {
     /// Counts or erases the children of one kind, and adds them to `found`.
     fn pass(&mut self, kind: &str, doing: &str, found: &mut Found) -> Outcome {
-        let route = format!("/erase/{}", segment(kind));
+        let route = format!("/erase/{}", encode_segment(kind));
         loop {
             let mut page: ErasurePage = self.hub.post(&route, &self.erasure, PAGE_WAIT)?;
             found.failed += page.failed.len();

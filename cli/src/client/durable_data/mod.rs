@@ -17,7 +17,7 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::durable::path;
-use super::http::segment;
+use super::http::encode_segment;
 use super::{HubClient, resolve_hub, selectors};
 use crate::api::durable::LinesRow;
 use crate::args::{DurableId, DurableList};
@@ -49,7 +49,7 @@ impl Progress {
 
 /// A further parameter of a query, or nothing.
 pub(super) fn parameter(name: &str, value: Option<&str>) -> String {
-    value.map(|value| format!("&{name}={}", segment(value))).unwrap_or_default()
+    value.map(|value| format!("&{name}={}", encode_segment(value))).unwrap_or_default()
 }
 
 /// The error that a line has in place of its value.
@@ -63,7 +63,7 @@ fn error_in(entry: &RawValue) -> Option<String> {
 
 /// Fails if a child's state cannot be shown. Only a listing tells such a state from one that is null.
 pub(super) fn check_state(hub: &HubClient, DurableId { kind, id, .. }: &DurableId) -> Outcome {
-    let route = format!("/durable/{}?states=true&limit=1&prefix={}", segment(kind), segment(id));
+    let route = format!("/durable/{}?states=true&limit=1&prefix={}", encode_segment(kind), encode_segment(id));
     let error = hub.get::<LinesRow<Box<RawValue>>>(&route).ok().and_then(|page| error_in(page.lines.first()?));
     error
         .map_or(Ok(()), |error| Err(Failure::failed(format!("{kind} `{id}`: {error}")).hint("query the child instead")))
@@ -92,7 +92,7 @@ fn print_pages(hub: &HubClient, route: &str, mut after: Option<String>, limit: u
 
 pub(super) fn states(hub: &HubClient, kind: &str, args: &DurableList) -> Outcome {
     let (limit, prefix) = (args.limit.unwrap_or(usize::MAX), parameter("prefix", args.prefix.as_deref()));
-    let route = format!("/durable/{}?states=true&limit={}{prefix}", segment(kind), limit.min(10_000));
+    let route = format!("/durable/{}?states=true&limit={}{prefix}", encode_segment(kind), limit.min(10_000));
     if print_pages(hub, &route, args.after.clone(), limit)? == 0 && limit > 0 && args.after.is_none() {
         selectors::warn_of_likely_typo(Selector::Prefix(args.prefix.as_deref().unwrap_or_default()));
     }

@@ -111,7 +111,7 @@ fn copy(hub: &HubClient, file: &File, unwritable: &dyn Fn(io::Error) -> Failure)
     let unwritten = |failure: Failure| failure.with_context("no backup was written");
     let store = none_if_unknown_route::<ArchiveRow>(hub.get("/archive")).map_err(unwritten)?;
     let store = store.as_ref();
-    let copied = match hub.client.stream(&format!("{}/snapshot", hub.path)) {
+    let copied = match hub.client.stream(&format!("{}/snapshot", hub.path_prefix)) {
         Ok(stream) => write(hub, store, file, unwritable, |take| receive(BufReader::new(stream), take)),
         // Listing the kinds warns of a node that overlooks some.
         Err(failure) if ["no_snapshot", "unknown_route"].contains(&failure.code()) => kinds(hub).and_then(|_| {

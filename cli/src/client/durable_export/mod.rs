@@ -26,7 +26,7 @@ pub(super) use self::maintenance::maintenance;
 pub(super) use self::moving::{move_store, refuse_empty_store};
 pub(super) use self::restore::restore;
 use self::target::{BATCH_TIME, Importer, Mode, Target};
-use super::http::segment;
+use super::http::encode_segment;
 use super::{HubClient, none_if_unknown_route, resolve_hub};
 use crate::api::backup::{ExportRow, RetireBody, RetiredRow};
 use crate::api::durable::{KindsRow, RecordRow};
@@ -57,7 +57,7 @@ pub(super) fn retire(args: &HubArgs, kind: &str, erase: bool) -> Outcome {
     let is_unknown = erase && stored_kinds(&hub)?.is_some_and(|kinds| kinds.iter().all(|it| it != kind));
     loop {
         let body = RetireBody { erase, after };
-        let row: RetiredRow = hub.post(&format!("/retire/{}", segment(kind)), &body, BATCH_TIME)?;
+        let row: RetiredRow = hub.post(&format!("/retire/{}", encode_segment(kind)), &body, BATCH_TIME)?;
         (shards, after) = (shards + row.shards, row.next);
         if row.finished {
             break;
@@ -143,8 +143,9 @@ fn pull(
     for kind in kinds {
         let mut query = Some(String::new());
         while let Some(after) = query {
-            let page: ExportRow = hub.get(&format!("/{route}/{}?{option}{after}", segment(kind)))?;
-            query = take_page(&mut pulled, kind, page, &mut take)?.map(|next| format!("after={}", segment(&next)));
+            let page: ExportRow = hub.get(&format!("/{route}/{}?{option}{after}", encode_segment(kind)))?;
+            query =
+                take_page(&mut pulled, kind, page, &mut take)?.map(|next| format!("after={}", encode_segment(&next)));
         }
     }
     Ok(pulled)
@@ -204,7 +205,7 @@ fn spool() -> Outcome<File> {
 
 /// Passes each record of the export from `path` to `take`, with its kind. Returns the last line of a single export.
 fn read(source: impl Read, path: &Path, mut take: impl FnMut(&str, RecordRow) -> Outcome) -> Outcome<Option<Ending>> {
-    let (name, mut source) = (input::name(path), BufReader::new(source));
+    let (name, mut source) = (input::display_name(path), BufReader::new(source));
     let head = source.fill_buf().map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;
     let other = file_type::describe_mismatch(Type::Backup, head);
     format::read(

@@ -17,7 +17,7 @@ use super::target::{BATCH_TIME, Importer, Mode, Target, wait};
 use super::{Source, note, pull, report};
 use crate::api::backup::VersionsRow;
 use crate::args::{HubArgs, NewStore};
-use crate::client::http::segment;
+use crate::client::http::encode_segment;
 use crate::client::{HubClient, durable, none_if_unknown_route, resolve_hub};
 use crate::failure::{Failure, Outcome};
 
@@ -120,13 +120,14 @@ pub(crate) fn move_store(args: &HubArgs, to: &NewStore) -> Outcome {
 /// Fails if the hub's shards belong to another store than the node's, and the node's store has no children.
 pub(crate) fn refuse_empty_store(hub: &HubClient) -> Outcome {
     let (kinds, mut has_children) = (durable::kinds(hub)?, false);
-    let listed = kinds.first().map(|kind| hub.get::<Value>(&format!("/durable/{}?limit=1", segment(kind))));
+    let listed = kinds.first().map(|kind| hub.get::<Value>(&format!("/durable/{}?limit=1", encode_segment(kind))));
     if !matches!(listed, Some(Err(failure)) if failure.code() == "other_store") {
         return Ok(());
     }
     for kind in &kinds {
         // A node of an earlier release cannot show the store's children.
-        let page = none_if_unknown_route::<VersionsRow>(hub.get(&format!("/archive/{}/versions", segment(kind))))?;
+        let page =
+            none_if_unknown_route::<VersionsRow>(hub.get(&format!("/archive/{}/versions", encode_segment(kind))))?;
         has_children |= page.is_none_or(|page| !page.ids.is_empty() || page.next.is_some());
     }
     if has_children {

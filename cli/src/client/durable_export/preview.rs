@@ -7,7 +7,7 @@ use process_hub_durable::backup::PendingWork;
 
 use crate::api::durable::{IdsRow, RecordRow};
 use crate::client::HubClient;
-use crate::client::http::segment;
+use crate::client::http::encode_segment;
 use crate::failure::Outcome;
 use crate::output::warn;
 
@@ -66,9 +66,9 @@ impl Preview {
 fn hashed_ids(hub: &HubClient, kind: &str, hasher: &RandomState) -> Outcome<Vec<u64>> {
     let (mut hashes, mut query) = (Vec::new(), Some(String::new()));
     while let Some(after) = query {
-        let page: IdsRow = hub.get(&format!("/durable/{}?limit=1000{after}", segment(kind)))?;
+        let page: IdsRow = hub.get(&format!("/durable/{}?limit=1000{after}", encode_segment(kind)))?;
         hashes.extend(page.ids.iter().map(|id| hasher.hash_one(id)));
-        query = page.next.map(|next| format!("&after={}", segment(&next)));
+        query = page.next.map(|next| format!("&after={}", encode_segment(&next)));
     }
     hashes.sort_unstable();
     Ok(hashes)

@@ -151,5 +151,5 @@ fn check_backup(hub: &HubClient, path: &Path, any_kind: bool) -> Outcome<(File, 
         }
         None => ("not one backup".to_owned(), "an export may lack children: use `process-hub durable import` for it"),
     };
-    Err(Failure::usage(format!("{} is {problem}", input::name(path))).hint(hint))
+    Err(Failure::usage(format!("{} is {problem}", input::display_name(path))).hint(hint))
 }

@@ -16,7 +16,7 @@ use super::target::BATCH_TIME;
 use super::{Progress, note, stored_kinds};
 use crate::api::backup::{BeginBody, EraseBody, HoldBody, PauseRow, VersionsRow};
 use crate::client::HubClient;
-use crate::client::http::segment;
+use crate::client::http::encode_segment;
 use crate::failure::{Failure, Outcome};
 use crate::output::warn;
 
@@ -59,8 +59,8 @@ impl Children<Failure> for HubClient {
     }
 
     async fn versions(&self, kind: &str, after: Option<&ChildId>) -> Outcome<VersionPage> {
-        let query = after.map(|id| format!("?after={}", segment(id.as_str()))).unwrap_or_default();
-        let row: VersionsRow = self.get(&format!("/archive/{}/versions{query}", segment(kind)))?;
+        let query = after.map(|id| format!("?after={}", encode_segment(id.as_str()))).unwrap_or_default();
+        let row: VersionsRow = self.get(&format!("/archive/{}/versions{query}", encode_segment(kind)))?;
         let mut page = VersionPage::default();
         page.ids = row.ids.into_iter().map(ChildId::new).collect::<Result<_, _>>().map_err(Failure::failed)?;
         page.digest = row.digest.parse().map_err(Failure::failed)?;
@@ -70,7 +70,7 @@ impl Children<Failure> for HubClient {
 
     async fn erase(&self, kind: &str, ids: &[ChildId]) -> Outcome {
         let body = EraseBody { ids: ids.iter().map(ToString::to_string).collect() };
-        self.delete::<Value>(&format!("/archive/{}", segment(kind)), &body, BATCH_TIME).map(drop)
+        self.delete::<Value>(&format!("/archive/{}", encode_segment(kind)), &body, BATCH_TIME).map(drop)
     }
 }
 

@@ -11,7 +11,7 @@ use tokio::runtime::Runtime;
 use super::Progress;
 use crate::api::durable::{ImportedRow, RecordRow, RecordsRow};
 use crate::client::HubClient;
-use crate::client::http::segment;
+use crate::client::http::encode_segment;
 use crate::failure::{Failure, Outcome};
 
 /// A batch is sent once it has `BATCH_BYTES` bytes or `BATCH_LEN` records.
@@ -42,7 +42,7 @@ pub(super) fn wait<T>(runtime: &Runtime, work: impl Future<Output = Result<T, Du
 
 impl Target<'_> {
     fn import(self, kind: &str, batch: &RecordsRow, mode: Mode, any_kind: bool) -> Outcome<ImportedRow> {
-        let (replace, path) = (mode == Mode::Replace, segment(kind));
+        let (replace, path) = (mode == Mode::Replace, encode_segment(kind));
         // A node of an earlier release refuses this option, even if it is false.
         let option = if any_kind { "any_kind=true&" } else { "" };
         match self {

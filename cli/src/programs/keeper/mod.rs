@@ -54,7 +54,7 @@ pub(crate) fn act_as_helper() -> Option<ExitCode> {
 }
 
 /// A command that runs this very build under another name, even if an upgrade has replaced its file.
-pub(super) fn helper(name: &str) -> Command {
+pub(super) fn helper_command(name: &str) -> Command {
     let mut command = Command::new("/proc/self/exe");
     command.arg0(name);
     command
@@ -118,12 +118,12 @@ struct Keeper {
     partial_message: Vec<u8>,
     is_orphaned: bool,
     lock: Option<Lock>,
-    has_waited: bool,
+    has_waited_for_lock: bool,
     /// The program's standard input, until the program has started.
-    input: Option<OwnedFd>,
+    program_stdin: Option<OwnedFd>,
     /// The program's main process, until it is reaped. Its pid is also the id of the process group, and the system may
     /// reuse it after reaping.
-    main: Option<Pid>,
+    main_process: Option<Pid>,
     /// The process group that has received the stop signal.
     signalled_group: Option<Pid>,
 }
@@ -131,7 +131,7 @@ struct Keeper {
 impl Keeper {
     fn new(plan: Plan) -> io::Result<Self> {
         let reports = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
-        let input = Some(protocol::receive_input(&reports)?);
+        let input = Some(protocol::receive_stdin_fd(&reports)?);
         reports.set_nonblocking(true)?;
         let orders = tokio::net::UnixStream::from_std(reports.try_clone()?)?;
         let unread = Vec::new();
@@ -142,9 +142,9 @@ impl Keeper {
             partial_message: unread,
             is_orphaned: false,
             lock: None,
-            has_waited: false,
-            input,
-            main: None,
+            has_waited_for_lock: false,
+            program_stdin: input,
+            main_process: None,
             signalled_group: None,
         })
     }
@@ -171,7 +171,7 @@ impl Keeper {
 
     fn report(&self, report: Report) {
         // The few reports fit into the socket's buffer, so this fails only if the node is gone.
-        let _ = (&self.reports).write_all(&protocol::line(&report));
+        let _ = (&self.reports).write_all(&protocol::to_json_line(&report));
     }
 
     fn try_lock(&mut self, inputs: &mut Vec<Input>) -> io::Result<()> {
@@ -183,17 +183,17 @@ impl Keeper {
         self.lock = Lock::try_take(path).map_err(unusable)?;
         if self.lock.is_some() {
             inputs.push(Input::Locked);
-        } else if !std::mem::replace(&mut self.has_waited, true) {
+        } else if !std::mem::replace(&mut self.has_waited_for_lock, true) {
             self.report(Report::Waits);
         }
         Ok(())
     }
 
     fn spawn(&mut self) -> io::Result<()> {
-        let Some(input) = self.input.take() else { return Ok(()) };
+        let Some(input) = self.program_stdin.take() else { return Ok(()) };
         // The process is not waited for here: `reap` does that.
-        let main = helper(LAUNCHER).stdin(input).process_group(0).spawn()?;
-        self.main = Some(Pid::from_child(&main));
+        let main = helper_command(LAUNCHER).stdin(input).process_group(0).spawn()?;
+        self.main_process = Some(Pid::from_child(&main));
         self.report(Report::Started { pid: main.id() });
         Ok(())
     }
@@ -201,8 +201,8 @@ impl Keeper {
     fn reap(&mut self, inputs: &mut Vec<Input>) {
         loop {
             match wait(WaitOptions::NOHANG) {
-                Ok(Some((pid, status))) if Some(pid) == self.main => {
-                    self.main = None;
+                Ok(Some((pid, status))) if Some(pid) == self.main_process => {
+                    self.main_process = None;
                     let killed = || Exit::Signal(status.terminating_signal().unwrap_or_default());
                     inputs.push(Input::MainEnded(status.exit_status().map_or_else(killed, Exit::Status)));
                 }
@@ -214,7 +214,7 @@ impl Keeper {
     }
 
     fn signal_stop(&mut self) {
-        self.signalled_group = self.main;
+        self.signalled_group = self.main_process;
         self.stop_signals().into_iter().for_each(|signal| self.signal_group(signal));
     }
 
@@ -244,7 +244,7 @@ impl Keeper {
     }
 
     fn signal_group(&self, signal: Signal) {
-        if let Some(group) = self.main {
+        if let Some(group) = self.main_process {
             // Ignore errors: the group may be empty if the main process has left it. `Keeper::kill` still finds that
             // process among the descendants.
             let _ = kill_process_group(group, signal);

@@ -89,7 +89,7 @@ pub(crate) enum Exit {
 }
 
 /// Serializes a message as one line of JSON, including the newline.
-pub(crate) fn line(message: &impl Serialize) -> Vec<u8> {
+pub(crate) fn to_json_line(message: &impl Serialize) -> Vec<u8> {
     // Orders, reports and JSON values always serialize.
     let mut line = serde_json::to_vec(message).unwrap_or_default();
     line.push(b'\n');
@@ -97,7 +97,7 @@ pub(crate) fn line(message: &impl Serialize) -> Vec<u8> {
 }
 
 /// Passes the file descriptor for the program's standard input over the socket. Call this before sending any `Order`.
-pub(crate) fn send_input(socket: &UnixStream, input: impl AsFd) -> io::Result<()> {
+pub(crate) fn send_stdin_fd(socket: &UnixStream, input: impl AsFd) -> io::Result<()> {
     let (mut space, passed) = ([MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))], [input.as_fd()]);
     let mut control = SendAncillaryBuffer::new(&mut space);
     control.push(SendAncillaryMessage::ScmRights(&passed));
@@ -105,7 +105,7 @@ pub(crate) fn send_input(socket: &UnixStream, input: impl AsFd) -> io::Result<()
     Ok(())
 }
 
-pub(super) fn receive_input(socket: &UnixStream) -> io::Result<OwnedFd> {
+pub(super) fn receive_stdin_fd(socket: &UnixStream) -> io::Result<OwnedFd> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     recvmsg(socket, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::CMSG_CLOEXEC)?;

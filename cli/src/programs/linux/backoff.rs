@@ -20,7 +20,7 @@ pub(super) struct Backoff {
 impl Backoff {
     /// Sets the next restart delay of a program that has ended. `ran` is how long it ran, and `waited` is the delay
     /// that preceded that run.
-    pub(super) fn ended(&mut self, now: Time, id: &ChildId, waited: Duration, ran: Duration) {
+    pub(super) fn record_exit(&mut self, now: Time, id: &ChildId, waited: Duration, ran: Duration) {
         // Drop long-expired entries. They belong to children that were removed or have moved to another node.
         self.delays.retain(|_, (_, until)| now < *until + MAX_DELAY);
         let delay = if ran >= MAX_DELAY { FIRST_DELAY } else { (waited * 2).clamp(FIRST_DELAY, MAX_DELAY) };
@@ -41,7 +41,7 @@ mod tests {
     fn delays_double_until_a_long_run() {
         let (mut backoff, id, mut waited) = (Backoff::default(), ChildId::new("a").unwrap(), Duration::ZERO);
         let delays = [0, 0, 0, 0, 0, 0, 29, 30, 0].map(|ran| {
-            backoff.ended(Time::ZERO, &id, waited, Duration::from_secs(ran));
+            backoff.record_exit(Time::ZERO, &id, waited, Duration::from_secs(ran));
             waited = backoff.take(&id).unwrap().0;
             waited.as_secs()
         });
@@ -51,8 +51,8 @@ mod tests {
     #[test]
     fn old_entries_are_dropped() {
         let (mut backoff, [a, b]) = (Backoff::default(), ["a", "b"].map(|id| ChildId::new(id).unwrap()));
-        backoff.ended(Time::ZERO, &a, Duration::ZERO, Duration::ZERO);
-        backoff.ended(Time::from_millis(31_000), &b, Duration::ZERO, Duration::ZERO);
+        backoff.record_exit(Time::ZERO, &a, Duration::ZERO, Duration::ZERO);
+        backoff.record_exit(Time::from_millis(31_000), &b, Duration::ZERO, Duration::ZERO);
         assert_eq!((backoff.take(&a), backoff.take(&b)), (None, Some((FIRST_DELAY, Time::from_millis(32_000)))));
     }
 }

@@ -30,7 +30,7 @@ pub(super) struct Calls {
 struct State {
     last_id: u64,
     unanswered: BTreeMap<u64, Responder<AnyJson>>,
-    /// Queued message lines that `feed` has not yet begun to write to the program.
+    /// Queued message lines that `write_queued_messages` has not yet begun to write to the program.
     unread: Vec<u8>,
 }
 
@@ -58,7 +58,7 @@ impl Calls {
     }
 
     /// Writes the queued messages to the program, for as long as this is polled.
-    pub(super) async fn feed(&self, mut input: pipe::Sender) {
+    pub(super) async fn write_queued_messages(&self, mut input: pipe::Sender) {
         loop {
             let (lines, last_id) = {
                 let mut state = self.state();
@@ -76,7 +76,7 @@ impl Calls {
 
     /// If a line of the program's output is the reply to a pending call, passes it to the caller; otherwise returns
     /// false. `is_cut` means that the line was too long and was truncated, which fails the call.
-    pub(super) fn answer(&self, line: &[u8], is_cut: bool) -> bool {
+    pub(super) fn try_deliver_reply(&self, line: &[u8], is_cut: bool) -> bool {
         if is_cut {
             let why = format!("the program's reply is longer than {} KiB", limits::PAYLOAD >> 10);
             return leading_id(line).is_some_and(|id| self.fail(id, &why));

@@ -21,7 +21,7 @@ use crate::programs::keeper::protocol::{Cause, End, Exit};
 use crate::programs::{Args, KIND, MISSING, finished, label};
 
 /// How often an instance that is waiting out its restart delay checks whether it should still run on this node.
-const CHECK_EVERY: Duration = Duration::from_millis(200);
+const PLACEMENT_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a new child waits for its files on one node before it tries another.
 const MISSING_FILES_TIMEOUT: Duration = Duration::from_secs(4);
 
@@ -68,7 +68,7 @@ impl Child for Program {
         let Some(program) = shared.allowed.get(&name).cloned() else {
             return Err(ChildError::new(format!("this node does not allow it: add [programs.{name}] to its --config")));
         };
-        program.check_shared(&allowed::effective_config(ctx.hub())).map_err(ChildError::new)?;
+        program.check_shared_settings(&allowed::effective_config(ctx.hub())).map_err(ChildError::new)?;
         let rule = program.job.filter(|_| ctx.id().as_str() == name);
         // A program that fails everywhere comes back from other nodes, and its delay must keep growing.
         let delay = shared.backoff().take(ctx.id()).filter(|_| ctx.start_cause() != StartCause::New);
@@ -119,7 +119,7 @@ impl Program {
             self.stop.subscribe(),
         );
         ctx.spawn(task, |this, (ran, outcome), ctx| {
-            this.shared.backoff().ended(ctx.now(), ctx.id(), this.last_restart_delay, ran);
+            this.shared.backoff().record_exit(ctx.now(), ctx.id(), this.last_restart_delay, ran);
             match outcome {
                 Ok(()) => ctx.stop(),
                 Err(cause) => ctx.fail(ChildError::new(cause)),
@@ -134,7 +134,7 @@ impl Program {
 async fn back_off(hub: &Hub, id: &ChildId, until: Time) {
     let layer = Layer::of(hub);
     while layer.now() < until && is_wanted(hub, id).await {
-        layer.sleep_until(until.min(layer.now() + CHECK_EVERY)).await;
+        layer.sleep_until(until.min(layer.now() + PLACEMENT_CHECK_INTERVAL)).await;
     }
 }
 
@@ -152,8 +152,8 @@ async fn await_files(hub: &Hub, id: &ChildId, name: &str, program: &Allowed) -> 
             tracing::warn!(hub = %hub.id(), %id, problem, "the program waits for its files");
         }
         let symptom = Symptom::new(MISSING, name, &problem, "install the program on this node, or stop its children");
-        layer.vitals().report(layer.now(), 15 * CHECK_EVERY, symptom);
-        layer.sleep_until(layer.now() + CHECK_EVERY).await;
+        layer.vitals().report(layer.now(), 15 * PLACEMENT_CHECK_INTERVAL, symptom);
+        layer.sleep_until(layer.now() + PLACEMENT_CHECK_INTERVAL).await;
         if !is_wanted(hub, id).await {
             return false;
         }
@@ -231,7 +231,7 @@ async fn supervise(
     }
 }
 
-fn describe(Ended { end, last_line, .. }: &Ended) -> String {
+fn describe(Ended { end, last_stderr_line: last_line, .. }: &Ended) -> String {
     let quote = if last_line.is_empty() { String::new() } else { format!("; its last error line: {last_line}") };
     let Some(End { cause, exit, outlasted_grace }) = end else {
         return format!("the program was killed, because its keeper has ended{quote}");

@@ -56,7 +56,7 @@ pub(super) struct Ended {
     pub(super) run_time: Duration,
     /// The last line of standard error. If one of the helper processes (the keeper or the launcher) failed, this line
     /// gives the cause.
-    pub(super) last_line: String,
+    pub(super) last_stderr_line: String,
 }
 
 impl Launch {
@@ -65,10 +65,10 @@ impl Launch {
         let (socket, theirs) = UnixStream::pair()?;
         let input = if self.calls.is_some() {
             let (reader, writer) = io::pipe()?;
-            protocol::send_input(&socket, reader)?;
+            protocol::send_stdin_fd(&socket, reader)?;
             Some(pipe::Sender::from_owned_fd(writer.into())?)
         } else {
-            protocol::send_input(&socket, File::open("/dev/null")?)?;
+            protocol::send_stdin_fd(&socket, File::open("/dev/null")?)?;
             None
         };
         socket.set_nonblocking(true)?;
@@ -77,14 +77,14 @@ impl Launch {
         let stdout = tokio::spawn(self.stream("stdout", self.calls.clone()).drain(receiver(stdout)?));
         let stderr = tokio::spawn(self.stream("stderr", None).drain(receiver(stderr)?));
 
-        let mut command = keeper::helper(KEEPER);
+        let mut command = keeper::helper_command(KEEPER);
         command.env_clear().envs(&self.environment).env(PLAN_VARIABLE, serde_json::to_string(&self.plan())?);
         command.stdin(OwnedFd::from(theirs)).stdout(their_stdout).stderr(their_stderr);
         let mut keeper = tokio::task::spawn_blocking(move || command.spawn().map(Keeper::new)).await??;
 
         let feed = async {
             if let Some((calls, input)) = self.calls.as_ref().zip(input) {
-                calls.feed(input).await;
+                calls.write_queued_messages(input).await;
             }
         };
         // Keep sending orders to the keeper and messages to the program until the keeper reports that the program has
@@ -105,7 +105,11 @@ impl Launch {
         let ran = started.as_ref().map_or(Duration::ZERO, Instant::elapsed);
         // Wait briefly for the remaining output, because the program may have written a reply just before it exited.
         let output = timeout(OUTPUT_DRAIN_TIMEOUT, async { tokio::join!(stdout, stderr) }).await;
-        Ok(Ended { end, run_time: ran, last_line: output.ok().and_then(|(_, stderr)| stderr.ok()).unwrap_or_default() })
+        Ok(Ended {
+            end,
+            run_time: ran,
+            last_stderr_line: output.ok().and_then(|(_, stderr)| stderr.ok()).unwrap_or_default(),
+        })
     }
 
     fn plan(&self) -> Plan {
@@ -132,7 +136,7 @@ impl Launch {
             let (shared, own) = (protocol::now(), layer.now());
             let left = layer.lease_end().map_or(NODE_SILENCE_TIMEOUT, |end| end.since(own));
             let grace = self.program.grace_in(&allowed::effective_config(&self.hub));
-            if orders.write_all(&protocol::line(&Order::Lease { until: shared + left, grace })).await.is_err() {
+            if orders.write_all(&protocol::to_json_line(&Order::Lease { until: shared + left, grace })).await.is_err() {
                 return;
             }
             if waits_since.take_if(|since| !left.is_zero() || since.elapsed() >= LONG_LEASE_WAIT).is_some()
@@ -148,7 +152,7 @@ impl Launch {
             }
         }
         // Ignore errors: if the keeper is gone, `read_reports` ends.
-        let _ = orders.write_all(&protocol::line(&Order::Stop)).await;
+        let _ = orders.write_all(&protocol::to_json_line(&Order::Stop)).await;
     }
 
     /// Reads and logs the keeper's reports. Returns how the program ended, or `None` if the keeper died without
@@ -159,7 +163,7 @@ impl Launch {
         loop {
             let line = tokio::select! {
                 line = lines.next_line() => line.ok()??,
-                never = self.report_stuck(keeper), if is_stuck => match never {},
+                never = self.report_stuck_kill(keeper), if is_stuck => match never {},
             };
             match serde_json::from_str(&line).ok()? {
                 Report::Stuck => is_stuck = true,
@@ -177,7 +181,7 @@ impl Launch {
     }
 
     /// Reports a kill that does not finish, until the future is dropped.
-    async fn report_stuck(&self, keeper: Pid) -> Infallible {
+    async fn report_stuck_kill(&self, keeper: Pid) -> Infallible {
         const REPORT_INTERVAL: Duration = Duration::from_secs(1);
         let (layer, hub, id, keeper) = (Layer::of(&self.hub), self.hub.id(), &self.id, keeper.as_raw_pid());
         let remedy = format!(

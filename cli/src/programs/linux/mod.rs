@@ -100,7 +100,7 @@ impl Programs {
             match entry.check_hub(hub.config()) {
                 Ok(()) => {
                     labels.push(label(program));
-                    tokio::spawn(report_conflicts(hub.clone(), program.clone(), entry.clone()));
+                    tokio::spawn(report_setting_conflicts(hub.clone(), program.clone(), entry.clone()));
                     tokio::spawn(self.problems.clone().watch(hub.clone(), program.clone(), entry.clone()));
                 }
                 Err(why) => tracing::info!(program, "the program cannot run in one of the node's hubs: {why}"),
@@ -145,13 +145,13 @@ fn check_setting(hub: &Hub, name: &str, value: &str) -> Result<(), String> {
 
 /// Reports a finding while the settings in effect do not suit the program. An operator or other nodes can change them
 /// after the node has checked its own, and otherwise only the next takeover would show that.
-async fn report_conflicts(hub: Hub, name: String, program: Allowed) {
+async fn report_setting_conflicts(hub: Hub, name: String, program: Allowed) {
     const POLL_INTERVAL: Duration = Duration::from_secs(1);
     let layer = Layer::of(&hub);
     while hub.is_alive() {
         let config = effective_config(&hub);
         if let Err(problem) = program.check_hub(&config) {
-            let (check, message) = match program.check_shared(&config) {
+            let (check, message) = match program.check_shared_settings(&config) {
                 // Finding `grace_shortened` (warning): while the hub's `stop_timeout` is too short for a program's
                 //   grace
                 Ok(()) => ("grace_shortened", format!("`{name}` gets less than its grace: {problem}")),

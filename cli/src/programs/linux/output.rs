@@ -14,9 +14,9 @@ use super::calls::{Calls, MAX_REPLY_BYTES};
 const MAX_LINE_BYTES: usize = 8 << 10;
 /// How many bytes of a program's last output line are quoted in the description of its failure.
 const MAX_QUOTE_BYTES: usize = 300;
-/// In each `WINDOW`, a stream may log `MAX_WINDOW_LINES` lines and `MAX_WINDOW_BYTES` bytes. A flood would crowd the
+/// In each window, a stream may log `MAX_WINDOW_LINES` lines and `MAX_WINDOW_BYTES` bytes. A flood would crowd the
 /// node's own lines out of the log.
-const WINDOW: Duration = Duration::from_secs(5);
+const RATE_LIMIT_WINDOW: Duration = Duration::from_secs(5);
 const MAX_WINDOW_LINES: usize = 5_000;
 const MAX_WINDOW_BYTES: usize = 1 << 20;
 /// How long to pause after reading lines that exceeded the log's rate limit, so that a flood of output does not take a
@@ -37,7 +37,7 @@ impl Stream {
     pub(super) async fn drain(self, mut pipe: pipe::Receiver) -> String {
         let mut lines = Splitter::new(if self.calls.is_some() { MAX_REPLY_BYTES } else { MAX_LINE_BYTES });
         let (mut bytes, mut last) = (vec![0; 32 << 10], Vec::new());
-        let (mut budget, mut window_end) = (Budget::default(), Instant::now() + WINDOW);
+        let (mut budget, mut window_end) = (LogBudget::default(), Instant::now() + RATE_LIMIT_WINDOW);
         loop {
             let read = tokio::select! {
                 read = pipe.read(&mut bytes) => Some(read.unwrap_or(0)),
@@ -45,12 +45,14 @@ impl Stream {
             };
             if Instant::now() >= window_end {
                 self.log_dropped(&std::mem::take(&mut budget));
-                window_end = Instant::now() + WINDOW;
+                window_end = Instant::now() + RATE_LIMIT_WINDOW;
             }
             let Some(read) = read else { continue };
             let dropped = budget.dropped;
             lines.push(&bytes[..read], |line, is_cut| {
-                if line.trim_ascii().is_empty() || self.calls.as_ref().is_some_and(|calls| calls.answer(line, is_cut)) {
+                if line.trim_ascii().is_empty()
+                    || self.calls.as_ref().is_some_and(|calls| calls.try_deliver_reply(line, is_cut))
+                {
                     return;
                 }
                 line[..line.len().min(MAX_QUOTE_BYTES)].clone_into(&mut last);
@@ -73,7 +75,7 @@ impl Stream {
         }
     }
 
-    fn log_dropped(&self, budget: &Budget) {
+    fn log_dropped(&self, budget: &LogBudget) {
         if budget.dropped > 0 {
             let (hub, id, stream, lines) = (&self.hub, &self.id, self.name, budget.dropped);
             tracing::warn!(%hub, %id, stream, lines, "the program writes too much, so lines were dropped from the log");
@@ -83,13 +85,13 @@ impl Stream {
 
 /// Counts the output that was logged and dropped in one window.
 #[derive(Debug, Default)]
-struct Budget {
+struct LogBudget {
     lines: usize,
     bytes: usize,
     dropped: u64,
 }
 
-impl Budget {
+impl LogBudget {
     fn admits(&mut self, bytes: usize) -> bool {
         let fits = self.lines < MAX_WINDOW_LINES && self.bytes < MAX_WINDOW_BYTES;
         if fits {
@@ -147,7 +149,7 @@ mod tests {
     #[test]
     fn budget_counts_dropped_lines() {
         for (length, logged) in [(1, MAX_WINDOW_LINES), (MAX_LINE_BYTES, 128)] {
-            let mut budget = Budget::default();
+            let mut budget = LogBudget::default();
             assert_eq!((0..6_000).filter(|_| budget.admits(length)).count(), logged);
             assert_eq!(budget.dropped, 6_000 - logged as u64);
         }

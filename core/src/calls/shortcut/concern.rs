@@ -132,7 +132,7 @@ impl<T> Shortcut<T> {
             && match concern.needs {
                 NeededCalls::All => true,
                 NeededCalls::Link(node) => *node == self.peer.node,
-                NeededCalls::Received => self.received.is_some(),
+                NeededCalls::Received => self.caller_history.is_some(),
                 NeededCalls::Sent(number) => self.sent.contains_key(&number),
                 NeededCalls::Delivered(sequence, number) => self.delivered.contains(&(sequence, number)),
                 NeededCalls::Instance(hub, sequence) => {

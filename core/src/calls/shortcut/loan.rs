@@ -43,19 +43,20 @@ impl Calls {
         let is_ready = topology.phase == Phase::Ready && !routes.site.quorum().is_locked();
         // The shortcuts share one half of the limit on open requests, for as long as the core needs only the other.
         let half = limits::OPEN_REQUESTS / 2;
-        let has_room = self.len() + routes.other_requests < half && self.next_number < u64::MAX / 2;
+        let has_room = self.len() + routes.other_request_count < half && self.next_number < u64::MAX / 2;
         // A shortcut would hide a deliberate defect from the check that must find it.
         let is_sound = self.defect == InjectedDefect::default();
-        let is_reachable = topology.view.has(peer) && topology.can_call(peer);
+        let is_reachable = topology.view.has_member(peer) && topology.can_call(peer);
         if shortcut.is_closed || !(is_ready && has_room && is_sound && is_reachable) {
             return false;
         }
         shortcut.max_sent = MAX_OPEN_CALLS.min(half / topology.peers.len());
         shortcut.has_traces = topology.protocol_with(&peer.node) >= TRACES_PROTOCOL;
-        (shortcut.numbers, shortcut.core_calls) = (self.next_number + 1..self.next_number + 1 + NUMBERS_PER_LOAN, 0);
+        (shortcut.lent_numbers, shortcut.core_calls_since_loan) =
+            (self.next_number + 1..self.next_number + 1 + NUMBERS_PER_LOAN, 0);
         self.next_number += NUMBERS_PER_LOAN;
-        if shortcut.received.is_none() {
-            shortcut.received = self.callers.continuation(peer);
+        if shortcut.caller_history.is_none() {
+            shortcut.caller_history = self.callers.continuation(peer);
         }
         true
     }
@@ -69,7 +70,7 @@ impl Calls {
         mut request: impl FnMut(T) -> RequestId,
     ) {
         let (peer, delivered) = (&shortcut.peer, take(&mut shortcut.delivered));
-        if let Some(received) = shortcut.received.take() {
+        if let Some(received) = shortcut.caller_history.take() {
             self.callers.merge(peer, received, delivered.iter().map(|(_, number)| *number));
         }
         for (sequence, number) in delivered {

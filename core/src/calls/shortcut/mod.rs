@@ -42,7 +42,7 @@ use crate::time::Time;
 pub const PERIOD: Duration = Duration::from_millis(100);
 /// A shortcut stops sending once the core has sent this many calls under higher numbers. A receiver treats a call as a
 /// duplicate if it arrives after 4,096 higher ones, and a link's queue can account for half of those.
-const MAX_CORE_CALLS: usize = 1_024;
+const MAX_OVERTAKING_CORE_CALLS: usize = 1_024;
 
 /// The active copy of a child on another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,16 +96,16 @@ pub struct Shortcut<T> {
     peer: Member,
     is_closed: bool,
     /// Call numbers that the core will not use.
-    numbers: Range<u64>,
-    /// How many calls the core has sent to the peer since it lent `numbers`.
-    core_calls: usize,
+    lent_numbers: Range<u64>,
+    /// How many calls the core has sent to the peer since it lent `lent_numbers`.
+    core_calls_since_loan: usize,
     /// The limit of `sent`.
     max_sent: usize,
     /// Whether the peer's protocol version has trace contexts.
     has_traces: bool,
     sent: BTreeMap<u64, Box<OpenCall<T>>>,
     /// The continuation of the core's record of the peer's messages. `None` while the core may extend that record.
-    received: Option<CallerHistory>,
+    caller_history: Option<CallerHistory>,
     /// The peer's calls that local instances have yet to answer: the instance's sequence number, and the call's number.
     delivered: BTreeSet<(u64, u64)>,
 }
@@ -118,12 +118,12 @@ impl<T> Shortcut<T> {
             hub,
             peer,
             is_closed: false,
-            numbers: 0..0,
-            core_calls: 0,
+            lent_numbers: 0..0,
+            core_calls_since_loan: 0,
             max_sent: 0,
             has_traces: false,
             sent: BTreeMap::new(),
-            received: None,
+            caller_history: None,
             delivered: BTreeSet::new(),
         }
     }
@@ -155,7 +155,7 @@ impl<T> Shortcut<T> {
 
     /// Records that the core sends a numbered message to the peer.
     pub fn overtake(&mut self) {
-        self.core_calls += 1;
+        self.core_calls_since_loan += 1;
     }
 
     /// Sends a call to `copy`, which [`Node::remote_copy`](crate::Node::remote_copy) has named since the child last
@@ -175,18 +175,19 @@ impl<T> Shortcut<T> {
             Target::Child(_) => true,
             Target::Pid(_, pid) => (&pid.node, pid.boot, pid.sequence) == (&self.peer.node, copy.boot, copy.sequence),
         };
-        let has_number = !self.is_closed && !self.numbers.is_empty() && self.core_calls < MAX_CORE_CALLS;
+        let has_number =
+            !self.is_closed && !self.lent_numbers.is_empty() && self.core_calls_since_loan < MAX_OVERTAKING_CORE_CALLS;
         let fits = self.sent.len() < self.max_sent && payload.len() <= limits::PAYLOAD;
         if !(is_addressed && has_number && fits && timeout > PERIOD) {
             return Err(caller);
         }
-        let number = self.numbers.start;
+        let number = self.lent_numbers.start;
         let context = trace.as_ref().and_then(Trace::context).filter(|_| self.has_traces);
         let body = super::send::message(number, to.id().clone(), copy.sequence, true, payload.clone(), context);
         if !send(self.packet(body)) {
             return Err(caller);
         }
-        self.numbers.start += 1;
+        self.lent_numbers.start += 1;
         let open = OpenCall { caller, to: to.clone(), copy, payload: payload.clone(), trace, deadline: now + timeout };
         self.sent.insert(number, Box::new(open));
         Ok(())
@@ -231,7 +232,8 @@ impl<T> Shortcut<T> {
             _ => return None,
         };
         // Only the core can tell whether a lower number is a duplicate.
-        let received = self.received.as_mut().filter(|received| !self.is_closed && number > received.highest())?;
+        let received =
+            self.caller_history.as_mut().filter(|received| !self.is_closed && number > received.highest_seen())?;
         let call = reply.then(|| CallKey { caller: self.peer.clone(), number });
         if !deliver(id, sequence, QueuedMessage { call, payload: payload.clone(), trace }) {
             return None;
@@ -256,8 +258,8 @@ impl<T> Shortcut<T> {
             && send(self.packet(HubMessage::CallReply { number, reply: Ok(reply.clone()) }));
         if is_sent {
             self.delivered.remove(&(sequence, number));
-            invariant!(self.received.is_some(), "a recall takes the delivered calls with their record");
-            if let Some(received) = &mut self.received {
+            invariant!(self.caller_history.is_some(), "a recall takes the delivered calls with their record");
+            if let Some(received) = &mut self.caller_history {
                 received.store_outcome(now, number, CallOutcome::Answered(Ok(reply.clone())));
             }
         }
@@ -266,7 +268,7 @@ impl<T> Shortcut<T> {
 
     /// Fails the calls of local callers. The peer may or may not have handled them.
     pub fn abandon(&mut self) -> impl Iterator<Item = (T, Reply)> + use<T> {
-        (self.received, self.delivered) = (None, BTreeSet::new());
+        (self.caller_history, self.delivered) = (None, BTreeSet::new());
         core::mem::take(&mut self.sent).into_values().map(|open| {
             let OpenCall { caller, to, .. } = *open;
             (caller, Reply::Call(Err(CallError::Gone(to.id().clone()))))

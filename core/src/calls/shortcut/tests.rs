@@ -23,7 +23,7 @@ fn lent_shortcut() -> (Shortcut<char>, Callers) {
     let (peer, mut callers) = (member("n2"), Callers::default());
     assert!(callers.record_if_new(&peer, 5, false));
     let mut shortcut = Shortcut::new(HubId::new("demo").unwrap(), peer.clone());
-    (shortcut.numbers, shortcut.max_sent, shortcut.received) = (10..13, 2, callers.continuation(&peer));
+    (shortcut.lent_numbers, shortcut.max_sent, shortcut.caller_history) = (10..13, 2, callers.continuation(&peer));
     (shortcut, callers)
 }
 
@@ -78,7 +78,7 @@ fn short_timeouts_and_other_instances_are_declined() {
 #[test]
 fn numbers_lapse_before_the_peer_would_drop_them() {
     let (mut shortcut, _) = lent_shortcut();
-    (1..MAX_CORE_CALLS).for_each(|_| shortcut.overtake());
+    (1..MAX_OVERTAKING_CORE_CALLS).for_each(|_| shortcut.overtake());
     assert_eq!(call_child(&mut shortcut), Some(10));
     shortcut.overtake();
     assert_eq!(call_child(&mut shortcut), None);
@@ -107,7 +107,11 @@ fn the_core_continues_the_record_of_a_shortcut() {
         assert!(!shortcut.reply(NOW, 7, last, &REPLY, |_| false) && !shortcut.reply(NOW, 8, last, &REPLY, |_| true));
         assert!(shortcut.reply(NOW, 7, last, &REPLY, |_| true) && !shortcut.reply(NOW, 7, last, &REPLY, |_| true));
 
-        callers.merge(&peer, shortcut.received.take().unwrap(), shortcut.delivered.iter().map(|(_, number)| *number));
+        callers.merge(
+            &peer,
+            shortcut.caller_history.take().unwrap(),
+            shortcut.delivered.iter().map(|(_, number)| *number),
+        );
         assert!((5..=last).all(|number| !callers.record_if_new(&peer, number, false)));
         let fates = callers.outcomes(NOW, &peer, Boot(1), &[6, last, last + 1]);
         assert_eq!(fates, [(last, CallOutcome::Answered(Ok(REPLY))), (last + 1, CallOutcome::Missed)]);

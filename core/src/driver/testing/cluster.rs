@@ -51,7 +51,7 @@ pub struct Cluster {
     nodes: usize,
     forges: bool,
     /// How many processes have been started. Each gets a higher boot.
-    processes: u64,
+    started_process_count: u64,
     /// The counts of the processes that have been replaced.
     replaced_counts: Reached,
 }
@@ -67,8 +67,14 @@ impl Cluster {
         config.check().unwrap_or_else(|error| panic!("{error}"));
         let (config, mut network) = (HubConfig { id: hub(), first_start: true, ..config }, Network::new(0));
         network.latency = 200..2_000;
-        let mut cluster =
-            Self { network, config, nodes, forges: false, processes: 0, replaced_counts: Reached::default() };
+        let mut cluster = Self {
+            network,
+            config,
+            nodes,
+            forges: false,
+            started_process_count: 0,
+            replaced_counts: Reached::default(),
+        };
         for (at, node) in NAMES[..nodes].iter().enumerate() {
             let seat = cluster.start(at, true);
             cluster.network.add((*node).into(), seat);
@@ -128,7 +134,7 @@ impl Cluster {
                 let seat = self.start(at, false);
                 self.network.replace(at, seat);
             }
-            13 | 14 => self.fault(draw, at),
+            13 | 14 => self.inject_fault(draw, at),
             15 | 16 => {
                 let is_slow = kind == 15;
                 let pace = if is_slow { "only when an act says so" } else { "at once" };
@@ -179,7 +185,7 @@ impl Cluster {
         assert_eq!(open(self), 0, "each request is answered by its deadline (ANSWERED)");
     }
 
-    fn fault(&mut self, draw: &mut Draw<'_>, at: usize) {
+    fn inject_fault(&mut self, draw: &mut Draw<'_>, at: usize) {
         let other = (at + 1 + draw.below(self.nodes - 1)) % self.nodes;
         let (node, peer) = (NAMES[at], NAMES[other]);
         match draw.below(6) {
@@ -217,9 +223,9 @@ impl Cluster {
         let mut node = NodeConfig::new(name(NAMES[at]), NAMES[at]);
         node.join = NAMES[..self.nodes].iter().map(|node| (*node).into()).collect();
         node.labels = ["l", "m"].iter().filter(|_| at.is_multiple_of(2)).collect();
-        self.processes += 1;
-        let boot = Boot(if first_start { 1 } else { self.processes });
-        let mut host = Host::with_boot(node, boot, self.processes);
+        self.started_process_count += 1;
+        let boot = Boot(if first_start { 1 } else { self.started_process_count });
+        let mut host = Host::with_boot(node, boot, self.started_process_count);
         (host.now, host.config) = (self.network.now, HubConfig { first_start, ..self.config.clone() });
         host.ask(Request::open_hub(host.config.clone()));
         PacedHost { host, is_slow: false }

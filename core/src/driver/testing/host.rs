@@ -21,9 +21,9 @@ use super::requests::MAX_REQUEST_TIME;
 use super::{Draw, Machine, Newest, Reached, Traffic, describe, hub, name};
 
 /// The most effects that one step of the node may produce. A test cluster is small, so more than this fails the test.
-const MAX_EFFECTS: usize = 1_000;
+const MAX_EFFECTS_PER_STEP: usize = 1_000;
 /// An upper bound on the ticks that the node may request without time advancing.
-const MAX_TICKS: usize = 500;
+const MAX_TICKS_PER_INSTANT: usize = 500;
 
 /// An effect whose answer the node awaits; see [`Host::answer`]. An instance is named by its hub and sequence number.
 #[derive(Clone, Debug)]
@@ -228,7 +228,12 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         let mut ticks = 0;
         while self.node.next_timeout().is_some_and(|at| at <= self.now) {
             ticks += 1;
-            assert!(ticks < MAX_TICKS, "at {} it is to be woken at {:?}, for ever", self.now, self.node.next_timeout());
+            assert!(
+                ticks < MAX_TICKS_PER_INSTANT,
+                "at {} it is to be woken at {:?}, for ever",
+                self.now,
+                self.node.next_timeout()
+            );
             self.step(Input::Tick);
         }
     }
@@ -239,13 +244,13 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         let may_shrink = Newest::can_shrink(&input);
         self.node.step(self.now, input, &mut effects);
         self.fingerprint.add(&effects);
-        assert!(effects.len() <= MAX_EFFECTS, "{} effects of one step", effects.len());
+        assert!(effects.len() <= MAX_EFFECTS_PER_STEP, "{} effects of one step", effects.len());
         // As in a real driver, probes (small, urgent messages such as keep-alives) are sent before the other messages
         // of the same step.
         let (probes, rest): (Vec<_>, Vec<_>) =
             effects.into_iter().partition(|effect| matches!(effect, Effect::Send { lane: Lane::Probe, .. }));
         probes.into_iter().chain(rest).for_each(|effect| self.carry_out(effect));
-        self.check();
+        self.check_invariants();
         self.newest.look(&self.node, may_shrink);
     }
 
@@ -345,7 +350,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         }
     }
 
-    fn check(&mut self) {
+    fn check_invariants(&mut self) {
         // Check that a member's boot never decreases. Do so only for members that are up or suspect: the boot of any
         // other member may come from false gossip.
         let up = |info: &MemberInfo| matches!(info.state, MemberState::Up | MemberState::Suspect);

@@ -16,7 +16,7 @@ use crate::protocol::Message;
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a machine that `Network::starve` has slowed down runs between two pauses.
 const STARVED_RUN_TIME: Duration = Duration::from_millis(5);
-const RETRANSMISSION: Duration = Duration::from_millis(200);
+const RETRANSMISSION_DELAY: Duration = Duration::from_millis(200);
 /// The limit on events at one instant. Reaching it indicates a livelock.
 const MAX_EVENTS_AT_ONCE: usize = 20_000;
 
@@ -64,7 +64,7 @@ struct MachineState {
     addr: Addr,
     power: Power,
     /// Counts restarts, so that a link event does not reach a later process.
-    process: u32,
+    process_number: u32,
     paused: Option<Time>,
     starved: Option<Duration>,
     tick: Option<Time>,
@@ -128,7 +128,7 @@ pub struct Network<M> {
     /// The (from, to) directions in which no traffic passes.
     cut: BTreeSet<(usize, usize)>,
     /// Directions in which dials are refused.
-    refusing: BTreeSet<(usize, usize)>,
+    refused_directions: BTreeSet<(usize, usize)>,
 }
 
 impl<M: Machine> Network<M> {
@@ -147,7 +147,7 @@ impl<M: Machine> Network<M> {
             sequence: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),
             cut: BTreeSet::new(),
-            refusing: BTreeSet::new(),
+            refused_directions: BTreeSet::new(),
         }
     }
 
@@ -167,7 +167,7 @@ impl<M: Machine> Network<M> {
             match traffic {
                 Traffic::Send(to, message) => self.send(at, &to, message),
                 Traffic::Dial(addr) => {
-                    let arrival = self.arrival();
+                    let arrival = self.arrival_time();
                     self.push(arrival, at, Event::Dialled(addr));
                 }
                 Traffic::Hangup(member) => self.hang_up(at, member),
@@ -230,7 +230,7 @@ impl<M: Machine> Network<M> {
             self.kill(at);
         }
         let site = &mut self.machine_states[at];
-        (site.power, site.process, site.tick) = (Power::Running, site.process + 1, None);
+        (site.power, site.process_number, site.tick) = (Power::Running, site.process_number + 1, None);
         self.with(at, |old, _| *old = machine);
     }
 
@@ -246,7 +246,7 @@ impl<M: Machine> Network<M> {
 
     /// Closes the link between two machines, and refuses their dials to each other from now on.
     pub fn refuse(&mut self, one: usize, other: usize) {
-        self.refusing.extend([(one, other), (other, one)]);
+        self.refused_directions.extend([(one, other), (other, one)]);
         self.flap(one, other);
     }
 
@@ -281,11 +281,11 @@ impl<M: Machine> Network<M> {
 
     /// Opens a link that neither machine has dialled.
     pub fn connect(&mut self, from: usize, to: usize) {
-        let (link, later) = (self.links.len(), self.arrival());
+        let (link, later) = (self.links.len(), self.arrival_time());
         let end = |at: usize| End {
             at,
             member: self.machines[at].member().clone(),
-            process: self.machine_states[at].process,
+            process: self.machine_states[at].process_number,
             last_arrival_at: later,
         };
         self.links.push(Link([end(from), end(to)]));
@@ -294,7 +294,8 @@ impl<M: Machine> Network<M> {
             let (member, addr) = (self.machines[other].member().clone(), self.machine_states[other].addr.clone());
             let known = self.machines[other].known_boot(&self.machines[at].member().node);
             let dialled = (at == from).then(|| addr.clone());
-            let (process, event) = (self.machine_states[at].process, LinkEvent::Up { member, addr, dialled, known });
+            let (process, event) =
+                (self.machine_states[at].process_number, LinkEvent::Up { member, addr, dialled, known });
             self.push(when, at, Event::Link { process, link: Some(link), event });
         }
     }
@@ -303,7 +304,7 @@ impl<M: Machine> Network<M> {
         self.power(to) != Power::Silent && !self.cut.contains(&(from, to))
     }
 
-    fn arrival(&mut self) -> Time {
+    fn arrival_time(&mut self) -> Time {
         self.now + Duration::from_micros(self.rng.random_range(self.latency.clone()))
     }
 
@@ -328,7 +329,7 @@ impl<M: Machine> Network<M> {
         let input = match event {
             Event::Tick => self.machine_states[at].tick.take().map(|_| Input::Tick),
             Event::Dialled(addr) => return self.dial(at, addr),
-            Event::Link { process, .. } if process != self.machine_states[at].process => None,
+            Event::Link { process, .. } if process != self.machine_states[at].process_number => None,
             Event::Link { link, event, .. } => self.link_event(at, link, event),
             Event::Frame { link, message } => self.frame(at, link, message),
         };
@@ -367,7 +368,7 @@ impl<M: Machine> Network<M> {
             return None;
         }
         if self.cut.contains(&(sender.at, at)) {
-            self.push(self.now + RETRANSMISSION, at, Event::Frame { link, message });
+            self.push(self.now + RETRANSMISSION_DELAY, at, Event::Frame { link, message });
             return None;
         }
         Some(Input::Message { from: sender.member.clone(), message })
@@ -386,7 +387,7 @@ impl<M: Machine> Network<M> {
         if is_lossy && self.loss > 0 && self.rng.random_range(0..1_000) < self.loss {
             return;
         }
-        let arrival = self.arrival();
+        let arrival = self.arrival_time();
         let Link([opener, other]) = &mut self.links[link];
         let end = if opener.at == from { other } else { opener };
         end.last_arrival_at = end.last_arrival_at.max(arrival);
@@ -397,7 +398,7 @@ impl<M: Machine> Network<M> {
     fn hang_up(&mut self, at: usize, member: Member) {
         let Some(link) = self.link_to(at, &member) else { return };
         self.machine_states[at].links.remove(&self.links[link].other(at).at);
-        let (process, event) = (self.machine_states[at].process, LinkEvent::Down { member });
+        let (process, event) = (self.machine_states[at].process_number, LinkEvent::Down { member });
         self.push(self.now, at, Event::Link { process, link: None, event });
         self.close(at, link);
     }
@@ -407,7 +408,7 @@ impl<M: Machine> Network<M> {
         let End { at: other, process, .. } = *self.links[link].other(at);
         if self.can_reach(at, other) {
             let (event, arrival) =
-                (LinkEvent::Down { member: self.links[link].end(at).member.clone() }, self.arrival());
+                (LinkEvent::Down { member: self.links[link].end(at).member.clone() }, self.arrival_time());
             self.push(arrival, other, Event::Link { process, link: Some(link), event });
         }
     }
@@ -417,22 +418,22 @@ impl<M: Machine> Network<M> {
             None => (DialFailure::Refused, None),
             Some(to) if to == from => (DialFailure::Myself, None),
             Some(to) if !(self.can_reach(from, to) && self.can_reach(to, from)) => (DialFailure::Unreachable, None),
-            Some(to) if self.power(to) == Power::Killed || self.refusing.contains(&(from, to)) => {
+            Some(to) if self.power(to) == Power::Killed || self.refused_directions.contains(&(from, to)) => {
                 (DialFailure::Refused, None)
             }
-            Some(to) if self.is_duplicate(from, to) => {
+            Some(to) if self.is_duplicate_dial(from, to) => {
                 (DialFailure::Duplicate, Some(self.machines[to].member().node.clone()))
             }
             Some(to) => return self.connect(from, to),
         };
-        let time = if reason == DialFailure::Unreachable { self.now + DIAL_TIMEOUT } else { self.arrival() };
-        let (process, event) = (self.machine_states[from].process, LinkEvent::Failed { addr, reason, node });
+        let time = if reason == DialFailure::Unreachable { self.now + DIAL_TIMEOUT } else { self.arrival_time() };
+        let (process, event) = (self.machine_states[from].process_number, LinkEvent::Failed { addr, reason, node });
         self.push(time, from, Event::Link { process, link: None, event });
     }
 
     /// Whether a dial would duplicate an existing link. If two machines dial each other, the link opened by the machine
     /// with the lower index is kept.
-    fn is_duplicate(&self, from: usize, to: usize) -> bool {
+    fn is_duplicate_dial(&self, from: usize, to: usize) -> bool {
         let Some(link) = self.machine_states[to].links.get(&from) else { return false };
         self.machine_states[from].links.get(&to) == Some(link) && (from > to || self.links[*link].0[0].at == from)
     }

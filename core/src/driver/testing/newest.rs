@@ -18,11 +18,11 @@ use crate::{Hub, Node};
 pub struct Newest {
     /// The nodes in whose name no message was forged. Only their rows are checked, since a forged message may retract a
     /// row.
-    honest: BTreeSet<NodeId>,
+    unforged_nodes: BTreeSet<NodeId>,
     views: BTreeMap<HubId, u64>,
     rows: BTreeMap<(HubId, ChildId, NodeId), (Boot, u64)>,
     /// Each hub's partition rule, and the cluster size under that rule. A custom rule is only compared, never run.
-    sizes: AssertUnwindSafe<BTreeMap<HubId, (Partition, u32)>>,
+    cluster_sizes: AssertUnwindSafe<BTreeMap<HubId, (Partition, u32)>>,
 }
 
 /// The nodes that a relayed or gossiped message names as its original sender.
@@ -42,14 +42,14 @@ fn claimed_origins(message: &Message) -> Vec<&NodeId> {
 impl Newest {
     /// Marks a node as honest, so that the registry's records of its instances are checked.
     pub fn trust(&mut self, node: &NodeId) {
-        self.honest.insert(node.clone());
+        self.unforged_nodes.insert(node.clone());
     }
 
     /// Records a message from an untrusted member. The message may be forged, so the nodes that it names as its
     /// original sender are no longer checked.
     pub fn distrust(&mut self, message: &Packet) {
         for node in claimed_origins(&message.0) {
-            self.honest.remove(node);
+            self.unforged_nodes.remove(node);
         }
     }
 
@@ -57,13 +57,13 @@ impl Newest {
     pub fn look(&mut self, node: &Node, may_shrink: bool) {
         for hub in node.hubs() {
             let (id, view) = (&hub.config().id, hub.view_hash());
-            self.check_size(hub, may_shrink);
+            self.check_cluster_size(hub, may_shrink);
             if self.views.insert(id.clone(), view) != Some(view) {
                 self.rows.retain(|(of, _, _), _| of != id);
             }
             for (child, lookup) in hub.registry().iter() {
                 for pid in lookup.placements.into_iter().map(|placement| placement.pid) {
-                    if self.honest.contains(&pid.node) {
+                    if self.unforged_nodes.contains(&pid.node) {
                         let instance = (pid.boot, pid.sequence);
                         let before = self.rows.insert((id.clone(), child.clone(), pid.node.clone()), instance);
                         assert!(
@@ -78,9 +78,9 @@ impl Newest {
 
     /// A size that fell by itself could give two sides of a partition a lease each. A rule without leases computes
     /// nothing from the size, and drops a forgotten node with any later view. A new rule begins with its own size.
-    fn check_size(&mut self, hub: &Hub, may_shrink: bool) {
+    fn check_cluster_size(&mut self, hub: &Hub, may_shrink: bool) {
         let (rule, size) = (&hub.config().partition, hub.cluster_size());
-        let before = self.sizes.insert(hub.config().id.clone(), (rule.clone(), size));
+        let before = self.cluster_sizes.insert(hub.config().id.clone(), (rule.clone(), size));
         if let Some((_, before)) = before.filter(|(earlier, _)| earlier == rule && hub.epoch().is_some()) {
             assert!(
                 may_shrink || before <= size,

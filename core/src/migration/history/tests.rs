@@ -27,8 +27,11 @@ struct Cluster {
 impl Cluster {
     fn new() -> Self {
         let nodes = (0..5).map(|at| (member(at, 1), History::default())).collect();
-        let baseline =
-            BaselineView { ballot: 1, rule: QUORUM_OF_THREE, others: (1..5).map(|at| (member(at, 1), 0)).collect() };
+        let baseline = BaselineView {
+            ballot: 1,
+            rule: QUORUM_OF_THREE,
+            other_member_terms: (1..5).map(|at| (member(at, 1), 0)).collect(),
+        };
         let mut cluster = Self { nodes, baseline, ballot: 0 };
         cluster.confirm(&[0, 1, 2, 3, 4]);
         cluster
@@ -41,11 +44,12 @@ impl Cluster {
     fn confirm(&mut self, view: &[usize]) {
         self.ballot += 1;
         let members = self.members(view);
-        view.iter().for_each(|at| self.nodes[*at].1.confirm(self.ballot, members.clone(), view.len() < 5));
+        view.iter()
+            .for_each(|at| self.nodes[*at].1.record_confirmed_view(self.ballot, members.clone(), view.len() < 5));
     }
 
     fn start(&mut self, at: usize, child: u64) {
-        self.nodes[at].1.complete();
+        self.nodes[at].1.complete_last_view();
         self.nodes[at].1.record_start(child, 1);
     }
 

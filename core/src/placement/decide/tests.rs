@@ -13,8 +13,14 @@ use crate::placement::targets::{TargetInputs, targets};
 use crate::protocol::{Attributes, Phase};
 use crate::view::{Members, ViewMember};
 
-const COLD: Policy =
-    Policy { is_hot_swap: false, hands_over: false, merges: true, one_active: false, autonomous: false, leased: false };
+const COLD: Policy = Policy {
+    is_hot_swap: false,
+    hands_over: false,
+    merges_surplus_state: true,
+    one_active: false,
+    autonomous: false,
+    leased: false,
+};
 const HOT: Policy = Policy { is_hot_swap: true, ..COLD };
 const COLD_HANDOVER: Policy = Policy { hands_over: true, ..COLD };
 const HOT_HANDOVER: Policy = Policy { hands_over: true, ..HOT };
@@ -47,9 +53,9 @@ impl Nodes {
                 node: self.named(node)[0],
                 stamp,
                 token: (0, token),
-                backs_off: does == "fails",
+                is_backing_off: does == "fails",
                 outdated: does == "outdated",
-                started_alone: None,
+                started_alone_boot: None,
             }
         };
         text.split_whitespace().zip(1..).map(claim).collect()
@@ -189,7 +195,7 @@ fn divergent_states_are_merged_or_dropped() {
         ],
     );
     check(
-        Policy { merges: false, ..HOT_HANDOVER },
+        Policy { merges_surplus_state: false, ..HOT_HANDOVER },
         &[
             ("a:serves b:serves", "a", "a End(Superseded)"),
             ("b:serves a:serves", "a", "b End(Superseded)"),
@@ -236,8 +242,8 @@ fn decisions_never_duplicate_children_or_lose_state() {
         ROLES,
         COLD_HANDOVER,
         HOT_HANDOVER,
-        Policy { merges: false, ..COLD_HANDOVER },
-        Policy { merges: false, ..HOT_HANDOVER },
+        Policy { merges_surplus_state: false, ..COLD_HANDOVER },
+        Policy { merges_surplus_state: false, ..HOT_HANDOVER },
     ];
     for number in 0..states.len().pow(3) {
         let all = [("a", number % 9), ("b", number / 9 % 9), ("c", number / 81)].into_iter().filter(|(_, at)| *at > 0);
@@ -262,7 +268,7 @@ fn decisions_never_duplicate_children_or_lose_state() {
                 .filter(|claim| policy.hands_over && (claim.is_current_in(Running) || claim.is_current_in(Kept)))
                 .collect();
             let dropped = states.iter().filter(|claim| ends(claim)).count();
-            assert!(dropped == 0 || !policy.merges && dropped < states.len(), "{context}");
+            assert!(dropped == 0 || !policy.merges_surplus_state && dropped < states.len(), "{context}");
             let changes =
                 |claim: &Claim<'_>| claim.outdated || claim.is_current_in(Starting) || claim.is_current_in(Stopping);
             let rests = matches!(&claims[..], [one] if one.is_current_in(Running) && one.node.as_str() == target);

@@ -322,14 +322,14 @@ fn expired_lease_has_no_deadline() {
     let mut quorum = quorum(fixed(2, true));
     let confirm = ViewConfirmation { epoch: 1, ballot: 3, lineage: 4 };
     quorum.lease.begin_round(Time::ZERO, RoundPurpose::Confirm(confirm));
-    assert_eq!(quorum.lease.confirmation(), Some(confirm));
+    assert_eq!(quorum.lease.view_to_confirm(), Some(confirm));
     quorum.lease.renew(1, true, |_| true);
     for (now, until) in [(2_999, Some(Time::from_millis(3_000))), (3_000, None)] {
         quorum.lease.expire(Time::from_millis(now));
         assert_eq!(quorum.lease.deadline(false), until);
     }
     quorum.lease.clear();
-    assert_eq!(quorum.lease.confirmation(), None);
+    assert_eq!(quorum.lease.view_to_confirm(), None);
 }
 
 #[test]

@@ -139,7 +139,7 @@ fn mark_waits_until_a_lost_members_lease_has_ended() {
         a.asked_by("c");
         a.install(&["b"]);
         assert_eq!(a.mark(), None);
-        let end = a.now + a.quorum.fence();
+        let end = a.now + a.quorum.fence_duration();
         assert!(!a.quorum.is_mark_due(Time(end.0 - 1)) && a.quorum.is_mark_due(end));
         if is_released {
             assert!(a.quorum.record_release(&member("c"), 1));
@@ -168,7 +168,7 @@ fn grant_is_a_vote_only_once_it_is_saved() {
     next.quorum.write_requested(1);
     next.quorum.write_confirmed(1);
     assert_eq!((next.quorum.standing(), next.quorum.reported_state().ballot), (Standing::Counted, mark.ballot));
-    let fenced_at = a.now + next.quorum.fence();
+    let fenced_at = a.now + next.quorum.fence_duration();
     assert_eq!(next.quorum.end_abstention(Time(fenced_at.0 - 1), &next.view), None);
     assert!(next.quorum.end_abstention(fenced_at, &next.view).is_some());
     assert_eq!(next.quorum.reported_state().ballot, mark.ballot + 1);
@@ -183,14 +183,14 @@ fn view_is_confirmed_by_all_members_above_their_ballots() {
     assert_eq!(to_confirm(&mut a), None, "this node has not marked the view");
     a.mark();
     let confirm = to_confirm(&mut a).unwrap();
-    let is_confirmed = |a: &mut Node| a.with(|quorum, _, topology| quorum.confirm(topology, confirm));
+    let is_confirmed = |a: &mut Node| a.with(|quorum, _, topology| quorum.try_confirm_view(topology, confirm));
     a.granted_by(&["b", "c"]);
     assert!(!is_confirmed(&mut a), "the round began before the marks");
     a.round(&["b"]);
     assert!(!is_confirmed(&mut a), "c may have left the view");
     a.granted_by(&["c"]);
     assert!(is_confirmed(&mut a));
-    assert_eq!(a.quorum.issue_token(), Some(tokens::first(5)));
+    assert_eq!(a.quorum.issue_token(), Some(tokens::first_token_of(5)));
 }
 
 #[test]
@@ -198,7 +198,7 @@ fn restarted_node_waits_and_then_needs_a_quorum_of_others() {
     let mut a = Node::new(started_at(largest(3, true), false, Time::ZERO), Phase::Joining);
     a.install(&["b", "c"]);
     assert_eq!(a.asked_by("b"), (false, Standing::Waiting));
-    a.now += a.quorum.fence();
+    a.now += a.quorum.fence_duration();
     assert!(!a.quorum.is_round_due(a.now, a.phase));
     a.quorum.end_restart_wait(a.now);
     assert!(a.quorum.is_round_due(a.now, a.phase));
@@ -209,7 +209,7 @@ fn restarted_node_waits_and_then_needs_a_quorum_of_others() {
 #[test]
 fn member_in_an_earlier_epoch_is_sent_the_names() {
     let mut a = Node::ready();
-    a.with(|quorum, step, topology| quorum.reset(step, topology, 3));
+    a.with(|quorum, step, topology| quorum.apply_size_reset(step, topology, 3));
     a.sent();
     let meet = |epoch| {
         let theirs = Known { epoch, ..Known::default() };

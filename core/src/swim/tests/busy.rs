@@ -98,7 +98,8 @@ fn late_answers_stretch_the_timeouts() {
             });
         }
         run_timers(&mut detector, now + late);
-        let answer = datagram::make(&id("n002", 1, 0), &id("n001", 1, 0), Message::Ack(probe.unwrap()), None);
+        let answer =
+            datagram::encode_datagram(&id("n002", 1, 0), &id("n001", 1, 0), Message::Ack(probe.unwrap()), None);
         detector.receive_datagram(at(now + late), &member(2), &answer, &mut Vec::new());
         assert_eq!(detector.timeout_factor(), factor, "{late} ms");
     }

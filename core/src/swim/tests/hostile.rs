@@ -40,7 +40,7 @@ fn damaged_datagrams_are_refused_or_harmless() {
     let update = foca::Member::new(id("other", 3, 0), 1, State::Suspect);
     let third = Message::PingReq { target: id("third", 1, 2), probe_number: 7 };
     for message in [third, Message::Ping(3), Message::Feed, Message::TurnUndead, Message::Announce] {
-        let bytes = datagram::make(&id("n001", 5, 0), &id("n000", 1, 0), message, Some(update.clone()));
+        let bytes = datagram::encode_datagram(&id("n001", 5, 0), &id("n000", 1, 0), message, Some(update.clone()));
         for round in 0..2_000 {
             let mut bytes = bytes.clone();
             match round % 3 {
@@ -71,14 +71,14 @@ fn datagram_sender_must_match_the_link() {
     let (mut detector, from) = linked();
     let update = foca::Member::new(id("other", 3, 0), 0, State::Alive);
     for sender in [id("n002", 5, 0), id("n001", 4, 0)] {
-        let bytes = datagram::make(&sender, &id("n000", 1, 0), Message::Gossip, Some(update.clone()));
+        let bytes = datagram::encode_datagram(&sender, &id("n000", 1, 0), Message::Gossip, Some(update.clone()));
         detector.receive_datagram(Time::ZERO, &from, &bytes, &mut Vec::new());
     }
     assert_eq!(detector.refused_datagrams(), 2);
     assert_eq!(detector.members().len(), 2);
     // A sender with the peer's name and a higher boot is plausible: the peer raised its boot while the link was being
     // opened. So the node closes the link.
-    let bytes = datagram::make(&id("n001", 6, 0), &id("n000", 1, 0), Message::Announce, None);
+    let bytes = datagram::encode_datagram(&id("n001", 6, 0), &id("n000", 1, 0), Message::Announce, None);
     let mut facts = Vec::new();
     detector.receive_datagram(Time::ZERO, &from, &bytes, &mut facts);
     assert!(matches!(&facts[0], Fact::Hangup { member, .. } if *member == from), "{facts:?}");
@@ -108,10 +108,10 @@ fn out_of_range_boots_are_rejected() {
     let other = id("n001", 5, 0);
     for of in ["n000", "n002"] {
         let update = foca::Member::new(id(of, above.0, 0), 0, State::Alive);
-        let bytes = datagram::make(&other, &me, Message::Gossip, Some(update));
+        let bytes = datagram::encode_datagram(&other, &me, Message::Gossip, Some(update));
         detector.receive_datagram(Time::ZERO, &from, &bytes, &mut Vec::new());
     }
-    let bytes = datagram::make(&other, &id("n000", u64::MAX, 0), Message::Announce, None);
+    let bytes = datagram::encode_datagram(&other, &id("n000", u64::MAX, 0), Message::Announce, None);
     detector.receive_datagram(Time::ZERO, &from, &bytes, &mut Vec::new());
     assert_eq!(detector.refused_datagrams(), 3);
     assert_eq!((detector.members().len(), detector.me().boot), (2, Boot(1)), "nothing was learned of them");
@@ -155,7 +155,7 @@ fn refused_each_time(member: &Member, known: Option<Boot>) {
 fn burst_of_rejoins_is_announced_once() {
     let (mut detector, from) = linked();
     for generation in 0..1_000 {
-        let bytes = datagram::make(&id("n001", 5, 0), &id("n000", 1, generation), Message::TurnUndead, None);
+        let bytes = datagram::encode_datagram(&id("n001", 5, 0), &id("n000", 1, generation), Message::TurnUndead, None);
         detector.receive_datagram(Time::ZERO, &from, &bytes, &mut Vec::new());
     }
     let mut facts = Vec::new();
@@ -177,9 +177,9 @@ fn superseded_incarnation_must_reconnect() {
     let other = Member { node: name(2), boot: Boot(1) };
     detector.link(Time::ZERO, up(&other), &mut Vec::new());
     let later = foca::Member::new(id("n001", 9, 0), 0, State::Alive);
-    let bytes = datagram::make(&id("n002", 1, 0), &id("n000", 1, 0), Message::Gossip, Some(later));
+    let bytes = datagram::encode_datagram(&id("n002", 1, 0), &id("n000", 1, 0), Message::Gossip, Some(later));
     detector.receive_datagram(Time::ZERO, &other, &bytes, &mut Vec::new());
-    let bytes = datagram::make(&id("n001", 5, 0), &id("n000", 1, 0), Message::Gossip, None);
+    let bytes = datagram::encode_datagram(&id("n001", 5, 0), &id("n000", 1, 0), Message::Gossip, None);
     let mut facts = Vec::new();
     detector.receive_datagram(Time::ZERO, &from, &bytes, &mut facts);
     assert!(matches!(&facts[0], Fact::Hangup { member, .. } if *member == from), "{facts:?}");
@@ -300,7 +300,7 @@ fn forged_names_are_bounded_and_evicted() {
     let mut facts = Vec::new();
     for number in 0..5_000_u64 {
         let invented = foca::Member::new(id(&format!("phantom{number}"), number, 0), 0, State::Down);
-        let bytes = datagram::make(&id("n001", 5, 0), &id("n000", 1, 0), Message::Gossip, Some(invented));
+        let bytes = datagram::encode_datagram(&id("n001", 5, 0), &id("n000", 1, 0), Message::Gossip, Some(invented));
         detector.receive_datagram(Time::from_millis(number), &from, &bytes, &mut facts);
         facts.clear();
     }
@@ -318,7 +318,7 @@ fn full_table_admits_several_new_members() {
     let (mut detector, from) = linked();
     let (mut facts, mut others) = (Vec::new(), Vec::new());
     let mut receive_gossip = |detector: &mut FailureDetector, millis: u64, all: &[(String, State)]| {
-        let mut bytes = datagram::make(&id("n001", 5, 0), &id("n000", 1, 0), Message::Gossip, None);
+        let mut bytes = datagram::encode_datagram(&id("n001", 5, 0), &id("n000", 1, 0), Message::Gossip, None);
         bytes.extend(u16::try_from(all.len()).unwrap().to_be_bytes());
         for (name, state) in all {
             Codec.encode_member(&foca::Member::new(id(name, 1, 0), 0, *state), &mut bytes).unwrap();
@@ -351,10 +351,10 @@ fn full_table_admits_several_new_members() {
 fn alive_update_after_goodbye_is_ignored() {
     let (mut detector, from) = linked();
     let invented = foca::Member::new(id("phantom", 1, u32::MAX), 0, State::Alive);
-    let bytes = datagram::make(&id("n001", 5, 0), &id("n000", 1, 0), Message::Gossip, Some(invented));
+    let bytes = datagram::encode_datagram(&id("n001", 5, 0), &id("n000", 1, 0), Message::Gossip, Some(invented));
     detector.receive_datagram(Time::from_millis(1), &from, &bytes, &mut Vec::new());
     assert_eq!(detector.members().len(), 2);
-    assert!(detector.swim.active(&NodeId::new("phantom").unwrap()).is_none());
+    assert!(detector.swim.active_member(&NodeId::new("phantom").unwrap()).is_none());
 }
 
 /// Forged updates with very high generations must do no lasting harm. `u32::MAX` marks an incarnation that has left.
@@ -377,7 +377,7 @@ fn cluster_survives_forged_generations() {
         for at in [0, 3] {
             let to = Id::new(&cluster.member(at), &Addr::new("host:1"));
             let from = Id::new(&liar, &Addr::new("host1:7400"));
-            let bytes = datagram::make(&from, &to, Message::Gossip, Some(wild.clone()));
+            let bytes = datagram::encode_datagram(&from, &to, Message::Gossip, Some(wild.clone()));
             let from = liar.clone();
             cluster.input(at, |detector, now, facts| detector.receive_datagram(now, &from, &bytes, facts));
         }
@@ -394,7 +394,7 @@ fn cluster_survives_forged_generations() {
 
 #[test]
 fn updates_can_be_removed_from_datagrams() {
-    let mut bytes = datagram::make(
+    let mut bytes = datagram::encode_datagram(
         &id("a", 1, 0),
         &id("b", 2, 0),
         Message::Ack(9),
@@ -402,7 +402,7 @@ fn updates_can_be_removed_from_datagrams() {
     );
     let whole = bytes.clone();
     let second = {
-        let other = datagram::make(
+        let other = datagram::encode_datagram(
             &id("a", 1, 0),
             &id("b", 2, 0),
             Message::Ack(9),
@@ -419,7 +419,7 @@ fn updates_can_be_removed_from_datagrams() {
     let updates: Vec<_> = parsed.updates().collect();
     assert_eq!(updates.len(), 2);
     assert_eq!((updates[1].1.id.node, updates[1].1.state), ("d", State::Down));
-    assert_eq!(parsed.without(&[updates[1].0.clone()]), whole);
-    let neither = parsed.without(&[updates[0].0.clone(), updates[1].0.clone()]);
+    assert_eq!(parsed.without_updates(&[updates[1].0.clone()]), whole);
+    let neither = parsed.without_updates(&[updates[0].0.clone(), updates[1].0.clone()]);
     assert_eq!(Datagram::parse(&neither).unwrap().updates().count(), 0);
 }

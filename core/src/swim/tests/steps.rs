@@ -28,7 +28,7 @@ pub(super) fn at(millis: u64) -> Time {
 pub(super) fn gossip_from_peer(detector: &mut FailureDetector, about: Id, incarnation: u16, state: State) -> Vec<Fact> {
     let update = foca::Member::new(about, incarnation, state);
     let me = Id::new(detector.me(), &Addr::new("host:1"));
-    let bytes = datagram::make(&id("n002", 5, 0), &me, Message::Gossip, Some(update));
+    let bytes = datagram::encode_datagram(&id("n002", 5, 0), &me, Message::Gossip, Some(update));
     let mut facts = Vec::new();
     detector.receive_datagram(Time::ZERO, &Member { node: name(2), boot: Boot(5) }, &bytes, &mut facts);
     facts
@@ -384,9 +384,9 @@ fn repeated_short_links_back_off() {
     let (mut queue, mut dials) = (TimerQueue::new(), Dials::new(&MembershipConfig::default(), 1));
     let addr = Addr::new("a");
     let mut again = |lifetime| {
-        dials.unlinked(&addr, Duration::from_millis(lifetime), at(0), &mut queue);
+        dials.record_link_down(&addr, Duration::from_millis(lifetime), at(0), &mut queue);
         let wait = queue.next_deadline().map(|next| next.since(at(0)));
-        dials.linked(&addr, &mut queue);
+        dials.record_link_up(&addr, &mut queue);
         wait.unwrap()
     };
     assert_eq!((again(1_999), again(1_999) >= Duration::from_millis(50)), (Duration::ZERO, true));
@@ -397,7 +397,7 @@ fn repeated_short_links_back_off() {
 fn dial_backoff_doubles_with_bounded_jitter() {
     let (mut queue, mut dials) = (TimerQueue::new(), Dials::new(&MembershipConfig::default(), 1));
     for most in [50, 100, 200, 400, 800, 1_600, 2_000, 2_000] {
-        dials.failed(&Addr::new("a"), None, at(0), &mut queue);
+        dials.record_failed_dial(&Addr::new("a"), None, at(0), &mut queue);
         let wait = queue.next_deadline().unwrap();
         assert!(at(most / 2) <= wait && wait <= at(most), "{wait} of {most} ms");
     }
@@ -428,9 +428,9 @@ fn only_idle_departed_addresses_are_forgotten() {
     let (mut queue, mut dials) = (TimerQueue::new(), Dials::new(&MembershipConfig::default(), 1));
     let [idle, wanted, myself] = ["idle", "wanted", "myself"].map(Addr::new);
     for addr in [&idle, &wanted, &myself] {
-        dials.failed(addr, Some(Duration::from_secs(1)), at(0), &mut queue);
+        dials.record_failed_dial(addr, Some(Duration::from_secs(1)), at(0), &mut queue);
     }
-    dials.linked(&idle, &mut queue);
+    dials.record_link_up(&idle, &mut queue);
     dials.record_own_address(&myself, &mut queue);
     for addr in [&idle, &wanted, &myself] {
         dials.stop_dialling(addr, at(0), &mut queue);
@@ -487,7 +487,7 @@ fn codec_round_trips_and_checks_space() {
 
 /// A gossip datagram of exactly `len` bytes.
 fn datagram_of_len(len: usize) -> Vec<u8> {
-    let mut bytes = datagram::make(&id("a", 1, 0), &id("b", 2, 0), Message::Gossip, None);
+    let mut bytes = datagram::encode_datagram(&id("a", 1, 0), &id("b", 2, 0), Message::Gossip, None);
     let (body, mut count) = (bytes.len(), 0_u16);
     bytes.extend([0, 0]);
     while bytes.len() < len {
@@ -521,7 +521,7 @@ fn datagram_sizes_and_boots_are_bounded() {
         (1, Boot::MAX.0 + 1, false),
     ] {
         let sender = Id { addr: Addr::new("x".repeat(addr)), ..id("a", boot, 0) };
-        let bytes = datagram::make(&sender, &id("b", 2, 0), Message::Announce, None);
+        let bytes = datagram::encode_datagram(&sender, &id("b", 2, 0), Message::Announce, None);
         assert_eq!(Datagram::parse(&bytes).is_ok(), fits, "{addr} {boot}");
     }
 }

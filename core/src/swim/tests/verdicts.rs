@@ -198,7 +198,7 @@ fn vouched_suspect_gets_the_full_timeout() {
         lose(&mut detector, 3);
         run_timers(&mut detector, 100);
         let ack = Message::ForwardedAck { origin: id("n003", boot, 0), probe_number: 0 };
-        let bytes = datagram::make(&id("n002", 5, 0), &id("n001", 1, 0), ack, None);
+        let bytes = datagram::encode_datagram(&id("n002", 5, 0), &id("n001", 1, 0), ack, None);
         detector.receive_datagram(at(100), &member(2, 5), &bytes, &mut Vec::new());
         let died = died(&run_timers(&mut detector, 5_000));
         assert_eq!((died.len(), died[0] <= at(1_000), died[0] < at(2_000)), (1, hurried, hurried));

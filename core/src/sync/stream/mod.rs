@@ -74,7 +74,7 @@ pub(crate) struct Outbound {
     /// so far; `None` once the listing is complete.
     listing_cursor: Option<u64>,
     /// Where the listing of this node's reports continues; `None` once the listing has reached the instances.
-    pub(super) reports_from: Option<Bound<Key>>,
+    pub(super) unfit_reports_cursor: Option<Bound<Key>>,
     /// Since when more than half of the window is unacknowledged.
     full_since: Option<Time>,
     /// The window has overflowed, so nothing more is sent in this epoch.
@@ -99,7 +99,7 @@ impl Outbound {
             opening: VecDeque::new(),
             opening_cursor: None,
             listing_cursor: Some(0),
-            reports_from: Some(Bound::Unbounded),
+            unfit_reports_cursor: Some(Bound::Unbounded),
             full_since: None,
             has_overflowed: false,
             progress_at: now,
@@ -140,7 +140,7 @@ impl Outbound {
 
     /// Whether the listing of this node's instances is complete, and the peer has acknowledged every batch.
     pub(crate) fn has_caught_up(&self) -> bool {
-        !self.has_overflowed && self.unacked.is_empty() && self.is_listed()
+        !self.has_overflowed && self.unacked.is_empty() && self.is_listing_complete()
     }
 
     /// The sequence number after which the listing of this node's instances continues. `None` if the listing is
@@ -179,7 +179,7 @@ impl Outbound {
     }
 
     /// Whether the listing of this node's instances, with which the stream begins, is complete.
-    pub(crate) fn is_listed(&self) -> bool {
+    pub(crate) fn is_listing_complete(&self) -> bool {
         self.listing_cursor.is_none()
     }
 
@@ -298,7 +298,7 @@ impl Outbound {
     }
 
     /// All unacknowledged batches, oldest first, for a retransmission after a reconnect.
-    pub(crate) fn resend(&mut self, now: Time) -> Vec<(u64, Arc<Batch>)> {
+    pub(crate) fn resend_all_unacked(&mut self, now: Time) -> Vec<(u64, Arc<Batch>)> {
         self.progress_at = now;
         self.oldest(usize::MAX)
     }
@@ -308,7 +308,7 @@ impl Outbound {
     }
 
     /// The oldest unacknowledged batches, for a retransmission after a timeout.
-    pub(crate) fn retry(&mut self, now: Time) -> Vec<(u64, Arc<Batch>)> {
+    pub(crate) fn resend_oldest(&mut self, now: Time) -> Vec<(u64, Arc<Batch>)> {
         self.progress_at = now;
         // After a lost rumor the peer drops most later ones, so it needs all at once to catch up with a busy origin.
         let most = if self.next_is_unsent() { usize::MAX } else { MAX_RETRY_BATCHES };
@@ -418,32 +418,32 @@ const MAX_INTERRUPTED_LISTINGS: usize = 8;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Inbound {
     stream_epoch: Option<u32>,
-    expected: u64,
+    expected_number: u64,
     /// The index under which the registry stores the peer's instances, as of its last complete listing and all later
     /// changes.
-    pub(crate) rows: Option<HostIx>,
+    pub(crate) current_host: Option<HostIx>,
     /// The index under which the registry stores the instances of a listing that is still arriving.
-    pub(crate) staged: Option<HostIx>,
-    /// The registry indices of the listings that a new epoch has interrupted. As with `rows`, their instances stay
-    /// until a listing completes.
+    pub(crate) staged_host: Option<HostIx>,
+    /// The registry indices of the listings that a new epoch has interrupted. As with `current_host`, their instances
+    /// stay until a listing completes.
     interrupted_listings: Vec<HostIx>,
     /// The peer's last announcement, in this epoch of the stream, that it has installed a view.
     pub(crate) last_mark: Option<Mark>,
     restart_asked_at: Option<Time>,
     /// The offset from a batch's position in the peer's log to its number in this stream, once known.
     log_offset: Option<u64>,
-    /// Under gossip, the position in the peer's log up to which `rows` is current.
+    /// Under gossip, the position in the peer's log up to which `current_host` is current.
     rows_log_position: u64,
     /// Batches that arrived ahead of a gap, by number.
     buffered: BTreeMap<u64, Arc<Batch>>,
 }
 
 impl Inbound {
-    pub(crate) fn arrival(&self, stream_epoch: u32, number: u64) -> Arrival {
+    pub(crate) fn classify_arrival(&self, stream_epoch: u32, number: u64) -> Arrival {
         match self.stream_epoch {
             Some(ours) if stream_epoch < ours => Arrival::Old,
-            Some(ours) if stream_epoch == ours => match number.cmp(&self.expected) {
-                core::cmp::Ordering::Less => Arrival::Duplicate(self.expected - 1),
+            Some(ours) if stream_epoch == ours => match number.cmp(&self.expected_number) {
+                core::cmp::Ordering::Less => Arrival::Duplicate(self.expected_number - 1),
                 core::cmp::Ordering::Equal => Arrival::Next,
                 core::cmp::Ordering::Greater => Arrival::Gap,
             },
@@ -463,11 +463,11 @@ impl Inbound {
         is_empty: impl Fn(HostIx) -> bool,
     ) -> Vec<HostIx> {
         self.stream_epoch = Some(stream_epoch);
-        self.expected = 0;
+        self.expected_number = 0;
         self.last_mark = None;
         self.log_offset = None;
         self.buffered.clear();
-        self.interrupted_listings.extend(self.staged.replace(staged));
+        self.interrupted_listings.extend(self.staged_host.replace(staged));
         let mut gone: Vec<HostIx> = self.interrupted_listings.extract_if(.., |host| is_empty(*host)).collect();
         if self.interrupted_listings.len() > MAX_INTERRUPTED_LISTINGS {
             gone.push(self.interrupted_listings.remove(0));
@@ -477,11 +477,11 @@ impl Inbound {
     }
 
     /// Advances the stream past the expected batch.
-    pub(crate) fn applied(&mut self, batch: &Batch) {
+    pub(crate) fn note_batch_applied(&mut self, batch: &Batch) {
         if batch.snapshot == Snapshot::Last {
-            self.log_offset = Some(self.expected.wrapping_sub(batch.log));
+            self.log_offset = Some(self.expected_number.wrapping_sub(batch.log));
         }
-        self.expected += 1;
+        self.expected_number += 1;
     }
 
     /// Maps a position in the peer's log to this stream's epoch and batch number.
@@ -497,7 +497,7 @@ impl Inbound {
     }
 
     fn has_room(&self, number: u64) -> bool {
-        number - self.expected.min(number) <= MAX_BUFFERED as u64
+        number - self.expected_number.min(number) <= MAX_BUFFERED as u64
     }
 
     /// Whether an early batch fits the buffer and is not in it yet.
@@ -512,11 +512,11 @@ impl Inbound {
 
     /// Takes the next expected batch from the buffer, if it is there.
     pub(crate) fn next_buffered(&mut self) -> Option<(u64, Arc<Batch>)> {
-        while let Some(stale) = self.buffered.first_entry().filter(|first| *first.key() < self.expected) {
+        while let Some(stale) = self.buffered.first_entry().filter(|first| *first.key() < self.expected_number) {
             stale.remove();
         }
-        let batch = self.buffered.remove(&self.expected)?;
-        Some((self.expected, batch))
+        let batch = self.buffered.remove(&self.expected_number)?;
+        Some((self.expected_number, batch))
     }
 
     /// Whether a batch is older than this node's current record of the peer's instances. A new stream may repeat
@@ -532,42 +532,42 @@ impl Inbound {
             return Vec::new();
         }
         self.rows_log_position = batch.log;
-        let Some(staged) = self.staged.take() else { return Vec::new() };
+        let Some(staged) = self.staged_host.take() else { return Vec::new() };
         let mut older = core::mem::take(&mut self.interrupted_listings);
-        older.extend(self.rows.replace(staged));
+        older.extend(self.current_host.replace(staged));
         older
     }
 
     /// All registry indices under which the peer's instances are stored: those of the arriving, the current and the
     /// interrupted listings.
-    pub(crate) fn all_rows(&self) -> impl Iterator<Item = HostIx> {
-        self.staged.into_iter().chain(self.rows).chain(self.interrupted_listings.iter().copied())
+    pub(crate) fn all_hosts(&self) -> impl Iterator<Item = HostIx> {
+        self.staged_host.into_iter().chain(self.current_host).chain(self.interrupted_listings.iter().copied())
     }
 
     /// The registry index under which arriving reports of the peer's instances are stored.
     pub(crate) fn host(&self) -> Option<HostIx> {
-        self.staged.or(self.rows)
+        self.staged_host.or(self.current_host)
     }
 
     /// The peer's last announcement that it has installed a view, provided that the listing of its instances is
     /// complete.
     pub(crate) fn mark(&self) -> Option<Mark> {
-        self.last_mark.filter(|_| self.has_listed())
+        self.last_mark.filter(|_| self.has_complete_listing())
     }
 
     /// Whether a complete listing of the peer's instances has arrived, and no newer one is under way.
-    pub(crate) fn has_listed(&self) -> bool {
-        self.staged.is_none() && self.rows.is_some()
+    pub(crate) fn has_complete_listing(&self) -> bool {
+        self.staged_host.is_none() && self.current_host.is_some()
     }
 
     /// Whether the peer's stream is applied up to `wanted`, and no listing of the peer's instances is still arriving.
     fn has_reached(&self, wanted: (u32, u64)) -> bool {
         let position = self.position().unwrap_or_default();
-        self.staged.is_none() && position >= wanted
+        self.staged_host.is_none() && position >= wanted
     }
 
     pub(crate) fn position(&self) -> Option<(u32, u64)> {
-        self.stream_epoch.map(|stream_epoch| (stream_epoch, self.expected))
+        self.stream_epoch.map(|stream_epoch| (stream_epoch, self.expected_number))
     }
 
     pub(crate) fn stream_epoch(&self) -> u32 {

@@ -22,7 +22,7 @@ fn sent(count: u64) -> Outbound {
 
 /// A peer's stream that has been applied up to this position.
 fn inbound_at(epoch: u32, expected: u64) -> Inbound {
-    Inbound { stream_epoch: Some(epoch), expected, ..Inbound::default() }
+    Inbound { stream_epoch: Some(epoch), expected_number: expected, ..Inbound::default() }
 }
 
 #[test]
@@ -34,7 +34,7 @@ fn acks_wait_for_the_peers_stream() {
     assert!(!out.ack(3, 1, (1, 6), at(2)), "a duplicate acknowledgement");
     assert_eq!((out.bytes(), out.in_flight(), out.acked_op()), (10, 1, 0));
     assert!(!out.settle_acks(&inbound_at(1, 3)));
-    assert!(!out.settle_acks(&Inbound { staged: Some(1), ..inbound_at(1, 4) }), "its listing is under way");
+    assert!(!out.settle_acks(&Inbound { staged_host: Some(1), ..inbound_at(1, 4) }), "its listing is under way");
     assert!(out.settle_acks(&inbound_at(1, 4)) && !out.settle_acks(&inbound_at(1, 5)));
     assert_eq!(out.acked_op(), 1);
     assert!(out.settle_acks(&inbound_at(2, 0)), "a later epoch is past every earlier position");
@@ -55,7 +55,7 @@ fn excess_pending_acks_are_coalesced() {
 #[test]
 fn window_applies_backpressure_then_overflows() {
     let mut out = Outbound::new(1, limits::WINDOW, at(0));
-    assert_eq!((out.listing_from(), out.is_listed(), out.deadline()), (Some(0), false, None));
+    assert_eq!((out.listing_from(), out.is_listing_complete(), out.deadline()), (Some(0), false, None));
     out.push(&Arc::default(), limits::WINDOW / 2, 1, at(0));
     assert!(!out.is_full() && out.listing_from() == Some(0));
     out.push(&Arc::default(), 1, 2, at(0));
@@ -71,7 +71,7 @@ fn window_applies_backpressure_then_overflows() {
     assert!(!out.resume(1, 3, (0, 0), at(0)));
     let mut listed = Outbound::new(1, limits::WINDOW, at(0));
     listed.set_listing_cursor(None);
-    assert!(listed.is_listed() && listed.listing_from().is_none());
+    assert!(listed.is_listing_complete() && listed.listing_from().is_none());
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn streams_resume_if_missing_batches_remain() {
     let mut out = sent(3);
     out.ack(3, 1, (0, 0), at(1));
     assert!(!out.resume(3, 1, (0, 0), at(1)), "the peer has lost acknowledged batches");
-    assert_eq!(numbers(&out.resend(at(2))), [2]);
+    assert_eq!(numbers(&out.resend_all_unacked(at(2))), [2]);
 }
 
 #[test]
@@ -138,13 +138,13 @@ fn retransmissions_are_small_and_back_off() {
     out.push(&Arc::default(), limits::WINDOW, 31, at(1_200));
     assert_eq!(out.deadline(), Some(at(1_500)));
     for (wait, stuck) in [(1_000, false), (2_000, false), (4_000, false), (4_000, true)] {
-        assert_eq!(numbers(&out.retry(at(2_000))), [0, 1, 2, 3]);
+        assert_eq!(numbers(&out.resend_oldest(at(2_000))), [0, 1, 2, 3]);
         assert_eq!((out.deadline(), out.is_stuck()), (Some(at(2_000 + wait)), stuck));
     }
     out.ack(3, 0, (0, 0), at(3_000));
     assert_eq!((out.deadline(), out.is_stuck()), (Some(at(3_500)), false));
     let mut little = sent(3);
-    (0..9).for_each(|_| drop(little.retry(at(0))));
+    (0..9).for_each(|_| drop(little.resend_oldest(at(0))));
     assert!(!little.is_stuck(), "a small backlog blocks no work");
 }
 
@@ -152,7 +152,7 @@ fn retransmissions_are_small_and_back_off() {
 fn acknowledged_retransmission_triggers_a_burst() {
     let mut out = sent(30);
     assert_eq!(numbers(&out.continue_resend(9)), [0; 0], "nothing was repeated");
-    out.retry(at(500));
+    out.resend_oldest(at(500));
     out.push(&Arc::default(), 10, 31, at(500));
     out.ack(3, 2, (0, 0), at(501));
     assert_eq!(numbers(&out.continue_resend(2)), [0; 0], "more retransmitted batches are in flight");
@@ -173,9 +173,9 @@ fn slow_gossip_falls_back_to_direct_sends() {
     let mut out = Outbound::new(3, limits::WINDOW, at(0));
     (1..=20).for_each(|op| assert!(out.push_unsent(&Arc::default(), 10, op, at(0)).is_some()));
     assert_eq!(out.deadline(), Some(at(100)));
-    assert_eq!(out.retry(at(100)).len(), 20);
+    assert_eq!(out.resend_oldest(at(100)).len(), 20);
     assert_eq!(out.deadline(), Some(at(600)), "the first direct send causes no back-off");
-    assert_eq!(out.retry(at(600)).len(), MAX_RETRY_BATCHES);
+    assert_eq!(out.resend_oldest(at(600)).len(), MAX_RETRY_BATCHES);
     assert_eq!(out.deadline(), Some(at(1_600)));
 }
 
@@ -183,7 +183,7 @@ fn slow_gossip_falls_back_to_direct_sends() {
 fn a_batch_behind_a_direct_send_waits_only_for_gossip() {
     let mut out = Outbound::new(3, limits::WINDOW, at(0));
     out.push_unsent(&Arc::default(), 10, 1, at(0));
-    assert_eq!(numbers(&out.retry(at(100))), [0]);
+    assert_eq!(numbers(&out.resend_oldest(at(100))), [0]);
     out.push_unsent(&Arc::default(), 10, 2, at(101));
     out.ack(3, 0, (0, 0), at(102));
     assert_eq!(numbers(&out.continue_resend(0)), [0; 0]);
@@ -193,7 +193,7 @@ fn a_batch_behind_a_direct_send_waits_only_for_gossip() {
 #[test]
 fn arrivals_are_classified_by_epoch_and_number() {
     for (number, arrival) in [(0, Arrival::Begin), (1, Arrival::MissedBeginning)] {
-        assert_eq!(Inbound::default().arrival(1, number), arrival);
+        assert_eq!(Inbound::default().classify_arrival(1, number), arrival);
     }
     let cases = [
         (2, 0, Arrival::Old),
@@ -204,7 +204,7 @@ fn arrivals_are_classified_by_epoch_and_number() {
         (4, 1, Arrival::Gap),
     ];
     for (epoch, number, arrival) in cases {
-        assert_eq!(inbound_at(3, 5).arrival(epoch, number), arrival, "{epoch} {number}");
+        assert_eq!(inbound_at(3, 5).classify_arrival(epoch, number), arrival, "{epoch} {number}");
     }
 }
 
@@ -215,7 +215,7 @@ fn an_early_batch_is_buffered_until_its_turn() {
         inbound.buffer(epoch, number, &Arc::default());
     }
     assert_eq!(inbound.next_buffered(), None);
-    inbound.applied(&Batch::default());
+    inbound.note_batch_applied(&Batch::default());
     assert_eq!(inbound.next_buffered().map(|(number, _)| number), Some(6));
     assert_eq!(inbound.position(), Some((3, 6)));
     inbound.begin(4, 1, |_| true);
@@ -232,14 +232,14 @@ fn complete_listing_replaces_older_rows() {
     assert_eq!(inbound.begin(1, 1, |_| false), none());
     inbound.last_mark = Some(mark);
     assert_eq!((inbound.host(), inbound.mark()), (Some(1), None));
-    inbound.applied(&last);
+    inbound.note_batch_applied(&last);
     assert_eq!((inbound.finish_listing(&last), inbound.finish_listing(&last)), (none(), none()));
     assert_eq!((inbound.host(), inbound.mark()), (Some(1), Some(mark)));
     assert_eq!((inbound.begin(2, 2, |_| false), inbound.begin(3, 3, |_| false)), (none(), none()));
     inbound.last_mark = Some(mark);
     assert!(inbound.mark().is_none(), "rows of the new listing are missing");
     assert_eq!((inbound.host(), inbound.finish_listing(&last)), (Some(3), none()), "listing incomplete");
-    inbound.applied(&last);
+    inbound.note_batch_applied(&last);
     assert_eq!((inbound.host(), inbound.finish_listing(&last), inbound.host()), (Some(3), Vec::from([2, 1]), Some(3)));
 }
 
@@ -251,15 +251,15 @@ fn interrupted_listings_are_bounded() {
         gone.extend(inbound.begin(at, at, |host| host == 2));
     }
     assert_eq!(gone, [2, 1, 3]);
-    assert_eq!(inbound.all_rows().count(), MAX_INTERRUPTED_LISTINGS + 1);
+    assert_eq!(inbound.all_hosts().count(), MAX_INTERRUPTED_LISTINGS + 1);
 }
 
 #[test]
 fn log_positions_map_to_batch_numbers() {
     let mut inbound = inbound_at(3, 2);
-    inbound.applied(&Batch { log: 7, ..Batch::default() });
+    inbound.note_batch_applied(&Batch { log: 7, ..Batch::default() });
     assert_eq!(inbound.stream_position_of(8), None, "not before the listing is complete");
-    inbound.applied(&Batch { log: 7, snapshot: Snapshot::Last, ..Batch::default() });
+    inbound.note_batch_applied(&Batch { log: 7, snapshot: Snapshot::Last, ..Batch::default() });
     assert_eq!(inbound.stream_position_of(8), Some((3, 4)));
 }
 
@@ -274,7 +274,7 @@ fn epoch_requests_are_rate_limited() {
 /// with different views it would circulate for ever.
 #[test]
 fn batches_beyond_the_buffer_are_not_new() {
-    let mut inbound = Inbound { stream_epoch: Some(1), expected: 5, ..Inbound::default() };
+    let mut inbound = Inbound { stream_epoch: Some(1), expected_number: 5, ..Inbound::default() };
     let batch = Arc::new(Batch::default());
     let (kept, too_early) = (5 + MAX_BUFFERED as u64, 6 + MAX_BUFFERED as u64);
     for (number, news) in [(kept, true), (too_early, false)] {

@@ -31,11 +31,11 @@ const HANDOVER_HINT: &str = "give all nodes --handover, or `Migration::with_hand
 pub(super) struct Inspection {
     next_at: Time,
     /// How many instances the current pass has covered.
-    covered: usize,
+    inspected_count: usize,
     /// For each kind, the last child whose mailbox has refused a message since the last inspection.
     pub(super) full_mailboxes: LiteMap<u32, ChildId>,
     /// The kinds whose unused handover callbacks are logged.
-    logged_kinds: BTreeSet<u32>,
+    unused_handover_logged: BTreeSet<u32>,
 }
 
 /// Whether the hub could hand states over, but does not. Replicas have no handover.
@@ -65,7 +65,7 @@ impl Children {
     pub(crate) fn moves_without_its_state(&self, config: &HubConfig, sequence: u64) -> bool {
         let Some(local) = self.hubs.get(&config.id).filter(|_| omits_handover(config)) else { return false };
         let instance = local.instances.get(&sequence).filter(|instance| instance.frozen_attempt.is_none());
-        instance.and_then(|it| local.hub.shared().kinds.at(it.kind)).is_some_and(|(_, kind)| kind.has_handover())
+        instance.and_then(|it| local.hub.shared().kinds.at(it.kind_index)).is_some_and(|(_, kind)| kind.has_handover())
     }
 }
 
@@ -75,25 +75,25 @@ impl HubInstances {
         !instance.has_started
             && shared
                 .kinds
-                .at(instance.kind)
-                .is_some_and(|(kind, _)| shared.timing.vitals.allows_slow_starts(kind.as_str()))
+                .at(instance.kind_index)
+                .is_some_and(|(kind, _)| shared.timing.vitals.is_slow_start_kind(kind.as_str()))
     }
 
     fn inspect_slice(&mut self, now: Time, core: &process_hub_core::Hub) {
-        let (all, from) = (self.instances.len(), self.inspection.covered);
+        let (all, from) = (self.instances.len(), self.inspection.inspected_count);
         let (slice, uptime) =
             (MIN_SLICE_LEN.max(all.div_ceil(MAX_SLICES)), now.since(self.hub.shared().node.started_at));
-        self.inspection.covered = if from + slice < all { from + slice } else { 0 };
+        self.inspection.inspected_count = if from + slice < all { from + slice } else { 0 };
         let lasts = Duration::from_secs(all.div_ceil(slice) as u64) + FINDING_MARGIN;
         let (mut kinds, mut oldest) = (BTreeSet::new(), LiteMap::new_vec());
         for (sequence, instance) in self.instances.iter().skip(from).take(slice) {
-            kinds.insert(instance.kind);
+            kinds.insert(instance.kind_index);
             // An instance that was asked to stop has no id here. Its stop timeout ends the callback.
             if let Some(age) = instance.mailbox.progress.observe(uptime).filter(|age| *age > HANGS_AFTER)
                 && !self.is_allowed_slow_start(instance)
                 && let Some(id) = core.child_of(*sequence)
             {
-                let found = oldest.entry((instance.kind, instance.has_started)).or_insert((age, id));
+                let found = oldest.entry((instance.kind_index, instance.has_started)).or_insert((age, id));
                 *found = (*found).max((age, id));
             }
         }
@@ -119,7 +119,7 @@ impl HubInstances {
         for position in kinds {
             let Some((kind, _)) = shared.kinds.at(position).filter(|(_, kind)| kind.has_handover()) else { continue };
             names.push(kind.as_str());
-            if self.inspection.logged_kinds.insert(position) {
+            if self.inspection.unused_handover_logged.insert(position) {
                 tracing::warn!(hub = %self.hub.id(), %kind, "the hub never calls this kind's `prepare_handover`, so its children lose their states when they move: {HANDOVER_HINT}");
             }
         }

@@ -23,9 +23,9 @@ const MAX_UNAWAITED: usize = 1_000;
 
 /// The failing children of one hub.
 #[derive(Debug, Default)]
-pub(super) struct Failing {
+pub(super) struct FailingChildren {
     children: BTreeMap<ChildId, Failure>,
-    unawaited: BTreeSet<ChildId>,
+    unawaited_starts: BTreeSet<ChildId>,
     overflow_backoff: Trouble,
 }
 
@@ -37,13 +37,13 @@ struct Failure {
     had_started: bool,
 }
 
-impl Failing {
+impl FailingChildren {
     /// Remembers a start that no caller awaits, so that its failure is logged.
     pub(super) fn record_unawaited(&mut self, child: &ChildId) {
-        if self.unawaited.len() >= MAX_UNAWAITED {
-            self.unawaited.pop_first();
+        if self.unawaited_starts.len() >= MAX_UNAWAITED {
+            self.unawaited_starts.pop_first();
         }
-        self.unawaited.insert(child.clone());
+        self.unawaited_starts.insert(child.clone());
     }
 
     /// Records that a child failed to start on this node or, if `had_started`, failed while running.
@@ -52,7 +52,7 @@ impl Failing {
         let spec = hub.registry().declared(child).next();
         if spec.is_none() {
             // The hub has removed the child. A waiting caller receives the error, so log only unawaited starts.
-            if self.unawaited.remove(child) {
+            if self.unawaited_starts.remove(child) {
                 tracing::warn!(target: LOG, hub = %id, id = %child, reason, "a child could not be started, and was removed");
             }
             return;

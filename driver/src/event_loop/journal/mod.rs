@@ -21,7 +21,7 @@ use smol_str::{SmolStr, format_smolstr};
 use crate::event_loop::children::Children;
 use crate::event_loop::journal::down::DownScan;
 use crate::event_loop::journal::duplicates::Duplicates;
-use crate::event_loop::journal::failing::Failing;
+use crate::event_loop::journal::failing::FailingChildren;
 use crate::event_loop::journal::moving::MoveBatch;
 use crate::event_loop::journal::stalls::Stalls;
 use crate::log_backoff::Trouble;
@@ -49,7 +49,7 @@ pub(super) struct Journal {
 /// The journal's state for one hub.
 #[derive(Default)]
 struct HubLog {
-    failing: Failing,
+    failing: FailingChildren,
     /// Permanent children that stop themselves.
     self_stops: Trouble,
     down_scan: DownScan,
@@ -86,7 +86,7 @@ pub(super) struct Counts {
     pub(super) bytes_in: u64,
     pub(super) bytes_out: u64,
     /// How many times the hub has become locked for lack of a quorum.
-    pub(super) locks: u64,
+    pub(super) quorum_losses: u64,
     /// Child states that this node has dropped although their children should still run.
     pub(super) lost_states: u64,
     /// Instances that were stopped because their child served on another node too.
@@ -143,7 +143,7 @@ impl Journal {
             }
             HookEvent::PreNodeLeave { node } if node.node != me => log_departure(hub, node),
             HookEvent::QuorumLost { members, needed } => {
-                hub_log.counts.locks += 1;
+                hub_log.counts.quorum_losses += 1;
                 let children = hub.local_len();
                 // The cause may be `None`, because the same step of the core may have unlocked the hub again.
                 let lock = hub.lock_cause();
@@ -190,7 +190,7 @@ impl Journal {
     }
 
     /// Takes the place of `record_hook` for the failed move of a child without a state.
-    pub(super) fn skip_loss(&mut self, hub: &Hub) {
+    pub(super) fn skip_stateless_loss(&mut self, hub: &Hub) {
         let hub_log = self.hub_log(&hub.config().id);
         hub_log.seen_losses += u64::from(hub_log.has_unseen_loss(hub));
     }
@@ -278,12 +278,12 @@ impl Journal {
     }
 
     /// Records that a local child was frozen for a handover.
-    pub(super) fn record_pause(&mut self, now: Time, hub: &HubId, sequence: u64) {
+    pub(super) fn record_handover_pause(&mut self, now: Time, hub: &HubId, sequence: u64) {
         self.hub_log(hub).paused_at.insert(sequence, now);
     }
 
     /// Records the length of a handover pause, when the frozen child resumes or is stopped.
-    pub(super) fn record_resume(&mut self, now: Time, children: &Children, id: &HubId, sequence: u64) {
+    pub(super) fn record_pause_end(&mut self, now: Time, children: &Children, id: &HubId, sequence: u64) {
         let Some(hub_log) = self.hubs.get_mut(id) else { return };
         if let Some(since) = hub_log.paused_at.remove(&sequence)
             && let Some(hub) = children.hub(id)
@@ -300,7 +300,7 @@ impl Journal {
     }
 
     /// Forgets a child that is no longer declared or running.
-    pub(super) fn forget(&mut self, hub: &HubId, child: &ChildId) {
+    pub(super) fn forget_child(&mut self, hub: &HubId, child: &ChildId) {
         if let Some(hub_log) = self.hubs.get_mut(hub) {
             hub_log.failing.forget(child);
             hub_log.empty_snapshots.remove(child);
@@ -343,7 +343,7 @@ impl Journal {
         for (id, hub_log) in self.hubs.iter_mut() {
             let Some(hub) = node.hub(id) else { continue };
             hub_log.failing.log_recoveries(now, id);
-            hub_log.log_losses(id);
+            hub_log.log_lost_states(id);
             hub_log.duplicates.log(id);
             if let Some(hub) = children.hub(id) {
                 hub_log.down_scan.scan_if_due(now, &hub.shared().view);
@@ -391,7 +391,7 @@ impl HubLog {
     }
 
     /// Logs a warning about the child states that were lost since the last warning.
-    fn log_losses(&mut self, hub: &HubId) {
+    fn log_lost_states(&mut self, hub: &HubId) {
         let states = self.counts.lost_states - std::mem::replace(&mut self.logged_losses, self.counts.lost_states);
         if states > 0 {
             tracing::warn!(target: LOG, %hub, states, reason = %self.last_loss, "children have lost their states");
@@ -399,7 +399,7 @@ impl HubLog {
     }
 
     fn finish(mut self, hub: &HubId) {
-        self.log_losses(hub);
+        self.log_lost_states(hub);
         self.duplicates.log(hub);
         if let Some(moving) = self.move_batch {
             let _ = moving.log(hub);

@@ -13,7 +13,7 @@ const LOG: &str = "process_hub::driver::journal::moving";
 
 /// A batch of moves ends after this long without a move, if this node has nothing left to move, start or stop. The wait
 /// is needed because other nodes may be about to send more children.
-const QUIET_PERIOD: Duration = Duration::from_secs(1);
+const BATCH_END_QUIET_PERIOD: Duration = Duration::from_secs(1);
 /// A batch of moves ends after this long without a move even if work is still pending, as when a child cannot start.
 const UNSETTLED_QUIET_PERIOD: Duration = Duration::from_secs(10);
 
@@ -54,7 +54,7 @@ impl MoveBatch {
 
     pub(super) fn is_over(&self, now: Time, hub: &Hub) -> bool {
         let rest = now.since(self.last_move_at);
-        rest >= UNSETTLED_QUIET_PERIOD || rest >= QUIET_PERIOD && hub.is_settled() && hub.starting_len() == 0
+        rest >= UNSETTLED_QUIET_PERIOD || rest >= BATCH_END_QUIET_PERIOD && hub.is_settled() && hub.starting_len() == 0
     }
 
     /// Logs the batch and returns its duration, unless no child has moved.

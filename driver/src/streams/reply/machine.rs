@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use process_hub_core::Time;
 
-use super::{SILENCE_TIMEOUT, StreamError};
+use super::{PEER_SILENCE_TIMEOUT, StreamError};
 use crate::codec::CodecError;
 use crate::streams::follow::REFETCH_PERIOD;
 use crate::streams::wire::{Address, Body, Part};
@@ -30,7 +30,7 @@ impl Sender {
             unacked_part: None,
             next_part: 0,
             is_requested: false,
-            deadline: Some(now + SILENCE_TIMEOUT),
+            deadline: Some(now + PEER_SILENCE_TIMEOUT),
         }
     }
 
@@ -43,7 +43,7 @@ impl Sender {
             self.deadline = None;
             return None;
         };
-        self.deadline = Some(now + SILENCE_TIMEOUT);
+        self.deadline = Some(now + PEER_SILENCE_TIMEOUT);
         self.unacked_part.take_if(|part| part.number < next);
         match &self.unacked_part {
             _ if !has_room => Some(Body::Pending),
@@ -102,7 +102,7 @@ impl Receiver {
     /// Returns the request for the next part (`Body::Pull`), if one is due. It is sent even while the caller has no
     /// room for a part, to keep the stream alive.
     pub(in crate::streams) fn tick(&mut self, now: Time) -> Option<Body> {
-        if now.since(self.received_at) >= SILENCE_TIMEOUT {
+        if now.since(self.received_at) >= PEER_SILENCE_TIMEOUT {
             self.end.get_or_insert(Err(StreamError::Timeout));
         }
         (self.end.is_none() && self.pull_at <= now).then(|| {

@@ -1,6 +1,6 @@
 //! Streamed replies. The reply to a call holds the address of a task on the child's node. The caller pulls the items
 //! from that task in numbered parts (batches of items), one part at a time. Each end gives up if the other end is
-//! silent for [`SILENCE_TIMEOUT`].
+//! silent for [`PEER_SILENCE_TIMEOUT`].
 
 pub(super) mod machine;
 mod receive;
@@ -17,7 +17,7 @@ use super::wire::Address;
 use crate::codec::CodecError;
 use crate::error::Closed;
 
-const SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
+const PEER_SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A reply whose items follow as a stream: see [`Context::stream`](crate::Context::stream). It can be opened once, on
 /// any node, within 15 s.

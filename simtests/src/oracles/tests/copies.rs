@@ -126,7 +126,7 @@ fn bounded_backlog_is_too_large() {
 fn bounded_backlog_exceeds_two_windows() {
     for (bytes, fires) in [(20_000, false), (20_001, true)] {
         let mut bench = Bench::settled(2);
-        bench.watch.truth.window = Some(10_000);
+        bench.watch.truth.send_window = Some(10_000);
         bench.see(&Seen::Step { host: 0, size: StepSize { backlog: (bytes, 0), ..StepSize::default() } });
         assert_eq!(bench.fired().contains(&"BOUNDED"), fires);
     }
@@ -145,7 +145,7 @@ fn self_a_registry_that_miscounts() {
 fn bounded_too_many_effects_in_one_step() {
     let mut bench = Bench::settled(2);
     bench.watch.truth.max_slice = 10;
-    let size = StepSize { input: 1, effects: 8 * 11 + 64 * 2, ..StepSize::default() };
+    let size = StepSize { input_children: 1, effects: 8 * 11 + 64 * 2, ..StepSize::default() };
     bench.see(&Seen::Step { host: 0, size });
     bench.assert_quiet();
     bench.see(&Seen::Step { host: 0, size: StepSize { effects: size.effects + 1, ..size } });
@@ -165,7 +165,8 @@ fn robust_a_node_that_spins() {
 fn robust_step_visits_too_many_children() {
     let mut bench = Bench::settled(2);
     bench.watch.truth.max_slice = 2;
-    let size = StepSize { input: 10, effects: 5, output: 5, visited: 16 * 22 + 300, ..StepSize::default() };
+    let size =
+        StepSize { input_children: 10, effects: 5, output_children: 5, visited: 16 * 22 + 300, ..StepSize::default() };
     bench.see(&Seen::Step { host: 0, size });
     bench.assert_quiet();
     bench.see(&Seen::Step { host: 0, size: StepSize { visited: size.visited + 1, ..size } });

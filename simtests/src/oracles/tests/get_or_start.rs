@@ -20,7 +20,7 @@ impl Bench {
 
     /// Sends a new get-or-start to `host` and shows the child as declared there. Returns the version of the start.
     fn declare(&mut self, host: HostId, id: u64) -> u64 {
-        let version = self.get_or_start(host, id, counter());
+        let version = self.get_or_start(host, id, counter_kind());
         self.show(host, Some(&row(version, &[])), 0);
         version
     }
@@ -64,7 +64,7 @@ fn started_needs_the_callers_own_instance() {
     for is_own in [true, false] {
         let mut bench = Bench::settled(1);
         let version = bench.declare(0, 1);
-        bench.get_or_start(0, 2, counter());
+        bench.get_or_start(0, 2, counter_kind());
         bench.run(0, 1, version);
         bench.got(0, if is_own { 1 } else { 2 }, Started);
         if is_own { bench.assert_quiet() } else { bench.assert_fired("GOT") }
@@ -73,8 +73,8 @@ fn started_needs_the_callers_own_instance() {
 
 #[test]
 fn found_needs_an_instance_of_the_kind() {
-    for (runs, kind) in [(true, counter()), (false, counter()), (true, other_kind())] {
-        let is_true = runs && kind == counter();
+    for (runs, kind) in [(true, counter_kind()), (false, counter_kind()), (true, other_kind())] {
+        let is_true = runs && kind == counter_kind();
         let mut bench = Bench::settled(1);
         let version = bench.declare(0, 1);
         bench.get_or_start(0, 2, kind);

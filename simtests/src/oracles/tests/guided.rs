@@ -40,13 +40,13 @@ fn guided_a_copy_is_missing_at_rest() {
         bench.input(0, &Input::Request { id: RequestId(1), request });
         bench.run(0, 1, 10);
         let mut held = census(&[(10, pid(0, 1))], 0, &[1]);
-        held.copies = 2;
+        held.wanted_copies = 2;
         for host in (0..2).filter(|host| *host == 0 || !away) {
             let (labels, cordoned) = (Labels::default(), spared && host == 1);
             let node_steering = NodeSteering { weight: 1, labels, cordoned, draining: false };
             held.steering.nodes.insert(name(host), node_steering);
         }
-        bench.converged(&[held.clone(), Census { local: Vec::new(), ..held }]);
+        bench.converged(&[held.clone(), Census { local_instances: Vec::new(), ..held }]);
         assert_eq!(bench.fired().contains(&"GUIDED"), fires, "{:?}", bench.watch.violations);
     }
 }

@@ -27,10 +27,10 @@ use process_hub_core::{ExitReason, Phase, StopReason};
 
 use super::Observer;
 use super::bounds::Bounds;
-use super::ledger::args;
+use super::ledger::args_with_version;
 use super::seen::{Census, Seen};
 use crate::base::HostId;
-use crate::base::names::{child_id, counter, hub_id};
+use crate::base::names::{child_id, counter_kind, hub_id};
 
 const SECOND: u64 = 1_000_000;
 
@@ -102,7 +102,7 @@ fn pid(host: HostId, sequence: u64) -> Pid {
 }
 
 fn spec(version: u64) -> ChildSpec {
-    ChildSpec::new(child(), counter(), args(version))
+    ChildSpec::new(child(), counter_kind(), args_with_version(version))
 }
 
 fn row(version: u64, pids: &[Pid]) -> Lookup {
@@ -254,7 +254,7 @@ impl Bench {
 /// Builds the state snapshot of a host whose registry lists the test child with the versions and pids in `rows`.
 fn census(rows: &[(u64, Pid)], owner: HostId, local: &[u64]) -> Census {
     Census {
-        copies: 1,
+        wanted_copies: 1,
         under_replicated: Vec::new(),
         steering: Steering::default(),
         rows: rows
@@ -266,8 +266,8 @@ fn census(rows: &[(u64, Pid)], owner: HostId, local: &[u64]) -> Census {
         locked: false,
         open_requests: 0,
         moves: 0,
-        local: local.iter().map(|sequence| (child(), *sequence)).collect(),
-        size: Some(1_000),
+        local_instances: local.iter().map(|sequence| (child(), *sequence)).collect(),
+        state_bytes: Some(1_000),
     }
 }
 

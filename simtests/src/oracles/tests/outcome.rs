@@ -82,7 +82,7 @@ fn quiet_chatter_after_convergence() {
 fn memory_state_that_grows_without_end() {
     let mut bench = one_child();
     let [first, second] = good();
-    bench.converged(&[Census { size: Some(10_000_000), ..first }, second]);
+    bench.converged(&[Census { state_bytes: Some(10_000_000), ..first }, second]);
     bench.assert_fired("MEMORY");
 }
 

@@ -41,7 +41,7 @@ enum NodeAct {
 }
 
 impl NodeAct {
-    const ENUMERATED: [NodeAct; 6] =
+    const ENUMERATED_ACTS: [NodeAct; 6] =
         [NodeAct::Start, NodeAct::Stop, NodeAct::Move, NodeAct::Restart, NodeAct::Leave, NodeAct::Forget];
 }
 
@@ -67,12 +67,12 @@ const SETTINGS: [(&str, &str, bool); 3] = [
 
 /// A prime that does not divide the number of chains. Seeds step through the chains by it, so that any range of seeds
 /// is an even sample.
-const STRIDE: u64 = 1_000_003;
+const SEED_STRIDE: u64 = 1_000_003;
 
 /// How many seeds the profile `chain` needs to run every short chain under every setting.
 #[must_use]
 pub fn short_chains() -> u64 {
-    space::chains() * SETTINGS.len() as u64
+    space::chain_count() * SETTINGS.len() as u64
 }
 
 impl Plan {
@@ -80,7 +80,7 @@ impl Plan {
     fn chain_base(options: &Options, nodes: usize, wanted: &[&str]) -> Plan {
         let mut options = Options { profile: Profile::Small, nodes: Some(nodes), ..*options };
         if options.fixed_strategies().next().is_none() && !wanted.is_empty() {
-            wanted.iter().for_each(|name| strategies::want(&mut options.wanted, name).unwrap_or_default());
+            wanted.iter().for_each(|name| strategies::require_strategy(&mut options.wanted, name).unwrap_or_default());
             options.wanted = strategies::with_defaults(&options.wanted);
         }
         Plan { steps: Vec::new(), ..Plan::small(&options) }
@@ -95,7 +95,7 @@ impl Plan {
         (plan.has_disks, plan.disks_lag) = (disks, false);
         // The hash ring and the order of the members tell the nodes apart, so each chain gets other names.
         let names = space::RENAMINGS[random.below(6)];
-        let chain = space::chain(number % space::chains() * STRIDE % space::chains());
+        let chain = space::chain(number % space::chain_count() * SEED_STRIDE % space::chain_count());
         plan.write_script(&with_returns(chain.iter().map(|phase| phase.renamed(names)).collect()), 3, || None);
         plan
     }
@@ -107,7 +107,7 @@ impl Plan {
         let phases = (0..random.between(4, 6)).map(|_| {
             let parts = if random.chance(200_000) { 3 } else { 2 };
             let sides = (0..nodes).map(|_| random.below(parts)).collect();
-            let act = random.pick(&NodeAct::ENUMERATED).map(|deed| (deed, random.below(nodes)));
+            let act = random.pick(&NodeAct::ENUMERATED_ACTS).map(|deed| (deed, random.below(nodes)));
             Phase { sides, acts: act.filter(|_| random.chance(700_000)).into_iter().collect() }
         });
         let phases = with_returns(phases.collect());
@@ -134,9 +134,9 @@ impl Plan {
         let moments = plan.write_script(&phases, if rule == "majority:5" { 5 } else { 3 }, || None);
         let at = random.pick(&moments).unwrap_or(0) + random.log_between(100, DETECTION_TIME);
         let acts = phases.iter().flat_map(|phase| &phase.acts);
-        plan.lost = acts.filter(|(deed, _)| *deed == NodeAct::Lose).map(|(_, host)| *host).collect();
+        plan.lost_hosts = acts.filter(|(deed, _)| *deed == NodeAct::Lose).map(|(_, host)| *host).collect();
         // The rest of the cluster must serve without the lost nodes, so it cannot spare another.
-        let fits = |branch: &Branch| plan.lost.is_empty() || branch.fault.family() == Family::Disconnect;
+        let fits = |branch: &Branch| plan.lost_hosts.is_empty() || branch.fault.family() == Family::Disconnect;
         plan.branch = plan.branch.or(random.pick(&Branch::all(at, nodes).filter(fits).collect::<Vec<_>>()));
         plan
     }
@@ -161,8 +161,9 @@ impl Plan {
         }
         let delay = world.delay + world.delay * self.net.jitter / SECOND;
         world.bounds = bounds(hub, &MembershipConfig::default(), world.nodes.len(), delay, world.dial_timeout);
-        (self.child_faults, self.conditions, self.mailbox) = (ChildFaults::default(), Conditions::default(), None);
-        (self.timed_share, self.lower_boots, self.client.start_all_at) = (0, 0, Some(u64::MAX));
+        (self.child_faults, self.conditions, self.mailbox_capacity) =
+            (ChildFaults::default(), Conditions::default(), None);
+        (self.timed_share, self.lower_boot_rate, self.client.start_all_at) = (0, 0, Some(u64::MAX));
         self.families.clear();
     }
 
@@ -253,7 +254,7 @@ mod tests {
 
     #[test]
     fn the_stride_reaches_every_chain() {
-        assert!((2..=STRIDE.isqrt()).all(|factor| !STRIDE.is_multiple_of(factor)));
-        assert!(!space::chains().is_multiple_of(STRIDE));
+        assert!((2..=SEED_STRIDE.isqrt()).all(|factor| !SEED_STRIDE.is_multiple_of(factor)));
+        assert!(!space::chain_count().is_multiple_of(SEED_STRIDE));
     }
 }

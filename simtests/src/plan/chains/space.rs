@@ -13,7 +13,7 @@ pub(super) const RENAMINGS: [Renaming; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1
 
 /// Every phase: each of the five partitions, with no act or with one act on one node.
 static PHASES: LazyLock<Vec<Phase>> = LazyLock::new(|| {
-    let acts = NodeAct::ENUMERATED.into_iter().flat_map(|deed| (0..3).map(move |host| vec![(deed, host)]));
+    let acts = NodeAct::ENUMERATED_ACTS.into_iter().flat_map(|deed| (0..3).map(move |host| vec![(deed, host)]));
     let acts: Vec<_> = acts.chain([Vec::new()]).collect();
     let partitions = [[0, 0, 0], [0, 1, 1], [0, 1, 0], [0, 0, 2], [0, 1, 2]];
     partitions
@@ -23,13 +23,13 @@ static PHASES: LazyLock<Vec<Phase>> = LazyLock::new(|| {
 });
 
 /// For each renaming and phase, the index of the renamed phase.
-static RENAMED: LazyLock<[Vec<usize>; 6]> = LazyLock::new(|| {
+static RENAMED_PHASES: LazyLock<[Vec<usize>; 6]> = LazyLock::new(|| {
     let index = |renamed: Phase| PHASES.iter().position(|phase| *phase == renamed).unwrap_or(0);
     RENAMINGS.map(|names| PHASES.iter().map(|phase| index(phase.renamed(names))).collect())
 });
 
 /// How many chains there are of each length from 1 on.
-static COUNTS: LazyLock<Vec<u64>> = LazyLock::new(|| (1..=MAX_PHASES).map(|len| count(len, &ALL)).collect());
+static CHAINS_BY_LENGTH: LazyLock<Vec<u64>> = LazyLock::new(|| (1..=MAX_PHASES).map(|len| count(len, &ALL)).collect());
 
 const ALL: [usize; 6] = [0, 1, 2, 3, 4, 5];
 
@@ -47,8 +47,11 @@ impl Phase {
 /// The phases that may follow a beginning which the `renamings` leave unchanged: those that no such renaming turns into
 /// an earlier phase. Each comes with the renamings that leave it unchanged too.
 fn next(renamings: &[usize]) -> impl Iterator<Item = (usize, Vec<usize>)> {
-    let first = (0..PHASES.len()).filter(|phase| renamings.iter().all(|names| RENAMED[*names][*phase] >= *phase));
-    first.map(|phase| (phase, renamings.iter().copied().filter(|names| RENAMED[*names][phase] == phase).collect()))
+    let first =
+        (0..PHASES.len()).filter(|phase| renamings.iter().all(|names| RENAMED_PHASES[*names][*phase] >= *phase));
+    first.map(|phase| {
+        (phase, renamings.iter().copied().filter(|names| RENAMED_PHASES[*names][phase] == phase).collect())
+    })
 }
 
 /// In how many ways such a beginning can go on for `len` phases.
@@ -59,14 +62,14 @@ fn count(len: u32, renamings: &[usize]) -> u64 {
     next(renamings).map(|(_, left)| count(len - 1, &left)).sum()
 }
 
-pub(super) fn chains() -> u64 {
-    COUNTS.iter().sum()
+pub(super) fn chain_count() -> u64 {
+    CHAINS_BY_LENGTH.iter().sum()
 }
 
-/// The chain with this number, which is below [`chains`].
+/// The chain with this number, which is below [`chain_count`].
 pub(super) fn chain(mut number: u64) -> Vec<Phase> {
     let mut falls_in = |count: u64| number.checked_sub(count).map(|rest| number = rest).is_none();
-    let len = (1..).zip(COUNTS.iter()).find(|(_, count)| falls_in(**count)).map_or(0, |(len, _)| len);
+    let len = (1..).zip(CHAINS_BY_LENGTH.iter()).find(|(_, count)| falls_in(**count)).map_or(0, |(len, _)| len);
     let (mut renamings, mut chain) = (ALL.to_vec(), Vec::new());
     for rest in (0..len).rev() {
         let Some((phase, left)) = next(&renamings).find(|(_, left)| falls_in(count(rest, left))) else { break };
@@ -86,14 +89,15 @@ mod tests {
     fn the_count_agrees_with_burnsides_lemma() {
         // Of the 95 phases, a swap of two nodes leaves 3 * 7 unchanged, and a rotation 2 * 1.
         let orbits = |len| (95_u64.pow(len) + 3 * 21_u64.pow(len) + 2 * 2_u64.pow(len)) / 6;
-        assert_eq!(*COUNTS, [1, 2, 3].map(orbits));
-        assert_eq!(chain(chains() - 1).len(), 3);
+        assert_eq!(*CHAINS_BY_LENGTH, [1, 2, 3].map(orbits));
+        assert_eq!(chain(chain_count() - 1).len(), 3);
     }
 
     #[test]
     fn renaming_the_numbered_chains_gives_every_chain() {
         let renamed = |chain: Vec<Phase>| RENAMINGS.map(|names| chain.iter().map(|it| it.renamed(names)).collect());
-        let all: BTreeSet<Vec<Phase>> = (0..COUNTS[0] + COUNTS[1]).map(chain).flat_map(renamed).collect();
+        let all: BTreeSet<Vec<Phase>> =
+            (0..CHAINS_BY_LENGTH[0] + CHAINS_BY_LENGTH[1]).map(chain).flat_map(renamed).collect();
         assert_eq!(all.len(), 95 + 95 * 95);
     }
 }

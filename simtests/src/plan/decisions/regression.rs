@@ -6,19 +6,19 @@ use serde_json::Value;
 use super::{Decisions, Setup};
 
 /// JSON on one line. Nothing in a run can fail to serialise: all its maps have text keys.
-fn line(value: &impl Serialize) -> String {
+fn json_line(value: &impl Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default()
 }
 
 /// A JSON array with one item per line.
-fn list(items: &[impl Serialize]) -> String {
-    let items: Vec<_> = items.iter().map(|item| format!("\n    {}", line(item))).collect();
+fn json_array(items: &[impl Serialize]) -> String {
+    let items: Vec<_> = items.iter().map(|item| format!("\n    {}", json_line(item))).collect();
     if items.is_empty() { "[]".to_owned() } else { format!("[{}\n  ]", items.join(",")) }
 }
 
 /// The setup without the fields that have their default value, with one field per line.
 fn setup(setup: &Setup) -> String {
-    let Ok(Value::Object(all)) = serde_json::to_value(setup) else { return line(setup) };
+    let Ok(Value::Object(all)) = serde_json::to_value(setup) else { return json_line(setup) };
     let is_needed = |field: &String| {
         let mut rest = all.clone();
         rest.remove(field);
@@ -34,12 +34,12 @@ impl Decisions {
     /// first.
     #[must_use]
     pub fn to_regression(&self) -> String {
-        let mut fields = vec![("guards", line(&self.guards)), ("format", line(&self.format))];
-        fields.extend(self.violates.as_ref().map(|oracle| ("violates", line(oracle))));
+        let mut fields = vec![("guards", json_line(&self.guards)), ("format", json_line(&self.format))];
+        fields.extend(self.violates.as_ref().map(|oracle| ("violates", json_line(oracle))));
         fields.extend([
             ("setup", setup(&self.setup)),
-            ("quirks", list(&self.quirks)),
-            ("decisions", list(&self.decisions)),
+            ("quirks", json_array(&self.quirks)),
+            ("decisions", json_array(&self.decisions)),
         ]);
         let fields: Vec<_> = fields.iter().map(|(name, value)| format!("  \"{name}\": {value}")).collect();
         format!("{{\n{}\n}}\n", fields.join(",\n"))

@@ -147,21 +147,21 @@ impl Setup {
             delay: world.delay,
             jitter: plan.net.jitter,
             dial_timeout: world.dial_timeout,
-            codec: plan.net.codec,
+            codec: plan.net.uses_codec,
             aliases: plan.aliases.clone(),
             seeds: plan.conditions.seed_nodes,
             altering: plan.child_faults.altered > 0,
             disks: plan.has_disks,
             disks_lag: plan.disks_lag,
-            disks_fail: plan.has_disks && plan.conditions.disk_fails > 0,
+            disks_fail: plan.has_disks && plan.conditions.disk_failure_rate > 0,
             clocks_jump: plan.conditions.clocks_jump,
             overlong: plan.conditions.has_overlong_stalls,
             steered: plan.conditions.has_lasting_steering,
             relays: plan.conditions.has_timely_relays,
             two_releases: plan.conditions.two_releases,
-            mailbox: plan.mailbox,
+            mailbox: plan.mailbox_capacity,
             neighbour: plan.has_second_hub,
-            window: plan.conditions.window,
+            window: plan.conditions.send_window,
             slice: plan.conditions.max_slice,
             part: plan.conditions.starts_per_part.filter(|_| plan.has_disks),
             apart: plan.conditions.frame_gap,
@@ -274,7 +274,7 @@ impl Setup {
                 world.net.set_delay(from, to, random.log_between((self.delay / 10).max(20), self.delay));
             }
         }
-        world.net_faults = NetFaults { jitter: self.jitter, codec: self.codec, ..NetFaults::default() };
+        world.net_faults = NetFaults { jitter: self.jitter, uses_codec: self.codec, ..NetFaults::default() };
         world.set_contract(self.contract);
         if Preset::ALL.iter().any(|usual| settings(&usual.hub(self.nodes)) == self.hub) {
             world.count("usual_settings");
@@ -298,10 +298,10 @@ impl Setup {
         if world.config.hub.synchronization.sync_interval() > Duration::from_secs(10) {
             world.count("compares_seldom");
         }
-        world.mailbox = self.mailbox.unwrap_or(usize::MAX);
+        world.mailbox_capacity = self.mailbox.unwrap_or(usize::MAX);
         (world.insider, world.observer.truth.insider) = (self.insider, self.insider);
         (world.observer.truth.is_fault_free, world.observer.truth.has_timely_relays) = (self.calm, self.relays);
-        world.observer.truth.window = self.window;
+        world.observer.truth.send_window = self.window;
         world.observer.truth.insider_impersonates = self.seed.is_multiple_of(2);
         world.observer.truth.has_disks = self.disks && !self.disks_lag && !self.disks_fail;
     }

@@ -23,13 +23,13 @@ const FOLLOW_UPS: [Family; 7] = [
 const INTERRUPTED_RECOVERY_SHARE: u32 = 300_000;
 
 /// The share of boots after which a joining node leaves, in millionths. Only runs with leaves have any.
-const EARLY_LEAVES: u32 = 100_000;
+const EARLY_LEAVE_SHARE: u32 = 100_000;
 
 impl Chaos {
     /// After a boot, sometimes lets the next node that reaches a drawn phase of joining leave in that phase.
     pub(super) fn plan_early_leave(&mut self, fault: u32) {
         let mut random = Random::keyed(self.seed, Purpose::Joiners, [u64::from(fault)]);
-        let leaves = self.families.contains_key(&Family::Leave) && random.chance(EARLY_LEAVES);
+        let leaves = self.families.contains_key(&Family::Leave) && random.chance(EARLY_LEAVE_SHARE);
         if let Some(joining) = random.pick(&Joining::ALL).filter(|_| leaves) {
             self.await_moment(Family::Leave, Moment::Joining(joining));
         }
@@ -51,7 +51,7 @@ impl Chaos {
     pub(super) fn plan_follow_up(&mut self, world: &mut World, (now, until): (u64, u64), hosts: [HostId; 2]) {
         let mut random = Random::keyed(self.seed, Purpose::Sequels, [u64::from(self.fault_number)]);
         let relapses =
-            (self.follow_up_share > 0 || !self.steps.is_empty()) && random.chance(INTERRUPTED_RECOVERY_SHARE);
+            (self.follow_up_share > 0 || !self.step_times.is_empty()) && random.chance(INTERRUPTED_RECOVERY_SHARE);
         if let Some(recovery) = random.pick(&Recovery::ALL).filter(|_| relapses) {
             self.await_moment(Family::Relapse, Moment::Recovery(recovery));
         }

@@ -28,7 +28,7 @@ const HAZARDS: [Kind; 10] = [
 ];
 
 /// The target of a hazard. A cut and a crash make the nodes give new promises, and rely on old ones.
-const WORK: [Kind; 7] = [
+const ENDANGERED_WORK: [Kind; 7] = [
     ("start", |act| matches!(act, Act::Start { .. })),
     ("stop", |act| matches!(act, Act::Stop { .. })),
     ("get-or-start", |act| matches!(act, Act::GetOrStart { .. })),
@@ -46,7 +46,7 @@ const CHILDREN: usize = 6;
 
 /// Every pair of a hazard and some work, as `hazard+work`.
 pub(crate) fn all_overlaps() -> impl Iterator<Item = String> {
-    HAZARDS.iter().flat_map(|(hazard, _)| WORK.iter().map(move |(work, _)| format!("{hazard}+{work}")))
+    HAZARDS.iter().flat_map(|(hazard, _)| ENDANGERED_WORK.iter().map(move |(work, _)| format!("{hazard}+{work}")))
 }
 
 /// The pairs that met in a run. The decisions are in the order of their times.
@@ -57,7 +57,7 @@ pub(crate) fn overlaps(decisions: &[Decision]) -> Vec<String> {
         let Some(hazard) = kind(&HAZARDS, act) else { continue };
         let first = decisions.partition_point(|other| other.at + OVERLAP_WINDOW < *at);
         let near = decisions[first..].iter().take_while(|other| other.at <= at + OVERLAP_WINDOW);
-        met.extend(near.filter_map(|other| Some((hazard, kind(&WORK, &other.act)?))));
+        met.extend(near.filter_map(|other| Some((hazard, kind(&ENDANGERED_WORK, &other.act)?))));
     }
     met.into_iter().map(|(hazard, work)| format!("{hazard}+{work}")).collect()
 }
@@ -81,7 +81,7 @@ impl Plan {
 impl Chaos {
     /// Slows a host's links down until a frame takes about as long as a timeout, or a part of one, and then cuts them.
     /// The delay grows in steps, so that no link falls silent for long enough to close.
-    pub(super) fn lag(&mut self, world: &mut World, now: u64, [host, peer]: [HostId; 2], until: u64) {
+    pub(super) fn lag_then_cut(&mut self, world: &mut World, now: u64, [host, peer]: [HostId; 2], until: u64) {
         world.count("lag");
         let longest = (around_a_timeout(world, &mut self.random) >> self.random.below(3)).min(4 * SECOND);
         let step = longest.min(self.random.between(SECOND / 10, SECOND));
@@ -105,13 +105,13 @@ impl Chaos {
     pub(super) fn hazard(&mut self, world: &World, now: u64, [host, peer]: [HostId; 2], until: u64) {
         let at = self.schedule_hazard(world, now + OVERLAP_WINDOW, [host, peer], until + OVERLAP_WINDOW);
         for _ in 0..self.random.between(1, 2) {
-            let (kind, child) = (self.random.below(WORK.len()), self.random.below(CHILDREN));
+            let (kind, child) = (self.random.below(ENDANGERED_WORK.len()), self.random.below(CHILDREN));
             let off = self.random.log_between(10, OVERLAP_WINDOW);
             let mut at = if self.random.coin() { at - off } else { at + off };
             // Requests go on for a while, since the nodes may notice the hazard only later.
             for _ in 0..self.random.between(1, 6) {
                 let asked = if self.random.coin() { host } else { self.random.below(world.hosts.len()) };
-                let act = match WORK[kind].0 {
+                let act = match ENDANGERED_WORK[kind].0 {
                     "start" => self.requests.start(asked, child..CHILDREN),
                     "stop" => Requests::stop(asked, child..CHILDREN),
                     "get-or-start" => self.requests.get_or_start(asked, child),
@@ -147,7 +147,7 @@ impl Chaos {
         let taken_over = now + world.config.bounds.fence.max(4 * SECOND) + self.random.between(0, SECOND);
         let span = self.random.log_between(SECOND / 10, 10 * SECOND);
         match HAZARDS[self.random.below(HAZARDS.len())].0 {
-            "lower-boot" if self.restarts => {
+            "lower-boot" if self.restarts_during_faults => {
                 self.at(now, Act::Crash { host, silent: false });
                 self.at(now, Act::Boot { host, lower: true });
             }

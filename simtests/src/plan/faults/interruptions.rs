@@ -11,8 +11,8 @@ use crate::world::moment::Moment;
 impl Chaos {
     /// Arms a fault of `family` to fire at the next `moment`, unless one is already armed.
     pub(super) fn await_moment(&mut self, family: Family, moment: Moment) {
-        if !self.armed.contains(&(family, moment)) {
-            self.armed.push((family, moment));
+        if !self.armed_faults.contains(&(family, moment)) {
+            self.armed_faults.push((family, moment));
         }
     }
 

@@ -36,7 +36,7 @@ impl Chaos {
 
     /// Shortens the lease setting on the other hosts while the cut-off host still holds its long lease.
     fn shorten_lease(&mut self, world: &mut World, now: u64, away: HostId, until: u64) {
-        let others: Vec<_> = world.up().into_iter().filter(|host| *host != away).collect();
+        let others: Vec<_> = world.running_hosts().into_iter().filter(|host| *host != away).collect();
         let Some(host) = self.random.pick(&others) else { return };
         world.count("lease_shortened");
         let (lease, soon) = (micros(world.config.hub.lease), now + self.random.log_between(1_000, SECOND));
@@ -79,7 +79,7 @@ impl Chaos {
 
     /// Crashes the load balancer's leader, possibly while children wait for it to assign their nodes.
     pub(super) fn lose_leader(&mut self, world: &mut World, now: u64, until: u64) {
-        let leaders = world.up().into_iter().filter_map(|host| world.host_named(world.hub(host)?.leader()?));
+        let leaders = world.running_hosts().into_iter().filter_map(|host| world.host_named(world.hub(host)?.leader()?));
         let leaders: Vec<_> = leaders.filter(|host| world.is_up(*host)).collect();
         let Some(host) = self.random.pick(&leaders) else { return };
         world.count("leader_lost");

@@ -56,19 +56,19 @@ pub(crate) struct Chaos {
     random: Random,
     moments: Random,
     /// How often each family was drawn.
-    drawn: BTreeMap<Family, u64>,
+    draws_by_family: BTreeMap<Family, u64>,
     families: BTreeMap<Family, u64>,
     /// Faults that are waiting to fire, each with the protocol step (`Moment`) that triggers it.
-    armed: Vec<(Family, Moment)>,
+    armed_faults: Vec<(Family, Moment)>,
     timed_share: u32,
     target_moment: Option<Moment>,
     follow_up_share: u32,
     /// Whether the run ends with a drill, which needs all hosts to be present after the faults.
     has_drill: bool,
-    restarts: bool,
-    heals: bool,
+    restarts_during_faults: bool,
+    heals_during_faults: bool,
     has_permanent_losses: bool,
-    lower_boots: u32,
+    lower_boot_rate: u32,
     delay: u64,
     /// How many nodes are seed nodes, which the others join through; 0 means all.
     seed_nodes: usize,
@@ -81,11 +81,11 @@ pub(crate) struct Chaos {
     /// Whether hosts stall for longer than the hub's `pause_bound`.
     has_overlong_stalls: bool,
     /// The times of a small run's steps, at which its faults also end.
-    steps: Vec<u64>,
+    step_times: Vec<u64>,
     /// Makes the requests that accompany a hazard.
     requests: Requests,
     /// The hosts that stay down after the faults.
-    lost: Vec<HostId>,
+    lost_hosts: Vec<HostId>,
 }
 
 impl Chaos {
@@ -99,26 +99,26 @@ impl Chaos {
             fault_number: 0,
             random: Random::new(seed, Stream::Faults),
             moments: Random::new(seed, Stream::Moments),
-            drawn: BTreeMap::new(),
+            draws_by_family: BTreeMap::new(),
             families: plan.families.clone(),
-            armed: Vec::new(),
+            armed_faults: Vec::new(),
             timed_share: plan.timed_share,
             target_moment: plan.target_moment,
             follow_up_share: plan.follow_up_share,
             has_drill: plan.drill.is_some(),
-            restarts: plan.restarts,
-            heals: plan.heals,
+            restarts_during_faults: plan.restarts_during_faults,
+            heals_during_faults: plan.heals_during_faults,
             has_permanent_losses: plan.has_permanent_losses,
-            lower_boots: plan.lower_boots,
+            lower_boot_rate: plan.lower_boot_rate,
             delay: plan.world.delay,
             seed_nodes: plan.conditions.seed_nodes,
             busy_until: 0,
             encoding: 0,
             pause_bound: plan.pause_bound(),
             has_overlong_stalls: plan.conditions.has_overlong_stalls,
-            steps: plan.steps.iter().map(|(at, _)| *at).collect(),
+            step_times: plan.steps.iter().map(|(at, _)| *at).collect(),
             requests: Requests::new(plan, Requests::FIRST_HAZARD_NUMBER),
-            lost: plan.lost.clone(),
+            lost_hosts: plan.lost_hosts.clone(),
         };
         for (at, fault, act) in plan.script.iter().cloned() {
             chaos.fault_number = fault;
@@ -134,7 +134,7 @@ impl Chaos {
             chaos.at(at, Act::Boot { host, lower: false });
         }
         for (family, every) in plan.families.clone() {
-            let at = 500_000 + chaos.random.wait(every);
+            let at = 500_000 + chaos.random.draw_wait(every);
             chaos.plan(at, Planned::Fire { family, aimed: None });
         }
         plan.quiet_phases.iter().for_each(|at| chaos.at(*at, Act::Quiet));
@@ -187,8 +187,8 @@ impl Chaos {
     /// fault strikes the host on which the step occurred.
     pub(crate) fn on_moments(&mut self, now: u64, moments: &[(HostId, Moment)]) {
         for (host, moment) in moments {
-            let Some(at) = self.armed.iter().position(|(_, awaited)| awaited == moment) else { continue };
-            let (family, _) = self.armed.swap_remove(at);
+            let Some(at) = self.armed_faults.iter().position(|(_, awaited)| awaited == moment) else { continue };
+            let (family, _) = self.armed_faults.swap_remove(at);
             let after = self.moments.log_between(1, moment.fault_window());
             self.plan(now + after, Planned::Fire { family, aimed: Some(*host) });
         }
@@ -196,7 +196,7 @@ impl Chaos {
 
     /// Whether a fault is waiting for a protocol step to occur.
     pub(crate) fn awaits_moment(&self) -> bool {
-        !self.armed.is_empty()
+        !self.armed_faults.is_empty()
     }
 
     /// Removes and processes the next planned item. An action is returned as a `Decision` for the caller to carry out.
@@ -216,17 +216,17 @@ impl Chaos {
                 None
             }
             Planned::Fire { family, aimed } => {
-                let nth = self.drawn.entry(family).or_default();
+                let nth = self.draws_by_family.entry(family).or_default();
                 *nth += 1;
                 self.random = Random::keyed(self.seed, Purpose::Faults, [family as u64 + 1, *nth]);
                 if aimed.is_some() {
                     world.count("aimed");
                 } else if let Some(every) = self.families.get(&family) {
-                    let at = time + self.random.wait(*every);
+                    let at = time + self.random.draw_wait(*every);
                     self.plan(at, Planned::Fire { family, aimed: None });
                 }
                 if aimed.is_none() && family == Family::Leader {
-                    self.armed.push((family, Moment::Declaration));
+                    self.armed_faults.push((family, Moment::Declaration));
                 } else if aimed.is_none() && family == Family::Midway {
                     self.await_moment(family, Moment::Part);
                 } else if aimed.is_none() && family == Family::Receipts {
@@ -237,7 +237,7 @@ impl Chaos {
                     self.await_moment(family, moment);
                 } else if aimed.is_none() && self.random.chance(self.timed_share) {
                     let moment = self.moments.pick(&Moment::ALL).unwrap_or(Moment::View);
-                    self.armed.push((family, moment));
+                    self.armed_faults.push((family, moment));
                 } else {
                     self.fault_number += 1;
                     self.fire(world, time, family, aimed);
@@ -249,15 +249,15 @@ impl Chaos {
 
     /// Schedules a host's restart, unless this run has no restarts.
     fn restart(&mut self, at: u64, host: HostId) {
-        if self.restarts {
-            let lower = self.random.chance(self.lower_boots);
+        if self.restarts_during_faults {
+            let lower = self.random.chance(self.lower_boot_rate);
             self.at(at, Act::Boot { host, lower });
         }
     }
 
     /// Draws the end of a fault that begins now. In a small run that is one of the next steps.
-    fn draw_end(&mut self, now: u64) -> u64 {
-        let next: Vec<u64> = self.steps.iter().copied().filter(|at| *at > now).take(3).collect();
+    fn draw_fault_end(&mut self, now: u64) -> u64 {
+        let next: Vec<u64> = self.step_times.iter().copied().filter(|at| *at > now).take(3).collect();
         if next.is_empty() {
             now + self.random.log_between(20_000, 15_000_000)
         } else {
@@ -266,11 +266,11 @@ impl Chaos {
     }
 
     fn fire(&mut self, world: &mut World, now: u64, family: Family, aimed: Option<HostId>) {
-        let up = world.up();
+        let up = world.running_hosts();
         let Some(host) = aimed.filter(|host| world.is_up(*host)).or_else(|| self.random.pick(&up)) else { return };
         let others: Vec<_> = (0..world.hosts.len()).filter(|other| *other != host).collect();
         let Some(peer) = self.random.pick(&others) else { return };
-        let until = self.draw_end(now);
+        let until = self.draw_fault_end(now);
         if !matches!(family, Family::Save | Family::Relapse) {
             self.plan_follow_up(world, (now, until), [host, peer]);
         }
@@ -283,7 +283,7 @@ impl Chaos {
             Family::Reset => self.at(now, Act::ResetSize { host, size: u32::try_from(others.len() + 1).unwrap_or(1) }),
             Family::Uneven => self.slow_links_unevenly(world, now, host, until),
             Family::Relapse => self.interrupt_recovery(world, now, host, until),
-            Family::Lag => self.lag(world, now, [host, peer], until),
+            Family::Lag => self.lag_then_cut(world, now, [host, peer], until),
             Family::Hazard => self.hazard(world, now, [host, peer], until),
             Family::Backup => self.restore_backup(now, host, until),
             Family::Timed => self.timed_outage(world, now, host),
@@ -373,7 +373,7 @@ impl Chaos {
 
     fn cut_until(&mut self, now: u64, from: HostId, to: HostId, until: u64) {
         self.at(now, Act::Cut { from, to });
-        if self.heals {
+        if self.heals_during_faults {
             self.at(until, Act::Uncut { from, to });
         }
     }
@@ -408,7 +408,7 @@ impl Chaos {
             let (away, next) = (parts[turn], parts[(turn + 1) % 3]);
             let until = at + self.random.log_between(300_000, 8_000_000);
             self.cut_pairs(world, at, until, |one, other| (part[one] == away) != (part[other] == away));
-            let restarts = self.restarts && self.random.coin();
+            let restarts = self.restarts_during_faults && self.random.coin();
             for host in (0..part.len()).filter(|host| restarts && part[*host] != away && part[*host] != next) {
                 let silent = self.random.coin();
                 self.at(until, Act::Crash { host, silent });
@@ -441,7 +441,7 @@ impl Chaos {
             }
         }
         let (back, until) = (self.random.log_between(1_000, 500_000), self.random.between(3_000_000, 20_000_000));
-        if self.restarts {
+        if self.restarts_during_faults {
             let silent = self.random.coin();
             self.at(turns, Act::Crash { host: hinge, silent });
             self.restart(turns + back, hinge);
@@ -549,7 +549,7 @@ impl Chaos {
     pub(crate) fn heal(&mut self, world: &World) -> Act {
         let mut random = Random::new(self.seed, Stream::Heal);
         self.plan.clear();
-        self.armed.clear();
+        self.armed_faults.clear();
         let hosts = world.hosts.len();
         // Two cases need all hosts in the core. Under leases, a node that lost its quorum state is readmitted only if
         // all nodes are present. The custom partition rule never forgets a lost node.
@@ -569,12 +569,12 @@ impl Chaos {
             survivors = part;
         }
         // The malicious member is not among the hosts that must converge.
-        survivors.retain(|host| Some(*host) != world.insider && !self.lost.contains(host));
+        survivors.retain(|host| Some(*host) != world.insider && !self.lost_hosts.contains(host));
         if survivors.is_empty() {
             let one = random.below(hosts);
             survivors = vec![if Some(one) == world.insider { (one + 1) % hosts } else { one }];
         }
-        self.keep_seeds(world, &mut survivors, needs_all || loses_none, &mut random);
+        self.keep_seed_nodes(world, &mut survivors, needs_all || loses_none, &mut random);
         let (mut crashed, mut silenced) = (Vec::new(), Vec::new());
         for host in (0..hosts).filter(|host| !survivors.contains(host)) {
             if random.coin() {
@@ -586,7 +586,7 @@ impl Chaos {
 
     /// Adjusts `survivors` so that its hosts can find each other. A starting host needs a seed node, but hosts that
     /// already know each other do not.
-    fn keep_seeds(&self, world: &World, survivors: &mut Vec<HostId>, needs_all: bool, random: &mut Random) {
+    fn keep_seed_nodes(&self, world: &World, survivors: &mut Vec<HostId>, needs_all: bool, random: &mut Random) {
         if self.seed_nodes == 0 {
             return;
         }

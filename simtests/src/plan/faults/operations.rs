@@ -10,7 +10,7 @@ use crate::world::act::Act;
 impl Plan {
     /// Whether a family of operators' acts makes sense in this run. A forgotten node is found again only through join
     /// addresses, and only a forget in every hub frees a name.
-    pub(in crate::plan) fn allows(&self, family: Family) -> bool {
+    pub(in crate::plan) fn allows_family(&self, family: Family) -> bool {
         match family {
             Family::Forget => self.conditions.seed_nodes == 0 && !self.has_second_hub,
             Family::Reset => self.world.bounds.lease > 0,
@@ -27,7 +27,7 @@ impl Plan {
             || self.focus.is_some_and(Focus::excludes_other_faults);
         for family in [Family::Forget, Family::Reset, Family::Backup] {
             let (on, every) = (random.chance(150_000), random.log_between(2 * SECOND, 20 * SECOND));
-            if on && !keeps_to_few && self.insider.is_none() && self.allows(family) {
+            if on && !keeps_to_few && self.insider.is_none() && self.allows_family(family) {
                 self.families.insert(family, every);
             }
         }

@@ -36,7 +36,7 @@ impl Outage {
         match random.below(8) {
             0 | 1 if span <= self.longest_stall => {
                 world.count("timed_stall");
-                let stalled = if random.chance(250_000) { world.up() } else { vec![host] };
+                let stalled = if random.chance(250_000) { world.running_hosts() } else { vec![host] };
                 stalled.into_iter().map(|host| (from, Act::Pause { host, span })).collect()
             }
             0..=2 => {

@@ -18,7 +18,7 @@ impl Chaos {
             return self.at(now, Act::RollOut { order, deadline, setting });
         }
         world.count("rolling_restart");
-        self.busy_until = self.roll(now, &order, |host| Act::Boot { host, lower: false });
+        self.busy_until = self.restart_in_turn(now, &order, |host| Act::Boot { host, lower: false });
     }
 
     /// Restarts one host or several as an orchestrator does, with time enough to leave.
@@ -62,11 +62,12 @@ impl Chaos {
         if self.random.coin() {
             order.truncate(self.random.between(1, order.len() as u64) as usize);
         }
-        self.busy_until = self.roll(now, &order, |host| Act::Upgrade { host, encoding: next });
+        self.busy_until = self.restart_in_turn(now, &order, |host| Act::Upgrade { host, encoding: next });
         if order.len() == world.hosts.len() {
             self.encoding = next;
         } else {
-            self.busy_until = self.roll(self.busy_until, &order, |host| Act::Upgrade { host, encoding: former });
+            self.busy_until =
+                self.restart_in_turn(self.busy_until, &order, |host| Act::Upgrade { host, encoding: former });
         }
     }
 
@@ -74,7 +75,7 @@ impl Chaos {
     pub(super) fn other_version(&mut self, now: u64, host: HostId, until: u64) {
         let encoding = self.other_encoding();
         self.at(now, Act::Upgrade { host, encoding });
-        if self.restarts {
+        if self.restarts_during_faults {
             self.at(until, Act::Upgrade { host, encoding: self.encoding });
         }
     }
@@ -93,7 +94,7 @@ impl Chaos {
 
     /// Has the hosts leave one by one. Each host is restarted, by the action that `back` returns for it, before the
     /// next host leaves. Returns the time at which the sequence ends.
-    fn roll(&mut self, now: u64, order: &[HostId], back: impl Fn(HostId) -> Act) -> u64 {
+    fn restart_in_turn(&mut self, now: u64, order: &[HostId], back: impl Fn(HostId) -> Act) -> u64 {
         let mut at = now;
         for host in order.iter().copied() {
             let deadline = self.random.between(1_000_000, 6_000_000);

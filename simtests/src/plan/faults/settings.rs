@@ -42,7 +42,7 @@ impl Chaos {
                     at += self.random.log_between(1, 1_000_000);
                 }
                 if self.random.chance(300_000) {
-                    self.split_change(world, now, host);
+                    self.partition_during_change(world, now, host);
                 }
             }
             _ => {
@@ -53,7 +53,7 @@ impl Chaos {
     }
 
     /// Cuts some nodes off just as `host` changes a setting, so that the two sides use different values for a while.
-    fn split_change(&mut self, world: &mut World, now: u64, host: HostId) {
+    fn partition_during_change(&mut self, world: &mut World, now: u64, host: HostId) {
         world.count("setting_meets_cut");
         let from = now + self.random.between(0, 2 * self.delay);
         let until = from + around_a_timeout(world, &mut self.random) * self.random.between(1, 2);

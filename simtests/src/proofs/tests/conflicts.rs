@@ -5,7 +5,7 @@ use process_hub_core::internals::{Assignment, Hello, WireAssign, WireTerms};
 use process_hub_core::request::{StartOptions, StartOutcome, StartResult, Status};
 
 use super::*;
-use crate::oracles::ledger::args;
+use crate::oracles::ledger::args_with_version;
 
 fn listing(entries: Vec<WireEntry>, pins: Vec<WireAssign>) -> HubMessage {
     let (context, origins, dots) = (WireContext::default(), vec![member(0)], Vec::new());
@@ -14,7 +14,7 @@ fn listing(entries: Vec<WireEntry>, pins: Vec<WireAssign>) -> HubMessage {
 
 /// Lets a host start the child under this counter, and returns the spec.
 fn declare(trace: &mut Trace, host: HostId, counter: u64) -> Arc<ChildSpec> {
-    let spec = Arc::new(ChildSpec::new(child_id(1), super::counter(), args(counter)));
+    let spec = Arc::new(ChildSpec::new(child_id(1), super::counter_kind(), args_with_version(counter)));
     let children = vec![ChildSpec::clone(&spec)];
     trace.request(host, Request::Start { hub: hub_id(), children, options: StartOptions::default() });
     trace.list(host, Some(spec.clone()));

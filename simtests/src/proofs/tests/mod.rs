@@ -22,7 +22,7 @@ use process_hub_core::registry::Lookup;
 use process_hub_core::spec::{ChildSpec, Role};
 
 use super::{Proofs, STEPS};
-use crate::base::names::{child_id, counter, hub_id, node_name};
+use crate::base::names::{child_id, counter_kind, hub_id, node_name};
 use crate::base::{HostId, SECOND};
 use crate::oracles::bounds::Bounds;
 use crate::oracles::seen::{Seen, StepSize, Violation};
@@ -158,7 +158,7 @@ fn vote_must_be_on_the_disk() {
 }
 
 fn spec(child: usize) -> Arc<ChildSpec> {
-    Arc::new(ChildSpec::new(child_id(child), counter(), Bytes::from_static(&[0; 16])))
+    Arc::new(ChildSpec::new(child_id(child), counter_kind(), Bytes::from_static(&[0; 16])))
 }
 
 fn token(counter: u64) -> Token {

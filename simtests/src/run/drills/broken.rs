@@ -5,7 +5,7 @@ use process_hub_core::id::ChildId;
 use process_hub_core::spec::{ChildSpec, Restart};
 use process_hub_core::steering::Rule;
 
-use crate::base::names::{counter, node_name};
+use crate::base::names::{counter_kind, node_name};
 use crate::base::random::Random;
 use crate::base::{HostId, SECOND};
 use crate::oracles::seen::Seen;
@@ -19,8 +19,9 @@ impl Run {
         }
         self.settle(hosts)?;
         let hub = self.world.hub(hosts[0])?;
-        let is_free =
-            |spec: &ChildSpec| spec.kind == counter() && spec.restart == Restart::Permanent && spec.requires.is_empty();
+        let is_free = |spec: &ChildSpec| {
+            spec.kind == counter_kind() && spec.restart == Restart::Permanent && spec.requires.is_empty()
+        };
         let free = hub.registry().iter().filter(|(_, row)| row.spec.as_deref().is_some_and(is_free));
         let free: Vec<ChildId> = free.map(|(id, _)| id.clone()).collect();
         if free.is_empty() || hub.copies() >= hosts.len() || hub.steering().paused {
@@ -53,7 +54,7 @@ impl Run {
         };
         let problem =
             hosts.iter().find(|at| !explains(at)).map(|at| format!("n{} does not say why {id} moved", at + 1));
-        self.expect(host, "a child that fails on one host", problem)?;
+        self.report_check(host, "a child that fails on one host", problem)?;
         let since = self.world.now;
         self.restart_one(hosts, random)?;
         self.check_not_restarted(id, hosts, since)
@@ -99,7 +100,7 @@ impl Run {
         self.advance_until(within, |run| is_right(&run.serving(id)))?;
         let on = self.serving(id);
         let nodes: Vec<_> = on.iter().copied().map(node_name).collect();
-        self.expect(
+        self.report_check(
             hosts[0],
             description,
             (!is_right(&on)).then(|| format!("{id} serves on {nodes:?} after {within} us")),
@@ -116,7 +117,7 @@ impl Run {
         let mut instances = self.world.observer.truth.instances.iter();
         let tried = instances.find(|(key, it)| key.0 == hosts[0] && it.id == *id && it.ordered_at > since);
         let problem = tried.map(|(_, instance)| format!("{id} is started there, as {}", instance.pid));
-        self.expect(hosts[0], "the return of a broken host", problem)
+        self.report_check(hosts[0], "the return of a broken host", problem)
     }
 
     fn settle(&mut self, hosts: &[HostId]) -> Option<()> {

@@ -33,13 +33,13 @@ impl Run {
     }
 
     pub(super) fn drill(&mut self, drill: Drill, survivors: &[HostId]) {
-        self.world.count(drill.counter());
+        self.world.count(drill.counter_name());
         let random = &mut Random::new(self.setup.seed, Stream::DrillSteps);
         // From here on each disk holds its node's latest state, as with the real driver on a healthy machine.
         self.world.disks_lag = false;
         self.world.notify_oracles(&Seen::Healed { survivors });
         self.wait_until_idle(survivors);
-        self.start_some(survivors, random);
+        self.start_some_children(survivors, random);
         let mut hosts = survivors.to_vec();
         random.shuffle(&mut hosts);
         let declared = self.declared_at(survivors[0]);
@@ -65,11 +65,11 @@ impl Run {
         self.check_recovery(&hosts, random);
         let left = self.declared_at(hosts[0]);
         let lost = declared.iter().find(|id| !left.contains(id));
-        self.expect(hosts[0], "a drill", lost.map(|id| format!("child {id} is no longer declared")));
+        self.report_check(hosts[0], "a drill", lost.map(|id| format!("child {id} is no longer declared")));
     }
 
     /// Starts a few children, because the random callers may have stopped all the others.
-    fn start_some(&mut self, survivors: &[HostId], random: &mut Random) {
+    fn start_some_children(&mut self, survivors: &[HostId], random: &mut Random) {
         for _ in 0..random.between(2, 6) {
             self.trial_starts += 1;
             let start = self.start_request(NEW_CHILD + self.trial_starts, survivors[0], survivors, TRIAL_TIMEOUT);
@@ -95,7 +95,12 @@ impl Run {
 
     /// Reports the outcome of a check to the oracles. `problem` describes the problem, or is `None` if the check
     /// passed.
-    pub(super) fn expect(&mut self, host: HostId, description: &'static str, problem: Option<String>) -> Option<()> {
+    pub(super) fn report_check(
+        &mut self,
+        host: HostId,
+        description: &'static str,
+        problem: Option<String>,
+    ) -> Option<()> {
         self.ok_so_far()?;
         self.world.notify_oracles(&Seen::TrialRequest { host, description, problem: problem.as_deref() });
         self.ok_so_far()
@@ -130,7 +135,7 @@ impl Run {
             let state = self.world.hub(host).map(|hub| (hub.readiness(), hub.view()));
             format!("n{} is not ready, or not at rest: {state:?}", host + 1)
         });
-        self.expect(hosts[0], description, problem)
+        self.report_check(hosts[0], description, problem)
     }
 
     /// Has a node leave, and waits until its process has ended.
@@ -142,7 +147,7 @@ impl Run {
     fn await_exit(&mut self, host: HostId, deadline: u64) -> Option<()> {
         let within = deadline + self.bounds().stop + self.bounds().slack;
         self.advance_until(within, |run| !run.world.is_up(host))?;
-        self.expect(host, "a leave", self.world.is_up(host).then(|| "the node is still there".to_owned()))
+        self.report_check(host, "a leave", self.world.is_up(host).then(|| "the node is still there".to_owned()))
     }
 
     /// Ends a node's process, by either a graceful leave or a crash.

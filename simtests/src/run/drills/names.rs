@@ -10,7 +10,7 @@ use crate::run::Run;
 
 impl Run {
     pub(super) fn receive_visitor(&mut self, hosts: &mut Vec<HostId>, random: &mut Random) -> Option<()> {
-        if !self.has_room() {
+        if !self.quorum_admits_newcomer() {
             return self.rename(hosts, random);
         }
         self.add_node(hosts)?;
@@ -22,7 +22,7 @@ impl Run {
 
     /// Follows "Rename a node" in `docs/operate/upgrading.md`.
     pub(super) fn rename(&mut self, hosts: &mut Vec<HostId>, random: &mut Random) -> Option<()> {
-        let has_room = self.has_room();
+        let has_room = self.quorum_admits_newcomer();
         if has_room {
             self.add_node(hosts)?;
         }
@@ -44,7 +44,7 @@ impl Run {
             }
             let old = hosts.pop()?;
             self.retire(old, hosts, random)?;
-            self.disturb(hosts, random)?;
+            self.cause_random_outage(hosts, random)?;
             self.await_ready(hosts, "an outage after a node was forgotten")?;
             self.await_size(hosts)?;
         }
@@ -94,7 +94,7 @@ impl Run {
         };
         self.advance_until(self.bounds().unlocks, |run| other_size(run).is_none())?;
         let problem = other_size(self).map(|size| format!("{} nodes count as {size}", hosts.len()));
-        self.expect(hosts[0], "a forget", problem)?;
+        self.report_check(hosts[0], "a forget", problem)?;
         // Wait a little longer: the last step of forgetting a node must reach the disks. Also, if the cluster size is
         // fixed, the check above cannot show that the node has been forgotten.
         self.advance(SECOND)

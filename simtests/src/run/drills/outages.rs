@@ -15,7 +15,7 @@ impl Run {
             // It is safe for this stall to exceed `pause_bound`, because the stall is shorter than the lease.
             let outage = Outage { longest_stall: span, ..self.outage(random.pick(hosts)?, span) };
             let acts = outage.draw_acts(&mut self.world, random);
-            self.play(acts)?;
+            self.play_acts(acts)?;
         }
         self.ok_so_far()
     }
@@ -26,17 +26,17 @@ impl Run {
             let long = random.between(5 * SECOND, 40 * SECOND);
             let span = if random.chance(300_000) { long } else { around_a_timeout(&self.world, random) };
             let acts = self.outage(hosts[0], span).cut_all_links(&mut self.world, random);
-            self.play(acts)?;
+            self.play_acts(acts)?;
             self.advance(self.bounds().slack)?;
         }
         self.ok_so_far()
     }
 
     /// Causes a random cut or stall that lasts about as long as a timeout.
-    pub(super) fn disturb(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
+    pub(super) fn cause_random_outage(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
         let outage = self.outage(random.pick(hosts)?, around_a_timeout(&self.world, random));
         let acts = outage.draw_acts(&mut self.world, random);
-        self.play(acts)
+        self.play_acts(acts)
     }
 
     /// Waits until the oracles consider the cluster healthy. Then waits a random time, so that the next outage begins
@@ -53,7 +53,7 @@ impl Run {
     }
 
     /// Carries out timed actions, and waits until the last stall has ended.
-    fn play(&mut self, mut acts: Vec<(u64, Act)>) -> Option<()> {
+    fn play_acts(&mut self, mut acts: Vec<(u64, Act)>) -> Option<()> {
         acts.sort_by_key(|(at, _)| *at);
         let mut ends = 0;
         for (at, act) in acts {

@@ -29,10 +29,10 @@ impl Run {
         self.await_exit(needed[0], deadline)?;
         self.world.boot(needed[0], false);
         let mut instances = self.world.observer.truth.instances.iter();
-        let ended =
-            instances.find(|(_, it)| it.stopping == Some(StopReason::Locked) && it.gone_at.is_none_or(|at| at > began));
+        let ended = instances
+            .find(|(_, it)| it.stop_reason == Some(StopReason::Locked) && it.gone_at.is_none_or(|at| at > began));
         let problem = ended.map(|(_, instance)| format!("a lock has ended {} of child {}", instance.pid, instance.id));
-        self.expect(needed[0], "evictions in a row", problem)
+        self.report_check(needed[0], "evictions in a row", problem)
     }
 
     pub(super) fn kill_and_restart(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
@@ -65,7 +65,7 @@ impl Run {
         self.world.boot(host, false);
         let is_ready = |run: &Run| run.world.hub(host).is_some_and(|hub| hub.readiness().is_ok());
         self.advance_until(random.between(4 * SECOND, 15 * SECOND), is_ready)?;
-        self.expect(host, "a roll with another cookie", is_ready(self).then(|| "the node is ready".to_owned()))?;
+        self.report_check(host, "a roll with another cookie", is_ready(self).then(|| "the node is ready".to_owned()))?;
         self.world.set_encoding(host, before);
         self.world.boot(host, false);
         self.ok_so_far()
@@ -80,7 +80,7 @@ impl Run {
         // If settings have changed earlier in the run, the nodes restart with new command-line flags, and those replace
         // the value that the operator sets here.
         let keeps_flags = !self.world.may_have_other_settings();
-        self.world.set(hosts[0], &field, &value);
+        self.world.set_shared_setting(hosts[0], &field, &value);
         self.agree(hosts);
         self.ok_so_far()?;
         self.world.notify_oracles(&Seen::Healed { survivors: hosts });
@@ -106,7 +106,7 @@ impl Run {
         let now = self.world.hub_in_effect().shared_fields();
         let problem =
             (keeps_flags && now != ordered).then(|| format!("{field} = {value} was ordered, and {now:?} is in effect"));
-        self.expect(hosts[0], "restarts after a change of settings", problem)
+        self.report_check(hosts[0], "restarts after a change of settings", problem)
     }
 
     pub(super) fn drain_and_reboot(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
@@ -116,7 +116,7 @@ impl Run {
         self.restart_one(hosts, random)?;
         let steering = self.world.hub(hosts[1]).map(process_hub_core::Hub::steering)?;
         let drains = steering.nodes.get(&node_name(host)).is_some_and(|node| node.draining);
-        self.expect(host, "a reboot after a drain", (!drains).then(|| "the node no longer drains".to_owned()))?;
+        self.report_check(host, "a reboot after a drain", (!drains).then(|| "the node no longer drains".to_owned()))?;
         // The convergence checks detect whether the drained node takes children anyway.
         self.world.has_lasting_steering = true;
         self.agree(hosts);

@@ -6,7 +6,7 @@ impl Cluster {
     /// How many inputs all nodes have handled so far.
     #[must_use]
     pub fn inputs(&self) -> u64 {
-        self.world.inputs
+        self.world.input_count
     }
 
     /// How many messages all nodes have sent so far.

@@ -29,7 +29,7 @@ impl Cluster {
             self.run_for(IDLE_PERIOD);
             lasts = self.is_idle() && self.placed() == before;
         }
-        let hubs = self.world.up().into_iter().filter_map(|host| self.world.hub(host));
+        let hubs = self.world.running_hosts().into_iter().filter_map(|host| self.world.hub(host));
         let of = |hub: &Hub| {
             let children = hub.registry().iter().map(|(id, _)| (id.clone(), hub.decides(id).unwrap_or_default()));
             let wants = children.filter(|(_, grants)| !grants.is_empty());
@@ -40,7 +40,7 @@ impl Cluster {
 
     /// Whether all nodes that are up agree and have nothing left to do.
     fn is_idle(&self) -> bool {
-        let up = self.world.up();
+        let up = self.world.running_hosts();
         let hubs: Option<Vec<&Hub>> = up.iter().map(|host| self.world.hub(*host)).collect();
         let Some([first, others @ ..]) = hubs.as_deref() else { return false };
         let agrees = |hub: &&Hub| {

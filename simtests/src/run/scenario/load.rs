@@ -46,7 +46,10 @@ impl Load {
     #[must_use]
     pub fn violations(&self) -> Vec<String> {
         let counts = self.costs.iter().flat_map(|(event, fast, slow)| {
-            [(event, "dials", fast.dials(), slow.dials()), (event, "messages", fast.work(), slow.work())]
+            [
+                (event, "dials", fast.dials(), slow.dials()),
+                (event, "messages", fast.non_lease_messages(), slow.non_lease_messages()),
+            ]
         });
         let endless = self.costs.iter().filter(|(_, fast, slow)| fast.took().max(slow.took()) >= TIMEOUT);
         counts

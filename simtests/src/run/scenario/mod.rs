@@ -38,7 +38,7 @@ use process_hub_core::steering::{Steer, SteerError};
 pub use self::load::Load;
 pub use self::traffic::{Cost, traffic_table};
 use crate::base::HostId;
-use crate::base::names::{address, counter, hub_id};
+use crate::base::names::{address, counter_kind, hub_id};
 use crate::oracles::bounds::bounds;
 use crate::oracles::census::{state_size, take_census};
 use crate::oracles::seen::{Census, Seen};
@@ -124,7 +124,7 @@ impl Cluster {
     /// The names of the nodes that are up.
     #[must_use]
     pub fn up(&self) -> Vec<String> {
-        self.world.up().into_iter().map(|host| format!("n{}", host + 1)).collect()
+        self.world.running_hosts().into_iter().map(|host| format!("n{}", host + 1)).collect()
     }
 
     /// The simulated time since the beginning.
@@ -314,7 +314,7 @@ impl Cluster {
     }
 
     fn is_settled(&self) -> bool {
-        let up = self.world.up();
+        let up = self.world.running_hosts();
         let hubs: Option<Vec<_>> = up.iter().map(|host| self.world.hub(*host)).collect();
         let Some(hubs) = hubs else { return false };
         let Some(first) = hubs.first() else { return true };
@@ -333,7 +333,7 @@ impl Cluster {
 
     /// Describes each hub's state, to explain why the cluster has not settled.
     fn describe_unsettled(&self) -> String {
-        let hubs = self.world.up().into_iter().filter_map(|host| Some((host, self.world.hub(host)?)));
+        let hubs = self.world.running_hosts().into_iter().filter_map(|host| Some((host, self.world.hub(host)?)));
         let lines = hubs.map(|(host, hub)| {
             let (view, digest) = (hub.view(), hub.registry().declared_digest());
             let (settled, open) = (hub.is_settled(), hub.open_requests());
@@ -371,11 +371,11 @@ impl Cluster {
     /// Runs the convergence checks: all registries are equal and match reality, each child runs once on its owner, and
     /// no operation is unfinished.
     pub fn assert_converged(&mut self) {
-        let survivors = self.world.up();
+        let survivors = self.world.running_hosts();
         self.world.notify_oracles(&Seen::Healed { survivors: &survivors });
         for host in &survivors {
             let Some(hub) = self.world.hub(*host) else { panic!("n{} has no hub", host + 1) };
-            let census = Census { size: Some(state_size(hub)), ..take_census(hub) };
+            let census = Census { state_bytes: Some(state_size(hub)), ..take_census(hub) };
             self.world.notify_oracles(&Seen::Census { host: *host, census: &census });
         }
         self.world.judge_converged(&survivors);
@@ -391,7 +391,7 @@ impl Cluster {
     #[must_use]
     pub fn spec(&mut self, child: &str) -> ChildSpec {
         self.version += 1;
-        ChildSpec::new(id(child), counter(), ledger::args(self.version))
+        ChildSpec::new(id(child), counter_kind(), ledger::args_with_version(self.version))
     }
 
     /// The spec of a counter with the given restart rule.

@@ -15,7 +15,7 @@ const BOOT_INTERVAL: Duration = Duration::from_millis(20);
 /// The time that a busy host takes for an input: a hundred processes on two cores are about this slow.
 const SERVICE_TIME: Duration = Duration::from_micros(500);
 /// How long the count goes on after the nodes agree, so that it includes deferred messages.
-const TAIL: Duration = Duration::from_millis(500);
+const EXTRA_COUNTING_TIME: Duration = Duration::from_millis(500);
 const CHILDREN_PER_NODE: usize = 10;
 
 /// The messages that one event has caused, and the time until the nodes agreed.
@@ -34,7 +34,7 @@ impl Cost {
     }
 
     /// The number of messages between hubs, without the periodic ones that renew leases.
-    pub(super) fn work(&self) -> u64 {
+    pub(super) fn non_lease_messages(&self) -> u64 {
         self.messages() - self.traffic.get(&MessageClass::Quorum).unwrap_or(&0)
     }
 
@@ -77,7 +77,7 @@ impl Cluster {
         self.world.traffic = Some(Traffic::new());
         event(self);
         let took = self.now() - began;
-        self.run_for(TAIL);
+        self.run_for(EXTRA_COUNTING_TIME);
         let dials = self.world.net.dials[dialled..].iter().filter_map(|dial| dial.to);
         let dials = (pending + dials.filter(|to| self.world.is_up(*to)).count()) as u64;
         Cost { traffic: self.world.traffic.take().unwrap_or_default(), dials, took }
