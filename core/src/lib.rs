@@ -71,6 +71,8 @@ mod api;
 mod calls;
 mod compat;
 pub mod config;
+#[doc(hidden)]
+pub mod content;
 mod coordinator;
 mod disk;
 pub mod driver;

@@ -21,8 +21,6 @@ use serde::de::DeserializeOwned;
 pub use crate::checkup::InstanceCheckup;
 use crate::child::ChildError;
 use crate::codec::{self, CodecError};
-#[doc(hidden)]
-pub use crate::content::{DAMAGED_PEM, foreign, pem_certificates, pem_key};
 use crate::error::SteerError;
 use crate::instance::catch_panic;
 #[doc(hidden)]
@@ -43,6 +41,8 @@ pub use crate::view::{RegistryPage, RegistryRow};
 pub use crate::vitals::{Meter, Period, Symptom, Traffic, Vitals};
 #[doc(hidden)]
 pub use crate::witness::{Question, Witness};
+#[doc(hidden)]
+pub use process_hub_core::content::{DAMAGED_PEM, foreign, pem_certificates, pem_key};
 
 /// A boxed future.
 pub type Task<T> = Pin<Box<dyn Future<Output = T> + Send>>;

@@ -63,7 +63,6 @@ mod codec;
 mod compat;
 #[cfg(feature = "conformance")]
 pub mod conformance;
-mod content;
 mod context;
 mod direct;
 mod distributor;

@@ -32,7 +32,7 @@ pub use table::{LinkId, OpenLink, Table};
 pub(crate) use weight::body_weight;
 
 use crate::driver::{ChildEvent, DialFailure, Effect, Input, Lane, LinkEvent, Packet, SearchEvent};
-use crate::id::{Addr, Member, Pid};
+use crate::id::{Addr, Member, NodeId, Pid};
 use crate::log_backoff::Troubles;
 use crate::wire::{HandshakeConfig, HandshakeError, Nonce, Peer};
 use crate::{Node, Phase, Time};
@@ -42,6 +42,7 @@ use stream::{Progress, Stage, Stream};
 const MAX_OUTBOUND_BYTES: usize = 8 << 20;
 /// The limit on accepted connections that have not finished their handshake.
 const MAX_HANDSHAKES: usize = 128;
+const CANNOT_JOIN: &str = "the node there cannot be joined";
 
 /// The driver's next job on its sockets.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,6 +71,8 @@ pub struct Links {
     events: VecDeque<Event>,
     jobs: VecDeque<Socket>,
     failures: Troubles,
+    /// Kept apart, so that strangers cannot crowd the failed dials out of the log.
+    rejections: Troubles,
     survey: Survey,
     /// The time of the survey's next dial, or of its end.
     survey_at: Option<Time>,
@@ -112,6 +115,7 @@ impl Links {
             events: VecDeque::new(),
             jobs: VecDeque::new(),
             failures: Troubles::default(),
+            rejections: Troubles::default(),
             survey: Survey::default(),
             survey_at: None,
             now: Time::ZERO,
@@ -130,6 +134,34 @@ impl Links {
         self.config.set_member(node.member());
         let (config, nonce) = self.credentials(now);
         Some(self.add(Stream::new(now, Opening::accepted(config, nonce), None, Vec::new())))
+    }
+
+    /// A security layer such as TLS has authenticated a connection. `exporter` is the connection's
+    /// [binding](HandshakeConfig::exporter). `certified` has the names that the peer may use; `None` allows any name.
+    ///
+    /// Call this before the connection's first [`received`](Self::received). A later call closes the connection,
+    /// because the peer's name may have passed unchecked.
+    pub fn secured(&mut self, link: LinkId, exporter: [u8; 32], certified: Option<Vec<NodeId>>) {
+        match self.streams.get_mut(&link) {
+            Some(Stream { stage: Stage::Opening(opening), progress, .. }) if *progress < Progress::Answered => {
+                opening.handshake.bind(exporter, certified);
+            }
+            _ => self.untrusted(link, "the connection was secured too late: report its binding before its first bytes"),
+        }
+    }
+
+    /// A security layer has ended a connection, for example because one side rejects the other's certificate. Logs
+    /// `why` with a back-off, so the same cause should always have the same text.
+    pub fn untrusted(&mut self, link: LinkId, why: &str) {
+        let Some(stream) = self.streams.get_mut(&link) else { return };
+        if let Some(addr) = stream.dialled.take() {
+            self.warn(&addr, CANNOT_JOIN, why);
+            let failed = LinkEvent::Failed { addr, reason: DialFailure::Rejected, node: None };
+            self.events.push_back(Event::Input(Input::Link(failed)));
+        } else {
+            self.warn_of_rejection(why);
+        }
+        self.closed(link);
     }
 
     /// Bytes have arrived on a connection.
@@ -352,9 +384,15 @@ impl Links {
             }
             _ => (dialled, DialFailure::Rejected, None),
         };
-        let Some(addr) = addr else { return tracing::debug!(%error, "an incoming connection was rejected") };
+        let Some(addr) = addr else {
+            return match error {
+                // The peer's log only refers the operator to this log.
+                OpenError::Handshake(why) if why.is_setting() => self.warn_of_rejection(&why.to_string()),
+                _ => tracing::debug!(%error, "an incoming connection was rejected"),
+            };
+        };
         if reason == DialFailure::Rejected {
-            self.warn(&addr, "the node there cannot be joined", &error.to_string());
+            self.warn(&addr, CANNOT_JOIN, &error.to_string());
         }
         // Drivers may watch for a failure with this node's own name. Such a failure ends no dial, so a second follows.
         let of_dial = (is_dialled && node.is_some()).then_some(None);
@@ -400,6 +438,12 @@ impl Links {
             None => LinkEvent::Failed { addr, reason, node: None },
         };
         self.events.extend(sign.map(Input::Search).into_iter().chain([Input::Link(end)]).map(Event::Input));
+    }
+
+    fn warn_of_rejection(&mut self, error: &str) {
+        if let Some(times) = self.rejections.happened(self.now, self.config.addr(), error) {
+            tracing::warn!(error, times, "a connection was rejected");
+        }
     }
 
     fn warn(&mut self, addr: &Addr, problem: &str, error: &str) {

@@ -14,7 +14,7 @@ use crate::wire::{
 /// A [`Handshake`] over a stream of bytes.
 #[derive(Debug)]
 pub struct Opening {
-    handshake: Handshake,
+    pub(super) handshake: Handshake,
     frames: FrameReader,
     dialled: bool,
     peer: Option<Peer>,

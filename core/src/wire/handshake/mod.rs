@@ -230,6 +230,11 @@ impl Handshake {
         Self { config, nonce, state: State::Listening, refusal: None, agreed: None }
     }
 
+    /// Sets [`HandshakeConfig::exporter`] and [`HandshakeConfig::certified`]. The first hello depends on neither.
+    pub(crate) fn bind(&mut self, exporter: [u8; HASH_LEN], certified: Option<Vec<NodeId>>) {
+        (self.config.exporter, self.config.certified) = (exporter, certified);
+    }
+
     /// Handles the peer's next message. `known` returns the highest boot known for a node name; it is called at most
     /// once, with the name that the peer claims.
     ///

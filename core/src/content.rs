@@ -1,6 +1,9 @@
 //! Recognises the contents of a file, so that an error can name the real cause. No result quotes the file, which may
 //! hold a secret.
 
+use alloc::string::String;
+use alloc::vec::Vec;
+
 /// How files of other types begin.
 const FILE_SIGNATURES: [(&[u8], &str); 20] = [
     (b"\x1f\x8b", "it is compressed with gzip: unpack it"),
@@ -100,6 +103,9 @@ fn pem(bytes: &[u8], labels: &[&str]) -> Result<String, &'static str> {
 
 #[cfg(test)]
 mod tests {
+    use alloc::borrow::ToOwned;
+    use alloc::format;
+
     use super::*;
 
     fn section(label: &str) -> String {
