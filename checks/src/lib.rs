@@ -32,6 +32,8 @@ mod instances;
 mod metadata;
 mod monitors;
 mod rest;
+#[doc(hidden)]
+pub mod shrink;
 mod starts;
 mod states;
 

@@ -1,5 +1,7 @@
 //! Shrinking: removes the events that a failure does not need.
 
+use process_hub_checks::shrink::remove_needless;
+
 use crate::faults::DrawnEvent;
 use crate::seeds::Case;
 
@@ -19,25 +21,19 @@ pub(crate) fn shrink(
 ) -> Case {
     let mut best = Case::with_all_events(seed);
     for timings in [1, MAX_TIMINGS] {
-        let mut chunk = events.len().div_ceil(2);
-        while chunk > 0 {
-            let (before, mut end) = (events.len(), events.len());
-            // Remove events starting from the end, because later events cannot have caused earlier ones.
-            while end > 0 {
-                let start = end.saturating_sub(chunk);
-                let rest = [&events[..start], &events[end..]].concat();
-                for timing in best.timing..best.timing + timings {
-                    let Some(left) = budget.checked_sub(1).filter(|_| goes_on(&best)) else { return best };
-                    budget = left;
-                    let case = Case { seed, timing, kept_events: Some(rest.clone()) };
-                    if fails(&case) {
-                        (best, events) = (case, rest);
-                        break;
-                    }
+        let finished = remove_needless(&mut events, |rest| {
+            for timing in best.timing..best.timing + timings {
+                budget = budget.checked_sub(1).filter(|_| goes_on(&best))?;
+                let case = Case { seed, timing, kept_events: Some(rest.to_vec()) };
+                if fails(&case) {
+                    best = case;
+                    return Some(true);
                 }
-                end = start;
             }
-            chunk = if chunk == 1 && events.len() == before { 0 } else { chunk.min(events.len()).div_ceil(2) };
+            Some(false)
+        });
+        if !finished {
+            break;
         }
     }
     best
