@@ -2,6 +2,7 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::convert::Infallible;
 use core::time::Duration;
 
 use process_hub_core::StopReason;
@@ -104,5 +105,39 @@ pub trait Children {
     /// The kind is unknown, or the arguments do not fit. Operators see the error's text.
     fn check(&mut self, _spec: &ChildSpec) -> Result<(), BoxError> {
         Ok(())
+    }
+}
+
+/// The [`Children`] of a node that only calls. Set the node's `weight` to 0, so that the hub places no child there.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct NoChildren;
+
+impl NoChildren {
+    /// The value to lend to [`Embedded::pump`](crate::Embedded::pump).
+    #[must_use]
+    pub const fn new() -> Self {
+        Self
+    }
+}
+
+impl Children for NoChildren {
+    type Child = Infallible;
+
+    fn start(&mut self, instance: &Instance) -> Result<Infallible, BoxError> {
+        Err(alloc::format!("node `{}` runs no children: set `weight` to 0 in its `NodeConfig`", instance.pid.node)
+            .into())
+    }
+
+    fn handle(&mut self, child: &mut Infallible, _: &[u8]) -> Result<Vec<u8>, BoxError> {
+        match *child {}
+    }
+
+    fn save(&mut self, child: &mut Infallible) -> Result<Vec<u8>, BoxError> {
+        match *child {}
+    }
+
+    fn load(&mut self, child: &mut Infallible, _: &[u8]) -> Result<(), BoxError> {
+        match *child {}
     }
 }

@@ -15,6 +15,7 @@ use process_hub_core::request::{CallError, StartOptions, Target};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{ExitReason, Hub, Node, NotReady, Time};
 
+use crate::resend::Resends;
 use crate::{Children, Disk, EmbedError, Files, Instance, Instances, Setup, SocketEvent, Sockets};
 
 /// The most ticks in each half of a pump. The node asks for one tick after another while it works off a backlog.
@@ -36,6 +37,7 @@ pub struct Embedded<C> {
     requests: u64,
     /// The user's open calls. The core limits their number.
     calls: BTreeMap<RequestId, ChildId>,
+    resends: Resends,
     pumped_at: Option<Time>,
     left_at: Option<Time>,
 }
@@ -77,6 +79,7 @@ impl<C> Embedded<C> {
             effects: Effects::new(),
             requests: 0,
             calls: BTreeMap::new(),
+            resends: Resends::new(setup.hub.id.clone()),
             pumped_at: None,
             left_at: None,
         })
@@ -111,7 +114,10 @@ impl<C> Embedded<C> {
             SocketEvent::Closed(link) => links.closed(link),
             SocketEvent::Refused(link) => links.refused(link),
             SocketEvent::Search(event) => inputs.push_back(Input::Search(event)),
+            SocketEvent::Secured(link, exporter, names) => links.secured(link, exporter, names.map(<[_]>::to_vec)),
+            SocketEvent::Untrusted(link, why) => links.untrusted(link, why),
         });
+        self.resends.resume(now, inputs);
 
         // The node goes first. If its lease has run out since the last pump, the children must handle nothing more.
         let mut rest = Vec::new();
@@ -137,6 +143,10 @@ impl<C> Embedded<C> {
     fn end_calls(&mut self, rest: &mut Vec<Effect>) {
         rest.retain(|effect| match effect {
             Effect::Reply { id, reply: Reply::Call(_) } => self.calls.remove(id).is_some() || self.left_at.is_none(),
+            Effect::Reply { id, reply: Reply::GetOrStart(_) } => {
+                self.calls.remove(id);
+                true
+            }
             _ => true,
         });
         if self.left_at.is_some() {
@@ -154,7 +164,8 @@ impl<C> Embedded<C> {
         let mut ticks = (0..MAX_TICKS).map(|_| Input::Tick);
         let is_due = |node: &Node| node.next_timeout().is_some_and(|due| due <= now);
         while let Some(input) = self.next_input().or_else(|| ticks.next().filter(|_| is_due(&self.node))) {
-            let Self { node, links, instances, disk, effects, left_at, .. } = self;
+            let Self { node, links, instances, disk, effects, left_at, resends, inputs, .. } = self;
+            resends.note(now, &input);
             node.step(now, input, effects);
             for effect in effects.drain() {
                 let mut effect = links.apply(now, node, effect).and_then(|it| instances.apply(node, children, it));
@@ -164,6 +175,7 @@ impl<C> Embedded<C> {
                 if let Some(Effect::Reply { reply: Reply::Left(_), .. }) = effect {
                     left_at.get_or_insert(now);
                 }
+                effect = effect.and_then(|effect| resends.apply(now, effect, left_at.is_some(), inputs));
                 // The first request is the start-up's own.
                 rest.extend(
                     effect.filter(|it| !matches!(it, Effect::Reply { id: RequestId(1), reply: Reply::Opened(Ok(())) })),
@@ -183,7 +195,16 @@ impl<C> Embedded<C> {
     pub fn next_timeout(&self) -> Option<Time> {
         let at_once = (!self.inputs.is_empty() || self.instances.has_work()).then_some(Time::ZERO);
         let children = at_once.or(self.instances.next_timeout());
-        [children, self.node.next_timeout(), self.links.next_timeout(), self.disk_timeout()].into_iter().flatten().min()
+        [
+            children,
+            self.resends.next_timeout(),
+            self.node.next_timeout(),
+            self.links.next_timeout(),
+            self.disk_timeout(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     fn disk_timeout(&self) -> Option<Time> {
@@ -222,6 +243,18 @@ impl<C> Embedded<C> {
     pub fn call(&mut self, child: ChildId, message: impl Into<Bytes>, timeout: Duration) -> RequestId {
         let (hub, to) = (self.hub.clone(), Target::Child(child));
         self.request(Request::Call { hub, to, payload: message.into(), timeout })
+    }
+
+    /// Calls a child, and starts it from `spec` whenever the message finds none. So a message that races with the
+    /// removal of an [idle](Children::idle_timeout) child goes to a new child. The message is handled at most once,
+    /// and later messages may overtake it.
+    ///
+    /// The answer is a [`Reply::Call`], or a [`Reply::GetOrStart`] with the reason why the child could not be started.
+    pub fn call_or_start(&mut self, spec: ChildSpec, message: impl Into<Bytes>, timeout: Duration) -> RequestId {
+        let id = self.request(Request::GetOrStart { hub: self.hub.clone(), spec: spec.clone(), timeout });
+        self.calls.insert(id, spec.id.clone());
+        self.resends.add(id, spec, message.into());
+        id
     }
 
     /// Watches an instance on any node. The answer is a [`Reply::Ended`]. [`Input::Cancel`] ends the watch.

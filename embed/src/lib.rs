@@ -82,13 +82,14 @@
 //!
 //! | trait | you supply | or take, with the feature `std` |
 //! |---|---|---|
-//! | [`Children`] | how to start, call, save and load your structs | |
-//! | [`Sockets`] | connections that do not block | `Tcp` |
+//! | [`Children`] | how to start, call, save and load your structs | [`NoChildren`], for a node that only calls |
+//! | [`Sockets`] | connections that do not block | `Tcp`, and `Tls` with the feature `tls` |
 //! | [`Files`] | files that are replaced in the background | `Dir` |
 //!
 //! A custom driver uses the parts of `Embedded`: [`Instances`], [`Disk`], and the core's
 //! [`Links`](process_hub_core::links::Links). Each has a method `apply`, which carries out its own effects and returns
-//! the others, and a method `next_input`. The module `conformance`, behind the feature of that name, tests a driver.
+//! the others, and a method `next_input`. The module `conformance`, behind the feature of that name, simulates and
+//! fuzzes your children or your driver.
 
 #![no_std]
 #![forbid(unsafe_code)]
@@ -107,15 +108,21 @@ mod files;
 mod instances;
 #[cfg(feature = "std")]
 mod os;
+mod resend;
 mod setup;
 mod sockets;
 
-pub use children::{Children, Instance};
+pub use children::{Children, Instance, NoChildren};
 pub use disk::Disk;
 pub use embedded::Embedded;
 pub use error::{BoxError, EmbedError};
 pub use files::Files;
 pub use instances::Instances;
+#[cfg(feature = "tls")]
+#[doc(hidden)]
+pub use os::tls::credentials;
+#[cfg(feature = "tls")]
+pub use os::tls::{Identity, IdentityError, Tls, TlsError, TlsFiles};
 #[cfg(feature = "std")]
 pub use os::{Dir, Tcp};
 pub use setup::Setup;

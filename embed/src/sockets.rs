@@ -1,6 +1,7 @@
 //! The connections of a node.
 
 use process_hub_core::driver::SearchEvent;
+use process_hub_core::id::NodeId;
 use process_hub_core::links::LinkId;
 
 /// Streams of bytes, such as TCP connections. No method may block.
@@ -15,7 +16,8 @@ pub trait Sockets {
     /// Begins to connect. If that fails, [`poll`](Self::poll) reports the connection as refused or closed.
     fn connect(&mut self, link: LinkId, addr: &str);
 
-    /// Writes some of the bytes, and returns how many: 0 while the connection is full, broken or not established.
+    /// Writes some of the bytes, and returns how many: 0 while the connection is full, broken or not established. The
+    /// next call for this connection begins with the remaining bytes.
     fn write(&mut self, link: LinkId, bytes: &[u8]) -> usize;
 
     /// Closes a connection, or gives up the attempt to connect.
@@ -34,4 +36,9 @@ pub enum SocketEvent<'a> {
     Refused(LinkId),
     /// The look-up of a host name has begun or ended.
     Search(SearchEvent),
+    /// A security layer has authenticated the connection. Report this before the connection's first bytes, with the
+    /// binding and the peer's certified names, as for [`Links::secured`](process_hub_core::links::Links::secured).
+    Secured(LinkId, [u8; 32], Option<&'a [NodeId]>),
+    /// A security layer has ended the connection for this reason, which the node logs.
+    Untrusted(LinkId, &'a str),
 }

@@ -2,6 +2,8 @@
 
 mod dir;
 mod tcp;
+#[cfg(feature = "tls")]
+pub(crate) mod tls;
 
 pub use dir::Dir;
 pub use tcp::Tcp;

@@ -23,7 +23,7 @@ const BUFFER_LEN: usize = 64 << 10;
 const MAX_READS: usize = 16;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Non-blocking TCP connections, without encryption. The standard library can neither look up a name nor connect
+/// Non-blocking TCP connections, which `Tls` can encrypt. The standard library can neither look up a name nor connect
 /// without blocking, so each dial runs on a thread.
 #[derive(Debug)]
 pub struct Tcp {

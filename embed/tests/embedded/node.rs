@@ -9,7 +9,7 @@ use process_hub_core::monitor::EndReason;
 use process_hub_core::request::{CallError, Target};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{ExitReason, NotReady};
-use process_hub_embed::{BoxError, Children, Embedded, Instance, Instances, Setup};
+use process_hub_embed::{BoxError, Children, Embedded, Instance, Instances, NoChildren, Setup};
 
 use crate::fuzz::{Memory, Wire, setup};
 
@@ -20,7 +20,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 pub(crate) struct Counters {
     is_busy: bool,
     mailbox_capacity: Option<usize>,
-    idle_timeout: Option<Duration>,
+    pub(crate) idle_timeout: Option<Duration>,
 }
 
 impl Children for Counters {
@@ -109,14 +109,15 @@ fn call_that_is_open_when_the_node_has_left_fails_once() {
     let mut game = Game::new(setup("n", 1), Memory::default());
     game.1.is_busy = true;
     let call = game.0.call(id("a"), "x", MINUTE);
+    let guarded = game.0.call_or_start(ChildSpec::new(id("a"), Kind::new("counter").unwrap(), []), "x", MINUTE);
     game.0.leave(MINUTE);
     let mut answers = Vec::new();
     for _ in 0..300 {
-        answers.extend(game.pump().into_iter().filter(|(id, _)| *id == call));
+        answers.extend(game.pump().into_iter().filter(|(id, _)| [call, guarded].contains(id)));
         assert!(!game.0.has_left() || !answers.is_empty());
     }
     assert!(game.0.has_left());
-    assert_eq!(answers, [(call, Reply::Call(Err(CallError::Gone(id("a")))))]);
+    assert_eq!(answers, [call, guarded].map(|call| (call, Reply::Call(Err(CallError::Gone(id("a")))))));
 }
 
 #[test]
@@ -243,4 +244,19 @@ fn a_child_sets_the_size_of_its_mailbox() {
     (game.1.is_busy, game.1.mailbox_capacity) = (true, Some(1));
     let calls = [(); 2].map(|()| game.0.call(id("a"), "x", MINUTE));
     assert_eq!(game.pump(), [(calls[1], Reply::Call(Err(CallError::Overloaded(id("a")))))]);
+}
+
+#[test]
+fn node_without_children_names_the_setting_that_keeps_them_away() {
+    let (mut node, mut answers) = (Embedded::new(setup("n", 1), Memory::default()).unwrap(), String::new());
+    for turn in 0..20 {
+        if turn == 5 {
+            node.call_or_start(ChildSpec::new(id("a"), Kind::new("counter").unwrap(), []), "x", MINUTE);
+        }
+        let effects = node.pump(node.now() + Duration::from_millis(300), &mut Wire::default(), &mut NoChildren::new());
+        answers.extend(
+            effects.unwrap().iter().filter(|it| matches!(it, Effect::Reply { .. })).map(|it| format!("{it:?}")),
+        );
+    }
+    assert_eq!(answers.matches("set `weight` to 0").count(), 1, "{answers}");
 }

@@ -1,37 +1,24 @@
 //! The TLS transport: mutual TLS 1.3 over TCP.
 
-mod files;
-mod identity;
-
 use std::io;
 use std::ops::Range;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::{Duration, SystemTime};
+use std::sync::{Arc, Weak};
+use std::time::SystemTime;
 
 use driver::{Channel, ConnectError, Connection, Peer, Transport};
 use process_hub_core::id::Addr;
+use process_hub_embed::credentials::{
+    CHECK_INTERVAL, Configs, Credentials, PLACEHOLDER_NAME, describe_error, is_rejection,
+};
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::pki_types::ServerName;
-use tokio_rustls::rustls::{AlertDescription, CertificateError, ConnectionCommon, Error};
+use tokio_rustls::rustls::{ConnectionCommon, Error};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use crate::{Tcp, TcpIncoming};
 
-pub use files::TlsFiles;
-pub use identity::{Identity, IdentityError};
-
-use files::{Configs, Stamp};
-
-/// The ALPN identifier of the protocol inside TLS.
-const ALPN: &[u8] = b"processhub/1";
-/// The label under which both ends export a value unique to their TLS session (the channel binding of RFC 9266).
-const EXPORTER_LABEL: &[u8] = b"EXPORTER-Channel-Binding";
-/// The limit on a stream's write buffer, in bytes: about one TLS record.
-const MAX_BUFFER_BYTES: usize = 16 << 10;
-/// A placeholder for the server name that rustls requires. Nodes are identified by [`Identity`] instead.
-const PLACEHOLDER_NAME: &str = "node.processhub.invalid";
+pub use process_hub_embed::{Identity, IdentityError, TlsError, TlsFiles};
 
 /// TCP with mutual TLS 1.3, which encrypts and authenticates all traffic. Each end of a link presents a certificate
 /// signed by the cluster's authority, and its node name must be among the names in that certificate.
@@ -40,36 +27,10 @@ pub struct Tls(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    files: TlsFiles,
-    identity: Identity,
-    loaded: Mutex<Loaded>,
+    credentials: Credentials,
     /// Set while a thread checks the files for changes, so that a hanging disk blocks only one thread and one link.
     is_checking: AtomicBool,
 }
-
-#[derive(Debug)]
-struct Loaded {
-    configs: Configs,
-    validity: Range<SystemTime>,
-    /// The files' metadata (modification time, length and so on) at the time when `configs` was loaded.
-    stamp: Stamp,
-    /// The last reload error that was logged, so that it is not logged again.
-    logged_error: String,
-    /// When the last warning about certificate expiry was logged.
-    warned_at: Option<SystemTime>,
-}
-
-impl Loaded {
-    fn new(configs: Configs, stamp: Stamp) -> Self {
-        Self { validity: configs.validity(), configs, stamp, logged_error: String::new(), warned_at: None }
-    }
-}
-
-/// The interval of the background check for changed files. Metrics show a renewed certificate within this time.
-const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// How long before the certificate expires the warnings start. They repeat every `EXPIRY_WARNING_PERIOD`.
-const EXPIRY_WARNING_LEAD: Duration = Duration::from_secs(14 * 24 * 3_600);
-const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(24 * 3_600);
 
 impl Tls {
     /// Creates the transport for the node `identity`. Blocks while it reads `files`.
@@ -77,16 +38,11 @@ impl Tls {
     /// # Errors
     /// When a file cannot be used, or other nodes would reject the certificate for this node.
     pub fn new(files: TlsFiles, identity: Identity) -> Result<Self, TlsError> {
-        let stamp = files.stamp();
-        let configs = load(&files, &identity)?;
-        let this = Self::with(files, identity, configs, stamp);
-        this.0.warn_of_expiry();
-        Ok(this)
+        Credentials::new(files, identity).map(Self::with)
     }
 
-    fn with(files: TlsFiles, identity: Identity, configs: Configs, stamp: Stamp) -> Self {
-        let loaded = Mutex::new(Loaded::new(configs, stamp));
-        Self(Arc::new(Inner { files, identity, loaded, is_checking: AtomicBool::new(false) }))
+    fn with(credentials: Credentials) -> Self {
+        Self(Arc::new(Inner { credentials, is_checking: AtomicBool::new(false) }))
     }
 
     /// Returns the current configurations, after reloading changed files. Keeps the previous ones if
@@ -95,80 +51,18 @@ impl Tls {
         if !self.0.is_checking.swap(true, Ordering::AcqRel) {
             let inner = self.0.clone();
             tokio::task::spawn_blocking(move || {
-                inner.reload_if_changed();
+                inner.credentials.reload_if_changed();
                 inner.is_checking.store(false, Ordering::Release);
             })
             .await?;
         }
-        Ok(self.0.loaded().configs.clone())
+        Ok(self.0.credentials.configs())
     }
 
     /// Extracts the channel binding and the peer's certified node names after the TLS handshake.
     fn channel<D>(&self, stream: &mut ConnectionCommon<D>) -> io::Result<Channel> {
-        if stream.alpn_protocol() != Some(ALPN) {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the peer uses another protocol inside TLS"));
-        }
-        // Keep the TLS buffer small, so that unsent data waits in the link's own queue, where the link can see whether
-        // a slow peer is still reading.
-        stream.set_buffer_limit(Some(MAX_BUFFER_BYTES));
-        let exporter = stream.export_keying_material([0; 32], EXPORTER_LABEL, Some(&[])).map_err(io::Error::other)?;
-        let shown = stream.peer_certificates().and_then(<[_]>::first);
-        let identities = Identity::of_certificate(shown.map_or(&[], |shown| shown)).map_err(io::Error::other)?;
-        let here = identities.into_iter().filter(|identity| identity.cluster == self.0.identity.cluster);
-        Ok(Channel { exporter, certified: Some(here.map(|identity| identity.node).collect()) })
-    }
-}
-
-impl Inner {
-    fn loaded(&self) -> MutexGuard<'_, Loaded> {
-        self.loaded.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Reloads the files if they have changed. Invalid files are retried next time, because they may be half copied.
-    fn reload_if_changed(&self) {
-        let stamp = self.files.stamp();
-        if self.loaded().stamp != stamp {
-            let read = load(&self.files, &self.identity).map(|configs| Loaded::new(configs, stamp));
-            let mut loaded = self.loaded();
-            match read {
-                Ok(read) => {
-                    *loaded = read;
-                    tracing::info!("the files for TLS were reloaded");
-                }
-                Err(error) => {
-                    let complaint = error.to_string();
-                    if loaded.logged_error != complaint {
-                        tracing::warn!(
-                            error = error.to_string(),
-                            "the files for TLS have changed and cannot be used: keeping the previous ones"
-                        );
-                        loaded.logged_error = complaint;
-                    }
-                }
-            }
-        }
-        self.warn_of_expiry();
-    }
-
-    /// Logs a warning once a day while the certificate is about to expire or has expired, and also when it expires.
-    fn warn_of_expiry(&self) {
-        let now = SystemTime::now();
-        let mut loaded = self.loaded();
-        let Range { start, end } = loaded.validity;
-        let is_due = |warned| warned + EXPIRY_WARNING_PERIOD < now || (warned <= end && end < now);
-        if !loaded.warned_at.is_none_or(is_due) {
-            return;
-        }
-        // A short-lived certificate is always close to expiry, so warn only in the last quarter of its validity period.
-        let notice = EXPIRY_WARNING_LEAD.min(end.duration_since(start).unwrap_or_default() / 4);
-        let when = match end.duration_since(now) {
-            Ok(left) if left >= notice => return,
-            Ok(left) => format!("expires in {} hours", left.as_secs() / 3_600),
-            Err(_) => "has expired, so a link that breaks stays down".to_owned(),
-        };
-        loaded.warned_at = Some(now);
-        let path = self.files.certificate.display();
-        tracing::warn!("the certificate in {path} {when}: replace it, no restart is needed");
+        let (exporter, names) = self.0.credentials.channel(stream)?;
+        Ok(Channel { exporter, certified: Some(names) })
     }
 }
 
@@ -183,48 +77,11 @@ async fn watch_files(inner: Weak<Inner>) {
     }
 }
 
-fn load(files: &TlsFiles, identity: &Identity) -> Result<Configs, TlsError> {
-    let configs = Configs::load(files)?;
-    let path = files.certificate.clone();
-    let refused = |problem| TlsError::File { path: path.clone(), problem };
-    let names = Identity::of_certificate(configs.own_chain.first().map_or(&[], |own| own));
-    if !names.map_err(|error| refused(error.to_string()))?.contains(identity) {
-        return Err(TlsError::Identity { path, identity: identity.clone() });
-    }
-    let served = configs.verify_own_chain(SystemTime::now());
-    served.map_err(|error| refused(format!("which no node would take ({})", describe_error(&error))))?;
-    Ok(configs)
-}
-
-/// Describes a TLS error. The text has no timestamps, so repeats of the same error compare equal.
-fn describe_error(error: &Error) -> String {
-    use AlertDescription::{DecodeError, NoApplicationProtocol, ProtocolVersion, UnexpectedMessage};
-    use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext, UnknownIssuer};
-    match error {
-        Error::InvalidCertificate(Expired | ExpiredContext { .. }) => "the certificate has expired".to_owned(),
-        Error::InvalidCertificate(NotValidYet | NotValidYetContext { .. }) => {
-            "the certificate is not valid yet, or a clock is wrong".to_owned()
-        }
-        Error::InvalidCertificate(UnknownIssuer) => "another authority has signed the certificate".to_owned(),
-        Error::AlertReceived(alert @ (DecodeError | UnexpectedMessage)) => format!(
-            "the other side could not read the handshake ({alert:?}): a proxy in between must add nothing, such as a \
-             PROXY header"
-        ),
-        Error::AlertReceived(alert @ (NoApplicationProtocol | ProtocolVersion)) => {
-            format!("the other side is another service, or a proxy that terminates TLS ({alert:?})")
-        }
-        Error::AlertReceived(alert) => format!("the other side does not take this node's certificate ({alert:?})"),
-        Error::InvalidMessage(_) => "the other side does not speak TLS".to_owned(),
-        other => other.to_string(),
-    }
-}
-
 /// Converts a TLS handshake failure to a readable error. A certificate rejected by either side gives
-/// [`PermissionDenied`](io::ErrorKind::PermissionDenied). A client without a certificate does not: it is no node, but
-/// perhaps a health check.
+/// [`PermissionDenied`](io::ErrorKind::PermissionDenied).
 fn handshake_error(error: io::Error) -> io::Error {
     let kind = match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
-        Some(Error::InvalidCertificate(_) | Error::AlertReceived(_)) => io::ErrorKind::PermissionDenied,
+        Some(error) if is_rejection(error) => io::ErrorKind::PermissionDenied,
         Some(_) => io::ErrorKind::InvalidData,
         None if error.kind() == io::ErrorKind::UnexpectedEof => {
             return io::Error::new(error.kind(), "the other side has closed the connection");
@@ -289,30 +146,8 @@ impl Transport for Tls {
     }
 
     fn certificate_validity(&self) -> Option<Range<SystemTime>> {
-        Some(self.0.loaded().validity.clone())
+        Some(self.0.credentials.validity())
     }
-}
-
-/// A node's files for TLS cannot be used.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum TlsError {
-    /// A file is unreadable or invalid.
-    #[error("TLS needs {}, {problem}: give files such as `process-hub certificate` writes", path.display())]
-    File {
-        /// The path of the file.
-        path: PathBuf,
-        /// The reason why the file cannot be used.
-        problem: String,
-    },
-    /// The certificate names another node or cluster.
-    #[error("the certificate in {} is not for {identity}: have one made with this name", path.display())]
-    Identity {
-        /// The certificate's file.
-        path: PathBuf,
-        /// The identity that the certificate should name.
-        identity: Identity,
-    },
 }
 
 #[cfg(test)]
@@ -322,10 +157,12 @@ mod tests {
     use std::path::Path;
 
     use driver::Listener;
+    use process_hub_embed::credentials::{EXPIRY_WARNING_PERIOD, stamp};
     use rcgen::string::Ia5String;
     use rcgen::{CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose as Usage, IsCa, KeyPair, SanType};
     use tempfile::TempDir;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio_rustls::rustls::AlertDescription;
 
     use super::*;
 
@@ -422,8 +259,7 @@ mod tests {
         for (at, (change, ways)) in changes.into_iter().enumerate() {
             let files = authority.files("n2", change);
             assert!(Tls::new(files.clone(), identity("n2")).unwrap_err().to_string().contains("no node would take"));
-            let (configs, stamp) = (Configs::load(&files).unwrap(), files.stamp());
-            let n2 = Tls::with(files, identity("n2"), configs, stamp);
+            let n2 = Tls::with(Credentials::unchecked(files, identity("n2")).unwrap());
             assert_eq!(refused(&n1, &n2).await, ways, "{at}");
         }
         assert_eq!(refused(&n1, &Authority::new().node("n2")).await, 2);
@@ -477,10 +313,11 @@ mod tests {
     #[tokio::test]
     async fn files_reload_once_key_matches_certificate() {
         let authority = Authority::new();
-        let (n1, n2) = (authority.node("n1"), authority.node("n2"));
-        let own = || n2.0.loaded.lock().unwrap().configs.own_chain.clone();
+        let files = authority.files("n2", |_| ());
+        let (n1, n2) = (authority.node("n1"), Tls::new(files.clone(), identity("n2")).unwrap());
+        let own = || n2.0.credentials.configs().own_chain;
         let first = own();
-        let TlsFiles { key, certificate, .. } = n2.0.files.clone();
+        let TlsFiles { key, certificate, .. } = files;
         let old_key = std::fs::read(&key).unwrap();
         authority.files("n2", |params| params.subject_alt_names.push(SanType::DnsName("n2".try_into().unwrap())));
         let new_key = std::fs::read(&key).unwrap();
@@ -507,10 +344,10 @@ mod tests {
             let file = std::fs::File::options().write(true).open(path).unwrap();
             file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
         }
-        let before = files.stamp();
-        assert_eq!(files.stamp(), before);
+        let before = stamp(&files);
+        assert_eq!(stamp(&files), before);
         std::fs::rename(next, &files.key).unwrap();
-        assert_ne!(files.stamp(), before);
+        assert_ne!(stamp(&files), before);
     }
 
     /// The expiry warning must also appear in a stable cluster, where no new link triggers a check.
@@ -520,10 +357,10 @@ mod tests {
         let files =
             authority.files("n1", |params| params.not_after = (SystemTime::now() + EXPIRY_WARNING_PERIOD).into());
         let n1 = Tls::new(files, identity("n1")).unwrap();
-        n1.0.loaded().warned_at = None;
+        n1.0.credentials.take_warning();
         let _listener = n1.listen(&Addr::new("127.0.0.1:0")).await.unwrap();
         tokio::time::sleep(CHECK_INTERVAL * 3 / 2).await;
-        assert!(n1.0.loaded().warned_at.is_some());
+        assert!(n1.0.credentials.take_warning().is_some());
         let inner = Arc::downgrade(&n1.0);
         drop(n1);
         assert!(inner.upgrade().is_none(), "the background check must not keep the transport alive");

@@ -1,33 +1,38 @@
 //! Loads the node's certificate, key and trusted authorities from files, which may be replaced while the node runs.
 
+use std::borrow::ToOwned;
 use std::ops::Range;
 #[cfg(unix)]
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::string::{String, ToString};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
+use std::vec::Vec;
+use std::{format, vec};
 
-use driver::layer::{DAMAGED_PEM, pem_certificates, pem_key};
-use tokio_rustls::rustls::client::Resumption;
-use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
-use tokio_rustls::rustls::crypto::{self, WebPkiSupportedAlgorithms};
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use tokio_rustls::rustls::server::danger::ClientCertVerifier;
-use tokio_rustls::rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
-use tokio_rustls::rustls::version::TLS13;
-use tokio_rustls::rustls::{
+use process_hub_core::content::{DAMAGED_PEM, pem_certificates, pem_key};
+use rustls::client::Resumption;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::crypto::{self, WebPkiSupportedAlgorithms};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::version::TLS13;
+use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig, SignatureScheme,
 };
 
-use super::{ALPN, TlsError};
+use super::Identity;
+use super::credentials::ALPN;
 
 /// Three PEM files. They can be replaced at any time: links that open later use the new ones.
 #[derive(Clone, Debug)]
 pub struct TlsFiles {
     /// The node's certificate, followed by any intermediate ones. It must name the node (see
-    /// [`Identity`](super::Identity)), and allow both server and client usage.
+    /// [`Identity`]), and allow both server and client usage.
     pub certificate: PathBuf,
     /// The private key of the node's certificate.
     pub key: PathBuf,
@@ -42,7 +47,7 @@ pub(super) type Stamp = [Option<FileStamp>; 3];
 /// A file's modification time and length. On Unix it also has the inode and ctime, because a copy can preserve the
 /// modification time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct FileStamp {
+pub struct FileStamp {
     modified: SystemTime,
     length: u64,
     #[cfg(unix)]
@@ -63,27 +68,53 @@ impl TlsFiles {
         let kubernetes = named(["tls.crt", "tls.key", "ca.crt"]);
         if kubernetes.certificate.exists() && !usual.certificate.exists() { kubernetes } else { usual }
     }
+}
 
-    pub(super) fn stamp(&self) -> Stamp {
-        [&self.certificate, &self.key, &self.authority].map(|path| {
-            let found = std::fs::metadata(path).ok()?;
-            Some(FileStamp {
-                modified: found.modified().ok()?,
-                length: found.len(),
-                #[cfg(unix)]
-                inode_and_ctime: (found.ino(), found.ctime(), found.ctime_nsec()),
-            })
+/// Reads the metadata of the files.
+#[must_use]
+pub fn stamp(files: &TlsFiles) -> Stamp {
+    [&files.certificate, &files.key, &files.authority].map(|path| {
+        let found = std::fs::metadata(path).ok()?;
+        Some(FileStamp {
+            modified: found.modified().ok()?,
+            length: found.len(),
+            #[cfg(unix)]
+            inode_and_ctime: (found.ino(), found.ctime(), found.ctime_nsec()),
         })
-    }
+    })
+}
+
+/// A node's files for TLS cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum TlsError {
+    /// A file is unreadable or invalid.
+    #[error("TLS needs {}, {problem}: give files such as `process-hub certificate` writes", path.display())]
+    File {
+        /// The path of the file.
+        path: PathBuf,
+        /// The reason why the file cannot be used.
+        problem: String,
+    },
+    /// The certificate names another node or cluster.
+    #[error("the certificate in {} is not for {identity}: have one made with this name", path.display())]
+    Identity {
+        /// The certificate's file.
+        path: PathBuf,
+        /// The identity that the certificate should name.
+        identity: Identity,
+    },
 }
 
 /// The rustls configurations for outgoing and incoming links.
 #[derive(Clone, Debug)]
-pub(super) struct Configs {
-    pub(super) client: Arc<ClientConfig>,
-    pub(super) server: Arc<ServerConfig>,
+pub struct Configs {
+    /// For dialled links.
+    pub client: Arc<ClientConfig>,
+    /// For accepted links.
+    pub server: Arc<ServerConfig>,
     /// The node's own certificate, followed by any intermediate certificates.
-    pub(super) own_chain: Vec<CertificateDer<'static>>,
+    pub own_chain: Vec<CertificateDer<'static>>,
     /// The verifiers for server and client certificates. The node's own certificate must pass both.
     server_verifier: Arc<AuthorityVerifier>,
     client_verifier: Arc<dyn ClientCertVerifier>,

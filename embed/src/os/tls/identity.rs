@@ -2,11 +2,12 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::vec::Vec;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use process_hub_core::id::{IdError, NodeId};
+use rustls::pki_types::CertificateDer;
 use smol_str::SmolStr;
-use tokio_rustls::rustls::pki_types::CertificateDer;
 use webpki::EndEntityCert;
 
 const SCHEME: &str = "processhub://";
@@ -17,9 +18,9 @@ const ESCAPED_CHARS: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').rem
 /// parts, characters other than letters, digits and `-._~` are percent-encoded.
 ///
 /// ```
-/// let identity: process_hub_tcp::Identity = "processhub://default/n1".parse()?;
+/// let identity: process_hub_embed::Identity = "processhub://default/n1".parse()?;
 /// assert_eq!((identity.cluster.as_str(), identity.node.as_str()), ("default", "n1"));
-/// # Ok::<(), process_hub_tcp::IdentityError>(())
+/// # Ok::<(), process_hub_embed::IdentityError>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Identity {

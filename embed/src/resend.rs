@@ -1,0 +1,99 @@
+//! Calls that start their child. Each alternates between a get-or-start and a call, under one request id. Only a
+//! message that was certainly not handled is sent again.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use core::time::Duration;
+
+use bytes::Bytes;
+use process_hub_core::Time;
+use process_hub_core::config::limits;
+use process_hub_core::driver::{Effect, Input, Reply, Request};
+use process_hub_core::id::{HubId, RequestId};
+use process_hub_core::request::{CallError, Target};
+use process_hub_core::spec::ChildSpec;
+
+/// The pause between two attempts, in which the removal can reach this node's registry.
+const PAUSE: Duration = Duration::from_millis(5);
+
+pub(crate) struct Resends {
+    hub: HubId,
+    /// Each of these is paused, or is a request that the core limits.
+    open: BTreeMap<RequestId, OpenCall>,
+    paused: VecDeque<(Time, RequestId)>,
+}
+
+struct OpenCall {
+    spec: ChildSpec,
+    payload: Bytes,
+    /// Set when the node takes the first request, because the time is unknown between pumps.
+    deadline: Option<Time>,
+}
+
+impl OpenCall {
+    fn time_left(&self, now: Time) -> Duration {
+        self.deadline.unwrap_or(now).since(now)
+    }
+}
+
+impl Resends {
+    pub(crate) fn new(hub: HubId) -> Self {
+        Self { hub, open: BTreeMap::new(), paused: VecDeque::new() }
+    }
+
+    /// Lets a call follow the get-or-start `id`.
+    pub(crate) fn add(&mut self, id: RequestId, spec: ChildSpec, payload: Bytes) {
+        self.open.insert(id, OpenCall { spec, payload, deadline: None });
+    }
+
+    /// The node is about to take this input.
+    pub(crate) fn note(&mut self, now: Time, input: &Input) {
+        if let Input::Request { id, request: Request::GetOrStart { timeout, .. } } = input
+            && let Some(call) = self.open.get_mut(id)
+        {
+            call.deadline.get_or_insert(now + *timeout);
+        }
+    }
+
+    /// Takes a reply after which its call goes on, and hands all other effects back.
+    pub(crate) fn apply(
+        &mut self,
+        now: Time,
+        effect: Effect,
+        has_left: bool,
+        inputs: &mut VecDeque<Input>,
+    ) -> Option<Effect> {
+        let Effect::Reply { id, reply } = effect else { return Some(effect) };
+        let Some(call) = self.open.get(&id) else { return Some(Effect::Reply { id, reply }) };
+        let (child, timeout) = (call.spec.id.clone(), call.time_left(now));
+        let reply = match reply {
+            Reply::GetOrStart(_) if has_left => Reply::Call(Err(CallError::Gone(child))),
+            Reply::GetOrStart(Ok(_)) => {
+                let (hub, to, payload) = (self.hub.clone(), Target::Child(child), call.payload.clone());
+                inputs.push_back(Input::Request { id, request: Request::Call { hub, to, payload, timeout } });
+                return None;
+            }
+            Reply::Call(Err(CallError::NotFound(_)))
+                if timeout > PAUSE && self.paused.len() < limits::OPEN_REQUESTS =>
+            {
+                self.paused.push_back((now + PAUSE, id));
+                return None;
+            }
+            last => last,
+        };
+        self.open.remove(&id);
+        Some(Effect::Reply { id, reply })
+    }
+
+    /// Begins the attempts whose pause is over.
+    pub(crate) fn resume(&mut self, now: Time, inputs: &mut VecDeque<Input>) {
+        while let Some((_, id)) = self.paused.pop_front_if(|(at, _)| *at <= now) {
+            let Some(call) = self.open.get(&id) else { continue };
+            let (hub, spec, timeout) = (self.hub.clone(), call.spec.clone(), call.time_left(now));
+            inputs.push_back(Input::Request { id, request: Request::GetOrStart { hub, spec, timeout } });
+        }
+    }
+
+    pub(crate) fn next_timeout(&self) -> Option<Time> {
+        self.paused.front().map(|(at, _)| *at)
+    }
+}
