@@ -6,6 +6,7 @@ use std::format;
 use std::vec::Vec;
 
 use process_hub_checks::Check;
+use process_hub_checks::contract::Faults;
 use process_hub_core::Phase;
 use process_hub_core::config::Partition;
 use process_hub_core::driver::Request;
@@ -25,15 +26,13 @@ const fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// The checks whose premises an act of this kind keeps.
-fn checks_after(kind: Kind) -> Vec<Check> {
-    let holds = |check: &Check| match check {
-        Check::Served => kind <= Kind::Stranger,
-        Check::Moved => kind <= Kind::Break,
-        Check::Single | Check::Tokens | Check::Stopped => kind < Kind::LostPeer,
-        _ => true,
-    };
-    Check::ALL.iter().copied().filter(holds).collect()
+/// The level of faults that an act of this kind needs.
+fn faults_of(kind: Kind) -> Faults {
+    match kind {
+        _ if kind <= Kind::Stranger => Faults::Planned,
+        Kind::Crash | Kind::Break => Faults::Crashes,
+        _ => Faults::Remembered,
+    }
 }
 
 impl World<'_> {
@@ -51,8 +50,8 @@ impl World<'_> {
         self.run_until(Self::check_at_rest)
     }
 
-    pub(super) fn act(&mut self, Act { kind, node, child, amount }: Act) -> Result<(), BrokenRule> {
-        self.probes.checker.keep_only(&checks_after(kind));
+    pub(super) fn act(&mut self, &Act { kind, node, child, amount, ref message }: &Act) -> Result<(), BrokenRule> {
+        self.probes.change_premises(|premises| premises.faults = premises.faults.max(faults_of(kind)));
         if self.traffic.is_none() {
             self.hurry_callers();
             self.run(millis(100))?;
@@ -61,6 +60,10 @@ impl World<'_> {
         let span = |longest: u64| millis(1 + longest * u64::from(amount) / 255);
         self.hurry_callers();
         match kind {
+            Kind::Send => {
+                self.send(node, child, amount % 4 == 3, message);
+                return self.run(span(30));
+            }
             Kind::Move => {
                 self.migrate(node, child, usize::from(amount / 2 % 2));
                 if amount % 2 == 1 {
@@ -195,6 +198,9 @@ impl World<'_> {
     /// n2 is cut off after the hello of n1, and before its registry.
     fn lose_only_peer(&mut self) -> Result<(), BrokenRule> {
         self.config.partition = Partition::Divergence;
+        // This fixed case keeps every other check, which is more than a contract without a quorum demands.
+        let needs_quorum = |check: &Check| matches!(check, Check::Single | Check::Tokens | Check::Stopped);
+        self.probes.checker.keep_only(&Vec::from_iter(Check::ALL.iter().copied().filter(|check| !needs_quorum(check))));
         self.probes.add_line("The hub gets `divergence` instead");
         self.start_process(0)?;
         self.wait_until_idle()?;

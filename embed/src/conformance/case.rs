@@ -12,11 +12,17 @@ use super::{Failure, Rule};
 pub(super) const NODES: usize = 3;
 pub(super) const CHILDREN: usize = 4;
 const ACTS: usize = 10;
+/// The most acts that a fuzzer chooses for a scenario, and the most bytes in one of its messages.
+const MAX_SCENARIO_ACTS: usize = 32;
+const MAX_MESSAGE_LEN: u8 = 127;
+const SEND: &str = "send";
 const LOST_PEER: &str = "lost-peer";
 
 /// The kinds of act. Each breaks the premises that those before it break, or more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
+    /// A message that a fuzzer has chosen.
+    Send,
     Move,
     Start,
     Stop,
@@ -54,23 +60,35 @@ const KINDS: [(Kind, &str); 16] = [
     (Kind::Outage, "outage"),
 ];
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Act {
     pub(super) kind: Kind,
     pub(super) node: usize,
     pub(super) child: usize,
     /// Chooses the act's duration and variety.
     pub(super) amount: u8,
+    /// The bytes from which a scenario builds the message of a `Send`.
+    pub(super) message: Vec<u8>,
 }
 
 impl Act {
     fn new(kind: Kind, [node, child, amount]: [u8; 3]) -> Self {
-        Self { kind, node: usize::from(node) % NODES, child: usize::from(child) % CHILDREN, amount }
+        Self {
+            kind,
+            node: usize::from(node) % NODES,
+            child: usize::from(child) % CHILDREN,
+            amount,
+            message: Vec::new(),
+        }
     }
 
     fn parse(text: &str) -> Option<Self> {
         let (name, numbers) = text.split_once('.')?;
         let numbers: Vec<u8> = numbers.split('.').map(str::parse).collect::<Result<_, _>>().ok()?;
+        if name == SEND {
+            let (numbers, message) = numbers.split_first_chunk()?;
+            return Some(Self { message: message.into(), ..Self::new(Kind::Send, *numbers) });
+        }
         Some(Self::new(KINDS.iter().find(|(_, known)| *known == name)?.0, numbers.try_into().ok()?))
     }
 }
@@ -100,6 +118,21 @@ impl Case {
         Self { seed: u64::from(*seed), acts: rest.as_chunks().0.iter().take(ACTS).map(act).collect() }
     }
 
+    /// Like `from_bytes`, but half of the acts are messages.
+    pub(super) fn with_messages(mut bytes: &[u8]) -> Self {
+        let (seed, mut acts) = (bytes.split_off_first().map_or(0, |seed| u64::from(*seed)), Vec::new());
+        while let Some((&[kind, numbers @ ..], rest)) = bytes.split_first_chunk::<4>()
+            && acts.len() < MAX_SCENARIO_ACTS
+        {
+            let len = usize::from(kind.saturating_sub(MAX_MESSAGE_LEN));
+            let kind = if len == 0 { KINDS[usize::from(kind) % KINDS.len()].0 } else { Kind::Send };
+            let (message, rest) = rest.split_at(len.min(rest.len()));
+            acts.push(Act { message: message.into(), ..Act::new(kind, numbers) });
+            bytes = rest;
+        }
+        Self { seed, acts }
+    }
+
     pub(super) fn parse(text: &str) -> Result<Self, Failure> {
         if text == LOST_PEER {
             return Ok(Self::lost_peer());
@@ -122,8 +155,11 @@ impl fmt::Display for Case {
         if *self == Self::lost_peer() {
             return f.write_str(LOST_PEER);
         }
-        let name = |kind: Kind| KINDS.iter().find(|(known, _)| *known == kind).map_or("", |(_, name)| name);
-        let act = |Act { kind, node, child, amount }: &Act| format!("{}.{node}.{child}.{amount}", name(*kind));
+        let name = |kind: Kind| KINDS.iter().find(|(known, _)| *known == kind).map_or(SEND, |(_, name)| name);
+        let act = |Act { kind, node, child, amount, message }: &Act| {
+            let head = format!("{}.{node}.{child}.{amount}", name(*kind));
+            message.iter().fold(head, |text, byte| format!("{text}.{byte}"))
+        };
         write!(f, "{}:{}", self.seed, Vec::from_iter(self.acts.iter().map(act)).join(","))
     }
 }

@@ -10,7 +10,7 @@ use process_hub_core::{Awaited, BreachKind};
 use super::CASE_ENV_VAR;
 use super::case::{Act, Case};
 
-/// The rule that a driver has broken.
+/// The rule that a driver or a child has broken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Rule {
@@ -36,23 +36,31 @@ pub enum Rule {
     Error,
     /// A joining node has lost its only peer before the registry arrived, and has founded a cluster.
     SecondCluster,
+    /// A move, or an aborted move, has changed a child's [`Scenario::state`](super::Scenario::state).
+    StateChanged,
+    /// A method of your [`Scenario`](super::Scenario) has returned an error.
+    Scenario,
+    /// One of your children has failed to start, to save, or to load a saved state.
+    Child,
 }
 
 /// A rule, and a sentence on how it was broken.
 pub(super) type BrokenRule = (Rule, String);
 
-/// A driver has broken its contract. `Display` and `Debug` both show the run, and how to repeat it.
+/// A run has broken a rule. `Display` and `Debug` both show the run, and how to repeat it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Failure {
     broken: BrokenRule,
     seed: u64,
     pub(super) acts: Vec<Act>,
     story: Vec<String>,
+    /// Whether a second run of the case has ended differently.
+    pub(super) is_erratic: bool,
 }
 
 impl Failure {
     pub(super) fn new(broken: BrokenRule, case: &Case, story: Vec<String>) -> Self {
-        Self { broken, seed: case.seed, acts: case.acts.clone(), story }
+        Self { broken, seed: case.seed, acts: case.acts.clone(), story, is_erratic: false }
     }
 
     /// The broken rule.
@@ -76,6 +84,10 @@ impl fmt::Display for Failure {
         }
         writeln!(f, "\n")?;
         self.story.iter().try_for_each(|line| writeln!(f, "{line}"))?;
+        if self.is_erratic {
+            let causes = "the order of a `HashMap`, a real clock, random numbers, or a value that outlives a run";
+            writeln!(f, "\nA second run of this case went differently. Look in your code for {causes}.")?;
+        }
         write!(f, "\nTo repeat this run: {CASE_ENV_VAR}={} cargo test", self.case())?;
         // The test harness names each thread after its test.
         std::thread::current().name().filter(|name| *name != "main").map_or(Ok(()), |test| write!(f, " {test}"))

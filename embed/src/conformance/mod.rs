@@ -1,4 +1,6 @@
-//! Tests that a driver keeps its contract with the core. [`Embedded`] passes this test.
+//! Simulates embedded nodes under faults. To simulate and fuzz your children, implement [`Scenario`].
+//!
+//! [`Conformance::run`] tests that a driver keeps its contract with the core. [`Embedded`] passes this test.
 //!
 //! Each seed runs three of your drivers under `majority:3` with handover, on simulated sockets and files. It draws
 //! moves, restarts, crashes, cuts, failing disks and power cuts, while callers send messages. The children are the
@@ -18,7 +20,10 @@ mod case;
 mod failure;
 mod files;
 mod net;
+mod observed;
 mod probes;
+mod scenario;
+mod server;
 mod world;
 
 use core::fmt::Display;
@@ -32,11 +37,15 @@ use std::vec::Vec;
 pub use failure::{Failure, Rule};
 pub use probes::{Probe, Probes};
 pub use process_hub_checks::Check;
+use process_hub_checks::shrink::remove_needless;
 use process_hub_core::driver::{Effect, Reply, Request};
 use process_hub_core::id::RequestId;
 use process_hub_core::{Node, Time};
+pub use scenario::Scenario;
 
 use self::case::Case;
+use self::observed::Shared;
+use self::server::Server;
 use self::world::World;
 use crate::{BoxError, Embedded, Files, Setup, Sockets};
 
@@ -88,6 +97,9 @@ impl Driver for Embedded<Probe> {
 /// Starts a process of the driver under test.
 type Start<'a> = &'a dyn Fn(Setup, Box<dyn Files + Send>) -> Result<Box<dyn Driver>, String>;
 
+/// Runs one case.
+type Run<'a> = &'a dyn Fn(&Case, &mut Summary) -> Result<(), Failure>;
+
 /// The test and its options.
 #[derive(Clone, Debug)]
 pub struct Conformance {
@@ -99,16 +111,23 @@ pub struct Conformance {
 enum Cases {
     Seeds(Range<u64>),
     Text(String),
-    Drawn(Case),
+    Bytes(Vec<u8>),
 }
 
 /// How much a passed test has tested.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
     judged: BTreeMap<Check, u64>,
+    aborted_moves: u64,
 }
 
 impl Summary {
+    /// How often a child has saved its state, and has then served again on the same node.
+    #[must_use]
+    pub fn aborted_moves(&self) -> u64 {
+        self.aborted_moves
+    }
+
     /// How many events this check has judged: for example, [`Check::Moved`] counts the states that have moved.
     #[must_use]
     pub fn judged(&self, check: Check) -> u64 {
@@ -144,7 +163,7 @@ impl Conformance {
     /// Runs only the case that these bytes of a fuzzer describe. Any bytes describe one.
     #[must_use]
     pub fn bytes(self, bytes: &[u8]) -> Self {
-        Self { cases: Cases::Drawn(Case::from_bytes(bytes)), ..self }
+        Self { cases: Cases::Bytes(bytes.into()), ..self }
     }
 
     /// Tests a driver that ignores its files. The nodes then never stop all at once.
@@ -161,59 +180,79 @@ impl Conformance {
         &self,
         start: impl Fn(Setup, Box<dyn Files + Send>) -> Result<D, E>,
     ) -> Result<Summary, Failure> {
-        self.run_cases(&|setup, files| Ok(Box::new(start(setup, files).map_err(|error| error.to_string())?)))
+        let start: Start<'_> = &|setup, files| Ok(Box::new(start(setup, files).map_err(|error| error.to_string())?));
+        let run: Run<'_> = &|case, summary| self.run_case(case, false, start, summary);
+        self.run_cases(Case::from_bytes, Some(Case::lost_peer()), run)
     }
 
-    fn run_cases(&self, start: Start<'_>) -> Result<Summary, Failure> {
+    /// Runs your children on three [`Embedded`] nodes. `scenario` is called once for each run, so create all that the
+    /// children share inside that function.
+    ///
+    /// # Errors
+    /// The first failure, with as few acts as still break the same rule.
+    pub fn simulate<S: Scenario>(&self, scenario: impl Fn() -> S) -> Result<Summary, Failure> {
+        self.run_cases(Case::with_messages, None, &|case, summary| {
+            let shared = Shared::new(scenario());
+            let start: Start<'_> =
+                &|setup, files| Ok(Box::new(Server::new(&shared, setup, self.has_disk.then_some(files))?));
+            self.run_case(case, true, start, summary)
+        })
+    }
+
+    /// `decode` reads a fuzzer's bytes, and `last` follows the seeds.
+    fn run_cases(&self, decode: fn(&[u8]) -> Case, last: Option<Case>, run: Run<'_>) -> Result<Summary, Failure> {
         let mut summary = Summary::default();
         match (&self.cases, std::env::var(CASE_ENV_VAR).ok().as_ref()) {
-            (Cases::Text(text), _) | (Cases::Seeds(_), Some(text)) => {
-                self.run_case(&Case::parse(text)?, start, &mut summary)?;
-            }
-            (Cases::Drawn(case), _) => self.run_and_shrink(case.clone(), start, &mut summary)?,
+            (Cases::Text(text), _) | (Cases::Seeds(_), Some(text)) => run(&Case::parse(text)?, &mut summary)?,
+            (Cases::Bytes(bytes), _) => run_and_shrink(decode(bytes), run, &mut summary)?,
             (Cases::Seeds(seeds), None) => {
-                seeds.clone().try_for_each(|seed| self.run_and_shrink(Case::draw(seed), start, &mut summary))?;
-                self.run_case(&Case::lost_peer(), start, &mut summary)?;
+                seeds.clone().try_for_each(|seed| run_and_shrink(Case::draw(seed), run, &mut summary))?;
+                last.iter().try_for_each(|case| run(case, &mut summary))?;
             }
         }
         Ok(summary)
     }
 
-    /// After a failure, leaves out each act without which the same rule still breaks.
-    fn run_and_shrink(&self, mut case: Case, start: Start<'_>, summary: &mut Summary) -> Result<(), Failure> {
-        let Err(mut failure) = self.run_case(&case, start, summary) else { return Ok(()) };
-        case.acts.truncate(failure.acts.len());
-        for at in (0..case.acts.len()).rev() {
-            let mut shorter = case.clone();
-            shorter.acts.remove(at);
-            match self.run_case(&shorter, start, summary) {
-                Err(same) if same.rule() == failure.rule() => (case, failure) = (shorter, same),
-                _ => {}
-            }
-        }
-        Err(failure)
-    }
-
-    fn run_case(&self, case: &Case, start: Start<'_>, summary: &mut Summary) -> Result<(), Failure> {
-        let (mut world, mut begun) = (World::new(case.seed, self.has_disk, start), 0);
+    fn run_case(
+        &self,
+        case: &Case,
+        has_scenario: bool,
+        start: Start<'_>,
+        summary: &mut Summary,
+    ) -> Result<(), Failure> {
+        let (mut world, mut begun) = (World::new(case.seed, self.has_disk, has_scenario, start), 0);
         let run = || {
             if *case != Case::lost_peer() {
                 world.form()?;
             }
             for act in &case.acts {
                 begun += 1;
-                world.act(*act)?;
+                world.act(act)?;
             }
             world.wait_until_idle()
         };
         let outcome = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
             let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
-            Err((Rule::Error, std::format!("a panic: {}", text.unwrap_or("without a text"))))
+            let panicked = (Rule::Error, std::format!("a panic: {}", text.unwrap_or("without a text")));
+            Err(world.probes.broken.take().unwrap_or(panicked))
         });
+        summary.aborted_moves += world.probes.aborted_moves;
         for check in Check::ALL {
             *summary.judged.entry(*check).or_default() += world.probes.checker.judged(*check);
         }
         let case = Case { seed: case.seed, acts: case.acts[..begun].to_vec() };
         outcome.map_err(|broken| Failure::new(broken, &case, world.probes.story.drain(..).collect()))
     }
+}
+
+/// After a failure, leaves out each act without which the same rule still breaks.
+fn run_and_shrink(case: Case, run: Run<'_>, summary: &mut Summary) -> Result<(), Failure> {
+    let Err(mut failure) = run(&case, summary) else { return Ok(()) };
+    let mut failure_of = |acts: &[_]| run(&Case { seed: case.seed, acts: acts.to_vec() }, summary).err();
+    remove_needless(&mut failure.acts.clone(), |acts| {
+        let same = failure_of(acts).filter(|other| other.rule() == failure.rule());
+        Some(same.map(|same| failure = same).is_some())
+    });
+    failure.is_erratic = failure_of(&failure.acts).as_ref() != Some(&failure);
+    Err(failure)
 }

@@ -6,7 +6,8 @@ use std::string::{String, ToString};
 use std::vec::Vec;
 use std::{format, vec};
 
-use process_hub_checks::{Check, Checker, Event};
+use process_hub_checks::contract::{Faults, Premises};
+use process_hub_checks::{Checker, Event};
 use process_hub_core::id::{ChildId, Pid};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{StopReason, Time};
@@ -31,6 +32,9 @@ pub struct Probe {
 pub struct Probes {
     pub(super) now: Time,
     pub(super) checker: Checker,
+    premises: Premises,
+    /// How many instances have served again after they had saved their state.
+    pub(super) aborted_moves: u64,
     pub(super) story: VecDeque<String>,
     /// The first rule that was broken.
     pub(super) broken: Option<BrokenRule>,
@@ -64,9 +68,19 @@ fn decode(state: &[u8]) -> Result<(Pid, Vec<u64>), BoxError> {
 }
 
 impl Probes {
-    pub(super) fn new(checks: impl IntoIterator<Item = Check>) -> Self {
+    pub(super) fn new(is_cold: bool) -> Self {
+        let mut premises = Premises::new(Faults::Planned);
+        (premises.has_quorum, premises.moves_are_cold) = (true, is_cold);
+        (premises.some_hand_over, premises.all_hand_over) = (true, true);
+        let checker = Checker::new(premises.checks());
         let (now, story, broken, stages, busy_until, refuses) = Default::default();
-        Self { now, checker: Checker::new(checks), story, broken, stages, busy_until, failing_method: refuses }
+        Self { now, checker, premises, aborted_moves: 0, story, broken, stages, busy_until, failing_method: refuses }
+    }
+
+    /// Turns off the checks whose premises the run is about to break.
+    pub(super) fn change_premises(&mut self, change: impl FnOnce(&mut Premises)) {
+        change(&mut self.premises);
+        self.checker.keep_only(&self.premises.checks());
     }
 
     pub(super) fn add_line(&mut self, line: impl Display) {
@@ -91,7 +105,7 @@ impl Probes {
         if self.failing_method.take_if(|refused| *refused == method).is_none() {
             return Ok(());
         }
-        self.log_action(probe, format_args!("fails to {method}"));
+        self.log_action(probe, format_args!("fails to {method}, by a fault of the test"));
         Err("the test lets this fail".into())
     }
 }
@@ -109,8 +123,9 @@ impl Children for Probes {
     }
 
     fn serve(&mut self, probe: &mut Probe, Instance { role, token, .. }: &Instance) {
-        self.log_action(probe, "serves");
-        self.stages.insert(probe.pid.clone(), Stage::Serving);
+        let was_frozen = self.stages.insert(probe.pid.clone(), Stage::Serving) == Some(Stage::Frozen);
+        self.aborted_moves += u64::from(was_frozen);
+        self.log_action(probe, if was_frozen { "serves again: its move is aborted" } else { "serves" });
         self.record(&probe.id, Event::Serves { instance: &probe.pid, role: *role, token });
     }
 

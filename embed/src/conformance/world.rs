@@ -5,8 +5,9 @@ use std::boxed::Box;
 use std::collections::BTreeMap;
 use std::format;
 use std::string::ToString;
+use std::vec::Vec;
 
-use process_hub_checks::{Check, Event, Outcome, Part};
+use process_hub_checks::{Event, Outcome, Part};
 use process_hub_core::config::{HubConfig, Migration, NodeConfig, Partition};
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{Boot, ChildId, HubId, NodeId, RequestId};
@@ -37,6 +38,8 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(25);
 pub(super) struct World<'a> {
     start: Start<'a>,
     pub(super) has_disk: bool,
+    /// Whether a message has bytes for a scenario after its number.
+    has_scenario: bool,
     pub(super) config: HubConfig,
     pub(super) ids: [ChildId; CHILDREN],
     pub(super) rng: ChaCha8Rng,
@@ -89,12 +92,12 @@ fn valid<T>(name: Result<T, impl core::fmt::Debug>) -> T {
 }
 
 impl<'a> World<'a> {
-    pub(super) fn new(seed: u64, has_disk: bool, start: Start<'a>) -> Self {
+    pub(super) fn new(seed: u64, has_disk: bool, has_scenario: bool, start: Start<'a>) -> Self {
         let (mut rng, is_cold) = (ChaCha8Rng::seed_from_u64(seed), seed % 3 == 2);
         let mut config = HubConfig::new(valid(HubId::new("test")));
         config.partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
         config.migration = if is_cold { Migration::cold_swap() } else { Migration::hot_swap() }.with_handover();
-        let mut probes = Probes::new(Check::ALL.iter().copied().filter(|check| is_cold || *check != Check::Cold));
+        let mut probes = Probes::new(is_cold);
         probes.add_line(format_args!("The hub has `majority:3`, and {} swap", if is_cold { "cold" } else { "hot" }));
         let host = |name| Host { name: valid(NodeId::new(name)), files: SimFiles::new(rng.random()), process: None };
         let (hosts, ids) = (NAMES.map(host), ["ann", "bob", "cyd", "dot"].map(|id| valid(ChildId::new(id))));
@@ -102,6 +105,7 @@ impl<'a> World<'a> {
         Self {
             start,
             has_disk,
+            has_scenario,
             config,
             ids,
             rng,
@@ -311,13 +315,27 @@ impl<'a> World<'a> {
             self.probes.busy_until = now + Duration::from_millis(self.rng.random_range(1..60));
         }
         let (node, child) = (self.rng.random_range(0..NODES), self.rng.random_range(0..CHILDREN));
-        if self.hosts[node].process.as_ref().is_none_or(|process| process.is_leaving || !process.was_ready) {
+        if self.takes_messages(node) {
+            let is_cast = self.rng.random_ratio(1, 4);
+            let len = if self.has_scenario { self.rng.random_range(1..=17) } else { 0 };
+            let bytes = Vec::from_iter((0..len).map(|_| self.rng.random()));
+            self.send(node, child, is_cast, &bytes);
+        }
+    }
+
+    fn takes_messages(&self, node: usize) -> bool {
+        self.hosts[node].process.as_ref().is_some_and(|process| process.was_ready && !process.is_leaving)
+    }
+
+    pub(super) fn send(&mut self, node: usize, child: usize, is_cast: bool, bytes: &[u8]) {
+        if !self.takes_messages(node) {
             return;
         }
         self.last_number += 1;
         let (hub, to) = (self.config.id.clone(), Target::Child(self.ids[child].clone()));
-        let payload = self.last_number.to_le_bytes().to_vec().into();
-        let request = match self.rng.random_ratio(1, 4) {
+        let payload =
+            [&self.last_number.to_le_bytes()[..], if self.has_scenario { bytes } else { &[] }].concat().into();
+        let request = match is_cast {
             true => Request::Cast { hub, to, payload },
             false => Request::Call { hub, to, payload, timeout: TIMEOUT },
         };
