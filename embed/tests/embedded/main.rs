@@ -11,6 +11,9 @@ mod example;
 mod fuzz;
 mod node;
 mod os;
+mod rooms;
+mod scenarios;
+mod tls;
 
 use rand::{RngExt, SeedableRng};
 

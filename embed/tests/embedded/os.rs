@@ -9,7 +9,7 @@ use crate::fuzz::setup;
 use crate::node::Counters;
 
 /// Repeats `attempt` until it has a result. The limit only keeps a broken test from hanging.
-fn until<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
+pub(crate) fn until<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
     let began = Instant::now();
     loop {
         match attempt() {
