@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod leaving;
+mod tls;
 
 use std::process::{ExitCode, Termination};
 
