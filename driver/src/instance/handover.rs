@@ -38,7 +38,7 @@ pub(super) async fn prepare<C: Child>(
         Ok(Some(())) => {
             // The deadline does not cut these handlers short, because the instance may yet resume.
             if ctx.background.is_some()
-                && let Some(ended) = Box::pin(serving::drain(child, ctx, mailbox)).await
+                && let Some(ended) = Box::pin(serving::drain(child, ctx, mailbox, freeze.until)).await
             {
                 return ended;
             }

@@ -127,10 +127,28 @@ pub(super) async fn detach<C: Child>(ctx: &mut Context<C>) {
 }
 
 /// Handles the closures and results that wait at this moment. Returns an outcome if one of them ends the instance.
-pub(super) async fn drain<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mailbox) -> Option<Outcome> {
+///
+/// Results without a key get half of the time to `deadline`. A long queue would otherwise abort every attempt to move,
+/// and so cost the whole state at the end of a leave.
+pub(super) async fn drain<C: Child>(
+    child: &mut C,
+    ctx: &mut Context<C>,
+    mailbox: &Mailbox,
+    deadline: process_hub_core::Time,
+) -> Option<Outcome> {
+    let until = ctx.now() + deadline.since(ctx.now()) / 2;
     let finished: Vec<_> = ctx.used_sources().map(|it| it.finished().map(Some).collect()).unwrap_or_default();
+    let has_keyed_results = !finished.is_empty();
     // A task has sent its closures before it has finished.
     for task in std::iter::repeat_n(None, ctx.queued_results()).chain(finished) {
+        if !has_keyed_results && ctx.now() >= until {
+            let count = ctx.queued_results();
+            tracing::warn!(
+                hub = %ctx.hub().id(), id = %ctx.id(), count,
+                "the snapshot lacks results of tasks, because handling them takes too long: raise `state_query_timeout`"
+            );
+            break;
+        }
         let event = match task {
             Some(key) => ctx.used_sources()?.take_result(key),
             None => ctx.background.as_mut()?.tasks.as_mut()?.events.try_recv().ok().map(|(event, _)| event),

@@ -33,6 +33,8 @@ enum Behaviour {
     Ticking,
     /// Spawns this many tasks, each of which adds 1.
     Spawning(u64),
+    /// Has more results of tasks than it can handle before the deadline.
+    Swamped,
 }
 
 impl Child for Sum {
@@ -49,17 +51,28 @@ impl Child for Sum {
             (0..tasks).for_each(|_| ctx.spawn(async {}, |sum, (), _| sum.total += 1));
             ctx.sleep(Duration::from_millis(10)).await;
         }
+        if let Behaviour::Swamped = behaviour {
+            (0..3_000).for_each(|_| {
+                ctx.spawn_message(async { 0 });
+            });
+            ctx.sleep(Duration::from_millis(10)).await;
+        }
         Ok(Sum { total: 0, behaviour })
     }
 
-    async fn handle(&mut self, n: u64, _: &mut Context<Self>) -> u64 {
+    async fn handle(&mut self, n: u64, ctx: &mut Context<Self>) -> u64 {
+        if let Behaviour::Swamped = self.behaviour {
+            ctx.sleep(Duration::from_millis(100)).await;
+        }
         self.total += n;
         self.total
     }
 
     async fn prepare_handover(&mut self, _: &mut Context<Self>) -> Result<Option<State>, ChildError> {
         match self.behaviour {
-            Behaviour::Willing | Behaviour::Ticking | Behaviour::Spawning(_) => State::of(&self.total).map(Some),
+            Behaviour::Willing | Behaviour::Ticking | Behaviour::Spawning(_) | Behaviour::Swamped => {
+                State::of(&self.total).map(Some)
+            }
             Behaviour::Refusing => Err(ChildError::new("not now")),
             Behaviour::Panicking => panic!("no state"),
             Behaviour::Hanging => std::future::pending().await,
@@ -271,4 +284,15 @@ async fn results_of_finished_tasks_reach_the_snapshot() {
         assert_eq!(alone.event().await, Started);
         assert_eq!(alone.event().await, prepared(1, Ok(tasks)));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_results_leave_time_for_the_snapshot() {
+    let mut alone = DriverlessHub::new();
+    let began = tokio::time::Instant::now();
+    let mailbox = alone.run::<Sum>(1, Behaviour::Swamped);
+    freeze(&mailbox, 1);
+    assert_eq!(alone.event().await, Started);
+    assert_eq!(alone.event().await, prepared(1, Ok(0)));
+    assert!(began.elapsed() < Duration::from_micros(soon().0));
 }
