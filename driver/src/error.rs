@@ -206,15 +206,6 @@ pub enum CallError {
     /// The node was shut down.
     #[error(transparent)]
     Closed(#[from] Closed),
-    /// The handle could not start its [idle](crate::Child::IDLE_TIMEOUT) child again. The message was not handled.
-    #[error("child `{id}` could not be started again: {reason}")]
-    #[non_exhaustive]
-    StartFailed {
-        /// The child.
-        id: ChildId,
-        /// Why the start failed.
-        reason: String,
-    },
     /// A callback awaits a call to its own instance, or room in its own mailbox. The message was not sent.
     #[error("child `{0}` would wait for itself: call its method directly, or send the message from `ctx.spawn`")]
     SelfCall(ChildId),
@@ -226,6 +217,15 @@ pub enum CallError {
         id: ChildId,
         /// The kind of the child.
         found: Kind,
+    },
+    /// The handle could not start its [idle](crate::Child::IDLE_TIMEOUT) child again. The message was not handled.
+    #[error("child `{id}` could not be started again: {reason}")]
+    #[non_exhaustive]
+    StartFailed {
+        /// The child.
+        id: ChildId,
+        /// Why the start failed.
+        reason: String,
     },
 }
 
