@@ -163,9 +163,9 @@ impl<C> Embedded<C> {
     fn advance(&mut self, now: Time, children: &mut impl Children<Child = C>, rest: &mut Vec<Effect>) {
         let mut ticks = (0..MAX_TICKS).map(|_| Input::Tick);
         let is_due = |node: &Node| node.next_timeout().is_some_and(|due| due <= now);
-        while let Some(input) = self.next_input().or_else(|| ticks.next().filter(|_| is_due(&self.node))) {
+        while let Some(mut input) = self.next_input().or_else(|| ticks.next().filter(|_| is_due(&self.node))) {
             let Self { node, links, instances, disk, effects, left_at, resends, inputs, .. } = self;
-            resends.note(now, &input);
+            resends.note(now, &mut input);
             node.step(now, input, effects);
             for effect in effects.drain() {
                 let mut effect = links.apply(now, node, effect).and_then(|it| instances.apply(node, children, it));

@@ -27,9 +27,15 @@ struct OpenCall {
     payload: Bytes,
     /// Set when the node takes the first request, because the time is unknown between pumps.
     deadline: Option<Time>,
+    is_cancelled: bool,
 }
 
 impl OpenCall {
+    fn request(&self, hub: &HubId, now: Time) -> Request {
+        let (to, payload) = (Target::Child(self.spec.id.clone()), self.payload.clone());
+        Request::Call { hub: hub.clone(), to, payload, timeout: self.time_left(now) }
+    }
+
     fn time_left(&self, now: Time) -> Duration {
         self.deadline.unwrap_or(now).since(now)
     }
@@ -42,15 +48,23 @@ impl Resends {
 
     /// Lets a call follow the get-or-start `id`.
     pub(crate) fn add(&mut self, id: RequestId, spec: ChildSpec, payload: Bytes) {
-        self.open.insert(id, OpenCall { spec, payload, deadline: None });
+        self.open.insert(id, OpenCall { spec, payload, deadline: None, is_cancelled: false });
     }
 
-    /// The node is about to take this input.
-    pub(crate) fn note(&mut self, now: Time, input: &Input) {
-        if let Input::Request { id, request: Request::GetOrStart { timeout, .. } } = input
-            && let Some(call) = self.open.get_mut(id)
-        {
-            call.deadline.get_or_insert(now + *timeout);
+    /// The node is about to take this input. A cancelled call starts no further child, and makes one last attempt.
+    pub(crate) fn note(&mut self, now: Time, input: &mut Input) {
+        match input {
+            Input::Cancel { id, .. } => self.open.get_mut(id).into_iter().for_each(|call| call.is_cancelled = true),
+            Input::Request { id, request } => {
+                let (&Request::GetOrStart { timeout, .. }, Some(call)) = (&*request, self.open.get_mut(id)) else {
+                    return;
+                };
+                call.deadline.get_or_insert(now + timeout);
+                if call.is_cancelled {
+                    *request = call.request(&self.hub, now);
+                }
+            }
+            _ => {}
         }
     }
 
@@ -68,12 +82,11 @@ impl Resends {
         let reply = match reply {
             Reply::GetOrStart(_) if has_left => Reply::Call(Err(CallError::Gone(child))),
             Reply::GetOrStart(Ok(_)) => {
-                let (hub, to, payload) = (self.hub.clone(), Target::Child(child), call.payload.clone());
-                inputs.push_back(Input::Request { id, request: Request::Call { hub, to, payload, timeout } });
+                inputs.push_back(Input::Request { id, request: call.request(&self.hub, now) });
                 return None;
             }
             Reply::Call(Err(CallError::NotFound(_)))
-                if timeout > PAUSE && self.paused.len() < limits::OPEN_REQUESTS =>
+                if !call.is_cancelled && timeout > PAUSE && self.paused.len() < limits::OPEN_REQUESTS =>
             {
                 self.paused.push_back((now + PAUSE, id));
                 return None;
@@ -95,5 +108,29 @@ impl Resends {
 
     pub(crate) fn next_timeout(&self) -> Option<Time> {
         self.paused.front().map(|(at, _)| *at)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cancelled_call_starts_no_child() {
+        let (hub, id, mut inputs) = (HubId::new("h").unwrap(), RequestId(1), VecDeque::new());
+        let spec = ChildSpec::new("c".parse().unwrap(), "k".parse().unwrap(), []);
+        let missed = Effect::Reply { id, reply: Reply::Call(Err(CallError::NotFound(spec.id.clone()))) };
+        let mut resends = Resends::new(hub.clone());
+        resends.add(id, spec.clone(), Bytes::new());
+        let request = Request::GetOrStart { hub: hub.clone(), spec, timeout: PAUSE * 10 };
+        resends.note(Time::ZERO, &mut Input::Request { id, request });
+        assert!(resends.apply(Time::ZERO, missed.clone(), false, &mut inputs).is_none());
+
+        let now = Time::ZERO + PAUSE;
+        resends.resume(now, &mut inputs);
+        resends.note(now, &mut Input::Cancel { hub, id });
+        resends.note(now, &mut inputs[0]);
+        assert!(matches!(inputs[0], Input::Request { request: Request::Call { .. }, .. }));
+        assert!(resends.apply(now, missed, false, &mut inputs).is_some());
     }
 }
