@@ -188,6 +188,8 @@ pub fn describe_error(error: &Error) -> String {
         Error::AlertReceived(alert @ (NoApplicationProtocol | ProtocolVersion)) => {
             format!("the other side is another service, or a proxy that terminates TLS ({alert:?})")
         }
+        // One text for all, or a stranger could fill the table of logged causes.
+        Error::AlertReceived(AlertDescription::Unknown(_)) => "the other side has sent an unknown alert".into(),
         Error::AlertReceived(alert) => format!("the other side does not take this node's certificate ({alert:?})"),
         Error::InvalidMessage(_) => "the other side does not speak TLS".to_owned(),
         other => other.to_string(),
