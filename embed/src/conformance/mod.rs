@@ -30,6 +30,7 @@ use core::fmt::Display;
 use core::ops::Range;
 use std::boxed::Box;
 use std::collections::BTreeMap;
+use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::string::{String, ToString};
 use std::vec::Vec;
@@ -203,7 +204,17 @@ impl Conformance {
     fn run_cases(&self, decode: fn(&[u8]) -> Case, last: Option<Case>, run: Run<'_>) -> Result<Summary, Failure> {
         let mut summary = Summary::default();
         match (&self.cases, std::env::var(CASE_ENV_VAR).ok().as_ref()) {
-            (Cases::Text(text), _) | (Cases::Seeds(_), Some(text)) => run(&Case::parse(text)?, &mut summary)?,
+            (Cases::Text(text), _) => run(&Case::parse(text)?, &mut summary)?,
+            (Cases::Seeds(_), Some(text)) => {
+                // Not `eprintln!`, whose output a passing test hides.
+                let _ = writeln!(std::io::stderr(), "{CASE_ENV_VAR} is set, so one case runs instead of the seeds");
+                run(&Case::parse(text)?, &mut summary)?;
+            }
+            (Cases::Seeds(seeds), None) if seeds.is_empty() && last.is_none() => {
+                let text =
+                    std::format!("the seeds {seeds:?} are empty, so nothing would run: give a range like 0..100");
+                return Err(Failure::new((Rule::Error, text), &Case { seed: 0, acts: Vec::new() }, Vec::new()));
+            }
             (Cases::Bytes(bytes), _) => run_and_shrink(decode(bytes), run, &mut summary)?,
             (Cases::Seeds(seeds), None) => {
                 seeds.clone().try_for_each(|seed| run_and_shrink(Case::draw(seed), run, &mut summary))?;

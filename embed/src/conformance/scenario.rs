@@ -54,10 +54,10 @@ pub trait Scenario: 'static {
     }
 
     /// Checks the outcome of a call, as its caller sees it. Faults cause most errors, so by default only
-    /// [`CallError::Failed`] fails the run: an error from `Children::handle`.
+    /// two fail the run: an error from `Children::handle`, and a message or reply that is too large.
     fn replied(&mut self, _child: &ChildId, _message: &[u8], reply: Result<&[u8], &CallError>) -> Result<(), BoxError> {
         match reply {
-            Err(error @ CallError::Failed(..)) => {
+            Err(error @ (CallError::Failed(..) | CallError::TooLarge { .. })) => {
                 Err(std::format!("{error}. If that is intended, implement `Scenario::replied`").into())
             }
             _ => Ok(()),

@@ -21,6 +21,7 @@ enum Variant {
     NeverStarts,
     PanicsOnWord,
     UnknownMessage,
+    HugeMessage,
     RandomOrder,
     FrameDisconnects,
     /// No bug.
@@ -78,6 +79,7 @@ impl Scenario for Variant {
         match self {
             Self::PanicsOnWord if bytes == b"boom" => bytes.into(),
             Self::UnknownMessage => "jump".into(),
+            Self::HugeMessage => vec![0; process_hub_core::config::limits::PAYLOAD + 1],
             Self::RandomOrder => HashSet::<u8>::from_iter(b'a'..=b'z').into_iter().collect(),
             _ => Game.message(child, choice, bytes),
         }
@@ -164,4 +166,11 @@ fn the_manual_shows_the_tested_code() {
     let blocks = include_str!("../../../docs/core/simulate-embedded.md").split("```rust,ignore\n").skip(1).take(2);
     let shown = Vec::from_iter(blocks.map(|rest| rest.split("```").next().unwrap())).join("\n");
     assert_eq!(include_str!("rooms.rs").split_once(")]\n\n").unwrap().1, shown);
+}
+
+#[test]
+fn a_test_that_reaches_no_child_fails() {
+    let failure = Conformance::new().seeds(5..5).simulate(|| Game).unwrap_err();
+    assert!(failure.to_string().contains("are empty"), "{failure}");
+    finds([Conformance::new().seeds(0..1)], Variant::HugeMessage, Rule::Scenario, "If that is intended");
 }
