@@ -41,6 +41,15 @@ fn needs_grants(node: &Node) -> bool {
         && node.config.as_ref().is_some_and(|it| it.migration != Migration::Autonomous)
 }
 
+/// Whether a handover may end a copy on this node. Its own settings count too: if all nodes restart with new settings,
+/// no node reports a switch.
+fn may_hand_over(at: &CheckContext<'_>) -> bool {
+    let migration = at.node.config.as_ref().map(|config| &config.migration);
+    matches!(migration, Some(Migration::ColdSwap { handover: true, .. } | Migration::HotSwap { handover: true, .. }))
+        || at.truth.bounds.hands_over
+        || at.truth.has_switched_settings
+}
+
 impl Checks {
     pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
         if let Some(spec) = at.starting_child(event).filter(|_| needs_grants(at.node)) {
@@ -54,11 +63,7 @@ impl Checks {
             Event::Effect(Effect::Stop { id, why: StopReason::Moved, .. }) => {
                 let is_granted =
                     at.node_entry(&mut self.nodes).received_grants.contains_key(&(at.node.view_hash, id.clone()));
-                if !is_granted
-                    && needs_grants(at.node)
-                    && !at.truth.bounds.hands_over
-                    && !at.truth.has_switched_settings
-                {
+                if !is_granted && needs_grants(at.node) && !may_hand_over(at) {
                     self.acts_as_home(at, at.node.view_hash, id);
                 }
             }
