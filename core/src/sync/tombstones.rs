@@ -54,7 +54,7 @@ impl Tombstones {
         removed
     }
 
-    /// Drops the tombstones that `try_flush` rejects, so that the indices of the incarnations that issued those starts
+    /// Drops the tombstones that `is_kept` rejects, so that the indices of the incarnations that issued those starts
     /// can be reused.
     pub(crate) fn retain(&mut self, is_kept: impl Fn(Dot) -> bool) {
         self.starts.retain(|_, removed| {
