@@ -16,7 +16,9 @@ use self::leave::Leaving;
 use crate::config::{ConfigError, HubConfig, HubOptions, NodeConfig, limits};
 use crate::coordinator::{Hub, HubInput, StepScope};
 use crate::disk::Disk;
-use crate::driver::{ChildEvent, DialFailure, Effect, Effects, Input, Lane, LinkEvent, Packet, Reply, Request};
+use crate::driver::{
+    ChildEvent, DialFailure, Effect, Effects, Input, Lane, LinkEvent, Packet, Reply, Request, SendOptions,
+};
 use crate::founding::{Contacts, Leads, NameConflict, Obstacles, SearchLog};
 use crate::id::{Addr, Boot, HubId, Member, NodeId, RequestId};
 use crate::metadata::MetadataError;
@@ -190,6 +192,9 @@ impl Node {
             }
             Input::Unreadable { hub, id, reason } => self.hub_input(&hub, HubInput::Unreadable { id, reason }, effects),
             Input::CannotRun { hub, id, reason } => self.hub_input(&hub, HubInput::CannotRun { id, reason }, effects),
+            Input::Dropped { hub, id, cause, count } => {
+                self.hub_input(&hub, HubInput::Dropped(id, cause, count), effects)
+            }
             Input::Cancel { hub, id } => self.hub_input(&hub, HubInput::Cancel(id), effects),
             Input::Disk { hub, last } => {
                 let disk = Disk::with_saved(last.map(|last| *last), &hub, self.member());
@@ -296,10 +301,12 @@ impl Node {
             Request::LeaveHub { ref hub, .. } => (hub, |hub| Reply::HubLeft(Err(LeaveHubError::UnknownHub(hub)))),
             Request::Start { ref hub, .. } => (hub, |hub| Reply::Start(Err(StartError::UnknownHub(hub)))),
             Request::Stop { ref hub, .. } => (hub, |hub| Reply::Stop(Err(StopError::UnknownHub(hub)))),
-            Request::Call { ref hub, .. } | Request::TracedCall { ref hub, .. } => {
+            Request::Call { ref hub, .. }
+            | Request::TracedCall { ref hub, .. }
+            | Request::Send { ref hub, options: SendOptions { is_call: true, .. }, .. } => {
                 (hub, |hub| Reply::Call(Err(CallError::UnknownHub(hub))))
             }
-            Request::Cast { ref hub, .. } | Request::TracedCast { ref hub, .. } => {
+            Request::Cast { ref hub, .. } | Request::TracedCast { ref hub, .. } | Request::Send { ref hub, .. } => {
                 (hub, |hub| Reply::Cast(Err(CallError::UnknownHub(hub))))
             }
             Request::GetOrStart { ref hub, .. } => {

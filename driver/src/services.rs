@@ -47,7 +47,7 @@ impl Layer {
         timeout: Duration,
     ) -> Result<Bytes, CallError> {
         let name = ChildId::new(name).map_err(|error| CodecError::Encode(error.to_string()))?;
-        self.hub().call_by_driver(Target::Pid(name, Pid::services(node.clone())), payload, timeout, None).await
+        self.hub().call_service(Target::Pid(name, Pid::services(node.clone())), payload, timeout).await
     }
 
     pub(crate) fn service_called(&self, name: &ChildId, call: CallKey, payload: Bytes, trace: Option<Trace>) {

@@ -106,6 +106,9 @@ counters! {
     longest_turn_us,
     /// Keep-alives that links sent by themselves, because the node was too busy to send them in time.
     keepalives_late,
+    /// Casts that were dropped without their senders' knowledge.
+    // Manual: `doctor` names the [causes](../children/messaging.md#dropped-casts)
+    casts_dropped,
 }
 
 #[derive(Debug, Default)]

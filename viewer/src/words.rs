@@ -165,7 +165,10 @@ fn describe_request(request: &Request) -> String {
         Request::Monitor { id, pid, .. } => format!("watch {id} ({pid})"),
         Request::GetOrStart { spec, .. } => format!("get or start {}", spec.id),
         Request::Call { to, .. } | Request::TracedCall { to, .. } => format!("call {}", to.id()),
-        Request::Cast { to, .. } | Request::TracedCast { to, .. } => format!("cast to {}", to.id()),
+        Request::Send { to, options, .. } if options.is_call => format!("call {}", to.id()),
+        Request::Cast { to, .. } | Request::TracedCast { to, .. } | Request::Send { to, .. } => {
+            format!("cast to {}", to.id())
+        }
         Request::Restore { part, .. } => format!("restore {} children of {}", part.len(), part.by()),
         Request::OpenHub(config, _) => format!("open hub {}", config.id),
         Request::Steer { act: Steer::Set { name, value }, .. } => format!("set {name} to {value} on all nodes"),

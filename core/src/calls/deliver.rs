@@ -5,12 +5,13 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use smol_str::{SmolStr, format_smolstr};
 
+use super::send::kind_of;
 use super::{Calls, Routes};
 use crate::config::limits;
-use crate::driver::{CallKey, Effect, QueuedMessage};
+use crate::driver::{CallKey, DropCause, Effect, QueuedMessage, TraceContext};
 use crate::id::{Boot, ChildId, Member, NodeId, Pid};
 use crate::peers::Topology;
-use crate::protocol::{HubMessage, RowState};
+use crate::protocol::{CallRef, HubMessage, RowState};
 use crate::registry::{Key, Record, Row};
 use crate::request::CallError;
 use crate::step::{Step, truncate_error};
@@ -22,58 +23,39 @@ impl Calls {
         self.callers.record_if_new(&call.caller, call.number, true)
     }
 
-    pub(super) fn call_arrived(
-        &mut self,
-        step: &mut Step<'_>,
-        routes: &mut Routes<'_>,
-        id: &ChildId,
-        sequence: u64,
-        message: QueuedMessage,
-    ) {
-        let running = routes
-            .site
-            .supervisor
-            .get(sequence)
-            .is_some_and(|local| local.key.id == *id && local.stop_reason.is_none());
-        let up = |row: &Row| row.sequence == sequence && row.state == RowState::Running;
-        let serves = running && routes.site.registry.record(&Key::new(id)).and_then(Record::own_row).is_some_and(up);
-        let (call, cast) = (message.call.clone(), message.call.is_none().then(|| message.clone()));
-        let delivered = if serves {
-            self.deliver(step, routes, id, sequence, message)
-        } else {
-            Err(CallError::NotFound(id.clone()))
+    pub(super) fn call_arrived(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, from: &Member, call: CallRef<'_>) {
+        let CallRef { id, sequence, terms, kind, .. } = call;
+        if sequence == Pid::SERVICES {
+            return self.deliver_to_service(step, routes.site, id.clone(), call.queued(from));
+        }
+        let key = &Key::new(id);
+        let serves = |record: &&Record| {
+            let fits = |row: &Row| kind.is_none() || kind == kind_of(record, row);
+            record.own_row().is_some_and(|row| row.sequence == sequence && row.state == RowState::Running && fits(row))
         };
-        match (delivered, call, cast) {
-            (Err(error), Some(call), _) => self.reply(step, routes.site, &call, Err(error)),
-            // The instance has gone while the cast was under way, and the sender has kept no copy.
-            (Err(CallError::NotFound(_)), _, Some(cast)) => {
-                self.forward_cast(step, routes, &Key::new(id), sequence, cast)
+        let delivered = match routes.site.registry.record(key).filter(serves) {
+            Some(record) => {
+                if record.rows().len() > 1 {
+                    self.await_predecessor(step, routes, key);
+                }
+                self.deliver(step, routes, key, sequence, call.queued(from), terms)
             }
-            _ => {}
-        }
-    }
-
-    /// Delivers a message to a local instance, or buffers it while the instance is paused for a handover of its state.
-    pub(super) fn deliver(
-        &mut self,
-        step: &mut Step<'_>,
-        routes: &mut Routes<'_>,
-        id: &ChildId,
-        sequence: u64,
-        message: QueuedMessage,
-    ) -> Result<(), CallError> {
-        let passed = match sabotaged!(self.defect, SnapshotBeforeFreeze) {
-            true => Some(message),
-            false => routes.buffers.buffer_if_frozen(id, sequence, message)?,
+            None => Err(CallError::NotFound(id.clone())),
         };
-        if let Some(message) = passed {
-            self.put_in_mailbox(step, id, sequence, message);
+        let Err(error) = delivered else { return };
+        let message = call.queued(from);
+        match (&message.call, error) {
+            (Some(call), error) => {
+                self.note_pinned(&message, terms);
+                self.reply(step, routes.site, call, Err(error));
+            }
+            (None, CallError::NotFound(_)) => self.keep_late_cast(step, routes, key, kind, message),
+            (None, _) => self.count_dropped(step, id, DropCause::MailboxFull, 1),
         }
-        Ok(())
     }
 
     /// Puts a message into the mailbox of a local instance.
-    pub(crate) fn put_in_mailbox(&mut self, step: &mut Step<'_>, id: &ChildId, sequence: u64, message: QueuedMessage) {
+    pub(super) fn put_in_mailbox(&mut self, step: &mut Step<'_>, id: &ChildId, sequence: u64, message: QueuedMessage) {
         let QueuedMessage { call, payload, trace } = message;
         if let Some(call) = &call {
             self.delivered.insert((sequence, call.clone()));
@@ -89,7 +71,7 @@ impl Calls {
     }
 
     /// Records that an instance has answered or returned a call. Returns false if the instance did not have the call.
-    pub(crate) fn remove_delivered(&mut self, sequence: u64, call: &CallKey) -> bool {
+    pub(super) fn remove_delivered(&mut self, sequence: u64, call: &CallKey) -> bool {
         self.delivered.remove(&(sequence, call.clone()))
     }
 
@@ -110,19 +92,10 @@ impl Calls {
         })
     }
 
-    /// Handles a message that a local copy will not process. A call is returned to the caller's node, which sends it
-    /// again. A cast is forwarded by this node itself, since no caller waits for it.
-    pub(crate) fn bounce(
-        &mut self,
-        step: &mut Step<'_>,
-        routes: &mut Routes<'_>,
-        key: &Key,
-        sequence: u64,
-        message: QueuedMessage,
-    ) {
-        let Some(call) = &message.call else { return self.forward_cast(step, routes, key, sequence, message) };
-        let not_found = Err(CallError::NotFound(key.id.clone()));
-        if call.caller.node == routes.site.me.node {
+    /// Returns an unhandled call to its caller's node, which sends the call to the child's next copy.
+    pub(super) fn return_call(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, id: &ChildId, call: &CallKey) {
+        let not_found = Err(CallError::NotFound(id.clone()));
+        if call.caller.node == routes.site.me.node && !self.pinned_casts.contains(call) {
             // This node sent the call to itself. Answer under the identity that it had then (`call.caller`), since it
             // may have raised its boot meanwhile.
             self.reply_arrived(step, routes, &call.caller, call.number, not_found);
@@ -175,22 +148,6 @@ impl Calls {
         self.remove_delivered(sequence, call).then(|| supervisor.get(sequence))?.map(|local| local.key.id.clone())
     }
 
-    /// Returns or forwards the messages that an instance has left in its mailbox.
-    pub(crate) fn child_left_messages(
-        &mut self,
-        step: &mut Step<'_>,
-        routes: &mut Routes<'_>,
-        sequence: u64,
-        queued: Vec<QueuedMessage>,
-    ) {
-        let Some(local) = routes.site.supervisor.get(sequence) else { return };
-        for message in queued {
-            if message.call.as_ref().is_none_or(|call| self.remove_delivered(sequence, call)) {
-                self.bounce(step, routes, &local.key, sequence, message);
-            }
-        }
-    }
-
     /// Fails the calls that an ended instance left unanswered. It may or may not have handled them.
     pub(crate) fn child_ended(&mut self, step: &mut Step<'_>, topology: &Topology, sequence: u64, key: &Key) {
         for call in self.delivered_to(sequence).cloned().collect::<Vec<_>>() {
@@ -207,6 +164,11 @@ impl Calls {
         call: &CallKey,
         reply: Result<Bytes, CallError>,
     ) {
+        match (self.pinned_casts.remove(call), &reply) {
+            (true, Err(CallError::NotFound(id))) => self.count_dropped(step, id, DropCause::Ended, 1),
+            (true, Err(CallError::Overloaded(id))) => self.count_dropped(step, id, DropCause::MailboxFull, 1),
+            _ => {}
+        }
         if call.caller.node == topology.me.node {
             return self.answer(step, call.number, reply);
         }
@@ -214,6 +176,15 @@ impl Calls {
         if topology.peers.of(&call.caller).is_some() {
             step.send(&call.caller, HubMessage::CallReply { number: call.number, reply });
         }
+    }
+}
+
+impl CallRef<'_> {
+    /// The message as a mailbox gets it.
+    pub(super) fn queued(&self, from: &Member) -> QueuedMessage {
+        let call = self.terms.is_answered().then(|| CallKey { caller: from.clone(), number: self.number });
+        let trace = self.trace.cloned().and_then(TraceContext::from_wire).map(Into::into);
+        QueuedMessage { call, payload: self.payload.clone(), trace }
     }
 }
 

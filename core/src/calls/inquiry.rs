@@ -103,7 +103,7 @@ impl Calls {
     pub(super) fn inquiry_report_arrived(
         &mut self,
         step: &mut Step<'_>,
-        routes: &mut Routes<'_>,
+        routes: &Routes<'_>,
         from: &Member,
         report: CallReport,
     ) {
@@ -124,11 +124,10 @@ impl Calls {
     }
 
     /// Resends a call that never reached the node that it was sent to. It goes to whichever copy serves now.
-    fn resend_missed_call(&mut self, step: &mut Step<'_>, routes: &mut Routes<'_>, number: u64) {
+    fn resend_missed_call(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, number: u64) {
         let Some(call) = self.open.get_mut(&number) else { return };
-        if matches!(call.caller, Some(Caller::GetOrStart(_))) {
-            // Fail a forwarded start instead of resending it. The get-or-start then checks its child again, and
-            // forwards a new start if it still needs one.
+        if !matches!(call.caller, Some(Caller::Driver(_))) {
+            // A get-or-start or a backlog decides by itself whether it still needs the request.
             return self.fail(step, number, CallError::NotFound);
         }
         call.sent_to.pop();

@@ -4,28 +4,34 @@
 //! |---|---|
 //! | `send` | the caller's side: choose a copy, wait for one, answer the caller |
 //! | `deliver` | the child's side: hand a message to an instance, and return its reply |
+//! | `keep`, `backlog` | keep the messages that cannot enter a mailbox yet |
+//! | `parcels` | let kept casts follow their child |
 //! | `services` | calls to a node instead of a child |
 //! | `inquiry` | recover calls and replies that a link has lost |
 //! | `callers` | drop duplicates, and keep recent replies |
 //! | `shortcut` | the usual remote call, without a step |
 
+mod backlog;
 mod callers;
 mod deliver;
 mod inquiry;
+mod keep;
+mod parcels;
 mod send;
 mod services;
 pub mod shortcut;
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet};
+use core::time::Duration;
 
 use bytes::Bytes;
-use smallvec::SmallVec;
+use smallvec::{SmallVec, smallvec};
 
 use crate::config::{HubConfig, limits};
-use crate::driver::{CallKey, QueuedMessage, Reply, Trace, TraceContext};
+use crate::driver::{CallKey, DropCause, Reply, SendOptions};
 use crate::id::{Boot, ChildId, Member, Pid};
-use crate::migration::Buffers;
+use crate::migration::Migrations;
 use crate::protocol::HubMessage;
 use crate::registry::Key;
 use crate::request::CallError;
@@ -33,7 +39,7 @@ use crate::requests::Caller;
 use crate::sabotage::InjectedDefect;
 use crate::site::Site;
 use crate::step::Step;
-use crate::time::Time;
+use crate::time::{Time, earlier};
 use callers::Callers;
 pub(crate) use send::local_receiver;
 
@@ -42,22 +48,22 @@ pub(crate) struct Routes<'a> {
     pub(crate) site: &'a Site,
     /// The number of open requests that are not calls. Calls share one limit with them.
     pub(crate) other_request_count: usize,
-    /// The only state of another part that calls change: a handover decides how long an instance's messages wait.
-    pub(crate) buffers: Buffers<'a>,
+    /// A handover freezes its instance.
+    pub(crate) migrations: &'a Migrations,
 }
 
 /// A local caller's message that has no answer yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Call {
-    /// The caller's request; `None` for a cast that a local instance did not handle, and that this node forwards.
+    /// The caller's request; `None` for this node's own parcels and flushes.
     caller: Option<Caller>,
     key: Key,
     /// If set, only this instance may receive the message.
     pid: Option<Pid>,
     payload: Bytes,
-    trace: Option<Trace>,
-    /// True for a call. False for a cast, which expects no reply: its caller is answered as soon as it is sent.
-    expects_reply: bool,
+    options: SendOptions,
+    /// Whether the message has waited for a copy, or a copy has returned it.
+    is_delayed: bool,
     deadline: Time,
     /// The copies that the message was sent to, oldest first, with at most one for each member.
     sent_to: SmallVec<[Destination; 1]>,
@@ -76,6 +82,25 @@ struct Destination {
 }
 
 impl Call {
+    fn new(
+        caller: Option<Caller>,
+        key: Key,
+        pid: Option<Pid>,
+        payload: Bytes,
+        options: SendOptions,
+        now: Time,
+    ) -> Self {
+        let (deadline, sent_to) = (now + options.timeout, SmallVec::new());
+        Self { caller, key, pid, payload, options, is_delayed: false, deadline, sent_to, is_remote: false }
+    }
+
+    /// A request that was sent to a member's hub, and is tracked like a call. The pid keeps it from other members.
+    fn to_member(caller: Option<Caller>, key: Key, to: &Member, now: Time, timeout: Duration) -> Self {
+        let pid = Some(Pid { node: to.node.clone(), boot: to.boot, sequence: 0 });
+        let sent_to = smallvec![Destination { to: to.clone(), sequence: 0, token: 0 }];
+        Self { sent_to, is_remote: true, ..Self::new(caller, key, pid, Bytes::new(), SendOptions::call(timeout), now) }
+    }
+
     /// Whether the message was last sent to `member`, which therefore owes the answer.
     fn awaits_reply_from(&self, member: &Member) -> bool {
         self.sent_to.last().is_some_and(|sent| sent.to == *member)
@@ -94,7 +119,7 @@ impl Call {
     }
 
     fn answer(&self, step: &mut Step<'_>, reply: Result<Bytes, CallError>) {
-        let reply = if self.expects_reply { Reply::Call(reply) } else { Reply::Cast(reply.map(|_| ())) };
+        let reply = if self.options.is_call { Reply::Call(reply) } else { Reply::Cast(reply.map(|_| ())) };
         if let Some(caller) = self.caller {
             step.reply(caller, reply);
         }
@@ -112,7 +137,7 @@ pub(crate) struct Calls {
     open: BTreeMap<u64, Box<Call>>,
     deadlines: BTreeSet<(Time, u64)>,
     /// The open calls that wait for a copy of their child to come up, oldest first.
-    waiting_for_copy: BTreeMap<Key, VecDeque<u64>>,
+    waiting_for_copy: BTreeMap<Key, BTreeSet<u64>>,
     /// The calls that local instances have yet to answer, by the instance's sequence number.
     delivered: BTreeSet<(u64, CallKey)>,
     /// The calls that this node's services have yet to answer, with the service's name.
@@ -120,6 +145,13 @@ pub(crate) struct Calls {
     /// When this node next asks about its unanswered calls, and the highest call number that it will ask about.
     next_inquiry: Option<(Time, u64)>,
     callers: Callers,
+    backlogs: backlog::Backlogs,
+    parcels: parcels::Parcels,
+    /// The delivered or kept calls that are really casts to a pid, so that no caller learns of their loss.
+    pinned_casts: BTreeSet<CallKey>,
+    dropped: BTreeMap<DropCause, u64>,
+    /// See [`HubOptions::reports_room`](crate::config::HubOptions::reports_room).
+    pub(crate) reports_room: bool,
     defect: InjectedDefect,
 }
 
@@ -134,40 +166,38 @@ impl Calls {
 
     /// The largest number of messages that wait for any one child.
     pub(crate) fn longest_queue(&self) -> usize {
-        self.waiting_for_copy.values().map(VecDeque::len).max().unwrap_or(0)
-    }
-
-    /// Whether a cast that a local instance has left waits here for its child's next copy.
-    pub(crate) fn has_queued_casts(&self) -> bool {
-        self.waiting_for_copy
-            .values()
-            .flatten()
-            .any(|number| self.open.get(number).is_some_and(|call| call.caller.is_none()))
+        self.waiting_for_copy.values().map(BTreeSet::len).max().unwrap_or(0)
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.deadlines.first().map(|(at, _)| *at)
+        earlier(self.deadlines.first().map(|(at, _)| *at), self.backlogs.next_due().map(|(at, _)| *at))
     }
 
-    /// Handles a member's call, reply, inquiry or report. Ignores any other message.
-    pub(crate) fn receive(&mut self, step: &mut Step<'_>, routes: &mut Routes<'_>, from: &Member, body: HubMessage) {
-        let (number, id, sequence, reply, payload, trace) = match body {
-            HubMessage::Call { number, id, sequence, reply, payload } => (number, id, sequence, reply, payload, None),
-            HubMessage::TracedCall { number, id, sequence, reply, payload, trace } => {
-                (number, id, sequence, reply, payload, TraceContext::from_wire(trace).map(Into::into))
+    /// Handles a member's call, reply, inquiry, report or mail. Ignores any other message.
+    pub(crate) fn receive(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, from: &Member, body: HubMessage) {
+        match body {
+            HubMessage::CallReply { number, reply } => self.reply_arrived(step, routes, from, number, reply),
+            HubMessage::CallInquiry(inquiry) => self.inquiry_arrived(step, from, &inquiry),
+            HubMessage::CallReport(report) => self.inquiry_report_arrived(step, routes, from, report),
+            HubMessage::MailKept { id } => self.await_flush(step, routes, &Key::new(&id), from),
+            HubMessage::Mail { number, id, request } => {
+                if self.callers.record_if_new(from, number, true) {
+                    self.mail_request_arrived(
+                        step,
+                        routes,
+                        &Key::new(&id),
+                        CallKey { caller: from.clone(), number },
+                        request,
+                    );
+                }
             }
-            HubMessage::CallReply { number, reply } => return self.reply_arrived(step, routes, from, number, reply),
-            HubMessage::CallInquiry(inquiry) => return self.inquiry_arrived(step, from, &inquiry),
-            HubMessage::CallReport(report) => return self.inquiry_report_arrived(step, routes, from, report),
-            _ => return,
-        };
-        let is_first = self.callers.record_if_new(from, number, reply);
-        if is_first && !(number.is_multiple_of(7) && sabotaged!(self.defect, Deaf)) {
-            let call = reply.then(|| CallKey { caller: from.clone(), number });
-            let message = QueuedMessage { call, payload, trace };
-            match sequence {
-                Pid::SERVICES => self.deliver_to_service(step, routes.site, id, message),
-                _ => self.call_arrived(step, routes, &id, sequence, message),
+            body => {
+                if let Some(call) = body.as_call()
+                    && self.callers.record_if_new(from, call.number, call.terms.is_answered())
+                    && !(call.number.is_multiple_of(7) && sabotaged!(self.defect, Deaf))
+                {
+                    self.call_arrived(step, routes, from, call);
+                }
             }
         }
     }
@@ -182,13 +212,18 @@ impl Calls {
     pub(crate) fn expire(&mut self, step: &mut Step<'_>, now: Time, most: usize) {
         for _ in 0..most {
             let Some(&(_, number)) = self.deadlines.first().filter(|(at, _)| *at <= now) else { break };
-            self.fail(step, number, CallError::Timeout);
+            // A sender that waits for room learns for certain that its message was not handled.
+            let patient = self.open.get(&number).filter(|call| call.options.waits_for_room);
+            let is_unsent =
+                patient.and_then(|call| self.waiting_for_copy.get(&call.key)).is_some_and(|it| it.contains(&number));
+            self.fail(step, number, if is_unsent { CallError::Overloaded } else { CallError::Timeout });
         }
     }
 
     /// Drops the replies that have been kept long enough.
     pub(crate) fn prune_replies(&mut self, now: Time) {
         self.callers.expire_replies(now);
+        self.parcels.forget_old_casts(now);
     }
 
     fn is_full(&self, routes: &Routes<'_>) -> bool {
@@ -208,7 +243,7 @@ impl Calls {
         self.deadlines.remove(&(call.deadline, number));
         invariant!(self.deadlines.len() == self.open.len(), "each open call has one deadline");
         if let Some(waiting) = self.waiting_for_copy.get_mut(&call.key) {
-            waiting.retain(|waiter| *waiter != number);
+            waiting.remove(&number);
             if waiting.is_empty() {
                 self.waiting_for_copy.remove(&call.key);
             }
@@ -222,14 +257,16 @@ impl Calls {
 
     /// Ends a call, if it is still open, and answers its caller.
     fn answer(&mut self, step: &mut Step<'_>, number: u64, reply: Result<Bytes, CallError>) {
-        if let Some(call) = self.remove(number) {
-            call.answer(step, reply);
+        match self.remove(number) {
+            Some(call) if call.caller.is_none() => self.mail_request_ended(step, number, &call, reply.err()),
+            Some(call) => call.answer(step, reply),
+            None => {}
         }
     }
 
     fn fail(&mut self, step: &mut Step<'_>, number: u64, error: fn(ChildId) -> CallError) {
-        if let Some(call) = self.remove(number) {
-            call.answer(step, Err(error(call.key.id.clone())));
+        if let Some(call) = self.open.get(&number) {
+            self.answer(step, number, Err(error(call.key.id.clone())));
         }
     }
 }

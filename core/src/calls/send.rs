@@ -1,48 +1,47 @@
 //! The caller's side of a call: chooses a copy of the child, waits for one if none serves, and answers the caller.
 
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use bytes::Bytes;
-use smallvec::{SmallVec, smallvec};
 
 use super::{Call, Calls, Destination, Routes};
 use crate::config::limits;
-use crate::driver::{CallKey, QueuedMessage, Request, Trace, TraceContext};
-use crate::id::{ChildId, Member, Pid, RequestId};
-use crate::protocol::{HubMessage, Phase, RowState};
+use crate::driver::{CallKey, QueuedMessage, Request, SendOptions, Trace, TraceContext};
+use crate::id::{Kind, Member, Pid, RequestId};
+use crate::protocol::{CallRef, CallTerms, Form, HubMessage, Phase, RowState, Wait, WireTrace};
 use crate::registry::{Key, ME, Record, Registry, Row};
 use crate::request::{CallError, Target};
 use crate::requests::Caller;
 use crate::spec::{ChildSpec, Role};
 use crate::step::Step;
 
-/// How long a cast waits for its child to come up before it is dropped.
-const CAST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The first protocol version with trace contexts.
-pub(super) const TRACES_PROTOCOL: u16 = 4;
+/// The most time that a message which waits for room reserves for its way there and for the refusal's way back.
+const MAX_TRAVEL_MARGIN: Duration = Duration::from_millis(500);
 
 impl Calls {
     /// Accepts a local caller's call or cast. Ignores any other request.
-    pub(crate) fn request(&mut self, step: &mut Step<'_>, routes: &mut Routes<'_>, id: RequestId, request: Request) {
-        let (to, payload, trace, timeout) = match request {
-            Request::Call { to, payload, timeout, .. } => (to, payload, None, Some(timeout)),
-            Request::Cast { to, payload, .. } => (to, payload, None, None),
-            Request::TracedCall { to, payload, timeout, trace, .. } => (to, payload, Some(trace), Some(timeout)),
-            Request::TracedCast { to, payload, trace, .. } => (to, payload, Some(trace), None),
+    pub(crate) fn request(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, id: RequestId, request: Request) {
+        let traced = |options, trace| SendOptions { trace: Some(trace), ..options };
+        let (to, payload, options) = match request {
+            Request::Send { to, payload, options, .. } => (to, payload, options),
+            Request::Call { to, payload, timeout, .. } => (to, payload, SendOptions::call(timeout)),
+            Request::Cast { to, payload, .. } => (to, payload, SendOptions::cast()),
+            Request::TracedCall { to, payload, timeout, trace, .. } => {
+                (to, payload, traced(SendOptions::call(timeout), trace))
+            }
+            Request::TracedCast { to, payload, trace, .. } => (to, payload, traced(SendOptions::cast(), trace)),
             _ => return,
         };
         let (child, pid) = match to {
             Target::Child(child) => (child, None),
             Target::Pid(child, pid) => (child, Some(pid)),
         };
-        let (reply, deadline, len) = (timeout.is_some(), step.now + timeout.unwrap_or(CAST_TIMEOUT), payload.len());
-        let (caller, key, sent) = (Some(Caller::Driver(id)), Key::new(&child), SmallVec::new());
-        let call =
-            Call { caller, key, pid, payload, trace, expects_reply: reply, deadline, sent_to: sent, is_remote: false };
+        let (reply, len) = (options.is_call, payload.len());
+        let call = Call::new(Some(Caller::Driver(id)), Key::new(&child), pid, payload, options, step.now);
         if len > limits::PAYLOAD {
             return call.answer(step, Err(CallError::TooLarge { len, limit: limits::PAYLOAD }));
         }
@@ -80,105 +79,90 @@ impl Calls {
         spec: Arc<ChildSpec>,
         timeout: Duration,
     ) {
-        let number = self.insert(Box::new(Call {
-            caller: Some(Caller::GetOrStart(getter)),
-            key: Key::new(&spec.id),
-            // Set a pid, so that the call is never sent again to another member.
-            pid: Some(Pid { node: to.node.clone(), boot: to.boot, sequence: 0 }),
-            payload: Bytes::new(),
-            trace: None,
-            expects_reply: true,
-            deadline: step.now + timeout,
-            sent_to: smallvec![Destination { to: to.clone(), sequence: 0, token: 0 }],
-            is_remote: true,
-        }));
+        let call = Call::to_member(Some(Caller::GetOrStart(getter)), Key::new(&spec.id), to, step.now, timeout);
+        let number = self.insert(Box::new(call));
         step.send(to, HubMessage::StartOnce { number, spec, timeout });
         self.plan_inquiry(step.now);
     }
 
-    /// Forwards a cast that the local instance `sequence` has not handled to the child's next copy.
-    pub(super) fn forward_cast(
-        &mut self,
-        step: &mut Step<'_>,
-        routes: &mut Routes<'_>,
-        key: &Key,
-        sequence: u64,
-        QueuedMessage { payload, trace, .. }: QueuedMessage,
-    ) {
-        if self.is_full(routes) {
-            return;
-        }
-        let token = routes.site.registry.own_row(key).map_or(0, |row| row.token);
-        let sent = smallvec![Destination { to: routes.site.me.clone(), sequence, token }];
-        let (key, deadline) = (key.clone(), step.now + CAST_TIMEOUT);
-        let call = Call {
-            caller: None,
-            key,
-            pid: None,
-            payload,
-            trace,
-            expects_reply: false,
-            deadline,
-            sent_to: sent,
-            is_remote: false,
-        };
-        let number = self.insert(Box::new(call));
-        self.dispatch(step, routes, number);
-    }
-
     /// Sends a message to a serving copy, or queues it until there is one.
-    fn dispatch(&mut self, step: &mut Step<'_>, routes: &mut Routes<'_>, number: u64) {
-        let Some(call) = self.open.get_mut(&number) else { return };
+    fn dispatch(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, number: u64) {
+        let Some(call) = self.open.get(&number) else { return };
         let (topology, registry) = (routes.site, &routes.site.registry);
         if let Some(node) = call.node().cloned() {
             return self.call_node(step, topology, &node, number);
         }
-        let key = call.key.clone();
+        let (key, is_by_name) = (call.key.clone(), call.pid.is_none());
         let record = registry.record(&key);
-        let serving = record.map_or(&[][..], Record::rows).iter().filter(|row| call.may_go_to(row, registry));
-        let Some(row) = serving.min_by_key(|row| (row.role, row.host != ME)) else {
+        let Some((record, row)) = record.and_then(|record| Some((record, call.next_copy(record, registry)?))) else {
             // A joining node does not yet know which children are declared, so it assumes that this child may be.
-            let may_be_declared = topology.phase == Phase::Joining || record.is_some_and(Record::is_declared);
-            if call.pid.is_none() && may_be_declared {
+            let winner = record.and_then(Record::winner);
+            if is_by_name && winner.map_or(topology.phase == Phase::Joining, |start| call.accepts(&start.spec.kind)) {
                 return self.enqueue(step, key, number);
             }
             return self.fail(step, number, CallError::NotFound);
         };
-        let (to, sequence) = (&registry.host(row.host).member, row.sequence);
-        if topology.peers.get(&to.node).is_some_and(|peer| peer.channel.is_congested()) {
+        let to = &registry.host(row.host).member;
+        if is_by_name {
+            self.await_own_casts(step, routes, &key, to);
+        }
+        if row.host == ME {
+            if record.rows().len() > 1 {
+                self.await_predecessor(step, routes, &key);
+            }
+        } else if is_by_name && self.backlogs.get(&key).is_some_and(|backlog| backlog.holds_back_senders()) {
+            self.backlogs.edit(&key, |backlog| backlog.has_held_senders = true);
+            return self.enqueue(step, key, number);
+        } else if topology.peers.get(&to.node).is_some_and(|peer| peer.channel.is_congested()) {
             // Fail at once, since the congested link would drop the message.
             return self.fail(step, number, CallError::Overloaded);
         }
-        // A cast to a pid is sent as a call. Otherwise, if that instance did not handle it, the receiving node would
-        // forward it to the child's next instance.
-        let (reply, payload, trace) = (call.expects_reply, call.payload.clone(), call.trace.clone());
-        let answered = reply || call.pid.is_some();
+        self.send_to_copy(step, routes, number, key, record, row);
+    }
+
+    fn send_to_copy(
+        &mut self,
+        step: &mut Step<'_>,
+        routes: &Routes<'_>,
+        number: u64,
+        key: Key,
+        record: &Record,
+        row: &Row,
+    ) {
+        let Some(call) = self.open.get_mut(&number) else { return };
+        let (to, sequence, terms) = (&routes.site.registry.host(row.host).member, row.sequence, call.terms(step));
+        let stays_open = call.options.is_call || call.options.waits_for_room;
         call.record_sent(Destination { to: to.clone(), sequence, token: row.token }, row.host != ME);
         if row.host == ME {
-            let call = answered.then(|| CallKey { caller: to.clone(), number });
-            match self.deliver(step, routes, &key.id, sequence, QueuedMessage { call, payload, trace }) {
+            let caller = terms.is_answered().then(|| CallKey { caller: to.clone(), number });
+            let message = QueuedMessage::new(caller, call.payload.clone(), call.options.trace.clone());
+            match self.deliver(step, routes, &key, sequence, message, terms) {
                 Ok(()) => {}
                 Err(CallError::NotFound(_)) => return self.dispatch(step, routes, number),
                 Err(error) => return self.answer(step, number, Err(error)),
             }
         } else {
-            let context = trace.as_ref().and_then(Trace::context);
-            let context = context.filter(|_| topology.protocol_with(&to.node) >= TRACES_PROTOCOL);
-            step.send(to, message(number, key.id, sequence, answered, payload, context));
-            if reply {
+            // The receiver may pass a cast on to a later start of the name, and a row can overtake its start.
+            let kind = call.options.kind.as_ref().filter(|_| !terms.is_answered() || kind_of(record, row).is_none());
+            let (id, payload, trace) = (&key.id, &call.payload, wire_trace(call.options.trace.as_ref()));
+            let message = CallRef { number, id, sequence, terms, kind, trace: trace.as_ref(), payload };
+            step.send(to, message.into_message(routes.site.protocol_with(&to.node)));
+            if stays_open {
                 self.plan_inquiry(step.now);
+            } else if terms.form == Form::Cast {
+                self.parcels.note_cast(step.now, key, to);
             }
         }
-        if !reply {
+        if !stays_open {
             self.answer(step, number, Ok(Bytes::new()));
         }
     }
 
     /// Dispatches a message that no instance has handled. It gets a new number, since a node that has seen the old one
     /// would drop it as a duplicate.
-    pub(super) fn dispatch_again(&mut self, step: &mut Step<'_>, routes: &mut Routes<'_>, number: u64) {
+    pub(super) fn dispatch_again(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, number: u64) {
         let Some(mut call) = self.remove(number) else { return };
-        call.is_remote = false;
+        (call.is_remote, call.is_delayed) = (false, true);
         let number = self.insert(call);
         self.dispatch(step, routes, number);
     }
@@ -186,7 +170,7 @@ impl Calls {
     pub(super) fn reply_arrived(
         &mut self,
         step: &mut Step<'_>,
-        routes: &mut Routes<'_>,
+        routes: &Routes<'_>,
         from: &Member,
         number: u64,
         reply: Result<Bytes, CallError>,
@@ -206,17 +190,22 @@ impl Calls {
         if waiting.len() >= limits::WAITING_MESSAGES {
             return self.fail(step, number, CallError::Overloaded);
         }
-        invariant!(waiting.back().is_none_or(|last| *last < number), "messages wait in the order of their numbers");
-        waiting.push_back(number);
+        waiting.insert(number);
     }
 
     /// Takes all messages that wait for a child, oldest first.
-    fn take_waiting(&mut self, key: &Key) -> VecDeque<u64> {
+    fn take_waiting(&mut self, key: &Key) -> BTreeSet<u64> {
         self.waiting_for_copy.remove(key).unwrap_or_default()
     }
 
     /// Dispatches a child's queued messages in order, now that a copy is up.
-    pub(crate) fn retry_waiting(&mut self, step: &mut Step<'_>, routes: &mut Routes<'_>, key: &Key) {
+    pub(crate) fn retry_waiting(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, key: &Key) {
+        // A driver may send to a local instance without the core, so the next dispatch would come too late for this.
+        if self.parcels.has_cast_to(key)
+            && routes.site.registry.own_row(key).is_some_and(|row| serves(row, &routes.site.registry))
+        {
+            self.await_own_casts(step, routes, key, &routes.site.me);
+        }
         if !sabotaged!(self.defect, KeepWaiting) {
             self.take_waiting(key).into_iter().for_each(|number| self.dispatch_again(step, routes, number));
         }
@@ -235,19 +224,18 @@ impl Calls {
     }
 }
 
-/// The message that carries a call or a cast to another node.
-pub(super) fn message(
-    number: u64,
-    id: ChildId,
-    sequence: u64,
-    reply: bool,
-    payload: Bytes,
-    context: Option<&TraceContext>,
-) -> HubMessage {
-    match context {
-        Some(context) => HubMessage::TracedCall { number, id, sequence, reply, payload, trace: context.to_wire() },
-        None => HubMessage::Call { number, id, sequence, reply, payload },
-    }
+pub(super) fn wire_trace(trace: Option<&Trace>) -> Option<Arc<WireTrace>> {
+    trace.and_then(Trace::context).map(TraceContext::to_wire)
+}
+
+/// The terms for a message whose sender waits for room, with this much time left.
+pub(super) fn wait_for_room(left: Duration) -> Wait {
+    Wait::ForRoom(left - (left / 8).min(MAX_TRAVEL_MARGIN))
+}
+
+/// The kind of the instance in `row`; `None` if this node lacks its start.
+pub(super) fn kind_of<'a>(record: &'a Record, row: &Row) -> Option<&'a Kind> {
+    record.starts().iter().find(|start| start.dot == row.dot()).map(|start| &start.spec.kind)
 }
 
 /// The sequence number of the local instance that a new message from this node would go to, or whose start the message
@@ -270,6 +258,26 @@ pub(super) fn serves(row: &Row, registry: &Registry) -> bool {
 }
 
 impl Call {
+    fn accepts(&self, kind: &Kind) -> bool {
+        self.options.kind.as_ref().is_none_or(|expected| expected == kind)
+    }
+
+    pub(super) fn terms(&self, step: &Step<'_>) -> CallTerms {
+        let cast = if self.pid.is_some() { Form::PinnedCast } else { Form::Cast };
+        let wait = match (self.options.waits_for_room, self.is_delayed) {
+            (true, _) => wait_for_room(self.deadline.since(step.now)),
+            (false, true) => Wait::InBacklog,
+            (false, false) => Wait::Never,
+        };
+        CallTerms { form: if self.options.is_call { Form::Call } else { cast }, wait }
+    }
+
+    fn next_copy<'a>(&self, record: &'a Record, registry: &Registry) -> Option<&'a Row> {
+        let fits =
+            |row: &&Row| self.may_go_to(row, registry) && kind_of(record, row).is_none_or(|kind| self.accepts(kind));
+        record.rows().iter().filter(fits).min_by_key(|row| (row.role, row.host != ME))
+    }
+
     /// Whether the copy in `row` serves, is addressed by this message, and has not returned it before.
     fn may_go_to(&self, row: &Row, registry: &Registry) -> bool {
         let is_this_copy = |Destination { to, sequence, token }: &Destination| {

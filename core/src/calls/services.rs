@@ -1,12 +1,13 @@
 //! Calls to a node's services (see [`Pid::services`]). They touch no child, so they need no quorum. They share the
 //! limits of other calls, and their recovery from lost messages.
 
-use super::send::message;
+use super::send::wire_trace;
 use super::{Call, Calls, Destination};
 use crate::config::limits;
-use crate::driver::{CallKey, Effect, QueuedMessage, Trace};
+use crate::driver::{CallKey, Effect, QueuedMessage};
 use crate::id::{ChildId, NodeId, Pid};
 use crate::peers::Topology;
+use crate::protocol::CallRef;
 use crate::request::CallError;
 use crate::step::Step;
 
@@ -16,14 +17,14 @@ const SERVICES_PROTOCOL: u16 = 5;
 impl Call {
     /// The node whose service is called; `None` for a message to a child.
     pub(super) fn node(&self) -> Option<&NodeId> {
-        self.pid.as_ref().filter(|pid| pid.sequence == Pid::SERVICES && self.expects_reply).map(|pid| &pid.node)
+        self.pid.as_ref().filter(|pid| pid.sequence == Pid::SERVICES && self.options.is_call).map(|pid| &pid.node)
     }
 }
 
 impl Calls {
     pub(super) fn call_node(&mut self, step: &mut Step<'_>, topology: &Topology, node: &NodeId, number: u64) {
         let Some(call) = self.open.get_mut(&number) else { return };
-        let (id, payload, trace) = (call.key.id.clone(), call.payload.clone(), call.trace.clone());
+        let (id, payload, trace) = (call.key.id.clone(), call.payload.clone(), call.options.trace.clone());
         if *node == topology.me.node {
             let call = Some(CallKey { caller: topology.me.clone(), number });
             return self.deliver_to_service(step, topology, id, QueuedMessage { call, payload, trace });
@@ -34,7 +35,10 @@ impl Calls {
             Some(peer) => &peer.member,
         };
         call.record_sent(Destination { to: to.clone(), sequence: Pid::SERVICES, token: 0 }, true);
-        step.send(to, message(number, id, Pid::SERVICES, true, payload, trace.as_ref().and_then(Trace::context)));
+        let (terms, trace, sequence) = (call.terms(step), wire_trace(trace.as_ref()), Pid::SERVICES);
+        let message =
+            CallRef { number, id: &id, sequence, terms, kind: None, trace: trace.as_ref(), payload: &payload };
+        step.send(to, message.into_message(topology.protocol_with(node)));
         self.plan_inquiry(step.now);
     }
 

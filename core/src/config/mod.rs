@@ -69,6 +69,11 @@ pub mod limits {
     pub const MONITORS: usize = 1 << 20;
     /// The maximum number of messages that wait for one child to come up.
     pub const WAITING_MESSAGES: usize = 1_024;
+    /// The most bytes of messages that a hub keeps for its children on one node, outside their mailboxes. New messages
+    /// may take a quarter of that, and a sixteenth for one child.
+    pub const BACKLOG_BYTES: usize = 1 << 30;
+    /// How long a node keeps the casts of a child that does not serve.
+    pub const BACKLOG_TIME: core::time::Duration = core::time::Duration::from_secs(300);
     /// The budget for unacknowledged bytes sent to one member, per hub. New work waits once half of it is used. At
     /// twice the budget, the node stops queuing changes for that member, and later sends it the full list of this
     /// node's instances instead.

@@ -28,11 +28,14 @@ pub struct HubOptions {
     /// A new hub stays locked until this many nodes are up, including this one. A node that finds a running member
     /// joins at once, and later losses lock nothing. At most [`limits::MEMBERS`]; 0 acts as 1, which is the default.
     pub startup_nodes: u32,
+    /// Whether the driver answers [`Effect::AwaitRoom`](crate::driver::Effect::AwaitRoom). Set this if mailboxes are
+    /// bounded. Default: false, so an instance gets all waiting messages at once.
+    pub reports_room: bool,
 }
 
 impl Default for HubOptions {
     fn default() -> Self {
-        Self { max_protocol: PROTOCOL, move_after_failures: BTreeMap::new(), startup_nodes: 1 }
+        Self { max_protocol: PROTOCOL, move_after_failures: BTreeMap::new(), startup_nodes: 1, reports_room: false }
     }
 }
 
@@ -53,7 +56,8 @@ impl HubOptions {
         let moves = self.move_after_failures.iter();
         let moves = moves.map(|(kind, failures)| ("move_after_failures", format_smolstr!("{failures} {kind}")));
         let startup = (self.startup_nodes != 1).then(|| ("startup_nodes", self.startup_nodes.to_smolstr()));
-        [("max_protocol", self.max_protocol.to_smolstr())].into_iter().chain(moves).chain(startup).collect()
+        let room = self.reports_room.then(|| ("reports_room", true.to_smolstr()));
+        [("max_protocol", self.max_protocol.to_smolstr())].into_iter().chain(moves).chain(startup).chain(room).collect()
     }
 
     /// Sets one option from text. Returns `None` if the name is unknown or the value does not parse.
@@ -61,6 +65,7 @@ impl HubOptions {
         match name {
             "max_protocol" => self.max_protocol = value.parse().ok()?,
             "startup_nodes" => self.startup_nodes = value.parse().ok()?,
+            "reports_room" => self.reports_room = value.parse().ok()?,
             "move_after_failures" => {
                 let (failures, kind) = value.split_once(' ')?;
                 self.move_after_failures.insert(Kind::new(kind).ok()?, failures.parse().ok()?);

@@ -1,20 +1,25 @@
 //! Gives the calls their routes, for messages to children and for [shortcuts](crate::shortcut).
 
+use alloc::vec::Vec;
+
 use crate::calls::{Calls, Routes};
-use crate::config::limits;
+
 use crate::coordinator::Hub;
-use crate::driver::QueuedMessage;
-use crate::id::RequestId;
+use crate::driver::{DropCause, Effects, QueuedMessage};
+use crate::id::{ChildId, RequestId};
 use crate::registry::Key;
 use crate::shortcut::Shortcut;
 use crate::step::Step;
 use crate::time::Time;
 
 impl Hub {
-    pub(super) fn with_routes<T>(&mut self, act: impl FnOnce(&mut Calls, &mut Routes<'_>) -> T) -> T {
+    pub(super) fn with_routes<T>(&mut self, act: impl FnOnce(&mut Calls, &Routes<'_>) -> T) -> T {
         let other_requests = self.open_requests() - self.calls.len();
-        let buffers = self.migrations.buffers(self.site.config().scaled_limit(limits::WAITING_MESSAGES));
-        act(&mut self.calls, &mut Routes { site: &self.site, other_request_count: other_requests, buffers })
+
+        act(
+            &mut self.calls,
+            &Routes { site: &self.site, other_request_count: other_requests, migrations: &self.migrations },
+        )
     }
 
     /// Sends the messages that wait for a serving copy of the child.
@@ -22,9 +27,45 @@ impl Hub {
         self.with_routes(|calls, routes| calls.retry_waiting(step, routes, key));
     }
 
-    /// Routes a message again that the local instance `sequence` will not handle.
-    pub(super) fn reroute_message(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, message: QueuedMessage) {
-        self.with_routes(|calls, routes| calls.bounce(step, routes, key, sequence, message));
+    /// Moves on the messages that this node keeps for a child.
+    pub(super) fn review_backlog(&mut self, step: &mut Step<'_>, key: &Key) {
+        if self.calls.has_backlog(key) {
+            self.with_routes(|calls, routes| calls.review_backlog(step, routes, key));
+        }
+    }
+
+    pub(super) fn take_mailbox_back(
+        &mut self,
+        step: &mut Step<'_>,
+        sequence: u64,
+        queued: Vec<QueuedMessage>,
+        has_ended: bool,
+    ) {
+        self.with_routes(|calls, routes| calls.mailbox_returned(step, routes, sequence, queued, has_ended));
+    }
+
+    /// Drops and counts the casts that this node still keeps when it has left.
+    pub(crate) fn drop_backlogs(&mut self, now: Time, effects: &mut Effects) {
+        self.calls.abandon_backlogs(&mut Step::new(self.site.config().id.clone(), now, effects));
+    }
+
+    /// How many messages this node has dropped without their senders' knowledge, for each cause that has occurred.
+    pub fn dropped(&self) -> impl Iterator<Item = (DropCause, u64)> {
+        self.calls.dropped()
+    }
+
+    /// Whether a message that bypassed the core could overtake one that the core keeps or expects for the child.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn keeps_messages_for(&self, id: &ChildId) -> bool {
+        self.calls.has_backlog(&Key::new(id))
+    }
+
+    /// The sequence number of the child's instance on this node, in whatever state.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn local_instance(&self, id: &ChildId) -> Option<u64> {
+        self.site.registry.own_row(&Key::new(id)).map(|row| row.sequence)
     }
 
     pub(crate) fn lend_shortcut<T>(&mut self, shortcut: &mut Shortcut<T>) -> bool {
@@ -39,5 +80,12 @@ impl Hub {
         request: impl FnMut(T) -> RequestId,
     ) {
         self.calls.recall(now, &self.site, shortcut, request);
+    }
+
+    /// The reverse of [`Hub::local_instance`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn local_child(&self, sequence: u64) -> Option<&ChildId> {
+        self.site.supervisor.get(sequence).map(|local| &local.key.id)
     }
 }

@@ -35,7 +35,7 @@ impl Hub {
         let is_busy = self.calls.delivered_to(sequence).next().is_some()
             || self.migrations.source(sequence).is_some()
             || self.placement.deferrals().would_defer_move(sequence);
-        if let Some(key) = self.site.supervisor.key_of(sequence).filter(|_| !is_busy)
+        if let Some(key) = self.site.supervisor.key_of(sequence).filter(|key| !is_busy && !self.calls.has_backlog(key))
             && let Some(dots) = idle_starts_to_remove(&self.site, &key)
         {
             self.ends.note_idle_removal(&self.site, &key.id, sequence);

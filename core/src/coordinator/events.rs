@@ -32,11 +32,13 @@ impl Hub {
             ChildEvent::Refused { call } => {
                 self.calls.child_refused(step, &self.site, &self.site.supervisor, sequence, &call)
             }
-            ChildEvent::Unhandled { queued } => {
-                self.with_routes(|calls, routes| calls.child_left_messages(step, routes, sequence, untraced(queued)))
+            ChildEvent::Unhandled { queued } => self.take_mailbox_back(step, sequence, untraced(queued), true),
+            ChildEvent::TracedUnhandled { queued } => self.take_mailbox_back(step, sequence, queued, true),
+            ChildEvent::Room { free } => {
+                self.with_routes(|calls, routes| calls.room_reported(step, routes, sequence, free))
             }
-            ChildEvent::TracedUnhandled { queued } => {
-                self.with_routes(|calls, routes| calls.child_left_messages(step, routes, sequence, queued))
+            ChildEvent::Belongings { attempt, belongings } => {
+                self.migrations.belongings_reported(sequence, attempt, belongings)
             }
             ChildEvent::Ending { reason } => self.child_is_ending(step, sequence, &reason),
             ChildEvent::Altered { spec } => self.child_altered(step, sequence, Some(spec)),
@@ -145,7 +147,6 @@ impl Hub {
         }
         let given = self.migrations.is_frozen(sequence);
         if self.migrations.frozen_copy_exited(sequence) {
-            self.reroute_buffered(step, &key, sequence);
             self.site.registry.edit_own_row(&key, |row| row.state = RowState::Stopping);
             self.report_not_serving(step, &key, sequence);
         }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use smol_str::SmolStr;
 
 use crate::coordinator::Hub;
-use crate::driver::{ChildEvent, Effect, LoadSample, Reply, Request};
+use crate::driver::{ChildEvent, DropCause, Effect, LoadSample, Reply, Request};
 use crate::id::{ChildId, Member, NodeId, RequestId};
 use crate::membership::Membership;
 use crate::protocol::HubMessage;
@@ -117,6 +117,8 @@ pub enum HubInput {
         /// The timeout of each `BeforeMove`. Zero turns that effect off.
         moves: Duration,
     },
+    /// The driver has dropped this many casts to a child. See [`Input::Dropped`](crate::driver::Input::Dropped).
+    Dropped(ChildId, DropCause, u64),
 }
 
 impl HubInput {
@@ -125,10 +127,14 @@ impl HubInput {
         use {HubMessage as M, Request as R};
         match self {
             Self::Request { request, .. } => {
-                matches!(request, R::Call { .. } | R::Cast { .. } | R::TracedCall { .. } | R::TracedCast { .. })
+                matches!(
+                    request,
+                    R::Call { .. } | R::Cast { .. } | R::TracedCall { .. } | R::TracedCast { .. } | R::Send { .. }
+                )
             }
-            Self::Message { body, .. } => matches!(body, M::Call { .. } | M::TracedCall { .. } | M::CallReply { .. }),
-            Self::Child { event, .. } => matches!(event, ChildEvent::Replied { .. }),
+            Self::Message { body, .. } => body.as_call().is_some() || matches!(body, M::CallReply { .. }),
+            Self::Child { event, .. } => matches!(event, ChildEvent::Replied { .. } | ChildEvent::Room { .. }),
+            Self::Dropped(..) => true,
             _ => false,
         }
     }
@@ -181,6 +187,7 @@ impl Hub {
             HubInput::Persisted(number) => {
                 self.update_membership(step, |membership, update| membership.confirm_write(update, number))
             }
+            HubInput::Dropped(id, cause, count) => self.calls.count_dropped(step, &id, cause, count),
             HubInput::Datagram { to, payload } => self.site.send_datagram(step, &to, payload),
         }
     }
@@ -198,7 +205,11 @@ impl Hub {
             Request::Stop { ids, options, .. } => {
                 self.requests.stop(step, &self.site, id, ids, options, self.open_requests())
             }
-            Request::Call { .. } | Request::Cast { .. } | Request::TracedCall { .. } | Request::TracedCast { .. } => {
+            Request::Call { .. }
+            | Request::Cast { .. }
+            | Request::TracedCall { .. }
+            | Request::TracedCast { .. }
+            | Request::Send { .. } => {
                 self.with_routes(|calls, routes| calls.request(step, routes, id, request));
             }
             Request::Monitor { id: child, pid, .. } => self.monitors.open(step, &self.site.registry, id, &child, pid),

@@ -118,10 +118,10 @@ impl Hub {
             StopReason::Moved => note_moving(step, &self.site, key),
             _ => {}
         }
-        // Set the state first, so that the buffered messages which `reroute_buffered` routes again do not go back to this
-        // instance.
+
         self.site.registry.edit_own_row(key, |row| row.state = RowState::Stopping);
-        self.reroute_buffered(step, key, sequence);
+        self.migrations.end_freeze(step, self.site.config(), sequence);
+        self.review_backlog(step, key);
         // Publish `Stopping`, or a member that later decides the child's placement might keep this copy and end the
         // other one. A stop, or a cold swap without handover, has no other copy, so it can skip the update.
         let is_plain = |way: MoveSettings| !way.is_hot && !way.hands_over;
@@ -187,7 +187,7 @@ impl Hub {
     /// the next instance's row.
     pub(super) fn remove_instance(&mut self, step: &mut Step<'_>, sequence: u64) -> Option<(LocalInstance, Row)> {
         let key = self.site.supervisor.get(sequence)?.key.clone();
-        self.reroute_buffered(step, &key, sequence);
+        self.migrations.end_freeze(step, self.site.config(), sequence);
         self.migrations.end_source(sequence);
         if self.migrations.had_long_freeze(sequence) {
             // Cancel the back-off that followed a failed move: it applied only to this copy.
@@ -275,13 +275,6 @@ impl Hub {
         self.site.registry.edit_own_row(key, |row| row.state = RowState::Kept);
         self.publish_row(key);
         step.queue_reconcile(key);
-    }
-
-    /// Routes the buffered messages of an ending copy again.
-    pub(super) fn reroute_buffered(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        for message in self.migrations.close_buffer(step, self.site.config(), sequence) {
-            self.reroute_message(step, key, sequence, message);
-        }
     }
 
     /// Injects `StartTwice` or `AnswerEarly` after a copy was started.

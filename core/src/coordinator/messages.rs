@@ -55,6 +55,9 @@ impl Hub {
             M::Bye
             | M::Call { .. }
             | M::TracedCall { .. }
+            | M::CallWithTerms { .. }
+            | M::MailKept { .. }
+            | M::Mail { .. }
             | M::CallReply { .. }
             | M::CallInquiry(_)
             | M::CallReport(_)
@@ -79,6 +82,9 @@ impl Hub {
             }
             HubMessage::Call { .. }
             | HubMessage::TracedCall { .. }
+            | HubMessage::CallWithTerms { .. }
+            | HubMessage::MailKept { .. }
+            | HubMessage::Mail { .. }
             | HubMessage::CallReply { .. }
             | HubMessage::CallInquiry(_)
             | HubMessage::CallReport(_) => self.with_routes(|calls, routes| calls.receive(step, routes, &from, body)),

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use smol_str::SmolStr;
 
 use crate::coordinator::Hub;
-use crate::driver::{Effect, QueuedMessage, StopReason};
+use crate::driver::{DropCause, Effect, QueuedMessage, StopReason};
 use crate::migration::{HandoverAction, InstanceRef, RETRY_BACKOFF, emit_serve};
 use crate::protocol::{Act, HubMessage, RowState};
 use crate::registry::Key;
@@ -46,11 +46,7 @@ impl Hub {
             HandoverAction::Resume { lost, backs_off } => {
                 self.resume_with_new_token(step, key, sequence, lost, backs_off)
             }
-            HandoverAction::Bounce(messages) => {
-                for message in messages {
-                    self.reroute_message(step, key, sequence, message);
-                }
-            }
+            HandoverAction::CountBelongings => self.calls.count_dropped(step, &key.id, DropCause::Unsupported, 1),
             HandoverAction::Reclaim => self.start_from_kept_state(step, key, sequence),
             HandoverAction::Serve => self.serve(step, key, sequence),
             HandoverAction::Abort => self.abort_standby(step, key, sequence),
@@ -82,36 +78,19 @@ impl Hub {
         state: Result<Bytes, SmolStr>,
         queued: Vec<QueuedMessage>,
     ) {
-        let Some(local) = self.site.supervisor.get(sequence) else { return };
-        let (key, ending) = (local.key.clone(), local.stop_reason.is_some());
-        for call in queued.iter().filter_map(|message| message.call.as_ref()) {
-            self.calls.remove_delivered(sequence, call);
-        }
+        let Some(key) = self.site.supervisor.key_of(sequence) else { return };
+        self.take_mailbox_back(step, sequence, queued, false);
         if !self.migrations.awaits_snapshot(sequence, attempt) {
             reached!(SnapshotTooLate);
-            // The attempt was aborted meanwhile: deliver the returned messages again.
-            for message in queued {
-                if ending {
-                    self.reroute_message(step, &key, sequence, message)
-                } else {
-                    self.calls.put_in_mailbox(step, &key.id, sequence, message)
-                }
-            }
             return;
-        }
-        self.migrations.buffer_unread(sequence, queued);
-        if self.migrations.awaits_last_snapshot(sequence) {
-            self.reroute_buffered(step, &key, sequence);
         }
         let next = self.migrations.snapshot_taken(step, &self.site, &key, sequence, state);
         self.apply_handover_step(step, sequence, next);
     }
 
-    /// Lets a frozen copy serve again, and delivers its buffered messages.
+    /// Lets a frozen copy serve again, whose reconciliation then delivers its backlog.
     fn thaw(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        for message in self.migrations.unfreeze(step, &self.site, key, sequence) {
-            self.calls.put_in_mailbox(step, &key.id, sequence, message);
-        }
+        self.migrations.unfreeze(step, &self.site, key, sequence);
         step.queue_reconcile(key);
     }
 

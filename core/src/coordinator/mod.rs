@@ -389,6 +389,7 @@ impl Hub {
     #[doc(hidden)]
     pub fn set_options(&mut self, options: HubOptions) {
         self.site.membership.set_options(&options);
+        self.calls.reports_room = options.reports_room;
         self.move_after_failures = options.move_after_failures;
     }
 

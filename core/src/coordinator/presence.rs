@@ -91,6 +91,7 @@ impl Hub {
             self.expire_request(step, number);
         }
         self.metadata.expire(step, &self.site, END_OF_TIME, usize::MAX);
+        self.calls.abandon_backlogs(step);
         self.calls.expire(step, END_OF_TIME, usize::MAX);
         self.advance_get_or_starts(step);
         self.get_or_starts.abandon(step);

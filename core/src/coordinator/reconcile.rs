@@ -19,6 +19,7 @@ impl Hub {
     pub(super) fn reconcile_dirty(&mut self, step: &mut Step<'_>) {
         while let Some(key) = step.next_dirty() {
             self.reconcile(step, &key);
+            self.review_backlog(step, &key);
         }
     }
 
@@ -109,8 +110,10 @@ impl Hub {
             let next = self.migrations.advance_source(step, &self.site, &mut self.work, key, sequence, act);
             return self.apply_handover_step(step, sequence, next);
         }
+        let moves = matches!(act, Some(Act::HandOver(..) | Act::Keep { yields: false } | Act::End(StopReason::Moved)));
         if mine.state == RowState::Running
-            && (self.placement.defers_move(step, &self.site, key, sequence, act.as_ref())
+            && (moves && self.calls.awaits_flush(key)
+                || self.placement.defers_move(step, &self.site, key, sequence, act.as_ref())
                 || self.placement.awaits_handlers(step.now, &self.site, key, sequence, act.as_ref()))
         {
             return;

@@ -31,7 +31,7 @@ enum Timer {
     Handover,
     /// The deadline of a start, a stop or a change of metadata.
     Request,
-    /// The deadline of a call.
+    /// The deadline of a call or of a wait for room, or the review of a backlog.
     Call,
     /// Calls to other nodes are still unanswered, and may have been lost.
     CallInquiry,
@@ -184,7 +184,10 @@ impl Hub {
                 }
             }
             Timer::Request => self.expire_requests(step),
-            Timer::Call => self.calls.expire(step, step.now, self.site.config().children_per_slice()),
+            Timer::Call => {
+                self.with_routes(|calls, routes| calls.review_due_backlogs(step, routes));
+                self.calls.expire(step, step.now, self.site.config().children_per_slice());
+            }
             Timer::CallInquiry => self.calls.inquire_about_slow_calls(step, &self.site),
             Timer::GetOrStart => self.expire_get_or_starts(step),
             Timer::Finishing => self.site.finishing.announce(step, &self.site.membership, &self.site.supervisor),

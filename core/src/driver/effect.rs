@@ -13,7 +13,7 @@ use smol_str::SmolStr;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::Packet;
-use crate::driver::{CallKey, Reply, Trace};
+use crate::driver::{Belongings, CallKey, DropCause, Reply, Trace};
 use crate::hook::{HookEvent, TopologyChange};
 use crate::id::{Addr, ChildId, HubId, Member, NodeId, Pid, RequestId, Token};
 use crate::protocol::StateUse;
@@ -235,6 +235,31 @@ pub enum Effect {
         node: NodeId,
         /// Each child, with its instance's `pid.sequence`.
         instances: Vec<(ChildId, u64)>,
+    },
+    /// Messages wait in the node for an instance's mailbox. Answer with
+    /// [`ChildEvent::Room`](crate::driver::ChildEvent::Room) once the mailbox has room. Replaces an earlier such effect.
+    /// Emitted only under [`HubOptions::reports_room`](crate::config::HubOptions::reports_room).
+    AwaitRoom {
+        /// Its hub.
+        hub: HubId,
+        /// The instance's `pid.sequence`.
+        sequence: u64,
+        /// Whether these messages may fill only half of the mailbox, which leaves room for messages that cannot wait.
+        is_half: bool,
+    },
+    /// The next effect is an [`Effect::GiveState`] whose state has travelled with this data.
+    Belongings(Box<Belongings>),
+    /// Messages were dropped, and their senders do not know. [`Hub::dropped`](crate::Hub::dropped) has the totals.
+    /// Needs no answer.
+    Dropped {
+        /// The hub.
+        hub: HubId,
+        /// The child that the messages were meant for.
+        id: ChildId,
+        /// The cause.
+        cause: DropCause,
+        /// The number of messages.
+        count: u64,
     },
 }
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use super::Packet;
-use crate::driver::{Request, Trace};
+use crate::driver::{Belongings, DropCause, Request, Trace};
 use crate::id::{Addr, Boot, ChildId, HubId, Member, NodeId, RequestId};
 use crate::saved::SavedState;
 use crate::spec::ChildSpec;
@@ -154,6 +154,18 @@ pub enum Input {
         id: ChildId,
         /// Why, as text for operators.
         reason: SmolStr,
+    },
+    /// The driver has dropped casts. The node counts them with its own, and emits
+    /// [`Effect::Dropped`](super::Effect::Dropped).
+    Dropped {
+        /// The hub.
+        hub: HubId,
+        /// The child that the messages were meant for.
+        id: ChildId,
+        /// The cause.
+        cause: DropCause,
+        /// The number of messages.
+        count: u64,
     },
 }
 
@@ -412,6 +424,18 @@ pub enum ChildEvent {
     /// The instance has had no message for its kind's idle time, and its mailbox is empty. The node removes the child
     /// as a stop does, unless the child is busy, moves or has another active copy. Repeat this event while it is true.
     Idle,
+    /// The answer to [`crate::driver::Effect::AwaitRoom`]. Measure the room right before this step.
+    Room {
+        /// How many messages the mailbox will take for certain; at least one.
+        free: u32,
+    },
+    /// The data that travels with the instance's state. Send this right before [`ChildEvent::State`].
+    Belongings {
+        /// The attempt number of that event.
+        attempt: u32,
+        /// The data, which counts towards the state's limit.
+        belongings: Box<Belongings>,
+    },
 }
 
 impl ChildEvent {

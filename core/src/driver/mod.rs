@@ -6,6 +6,7 @@
 
 mod effect;
 mod input;
+mod mail;
 mod packet;
 mod request;
 mod trace;
@@ -14,6 +15,7 @@ pub use effect::{Effect, Effects, Fingerprint, Lane, StopReason};
 pub use input::{
     CallKey, ChildEvent, DialFailure, ExitReason, Input, LinkEvent, LoadSample, Queued, QueuedMessage, SearchEvent,
 };
+pub use mail::{Belongings, DropCause, SendOptions};
 pub use packet::{Contents, Packet};
 pub use request::{Reply, Request};
 pub use trace::{Trace, TraceContext};

@@ -6,8 +6,9 @@ use core::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::{DropCause, Input};
 use crate::id::Member;
-use crate::protocol::Message;
+use crate::protocol::{Form, Message};
 use crate::wire::{DecodeError, EncodeError, codec, tail};
 
 /// A message from one node to another. It is opaque: a driver queues, encodes and decodes it, and only nodes read it.
@@ -82,6 +83,19 @@ impl Packet {
     #[must_use]
     pub fn is_urgent(&self) -> bool {
         self.0.is_urgent()
+    }
+
+    /// The input with which a driver reports that its link has dropped this packet. `None` unless the packet has a cast,
+    /// since the node repairs all other losses.
+    #[must_use]
+    pub fn loss_report(&self) -> Option<Input> {
+        let (Message::Hub { hub, body } | Message::Relay { hub, body, .. } | Message::Relayed { hub, body, .. }) =
+            &self.0
+        else {
+            return None;
+        };
+        let cast = body.as_call().filter(|call| call.terms.form != Form::Call && !call.terms.waits_for_room())?;
+        Some(Input::Dropped { hub: hub.clone(), id: cast.id.clone(), cause: DropCause::Link, count: 1 })
     }
 
     /// Returns the kind of this packet, for logs and viewers.

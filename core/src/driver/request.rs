@@ -7,7 +7,7 @@ use core::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::Trace;
+use super::{SendOptions, Trace};
 use crate::config::{ConfigError, HubConfig, HubOptions};
 use crate::id::{ChildId, HubId, Pid};
 use crate::metadata::{MetadataChange, MetadataError};
@@ -201,6 +201,18 @@ pub enum Request {
         id: ChildId,
         /// The instance.
         pid: Pid,
+    },
+    /// A call or a cast with further options. Answered by [`Reply::Call`] or [`Reply::Cast`].
+    Send {
+        /// The hub.
+        hub: HubId,
+        /// The child or instance to send the message to.
+        to: Target,
+        /// The message, opaque to the core.
+        #[serde(deserialize_with = "bounded::any")]
+        payload: Bytes,
+        /// The options.
+        options: SendOptions,
     },
 }
 

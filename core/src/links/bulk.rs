@@ -122,7 +122,7 @@ impl BulkQueue {
 /// The child that a message calls.
 fn callee(Packet(message): &Packet) -> Option<&ChildId> {
     match message {
-        Message::Hub { body: HubMessage::Call { id, .. } | HubMessage::TracedCall { id, .. }, .. } => Some(id),
+        Message::Hub { body, .. } => body.as_call().map(|call| call.id),
         _ => None,
     }
 }

@@ -366,11 +366,20 @@ impl Links {
     }
 
     fn send(&mut self, to: Member, lane: Lane, message: Packet) {
-        let Some(link) = self.table.to(&to).map(|link| link.id) else { return };
-        let Some(Stream { stage: Stage::Open { queue, .. }, .. }) = self.streams.get_mut(&link) else { return };
-        if queue.enqueue(lane, message) == Pushed::Overflowed {
-            self.events.push_front(Event::OnLink(link, to.clone(), Input::Link(LinkEvent::Congested { member: to })));
+        let (loss, link) = (message.loss_report(), self.table.to(&to).map(|link| link.id));
+        if let Some(link) = link
+            && let Some(Stream { stage: Stage::Open { queue, .. }, .. }) = self.streams.get_mut(&link)
+        {
+            match queue.enqueue(lane, message) {
+                Pushed::Queued => return,
+                Pushed::Overflowed => {
+                    let congested = Input::Link(LinkEvent::Congested { member: to.clone() });
+                    self.events.push_front(Event::OnLink(link, to, congested));
+                }
+                Pushed::Dropped => {}
+            }
         }
+        self.events.extend(loss.map(Event::Input));
     }
 
     fn rejected(&mut self, dialled: Option<Addr>, error: &OpenError) {

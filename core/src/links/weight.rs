@@ -2,7 +2,8 @@
 
 use crate::monitor::EndReason;
 use crate::protocol::{
-    Assignment, Batch, HandoverStep, Hello, HubMessage, Message, WireContext, WireMemory, WireMetadata,
+    Assignment, Batch, HandoverStep, Hello, HubMessage, MailRequest, Message, WireContext, WireMemory, WireMetadata,
+    WireTrace,
 };
 
 /// The estimated fixed overhead of a frame, in bytes.
@@ -35,7 +36,11 @@ pub(crate) fn body_weight(body: &HubMessage) -> usize {
         HubMessage::Digests { context, buckets, .. } => context_weight(context) + buckets.len() * 8,
         HubMessage::Same { context, .. } | HubMessage::PullRange { context, .. } => context_weight(context),
         HubMessage::Call { payload, .. } | HubMessage::Datagram { payload } => payload.len(),
-        HubMessage::TracedCall { payload, trace, .. } => payload.len() + 2 * ENTRY_OVERHEAD + trace.state.len(),
+        HubMessage::TracedCall { payload, trace, .. } => payload.len() + trace_weight(trace),
+        HubMessage::CallWithTerms { payload, trace, .. } => payload.len() + trace.as_deref().map_or(0, trace_weight),
+        HubMessage::Mail { request: MailRequest::Parcel { casts, .. }, .. } => {
+            casts.iter().map(|it| ENTRY_OVERHEAD + it.payload.len() + it.trace.as_deref().map_or(0, trace_weight)).sum()
+        }
         HubMessage::StartOnce { spec, .. } => spec.size(),
         HubMessage::CallReply { reply: Ok(reply), .. } => reply.len(),
         HubMessage::Finishing { instances } => instances.iter().map(|it| REMOVAL_OVERHEAD + it.id.as_str().len()).sum(),
@@ -43,7 +48,10 @@ pub(crate) fn body_weight(body: &HubMessage) -> usize {
         HubMessage::CallReport(report) => (report.missed.len() + report.answered.len() + report.unknown.len()) * 8,
         HubMessage::Handover { step: HandoverStep::Chunk { bytes, .. }, .. } => bytes.len(),
         HubMessage::Handover { step: HandoverStep::Taken(Err(reason)), .. } => reason.len(),
-        HubMessage::Handover { step: HandoverStep::OfferWithId { includes, .. }, .. } => includes.len() * 8,
+        HubMessage::Handover {
+            step: HandoverStep::OfferWithId { includes, .. } | HandoverStep::OfferWhole { includes, .. },
+            ..
+        } => includes.len() * 8,
         HubMessage::History { history, .. } => (history.started.len() + history.unserved.len()) * 8,
         HubMessage::Leavers { members, .. } => members.len() * ENTRY_OVERHEAD,
         HubMessage::Watch { sequences, .. } => sequences.len() * 8,
@@ -65,10 +73,16 @@ pub(crate) fn body_weight(body: &HubMessage) -> usize {
         | HubMessage::BackOff { .. }
         | HubMessage::Load(_)
         | HubMessage::Bye
+        | HubMessage::MailKept { .. }
+        | HubMessage::Mail { .. }
         | HubMessage::Departure { .. }
         | HubMessage::HistoryAsk { .. }
         | HubMessage::Handover { .. } => 0,
     }
+}
+
+fn trace_weight(trace: &WireTrace) -> usize {
+    2 * ENTRY_OVERHEAD + trace.state.len()
 }
 
 fn hello_weight(hello: &Hello) -> usize {

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use smol_str::SmolStr;
 
 use crate::config::{Partition, limits};
-use crate::driver::{Effect, StopReason};
+use crate::driver::{Belongings, Effect, StopReason};
 use crate::id::{ChildId, Member};
 use crate::migration::outgoing::has_stale_token;
 use crate::migration::{
@@ -73,6 +73,7 @@ impl Migrations {
     ) -> Option<HandoverAction> {
         let Header { source, to, attempt, .. } = header;
         let key = Key::new(id);
+        let belongings = if let HandoverStep::OfferWhole { belongings, .. } = received { belongings } else { [0; 3] };
         match received {
             HandoverStep::Ack { .. } | HandoverStep::Taken(_) if !self.awaits_answer(header) => {}
             HandoverStep::Ack { upto, granted } => self.chunks_acknowledged(step, site, source, upto, granted),
@@ -90,9 +91,11 @@ impl Migrations {
                     Offer { source_instance: header.sender(), attempt, len, checksum, purpose: why, state },
                 );
             }
-            HandoverStep::OfferWithId { len, checksum, why, id, includes } => {
+            HandoverStep::OfferWithId { len, checksum, why, id, includes }
+            | HandoverStep::OfferWhole { len, checksum, why, id, includes, .. } => {
                 let state = StateIdentity {
                     id,
+                    belongings,
                     included_ids: includes[includes.len().saturating_sub(MAX_RECEIVED_STATES)..].to_vec(),
                 };
                 return self.state_offered(
@@ -241,7 +244,11 @@ impl Migrations {
         let why = transfer.purpose.clone();
         match transfer.take_complete_state(step.now + deadline) {
             None => None,
-            Some(Ok(state)) => {
+            Some(Ok(mut state)) => {
+                let belongings = Belongings::split_from(&mut state, transfer.state.belongings);
+                if !belongings.is_empty() {
+                    step.fx.push(Effect::Belongings(Box::new(belongings)));
+                }
                 let (hub, id) = (step.hub.clone(), key.id.clone());
                 step.fx.push(Effect::GiveState { hub, id, sequence, state, why, deadline });
                 None

@@ -19,18 +19,18 @@ mod tests;
 mod wait_queue;
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use smol_str::SmolStr;
 
-use crate::driver::{QueuedMessage, StopReason};
+use crate::driver::StopReason;
 use crate::hashing::stable_hash;
-use crate::id::{ChildId, Member, Token};
+use crate::id::{Member, Token};
 use crate::protocol::HubMessage;
 use crate::registry::Key;
-use crate::request::CallError;
+
 use crate::time::{Time, earlier};
 use freshness::FreshnessProof;
 pub(crate) use incoming::Header;
@@ -79,13 +79,15 @@ pub(crate) struct StateIdentity {
     /// The ids of the most recent states that were adopted or merged into this state, by its instance or by a
     /// predecessor; oldest first.
     included_ids: Vec<u64>,
+    /// The sizes of the belongings with which the state's bytes end.
+    belongings: [u64; 3],
 }
 
 impl StateIdentity {
     /// The identity of a snapshot. The checksum is part of its id, since the instance may resume and change its state.
     fn of((member, sequence): &InstanceRef, checksum: u64, includes: Vec<u64>) -> Self {
         let text = alloc::format!("{}/{}/{sequence}/{checksum}", member.node, member.boot);
-        Self { id: stable_hash(text.as_bytes()), included_ids: includes }
+        Self { id: stable_hash(text.as_bytes()), included_ids: includes, belongings: [0; 3] }
     }
 }
 
@@ -159,8 +161,8 @@ pub(crate) enum HandoverAction {
         lost: InstanceRef,
         backs_off: bool,
     },
-    /// Route these buffered messages again.
-    Bounce(VecDeque<QueuedMessage>),
+    /// Count the timers and watches that an older node cannot take.
+    CountBelongings,
     /// Start a copy with the kept state.
     Reclaim,
     /// Let the standby serve.
@@ -277,10 +279,6 @@ impl Migrations {
 
     fn source_mut(&mut self, sequence: u64) -> Option<&mut Source> {
         self.sources.get_mut(sequence)
-    }
-
-    pub(crate) fn buffers(&mut self, most: usize) -> Buffers<'_> {
-        Buffers(self, most)
     }
 
     fn add_source(&mut self, sequence: u64, source: Source) {
@@ -429,25 +427,5 @@ impl Migrations {
             self.queued_offers.remove(&sequence);
         }
         next
-    }
-}
-
-/// Access to the message buffers of the copies that are frozen for a handover, and to nothing else. The number is the
-/// capacity of each buffer.
-pub(crate) struct Buffers<'a>(&'a mut Migrations, usize);
-
-impl Buffers<'_> {
-    /// Buffers a message if the copy is frozen, and otherwise returns it. Fails if the buffer is closed or full.
-    pub(crate) fn buffer_if_frozen(
-        &mut self,
-        id: &ChildId,
-        sequence: u64,
-        message: QueuedMessage,
-    ) -> Result<Option<QueuedMessage>, CallError> {
-        let Some(source) = self.0.source_mut(sequence) else { return Ok(Some(message)) };
-        if !source.is_buffering() {
-            return Err(CallError::NotFound(id.clone()));
-        }
-        if source.buffer(message, self.1) { Ok(None) } else { Err(CallError::Overloaded(id.clone())) }
     }
 }

@@ -1,14 +1,13 @@
 //! The sending side of a handover: this node freezes its copy of a child, sends a snapshot of the copy's state, and
 //! ends the copy once its successor serves.
 
-use alloc::collections::VecDeque;
-use alloc::vec::Vec;
+use alloc::boxed::Box;
 
 use bytes::Bytes;
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::config::{HubConfig, limits};
-use crate::driver::{Effect, QueuedMessage, StopReason};
+use crate::driver::{Belongings, Effect, StopReason};
 use crate::hook::HookEvent;
 use crate::id::{Member, NodeId};
 use crate::migration::locked::stop_after_snapshot;
@@ -115,7 +114,7 @@ impl Migrations {
         None
     }
 
-    /// Asks a copy for its snapshot, and buffers its messages from now on. `yields` is true if the copy has lost a
+    /// Asks a copy for its snapshot; its messages wait from now on. `yields` is true if the copy has lost a
     /// conflict with a duplicate, which is to merge its state.
     fn freeze(&mut self, step: &mut Step<'_>, site: &Site, work: &mut Work, key: &Key, sequence: u64, yields: bool) {
         // A merge in progress would be missing from the snapshot, so the snapshot waits for it.
@@ -177,10 +176,13 @@ impl Migrations {
         self.source(sequence).is_some_and(|source| source.awaits_snapshot() && source.attempt == attempt)
     }
 
-    /// Buffers the messages that a copy has returned with its snapshot.
-    pub(crate) fn buffer_unread(&mut self, sequence: u64, queued: Vec<QueuedMessage>) {
-        let Some(source) = self.source_mut(sequence) else { return };
-        queued.into_iter().rev().for_each(|message| source.prepend_unread(message));
+    /// Keeps a copy's belongings for the snapshot that follows.
+    pub(crate) fn belongings_reported(&mut self, sequence: u64, attempt: u32, belongings: Box<Belongings>) {
+        if self.awaits_snapshot(sequence, attempt)
+            && let Some(source) = self.source_mut(sequence)
+        {
+            source.belongings = Some(belongings);
+        }
     }
 
     /// Handles the snapshot that was asked for, or its failure.
@@ -192,7 +194,10 @@ impl Migrations {
         sequence: u64,
         state: Result<Bytes, SmolStr>,
     ) -> Option<HandoverAction> {
-        let state = state.and_then(|state| {
+        let source = self.source_mut(sequence)?;
+        let belongings = source.belongings.take().map(|it| *it).unwrap_or_default();
+        source.identity.belongings = belongings.lengths();
+        let state = state.map(|state| belongings.append_to(state)).and_then(|state| {
             let words = "its state is larger than a child may hand over: 64 MiB";
             if state.len() > limits::STATE { Err(SmolStr::new_static(words)) } else { Ok(state) }
         });
@@ -220,7 +225,8 @@ impl Migrations {
         let includes = self.included_states.get(&sequence).cloned().unwrap_or_default();
         let Some(source) = self.source_mut(sequence) else { return };
         source.set_snapshot(state);
-        source.identity = StateIdentity::of(&(me, sequence), source.checksum, includes);
+        let belongings = source.identity.belongings;
+        source.identity = StateIdentity { belongings, ..StateIdentity::of(&(me, sequence), source.checksum, includes) };
     }
 
     fn has_state(&mut self, step: &mut Step<'_>, site: &Site, key: &Key, sequence: u64, state: Bytes) {
@@ -264,7 +270,7 @@ impl Migrations {
             (stage @ (Stage::Frozen | Stage::Kept), Some(Act::HandOver(node, to))) => {
                 source.has_lost_conflict &= stage == Stage::Kept;
                 match self.eligible_standby(step, site, key, sequence, (&node, to)) {
-                    Ok(to) => self.send_state(step, site, sequence, to, StateUse::Handover),
+                    Ok(to) => return self.send_state(step, site, sequence, to, StateUse::Handover),
                     Err(_) if stage == Stage::Frozen => return self.abort_move(step.now, &site.view, sequence),
                     Err(next) => return next,
                 }
@@ -276,7 +282,7 @@ impl Migrations {
                 source.has_lost_conflict = true;
                 let token = source.token.clone();
                 if let Some((to, token)) = site.find_remote(key, (&node, to), RowState::Running).zip(token) {
-                    self.send_state(step, site, sequence, to, StateUse::Merge { token });
+                    return self.send_state(step, site, sequence, to, StateUse::Merge { token });
                 }
             }
             (Stage::Kept, Some(Act::Run)) => {
@@ -405,33 +411,19 @@ impl Migrations {
         }))
     }
 
-    /// Ends the move of a frozen copy, and lets it serve. Returns its buffered messages.
-    pub(crate) fn unfreeze(
-        &mut self,
-        step: &mut Step<'_>,
-        site: &Site,
-        key: &Key,
-        sequence: u64,
-    ) -> VecDeque<QueuedMessage> {
+    /// Ends the move of a frozen copy, and lets it serve.
+    pub(crate) fn unfreeze(&mut self, step: &mut Step<'_>, site: &Site, key: &Key, sequence: u64) {
         self.abort_sending(step, site.config(), sequence);
         emit_serve(step, &site.registry, key);
-        self.end_source(sequence).map(|mut source| source.take_buffer(true)).unwrap_or_default()
+        self.end_source(sequence);
     }
 
-    /// Returns the buffered messages of an ending copy. Keeps its snapshot only if it ends in order to hand that over.
-    pub(crate) fn close_buffer(
-        &mut self,
-        step: &mut Step<'_>,
-        config: &HubConfig,
-        sequence: u64,
-    ) -> VecDeque<QueuedMessage> {
-        let Some(source) = self.source_mut(sequence) else { return VecDeque::new() };
-        let messages = source.take_buffer(true);
-        if matches!(source.stage, Stage::Freezing | Stage::Frozen) {
+    /// Ends the move of an ending copy. Keeps the snapshot only if the copy ends in order to hand that over.
+    pub(crate) fn end_freeze(&mut self, step: &mut Step<'_>, config: &HubConfig, sequence: u64) {
+        if self.source(sequence).is_some_and(|source| matches!(source.stage, Stage::Freezing | Stage::Frozen)) {
             self.abort_sending(step, config, sequence);
             self.end_source(sequence);
         }
-        messages
     }
 
     /// Handles the deadline of a migrating copy or kept state: its stage has timed out, or a retransmission is due.
@@ -459,9 +451,10 @@ impl Migrations {
             }
             Stage::Frozen if committed => {
                 reached!(CommitUnanswered);
-                // After `Commit` no timeout may abort the move, so the freeze can be long. Return the buffered
-                // messages, to be routed again.
-                Some(HandoverAction::Bounce(source.take_buffer(true)))
+                // After `Commit` no timeout may abort the move, so the freeze can be long.
+                source.is_stuck = true;
+                step.queue_reconcile(&key);
+                None
             }
             Stage::Frozen => {
                 report_failed(step, site, &key, "its successor was not ready in time");

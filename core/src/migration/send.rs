@@ -9,6 +9,7 @@ use crate::protocol::{HandoverStep, HubMessage, StateUse};
 use crate::registry::{Key, Record, Row};
 use crate::site::Site;
 use crate::step::{Step, truncate_error};
+use crate::wire::version::WHOLE_MOVES_SINCE;
 
 pub(super) fn send_step(
     step: &mut Step<'_>,
@@ -35,7 +36,7 @@ impl Migrations {
         sequence: u64,
         to: InstanceRef,
         why: StateUse,
-    ) {
+    ) -> Option<HandoverAction> {
         invariant!(
             !self.proof.is_unproven(sequence),
             "[proven] a state is offered before it is proven to be the newest"
@@ -44,7 +45,9 @@ impl Migrations {
         // Give a merge a new attempt number, so that a late rejection of the earlier handover is not taken as its
         // answer.
         let renewed = (why != StateUse::Handover).then(|| self.next_attempt());
-        let Some(source) = self.source_mut(sequence) else { return };
+        let source = self.source_mut(sequence)?;
+        let left_behind =
+            (site.protocol_with(&to.0.node) < WHOLE_MOVES_SINCE).then(|| source.take_belongings()).flatten();
         source.attempt = renewed.unwrap_or(source.attempt);
         let rows = site.registry.record(&source.key).map_or(&[][..], Record::rows);
         let its = |row: &&Row| row.sequence == to.1 && site.registry.host(row.host).member == to.0;
@@ -56,6 +59,10 @@ impl Migrations {
         source.is_proven_newest = false;
         source.sending.insert(Sending::new(to, token, why, step.now)).has_state_id = with_id;
         self.send_chunks(step, site, sequence, false);
+        // Subscribers learn of their gap by themselves.
+        left_behind
+            .filter(|it| !(it.timers.is_empty() && it.watches.is_empty()))
+            .map(|_| HandoverAction::CountBelongings)
     }
 
     pub(super) fn send_chunks(&mut self, step: &mut Step<'_>, site: &Site, sequence: u64, again: bool) {

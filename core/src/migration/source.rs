@@ -1,15 +1,15 @@
 //! The source of a handover: a migrating copy on this node, or the state that was kept after the copy ended.
 
-use alloc::collections::VecDeque;
+use alloc::boxed::Box;
 use core::time::Duration;
 
 use bytes::Bytes;
 
 use super::{InstanceRef, RESEND_INTERVAL, StateIdentity};
 use crate::config::limits;
-use crate::driver::QueuedMessage;
+use crate::driver::Belongings;
 use crate::hashing::stable_hash;
-use crate::id::Token;
+use crate::id::{Member, Token};
 use crate::protocol::{HandoverStep, StateUse};
 use crate::registry::Key;
 use crate::time::Time;
@@ -56,9 +56,10 @@ pub(crate) struct Source {
     pub(super) identity: StateIdentity,
     state: Option<Bytes>,
     pub(super) checksum: u64,
-    /// Messages that the copy has not handled, oldest first.
-    buffer: VecDeque<QueuedMessage>,
-    is_buffer_closed: bool,
+    /// The belongings that the driver has reported ahead of the snapshot.
+    pub(super) belongings: Option<Box<Belongings>>,
+    /// Whether the move has stayed undecided for so long that calls no longer wait for it.
+    pub(super) is_stuck: bool,
 }
 
 impl Source {
@@ -79,8 +80,8 @@ impl Source {
             identity: StateIdentity::default(),
             state: None,
             checksum: 0,
-            buffer: VecDeque::new(),
-            is_buffer_closed: false,
+            belongings: None,
+            is_stuck: false,
         }
     }
 
@@ -117,34 +118,23 @@ impl Source {
         self.sending.as_ref().is_some_and(|sending| sending.committed)
     }
 
-    // ---- buffered messages
-
-    /// Whether messages to the copy are still buffered.
-    pub(crate) fn is_buffering(&self) -> bool {
-        !self.is_buffer_closed
+    /// Whether calls wait for the outcome of the move.
+    pub(crate) fn holds_calls(&self) -> bool {
+        !self.is_stuck
     }
 
-    /// Buffers a message. Returns false if the buffer already holds `most` messages.
-    pub(crate) fn buffer(&mut self, message: QueuedMessage, most: usize) -> bool {
-        if self.buffer.len() >= most {
-            return false;
-        }
-        self.buffer.push_back(message);
-        true
+    /// The member that the state was offered to.
+    pub(crate) fn receiver(&self) -> Option<&Member> {
+        self.sending.as_ref().map(|sending| &sending.to.0)
     }
 
-    /// Puts a message from the copy's mailbox in front of the buffer, whose messages are newer.
-    pub(crate) fn prepend_unread(&mut self, message: QueuedMessage) {
-        self.buffer.push_front(message);
+    /// Removes the belongings from the snapshot, and returns them.
+    pub(super) fn take_belongings(&mut self) -> Option<Belongings> {
+        let mut state = self.state.clone().filter(|_| self.identity.belongings != [0; 3])?;
+        let belongings = Belongings::split_from(&mut state, core::mem::take(&mut self.identity.belongings));
+        self.set_snapshot(state);
+        Some(belongings)
     }
-
-    /// Takes all buffered messages. With `close`, no further messages are buffered.
-    pub(crate) fn take_buffer(&mut self, close: bool) -> VecDeque<QueuedMessage> {
-        self.is_buffer_closed |= close;
-        core::mem::take(&mut self.buffer)
-    }
-
-    // ---- the transfer
 
     /// The next messages to send: first the offer, then chunks as far as the receiver's window allows.
     pub(crate) fn next_messages(&mut self, now: Time) -> alloc::vec::Vec<HandoverStep> {
@@ -154,8 +144,10 @@ impl Source {
         if !sending.offered {
             sending.offered = true;
             let (len, checksum, why) = (state.len() as u64, self.checksum, sending.purpose.clone());
-            parts.push(if sending.has_state_id {
-                let StateIdentity { id, included_ids: includes } = self.identity.clone();
+            let StateIdentity { id, included_ids: includes, belongings } = self.identity.clone();
+            parts.push(if belongings != [0; 3] {
+                HandoverStep::OfferWhole { len, checksum, why, id, includes, belongings }
+            } else if sending.has_state_id {
                 HandoverStep::OfferWithId { len, checksum, why, id, includes }
             } else {
                 HandoverStep::Offer { len, checksum, why }

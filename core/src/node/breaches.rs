@@ -87,6 +87,7 @@ impl Node {
             | Input::Cancel { hub, .. }
             | Input::Persisted { hub, .. }
             | Input::Datagram { hub, .. }
+            | Input::Dropped { hub, .. }
             | Input::HandlerLimits { hub, .. }
             | Input::CannotRun { hub, .. } => self.check_hub_input(hub, input),
             Input::Tick | Input::Message { .. } | Input::Frame { .. } | Input::Request { .. } | Input::Search(_) => {}

@@ -140,7 +140,10 @@ impl Node {
         let in_time = self.hubs.values().all(Hub::has_left);
         if leaving.is_finished || leaving.deadline <= self.now || in_time {
             let left = self.hubs.values().map(|hub| hub.local_len() as u64).sum();
-            self.hubs.values_mut().for_each(|hub| hub.end_monitors(self.now, effects));
+            for hub in self.hubs.values_mut() {
+                hub.end_monitors(self.now, effects);
+                hub.drop_backlogs(self.now, effects);
+            }
             for id in mem::take(&mut leaving.callers) {
                 effects.push(Effect::Reply { id, reply: Reply::Left(left) });
             }

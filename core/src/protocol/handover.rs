@@ -59,6 +59,23 @@ pub enum HandoverStep {
         #[serde(with = "bounded::list")]
         includes: Vec<u64>,
     },
+    /// An `OfferWithId` whose bytes end with the child's [belongings](crate::driver::Belongings). Since protocol
+    /// version 8.
+    OfferWhole {
+        /// The size of the state and the belongings, in bytes.
+        len: u64,
+        /// Their checksum (XXH3, 64 bits).
+        checksum: u64,
+        /// Whether the target adopts or merges the state.
+        why: StateUse,
+        /// The state's id.
+        id: u64,
+        /// The ids of the states that this state includes.
+        #[serde(with = "bounded::list")]
+        includes: Vec<u64>,
+        /// The size of each field of the belongings, in bytes.
+        belongings: [u64; 3],
+    },
 }
 
 /// How an instance is to use the state of another copy.

@@ -8,9 +8,11 @@
 mod attached;
 mod batch;
 mod call;
+mod entries;
 mod grant;
 mod handover;
 mod history;
+mod mail;
 mod member;
 mod quorum;
 mod seen;
@@ -24,21 +26,25 @@ use core::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use smol_str::SmolStr;
 
 use crate::driver::LoadSample;
-use crate::id::{Boot, ChildId, HubId, Member, NodeId};
+use crate::id::{Boot, ChildId, HubId, Kind, Member, NodeId};
 use crate::monitor::EndReason;
 use crate::request::CallError;
-use crate::spec::{ChildSpec, Role};
+use crate::spec::ChildSpec;
 use crate::wire::bounded;
 
 pub use attached::{VersionedKey, VersionedMetadata, WireAttached, WireMetadata};
 pub use batch::{Batch, Prompt, Snapshot, WireAck};
 pub use call::{CallInquiry, CallReport, WireTrace};
+pub use entries::{
+    Assignment, Pause, RowState, WireAssign, WireDot, WireEntry, WireFailure, WireGone, WireRow, WireStop,
+};
 pub use grant::{Act, Stamp, WireGrant};
 pub use handover::{HandoverStep, StateUse};
 pub use history::WireHistory;
+pub(crate) use mail::CallRef;
+pub use mail::{CallTerms, Form, MailRequest, Wait, WireCast};
 pub use member::{Attributes, Phase};
 pub use quorum::{Known, Mark, Standing, WireLoss, WireMemory};
 pub use seen::{WireContext, WireLife, WireSeen};
@@ -407,6 +413,38 @@ pub enum HubMessage {
         #[serde(with = "bounded::list")]
         ends: Vec<(u64, EndReason)>,
     },
+    /// A [`HubMessage::Call`] with further terms. A link of an older version carries it without them.
+    CallWithTerms {
+        /// The caller's number for this call; never reused.
+        number: u64,
+        /// The child.
+        id: ChildId,
+        /// The instance's sequence number on the receiving node.
+        sequence: u64,
+        /// How the receiver treats the message.
+        terms: CallTerms,
+        /// The kind that the child must have, if the sender cannot be sure of it.
+        kind: Option<Kind>,
+        /// The caller's span.
+        trace: Option<Arc<WireTrace>>,
+        /// The message.
+        #[serde(with = "bounded::payload")]
+        payload: Bytes,
+    },
+    /// Announces that the sender keeps casts for a child that moves to the receiver. Newer messages must wait for them.
+    MailKept {
+        /// The child.
+        id: ChildId,
+    },
+    /// A request about a child's casts.
+    Mail {
+        /// The sender's number for this request, from the same sequence as its calls.
+        number: u64,
+        /// The child.
+        id: ChildId,
+        /// The request.
+        request: MailRequest,
+    },
 }
 
 impl HubMessage {
@@ -454,138 +492,4 @@ pub struct Hello {
     /// The newest incarnation of the receiver's name that the sender knows. Set only if the sender ignores the
     /// receiver, because a newer incarnation has replaced it or an operator has declared it gone for good.
     pub known: Option<WireLife>,
-}
-
-/// The unique id (dot) of one start of a child: the member that issued the start, and that member's counter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct WireDot {
-    /// The member that issued the start, as an index into the enclosing message's `origins`.
-    pub origin: u16,
-    /// The start's number among all starts that this member issued.
-    pub counter: u64,
-}
-
-/// One start of a child, with its spec.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct WireEntry {
-    /// The id of the start.
-    pub dot: WireDot,
-    /// The spec that the start declared.
-    #[serde(with = "bounded::spec")]
-    pub spec: Arc<ChildSpec>,
-}
-
-/// Whether rebalancing is paused in the whole hub. In a conflict, every node keeps the greater value, compared field by
-/// field.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Pause {
-    /// Each change increments the version of the value that it replaces.
-    pub version: u64,
-    /// The node that wrote this value.
-    pub by: NodeId,
-    /// Whether rebalancing is paused: running copies stay on their nodes even if they now belong elsewhere.
-    pub paused: bool,
-}
-
-/// A pin: the nodes to which the caller, the load balancer or an operator has assigned a start, first owner first.
-///
-/// In a conflict, every node keeps the greater value, compared field by field. A pin is removed together with its
-/// start.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Assignment {
-    /// 0 if the pin was made with the start. Each change increments the version of the pin that it replaces.
-    pub version: u64,
-    /// The node that wrote this pin.
-    pub by: NodeId,
-    /// The assigned nodes. Placement skips those that cannot own children in the current view.
-    #[serde(with = "bounded::list")]
-    pub nodes: Vec<NodeId>,
-    /// Whether the pin was written under a distribution that replaces absent nodes. Under the guided distribution,
-    /// where callers choose the nodes, such a pin does not count as a caller's choice. Nodes before protocol version 4
-    /// keep and forward this flag, but neither set nor read it.
-    pub is_preference: bool,
-}
-
-impl Assignment {
-    /// The approximate size of this pin in a message, in bytes.
-    pub(crate) fn size(&self) -> usize {
-        let names = self.nodes.iter().map(|node| node.as_str().len() + 1);
-        names.sum::<usize>() + self.by.as_str().len() + 12
-    }
-}
-
-/// An assignment, with the start that it belongs to.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct WireAssign {
-    /// The child.
-    pub id: ChildId,
-    /// The id of the start.
-    pub dot: WireDot,
-    /// The nodes to which the start is pinned.
-    pub assignment: Assignment,
-}
-
-/// One stop of a child. It removes the starts that the stopping node knew of.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct WireStop {
-    /// The child.
-    pub id: ChildId,
-    /// The ids of the starts to remove.
-    #[serde(with = "bounded::list")]
-    pub dots: Vec<WireDot>,
-}
-
-/// The lifecycle state of one of the sender's instances.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum RowState {
-    /// The instance is not up yet. This state is broadcast only when other members must know that the sender is
-    /// starting the child.
-    Starting,
-    /// The instance serves.
-    Running,
-    /// The instance was asked to stop.
-    Stopping,
-    /// The instance is up but handles no messages: it waits for its predecessor's state.
-    Standby,
-    /// The instance has ended, and its state is kept for its successor.
-    Kept,
-}
-
-/// A registry row: one instance of a child on the sender.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct WireRow {
-    /// The child.
-    pub id: ChildId,
-    /// The id of the start that this instance runs.
-    pub dot: WireDot,
-    /// The instance's sequence number on the sender.
-    pub sequence: u64,
-    /// The lineage (the most significant part) of the instance's fencing token.
-    pub lineage: u32,
-    /// The counter of the instance's fencing token; 0 while the instance waits for the end of a back-off.
-    pub token: u64,
-    /// The instance's role: active or passive.
-    pub role: Role,
-    /// The instance's lifecycle state.
-    pub state: RowState,
-}
-
-/// A removed registry row: an instance on the sender that no longer exists.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct WireGone {
-    /// The child.
-    pub id: ChildId,
-    /// The instance's sequence number on the sender.
-    pub sequence: u64,
-}
-
-/// A start that failed on the sender, which owns the child.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct WireFailure {
-    /// The child.
-    pub id: ChildId,
-    /// The id of the start.
-    pub dot: WireDot,
-    /// The reason for the failure.
-    pub reason: SmolStr,
 }

@@ -25,6 +25,7 @@ fn tail(message: &mut Message) -> Option<&mut Bytes> {
     let Message::Hub { body, .. } = message else { return None };
     match body {
         HubMessage::Call { payload, .. }
+        | HubMessage::CallWithTerms { payload, trace: None, .. }
         | HubMessage::CallReply { reply: Ok(payload), .. }
         | HubMessage::Datagram { payload } => Some(payload),
         _ => None,

@@ -14,7 +14,7 @@ use crate::config::ConfigError;
 use crate::protocol::{Batch, HandoverStep, HubMessage, Message, Prompt};
 
 /// The newest protocol version that this build speaks.
-pub const PROTOCOL: u16 = 7;
+pub const PROTOCOL: u16 = 8;
 
 /// The oldest protocol version that this build speaks.
 pub(crate) const OLDEST: u16 = 2;
@@ -27,6 +27,12 @@ pub(crate) const DEFERRED_ACKS_SINCE: u16 = 5;
 
 /// The first protocol version in which batches, listings and digests have changed metadata.
 pub(crate) const METADATA_SINCE: u16 = 7;
+
+/// The first protocol version with trace contexts.
+pub(crate) const TRACES_SINCE: u16 = 4;
+
+/// The first protocol version in which a child moves with its mailbox and its belongings.
+pub(crate) const WHOLE_MOVES_SINCE: u16 = 8;
 
 /// The protocol versions that this build speaks, always including the previous one. A link uses the highest that both
 /// ends speak, and the handshake refuses a node that has none of them.
@@ -64,6 +70,9 @@ impl HubMessage {
     #[must_use]
     pub(crate) fn since(&self) -> u16 {
         match self {
+            HubMessage::Handover { step: HandoverStep::OfferWhole { .. }, .. }
+            | HubMessage::MailKept { .. }
+            | HubMessage::Mail { .. } => WHOLE_MOVES_SINCE,
             HubMessage::Hello(_)
             | HubMessage::Batch { .. }
             | HubMessage::BatchAck { .. }
@@ -85,7 +94,8 @@ impl HubMessage {
             | HubMessage::Handover { .. }
             | HubMessage::Reset(_)
             | HubMessage::StartOnce { .. }
-            // Older versions encode this as a `Call`, so any relay can forward it.
+            // Older versions encode these as a `Call`, so any relay can forward them.
+            | HubMessage::CallWithTerms { .. }
             | HubMessage::TracedCall { .. } => OLDEST,
             HubMessage::CallInquiry(_)
             | HubMessage::CallReport(_)
@@ -102,9 +112,6 @@ impl HubMessage {
 
     /// This message without the fields that version 3 lacks; `None` if it uses none of them.
     fn in_version_3(&self) -> Option<HubMessage> {
-        if let HubMessage::TracedCall { number, ref id, sequence, reply, ref payload, .. } = *self {
-            return Some(HubMessage::Call { number, id: id.clone(), sequence, reply, payload: payload.clone() });
-        }
         let HubMessage::Handover { id, source, to, attempt, step } = self else { return None };
         let HandoverStep::OfferWithId { len, checksum, why, .. } = step else { return None };
         let step = HandoverStep::Offer { len: *len, checksum: *checksum, why: why.clone() };
@@ -171,7 +178,9 @@ impl Message {
         let (Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. }) = self else {
             return Some(Cow::Borrowed(self));
         };
-        let older = body.with_batch_in(version);
+        let is_converted = version < WHOLE_MOVES_SINCE && !matches!(body, HubMessage::Call { .. });
+        let call = is_converted.then(|| body.as_call()).flatten();
+        let older = call.map(|call| call.into_message(version)).or_else(|| body.with_batch_in(version));
         let older = older.or_else(|| (version <= 3).then(|| body.in_version_3()).flatten());
         let Some(older) = older.or_else(|| body.start_as_call()) else {
             return Some(Cow::Borrowed(self));

@@ -133,11 +133,12 @@ impl Routes {
         now: Time,
         envelope: Envelope,
         capacity: usize,
+        accepts_kind: impl FnOnce(u32) -> bool,
     ) -> Option<Option<Waker>> {
         let (hash, shard) = self.shard(id);
         let routes = shard.routes.read().unwrap_or_else(PoisonError::into_inner);
         let route = routes.find(hash, |route| route.id == *id)?;
-        (route.sequence == sequence && now < self.usable_until())
+        (route.sequence == sequence && now < self.usable_until() && accepts_kind(route.kind))
             .then(|| route.mailbox.push(envelope, capacity).ok())?
     }
 

@@ -5,13 +5,12 @@
 
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
-use std::time::Duration;
 
 use bytes::Bytes;
 use hashbrown::HashTable;
 use litemap::LiteMap;
 use process_hub_core::CallKey;
-use process_hub_core::driver::{ChildEvent, Input, Reply};
+use process_hub_core::driver::{ChildEvent, Input, Reply, SendOptions};
 use process_hub_core::id::{ChildId, HubId, Kind, Member};
 use process_hub_core::request::Target;
 use process_hub_core::shortcut::{Outgoing, RemoteCopy, Shortcut};
@@ -22,7 +21,6 @@ use crate::runtime::AnyRuntime;
 use crate::session::LinkId;
 use crate::session::outbox::Outbox;
 use crate::shared::{HubShared, Report};
-use crate::spans::current_trace;
 
 /// A hub's shortcuts, and its routes to children on other nodes. Only the driver changes them.
 pub(crate) struct Remote {
@@ -151,23 +149,22 @@ impl SharedShortcut {
 
 impl HubShared {
     /// Sends a call through a shortcut, and returns the receiver of its reply. `None` if the call needs the driver,
-    /// or if the child is not of the `expected` kind.
+    /// or if the child is not of the expected kind.
     pub(crate) fn call_remote(
         &self,
         to: &Target,
-        expected: Option<&str>,
         payload: &Bytes,
-        timeout: Duration,
+        options: &SendOptions,
     ) -> Option<oneshot::Receiver<Reply>> {
         let (hash, shard) = self.remote.shard(to.id());
         let routes = shard.routes.read().unwrap_or_else(PoisonError::into_inner);
         let Route { kind, copy, shortcut, .. } = routes.find(hash, |route| route.id == *to.id())?;
         let now = self.node.runtime.now();
-        let is_other_kind = expected.is_some_and(|expected| expected != kind.as_str());
+        let is_other_kind = options.kind.as_ref().is_some_and(|expected| expected != kind);
         if is_other_kind || has_tickets(&shard.call_tickets) || now >= self.routes.usable_until() {
             return None;
         }
-        let (call, (answer, reply)) = (Outgoing { to, payload, trace: current_trace(), timeout }, oneshot::channel());
+        let (call, (answer, reply)) = (Outgoing { to, payload, options }, oneshot::channel());
         let (mut state, mut is_due) = (shortcut.lock(), None);
         let sent = state.call(now, *copy, call, answer, |packet| {
             is_due = shortcut.outbox.offer(now, packet);

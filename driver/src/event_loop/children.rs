@@ -2,18 +2,19 @@
 
 mod admission;
 mod inspection;
+mod room;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use litemap::LiteMap;
-use process_hub_core::driver::{ChildEvent, QueuedMessage};
+use process_hub_core::driver::{ChildEvent, DropCause, QueuedMessage};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, HubId, Member, NodeId, Pid, Token};
 use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::steering::{Explanation, SteerError};
-use process_hub_core::{CallKey, ExitReason, StopReason, Time, invariant};
+use process_hub_core::{CallKey, ExitReason, Node, StopReason, Time, invariant};
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::child::StartCause;
@@ -25,7 +26,7 @@ use crate::hooks::Dispatcher;
 use crate::instance::mailbox::{AcceptState, Envelope, Freeze, Mailbox};
 use crate::instance::{Job, KILLED_EARLY};
 use crate::runtime::AnyRuntime;
-use crate::shared::{Hub, OnBlocked};
+use crate::shared::{Hub, OnBlocked, Report};
 use crate::wakeups::Wakeups;
 
 /// All instances that have not ended, keyed by hub and sequence number, and the deadlines of the instances that are
@@ -35,6 +36,8 @@ pub(crate) struct Children {
     hubs: LiteMap<HubId, HubInstances>,
     deadlines: BTreeMap<(Time, HubId, u64), ChildId>,
     pub(super) wakeups: Wakeups,
+    /// The mailboxes in which awaited room may have appeared.
+    room_checks: VecDeque<(HubId, u64)>,
 }
 
 #[derive(Debug)]
@@ -44,6 +47,7 @@ struct HubInstances {
     instances: IdMap<u64, Instance>,
     /// The instances that have an open direct route.
     routed: IdMap<u64, ChildId>,
+    room_waits: IdMap<u64, room::RoomWait>,
     blocked: BlockedInstances,
     takeovers: Takeovers,
     inspection: inspection::Inspection,
@@ -56,6 +60,7 @@ struct Instance {
     /// `ChildDataAlter` hook handler may change the spec.
     kind_index: u32,
     has_started: bool,
+    is_standby: bool,
     token_counter: u64,
     /// The number of the handover attempt for which the instance is frozen. Cleared when the instance serves again.
     frozen_attempt: Option<u32>,
@@ -87,6 +92,30 @@ fn spawn(wakeups: &mut Wakeups, hub: &Hub, job: Job) {
     }
 }
 
+impl Instance {
+    fn has_served(&self) -> bool {
+        self.has_started && !self.is_standby
+    }
+
+    /// Empties the mailbox, and reports the casts that cannot go on. Before an instance serves, only its own `start`
+    /// can have sent casts, and the next instance sends those again.
+    fn drain(&self, node: &Node, hub: &Hub, sequence: u64) -> Vec<QueuedMessage> {
+        let mut lost = 0;
+        let queued = self.mailbox.drain(|| lost += 1);
+        let (queued, cause, lost) = if self.has_served() {
+            (queued, DropCause::Encoding, lost)
+        } else {
+            (Vec::new(), DropCause::Ended, queued.len() as u64)
+        };
+        if lost > 0
+            && let Some(id) = node.hub(hub.id()).and_then(|core| core.local_child(sequence))
+        {
+            hub.shared().report(sequence, Report::Dropped(id.clone(), cause, lost));
+        }
+        queued
+    }
+}
+
 impl HubInstances {
     fn close_route(&mut self, sequence: u64) {
         if let Some(id) = self.routed.remove(&sequence) {
@@ -112,14 +141,21 @@ impl HubInstances {
 
 impl Children {
     pub(crate) fn new(runtime: AnyRuntime) -> Self {
-        Self { hubs: LiteMap::new(), deadlines: BTreeMap::new(), wakeups: Wakeups::new(runtime) }
+        Self {
+            hubs: LiteMap::new(),
+            deadlines: BTreeMap::new(),
+            wakeups: Wakeups::new(runtime),
+            room_checks: VecDeque::new(),
+        }
     }
 
     pub(crate) fn open(&mut self, hub: Hub) {
         let hooks = Dispatcher::open(hub.clone());
-        let (instances, routed, blocked, takeovers, inspection) = Default::default();
-        self.hubs
-            .insert(hub.id().clone(), HubInstances { hub, hooks, instances, routed, blocked, takeovers, inspection });
+        let (instances, routed, room_waits, blocked, takeovers, inspection) = Default::default();
+        self.hubs.insert(
+            hub.id().clone(),
+            HubInstances { hub, hooks, instances, routed, room_waits, blocked, takeovers, inspection },
+        );
     }
 
     pub(crate) fn hub(&self, id: &HubId) -> Option<&Hub> {
@@ -185,6 +221,7 @@ impl Children {
             mailbox: mailbox.clone(),
             kind_index: shared.kinds.position(&spec.kind),
             has_started: false,
+            is_standby: standby,
             token_counter: token.counter,
             frozen_attempt: None,
             stop_deadlines: None,
@@ -266,6 +303,7 @@ impl Children {
     pub(crate) fn serve(&mut self, hub: &HubId, sequence: u64, token: Token) {
         if let Some(instance) = self.instance(hub, sequence) {
             (instance.frozen_attempt, instance.token_counter) = (None, token.counter);
+            instance.is_standby = false;
             instance.mailbox.serve(token);
         }
     }
@@ -282,7 +320,12 @@ impl Children {
         let Some(local) = self.hubs.get_mut(hub) else { return Err(envelope.call) };
         let capacity = local.hub.shared().node.mailbox_capacity;
         let Some(instance) = local.instances.get(&sequence) else { return Err(envelope.call) };
-        let waker = instance.mailbox.push(envelope, capacity).map_err(|refused| {
+        let pushed = match local.room_waits.get_mut(&sequence) {
+            None => instance.mailbox.push(envelope, capacity),
+            Some(wait) if wait.reserves_rest(instance.mailbox.usage(capacity)) => Err(envelope),
+            Some(wait) => instance.mailbox.push(envelope, capacity).inspect(|_| wait.overtakers += 1),
+        };
+        let waker = pushed.map_err(|refused| {
             local.hub.shared().node.stats.mailbox_full.increment();
             local.inspection.full_mailboxes.insert(instance.kind_index, id.clone());
             refused.call
@@ -301,7 +344,9 @@ impl Children {
         }
         let instance =
             local.instances.get(&sequence).filter(|it| it.frozen_attempt.is_none() && it.stop_deadlines.is_none())?;
-        let id = core.child_of(sequence)?;
+        let id = core.child_of(sequence).filter(|id| !core.keeps_messages_for(id))?;
+        // The core keeps nothing, so an earlier wait for room has ended.
+        local.room_waits.remove(&sequence);
         let is_it = |pid: &Pid| pid.sequence == sequence && pid.node == shared.node.member.node;
         core.registry().lookup(id)?.placements.iter().find(|copy| is_it(&copy.pid) && copy.role == Role::Active)?;
         let child = shared.kinds.child_type(instance.kind_index)?;
@@ -342,6 +387,7 @@ impl Children {
     /// if the event must not be passed to the core.
     pub(crate) fn apply_event(
         &mut self,
+        node: &Node,
         hub: &HubId,
         sequence: u64,
         event: &mut ChildEvent,
@@ -370,9 +416,11 @@ impl Children {
             // Attach the mailbox's messages to the state. These are all the unhandled messages, because the core
             // delivers no more after this event.
             ChildEvent::State { attempt, state, .. } => {
-                *event = ChildEvent::state(*attempt, state.clone(), instance.mailbox.drain());
+                *event = ChildEvent::state(*attempt, state.clone(), instance.drain(node, &local.hub, sequence));
             }
-            ChildEvent::StartFailed { .. } | ChildEvent::Exited { .. } => return Some(self.remove(hub, sequence)),
+            ChildEvent::StartFailed { .. } | ChildEvent::Exited { .. } => {
+                return Some(self.remove(node, hub, sequence));
+            }
             _ => {}
         }
         Some(Vec::new())
@@ -390,7 +438,11 @@ impl Children {
 
     /// Kills instances that are past their stop deadline. If a killed instance has still not ended, abandons it and
     /// returns the event to pass to the core, with the messages that the instance has left.
-    pub(crate) fn kill_overdue(&mut self, now: Time) -> Option<(HubId, u64, ChildEvent, Vec<QueuedMessage>)> {
+    pub(crate) fn kill_overdue(
+        &mut self,
+        node: &Node,
+        now: Time,
+    ) -> Option<(HubId, u64, ChildEvent, Vec<QueuedMessage>)> {
         while self.next_stop_deadline()? <= now {
             let ((_, hub, sequence), id) = self.deadlines.pop_first()?;
             let Some(instance) = self.instance(&hub, sequence) else { continue };
@@ -412,7 +464,7 @@ impl Children {
             if local.hub.shared().on_blocked == OnBlocked::Wait {
                 continue;
             }
-            let unhandled = self.remove(&hub, sequence);
+            let unhandled = self.remove(node, &hub, sequence);
             return Some((hub, sequence, event, unhandled));
         }
         None
@@ -444,11 +496,12 @@ impl Children {
     }
 
     /// Forgets an instance that has ended, and returns the messages that it has left in its mailbox.
-    fn remove(&mut self, hub: &HubId, sequence: u64) -> Vec<QueuedMessage> {
+    fn remove(&mut self, node: &Node, hub: &HubId, sequence: u64) -> Vec<QueuedMessage> {
         let Some(local) = self.hubs.get_mut(hub) else { return Vec::new() };
         let Some(instance) = local.instances.remove(&sequence) else { return Vec::new() };
         local.close_route(sequence);
-        let unhandled = instance.mailbox.drain();
+        local.room_waits.remove(&sequence);
+        let unhandled = instance.drain(node, &local.hub, sequence);
         #[cfg(test)]
         let unhandled = crate::direct::tests::apply_deliberate_bug(unhandled);
         instance.mailbox.close();

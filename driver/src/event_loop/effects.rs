@@ -3,7 +3,9 @@
 use std::sync::{Arc, PoisonError, RwLockWriteGuard};
 use std::time::Duration;
 
-use process_hub_core::driver::{ChildEvent, Effect, Effects, Input, LinkEvent, Packet, Reply, Trace};
+use process_hub_core::driver::{
+    Belongings, ChildEvent, DropCause, Effect, Effects, Input, LinkEvent, Packet, Reply, Trace,
+};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, HubId, Member, Pid, RequestId, Token};
 use process_hub_core::links::Pushed;
@@ -26,19 +28,31 @@ const LOG: &str = "process_hub::driver::effects";
 /// The fewest effects in a step for which `prefetch` is worth its cost.
 const MIN_PREFETCH_EFFECTS: usize = 32;
 
+/// The data of an effect that belongs to the next effect.
+#[derive(Default)]
+struct Prefix {
+    trace: Option<Trace>,
+    belongings: Option<Box<Belongings>>,
+}
+
 impl Driver {
     pub(super) fn apply_effects(&mut self, now: Time, effects: &mut Effects) {
         self.prefetch(effects);
-        let mut trace = None;
+        let mut prefix = Prefix::default();
         for effect in effects.drain() {
-            self.apply_effect(now, effect, &mut trace);
+            self.apply_effect(now, effect, &mut prefix);
         }
     }
 
-    fn apply_effect(&mut self, now: Time, effect: Effect, trace: &mut Option<Trace>) {
+    fn apply_effect(&mut self, now: Time, effect: Effect, prefix: &mut Prefix) {
         match effect {
-            // A trace belongs to the delivery that follows.
-            Effect::Trace(next) => *trace = Some(next),
+            Effect::Trace(trace) => prefix.trace = Some(trace),
+            Effect::Belongings(belongings) => prefix.belongings = Some(belongings),
+            Effect::AwaitRoom { hub, sequence, is_half } => self.children.await_room(hub, sequence, is_half),
+            Effect::Dropped { hub, id, cause, count } => {
+                self.shared.stats.casts_dropped.add(count);
+                self.children.note_dropped(&hub, id, cause);
+            }
             Effect::Send { to, lane, message } => self.send(now, to, lane, message),
             Effect::Dial { addr } => self.dialler.dial(addr),
             Effect::Hangup { member, reason } => {
@@ -52,7 +66,8 @@ impl Driver {
             }
             Effect::GiveState { hub, sequence, state, why, deadline, .. } => {
                 self.journal.record_state_received(now, &hub, state.len(), &why);
-                self.children.deliver_state(&hub, sequence, AcceptState { state, why, until: now + deadline });
+                let take = AcceptState { state, belongings: prefix.belongings.take(), why, until: now + deadline };
+                self.children.deliver_state(&hub, sequence, take);
             }
             Effect::Serve { hub, sequence, token, .. } => {
                 self.journal.record_pause_end(now, &self.children, &hub, sequence);
@@ -66,7 +81,7 @@ impl Driver {
             }
             Effect::SetRole { hub, sequence, role, token, .. } => self.children.set_role(&hub, sequence, role, token),
             Effect::Deliver { hub, id, sequence, call, payload } => {
-                self.deliver(hub, &id, sequence, Envelope { payload, call, trace: trace.take(), shortcut: None })
+                self.deliver(hub, &id, sequence, Envelope { payload, call, trace: prefix.trace.take(), shortcut: None })
             }
             Effect::Reply { id, reply } => {
                 if matches!(reply, Reply::Steered(Ok(Steered::Done))) {
@@ -149,8 +164,11 @@ impl Driver {
             if let Some((hub, call)) = self.children.hub(&hub).zip(envelope.call) {
                 Layer::of(hub).service_called(id, call, envelope.payload, envelope.trace);
             }
-        } else if let Err(Some(call)) = self.children.deliver(&hub, id, sequence, envelope) {
-            self.follow_ups.push_back(Input::Child { hub, sequence, event: ChildEvent::Refused { call } });
+        } else if let Err(call) = self.children.deliver(&hub, id, sequence, envelope) {
+            self.follow_ups.push_back(match call {
+                Some(call) => Input::Child { hub, sequence, event: ChildEvent::Refused { call } },
+                None => Input::Dropped { hub, id: id.clone(), cause: DropCause::MailboxFull, count: 1 },
+            });
         } else if self.recorder.is_none() {
             // Direct routes open only without a recorder, because direct messages would not be recorded.
             self.delivered_to.push((hub, sequence));
@@ -233,8 +251,9 @@ impl Driver {
 
     fn send(&mut self, now: Time, to: Member, lane: Lane, message: Packet) {
         self.shortcuts.record_send(&to, &message);
+        let loss = message.loss_report();
         match self.links.send(&to, lane, message) {
-            Some(Pushed::Queued) => {}
+            Some(Pushed::Queued) => return,
             Some(Pushed::Overflowed) => {
                 self.shared.stats.messages_dropped.increment();
                 self.journal.log_congested(now, &to);
@@ -243,6 +262,7 @@ impl Driver {
             Some(Pushed::Dropped) => self.shared.stats.messages_dropped.increment(),
             None => self.shared.stats.messages_unsent.increment(),
         }
+        self.follow_ups.extend(loss);
     }
 
     fn install_view(&mut self, now: Time, id: &HubId) {

@@ -14,14 +14,17 @@ impl Driver {
     pub(super) fn send_to_child(
         &mut self,
         now: Time,
-        request: Request,
+        mut request: Request,
         admission: Option<MailboxCheck>,
         answer: oneshot::Sender<Reply>,
     ) {
         if let Some(MailboxCheck { sender, refused }) = admission
-            && let Some(refusal) = self.children.refusal(&self.node, &request, sender)
+            && let Some(outcome) = self.children.intercept_self_send(&self.node, &mut request, sender)
         {
-            return drop(refused.send(refusal));
+            return match outcome {
+                Ok(()) => drop(answer.send(Reply::Cast(Ok(())))),
+                Err(refusal) => drop(refused.send(refusal)),
+            };
         }
         self.request(now, request, Caller::Handle(answer));
     }

@@ -357,6 +357,11 @@ impl Driver {
                     drop(hold);
                 }
                 Report::MonitorDropped(id) => self.cancel_monitor(now, hub, id),
+                Report::Room => {
+                    self.children.check_room(hub, sequence);
+                    self.run_follow_ups(now);
+                }
+                Report::Dropped(id, cause, count) => self.handle(now, Input::Dropped { hub, id, cause, count }),
                 Report::ShortcutUsed => self.shortcuts.schedule_recall(now),
             }
         }
@@ -369,7 +374,7 @@ impl Driver {
     }
 
     fn child_event(&mut self, now: Time, hub: HubId, sequence: u64, mut event: ChildEvent) {
-        let Some(unhandled) = self.children.apply_event(&hub, sequence, &mut event) else { return };
+        let Some(unhandled) = self.children.apply_event(&self.node, &hub, sequence, &mut event) else { return };
         self.return_unhandled(now, &hub, sequence, unhandled);
         if Journal::needs_event(&event)
             && let Some(core) = self.node.hub(&hub)
@@ -394,7 +399,7 @@ impl Driver {
         self.cancel_dropped(now);
         self.children.start_due_takeovers(now);
         for _ in 0..limits::PASS {
-            let Some((hub, sequence, event, unhandled)) = self.children.kill_overdue(now) else { break };
+            let Some((hub, sequence, event, unhandled)) = self.children.kill_overdue(&self.node, now) else { break };
             self.return_unhandled(now, &hub, sequence, unhandled);
             self.handle(now, Input::Child { hub, sequence, event });
         }
@@ -468,6 +473,7 @@ impl Driver {
         }
         let mut options = self.hub_options.clone();
         options.move_after_failures = hub.shared().health.limits();
+        options.reports_room = true;
         options.startup_nodes = hub.shared().startup_nodes;
         let request = Request::OpenHub(hub.config().clone().into(), options);
         // Answer the caller only after the first part of the saved data is restored. Until then, a node that has no

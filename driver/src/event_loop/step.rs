@@ -73,7 +73,7 @@ impl Driver {
     /// Passes the queued follow-up inputs to the core.
     pub(super) fn run_follow_ups(&mut self, now: Time) {
         // Follow-ups are answers to effects and rarely cause further follow-ups, so this loop ends.
-        while let Some(input) = self.follow_ups.pop_front() {
+        while let Some(input) = self.follow_ups.pop_front().or_else(|| self.children.next_room()) {
             self.step(now, input);
         }
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::Time;
-use process_hub_core::driver::{Reply, Request, Trace};
-use process_hub_core::id::{ChildId, Pid};
+use process_hub_core::driver::{Reply, Request, SendOptions};
+use process_hub_core::id::{ChildId, Kind, Pid};
 use process_hub_core::request::{CallError as Refusal, Target};
 use tokio::sync::oneshot;
 
@@ -36,18 +36,24 @@ enum DirectAttempt<C: Child> {
     ToItself,
 }
 
+/// Adds the present trace to `options`, and the kind that a typed handle expects.
+pub(crate) fn from_here(mut options: SendOptions, kind: Option<&str>) -> SendOptions {
+    (options.trace, options.kind) = (current_trace(), kind.and_then(|kind| Kind::new(kind).ok()));
+    options
+}
+
 impl Hub {
     /// Calls a child with an encoded message.
     pub(crate) async fn call_bytes(&self, to: Target, payload: Bytes, timeout: Duration) -> Result<Bytes, CallError> {
         let declared = cfg!(feature = "metrics").then(|| self.0.view.declared(to.id())).flatten();
         let kind = declared.as_ref().map_or("", |(spec, _)| spec.kind.as_str());
         let (now, id) = (self.runtime().now(), to.id().clone());
-        let result = self.call_target(to, None, payload, timeout, None).await;
+        let result = self.send(to, payload, from_here(SendOptions::call(timeout), None), None).await;
         self.0.timing.record_call(self.runtime(), now, kind, &id, result.as_ref().err());
         result
     }
 
-    /// Casts to a child, or to its instance `pid` only. With `resend`, offers the cast until that timeout.
+    /// Casts to a child, or to its instance `pid` only. With `resend`, waits for room until that timeout.
     pub(crate) async fn cast_child<C: Child>(
         &self,
         id: &ChildId,
@@ -84,33 +90,21 @@ impl Hub {
     ) -> Result<(), CallError> {
         let payload = codec::encode(&message, C::ENCODING)?;
         let Some((resend, timeout)) = resend else {
-            self.expect_kind(to.id(), C::KIND)?;
-            return self.cast_by_driver(to, payload, current_trace(), ticket, false).await;
+            return self.send(to, payload, from_here(SendOptions::cast(), Some(C::KIND)), ticket).await.map(drop);
         };
         let sending = PendingSend { resend, to, payload, is_call: false, deadline: self.runtime().now() + timeout };
         Box::pin(sending.run::<C>(self, ticket)).await.map(drop)
     }
 
-    /// Fails if this node knows the child as another kind. The sender must check, because an encoded message names
-    /// only its method, which another kind may have too. Open routes know their kinds, and need no lookup.
+    /// Fails if this node knows the child as another kind. An encoded message names only its method, which another
+    /// kind may have too.
     pub(super) fn expect_kind(&self, id: &ChildId, kind: &str) -> Result<(), CallError> {
         self.0.view.other_kind(id, kind).map_or(Ok(()), |found| Err(CallError::OtherKind { id: id.clone(), found }))
     }
 
     /// Casts an encoded message, through the driver.
     pub(crate) async fn cast_bytes(&self, to: Target, payload: Bytes) -> Result<(), CallError> {
-        self.cast_by_driver(to, payload, current_trace(), None, false).await
-    }
-
-    /// Puts a cast into a mailbox on this node. Fails if the child does not serve here, or its mailbox has no room.
-    pub(super) async fn offer_locally(
-        &self,
-        to: Target,
-        payload: Bytes,
-        trace: Option<Trace>,
-        ticket: Option<Ticket>,
-    ) -> Result<(), CallError> {
-        self.cast_by_driver(to, payload, trace, ticket, true).await
+        self.send(to, payload, from_here(SendOptions::cast(), None), None).await.map(drop)
     }
 
     /// Calls a child, or its instance `pid` only.
@@ -162,11 +156,15 @@ impl Hub {
             }
             Ok(DirectAttempt::ToItself) => Err(CallError::SelfCall(id.clone())),
             Ok(DirectAttempt::Full(call)) => {
-                self.0.node.stats.mailbox_full.increment();
-                // Yield, so that a caller that retries at once does not starve the child.
-                yield_now().await;
-                let message = call.take().filter(|_| resend.is_some_and(|resend| resend.waits_for_room));
-                message.map(|message| (message, None)).ok_or_else(|| Refusal::Overloaded(id.clone()).into())
+                match call.take().filter(|_| resend.is_some_and(|resend| resend.waits_for_room)) {
+                    Some(message) => Ok((message, None)),
+                    None => {
+                        self.0.node.stats.mailbox_full.increment();
+                        // Yield, so that a caller that retries at once does not starve the child.
+                        yield_now().await;
+                        Err(Refusal::Overloaded(id.clone()).into())
+                    }
+                }
             }
             Err((message, ticket)) => Ok((message, Some(ticket))),
         };
@@ -207,7 +205,7 @@ impl Hub {
     ) -> Result<C::Reply, CallError> {
         let (payload, timeout) = (codec::encode(&message, C::ENCODING)?, deadline.since(self.runtime().now()));
         let reply = match resend {
-            None => self.call_target(to, Some(C::KIND), payload, timeout, ticket).await,
+            None => self.send(to, payload, from_here(SendOptions::call(timeout), Some(C::KIND)), ticket).await,
             Some(resend) => {
                 Box::pin(PendingSend { resend, to, payload, is_call: true, deadline }.run::<C>(self, ticket)).await
             }
@@ -215,79 +213,54 @@ impl Hub {
         Ok(codec::decode(&reply?)?)
     }
 
-    /// Sends an encoded call straight to the link to its child's node if a route is open, and otherwise to the driver.
-    /// A typed handle passes its `kind`.
-    pub(super) async fn call_target(
+    /// Sends an encoded message. A call goes straight to the link to its child's node if a route is open.
+    pub(crate) async fn send(
         &self,
         to: Target,
-        kind: Option<&str>,
         payload: Bytes,
-        timeout: Duration,
+        options: SendOptions,
         ticket: Option<Ticket>,
     ) -> Result<Bytes, CallError> {
-        let Some(reply) = self.0.call_remote(&to, kind, &payload, timeout) else {
-            if let Some(kind) = kind {
-                self.expect_kind(to.id(), kind)?;
+        let kind = options.kind.clone();
+        let reply = match options.is_call.then(|| self.0.call_remote(&to, &payload, &options)).flatten() {
+            Some(reply) => {
+                drop(ticket);
+                reply.await.map_err(|_| Closed)?
             }
-            return self.call_by_driver(to, payload, timeout, ticket).await;
+            None => self.ask_driver(to, payload, options, ticket).await?,
         };
-        drop(ticket);
-        match reply.await {
-            Ok(Reply::Call(reply)) => Ok(reply?),
-            _ => Err(Closed.into()),
-        }
-    }
-
-    pub(crate) async fn call_by_driver(
-        &self,
-        to: Target,
-        payload: Bytes,
-        timeout: Duration,
-        ticket: Option<Ticket>,
-    ) -> Result<Bytes, CallError> {
-        let (hub, hold) = (self.id().clone(), self.0.remote.hold_calls(to.id()));
-        let request = match current_trace() {
-            Some(trace) => Request::TracedCall { hub, to, payload, timeout, trace },
-            None => Request::Call { hub, to, payload, timeout },
+        let result = match reply {
+            Reply::Call(reply) => reply,
+            Reply::Cast(sent) => sent.map(|()| Bytes::new()),
+            _ => return Err(Closed.into()),
         };
-        match self.ask_driver(request, ticket, hold, CurrentInstance::get().is_some()).await? {
-            Reply::Call(reply) => Ok(reply?),
-            _ => Err(Closed.into()),
+        // For the core, a child of another kind is not found.
+        if let (Err(Refusal::NotFound(id)), Some(kind)) = (&result, kind) {
+            self.expect_kind(id, kind.as_str())?;
         }
-    }
-
-    async fn cast_by_driver(
-        &self,
-        to: Target,
-        payload: Bytes,
-        trace: Option<Trace>,
-        ticket: Option<Ticket>,
-        is_offer: bool,
-    ) -> Result<(), CallError> {
-        let (hub, hold) = (self.id().clone(), self.0.remote.hold_calls(to.id()));
-        let request = match trace {
-            Some(trace) => Request::TracedCast { hub, to, payload, trace },
-            None => Request::Cast { hub, to, payload },
-        };
-        match self.ask_driver(request, ticket, hold, is_offer).await? {
-            Reply::Cast(sent) => Ok(sent?),
-            _ => Err(Closed.into()),
-        }
+        Ok(result?)
     }
 
     async fn ask_driver(
         &self,
-        request: Request,
+        to: Target,
+        payload: Bytes,
+        options: SendOptions,
         ticket: Option<Ticket>,
-        hold: Ticket,
-        needs_admission: bool,
     ) -> Result<Reply, CallError> {
-        let (answer, reply) = oneshot::channel();
+        let (hold, (answer, reply)) = (self.0.remote.hold_calls(to.id()), oneshot::channel());
         let permit = self.commands().reserve().await.map_err(|_| Closed)?;
-        let (refused, refusal) = needs_admission.then(oneshot::channel).unzip();
-        let admission = refused.map(|refused| MailboxCheck { sender: CurrentInstance::get(), refused });
-        permit.send(Command::Message { request, ticket, hold, mailbox_check: admission, answer });
+        let (refused, refusal) = CurrentInstance::get().map(|_| oneshot::channel()).unzip();
+        let mailbox_check =
+            CurrentInstance::get().zip(refused).map(|(sender, refused)| MailboxCheck { sender, refused });
+        let request = Request::Send { hub: self.id().clone(), to, payload, options };
+        permit.send(Command::Message { request, ticket, hold, mailbox_check, answer });
         let reply = await_answer(self.commands(), reply).await;
         reply.map_err(|closed| refusal.and_then(|mut refusal| refusal.try_recv().ok()).unwrap_or(closed.into()))
+    }
+
+    /// Calls a service of a node.
+    pub(crate) async fn call_service(&self, to: Target, payload: Bytes, timeout: Duration) -> Result<Bytes, CallError> {
+        self.send(to, payload, from_here(SendOptions::call(timeout), None), None).await
     }
 }

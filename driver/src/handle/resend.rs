@@ -1,24 +1,30 @@
-//! Sends a refused message again: when its mailbox has room, or after a new start of its idle child.
+//! Sends a refused message again: after a new start of its idle child, or where the message could not wait in turn,
+//! as on a congested link or at a node of protocol 7.
 //!
-//! Only a message that was certainly not handled is sent again. A plain cast has no answer that could show that. So a
-//! cast becomes an *offer* here, which the child's node either puts into the mailbox or refuses.
+//! Only a message that was certainly not handled is sent again. A plain cast has no answer that could show that, so
+//! every cast here waits for room.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::config::limits;
-use process_hub_core::id::Pid;
+use process_hub_core::driver::SendOptions;
+use process_hub_core::id::NodeId;
 use process_hub_core::request::{CallError as Refusal, Target};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{NotReady, Time};
 
 use crate::direct::Ticket;
+use crate::handle::call::from_here;
 use crate::layer::{self, Layer};
-use crate::spans::current_trace;
 use crate::{CallError, Child, GetOrStartError, Hub, Responder, Runtime};
 
-/// The service that takes the offers of other nodes.
+/// The service with which a node of protocol 7 puts a cast into another node's mailbox, or learns that it is full.
 pub(crate) const OFFER_SERVICE: &str = "offer";
+const OFFER_PROTOCOL: u16 = 7;
+
+/// How long such a cast waits here. An offer does not say when its sender gives up.
+const OFFER_WAIT: Duration = Duration::from_millis(16);
 
 /// The second attempt follows at once. Then the pause doubles between these values.
 const MIN_BACKOFF: Duration = Duration::from_millis(1);
@@ -48,9 +54,15 @@ impl PendingSend<'_> {
         loop {
             let (began, ticket) = (runtime.now(), ticket.take());
             let (to, payload, timeout) = (self.to.clone(), self.payload.clone(), self.deadline.since(began));
-            let sent = match self.is_call {
-                true => hub.call_target(to, Some(C::KIND), payload, timeout, ticket).await,
-                false => hub.offer(to, C::KIND, payload, timeout, ticket).await.map(|()| Bytes::new()),
+            let mut options = from_here(SendOptions::call(timeout), Some(C::KIND));
+            (options.is_call, options.waits_for_room) = (self.is_call, self.resend.waits_for_room || !self.is_call);
+            let sent = match (!self.is_call).then(|| hub.node_for_offer(&to)).flatten() {
+                None => hub.send(to, payload, options, ticket).await,
+                Some(node) => {
+                    drop(ticket);
+                    hub.expect_kind(to.id(), C::KIND)?;
+                    hub.offer(&node, to, payload, options).await.map(|()| Bytes::new())
+                }
             };
             slowest = slowest.max(runtime.now().since(began));
             let may_repeat = match &sent {
@@ -89,27 +101,22 @@ impl PendingSend<'_> {
 }
 
 impl Hub {
-    async fn offer(
-        &self,
-        to: Target,
-        kind: &str,
-        payload: Bytes,
-        timeout: Duration,
-        ticket: Option<Ticket>,
-    ) -> Result<(), CallError> {
+    /// The receiver's node, if casts reach its mailboxes by offers.
+    fn node_for_offer(&self, to: &Target) -> Option<NodeId> {
+        let node = if let Target::Pid(_, pid) = to { pid.node.clone() } else { self.0.view.pid(to.id())?.node };
+        let (protocols, me) = (self.0.view.protocols(), &self.member().node);
+        let takes_offers = protocols.get(&node).min(protocols.get(me)) == Some(&OFFER_PROTOCOL);
+        (takes_offers && node != *me && !self.is_locked()).then_some(node)
+    }
+
+    async fn offer(&self, node: &NodeId, to: Target, payload: Bytes, options: SendOptions) -> Result<(), CallError> {
         let id = to.id().clone();
-        self.expect_kind(&id, kind)?;
-        let pid = if let Target::Pid(_, pid) = &to { Some(pid.clone()) } else { self.0.view.pid(&id) };
-        let Some(Pid { node, .. }) = pid.filter(|pid| pid.node != self.member().node && !self.is_locked()) else {
-            return self.offer_locally(to, payload, current_trace(), ticket).await;
-        };
-        drop(ticket);
         let offer = layer::encode(&(&to, &payload), limits::FRAME)?;
-        match Layer::of(self).call_node(&node, OFFER_SERVICE, offer, timeout).await {
+        match Layer::of(self).call_node(node, OFFER_SERVICE, offer, options.timeout).await {
             Ok(answer) => Ok(layer::decode::<Result<(), Refusal>>(&answer)??),
-            // An older or embedded node takes no offers, but the reply to a call confirms the message too.
+            // An embedded node takes no offers, but the reply to a call confirms the message too.
             Err(CallError::Refused(Refusal::NotFound(_) | Refusal::Failed(..) | Refusal::TooLarge { .. })) => {
-                self.call_target(to, Some(kind), payload, timeout, None).await.map(drop)
+                self.send(to, payload, options, None).await.map(drop)
             }
             // These errors name the service.
             Err(CallError::Refused(Refusal::Overloaded(_))) => Err(Refusal::Overloaded(id).into()),
@@ -126,9 +133,18 @@ pub(crate) fn handle_offer(layer: Layer, offer: Bytes, responder: Responder<Byte
         Ok(offer) => offer,
         Err(error) => return responder.fail(error),
     };
-    let (hub, id, trace) = (layer.hub().clone(), to.id().clone(), current_trace());
+    let (hub, id, mut options) = (layer.hub().clone(), to.id().clone(), from_here(SendOptions::cast(), None));
+    (options.waits_for_room, options.timeout) = (true, OFFER_WAIT);
     layer.spawn(async move {
-        let taken = hub.offer_locally(to, payload, trace, None).await.map_err(|error| match error {
+        // Another node's answer might not come in time, and would leave the sender in doubt.
+        let is_here =
+            matches!(to, Target::Pid(..)) || hub.0.view.pid(&id).is_some_and(|pid| pid.node == hub.member().node);
+        let sent = if is_here {
+            hub.send(to, payload, options, None).await
+        } else {
+            Err(Refusal::NotFound(id.clone()).into())
+        };
+        let taken = sent.map(drop).map_err(|error| match error {
             // The sender's node is in order, and should look for the next instance.
             CallError::Refused(Refusal::Locked(_) | Refusal::UnknownHub(_)) => Refusal::NotFound(id),
             CallError::Refused(refusal) => refusal,

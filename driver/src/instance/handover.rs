@@ -11,7 +11,7 @@ use smol_str::SmolStr;
 use crate::child::{Child, ChildError};
 use crate::context::Context;
 use crate::instance::mailbox::{AcceptState, Freeze, Mailbox};
-use crate::instance::{Interruption, Outcome, guarded_until, outcome, report, serving, yield_now};
+use crate::instance::{Interruption, Outcome, belongings, guarded_until, outcome, report, serving, yield_now};
 use crate::state::State;
 
 /// Delays a handover until the child has sent its deferred replies. Returns `freeze` if there is no need to wait.
@@ -45,7 +45,12 @@ pub(super) async fn prepare<C: Child>(
             let snapshot = async {
                 // The last handlers may have attached more, such as the socket that a task has just opened.
                 serving::detach(ctx).await;
-                child.prepare_handover(ctx).await
+                let state = child.prepare_handover(ctx).await?;
+                let belongings = belongings::pack(ctx)?;
+                if !belongings.is_empty() {
+                    report(ctx, ChildEvent::Belongings { attempt: freeze.attempt, belongings: Box::new(belongings) });
+                }
+                Ok(state)
             };
             guarded_until(mailbox, until, snapshot).await
         }
@@ -68,14 +73,19 @@ pub(super) async fn accept_state<C: Child>(
     mailbox: &Mailbox,
     take: AcceptState,
 ) -> Outcome {
-    let AcceptState { state, why, until } = take;
+    let AcceptState { state, belongings, why, until } = take;
     let until = ctx.hub().runtime().sleep_until(until);
     let (result, cut) = match why {
-        _ if state.is_empty() => (Ok(None), None),
         StateUse::Handover => {
-            let state = State::received(state);
-            split_result(guarded_until(mailbox, until, async { child.accept_handover(state, ctx).await }).await)
+            let adopt = async {
+                if !state.is_empty() {
+                    child.accept_handover(State::received(state), ctx).await?;
+                }
+                belongings.map_or(Ok(()), |belongings| belongings::unpack(ctx, &belongings))
+            };
+            split_result(guarded_until(mailbox, until, adopt).await)
         }
+        StateUse::Merge { .. } if state.is_empty() => (Ok(None), None),
         StateUse::Merge { .. } => {
             let state = State::received(state);
             #[cfg(feature = "streams")]

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use process_hub_core::driver::{QueuedMessage, Trace};
+use process_hub_core::driver::{Belongings, QueuedMessage, Trace};
 use process_hub_core::id::Token;
 use process_hub_core::spec::Role;
 use process_hub_core::{CallKey, StateUse, StopReason, Time};
@@ -21,8 +21,8 @@ use crate::instance::progress::CallbackProgress;
 /// share a thread.
 const CASTS_BEFORE_YIELD: u8 = 32;
 
-/// How far direct and offered casts fill a mailbox. The rest is left for calls, and for a predecessor's messages.
-fn cast_capacity(capacity: usize) -> usize {
+/// How far direct casts and the core's backlog fill a mailbox. The rest is left for messages that cannot wait.
+pub(crate) fn cast_capacity(capacity: usize) -> usize {
     (capacity / 2).max(1)
 }
 
@@ -74,6 +74,7 @@ pub(crate) struct Freeze {
 #[derive(Debug)]
 pub(crate) struct AcceptState {
     pub(crate) state: Bytes,
+    pub(crate) belongings: Option<Box<Belongings>>,
     pub(crate) why: StateUse,
     pub(crate) until: Time,
 }
@@ -85,6 +86,8 @@ pub(crate) struct Mailbox {
     state: Mutex<State>,
     // Checked before each poll of a callback, so it is kept outside the lock.
     killed: AtomicBool,
+    /// Whether the driver waits for the task to take a message.
+    is_room_awaited: AtomicBool,
     /// How often the idle timer has fired since the last message.
     idle_ticks: AtomicU8,
     pub(crate) progress: CallbackProgress,
@@ -266,15 +269,18 @@ impl Mailbox {
         (state.queue.len(), state.capacity(capacity))
     }
 
-    /// Whether an offered cast fits. Calls do not count against the casts' half, or steady calls would keep all casts out.
-    pub(crate) fn has_room_for_offer(&self, capacity: usize) -> bool {
+    /// The room that `free` finds in the [usage](Self::usage). Without room, the task reports its next message.
+    pub(crate) fn room_or_watch(&self, capacity: usize, free: impl FnOnce((usize, usize)) -> usize) -> usize {
         let state = self.state();
-        let (queued, capacity) = (state.queue.len(), state.capacity(capacity));
-        let is_cast = |it: &&MailboxEntry| {
-            matches!(it, MailboxEntry::Cast(..) | MailboxEntry::Encoded(Envelope { call: None, .. }))
-        };
-        let room = cast_capacity(capacity);
-        queued < room || queued < capacity && state.queue.iter().filter(is_cast).count() < room
+        let free = free((state.queue.len(), state.capacity(capacity)));
+        self.is_room_awaited.store(free == 0, Ordering::Relaxed);
+        free
+    }
+
+    /// Whether the task must report that it has taken a message.
+    #[inline]
+    pub(super) fn take_room_watch(&self) -> bool {
+        self.is_room_awaited.load(Ordering::Relaxed) && self.is_room_awaited.swap(false, Ordering::Relaxed)
     }
 
     pub(super) fn set_capacity(&self, capacity: u32) {
@@ -296,11 +302,25 @@ impl Mailbox {
     }
 
     /// Takes the queued messages, oldest first. Direct calls go back to their callers, which send them again.
-    pub(crate) fn drain(&self) -> Vec<QueuedMessage> {
+    /// Calls `lose` for each cast that cannot be encoded.
+    pub(crate) fn drain(&self, mut lose: impl FnMut()) -> Vec<QueuedMessage> {
         let queue = std::mem::take(&mut self.state().queue);
         // Catch panics: forwarding a message runs the user's `Serialize` and `Drop` code, which must not crash the
         // driver.
-        queue.into_iter().filter_map(|letter| catch_panic(|| letter.forward()).ok()?).collect()
+        let forwarded = queue.into_iter().filter_map(|entry| match entry {
+            MailboxEntry::Encoded(Envelope { payload, call, trace, .. }) => {
+                Some(QueuedMessage::new(call, payload, trace))
+            }
+            MailboxEntry::Call(call, _) => catch_panic(move || call.abort()).ok().and(None),
+            MailboxEntry::Cast(cast, trace) => {
+                let payload = catch_panic(|| cast.encode()).ok().and_then(Result::ok);
+                if payload.is_none() {
+                    lose();
+                }
+                Some(QueuedMessage::new(None, payload?, trace))
+            }
+        });
+        forwarded.collect()
     }
 
     /// Polls for the task's next action. Messages stay queued unless `serving` is set.
@@ -384,23 +404,6 @@ impl MailboxEntry {
         | MailboxEntry::Call(_, trace)
         | MailboxEntry::Cast(_, trace)) = self;
         trace.take()
-    }
-
-    fn forward(self) -> Option<QueuedMessage> {
-        match self {
-            MailboxEntry::Encoded(Envelope { payload, call, trace, .. }) => {
-                return Some(QueuedMessage::new(call, payload, trace));
-            }
-            MailboxEntry::Call(call, _) => call.abort(),
-            MailboxEntry::Cast(cast, trace) => match cast.encode() {
-                Ok(payload) => return Some(QueuedMessage::new(None, payload, trace)),
-                Err(error) => tracing::warn!(
-                    error = error.to_string(),
-                    "a cast is dropped: it cannot follow its child to another node"
-                ),
-            },
-        }
-        None
     }
 }
 

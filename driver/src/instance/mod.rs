@@ -1,6 +1,7 @@
 //! One running child: its mailbox, and the task that runs its callbacks.
 
 pub(crate) mod background;
+mod belongings;
 pub(crate) mod current;
 pub(crate) mod deferral;
 mod handover;
@@ -23,7 +24,7 @@ use std::sync::Arc;
 use std::task::{self, Poll};
 
 use process_hub_core::ExitReason;
-use process_hub_core::driver::ChildEvent;
+use process_hub_core::driver::{ChildEvent, DropCause};
 use process_hub_core::id::Token;
 use process_hub_core::spec::{ChildSpec, Role};
 use smol_str::SmolStr;
@@ -35,7 +36,7 @@ use crate::direct::message::{Call, Cast};
 use crate::instance::background::Event;
 use crate::instance::mailbox::{Envelope, Freeze, Mailbox, MailboxEntry, NextAction};
 use crate::instance::reply::Caller;
-use crate::shared::Hub;
+use crate::shared::{Hub, Report};
 use crate::spans::Callback;
 
 /// Everything needed to run an instance.
@@ -256,6 +257,9 @@ impl<C: Child> LiveInstance<C> {
                     let todo = poll_fn(|cx| self.poll_todo(cx)).await;
                     self.mailbox.progress.callback_begins();
                     self.last_was_message = matches!(todo, Todo::Inbox(NextAction::Message(_)));
+                    if self.mailbox.take_room_watch() {
+                        self.ctx.hub().shared().report(self.ctx.sequence(), Report::Room);
+                    }
                     self.show_trace(&todo);
                     if crate::spans::are_on() { self.traced_callback(todo) } else { self.callback(todo) }
                 }
@@ -477,11 +481,13 @@ async fn handle_message<C: Child>(
     outcome
 }
 
-/// Replies with an error to a call whose message cannot be decoded as `C::Message`.
+/// Replies with an error to a call whose message cannot be decoded as `C::Message`, or counts such a cast.
 fn reject_undecodable<C: Child>(ctx: &Context<C>, envelope: Envelope, error: &CodecError) {
     if let Some(call) = envelope.call {
         let reply = Err(truncated(&format!("the message does not fit kind `{}`: {error}", C::KIND)));
         report(ctx, ChildEvent::Replied { call, reply });
+    } else {
+        ctx.hub().shared().report(ctx.sequence(), Report::Dropped(ctx.id().clone(), DropCause::Encoding, 1));
     }
 }
 

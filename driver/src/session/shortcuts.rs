@@ -110,17 +110,19 @@ impl<'a> Receiver<'a> {
         }
         let (node, shared, shortcut) = (self.node, found.0.shared(), &found.1);
         let mut waker = None;
-        let taken = shortcut.lock().receive(message, |id, sequence, QueuedMessage { call, payload, trace, .. }| {
-            let seen = node.witness.as_ref().map(|witness| (witness, payload.clone()));
-            let envelope = Envelope { shortcut: call.as_ref().map(|_| shortcut.clone()), payload, call, trace };
-            let pushed = shared.routes.deliver(id, sequence, now, envelope, node.mailbox_capacity);
-            let Some(woken) = pushed else { return false };
-            if let Some((witness, payload)) = seen {
-                witness.delivered(hub, sequence, &payload);
-            }
-            waker = woken;
-            true
-        });
+        let taken =
+            shortcut.lock().receive(message, |id, sequence, kind, QueuedMessage { call, payload, trace, .. }| {
+                let seen = node.witness.as_ref().map(|witness| (witness, payload.clone()));
+                let envelope = Envelope { shortcut: call.as_ref().map(|_| shortcut.clone()), payload, call, trace };
+                let accepts = |at| kind.is_none_or(|kind| shared.kinds.at(at).is_some_and(|(found, _)| found == kind));
+                let pushed = shared.routes.deliver(id, sequence, now, envelope, node.mailbox_capacity, accepts);
+                let Some(woken) = pushed else { return false };
+                if let Some((witness, payload)) = seen {
+                    witness.delivered(hub, sequence, &payload);
+                }
+                waker = woken;
+                true
+            });
         match taken? {
             Taken::Delivered => {
                 shared.ask_for_recall();

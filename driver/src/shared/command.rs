@@ -53,10 +53,10 @@ pub(crate) enum Command {
     Shutdown,
 }
 
-/// Makes the driver check a message against its receiver's mailbox. A refused message gets no other answer.
+/// Makes the driver check whether an instance sends to itself. A refused message gets no other answer.
 #[derive(Debug)]
 pub(crate) struct MailboxCheck {
-    pub(crate) sender: Option<CurrentInstance>,
+    pub(crate) sender: CurrentInstance,
     pub(crate) refused: oneshot::Sender<CallError>,
 }
 

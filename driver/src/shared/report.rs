@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use process_hub_core::driver::{ChildEvent, ExitReason};
-use process_hub_core::id::{HubId, RequestId};
+use process_hub_core::driver::{ChildEvent, DropCause, ExitReason};
+use process_hub_core::id::{ChildId, HubId, RequestId};
 use tokio::sync::mpsc;
 
 use crate::direct::Ticket;
@@ -31,6 +31,10 @@ pub(crate) enum Report {
     /// The instance is about to exit by itself. The `Arc` is a clone of `HubShared::unapplied_endings`; the driver
     /// drops it once the read view reflects the exit.
     Ending(ExitReason, Arc<()>),
+    /// The instance has taken a message from a mailbox whose room the driver awaits.
+    Room,
+    /// This many messages to the child are lost.
+    Dropped(ChildId, DropCause, u64),
 }
 
 impl From<ChildEvent> for Report {
@@ -40,6 +44,6 @@ impl From<ChildEvent> for Report {
 }
 
 /// The channel from children to the driver. It needs no bound: an instance reports only its start, that it is ending,
-/// its end, one deferral at a time, and one reply per delivered message. One `ShortcutUsed` is under way at a time.
+/// its end, one deferral at a time, and two reports per delivered message. One `ShortcutUsed` is under way at a time.
 /// Each monitor reports once at most, and an idle instance once for each period of its timer.
 pub(crate) type ChildReports = mpsc::UnboundedSender<ChildReport>;

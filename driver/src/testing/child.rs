@@ -136,6 +136,7 @@ impl<C: Child> TestChild<C> {
         let mut other = self.host.start(StartCause::Moved)?;
         let moved = self.snapshot().and_then(|state| {
             other.mailbox.accept_state(AcceptState {
+                belongings: None,
                 state: state.into_bytes(),
                 why: StateUse::Handover,
                 until: self.host.deadline(),
@@ -147,7 +148,7 @@ impl<C: Child> TestChild<C> {
         });
         if moved.is_ok() {
             std::mem::swap(&mut self.instance, &mut other);
-            other.mailbox.drain().into_iter().for_each(|queued| self.push(queued.payload, queued.call));
+            other.mailbox.drain(|| ()).into_iter().for_each(|queued| self.push(queued.payload, queued.call));
         }
         self.serve();
         self.host.stop(&other, if moved.is_ok() { StopReason::Moved } else { StopReason::NotNeeded });

@@ -72,7 +72,7 @@ impl History {
     }
 
     pub(crate) fn label_message(&mut self, world: &World, machine: usize, id: RequestId, request: &mut Request) {
-        if let Request::Call { hub, .. } | Request::Cast { hub, .. } = request
+        if let Request::Send { hub, .. } = request
             && let Some(hub) = self.hubs.get_mut(hub)
         {
             hub.label_message(world, machine, id, request);

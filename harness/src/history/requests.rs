@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use driver::core::CallKey;
-use driver::core::driver::{Reply, Request, Trace, TraceContext};
+use driver::core::driver::{Reply, Request, SendOptions, Trace, TraceContext};
 use driver::core::id::RequestId;
 use driver::core::request::{CallError, GetOrStartOutcome};
 use driver::core::steering::Steer;
@@ -51,18 +51,15 @@ pub(super) fn operation_of(trace: &Trace) -> Option<u64> {
 impl HubHistory {
     /// Numbers a message to a child, and puts the number into its trace.
     pub(super) fn label_message(&mut self, world: &World, machine: usize, id: RequestId, request: &mut Request) {
-        let (Request::Call { to: Target::Child(child), .. } | Request::Cast { to: Target::Child(child), .. }) = request
+        let Request::Send { to: Target::Child(child), options: options @ SendOptions { trace: None, .. }, .. } =
+            request
         else {
             return;
         };
         let (child, operation) = (child.clone(), self.requests.last_operation + 1);
         let Some(trace) = trace_of(operation).filter(|_| self.ordinary_children.contains(&child)) else { return };
-        let has_time = !matches!(request, Request::Call { timeout, .. } if *timeout < MIN_PLANNED_TIMEOUT);
-        *request = match request.clone() {
-            Request::Call { hub, to, payload, timeout } => Request::TracedCall { hub, to, payload, timeout, trace },
-            Request::Cast { hub, to, payload } => Request::TracedCast { hub, to, payload, trace },
-            other => other,
-        };
+        let has_time = options.timeout >= MIN_PLANNED_TIMEOUT;
+        options.trace = Some(trace);
         (self.requests.last_operation, self.requests.last_sent_at) = (operation, world.now());
         self.contract.may_fail_messages |= !self.contract.is_ready(machine);
         self.record(world, &child, Event::Send { node: &node(machine), operation });

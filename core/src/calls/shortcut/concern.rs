@@ -3,7 +3,7 @@
 use super::Shortcut;
 use crate::driver::{ChildEvent, Input, LinkEvent, Packet, Request};
 use crate::id::{ChildId, HubId, NodeId, Pid};
-use crate::protocol::{HubMessage, Message};
+use crate::protocol::{CallRef, HubMessage, Message};
 
 /// A packet's part in the calls between the two ends of its link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub enum Traffic<'a> {
         /// Whether the sender expects a reply.
         reply: bool,
     },
-    /// Another numbered message: a call to a service, or a forwarded start.
+    /// Another numbered message: a call to a service, a forwarded start, a parcel or a flush.
     ToNode {
         /// The hub that has numbered the message.
         hub: &'a HubId,
@@ -39,15 +39,16 @@ impl Packet {
     #[must_use]
     pub fn traffic(&self) -> Traffic<'_> {
         let Message::Hub { hub, body } = &self.0 else { return Traffic::Other };
+        if let Some(CallRef { id, sequence, terms, .. }) = body.as_call() {
+            let reply = terms.is_answered();
+            return if sequence < Pid::SERVICES {
+                Traffic::ToChild { hub, id, reply }
+            } else {
+                Traffic::ToNode { hub }
+            };
+        }
         match body {
-            HubMessage::Call { id, sequence, reply, .. } | HubMessage::TracedCall { id, sequence, reply, .. } => {
-                if *sequence < Pid::SERVICES {
-                    Traffic::ToChild { hub, id, reply: *reply }
-                } else {
-                    Traffic::ToNode { hub }
-                }
-            }
-            HubMessage::StartOnce { .. } => Traffic::ToNode { hub },
+            HubMessage::StartOnce { .. } | HubMessage::Mail { .. } => Traffic::ToNode { hub },
             HubMessage::CallReply { number, .. } => Traffic::Reply { hub, number: *number },
             _ => Traffic::Other,
         }
@@ -92,6 +93,8 @@ impl<'a> Concern<'a> {
                 let needs = match body {
                     HubMessage::Call { .. }
                     | HubMessage::TracedCall { .. }
+                    | HubMessage::CallWithTerms { .. }
+                    | HubMessage::Mail { .. }
                     | HubMessage::StartOnce { .. }
                     | HubMessage::CallInquiry(_) => NeededCalls::Received,
                     HubMessage::CallReply { number, .. } => NeededCalls::Sent(*number),
@@ -101,7 +104,7 @@ impl<'a> Concern<'a> {
                 (Some((hub, &peer.node)), needs)
             }
             Input::Child { hub, sequence, event } => match event {
-                ChildEvent::Started | ChildEvent::Refused { .. } => return None,
+                ChildEvent::Started | ChildEvent::Refused { .. } | ChildEvent::Room { .. } => return None,
                 ChildEvent::Replied { call, .. } => {
                     (Some((hub, &call.caller.node)), NeededCalls::Delivered(*sequence, call.number))
                 }

@@ -6,7 +6,7 @@ use core::mem::take;
 use smallvec::smallvec;
 
 use super::{OpenCall, RemoteCopy, Shortcut};
-use crate::calls::send::{TRACES_PROTOCOL, serves};
+use crate::calls::send::serves;
 use crate::calls::{Call, Calls, Destination, Routes};
 use crate::config::limits;
 use crate::driver::CallKey;
@@ -51,7 +51,7 @@ impl Calls {
             return false;
         }
         shortcut.max_sent = MAX_OPEN_CALLS.min(half / topology.peers.len());
-        shortcut.has_traces = topology.protocol_with(&peer.node) >= TRACES_PROTOCOL;
+        shortcut.version = topology.protocol_with(&peer.node);
         (shortcut.lent_numbers, shortcut.core_calls_since_loan) =
             (self.next_number + 1..self.next_number + 1 + NUMBERS_PER_LOAN, 0);
         self.next_number += NUMBERS_PER_LOAN;
@@ -80,26 +80,17 @@ impl Calls {
             return;
         }
         for (number, open) in take(&mut shortcut.sent) {
-            let OpenCall { caller, to, copy, payload, trace, deadline } = *open;
+            let OpenCall { caller, to, copy, payload, options, sent_at } = *open;
             let (key, pid) = match to {
                 Target::Child(id) => (Key::new(&id), None),
                 Target::Pid(id, pid) => (Key::new(&id), Some(pid)),
             };
             let caller = Some(Caller::Driver(request(caller)));
             let sent = smallvec![Destination { to: peer.clone(), sequence: copy.sequence, token: copy.token }];
-            let call = Call {
-                caller,
-                key,
-                pid,
-                payload,
-                trace,
-                expects_reply: true,
-                deadline,
-                sent_to: sent,
-                is_remote: true,
-            };
+            let call =
+                Call { sent_to: sent, is_remote: true, ..Call::new(caller, key, pid, payload, options, sent_at) };
             invariant!(!self.open.contains_key(&number), "the core has used the number {number} of a shortcut");
-            self.deadlines.insert((deadline, number));
+            self.deadlines.insert((call.deadline, number));
             self.open.insert(number, Box::new(call));
         }
         self.plan_inquiry(now);

@@ -31,10 +31,11 @@ use bytes::Bytes;
 
 pub use self::concern::{Concern, Traffic};
 use super::callers::{CallOutcome, CallerHistory};
+use super::send::{wait_for_room, wire_trace};
 use crate::config::limits;
-use crate::driver::{CallKey, Packet, QueuedMessage, Reply, Trace, TraceContext};
-use crate::id::{Boot, ChildId, HubId, Member};
-use crate::protocol::{HubMessage, Message};
+use crate::driver::{Packet, QueuedMessage, Reply, SendOptions};
+use crate::id::{Boot, ChildId, HubId, Kind, Member};
+use crate::protocol::{CallRef, CallTerms, Form, HubMessage, Message, Wait};
 use crate::request::{CallError, Target};
 use crate::time::Time;
 
@@ -61,10 +62,8 @@ pub struct Outgoing<'a> {
     pub to: &'a Target,
     /// The message.
     pub payload: &'a Bytes,
-    /// The caller's trace.
-    pub trace: Option<Trace>,
-    /// How long the caller waits.
-    pub timeout: Duration,
+    /// The options of a call. The driver has checked the kind.
+    pub options: &'a SendOptions,
 }
 
 /// A message that a shortcut has taken from its link.
@@ -83,8 +82,8 @@ struct OpenCall<T> {
     to: Target,
     copy: RemoteCopy,
     payload: Bytes,
-    trace: Option<Trace>,
-    deadline: Time,
+    options: SendOptions,
+    sent_at: Time,
 }
 
 /// The calls of one hub on one link that the core has not seen. `T` is the driver's handle to a local caller.
@@ -101,8 +100,8 @@ pub struct Shortcut<T> {
     core_calls_since_loan: usize,
     /// The limit of `sent`.
     max_sent: usize,
-    /// Whether the peer's protocol version has trace contexts.
-    has_traces: bool,
+    /// The protocol version that both nodes speak.
+    version: u16,
     sent: BTreeMap<u64, Box<OpenCall<T>>>,
     /// The continuation of the core's record of the peer's messages. `None` while the core may extend that record.
     caller_history: Option<CallerHistory>,
@@ -121,7 +120,7 @@ impl<T> Shortcut<T> {
             lent_numbers: 0..0,
             core_calls_since_loan: 0,
             max_sent: 0,
-            has_traces: false,
+            version: 0,
             sent: BTreeMap::new(),
             caller_history: None,
             delivered: BTreeSet::new(),
@@ -167,7 +166,7 @@ impl<T> Shortcut<T> {
         &mut self,
         now: Time,
         copy: RemoteCopy,
-        Outgoing { to, payload, trace, timeout }: Outgoing<'_>,
+        Outgoing { to, payload, options }: Outgoing<'_>,
         caller: T,
         send: impl FnOnce(Packet) -> bool,
     ) -> Result<(), T> {
@@ -178,17 +177,20 @@ impl<T> Shortcut<T> {
         let has_number =
             !self.is_closed && !self.lent_numbers.is_empty() && self.core_calls_since_loan < MAX_OVERTAKING_CORE_CALLS;
         let fits = self.sent.len() < self.max_sent && payload.len() <= limits::PAYLOAD;
-        if !(is_addressed && has_number && fits && timeout > PERIOD) {
+        if !(is_addressed && has_number && fits && options.timeout > PERIOD) {
             return Err(caller);
         }
         let number = self.lent_numbers.start;
-        let context = trace.as_ref().and_then(Trace::context).filter(|_| self.has_traces);
-        let body = super::send::message(number, to.id().clone(), copy.sequence, true, payload.clone(), context);
-        if !send(self.packet(body)) {
+        let wait = if options.waits_for_room { wait_for_room(options.timeout) } else { Wait::Never };
+        let (terms, trace) = (CallTerms { form: Form::Call, wait }, wire_trace(options.trace.as_ref()));
+        let call =
+            CallRef { number, id: to.id(), sequence: copy.sequence, terms, kind: None, trace: trace.as_ref(), payload };
+        if !send(self.packet(call.into_message(self.version))) {
             return Err(caller);
         }
         self.lent_numbers.start += 1;
-        let open = OpenCall { caller, to: to.clone(), copy, payload: payload.clone(), trace, deadline: now + timeout };
+        let open =
+            OpenCall { caller, to: to.clone(), copy, payload: payload.clone(), options: options.clone(), sent_at: now };
         self.sent.insert(number, Box::new(open));
         Ok(())
     }
@@ -204,21 +206,15 @@ impl<T> Shortcut<T> {
     }
 
     /// Takes a call, a cast or a reply from the peer; `None` if the shortcut declines the packet. `deliver` puts a
-    /// message into the mailbox of the instance with the given child and sequence number. It returns false unless the
+    /// message into the mailbox of the instance with the given child, sequence number and kind. It returns false unless the
     /// core has delivered to that instance, and has emitted no other effect about the instance or its child since.
     pub fn receive(
         &mut self,
         Packet(message): &Packet,
-        deliver: impl FnOnce(&ChildId, u64, QueuedMessage) -> bool,
+        deliver: impl FnOnce(&ChildId, u64, Option<&Kind>, QueuedMessage) -> bool,
     ) -> Option<Taken<T>> {
-        let (number, id, sequence, reply, payload, trace) = match message {
+        let call = match message {
             Message::Hub { hub, body } if *hub == self.hub => match body {
-                HubMessage::Call { number, id, sequence, reply, payload } => {
-                    (*number, id, *sequence, *reply, payload, None)
-                }
-                HubMessage::TracedCall { number, id, sequence, reply, payload, trace } => {
-                    (*number, id, *sequence, *reply, payload, TraceContext::from_wire(trace.clone()).map(Trace::from))
-                }
                 // The core sends such a call to the child's next copy.
                 HubMessage::CallReply { reply: Err(CallError::NotFound(_)), .. } => return None,
                 HubMessage::CallReply { number, reply } => {
@@ -227,15 +223,20 @@ impl<T> Shortcut<T> {
                         .remove(number)
                         .map(|open| Taken::Answered(open.caller, Reply::Call(reply.clone())));
                 }
-                _ => return None,
+                body => body.as_call()?,
             },
             _ => return None,
         };
+        let CallRef { number, id, sequence, terms, kind, .. } = call;
+        let reply = terms.is_answered();
+        // Only the core confirms casts.
+        if reply && terms.form != Form::Call {
+            return None;
+        }
         // Only the core can tell whether a lower number is a duplicate.
         let received =
             self.caller_history.as_mut().filter(|received| !self.is_closed && number > received.highest_seen())?;
-        let call = reply.then(|| CallKey { caller: self.peer.clone(), number });
-        if !deliver(id, sequence, QueuedMessage { call, payload: payload.clone(), trace }) {
+        if !deliver(id, sequence, kind, call.queued(&self.peer)) {
             return None;
         }
         received.record_if_new(number);

@@ -1,45 +1,50 @@
-//! Refuses the messages that must not reach the core: offers without room, and calls that would wait for themselves.
+//! Handles the messages that an instance's callback sends to that instance, and would otherwise wait for.
 
 use process_hub_core::Node;
 use process_hub_core::driver::Request;
-use process_hub_core::request::CallError as Refusal;
+use process_hub_core::request::Target;
 
 use super::Children;
 use crate::error::CallError;
 use crate::instance::current::CurrentInstance;
+use crate::instance::mailbox::Envelope;
 
 impl Children {
-    /// Checks a call, or a cast that is offered. `sender` is the instance whose callback awaits the answer.
-    pub(crate) fn refusal(
+    /// Returns the outcome of a message that must not reach the core. `sender` awaits that outcome in a callback.
+    pub(crate) fn intercept_self_send(
         &mut self,
         node: &Node,
-        request: &Request,
-        sender: Option<CurrentInstance>,
-    ) -> Option<CallError> {
-        let (hub, to, is_call) = match request {
-            Request::Call { hub, to, .. } | Request::TracedCall { hub, to, .. } => (hub, to, true),
-            Request::Cast { hub, to, .. } | Request::TracedCast { hub, to, .. } => (hub, to, false),
-            _ => return None,
-        };
-        let (core, local) = (node.hub(hub).filter(|core| !core.is_locked())?, self.hubs.get_mut(hub)?);
-        let Some(sequence) = core.local_receiver(to).filter(|sequence| local.instances.contains_key(sequence)) else {
-            return (!is_call).then(|| Refusal::NotFound(to.id().clone()).into());
-        };
-        if !is_call {
-            // No other sender may take the room between this check and the delivery, which opens the route again.
-            local.close_route(sequence);
+        request: &mut Request,
+        sender: CurrentInstance,
+    ) -> Option<Result<(), CallError>> {
+        let Request::Send { hub, to, payload, options } = request else { return None };
+        let (core, local) = (node.hub(hub).filter(|core| !core.is_locked())?, self.hubs.get(hub)?);
+        let sequence = core.local_instance(to.id())?;
+        let instance = local.instances.get(&sequence).filter(|it| sender == CurrentInstance::of(&it.mailbox))?;
+        let kind = local.hub.shared().kinds.at(instance.kind_index)?.0;
+        if options.kind.as_ref().is_some_and(|expected| expected != kind) {
+            return None;
         }
-        let instance = local.instances.get(&sequence)?;
-        let usual_capacity = local.hub.shared().node.mailbox_capacity;
-        if sender == Some(CurrentInstance::of(&instance.mailbox)) {
-            let (queued, capacity) = instance.mailbox.usage(usual_capacity);
-            return (is_call || queued >= capacity).then(|| CallError::SelfCall(to.id().clone()));
+        let (is_receiver, refusal) = (core.local_receiver(to) == Some(sequence), CallError::SelfCall(to.id().clone()));
+        if options.is_call {
+            return is_receiver.then_some(Err(refusal));
         }
-        let has_room = || {
-            instance.has_started
-                && instance.frozen_attempt.is_none()
-                && instance.mailbox.has_room_for_offer(usual_capacity)
+        let capacity = local.hub.shared().node.mailbox_capacity;
+        let is_early = !instance.has_served();
+        let must_wait = match to {
+            Target::Child(_) => is_early || instance.stop_deadlines.is_some(),
+            Target::Pid(_, pid) => is_early && pid.sequence == sequence && pid.member() == *local.hub.member(),
         };
-        (!is_call && !has_room()).then(|| Refusal::Overloaded(to.id().clone()).into())
+        if must_wait {
+            // The core would wait for a serving instance, and so for the end of the sender's callback.
+            let envelope =
+                Envelope { payload: payload.clone(), call: None, trace: options.trace.take(), shortcut: None };
+            return Some(
+                instance.mailbox.push(envelope, capacity).map(|waker| self.wakeups.wake(waker)).map_err(|_| refusal),
+            );
+        }
+        // Only the sender itself could make room.
+        let (queued, capacity) = instance.mailbox.usage(capacity);
+        (is_receiver && std::mem::take(&mut options.waits_for_room) && queued >= capacity).then_some(Err(refusal))
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use litemap::LiteMap;
 use process_hub_core::config::{HubConfig, Redundancy};
+use process_hub_core::driver::DropCause;
 use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::{Node, Time};
 
@@ -24,6 +25,8 @@ const HANGS_AFTER: u32 = 30;
 const FINDING_MARGIN: Duration = Duration::from_secs(4);
 const FULL_FINDING_TTL: Duration = Duration::from_secs(120);
 
+const DROPPED_FINDING_TTL: Duration = Duration::from_secs(3_600);
+
 const HANDOVER_HINT: &str = "give all nodes --handover, or `Migration::with_handover` in their configuration";
 
 /// Kinds are keyed by their positions, so their number bounds these tables.
@@ -34,6 +37,8 @@ pub(super) struct Inspection {
     inspected_count: usize,
     /// For each kind, the last child whose mailbox has refused a message since the last inspection.
     pub(super) full_mailboxes: LiteMap<u32, ChildId>,
+    /// For each cause, the last child that has lost a cast since the last inspection.
+    dropped: LiteMap<DropCause, ChildId>,
     /// The kinds whose unused handover callbacks are logged.
     unused_handover_logged: BTreeSet<u32>,
 }
@@ -48,7 +53,10 @@ impl Children {
         for (id, local) in self.hubs.iter_mut().filter(|(_, local)| local.inspection.next_at <= now) {
             local.inspection.next_at = now + PERIOD;
             local.report_full_mailboxes();
-            node.hub(id).into_iter().for_each(|core| local.inspect_slice(now, core));
+            if let Some(core) = node.hub(id) {
+                local.report_dropped(now, core);
+                local.inspect_slice(now, core);
+            }
         }
     }
 
@@ -66,6 +74,13 @@ impl Children {
         let Some(local) = self.hubs.get(&config.id).filter(|_| omits_handover(config)) else { return false };
         let instance = local.instances.get(&sequence).filter(|instance| instance.frozen_attempt.is_none());
         instance.and_then(|it| local.hub.shared().kinds.at(it.kind_index)).is_some_and(|(_, kind)| kind.has_handover())
+    }
+
+    /// Notes a loss for `doctor`. The casts that a stopped child leaves are no fault.
+    pub(crate) fn note_dropped(&mut self, hub: &HubId, id: ChildId, cause: DropCause) {
+        if let Some(local) = self.hubs.get_mut(hub).filter(|_| cause != DropCause::Ended) {
+            local.inspection.dropped.insert(cause, id);
+        }
     }
 }
 
@@ -141,6 +156,19 @@ impl HubInstances {
             // Finding `mailbox_full` (warning): for two minutes after a full mailbox dropped a cast, or refused another
             //   node's call
             Layer::of(&self.hub).warn(FULL_FINDING_TTL, Symptom::new("mailbox_full", kind.as_str(), &message, remedy));
+        }
+    }
+
+    fn report_dropped(&mut self, now: Time, core: &process_hub_core::Hub) {
+        for (cause, total) in core.dropped() {
+            let Some(id) = self.inspection.dropped.remove(&cause) else { continue };
+            let text = cause.to_string();
+            let (why, remedy) = text.split_once(": ").unwrap_or((&text, ""));
+            let message = format!("messages were dropped, {total} so far and the last for {id}, because {why}");
+            // Finding `casts_dropped` (warning): for an hour after the node [dropped](../children/messaging.md#dropped-casts)
+            //   a cast, a timer or a watch of a child that still exists; once for each cause
+            let symptom = Symptom::new("casts_dropped", cause.name(), &message, remedy);
+            self.hub.shared().timing.vitals.report(now, DROPPED_FINDING_TTL, symptom);
         }
     }
 }

@@ -106,7 +106,12 @@ fn freeze(mailbox: &Mailbox, attempt: u32) {
 }
 
 fn handover(mailbox: &Mailbox, state: &Bytes) {
-    mailbox.accept_state(AcceptState { state: state.clone(), why: StateUse::Handover, until: soon() });
+    mailbox.accept_state(AcceptState {
+        belongings: None,
+        state: state.clone(),
+        why: StateUse::Handover,
+        until: soon(),
+    });
 }
 
 fn prepared(attempt: u32, state: Result<u64, &str>) -> ChildEvent {
@@ -148,7 +153,7 @@ async fn frozen_instances_return_queued_messages_in_order() {
     alone.call::<Sum>(&mailbox, 3, &20);
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert!(alone.reports.try_recv().is_err(), "it handles nothing");
-    let queued = mailbox.drain();
+    let queued = mailbox.drain(|| ());
     let numbers =
         |queued: &[QueuedMessage]| queued.iter().map(|one| one.call.as_ref().unwrap().number).collect::<Vec<_>>();
     assert_eq!(numbers(&queued), [2, 3]);
@@ -255,7 +260,12 @@ async fn serving_copies_merge_states_between_messages() {
     alone.call::<Sum>(&mailbox, 1, &5);
     assert_eq!(reply(alone.event().await), (1, 5));
     let why = StateUse::Merge { token: token(4) };
-    mailbox.accept_state(AcceptState { state: State::of(&100_u64).unwrap().into_bytes(), why, until: soon() });
+    mailbox.accept_state(AcceptState {
+        belongings: None,
+        state: State::of(&100_u64).unwrap().into_bytes(),
+        why,
+        until: soon(),
+    });
     alone.call::<Sum>(&mailbox, 2, &1);
     assert_eq!(alone.event().await, StateTaken { result: Ok(()) });
     assert_eq!(reply(alone.event().await), (2, 106));
