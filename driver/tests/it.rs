@@ -33,6 +33,7 @@ mod links;
 mod lookup;
 mod mailboxes;
 mod monitors;
+mod moving_mailboxes;
 mod names;
 mod one_node;
 mod opening;

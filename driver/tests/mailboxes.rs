@@ -149,9 +149,9 @@ async fn steady_calls_do_not_starve_a_waiting_cast() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_casts_survive_moves_and_reach_nodes_that_take_no_offers() {
+async fn waiting_casts_survive_moves_in_order() {
     let (nodes, handled) = pair(true).await;
-    Layer::of(&nodes[0].1).serve("offer", |_, _, responder| responder.fail(ChildError::new("no such service")));
+
     for (_, hub) in &nodes {
         let desk = ChildRef::with_backpressure(desk(hub).await);
         let send = async {
@@ -168,9 +168,7 @@ async fn waiting_casts_survive_moves_and_reach_nodes_that_take_no_offers() {
         };
         tokio::join!(send, migrate);
         sleep(millis(500)).await;
-        let mut numbers = handled.take();
-        numbers.sort_unstable();
-        assert_eq!(numbers, Vec::from_iter(0..200));
+        assert_eq!(handled.take(), Vec::from_iter(0..200));
     }
 }
 

@@ -8,8 +8,7 @@ use bytes::Bytes;
 
 use super::sources::Tally;
 use super::*;
-use crate::config::limits::{CHUNK, WAITING_MESSAGES};
-use crate::driver::QueuedMessage;
+use crate::config::limits::CHUNK;
 use crate::hashing::stable_hash;
 use crate::id::{Boot, ChildId, NodeId};
 use crate::protocol::{HandoverStep, StateUse};
@@ -112,22 +111,6 @@ fn lost_offers_are_retransmitted() {
     assert_eq!(source.state().map(|state| state.len()), Some(3));
     (source.stage, source.sending.as_mut().unwrap().committed) = (Stage::Frozen, true);
     assert_eq!((source.bytes_held(), summarize(&source.next_messages(at(501)))), (0, vec![]));
-}
-
-#[test]
-fn source_buffer_is_ordered_and_bounded() {
-    let message = |text: usize| QueuedMessage::new(None, Bytes::from(alloc::format!("{text}")), None);
-    let mut source = freezing();
-    assert!((1..=WAITING_MESSAGES).all(|at| source.buffer(message(at), WAITING_MESSAGES)));
-    assert!(!source.buffer(message(0), WAITING_MESSAGES));
-    source.prepend_unread(message(0));
-    assert!(source.is_buffering());
-    let kept = source.take_buffer(false);
-    assert!(kept.into_iter().eq((0..=WAITING_MESSAGES).map(message)));
-    assert!(source.is_buffering() && source.take_buffer(true).is_empty());
-    assert!(!source.is_buffering());
-    source.take_buffer(false);
-    assert!(!source.is_buffering(), "a closed buffer stays closed");
 }
 
 #[test]

@@ -417,14 +417,14 @@ fn messages_wait_and_follow() {
 }
 
 #[test]
-fn full_handover_queue_rejects_calls() {
+fn a_frozen_childs_backlog_is_bounded_in_bytes() {
     let mut moving = Moving::new(hot());
     moving.new_copy(ChildEvent::Started);
-    let from = moving.from.clone();
-    let calls: Vec<_> = (0..=limits::WAITING_MESSAGES).map(|_| moving.call(&from, "x")).collect();
+    let (from, large): (_, &str) = (moving.from.clone(), "x".repeat(limits::PAYLOAD).leak());
+    let calls: Vec<_> = (0..limits::BACKLOG_BYTES / 16 / limits::PAYLOAD).map(|_| moving.call(&from, large)).collect();
     let last = calls.last().unwrap();
     assert_eq!(moving.world.replies.remove(last), Some(Reply::Call(Err(CallError::Overloaded(id("c"))))));
-    assert!(calls[..limits::WAITING_MESSAGES].iter().all(|call| !moving.world.replies.contains_key(call)));
+    assert!(calls.iter().all(|call| !moving.world.replies.contains_key(call)));
 }
 
 /// On a timeout before `Commit`, the old copy resumes and receives the messages that were queued meanwhile.

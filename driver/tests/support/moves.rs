@@ -53,13 +53,12 @@ fn draw(seed: u64, nth: u64, below: u64) -> u64 {
     xxh3_64_with_seed(&nth.to_le_bytes(), seed) % below
 }
 
-/// Sends notes until `over` is set, and returns their numbers. Uses casts (messages without a reply) only while the
-/// child is on this node, because a cast that is travelling between nodes during a move may be lost.
+/// Sends notes until `over` is set, and returns their numbers.
 async fn send(hub: Hub, seed: u64, first: u64, over: Arc<AtomicBool>) -> Vec<u64> {
     let (child, mut sent) = (hub.child_ref::<Notes>("c").unwrap(), Vec::new());
     for number in (first..).take_while(|_| !over.load(Ordering::Relaxed)) {
         let note = Some(Note(number, true));
-        if draw(seed, number, 3) > 0 && child.pid().is_some_and(|pid| pid.node == hub.member().node) {
+        if draw(seed, number, 3) > 0 {
             child.cast(note).await.unwrap();
         } else {
             child.call(note).await.unwrap();

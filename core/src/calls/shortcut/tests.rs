@@ -2,7 +2,7 @@ use alloc::vec::Vec;
 
 use super::*;
 use crate::calls::callers::Callers;
-use crate::driver::{ChildEvent, ExitReason, Input};
+use crate::driver::{CallKey, ChildEvent, ExitReason, Input};
 use crate::id::{NodeId, Pid};
 use crate::protocol::CallInquiry;
 
@@ -29,7 +29,7 @@ fn lent_shortcut() -> (Shortcut<char>, Callers) {
 
 /// The number under which the shortcut sends a call.
 fn call(shortcut: &mut Shortcut<char>, to: &Target, timeout: Duration) -> Option<u64> {
-    let (call, mut sent) = (Outgoing { to, payload: &Bytes::new(), trace: None, timeout }, None);
+    let (call, mut sent) = (Outgoing { to, payload: &Bytes::new(), options: &SendOptions::call(timeout) }, None);
     let send = |Packet(message)| {
         let Message::Hub { body: HubMessage::Call { number, sequence: 7, .. }, .. } = message else { return false };
         sent = Some(number);
@@ -45,14 +45,14 @@ fn call_child(shortcut: &mut Shortcut<char>) -> Option<u64> {
 
 fn answer(shortcut: &mut Shortcut<char>, number: u64, reply: Result<Bytes, CallError>) -> Option<Taken<char>> {
     let packet = shortcut.packet(HubMessage::CallReply { number, reply });
-    shortcut.receive(&packet, |_, _, _| unreachable!("a reply reaches no mailbox"))
+    shortcut.receive(&packet, |_, _, _, _| unreachable!("a reply reaches no mailbox"))
 }
 
 /// Whether the shortcut takes the peer's call to the instance 7, whose mailbox may be full.
 fn accepts_call(shortcut: &mut Shortcut<char>, number: u64, has_room: bool) -> bool {
     let body = HubMessage::Call { number, id: child(), sequence: 7, reply: true, payload: Bytes::new() };
     let packet = shortcut.packet(body);
-    shortcut.receive(&packet, |_, _, _| has_room).is_some()
+    shortcut.receive(&packet, |_, _, _, _| has_room).is_some()
 }
 
 #[test]
