@@ -43,6 +43,21 @@ pub(crate) struct Oracle {
     subscribers: Vec<Subscriber>,
     /// How many events precede the first of an epoch that a move has begun.
     events_before_move: BTreeMap<(PublisherId, u64), u64>,
+    handovers: BTreeMap<PublisherId, Handovers>,
+}
+
+/// For the epoch of each instance that has inherited events, the position of its predecessor at the snapshot.
+type Handovers = BTreeMap<u64, Position>;
+
+/// The positions up to which an instance has inherited events, newest first.
+fn ancestors(handovers: &Handovers, epoch: u64) -> impl Iterator<Item = Position> {
+    std::iter::successors(handovers.get(&epoch), move |from| handovers.get(&from.epoch)).take(handovers.len()).copied()
+}
+
+/// The position under which the event before `at` was published, perhaps by an earlier instance.
+fn origin(handovers: &Handovers, at: Position) -> Position {
+    let first = ancestors(handovers, at.epoch).take_while(|from| at.number <= from.number).last();
+    Position { epoch: first.unwrap_or(at).epoch, ..at }
 }
 
 struct Published {
@@ -107,7 +122,10 @@ impl Oracle {
             Seen::Event(position, event) => {
                 let none = BTreeMap::new();
                 let published = self.published.get(&subscriber.source).unwrap_or(&none);
-                let problem = subscriber.problem(published, position, event);
+                let handovers = &*self.handovers.entry(subscriber.source.clone()).or_default();
+                let position = origin(handovers, position);
+                let previous = origin(handovers, Position { number: position.number.saturating_sub(1), ..position });
+                let problem = subscriber.problem(published, previous.epoch, position, event);
                 subscriber.event_epoch = Some(position.epoch);
                 subscriber.last_received.insert(position.epoch, position.number);
                 let got = |problem| format!("gets event {}, {}, {problem}", position.number, format_encoded(event));
@@ -121,18 +139,25 @@ impl Oracle {
 }
 
 impl Subscriber {
-    fn problem(&self, published: &BTreeMap<(u64, u64), Published>, at: Position, event: &Bytes) -> Option<String> {
+    /// `previous` is the epoch of the preceding event.
+    fn problem(
+        &self,
+        published: &BTreeMap<(u64, u64), Published>,
+        previous: u64,
+        at: Position,
+        event: &Bytes,
+    ) -> Option<String> {
         if published.get(&(at.epoch, at.number)).is_none_or(|published| published.event != event) {
             let act = if matches!(self.source.0, Scope::Kind(_)) { "stored" } else { "published" };
             return Some(format!("which was not {act} under that number"));
         }
-        if self.last_received.get(&at.epoch) >= Some(&at.number) {
+        if [at.epoch].iter().chain(&self.event_epoch).any(|epoch| self.last_received.get(epoch) >= Some(&at.number)) {
             return Some("twice or out of order".to_owned());
         }
-        if self.event_epoch.is_some_and(|epoch| epoch != at.epoch) {
+        if self.event_epoch.is_some_and(|epoch| epoch != at.epoch && epoch != previous) {
             return Some("from another numbering, without a gap".to_owned());
         }
-        let (missed, _) = self.undelivered(published, at.epoch).next().filter(|(number, _)| *number < at.number)?;
+        let (missed, _) = self.undelivered(published, previous).next().filter(|(number, _)| *number < at.number)?;
         Some(format!("but neither event {missed} nor a gap"))
     }
 
@@ -156,9 +181,10 @@ impl Subscriber {
 impl Cluster {
     /// Checks, once the cluster has settled, that no subscriber is still waiting for an event that was published.
     pub(crate) fn check_subscriptions(&self, hub: &Hub) -> Verdict {
-        let Oracle { published, subscribers, .. } = &*lock(&self.world.subscriptions);
+        let Oracle { published, subscribers, handovers, .. } = &*lock(&self.world.subscriptions);
         for subscriber in subscribers.iter().filter(|it| it.is_waiting && it.process.is_alive()) {
             let Some(published) = published.get(&subscriber.source) else { continue };
+            let mut inherited = BTreeMap::new();
             // Choose the epochs whose events the subscriber must receive. Replicas and duplicates of an ordinary child
             // may publish too, but a subscriber follows only one instance.
             let epochs: Vec<_> = match &subscriber.source {
@@ -166,10 +192,17 @@ impl Cluster {
                 (Scope::Hub(other), _) if other != hub.id() => continue,
                 (Scope::Hub(_), id) => {
                     let active = hub.child(id).pid().map(|pid| Position::start_of(&pid).epoch);
-                    active.into_iter().chain(subscriber.event_epoch).collect()
+                    if let Some((handovers, active)) = handovers.get(&subscriber.source).zip(active) {
+                        inherited.extend(ancestors(handovers, active).map(|from| (from.epoch, from.number)));
+                    }
+                    active.into_iter().chain(subscriber.event_epoch).chain(inherited.keys().copied()).collect()
                 }
             };
-            let mut owed = epochs.into_iter().filter_map(|epoch| subscriber.undelivered(published, epoch).next());
+            // After its snapshot, a predecessor of the active instance is such a duplicate.
+            let mut owed = epochs.into_iter().filter_map(|epoch| {
+                let last = inherited.get(&epoch).copied().unwrap_or(u64::MAX);
+                subscriber.undelivered(published, epoch).next().filter(|(number, _)| *number <= last)
+            });
             if let Some((number, _)) = owed.find(|(_, at)| *at + OVERDUE_AFTER < self.world.now()) {
                 return subscriber.violation(&format!("gets neither event {number} nor a gap"));
             }
@@ -189,6 +222,12 @@ impl Observer for Watcher {
     fn published(&self, child: &ChildId, position: Position, event: &Bytes) {
         let world = &self.0.world;
         lock(&world.subscriptions).publish(world.now(), (self.1.clone(), child.clone()), position, event);
+    }
+
+    fn continued(&self, child: &ChildId, from: Position, epoch: u64) {
+        let (mut oracle, source) = (lock(&self.0.world.subscriptions), (self.1.clone(), child.clone()));
+        oracle.published.entry(source.clone()).or_default().retain(|(of, _), _| *of != epoch);
+        oracle.handovers.entry(source).or_default().insert(epoch, from);
     }
 
     fn subscribed(&self, kind: Option<&str>, child: &ChildId) -> u64 {
@@ -229,6 +268,29 @@ impl Observer for Watcher {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_subscriber_must_change_instances_at_the_snapshot() {
+        for (seen, is_right) in [
+            (&[(1, 1), (2, 2), (2, 3)][..], true),
+            (&[(1, 1), (2, 3)], false),
+            (&[(1, 1), (2, 1)], false),
+            (&[(1, 1), (1, 2), (1, 3), (2, 3)], false),
+            (&[(1, 1), (1, 2), (1, 3), (2, 4)], false),
+        ] {
+            let (source, event) = ((Scope::Hub(HubId::new("h").unwrap()), ChildId::new("a").unwrap()), Bytes::new());
+            let (mut oracle, at) = (Oracle::default(), |(epoch, number): (u64, u64)| Position { epoch, number });
+            for position in [(1, 1), (1, 2), (1, 3), (2, 3), (2, 4)] {
+                oracle.publish(Duration::ZERO, source.clone(), at(position), &event);
+            }
+            oracle.handovers.insert(source.clone(), [(2, at((1, 2)))].into());
+            let (machine, process, since, event_epoch, last_received, is_waiting) = Default::default();
+            oracle.subscribers =
+                vec![Subscriber { source, machine, process, since, event_epoch, last_received, is_waiting }];
+            let verdict = seen.iter().try_for_each(|it| oracle.record_poll(0, Seen::Event(at(*it), &event)));
+            assert_eq!(verdict.is_ok(), is_right, "{seen:?}");
+        }
+    }
 
     #[test]
     fn a_subscriber_must_get_the_stored_events_in_order() {

@@ -10,6 +10,8 @@ use super::Position;
 pub trait Observer: Send + Sync {
     /// An instance has published `event`. `position` is the position right after that event.
     fn published(&self, child: &ChildId, position: Position, event: &Bytes);
+    /// The instance with this epoch has inherited the events up to `from`, in place of any that it has published.
+    fn continued(&self, _child: &ChildId, _from: Position, _epoch: u64) {}
     /// A subscription has begun. `kind` is set for a stored (durable) child. Returns a number that identifies the
     /// subscription in calls to [`Observer::polled`].
     fn subscribed(&self, kind: Option<&str>, child: &ChildId) -> u64;
