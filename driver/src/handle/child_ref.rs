@@ -20,7 +20,7 @@ use crate::shared::Hub;
 ///
 /// If this node knows the child as another kind than `C`, messages fail with [`CallError::OtherKind`].
 pub struct ChildRef<C> {
-    pub(super) hub: Hub,
+    pub(crate) hub: Hub,
     id: ChildId,
     /// The only instance that may receive the messages.
     pub(super) pid: Option<Arc<Pid>>,

@@ -43,6 +43,8 @@ pub(crate) struct Background<C: Child> {
     pub(crate) deferral: Option<Box<MoveDeferral>>,
     #[cfg(feature = "streams")]
     pub(crate) publishing: Option<crate::streams::PublishGuard>,
+    #[cfg(feature = "streams")]
+    pub(crate) subscriptions: Option<Box<crate::streams::Subscriptions<C>>>,
     is_timers_turn: bool,
     is_sources_turn: bool,
 }
@@ -59,6 +61,8 @@ impl<C: Child> Default for Background<C> {
             deferral: None,
             #[cfg(feature = "streams")]
             publishing: None,
+            #[cfg(feature = "streams")]
+            subscriptions: None,
             is_timers_turn: false,
             is_sources_turn: false,
         }

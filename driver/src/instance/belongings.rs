@@ -8,6 +8,10 @@ use crate::context::Context;
 /// Runs after the snapshot. The context keeps everything, since the move may yet be aborted.
 pub(super) fn pack<C: Child>(ctx: &mut Context<C>) -> Result<Belongings, ChildError> {
     let mut belongings = Belongings::default();
+    #[cfg(feature = "streams")]
+    {
+        belongings.events = ctx.pack_events()?;
+    }
     Ok(belongings)
 }
 

@@ -79,6 +79,8 @@ pub(super) async fn accept_state<C: Child>(
         StateUse::Handover => {
             let adopt = async {
                 if !state.is_empty() {
+                    #[cfg(feature = "streams")]
+                    belongings.as_ref().map_or(Ok(()), |belongings| ctx.unpack_events(&belongings.events))?;
                     child.accept_handover(State::received(state), ctx).await?;
                 }
                 belongings.map_or(Ok(()), |belongings| belongings::unpack(ctx, &belongings))

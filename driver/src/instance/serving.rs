@@ -82,7 +82,7 @@ impl<C: Child> Context<C> {
         self.sources().insert(Source::Task(task))
     }
 
-    fn sources(&mut self) -> &mut Sources<Event<C>> {
+    pub(crate) fn sources(&mut self) -> &mut Sources<Event<C>> {
         self.background.get_or_insert_default().sources.get_or_insert_default()
     }
 

@@ -20,12 +20,15 @@ use crate::runtime::{AnyRuntime, BoxFuture};
 pub struct TaskKey(u64);
 
 /// Yields events of the type `E`.
-pub(super) enum Source<E> {
+pub(crate) enum Source<E> {
     Stream(BoxStream<'static, E>),
     Task(Task<E>),
+    /// A stream that outlasts an aborted move.
+    #[cfg(feature = "streams")]
+    Subscription(BoxStream<'static, E>),
 }
 
-pub(super) struct Task<E> {
+pub(crate) struct Task<E> {
     /// An attached task is spawned at its first poll, so a standby never runs one.
     pub(super) unspawned: Option<BoxFuture<()>>,
     /// Dropping this sender cancels the task.
@@ -81,7 +84,7 @@ impl<E> Default for Sources<E> {
 }
 
 impl<E> Sources<E> {
-    pub(super) fn insert(&mut self, source: Source<E>) -> TaskKey {
+    pub(crate) fn insert(&mut self, source: Source<E>) -> TaskKey {
         // Keys fall, so a chain of sources that each add the next cannot keep the turn from the older sources.
         let key = u64::MAX - 1 - self.inserted;
         self.inserted += 1;
@@ -106,6 +109,8 @@ impl<E> Sources<E> {
             let cx = &mut Context::from_waker(waker);
             let (polled, has_more) = match source {
                 Source::Stream(stream) => (stream.as_mut().poll_next(cx), true),
+                #[cfg(feature = "streams")]
+                Source::Subscription(stream) => (stream.as_mut().poll_next(cx), true),
                 Source::Task(task) => {
                     task.unspawned.take().into_iter().for_each(|task| runtime.spawn(task));
                     (Pin::new(&mut task.result).poll(cx).map(Result::ok), false)
@@ -134,6 +139,8 @@ impl<E> Sources<E> {
                     task.unspawned.is_none()
                 }
                 Source::Stream(_) => false,
+                #[cfg(feature = "streams")]
+                Source::Subscription(_) => return true,
             };
             self.has_detached = true;
             stays

@@ -19,8 +19,8 @@ use crate::shared::Hub;
 pub(super) type ReadPosition = Box<dyn Fn() -> BoxFuture<Option<Position>> + Send>;
 
 /// Identifies a feed by the child whose instance has the events. If that child is only the host of a stored (durable)
-/// child, the topic names the stored child.
-pub(super) type Key = (ChildId, Option<Topic>);
+/// child, the topic names the stored child. The number is 0 for a shared feed, and the port of a private one.
+pub(super) type Key = (ChildId, Option<Topic>, u64);
 
 #[derive(Debug)]
 pub(super) struct FeedEntry {
@@ -44,6 +44,15 @@ pub(super) fn join(hub: &Hub, key: Key, check: Option<ReadPosition>) -> Reader {
         None => Box::new(InstanceFollower::new()),
     };
     hub.runtime().spawn(Box::pin(Feed { hub: hub.clone(), key, port, ring }.run(follower, check)));
+    reader
+}
+
+/// Starts a feed that no other subscriber joins. The feed runs until the reader is dropped.
+pub(super) fn start_private(hub: &Hub, child: ChildId, follower: Box<dyn Follower>) -> Reader {
+    let (port, ring) = (Port::open(hub), Arc::<Ring>::default());
+    let (key, reader) = ((child, None, port.number()), ring.reader());
+    lock(&hub.0.streams.feeds).insert(key.clone(), FeedEntry { port: port.number(), ring: ring.clone() });
+    hub.runtime().spawn(Box::pin(Feed { hub: hub.clone(), key, port, ring }.run(follower, None)));
     reader
 }
 
@@ -96,7 +105,10 @@ impl Feed {
 
     fn locate(&self) -> Input {
         let redirect = self.key.1.as_ref().and_then(|_| lock(&self.hub.0.streams.redirects).get(&self.key.0).cloned());
-        Input::Located(redirect.map(Pid::services).or_else(|| self.hub.0.view.pid(&self.key.0)))
+        match redirect.map(Pid::services).or_else(|| self.hub.0.view.pid(&self.key.0)) {
+            None if self.key.1.is_none() && self.hub.0.view.declared(&self.key.0).is_some() => Input::Awaited,
+            pid => Input::Located(pid),
+        }
     }
 
     /// Whether the feed has readers. If it has none, this also removes it from `feeds`, under the lock that [`join`]

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::Time;
+use process_hub_core::id::Pid;
+use serde::{Deserialize, Serialize};
 
 use super::wire::{Address, Batch, MAX_EVENT, Position, Topic};
 
@@ -22,6 +24,25 @@ const MAX_TOTAL_BYTES: usize = 64 << 20;
 const EVENT_OVERHEAD: usize = 64;
 /// The most events in a batch.
 const MAX_BATCH: usize = 1_024;
+/// How many moves a subscriber may be behind.
+const MAX_ANCESTORS: usize = 256;
+
+/// The log that an instance hands to its successor.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct History {
+    ancestors: Vec<Position>,
+    pub(super) head: Position,
+    events: Vec<Bytes>,
+}
+
+/// Links an instance to the others that share its numbers.
+#[derive(Debug, Default)]
+struct Lineage {
+    /// The position of each earlier instance at its snapshot, newest first. Such an instance may have published more,
+    /// under numbers that this instance uses for other events.
+    ancestors: Vec<Position>,
+    successor: Option<Box<Pid>>,
+}
 
 pub(super) type Answers = Vec<(Address, Batch)>;
 
@@ -31,6 +52,8 @@ pub(super) struct Logs {
     /// The number of the last event of each running instance that has published. The key is the instance's epoch (the
     /// id of its event numbering).
     last_numbers: BTreeMap<u64, u64>,
+    /// By epoch, for the instances that have taken part in a handover. An entry goes with the log of its ended instance.
+    lineages: BTreeMap<u64, Lineage>,
     bytes: usize,
 }
 
@@ -57,6 +80,40 @@ impl Logs {
         let (number, added) = (*last, u64::from(event.is_some()));
         self.append(now, Topic::Instance(epoch), Position { epoch, number: number - added }, event, answers);
         number
+    }
+
+    /// Whether an instance has recent events or subscribers.
+    pub(super) fn contains(&self, epoch: u64) -> bool {
+        self.logs.contains_key(&Topic::Instance(epoch))
+    }
+
+    /// Copies the log of an instance, which may yet resume. The caller must [end](Self::end) the instance later.
+    pub(super) fn hand_over(&mut self, epoch: u64) -> History {
+        let lineage = self.lineages.entry(epoch).or_default();
+        lineage.successor = None;
+        let events = self.logs.get(&Topic::Instance(epoch)).into_iter().flat_map(|log| &log.events);
+        History {
+            ancestors: lineage.ancestors.clone(),
+            head: Position { epoch, number: *self.last_numbers.entry(epoch).or_default() },
+            events: events.map(|(event, _)| event.clone()).collect(),
+        }
+    }
+
+    /// Replaces the log of an instance that has not served yet with its predecessor's.
+    pub(super) fn inherit(&mut self, now: Time, epoch: u64, history: History, answers: &mut Answers) {
+        let History { ancestors, head, events } = history;
+        let ancestors = [head].into_iter().chain(ancestors).take(MAX_ANCESTORS).collect();
+        self.lineages.insert(epoch, Lineage { ancestors, successor: None });
+        self.last_numbers.insert(epoch, head.number);
+        self.logs.entry(Topic::Instance(epoch)).or_default().head = None;
+        let before = Position { epoch, number: head.number.saturating_sub(events.len() as u64) };
+        self.append(now, Topic::Instance(epoch), before, events, answers);
+    }
+
+    pub(super) fn record_successor(&mut self, epoch: u64, successor: Pid) {
+        if let Some(lineage) = self.lineages.get_mut(&epoch) {
+            lineage.successor = Some(Box::new(successor));
+        }
     }
 
     /// Marks the log of an instance as ended, if that instance has published.
@@ -118,7 +175,19 @@ impl Logs {
             Topic::Stored { .. } => None,
         };
         let log = self.logs.entry(topic).or_default();
-        let batch = log.head.map(|(head, _)| head).or(of_instance).and_then(|head| log.batch(head, after));
+        let lineage = of_instance.and_then(|head| self.lineages.get(&head.epoch));
+        let mut batch = log.head.map(|(head, _)| head).or(of_instance).and_then(|head| {
+            let Some(foreign) = after.filter(|after| of_instance.is_some() && after.epoch != head.epoch) else {
+                return log.batch(head, after);
+            };
+            let includes = |it: &Position| it.epoch == foreign.epoch && it.number >= foreign.number;
+            let continues = lineage.is_some_and(|it| it.ancestors.iter().any(includes)).then_some(foreign);
+            let after = continues.filter(|it| it.number < head.number).map(|it| Position { epoch: head.epoch, ..it });
+            Some(Batch { continues, ..log.batch(head, after)? })
+        });
+        if let Some(last) = batch.as_mut().filter(|batch| batch.is_last) {
+            last.successor = lineage.and_then(|it| it.successor.clone());
+        }
         match batch {
             Some(_) => log.fetches.remove(&from),
             None => log.fetches.insert(from, (after, now)),
@@ -129,12 +198,15 @@ impl Logs {
     /// Drops everything that is older than [`RETENTION`].
     pub(super) fn sweep(&mut self, now: Time) {
         let is_old = |at: Time| now.since(at) >= RETENTION;
-        self.logs.retain(|_, log| {
+        self.logs.retain(|topic, log| {
             self.bytes -= log.bytes;
             log.drop_while(|log| log.events.front().is_some_and(|(_, at)| is_old(*at)));
             self.bytes += log.bytes;
             log.events.shrink_to(2 * log.events.len());
             log.head.take_if(|(_, at)| is_old(*at));
+            if let (Topic::Instance(epoch), None, true) = (topic, log.head, log.has_ended) {
+                self.lineages.remove(epoch);
+            }
             log.fetches.retain(|_, (_, at)| !is_old(*at));
             log.head.is_some() || !log.fetches.is_empty()
         });
@@ -168,6 +240,6 @@ impl Log {
         let newer = self.events.range(self.events.len() - kept..).map(|(event, _)| event);
         let events: Vec<_> = newer.take(MAX_BATCH).take_while(fits).cloned().collect();
         let before = Position { number: head.number - kept as u64, ..head };
-        Some(Batch { before, is_last: self.has_ended && events.len() == kept, events })
+        Some(Batch { before, is_last: self.has_ended && events.len() == kept, events, ..Batch::default() })
     }
 }

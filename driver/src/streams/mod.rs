@@ -9,6 +9,8 @@
 //! | each node with subscribers | `feed`, `follow` | fetches it once, and finds gaps |
 //! | | `ring`, `subscription` | decodes it once, and hands it to each subscriber |
 //! | | `replay` | fills a subscriber's gaps from the store |
+//! | | `inbox` | hands it to a subscribing child |
+//! | a move | `handover` | carries a child's recent events, and its place in each subscription |
 //!
 //! `logs`, `follow` and `replay` are state machines without clock or task.
 
@@ -16,6 +18,8 @@ mod feed;
 mod follow;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
+mod handover;
+mod inbox;
 mod logs;
 pub(crate) mod observer;
 mod port;
@@ -34,6 +38,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use process_hub_core::Time;
 use process_hub_core::id::{ChildId, NodeId};
 
+pub(crate) use self::inbox::Subscriptions;
 use self::logs::{Answers, Logs, RETENTION};
 use self::observer::Observer;
 pub(crate) use self::port::receive;
@@ -48,9 +53,9 @@ pub use self::wire::{MAX_EVENT, Position};
 use crate::resources::Resources;
 use crate::shared::Hub;
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // Poisoning can be ignored: the only user code that runs under these locks is the `drop` of an event, and the state
-    // is consistent by then.
+    // is consistent by then. A subscribing child's closure has a lock too, but its panic ends the instance.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -84,8 +89,8 @@ impl Streams {
         if feeds.is_empty() {
             return;
         }
-        let from = child.map_or_else(|| feeds.range(..), |child| feeds.range((child.clone(), None)..));
-        for (_, feed) in from.take_while(|((id, _), _)| child.is_none_or(|child| child == id)) {
+        let from = child.map_or_else(|| feeds.range(..), |child| feeds.range((child.clone(), None, 0)..));
+        for (_, feed) in from.take_while(|((id, ..), _)| child.is_none_or(|child| child == id)) {
             lock(&self.ports).deliver(feed.port, Mail::RegistryChanged);
         }
     }

@@ -106,6 +106,9 @@ fn handle(hub: &Hub, node: NodeId, Datagram { from, to, body }: Datagram) {
             answers.extend(logs.fetch(now, from.clone(), topic.clone(), *after).map(|batch| (from, batch)));
         });
     }
+    if let Body::Continued { epoch, by } = body {
+        return super::with_logs(hub, |logs, _, _| logs.record_successor(epoch, by));
+    }
     let is_pull = matches!(body, Body::Pull { .. });
     let is_open = lock(&hub.0.streams.ports).deliver(to, Mail::Datagram(from.clone(), body));
     if is_pull && !is_open {

@@ -70,8 +70,8 @@ impl Drop for PublishGuard {
 }
 
 impl<C: Child> Context<C> {
-    /// Publishes an event to the child's subscribers, and returns its number. Each instance counts from 1. This never
-    /// waits, however slow a subscriber is.
+    /// Publishes an event to the child's subscribers, and returns its number. The numbers begin at 1, and continue
+    /// through a handover. This never waits, however slow a subscriber is.
     ///
     /// # Errors
     /// When the event cannot be encoded, or is too large. Nothing is published then.
@@ -95,7 +95,7 @@ impl<C: Child> Context<C> {
         with_logs(self.hub(), |logs, now, answers| logs.publish(now, epoch, None, answers));
     }
 
-    fn stream_epoch(&mut self) -> u64 {
+    pub(super) fn stream_epoch(&mut self) -> u64 {
         if let Some(publishing) = self.background.as_ref().and_then(|background| background.publishing.as_ref()) {
             return publishing.stream_epoch;
         }

@@ -31,7 +31,7 @@ use crate::shared::Hub;
 pub enum Update<E> {
     /// An event with its number. It directly follows the previous event, unless a `Gap` was delivered between the two.
     Event(u64, Arc<E>),
-    /// Events may have been missed, or the child's instance was replaced or has ended. The subscriber should read the
+    /// Events may have been missed, or the child has lost its state or has ended. The subscriber should read the
     /// child's state again. Later events follow without loss, though that state may already include some of them.
     Gap,
 }
@@ -101,7 +101,7 @@ impl<E: DeserializeOwned + Send + Sync + 'static> Subscription<E> {
     ) -> Result<Self, CallError> {
         let (kind, child) = stored.as_ref().map_or((None, route), |(kind, id, _)| (Some(*kind), *id));
         let topic = kind.map(|kind| Topic::Stored { kind: kind.into(), id: child.clone() });
-        let reader = feed::join(hub, (route.clone(), topic), stored.map(|(.., check)| check));
+        let reader = feed::join(hub, (route.clone(), topic, 0), stored.map(|(.., check)| check));
         let has_begun = Layer::of(hub).within(timeout, poll_fn(|cx| reader.poll_begun(cx))).await;
         if !has_begun.ok_or_else(|| Refusal::Timeout(child.clone()))? || !hub.is_alive() {
             return Err(Closed.into());

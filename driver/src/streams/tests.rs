@@ -30,7 +30,7 @@ fn events(count: usize) -> Vec<Bytes> {
 }
 
 fn batch(before: Position, count: usize) -> Input {
-    Input::Batch(Batch { before, events: events(count), is_last: false })
+    Input::Batch(Batch { before, events: events(count), ..Batch::default() })
 }
 
 fn room() -> Topic {
@@ -104,8 +104,36 @@ fn a_late_batch_repeats_nothing_after_a_return_to_an_instance() {
     assert_eq!(step(follower, 1, batch(start, 2)), [Output::Gap, Output::Events(start, events(2))]);
     step(follower, 2, Input::Located(Some(pid(2))));
     step(follower, 2_000, Input::Tick);
+    assert_eq!(step(follower, 2_000, batch(Position::start_of(&pid(2)), 0)), [Output::Gap]);
     step(follower, 2_001, Input::Located(Some(pid(1))));
-    assert_eq!(step(follower, 2_002, batch(start, 2)), [Output::Gap]);
+    step(follower, 4_000, Input::Tick);
+    assert_eq!(step(follower, 4_001, batch(start, 2)), [Output::Gap]);
+}
+
+#[test]
+fn a_later_instance_continues_only_the_events_that_it_has_inherited() {
+    let (mut logs, answers, from) = (Logs::default(), &mut Answers::new(), Address { node: node(), port: 9 });
+    let [first, lost, second, third] = [1, 2, 3, 4].map(|sequence| Position::start_of(&pid(sequence)).epoch);
+    for (old, new) in [(first, lost), (first, second), (second, third)] {
+        logs.publish(Time::ZERO, old, Some("e".into()), answers);
+        let history = logs.hand_over(old);
+        logs.inherit(Time::ZERO, new, history, answers);
+    }
+    for (sequence, position, expected) in [
+        (1, at(first, 0), vec![Output::Events(at(third, 0), events(3))]),
+        (3, at(second, 3), vec![]),
+        (1, at(first, 3), vec![Output::Gap]),
+        (2, at(lost, 2), vec![Output::Gap]),
+    ] {
+        // The node of the earlier instance has left, and never answers.
+        let follower = &mut InstanceFollower::resume(Some((pid(sequence), position)));
+        assert_eq!(step(follower, 0, Input::Awaited), []);
+        assert_eq!(step(follower, 20_000, Input::Tick), []);
+        assert_eq!(step(follower, 20_001, Input::Located(Some(pid(4)))), []);
+        let answer = logs.fetch(Time::ZERO, from.clone(), Topic::Instance(third), Some(position)).unwrap();
+        assert_eq!(step(follower, 20_002, Input::Batch(answer.clone())), expected);
+        assert_eq!(step(follower, 20_003, Input::Batch(answer)), []);
+    }
 }
 
 #[test]
@@ -150,7 +178,7 @@ fn datagrams_keep_their_bytes() {
     let bodies = [
         Body::Fetch { topic: room(), after: Some(at(7, 2)) },
         Body::Fetch { topic: Topic::Instance(Position::start_of(&pid(1)).epoch), after: None },
-        Body::Batch(Batch { before: at(7, 2), events: events(2), is_last: true }),
+        Body::Batch(Batch { before: at(7, 2), events: events(2), is_last: true, ..Batch::default() }),
         Body::Pull { next: 3, has_room: true },
         Body::Part(Part { number: 3, items: events(1), end: Some(Err("why".to_owned())) }),
         Body::Pending,
@@ -172,7 +200,9 @@ fn datagram() -> impl Strategy<Value = Datagram> {
     let body = (0..32, epoch, number, 0..4_usize, prop::bool::weighted(0.2));
     let body = body.prop_map(|(kind, epoch, number, count, rare)| match kind {
         0..6 => Body::Fetch { topic: Topic::Instance(epoch), after: (!rare).then_some(at(epoch, number)) },
-        6..16 => Body::Batch(Batch { before: at(epoch, number), events: events(count), is_last: rare }),
+        6..16 => {
+            Body::Batch(Batch { before: at(epoch, number), events: events(count), is_last: rare, ..Batch::default() })
+        }
         16..22 => Body::Pull { next: number, has_room: !rare },
         22..28 => Body::Part(Part { number, items: events(count), end: rare.then_some(Ok(())) }),
         28 => Body::Fetch { topic: room(), after: None },

@@ -14,7 +14,7 @@ pub const MAX_EVENT: usize = 256 << 10;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     /// Identifies the sequence that `number` counts in: each instance, and each stored record of a durable child,
-    /// numbers its events separately. 0 for a record that has no events.
+    /// has its own, even if a handover continues the numbers. 0 for a record that has no events.
     pub epoch: u64,
     /// The number of the last event.
     pub number: u64,
@@ -82,14 +82,25 @@ pub(super) enum Body {
     Cancel,
     /// The sender of a reply has ended.
     Gone,
+    /// The instance `by` has inherited the events of the instance with this epoch.
+    Continued {
+        epoch: u64,
+        by: Pid,
+    },
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Batch {
     pub(super) before: Position,
     pub(super) events: Vec<Bytes>,
     /// The instance has ended, and these are its last events.
     pub(super) is_last: bool,
+    /// The fetch has named this position of an earlier instance, and this instance has inherited all events up to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) continues: Option<Position>,
+    /// In a last batch, the instance that has inherited the events. The registry may have forgotten that one too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) successor: Option<Box<Pid>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,5 +1,6 @@
-//! Follows the events of an ordinary (not durable) child. Each instance numbers its own events, so subscribers get a
-//! gap (a notice that they may have missed events) whenever the instance changes.
+//! Follows the events of an ordinary (not durable) child from instance to instance. The follower names its position to
+//! each new instance. Subscribers get a gap (a notice that they may have missed events) unless that instance has
+//! inherited all events up to the position.
 
 use std::time::Duration;
 
@@ -12,98 +13,178 @@ use crate::streams::wire::{Batch, Position, Topic};
 /// How long a follower waits for the last events of an instance that has left the registry. It then waits equally long
 /// for a successor instance.
 const LINGER: Duration = Duration::from_secs(1);
+/// How long a follower waits for the next instance of a child that is still declared, as during a cold move.
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest time that a datagram may be in transit, and so how long entries stay in `former_sources`.
 const MAX_TRANSIT_TIME: Duration = Duration::from_secs(120);
+
+/// The instance whose events a follower reads, and how far the follower has read them.
+pub(in crate::streams) type Cursor = (Pid, Position);
 
 #[derive(Debug, Default)]
 pub(in crate::streams) struct InstanceFollower {
     /// The instance that the registry shows.
     registered_pid: Option<Pid>,
+    /// Whether the child is declared and has no instance.
+    is_awaited: bool,
+    /// The last instance that came and went while the follower read an earlier one.
+    skipped_pid: Option<Pid>,
     source: Option<Source>,
+    /// `None` until an instance has answered, and after the child's absence was reported.
+    pub(in crate::streams) cursor: Option<Cursor>,
     /// For each instance that the follower has stopped following: the position that it had reached, and when it
     /// stopped. If the follower returns to such an instance, a late batch must not move its position backwards.
     former_sources: Vec<(Position, Time)>,
-    /// When to report that the child has no instance. Initially time zero, so that a subscription to a child without an
-    /// instance begins at once.
-    absent_at: Option<Time>,
+    /// When the wait began after which the follower reports that the child has no instance.
+    absent_since: Option<Time>,
+    /// Whether a caller waits for the subscription to begin. The child's absence is then reported at once.
+    is_beginning: bool,
 }
 
+/// The instance from which the follower fetches.
 #[derive(Debug)]
 struct Source {
     pid: Pid,
     stream_epoch: u64,
-    /// How far the follower has read this instance's events; `None` until the instance's node has answered.
-    position: Option<Position>,
     fetch_at: Time,
-    /// When to stop following this instance.
+    /// When to go on to another instance; `None` while the registry shows this one.
     leave_at: Option<Time>,
+    has_answered: bool,
+    /// Whether the instance has no more events for this follower.
+    is_exhausted: bool,
+    successor: Option<Pid>,
+}
+
+impl Source {
+    fn new(pid: Pid) -> Self {
+        let (stream_epoch, fetch_at) = (Position::start_of(&pid).epoch, Time::ZERO);
+        Self { pid, stream_epoch, fetch_at, leave_at: None, has_answered: false, is_exhausted: false, successor: None }
+    }
 }
 
 impl InstanceFollower {
     pub(in crate::streams) fn new() -> Self {
-        Self { absent_at: Some(Time::ZERO), ..Self::default() }
-    }
-}
-
-impl Source {
-    fn new(now: Time, pid: Pid) -> Self {
-        Self { stream_epoch: Position::start_of(&pid).epoch, pid, position: None, fetch_at: now, leave_at: None }
+        Self { is_beginning: true, ..Self::default() }
     }
 
-    fn receive(&mut self, now: Time, batch: Batch, left: &[(Position, Time)], outputs: &mut Vec<Output>) {
+    /// A follower that continues where another has stopped, even if that instance has ended since.
+    pub(in crate::streams) fn resume(cursor: Option<Cursor>) -> Self {
+        Self { source: cursor.as_ref().map(|(pid, _)| Source::new(pid.clone())), cursor, ..Self::default() }
+    }
+
+    fn position(&self) -> Option<Position> {
+        self.cursor.as_ref().map(|(_, position)| *position)
+    }
+
+    fn replace_cursor(&mut self, now: Time, cursor: Option<Cursor>) {
+        self.former_sources.retain(|(_, at)| now.since(*at) < MAX_TRANSIT_TIME);
+        self.former_sources.extend(std::mem::replace(&mut self.cursor, cursor).map(|(_, position)| (position, now)));
+        self.is_beginning = false;
+    }
+
+    /// Every call without an instance counts as an absence, even if the last one was reported: an instance may have
+    /// started and ended between two reads of the registry.
+    fn locate(&mut self, now: Time, pid: Option<Pid>, is_awaited: bool) {
+        let since = self.absent_since.filter(|_| is_awaited == self.is_awaited).unwrap_or(now);
+        (self.absent_since, self.is_awaited) = (pid.is_none().then_some(since), is_awaited);
+        if let Some(former) = std::mem::replace(&mut self.registered_pid, pid)
+            && self.registered_pid.as_ref() != Some(&former)
+            && self.source.as_ref().is_some_and(|source| source.pid != former)
+        {
+            self.skipped_pid = Some(former);
+        }
+    }
+
+    fn receive(&mut self, now: Time, source: &mut Source, mut batch: Batch, outputs: &mut Vec<Output>) {
+        let (epoch, position) = (source.stream_epoch, self.position());
+        if position.is_none_or(|position| position.epoch != epoch) {
+            let number = match batch.continues {
+                Some(asked) if Some(asked) == position => asked.number,
+                // The batch answers an earlier fetch.
+                Some(_) => return,
+                // A lagging registry may have shown a predecessor. The instance that serves now decides on the gap.
+                None if position.is_some() && (batch.is_last || source.leave_at.is_some()) => {
+                    source.is_exhausted = true;
+                    return;
+                }
+                None => {
+                    outputs.push(Output::Gap);
+                    let seen = self.former_sources.iter().filter(|(left, _)| left.epoch == epoch);
+                    seen.map(|(left, _)| left.number).fold(batch.before.number, u64::max)
+                }
+            };
+            self.replace_cursor(now, Some((source.pid.clone(), Position { epoch, number })));
+            source.fetch_at = now;
+        }
+        source.has_answered = true;
         if batch.is_last {
-            self.leave_at = Some(now);
+            (source.is_exhausted, source.successor) = (true, batch.successor.take().map(|pid| *pid));
         }
-        let is_first = self.position.is_none();
-        let position = self.position.get_or_insert_with(|| {
-            outputs.push(Output::Gap);
-            let seen = left.iter().filter(|(left, _)| left.epoch == self.stream_epoch).map(|(left, _)| left.number);
-            Position { number: seen.fold(batch.before.number, u64::max), ..batch.before }
-        });
-        if advance(position, batch, outputs) || is_first {
-            self.fetch_at = now;
+        if self.cursor.as_mut().is_some_and(|(_, position)| advance(position, batch, outputs)) {
+            source.fetch_at = now;
         }
     }
 
-    /// Whether the wait for this instance's last events is over. Called once the registry no longer shows it.
+    /// The instance to read after the source. While the child is awaited, the source's successor is only a standby.
+    fn next_pid(&self) -> Option<&Pid> {
+        let successor = self.source.as_ref().and_then(|source| source.successor.as_ref());
+        successor.filter(|_| !self.is_awaited).or(self.skipped_pid.as_ref()).or(self.registered_pid.as_ref())
+    }
+
+    /// Whether the wait for the source's last events is over. Begins that wait if the registry does not show the source.
     fn may_leave(&mut self, now: Time) -> bool {
-        self.position.is_none() || *self.leave_at.get_or_insert(now + LINGER) <= now
+        let Some(source) = &mut self.source else { return true };
+        let is_registered = self.registered_pid.as_ref() == Some(&source.pid);
+        source.leave_at = (!is_registered).then_some(source.leave_at.unwrap_or(now + LINGER));
+        self.skipped_pid.take_if(|pid| is_registered || *pid == source.pid);
+        source.leave_at.is_some_and(|at| at <= now || source.is_exhausted || self.cursor.is_none())
+    }
+
+    /// When to report that the child has no instance.
+    fn absent_at(&self) -> Option<Time> {
+        let wait = match self.source.as_ref().filter(|source| !source.is_exhausted) {
+            _ if self.is_beginning => Duration::ZERO,
+            _ if self.is_awaited => SUCCESSOR_TIMEOUT,
+            Some(source) if source.has_answered => 2 * LINGER,
+            Some(_) => 2 * REFETCH_PERIOD + LINGER,
+            None => LINGER,
+        };
+        self.absent_since.map(|since| since + wait)
     }
 }
 
 impl Follower for InstanceFollower {
     fn step(&mut self, now: Time, input: Input, outputs: &mut Vec<Output>) {
-        // Treat every `Located` input as a change, even if it shows the same value: an instance may have started and
-        // ended between two reads of the registry.
-        let mut has_changed = matches!(input, Input::Located(_));
-        match (input, &mut self.source) {
-            (Input::Located(pid), _) => self.registered_pid = pid,
-            (Input::Batch(batch), Some(source)) if batch.before.epoch == source.stream_epoch => {
-                source.receive(now, batch, &self.former_sources, outputs);
+        match input {
+            Input::Located(pid) => self.locate(now, pid, false),
+            Input::Awaited => self.locate(now, None, true),
+            Input::Batch(batch) => {
+                if let Some(mut source) = self.source.take_if(|source| source.stream_epoch == batch.before.epoch) {
+                    self.receive(now, &mut source, batch, outputs);
+                    self.source = Some(source);
+                }
             }
-            _ => {}
+            Input::Checked(_) | Input::Tick => {}
         }
-        let located = self.registered_pid.as_ref();
-        if let Some(source) = self.source.take_if(|source| Some(&source.pid) != located && source.may_leave(now)) {
-            self.former_sources.retain(|(_, at)| now.since(*at) < MAX_TRANSIT_TIME);
-            self.former_sources.extend(source.position.map(|position| (position, now)));
-            has_changed = true;
+        while self.may_leave(now)
+            && let Some(pid) = self.next_pid().cloned()
+        {
+            (self.source, self.absent_since) = (Some(Source::new(pid)), self.absent_since.and(Some(now)));
         }
-        self.source = self.source.take().or_else(|| Some(Source::new(now, located?.clone())));
-        let Some(source) = &mut self.source else {
-            self.absent_at = self.absent_at.or(has_changed.then_some(now + LINGER));
-            return outputs.extend(self.absent_at.take_if(|at| *at <= now).map(|_| Output::Gap));
-        };
-        self.absent_at = None;
-        if source.fetch_at <= now {
+        if self.absent_at().is_some_and(|at| at <= now) {
+            (self.source, self.skipped_pid, self.absent_since) = (None, None, None);
+            self.replace_cursor(now, None);
+            outputs.push(Output::Gap);
+        }
+        let position = self.position();
+        if let Some(source) = self.source.as_mut().filter(|source| source.fetch_at <= now) {
             source.fetch_at = now + REFETCH_PERIOD;
-            outputs.push(Output::Fetch(source.pid.node.clone(), Topic::Instance(source.stream_epoch), source.position));
+            outputs.push(Output::Fetch(source.pid.node.clone(), Topic::Instance(source.stream_epoch), position));
         }
     }
 
     fn deadline(&self) -> Option<Time> {
-        let Some(source) = &self.source else { return self.absent_at };
-        let leave_at = source.leave_at.filter(|_| Some(&source.pid) != self.registered_pid.as_ref());
-        leave_at.into_iter().chain([source.fetch_at]).min()
+        let Some(source) = &self.source else { return self.absent_at() };
+        [Some(source.fetch_at), self.next_pid().and(source.leave_at), self.absent_at()].into_iter().flatten().min()
     }
 }

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use process_hub_core::Time;
 use process_hub_core::id::{NodeId, Pid};
 
-pub(super) use self::instance::InstanceFollower;
+pub(super) use self::instance::{Cursor, InstanceFollower};
 pub(super) use self::stored::StoredFollower;
 use super::wire::{Batch, Position, Topic};
 
@@ -26,6 +26,8 @@ pub(super) enum Input {
     /// The registry may have changed. The value is the child's current instance, if any; for a durable child, it is the
     /// instance of the shard that hosts the child.
     Located(Option<Pid>),
+    /// In place of `Located(None)` for an ordinary child that is still declared.
+    Awaited,
     Batch(Batch),
     /// The result of [`Output::Check`]; `None` if the store has failed.
     Checked(Option<Position>),

@@ -1,0 +1,68 @@
+//! The events and subscriptions that travel with a child's state.
+
+use bytes::Bytes;
+use process_hub_core::id::NodeId;
+use serde::{Deserialize, Serialize};
+
+use super::inbox::{Bookmark, Key};
+use super::logs::{CAPACITY_BYTES, History};
+use super::wire::{Address, Body, LOGS_PORT, Position};
+use super::{lock, port, with_logs};
+use crate::child::{Child, ChildError, ServeCause};
+use crate::codec::{self, Encoding};
+use crate::context::Context;
+
+/// The most bytes of unread events that move with one child.
+const MAX_UNREAD_BYTES: usize = 4 * CAPACITY_BYTES;
+
+/// Encoded with its field names, so a later release may add fields that have defaults.
+#[derive(Serialize, Deserialize)]
+struct Packed {
+    from: NodeId,
+    published: Option<History>,
+    subscriptions: Vec<(Key, Bookmark)>,
+}
+
+impl<C: Child> Context<C> {
+    /// Returns no bytes for a child without events, subscribers and subscriptions.
+    pub(crate) fn pack_events(&mut self) -> Result<Bytes, ChildError> {
+        let has_published = self.background.as_ref().is_some_and(|it| it.publishing.is_some());
+        let has_log = has_published || {
+            let logs = lock(&self.hub().0.streams.logs);
+            !logs.0.is_empty() && logs.0.contains(Position::start_of(&self.pid()).epoch)
+        };
+        let epoch = has_log.then(|| self.stream_epoch());
+        let published = epoch.map(|epoch| with_logs(self.hub(), |logs, _, _| logs.hand_over(epoch)));
+        let (open, mut room) = (self.background.as_ref().and_then(|it| it.subscriptions.as_deref()), MAX_UNREAD_BYTES);
+        let subscriptions: Vec<_> =
+            open.into_iter().flatten().map(|(key, it)| (key.clone(), it.bookmark(&mut room))).collect();
+        if published.is_none() && subscriptions.is_empty() {
+            return Ok(Bytes::new());
+        }
+        let packed = Packed { from: self.hub().member().node.clone(), published, subscriptions };
+        Ok(codec::encode_state(&packed, Encoding::MessagePack)?)
+    }
+
+    /// Runs before [`Child::accept_handover`], so that the events of that callback follow the inherited ones.
+    pub(crate) fn unpack_events(&mut self, bytes: &[u8]) -> Result<(), ChildError> {
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        let Packed { from, published, subscriptions } = codec::decode_state(bytes)?;
+        subscriptions.into_iter().for_each(|(key, bookmark)| self.resume_subscription(key, bookmark));
+        let Some(history) = published else { return Ok(()) };
+        // Subscribers may have seen the numbers of an instance that has served.
+        if self.next_serve_cause != Some(ServeCause::Started) {
+            self.publish_gap();
+            return Ok(());
+        }
+        let (epoch, head) = (self.stream_epoch(), history.head);
+        if let Some(observer) = &self.hub().0.streams.observer {
+            observer.continued(self.id(), head, epoch);
+        }
+        with_logs(self.hub(), |logs, now, answers| logs.inherit(now, epoch, history, answers));
+        let notice = Body::Continued { epoch: head.epoch, by: self.pid() };
+        port::send(self.hub(), LOGS_PORT, &Address { node: from, port: LOGS_PORT }, notice);
+        Ok(())
+    }
+}

@@ -1,0 +1,198 @@
+//! The subscriptions of a child. Each has a follower of its own, because its position moves with the child.
+
+use std::any::type_name;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex};
+use std::task::{Poll, Waker};
+
+use bytes::Bytes;
+use futures_util::stream;
+use process_hub_core::Time;
+use process_hub_core::id::{ChildId, HubId};
+use serde::{Deserialize, Serialize};
+
+use super::follow::{Cursor, Follower, Input, InstanceFollower, Output};
+use super::logs::{CAPACITY, CAPACITY_BYTES};
+use super::ring::Reader;
+use super::{Publisher, Update, feed, lock};
+use crate::instance::background::Event;
+use crate::instance::sources::{Source, TaskKey};
+use crate::{Child, ChildRef, Context, Hub, NodeHandle, codec};
+
+/// Identifies a publisher.
+pub(super) type Key = (HubId, ChildId);
+pub(crate) type Subscriptions<C> = BTreeMap<Key, Subscribed<C>>;
+/// An event with its number, or `None` for a gap.
+type Item = Option<(u64, Bytes)>;
+type Handler<C> = Arc<Mutex<dyn FnMut(&mut C, Item, &mut Context<C>) + Send>>;
+
+/// A child's subscription to one publisher.
+pub(crate) struct Subscribed<C: Child> {
+    inbox: Arc<Mutex<Inbox>>,
+    /// `None` from a handover until the successor subscribes.
+    handler: Option<Handler<C>>,
+    source: TaskKey,
+    /// Keeps the feed running.
+    _feed: Reader,
+}
+
+/// The part of a subscription that follows the child to its next instance.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Bookmark {
+    cursor: Option<Cursor>,
+    unread: VecDeque<Item>,
+}
+
+/// The updates that the follower has fetched, and that the child has yet to handle.
+struct Inbox {
+    follower: InstanceFollower,
+    unread: VecDeque<Item>,
+    bytes: usize,
+    waker: Option<Waker>,
+}
+
+fn size(item: &Item) -> usize {
+    item.as_ref().map_or(0, |(_, event)| event.len())
+}
+
+impl Inbox {
+    /// A full inbox replaces its contents with a gap.
+    fn push(&mut self, item: Item) {
+        if self.unread.len() > CAPACITY || self.bytes > CAPACITY_BYTES {
+            (self.unread, self.bytes) = ([None].into(), 0);
+        }
+        self.bytes += size(&item);
+        self.unread.push_back(item);
+        self.waker.take().into_iter().for_each(Waker::wake);
+    }
+
+    fn poll_next(&mut self, waker: &Waker) -> Poll<Item> {
+        let Some(item) = self.unread.pop_front() else {
+            self.waker = Some(waker.clone());
+            return Poll::Pending;
+        };
+        self.bytes -= size(&item);
+        Poll::Ready(item)
+    }
+}
+
+/// One lock covers the cursor and the unread updates, so that a bookmark has each event exactly once.
+impl Follower for Arc<Mutex<Inbox>> {
+    fn step(&mut self, now: Time, input: Input, outputs: &mut Vec<Output>) {
+        let (mut inbox, mut all) = (lock::<Inbox>(self), Vec::new());
+        inbox.follower.step(now, input, &mut all);
+        for output in all {
+            match output {
+                Output::Gap => inbox.push(None),
+                Output::Events(before, events) => {
+                    (1..).zip(events).for_each(|(nth, event)| inbox.push(Some((before.plus(nth).number, event))));
+                }
+                Output::Fetch(..) | Output::Check => outputs.push(output),
+            }
+        }
+    }
+
+    fn deadline(&self) -> Option<Time> {
+        lock::<Inbox>(self).follower.deadline()
+    }
+}
+
+impl<C: Child> Subscribed<C> {
+    /// Takes the bytes of the unread events from `room`. A gap replaces them if they do not fit.
+    pub(super) fn bookmark(&self, room: &mut usize) -> Bookmark {
+        let inbox = lock(&self.inbox);
+        let left = room.checked_sub(inbox.bytes + inbox.unread.len() * size_of::<Item>());
+        *room = left.unwrap_or(*room);
+        let unread = if left.is_some() { inbox.unread.clone() } else { [None].into() };
+        Bookmark { cursor: inbox.follower.cursor.clone(), unread }
+    }
+}
+
+impl<C: Child> Context<C> {
+    /// Runs `then` on this child with each update of `publisher`, between two messages. The first update is an
+    /// [`Update::Gap`], which marks the beginning: every later event arrives, or another gap does.
+    ///
+    /// Call this in [`Child::start`] or [`Child::begin_serving`], since a closure cannot move. With handover, the
+    /// subscription then continues after the last update that the previous instance has handled. Subscribing to the
+    /// same publisher again only replaces `then`.
+    pub fn subscribe<P: Child + Publisher>(
+        &mut self,
+        publisher: &ChildRef<P>,
+        mut then: impl FnMut(&mut C, Update<P::Event>, &mut Self) + Send + 'static,
+    ) {
+        let (id, mut has_warned) = (publisher.id().clone(), false);
+        let handler: Handler<C> = Arc::new(Mutex::new(move |child: &mut C, item: Item, ctx: &mut Self| {
+            let update = match item.map(|(number, event)| (number, codec::decode::<P::Event>(&event))) {
+                Some((number, Ok(event))) => Update::Event(number, Arc::new(event)),
+                Some((_, Err(error))) if !has_warned => {
+                    has_warned = true;
+                    let (expected, error) = (type_name::<P::Event>(), error.to_string());
+                    tracing::warn!(%id, expected, error, "a subscriber gets gaps for events that do not fit its type");
+                    Update::Gap
+                }
+                _ => Update::Gap,
+            };
+            then(child, update, ctx);
+        }));
+        let key = key_of(publisher);
+        match self.subscriptions().get_mut(&key) {
+            Some(subscribed) => subscribed.handler = Some(handler),
+            None => self.open_inbox(&publisher.hub, key.1, Bookmark::default(), Some(handler)),
+        }
+    }
+
+    /// Ends the subscription to `publisher`, if there is one. Its closure runs no more.
+    pub fn unsubscribe<P: Child>(&mut self, publisher: &ChildRef<P>) {
+        self.close_inbox(&key_of(publisher));
+    }
+
+    /// Continues a predecessor's subscription, with the closure that `start` has given, if any.
+    pub(super) fn resume_subscription(&mut self, key: Key, bookmark: Bookmark) {
+        let own = Some(self.hub().clone()).filter(|hub| *hub.id() == key.0);
+        let other = || NodeHandle::from_shared(self.hub().shared().node.clone()).get_hub(&key.0);
+        let Some(hub) = own.or_else(other) else { return };
+        let handler = self.close_inbox(&key);
+        self.open_inbox(&hub, key.1, bookmark, handler);
+    }
+
+    fn subscriptions(&mut self) -> &mut Subscriptions<C> {
+        self.background.get_or_insert_default().subscriptions.get_or_insert_default()
+    }
+
+    fn open_inbox(&mut self, hub: &Hub, publisher: ChildId, bookmark: Bookmark, handler: Option<Handler<C>>) {
+        let Bookmark { cursor, unread } = bookmark;
+        let (follower, bytes) = (InstanceFollower::resume(cursor), unread.iter().map(size).sum());
+        let inbox = Arc::new(Mutex::new(Inbox { follower, unread, bytes, waker: None }));
+        let feed = feed::start_private(hub, publisher.clone(), Box::new(inbox.clone()));
+        let key = (hub.id().clone(), publisher);
+        let (polled, from) = (inbox.clone(), key.clone());
+        let updates = stream::poll_fn(move |cx| {
+            let (item, from) = (std::task::ready!(lock(&polled).poll_next(cx.waker())), from.clone());
+            Poll::Ready(Some(Event::<C>::Run(Box::new(move |child, ctx| ctx.handle_update(child, &from, item)))))
+        });
+        let source = self.sources().insert(Source::Subscription(Box::pin(updates)));
+        self.subscriptions().insert(key, Subscribed { inbox, handler, source, _feed: feed });
+    }
+
+    fn close_inbox(&mut self, key: &Key) -> Option<Handler<C>> {
+        let closed = self.subscriptions().remove(key)?;
+        self.cancel_task(closed.source);
+        closed.handler
+    }
+
+    fn handle_update(&mut self, child: &mut C, key: &Key, item: Item) {
+        if let Some(handler) = self.subscriptions().get(key).and_then(|it| it.handler.clone()) {
+            let mut then = lock(&*handler);
+            return (*then)(child, item, self);
+        }
+        tracing::warn!(
+            hub = %self.hub().id(), id = %self.id(), publisher = %key.1,
+            "a subscription has ended with its child's move: subscribe in `begin_serving`"
+        );
+        self.close_inbox(key);
+    }
+}
+
+fn key_of<P: Child>(publisher: &ChildRef<P>) -> Key {
+    (publisher.hub.id().clone(), publisher.id().clone())
+}
