@@ -264,6 +264,28 @@ async fn messages_that_a_move_has_delayed_overflow_no_small_mailbox() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn large_casts_that_a_start_has_delayed_overflow_no_link() {
+    let cluster = Cluster::new(Migration::cold_swap().with_handover(), 1_024).await;
+    cluster.office.lock().unwrap().start_time = millis(1_000);
+    let send = async |_| {
+        sleep(millis(500)).await;
+        cluster.plain(2).cast(Job::Note(0, vec![7; 64 << 10].into())).await.unwrap();
+    };
+    tokio::join!(cluster.migrate(1), join_all((0..300).map(send)));
+    cluster.assert_handled(300).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn thousands_of_waiting_senders_follow_a_move() {
+    let cluster = Cluster::new(hot(), 16).await;
+    let clerk = cluster.patient(2);
+    clerk.cast(Job::Pause).await.unwrap();
+    let send = async |_| clerk.cast(note(0)).await.unwrap();
+    tokio::join!(cluster.migrate(1), join_all((0..3_000).map(send)));
+    cluster.assert_handled(3_000).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_starting_child_can_cast_to_itself() {
     for migration in ordered_migrations() {
         let cluster = Cluster::new(migration, 1_024).await;

@@ -74,21 +74,26 @@ impl Queue {
 /// The messages whose senders wait for room, in the order of their arrival.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Waiters {
-    by_turn: BTreeMap<u64, (QueuedMessage, Form, Time)>,
+    by_turn: BTreeMap<u64, Waiter>,
     deadlines: BTreeSet<(Time, u64)>,
     bytes: usize,
 }
 
-impl Waiters {
-    pub(super) fn push(&mut self, message: QueuedMessage, form: Form, deadline: Time) {
-        let turn = self.by_turn.last_key_value().map_or(0, |(last, _)| last + 1);
-        self.bytes += size_of(&message);
-        self.deadlines.insert((deadline, turn));
-        self.by_turn.insert(turn, (message, form, deadline));
-    }
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Waiter {
+    message: QueuedMessage,
+    form: Form,
+    deadline: Time,
+    /// [`Backlog::arrivals`] when this message came.
+    arrivals_before: usize,
+}
 
-    pub(super) fn first(&self) -> Option<Form> {
-        self.by_turn.values().next().map(|(_, form, _)| *form)
+impl Waiters {
+    fn push(&mut self, waiter: Waiter) {
+        let turn = self.by_turn.last_key_value().map_or(0, |(last, _)| last + 1);
+        self.bytes += size_of(&waiter.message);
+        self.deadlines.insert((waiter.deadline, turn));
+        self.by_turn.insert(turn, waiter);
     }
 
     pub(super) fn pop(&mut self) -> Option<QueuedMessage> {
@@ -100,15 +105,15 @@ impl Waiters {
     }
 
     fn remove(&mut self, turn: u64) -> Option<QueuedMessage> {
-        let (message, _, deadline) = self.by_turn.remove(&turn)?;
+        let Waiter { message, deadline, .. } = self.by_turn.remove(&turn)?;
         self.deadlines.remove(&(deadline, turn));
         self.bytes -= size_of(&message);
         Some(message)
     }
 }
 
-/// One child's messages on this node that are in no mailbox. The mailbox gets `older`, `newer` and `waiters` in this
-/// order.
+/// One child's messages on this node that are in no mailbox. The mailbox gets `older` first, and then `newer` and
+/// `waiters` in the order of their arrival.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Backlog {
     /// The kind that the casts are meant for.
@@ -118,6 +123,10 @@ pub(super) struct Backlog {
     /// The messages that came straight from their senders.
     pub(super) newer: Queue,
     pub(super) waiters: Waiters,
+    /// How many messages have entered `newer`.
+    arrivals: usize,
+    /// The most room that the mailbox has reported. The backlog leaves as much unused, and so may be that much longer.
+    pub(super) largest_room: usize,
     /// How many of the messages are due to a pause, and not to senders that outrun the child.
     pub(super) delayed: usize,
     /// The instance whose room this node awaits, and whether only half of the mailbox counts.
@@ -144,6 +153,27 @@ impl Backlog {
     /// The number of messages, without the waiters.
     pub(super) fn len(&self) -> usize {
         self.older.len() + self.newer.len()
+    }
+
+    pub(super) fn push(&mut self, message: QueuedMessage, is_delayed: bool) {
+        self.delayed += usize::from(is_delayed);
+        self.arrivals += 1;
+        self.newer.push(message);
+    }
+
+    pub(super) fn push_waiter(&mut self, message: QueuedMessage, form: Form, deadline: Time) {
+        self.waiters.push(Waiter { message, form, deadline, arrivals_before: self.arrivals });
+    }
+
+    /// The first waiter's form, unless a message in `newer` came earlier.
+    pub(super) fn due_waiter(&self) -> Option<Form> {
+        let first = self.waiters.by_turn.values().next()?;
+        (self.arrivals - first.arrivals_before >= self.newer.len()).then_some(first.form)
+    }
+
+    /// Whether the senders outrun the child, as they would at a full mailbox.
+    pub(super) fn is_overrun(&self) -> bool {
+        self.len() >= self.delayed + self.largest_room.max(limits::WAITING_MESSAGES)
     }
 
     pub(super) fn casts(&self) -> usize {

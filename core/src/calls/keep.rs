@@ -89,7 +89,7 @@ impl Calls {
         let mut backlog = self.take_backlog(step, routes.site, key);
         let receiver = Receiver::of(routes, key, &backlog);
         let is_delayed = receiver == Receiver::Frozen || backlog.awaited_flushes > 0 || terms.wait != Wait::Never;
-        let outruns_child = !is_delayed && backlog.len() >= backlog.delayed + limits::WAITING_MESSAGES;
+        let outruns_child = !is_delayed && backlog.is_overrun();
         let admitted = match receiver {
             Receiver::Stuck | Receiver::Absent => Err(CallError::NotFound(key.id.clone())),
             _ if outruns_child || !backlog.fits(&message, self.backlogs.bytes()) => {
@@ -101,13 +101,10 @@ impl Calls {
             self.note_pinned(&message, terms);
             match (terms.wait, receiver) {
                 (Wait::ForRoom(span), _) => {
-                    backlog.waiters.push(message, terms.form, step.now + span.min(limits::BACKLOG_TIME))
+                    backlog.push_waiter(message, terms.form, step.now + span.min(limits::BACKLOG_TIME))
                 }
                 (_, Receiver::Passive(_)) => self.put_in_mailbox(step, &key.id, sequence, message),
-                _ => {
-                    backlog.delayed += usize::from(is_delayed);
-                    backlog.newer.push(message);
-                }
+                _ => backlog.push(message, is_delayed),
             }
         }
         self.advance(step, routes, key, backlog);
@@ -133,8 +130,7 @@ impl Calls {
         if backlog.kind.as_ref().is_none_or(|declared| kind.is_some_and(|kind| kind != declared)) {
             self.count_dropped(step, &key.id, DropCause::Ended, 1);
         } else if backlog.fits(&cast, self.backlogs.bytes()) {
-            backlog.delayed += 1;
-            backlog.newer.push(cast);
+            backlog.push(cast, true);
         } else {
             self.count_dropped(step, &key.id, DropCause::MailboxFull, 1);
         }
@@ -182,6 +178,7 @@ impl Calls {
         let Some(local) = routes.site.supervisor.get(sequence) else { return };
         let mut backlog = self.take_backlog(step, routes.site, &local.key);
         if let Some((_, is_half)) = backlog.awaited_room.take_if(|(of, _)| *of == sequence) {
+            backlog.largest_room = backlog.largest_room.max(free as usize);
             self.fill_mailbox(step, routes, &local.key, &mut backlog, (free as usize).min(limits::SLICE), is_half);
         }
         self.advance(step, routes, &local.key, backlog);
@@ -274,10 +271,10 @@ impl Calls {
         };
         let is_active = receiver == Receiver::Active(sequence);
         for delivered in 0.. {
-            let waiter = match backlog.waiters.first() {
+            let waiter = match backlog.due_waiter() {
                 _ if is_active && backlog.older.len() > 0 => None,
                 _ if backlog.awaited_flushes > 0 => return,
-                _ if is_active && backlog.newer.len() > 0 => None,
+                None if is_active && backlog.newer.len() > 0 => None,
                 None => return,
                 waiter => waiter,
             };

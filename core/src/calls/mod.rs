@@ -164,9 +164,10 @@ impl Calls {
         self.open.len()
     }
 
-    /// The largest number of messages that wait for any one child.
+    /// The largest number of new messages that wait for any one child.
     pub(crate) fn longest_queue(&self) -> usize {
-        self.waiting_for_copy.values().map(BTreeSet::len).max().unwrap_or(0)
+        let is_new = |number: &&u64| self.open.get(number).is_some_and(|call| !call.may_wait());
+        self.waiting_for_copy.values().map(|waiting| waiting.iter().filter(is_new).count()).max().unwrap_or(0)
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {

@@ -40,6 +40,8 @@ pub(super) struct Parcels {
     windows: BTreeMap<NodeId, Window>,
     /// Where and when each child's last unconfirmed cast went.
     last_casts: BTreeMap<Key, (Member, Time)>,
+    /// For each node, the bytes of delayed messages that no flush has followed, and the number of the last.
+    bursts: BTreeMap<NodeId, (usize, u64)>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -54,11 +56,22 @@ impl Parcels {
         self.last_casts.insert(key, (to.clone(), now));
     }
 
+    pub(super) fn note_delayed(&mut self, to: &NodeId, number: u64, payload: &Bytes) {
+        let burst = self.bursts.entry(to.clone()).or_default();
+        *burst = (burst.0 + payload.len() + 128, number);
+    }
+
+    /// Whether further delayed messages must wait until the link has carried the last ones.
+    pub(super) fn is_burst_full(&self, to: &NodeId) -> bool {
+        self.bursts.get(to).is_some_and(|(bytes, _)| *bytes >= WINDOW_BYTES)
+    }
+
     pub(super) fn has_cast_to(&self, key: &Key) -> bool {
         self.last_casts.contains_key(key)
     }
 
     pub(super) fn forget_old_casts(&mut self, now: Time) {
+        self.bursts.clear();
         self.last_casts.retain(|_, (_, at)| now < *at + CAST_FLIGHT_TIME);
     }
 
@@ -254,7 +267,10 @@ impl Calls {
         step.queue_reconcile(key);
         match (request, error) {
             (None, Some(CallError::NotFound(_))) => self.send_mail_request(step, key, to, None),
-            (None, _) => backlog.awaited_flushes -= 1,
+            (None, _) => {
+                backlog.awaited_flushes -= 1;
+                self.parcels.bursts.retain(|node, (_, last)| *node != to.node || *last > number);
+            }
             (Some((kind, casts)), error) => {
                 self.parcels.free_window(step, &to.node, casts.bytes());
                 backlog.has_parcel_under_way = false;

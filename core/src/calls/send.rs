@@ -103,8 +103,15 @@ impl Calls {
             return self.fail(step, number, CallError::NotFound);
         };
         let to = &registry.host(row.host).member;
+        let is_congested =
+            row.host != ME && topology.peers.get(&to.node).is_some_and(|peer| peer.channel.is_congested());
+        let awaits_link = is_congested && call.may_wait() || call.is_delayed && self.parcels.is_burst_full(&to.node);
         if is_by_name {
             self.await_own_casts(step, routes, &key, to);
+            if awaits_link && !self.awaits_flush(&key) {
+                // The reply shows that the link has carried all earlier messages.
+                self.await_flush(step, routes, &key, to);
+            }
         }
         if row.host == ME {
             if record.rows().len() > 1 {
@@ -113,7 +120,7 @@ impl Calls {
         } else if is_by_name && self.backlogs.get(&key).is_some_and(|backlog| backlog.holds_back_senders()) {
             self.backlogs.edit(&key, |backlog| backlog.has_held_senders = true);
             return self.enqueue(step, key, number);
-        } else if topology.peers.get(&to.node).is_some_and(|peer| peer.channel.is_congested()) {
+        } else if is_congested {
             // Fail at once, since the congested link would drop the message.
             return self.fail(step, number, CallError::Overloaded);
         }
@@ -147,6 +154,9 @@ impl Calls {
             let (id, payload, trace) = (&key.id, &call.payload, wire_trace(call.options.trace.as_ref()));
             let message = CallRef { number, id, sequence, terms, kind, trace: trace.as_ref(), payload };
             step.send(to, message.into_message(routes.site.protocol_with(&to.node)));
+            if call.is_delayed {
+                self.parcels.note_delayed(&to.node, number, payload);
+            }
             if stays_open {
                 self.plan_inquiry(step.now);
             } else if terms.form == Form::Cast {
@@ -187,7 +197,7 @@ impl Calls {
     /// Queues a message for the child's next instance, or rejects it if the queue is full.
     fn enqueue(&mut self, step: &mut Step<'_>, key: Key, number: u64) {
         let waiting = self.waiting_for_copy.entry(key).or_default();
-        if waiting.len() >= limits::WAITING_MESSAGES {
+        if waiting.len() >= limits::WAITING_MESSAGES && !self.open.get(&number).is_some_and(|call| call.may_wait()) {
             return self.fail(step, number, CallError::Overloaded);
         }
         waiting.insert(number);
@@ -258,6 +268,11 @@ pub(super) fn serves(row: &Row, registry: &Registry) -> bool {
 }
 
 impl Call {
+    /// Whether the message was admitted before, or waits for room. Only the limit on open requests bounds those.
+    pub(super) fn may_wait(&self) -> bool {
+        self.is_delayed || self.options.waits_for_room
+    }
+
     fn accepts(&self, kind: &Kind) -> bool {
         self.options.kind.as_ref().is_none_or(|expected| expected == kind)
     }

@@ -1,5 +1,5 @@
 //! Sends a refused message again: after a new start of its idle child, or where the message could not wait in turn,
-//! as on a congested link or at a node of protocol 7.
+//! as at a full backlog or at a node of protocol 7.
 //!
 //! Only a message that was certainly not handled is sent again. A plain cast has no answer that could show that, so
 //! every cast here waits for room.
