@@ -25,6 +25,12 @@ impl Calls {
         self.messages.get(&operation).is_some_and(|message| message.is_handled)
     }
 
+    /// Whether the message was sent to a start that has succeeded, and that cannot have been stopped or replaced.
+    pub(crate) fn has_taker(&self, operation: u64, starts: &Starts) -> bool {
+        let start = self.messages.get(&operation).and_then(|message| message.target_start);
+        start.is_some_and(|start| starts.is_certainly_declared(start))
+    }
+
     pub(crate) fn sent(&mut self, node: &NodeId, operation: u64, starts: &Starts) {
         let to = starts.listed_on(node).filter(|start| starts.is_certainly_declared(*start));
         self.messages.insert(operation, Message { target_start: to, ..Message::default() });

@@ -54,6 +54,17 @@ pub enum Check {
     /// A monitor is answered once. It gives a reason other than `Lost` only after the end, and at rest every watched
     /// end is reported. No premise.
     Monitors,
+    /// Each accepted cast is handled or counted as dropped, unless a crash or a broken link can have taken the cast.
+    /// Premise: a healthy network.
+    Counted,
+    /// A cast that has reached a started child's mailbox is handled, and no message that a move or a start has delayed
+    /// finds the mailbox full. Premise: only planned acts, and drivers that report room.
+    Mailbox,
+    /// No awaited message overtakes a cast that its sender's node had seen confirmed. Premise: only planned acts, and
+    /// handover.
+    Ordered,
+    /// A state arrives with the belongings that were packed with it. Premise: all nodes speak protocol 8.
+    Whole,
 }
 
 impl Check {
@@ -62,7 +73,7 @@ impl Check {
         use Check::*;
         &[
             Calls, Local, Started, Undone, State, Agree, Truth, Rest, Monitors, Listed, Survives, Stopped, Single,
-            Cold, Tokens, Fresh, Moved, Served,
+            Cold, Tokens, Fresh, Moved, Served, Counted, Mailbox, Ordered, Whole,
         ]
     };
 
@@ -91,6 +102,10 @@ impl Check {
             Check::Moved => "MOVED",
             Check::Served => "SERVED",
             Check::Monitors => "MONITORS",
+            Check::Counted => "COUNTED",
+            Check::Mailbox => "MAILBOX",
+            Check::Ordered => "ORDERED",
+            Check::Whole => "WHOLE",
         }
     }
 }

@@ -9,6 +9,7 @@ use crate::calls::Calls;
 use crate::check::{Check, Verdict, Violation};
 use crate::event::Event;
 use crate::instances::Instances;
+use crate::mail::Mail;
 use crate::metadata::Changes;
 use crate::monitors::Monitors;
 use crate::rest::Part;
@@ -22,6 +23,8 @@ pub struct Checker {
     children: BTreeMap<ChildId, Child>,
     /// The nodes on which no instance may begin or end.
     nodes_at_rest: BTreeSet<NodeId>,
+    /// Whether a node has crashed or a link has broken.
+    may_lose_frames: bool,
 }
 
 #[derive(Debug, Default)]
@@ -30,6 +33,7 @@ struct Child {
     instances: Instances,
     states: States,
     calls: Calls,
+    mail: Mail,
     changes: Changes,
     monitors: Monitors,
     /// The last start that a node has listed or run.
@@ -82,6 +86,14 @@ impl Child {
                     states.serves(instance, start, starts.is_certainly_declared(start), verdict);
                 }
             }
+            // Only `mail` reads these.
+            Event::Awaited { .. }
+            | Event::Accepted { .. }
+            | Event::Delivered { .. }
+            | Event::Overflowed { .. }
+            | Event::Dropped { .. }
+            | Event::Packed { .. }
+            | Event::Unpacked { .. } => {}
             Event::Frozen { instance } => instances.frozen(instance),
             Event::Monitor { node, request, instance } => monitors.opened(node, request, instance),
             Event::Reported { node, request, reason } => monitors.answered((node, request), reason, instances, verdict),
@@ -107,7 +119,7 @@ impl Checker {
     pub fn new(checks: impl IntoIterator<Item = Check>) -> Self {
         let mut verdict = Verdict::default();
         verdict.enabled.extend(checks);
-        Self { verdict, children: BTreeMap::new(), nodes_at_rest: BTreeSet::new() }
+        Self { verdict, children: BTreeMap::new(), nodes_at_rest: BTreeSet::new(), may_lose_frames: false }
     }
 
     /// Turns all other checks off for good. A script calls this before it breaks their premises.
@@ -120,7 +132,10 @@ impl Checker {
     /// # Errors
     /// If the event breaks a promise. The event is recorded all the same.
     pub fn record(&mut self, child: &ChildId, event: Event<'_>) -> Result<(), Violation> {
-        self.children.entry(child.clone()).or_default().record(event, &mut self.verdict);
+        let known = self.children.entry(child.clone()).or_default();
+        known.record(event, &mut self.verdict);
+        let has_taker = |operation| known.calls.has_taker(operation, &known.starts);
+        known.mail.record(event, self.may_lose_frames, has_taker, &mut self.verdict);
         if let Event::Began { instance, .. } | Event::Ended { instance, .. } = event {
             self.changed(instance);
         }
@@ -141,7 +156,17 @@ impl Checker {
             child.instances.process_ended(node);
             child.monitors.process_ended(node);
             child.states.process_ended(node, has_crashed);
+            if has_crashed {
+                child.mail.node_crashed();
+            }
         }
+        self.may_lose_frames |= has_crashed;
+    }
+
+    /// A link between two nodes has broken. From now on, [`Check::Counted`] judges only casts that reach a mailbox.
+    pub fn link_broke(&mut self) {
+        self.may_lose_frames = true;
+        self.children.values_mut().for_each(|child| child.mail.link_broke());
     }
 
     /// Judges a part of the cluster that should be at rest. This adds nothing to the history, so a test can repeat the
@@ -160,6 +185,7 @@ impl Checker {
             if let Some((start, metadata)) = listed.zip(part.metadata(id)).filter(|_| part.knows_all) {
                 child.changes.check_at_rest(start, metadata, &mut self.verdict);
             }
+            child.mail.check_at_rest(&child.calls, &child.starts, &mut self.verdict);
             child.calls.check_at_rest(&child.starts, &mut self.verdict);
             child.monitors.check_at_rest(&part.nodes, &child.instances, &mut self.verdict);
             self.verdict.take_failure(id)?;

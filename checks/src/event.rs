@@ -1,5 +1,6 @@
 //! The events of a history.
 
+use process_hub_core::driver::Belongings;
 use process_hub_core::id::{ChildId, NodeId, Pid, Token};
 use process_hub_core::metadata::MetadataChange;
 use process_hub_core::monitor::EndReason;
@@ -58,6 +59,20 @@ pub enum Event<'a> {
     Change { node: &'a NodeId, request: u64, change: &'a MetadataChange },
     /// The caller of a change of metadata has its answer.
     Changed { node: &'a NodeId, request: u64, outcome: Outcome },
+    /// The message that was just sent through `node` is a call, or a cast that waits for room.
+    Awaited { node: &'a NodeId, operation: u64 },
+    /// A cast has returned without an error.
+    Accepted { operation: u64 },
+    /// A message has entered a mailbox.
+    Delivered { operation: u64 },
+    /// A message has found the mailbox of an instance full.
+    Overflowed { instance: &'a Pid, operation: u64 },
+    /// A node has counted this many messages as dropped.
+    Dropped { count: u64 },
+    /// An instance has given its state away with these belongings. `snapshot` is a hash of the state's bytes.
+    Packed { snapshot: u64, belongings: &'a Belongings },
+    /// An instance has been given a state with these belongings, which may be empty.
+    Unpacked { snapshot: u64, belongings: &'a Belongings },
 }
 
 /// The answer to a start or a stop, for one child.

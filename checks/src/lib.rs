@@ -29,6 +29,7 @@ mod checker;
 pub mod contract;
 mod event;
 mod instances;
+mod mail;
 mod metadata;
 mod monitors;
 mod rest;

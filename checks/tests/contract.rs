@@ -3,14 +3,16 @@
 use process_hub_checks::Check::{self, *};
 use process_hub_checks::contract::{Faults, Memory, Premises};
 
-/// The checks that are off after `change`, on a hub with a quorum and cold handover.
+const OF_MAIL: [Check; 4] = [Counted, Mailbox, Ordered, Whole];
+
+/// The other checks that are off after `change`, on a hub with a quorum and cold handover.
 fn disabled(faults: Faults, change: fn(&mut Premises)) -> Vec<Check> {
     let mut premises = Premises::new(faults);
     (premises.has_quorum, premises.moves_are_cold) = (true, true);
     (premises.some_hand_over, premises.all_hand_over) = (true, true);
     change(&mut premises);
     let enabled = premises.checks();
-    Check::ALL.iter().copied().filter(|check| !enabled.contains(check)).collect()
+    Check::ALL.iter().copied().filter(|check| !enabled.contains(check) && !OF_MAIL.contains(check)).collect()
 }
 
 #[test]
@@ -59,4 +61,21 @@ fn a_loss_is_planned_only_if_enough_informed_nodes_stay() {
     assert_eq!(Faults::of_node_loss(Memory::Shared, 1, 0), Faults::Remembered);
     assert_eq!(Faults::of_node_loss(Memory::Saved, 2, 2), Faults::Remembered);
     assert_eq!(Faults::of_node_loss(Memory::Lost, 2, 2), Faults::Unforgotten);
+}
+
+#[test]
+fn each_check_of_mail_has_its_premises() {
+    let disabled = |change: fn(&mut Premises)| {
+        let mut it = Premises::new(Faults::Planned);
+        (it.all_hand_over, it.moves_are_whole, it.accounts_for_casts, it.reports_room) = (true, true, true, true);
+        change(&mut it);
+        Vec::from_iter(OF_MAIL.into_iter().filter(|check| !it.checks().contains(check)))
+    };
+    assert_eq!(disabled(|it| it.may_fail_messages = true), []);
+    assert_eq!(disabled(|it| it.faults = Faults::Crashes), [Mailbox, Ordered]);
+    assert_eq!(disabled(|it| it.faults = Faults::Any), [Counted, Mailbox, Ordered]);
+    assert_eq!(disabled(|it| it.all_hand_over = false), [Ordered]);
+    assert_eq!(disabled(|it| it.reports_room = false), [Mailbox]);
+    assert_eq!(disabled(|it| it.accounts_for_casts = false), [Counted, Mailbox]);
+    assert_eq!(disabled(|it| it.moves_are_whole = false), OF_MAIL);
 }

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use process_hub_checks::{Check, Checker, Event, Outcome, Part};
+use process_hub_core::driver::Belongings;
 use process_hub_core::id::{ChildId, NodeId, Pid, Token};
 use process_hub_core::metadata::MetadataChange;
 use process_hub_core::monitor::EndReason;
@@ -77,6 +78,22 @@ const CASES: &[(Check, &str, &str, &str)] = &[
     ),
     (Check::Served, "send a 7", "handled a1 7; rest 1 a1", "rest 1 a1"),
     (Check::Served, "send a 7", "handled a1 7; rest 1 a1", "failed 7 maybe"),
+    (Check::Counted, "send a 7; accepted 7", "handled a1 7; rest 1 a1", "rest 1 a1"),
+    (Check::Counted, "send a 7; accepted 7; send a 8; accepted 8", "dropped 2; rest -", "dropped 1; rest -"),
+    (Check::Counted, "send a 7; accepted 7", "crashed c; rest -", "left c; rest -"),
+    (Check::Counted, "send a 7; accepted 7", "broke; rest -", "delivered 7; broke; rest -"),
+    (Check::Counted, "crashed c; send a 7; accepted 7", "rest -", "delivered 7; rest -"),
+    (Check::Mailbox, "send a 7; accepted 7; delivered 7; dropped 1", "stop a 5; rest -", "rest 1 a1"),
+    (Check::Mailbox, "send a 7; delivered 7; send a 8", "overflowed a1 8", "overflowed a1 7"),
+    (Check::Mailbox, "send a 7; began b1 1; serves b1 2; send a 8", "overflowed b1 8", "overflowed b1 7"),
+    (
+        Check::Ordered,
+        "send a 7; awaited a 7; send a 8; awaited a 8; accepted 7; send a 9; awaited a 9",
+        "handled a1 8; handled a1 7; handled a1 9",
+        "handled a1 9; handled a1 7",
+    ),
+    (Check::Whole, "packed 1 close; packed 2 open", "unpacked 1 close", "unpacked 1 open"),
+    (Check::Whole, "packed 1 close; packed 2", "unpacked 2", "unpacked 1"),
 ];
 
 fn node(word: &str) -> NodeId {
@@ -89,6 +106,12 @@ fn pid(word: &str) -> Pid {
 
 fn tag(word: &str) -> Metadata {
     if word == "-" { Metadata::new() } else { Metadata::new().with("tag", word) }
+}
+
+fn timers(words: &[&str]) -> Belongings {
+    let mut belongings = Belongings::default();
+    belongings.timers = words.concat().into();
+    belongings
 }
 
 fn token(counter: u64) -> Token {
@@ -124,6 +147,17 @@ fn holds(checker: &mut Checker, history: &str) -> bool {
             "stopped" => Event::Stopped { node: &node(line[1]), request: number(2), outcome: outcome() },
             "finished" => Event::Finished { node: &node(line[1]) },
             "send" => Event::Send { node: &node(line[1]), operation: number(2) },
+            "awaited" => Event::Awaited { node: &node(line[1]), operation: number(2) },
+            "accepted" => Event::Accepted { operation: number(1) },
+            "delivered" => Event::Delivered { operation: number(1) },
+            "overflowed" => Event::Overflowed { instance: &pid(line[1]), operation: number(2) },
+            "dropped" => Event::Dropped { count: number(1) },
+            "packed" => Event::Packed { snapshot: number(1), belongings: &timers(&line[2..]) },
+            "unpacked" => Event::Unpacked { snapshot: number(1), belongings: &timers(&line[2..]) },
+            "broke" => {
+                checker.link_broke();
+                return true;
+            }
             "replied" => Event::Replied { operation: number(1), to: number(2) },
             "failed" => Event::Failed { operation: number(1), may_have_been_handled: line[2] == "maybe" },
             "listed" => Event::Listed { node: &node(line[1]), start: line[2].parse().ok() },

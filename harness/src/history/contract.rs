@@ -46,6 +46,8 @@ pub(super) struct Contract {
     is_quorum_void: bool,
     /// Whether a caller or a child has given a message a cause to fail.
     pub(super) may_fail_messages: bool,
+    /// Whether a node has kept to a protocol under which mailboxes do not travel whole.
+    pub(super) has_old_protocol: bool,
 }
 
 impl Contract {
@@ -198,6 +200,7 @@ impl Contract {
         // Other timeouts than the defaults may be too short for a move.
         premises.moves_may_time_out = config.migration.clone().with_handover() != usual.with_handover();
         premises.may_fail_messages = self.may_fail_messages;
+        premises.moves_are_whole = !self.has_old_protocol;
         premises.checks()
     }
 }
@@ -209,7 +212,7 @@ mod tests {
 
     use super::*;
 
-    /// The checks that are off two seconds after `acts` on three nodes.
+    /// The checks that are off two seconds after `acts` on three nodes, other than those of casts.
     fn disabled_checks(partition: &str, acts: fn(&mut Contract)) -> Vec<Check> {
         let (mut contract, mut config) = (Contract::new(3), HubConfig::new(HubId::new("hub").unwrap()));
         config.set("partition", partition).unwrap();
@@ -220,7 +223,11 @@ mod tests {
         }
         acts(&mut contract);
         let kept = contract.applicable_checks(Duration::from_secs(2));
-        Check::ALL.iter().copied().filter(|check| !kept.contains(check)).collect()
+        Check::ALL
+            .iter()
+            .copied()
+            .filter(|check| !kept.contains(check) && ![Counted, Mailbox, Ordered].contains(check))
+            .collect()
     }
 
     #[test]

@@ -63,6 +63,9 @@ impl HubHistory {
         (self.requests.last_operation, self.requests.last_sent_at) = (operation, world.now());
         self.contract.may_fail_messages |= !self.contract.is_ready(machine);
         self.record(world, &child, Event::Send { node: &node(machine), operation });
+        if options.is_call || options.waits_for_room {
+            self.record(world, &child, Event::Awaited { node: &node(machine), operation });
+        }
         self.requests.open.insert((machine, id), OpenRequest::Message { child, operation, has_time });
     }
 
@@ -79,7 +82,10 @@ impl HubHistory {
 
     pub(super) fn record_request(&mut self, world: &World, machine: usize, id: RequestId, request: &Request) {
         let open = match request {
-            Request::OpenHub(config, _) if config.id == self.id => return self.contract.hub_opened(machine, config),
+            Request::OpenHub(config, options) if config.id == self.id => {
+                self.contract.has_old_protocol |= options.max_protocol < 8;
+                return self.contract.hub_opened(machine, config);
+            }
             Request::Start { hub, children, .. } if *hub == self.id => {
                 let starts = children.iter().map(|spec| (spec.id.clone(), self.requested(world, machine, spec, 1)));
                 OpenRequest::Start(starts.collect())
@@ -167,6 +173,9 @@ impl HubHistory {
                     || !has_time;
                 let may_have_been_handled = error.may_have_been_handled();
                 self.record(world, &child, Event::Failed { operation, may_have_been_handled });
+            }
+            (OpenRequest::Message { child, operation, .. }, Reply::Cast(Ok(()))) => {
+                self.record(world, &child, Event::Accepted { operation });
             }
             (OpenRequest::Monitor(child), Reply::Ended(reply)) => {
                 self.record(world, &child, Event::Reported { node, request: id.0, reason: reply.as_ref().ok() });

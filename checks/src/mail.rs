@@ -1,0 +1,120 @@
+//! The things that move with one child beside its state: `COUNTED`, `MAILBOX`, `ORDERED` and `WHOLE`.
+
+use std::collections::BTreeMap;
+
+use process_hub_core::driver::Belongings;
+use process_hub_core::id::{NodeId, Pid};
+
+use crate::calls::Calls;
+use crate::check::{Check, Verdict};
+use crate::event::Event;
+use crate::starts::Starts;
+
+/// All times are numbers of the child's events.
+#[derive(Debug, Default)]
+pub(crate) struct Mail {
+    now: u64,
+    messages: BTreeMap<u64, Message>,
+    /// The dropped messages that nodes have counted since the last crash.
+    dropped: u64,
+    /// When each running instance first served.
+    serving_since: BTreeMap<Pid, u64>,
+    /// The newest awaited message of each node that was handled: when it was sent, and its operation.
+    newest_handled: BTreeMap<NodeId, (u64, u64)>,
+    packed: BTreeMap<u64, Belongings>,
+}
+
+#[derive(Debug, Default)]
+struct Message {
+    sent_at: u64,
+    awaited_on: Option<NodeId>,
+    accepted_at: Option<u64>,
+    is_delivered: bool,
+    /// Whether a crash or a broken link can have taken the message.
+    is_at_risk: bool,
+}
+
+impl Mail {
+    /// `may_lose_frames` is whether a node has crashed or a link has broken, which a sender may not know yet.
+    pub(crate) fn record(
+        &mut self,
+        event: Event<'_>,
+        may_lose_frames: bool,
+        has_taker: impl Fn(u64) -> bool,
+        verdict: &mut Verdict,
+    ) {
+        self.now += 1;
+        let now = self.now;
+        match event {
+            Event::Send { operation, .. } => {
+                *self.message(operation) = Message { sent_at: now, is_at_risk: may_lose_frames, ..Message::default() };
+            }
+            Event::Awaited { node, operation } => self.message(operation).awaited_on = Some(node.clone()),
+            Event::Accepted { operation } => self.message(operation).accepted_at = Some(now),
+            Event::Delivered { operation } => {
+                let message = self.message(operation);
+                (message.is_delivered, message.is_at_risk) = (true, false);
+            }
+            Event::Overflowed { instance, operation } => {
+                let since = self.serving_since.get(instance).copied().unwrap_or(now);
+                let message = self.message(operation);
+                let text = || format!("message {operation} has waited for {instance}, and overflows its mailbox");
+                verdict.check(Check::Mailbox, !message.is_delivered && message.sent_at > since, text);
+            }
+            Event::Dropped { count } => self.dropped = self.dropped.saturating_add(count),
+            Event::Serves { instance, .. } => _ = self.serving_since.entry(instance.clone()).or_insert(now),
+            Event::Ended { instance, .. } => _ = self.serving_since.remove(instance),
+            Event::Handled { instance, operation } if has_taker(operation) => {
+                self.handled(instance, operation, verdict)
+            }
+            Event::Packed { snapshot, belongings } => _ = self.packed.insert(snapshot, belongings.clone()),
+            Event::Unpacked { snapshot, belongings } => {
+                let packed = self.packed.get(&snapshot);
+                let text = || format!("a state arrives with {belongings:?}, and was packed with {packed:?}");
+                verdict.check(Check::Whole, packed == Some(belongings), text);
+            }
+            _ => {}
+        }
+    }
+
+    fn message(&mut self, operation: u64) -> &mut Message {
+        self.messages.entry(operation).or_default()
+    }
+
+    fn handled(&mut self, instance: &Pid, operation: u64, verdict: &mut Verdict) {
+        let Some(Message { sent_at, awaited_on: Some(node), accepted_at, .. }) = self.messages.get(&operation) else {
+            return;
+        };
+        let newest = self.newest_handled.entry(node.clone()).or_default();
+        if let Some(confirmed_at) = *accepted_at {
+            let text = || format!("{instance} handles the confirmed cast {operation} after the later {}", newest.1);
+            verdict.check(Check::Ordered, newest.0 < confirmed_at, text);
+        }
+        *newest = (*newest).max((*sent_at, operation));
+    }
+
+    /// A history does not show which node keeps a message, so a crash can have taken any.
+    pub(crate) fn node_crashed(&mut self) {
+        self.messages.values_mut().for_each(|message| message.is_at_risk = true);
+        self.dropped = 0;
+    }
+
+    /// From its first mailbox on, a cast travels only with confirmation.
+    pub(crate) fn link_broke(&mut self) {
+        self.messages.values_mut().for_each(|message| message.is_at_risk |= !message.is_delivered);
+    }
+
+    pub(crate) fn check_at_rest(&self, calls: &Calls, starts: &Starts, verdict: &mut Verdict) {
+        let (mut unhandled, dropped) = (0, self.dropped);
+        for (&operation, cast) in self.messages.iter().filter(|(_, it)| it.accepted_at.is_some() && !it.is_at_risk) {
+            let is_handled = calls.was_handled(operation);
+            if cast.is_delivered && calls.has_taker(operation, starts) {
+                let text = || format!("cast {operation} has reached a mailbox, and is never handled");
+                verdict.check(Check::Mailbox, is_handled, text);
+            }
+            unhandled += u64::from(!is_handled);
+            let text = || format!("{unhandled} casts up to {operation} are never handled, and {dropped} are counted");
+            verdict.check(Check::Counted, unhandled <= dropped, text);
+        }
+    }
+}
