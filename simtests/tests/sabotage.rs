@@ -1,10 +1,14 @@
 //! Checks that a sweep (simulations over many seeds) finds each defect that is built into the core on purpose, through
 //! the expected oracle (invariant check). `ORACLES.md` is generated from the table below, and checked against it.
 
+#[path = "handover/full_mailboxes.rs"]
+mod full_mailboxes;
+
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use process_hub_core::config::Sabotage;
+use process_hub_simtests::decisions::{MailDefect, Script};
 use process_hub_simtests::{Options, oracles, record, replay, shrink, sweep};
 
 /// The default strategies for the search for defects. With random strategies most seeds would miss the defects: half of
@@ -165,6 +169,29 @@ defects! {
     finding_too_early_is_caught: FindEarly, "a get-or-start finds a child that is declared and does not run", "", Each(&["GOT"]);
 }
 
+type Scenario = fn(&str) -> Script;
+
+/// The defects that the simulated driver brings about, each with its description, a written run, and its check.
+const MAIL_DEFECTS: [(MailDefect, &str, Scenario, &str); 5] = {
+    use MailDefect::*;
+    use full_mailboxes::*;
+    [
+        (PourIntoLink, "a mailbox is poured into the link", large_casts, "MAILBOX"),
+        (PourIntoMailbox, "a backlog is poured into the mailbox", casts_during_a_leave, "MAILBOX"),
+        (SkipFlush, "a successor does not wait for its predecessor's casts", awaited_casts, "ORDERED"),
+        (DropSilently, "a full mailbox drops casts without a count", too_many_casts, "COUNTED"),
+        (LoseBelongings, "a state arrives without its belongings", awaited_casts, "WHOLE"),
+    ]
+};
+
+#[test]
+fn defects_of_moving_mailboxes_are_caught() {
+    for (defect, _, scenario, check) in MAIL_DEFECTS {
+        let report = full_mailboxes::finish(scenario("hot:handover").setup(|setup| setup.mail.defect = Some(defect)));
+        assert_eq!(report.violations.first().map(|found| found.oracle), Some(check), "{defect:?}");
+    }
+}
+
 /// A failing run of over a hundred events shrinks to a few events that violate the same oracle, reproducibly.
 #[test]
 fn a_failing_run_is_shrunk() {
@@ -204,6 +231,9 @@ fn table() -> String {
         let strategy = if strategy.is_empty() { "the usual" } else { strategy };
         let _ = writeln!(page, "| `{defect:?}` | {words} | {strategy} | {by} |");
     }
+    for (defect, words, _, check) in MAIL_DEFECTS {
+        let _ = writeln!(page, "| `MailDefect::{defect:?}` | {words} | hot-handover, in a written run | {check} |");
+    }
     page
 }
 
@@ -215,7 +245,7 @@ fn table_covers_all_defects_and_oracles() {
         Each(oracles) => oracles.to_vec(),
         AnyOf(_) => Vec::new(),
     });
-    let shown: BTreeSet<&str> = certain.flatten().collect();
+    let shown: BTreeSet<&str> = certain.flatten().chain(MAIL_DEFECTS.map(|(.., check)| check)).collect();
     let is_shown = |oracle: &str| {
         let is_by_hand = [&PRECEDED[..], &WITHOUT_DEFECT, &process_hub_simtests::STEPS].concat().contains(&oracle);
         shown.contains(oracle) || OF_RELEASE.contains(&oracle) || is_by_hand

@@ -21,6 +21,7 @@ pub(crate) enum Purpose {
     Getters = 15,
     Sequels = 16,
     Joiners = 17,
+    Mail = 30,
 }
 
 /// The random streams that exist once per seed; each variant's comment lists the choices that it decides. The
@@ -73,6 +74,8 @@ pub(crate) enum Stream {
     Preset = keyed(Purpose::Config, 21),
     /// The cluster and the callers of a run with planned acts.
     Planned = keyed(Purpose::Config, 22),
+    /// The mailboxes, and how the drivers treat them.
+    Mail = unkeyed(Purpose::Mail),
     /// The phases and settings of a chain.
     Chain = keyed(Purpose::Faults, u64::MAX - 60),
     /// Whether links lag before a cut, and whether hazards are made to meet requests.

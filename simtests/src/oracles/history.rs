@@ -96,9 +96,18 @@ impl History {
                 ids.iter().for_each(|child| self.record(host, child, Event::Stop { node, request: id.0 }));
                 OpenRequest::Stop(ids.clone())
             }
-            Request::Call { to, payload, .. } | Request::Cast { to, payload, .. } => {
+            Request::Call { to, payload, .. }
+            | Request::Cast { to, payload, .. }
+            | Request::Send { to, payload, .. } => {
                 let operation = operation_of(payload);
                 self.record(host, to.id(), Event::Send { node, operation });
+                let is_awaited = match request {
+                    Request::Send { options, .. } => options.is_call || options.waits_for_room,
+                    other => matches!(other, Request::Call { .. }),
+                };
+                if is_awaited {
+                    self.record(host, to.id(), Event::Awaited { node, operation });
+                }
                 OpenRequest::Call(to.id().clone(), operation)
             }
             Request::ChangeMetadata { id: child, change, .. } => {
@@ -142,6 +151,13 @@ impl History {
             (Some(OpenRequest::Call(child, operation)), Reply::Call(reply)) => {
                 let event = match reply {
                     Ok(reply) => Event::Replied { operation, to: replied_operation(reply) },
+                    Err(error) => Event::Failed { operation, may_have_been_handled: error.may_have_been_handled() },
+                };
+                self.record(host, &child, event);
+            }
+            (Some(OpenRequest::Call(child, operation)), Reply::Cast(reply)) => {
+                let event = match reply {
+                    Ok(()) => Event::Accepted { operation },
                     Err(error) => Event::Failed { operation, may_have_been_handled: error.may_have_been_handled() },
                 };
                 self.record(host, &child, event);

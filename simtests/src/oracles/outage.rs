@@ -79,7 +79,7 @@ fn is_caller_request(request: &Request) -> bool {
     matches!(
         request,
         Start { .. } | GetOrStart { .. } | Stop { .. } | Call { .. } | Cast { .. } | Explain { .. } | Plan { .. }
-    )
+    ) || matches!(request, Request::Send { .. })
 }
 
 /// Whether the hub uses a quorum with leases, and all running nodes have been serving and agreeing on the membership

@@ -49,6 +49,7 @@ impl Plan {
             _ => Plan::swarm(options),
         };
         plan.draw_contract(options.profile);
+        plan.draw_mail();
         plan
     }
 
@@ -142,6 +143,7 @@ impl Plan {
             has_disks: false,
             disks_lag: false,
             mailbox_capacity: None,
+            mail: Default::default(),
             has_second_hub: false,
             insider: None,
             late_nodes: 0,

@@ -12,6 +12,7 @@ mod family;
 pub(crate) mod faults;
 pub(crate) mod focus;
 mod get_or_start;
+pub(crate) mod mail;
 mod metadata;
 mod options;
 mod planned;
@@ -153,6 +154,7 @@ pub(crate) struct Plan {
     pub(crate) disks_lag: bool,
     /// The capacity of a child's mailbox, in messages; `None` for no limit.
     pub(crate) mailbox_capacity: Option<usize>,
+    pub(crate) mail: crate::world::mail::MailSetup,
     /// Whether each node has a second hub.
     pub(crate) has_second_hub: bool,
     /// The node that forges messages, if any.
@@ -184,7 +186,7 @@ impl Plan {
         let sync_interval = self.world.hub.synchronization.sync_interval();
         format!(
             "{} {:?} focus {:?} drill {:?} nodes {} children {} faults {} s delay {} us jitter {} sync {sync_interval:?} stop {:?} barrier {:?} \
-             codec {} before {:?} faults [{}] children {:?} relayed twice {} late {} corrupted {} timers twice {} aim {} lower boots {} steering {} disks {} lag {} mailbox {:?} late {} second hub {} misdelivered {} acknowledged late {} {:?}",
+             codec {} before {:?} faults [{}] children {:?} relayed twice {} late {} corrupted {} timers twice {} aim {} lower boots {} steering {} disks {} lag {} mailbox {:?} {:?} late {} second hub {} misdelivered {} acknowledged late {} {:?}",
             self.strategies.join(" "),
             self.contract,
             self.focus,
@@ -210,6 +212,7 @@ impl Plan {
             self.has_disks,
             self.disks_lag,
             self.mailbox_capacity,
+            self.mail,
             self.late_nodes,
             self.has_second_hub,
             self.net.misdelivered,

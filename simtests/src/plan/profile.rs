@@ -98,8 +98,8 @@ impl Profile {
             return self == Profile::Swarm;
         }
         // Only two profiles keep the premises of these checks.
-        if is_in("MOVED SERVED") {
-            return self == Profile::Planned || self == Profile::Crashes && oracle_or_fault == "MOVED";
+        if is_in("MOVED SERVED COUNTED MAILBOX ORDERED") {
+            return self == Profile::Planned || self == Profile::Crashes && is_in("MOVED COUNTED");
         }
         match self {
             Profile::Swarm | Profile::Permanent => true,

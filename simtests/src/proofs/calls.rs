@@ -55,14 +55,20 @@ impl Checks {
 impl Caller {
     fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
         match event {
-            Event::Input(Input::Request { id, request: Request::Call { payload, .. } }) => {
+            Event::Input(Input::Request {
+                id,
+                request: Request::Call { payload, .. } | Request::Send { payload, .. },
+            }) => {
                 self.open.insert(*id, (operation_of(payload), None));
                 self.is_new_call = true;
             }
             Event::Effect(Effect::Reply { id, .. }) => drop(self.open.remove(id)),
             // RESEND: no number is used twice, and a call is sent again only after "not here" or "missed". A
             // message that has waited gets a new highest number, since the host may count all lower ones as seen.
-            Event::Sent(to, HubMessage::Call { number, payload, .. }) => {
+            Event::Sent(
+                to,
+                HubMessage::Call { number, payload, .. } | HubMessage::CallWithTerms { number, payload, .. },
+            ) => {
                 let call = self.open.values_mut().find(|(operation, _)| *operation == operation_of(payload));
                 let before = call.and_then(|(_, sent)| sent.replace((to.clone(), *number)));
                 let is_new = self.numbers.insert(*number) && (self.is_new_call || self.numbers.last() == Some(number));
@@ -99,7 +105,7 @@ impl Host {
     /// REPEAT: the frame of a delivered call has no effect when it arrives again, even after its caller was down.
     fn see_repeats(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
         let call = match event {
-            Event::Received(from, &HubMessage::Call { number, .. }) => {
+            Event::Received(from, &(HubMessage::Call { number, .. } | HubMessage::CallWithTerms { number, .. })) => {
                 self.repeated = self.delivered.get(&CallKey { caller: from.clone(), number }).cloned();
                 return self.repeated.iter().for_each(|_| at.check("REPEAT", true, String::new));
             }

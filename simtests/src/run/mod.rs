@@ -13,6 +13,7 @@ use crate::oracles::seen::{Census, Seen, Violation};
 use crate::plan::client::Client;
 use crate::plan::decisions::{Decisions, Setup};
 use crate::plan::faults::{Chaos, overlaps};
+use crate::plan::mail::bursts_before;
 use crate::plan::{Options, Plan, repeat};
 use crate::world::act::{Act, Decision, PERMANENT_CUT_COUNTER};
 use crate::world::contract::Faults;
@@ -488,7 +489,13 @@ impl Run {
                 Vec::from_iter(next)
             }
         };
-        decisions.into_iter().for_each(|decision| self.carry_out(decision));
+        for decision in decisions {
+            if matches!(self.source, DecisionSource::Drawn { .. }) {
+                let bursts = bursts_before(&decision, self.applied_decisions.len(), &self.world);
+                bursts.into_iter().flatten().for_each(|burst| self.carry_out(burst));
+            }
+            self.carry_out(decision);
+        }
     }
 
     /// Whether all hosts of `survivors` seem to agree. This is a cheap test; the oracles check thoroughly later.

@@ -64,7 +64,7 @@ pub(super) fn children(act: &Act) -> Vec<usize> {
     match act {
         Act::Start { children, .. } => children.iter().map(|declared| declared.child).collect(),
         Act::GetOrStart { declared, .. } => vec![declared.child],
-        Act::Cancel { child, .. } | Act::Metadata { child, .. } => vec![*child],
+        Act::Cancel { child, .. } | Act::Burst { child, .. } | Act::Metadata { child, .. } => vec![*child],
         Act::Stop { children, .. } => children.clone(),
         Act::Call { child, .. } | Act::Cast { child, .. } | Act::Migrate { child, .. } | Act::Explain { child, .. } => {
             vec![*child]
@@ -81,7 +81,7 @@ pub(super) fn keep_children(act: &mut Act, keep: impl Fn(usize) -> bool) -> bool
             !children.is_empty()
         }
         Act::GetOrStart { declared, .. } => keep(declared.child),
-        Act::Cancel { child, .. } | Act::Metadata { child, .. } => keep(*child),
+        Act::Cancel { child, .. } | Act::Burst { child, .. } | Act::Metadata { child, .. } => keep(*child),
         Act::Stop { children, .. } => {
             children.retain(|child| keep(*child));
             !children.is_empty()
@@ -142,7 +142,7 @@ fn type_key(run: &Decisions, at: usize) -> Option<u8> {
         Act::Save { .. } => 7,
         Act::Start { .. } | Act::GetOrStart { .. } | Act::Cancel { .. } => 8,
         Act::Stop { .. } => 9,
-        Act::Call { .. } | Act::Cast { .. } => 10,
+        Act::Call { .. } | Act::Cast { .. } | Act::Burst { .. } => 10,
         Act::Explain { .. } | Act::Plan { .. } | Act::Metadata { .. } => 11,
         Act::Migrate { .. } => 12,
         _ => 13,

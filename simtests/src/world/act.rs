@@ -325,6 +325,13 @@ pub enum Act {
         #[serde(with = "host_name")]
         leaves: HostId,
     },
+    /// A caller sends many messages to a child.
+    Burst {
+        #[serde(with = "host_name")]
+        host: HostId,
+        child: usize,
+        burst: super::mail::Burst,
+    },
 }
 
 /// An operator's command without arguments.
@@ -472,6 +479,7 @@ impl Act {
             Act::BackUp { host } => world.back_up(host),
             Act::RestoreBackup { host } => world.restore_backup(host),
             Act::Cancel { host, child } => world.cancel_get_or_start(host, &child_id(child)),
+            Act::Burst { host, child, burst } => world.send_burst(host, child, burst),
             _ => self.send_request(world),
         }
     }

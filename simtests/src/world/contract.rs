@@ -32,8 +32,9 @@ pub struct Contract {
 
 impl Contract {
     /// The checks whose premises this contract keeps, on `nodes` nodes with the settings that `bounds` describes.
-    fn checks(self, bounds: &Bounds, nodes: usize) -> Vec<Check> {
-        let mut premises = Premises::new(self.faults);
+    /// `premises` has the facts about the run's mail.
+    fn checks(self, bounds: &Bounds, nodes: usize, mut premises: Premises) -> Vec<Check> {
+        premises.faults = self.faults;
         premises.has_quorum = self.quorum && 2 * bounds.quorum > nodes;
         premises.has_long_pauses = bounds.tokens && !bounds.mutex;
         premises.may_delay_children = bounds.guided;
@@ -76,7 +77,7 @@ pub(crate) struct ContractState {
 impl ContractState {
     pub(super) fn new(signed: Option<Contract>, bounds: Bounds, nodes: usize) -> Self {
         let contract = signed.unwrap_or(Contract { faults: Faults::Remembered, quorum: true });
-        let (checks, voters) = (contract.checks(&bounds, nodes), BTreeMap::new());
+        let (checks, voters) = (contract.checks(&bounds, nodes, Premises::default()), BTreeMap::new());
         let is_enforced = signed.is_some();
         Self {
             contract,
@@ -97,7 +98,27 @@ impl World {
     /// Sets the contract, before the first act. Without one the run is a script.
     pub(crate) fn set_contract(&mut self, contract: Option<Contract>) {
         self.contract_state = ContractState::new(contract, self.config.bounds, self.hosts.len());
+        self.select_checks();
         self.observer.history = History::new(self.contract_state.checks.clone());
+    }
+
+    fn checks_under(&self, contract: Contract, bounds: &Bounds) -> Vec<Check> {
+        let mut premises = Premises::default();
+        (premises.moves_are_whole, premises.accounts_for_casts) = (!self.two_releases, true);
+        premises.reports_room = self.mail.setup.reports_room || self.mailbox_capacity == usize::MAX;
+        premises.may_fail_messages = self.mail.may_fail;
+        contract.checks(bounds, self.contract_state.nodes, premises)
+    }
+
+    fn select_checks(&mut self) {
+        self.contract_state.checks = self.checks_under(self.contract_state.contract, &self.contract_state.bounds);
+        self.observer.history.checker.keep_only(&self.contract_state.checks);
+    }
+
+    /// Callers have given a message a cause to fail, such as a full mailbox.
+    pub(super) fn note_message_may_fail(&mut self) {
+        self.mail.may_fail = true;
+        self.select_checks();
     }
 
     /// Whether the act may happen now. After the heal every run is a script.
@@ -126,6 +147,7 @@ impl World {
                     self.contract_state.voters.remove(&host);
                 }
             }
+            Act::Disconnect { .. } => self.observer.history.checker.link_broke(),
             _ => {}
         }
         if let Act::RestoreBackup { host } | Act::Forget { gone: host, .. } = act {
@@ -135,8 +157,7 @@ impl World {
 
     fn keep(&mut self, contract: Contract) {
         if std::mem::replace(&mut self.contract_state.contract, contract) != contract {
-            self.contract_state.checks = contract.checks(&self.contract_state.bounds, self.contract_state.nodes);
-            self.observer.history.checker.keep_only(&self.contract_state.checks);
+            self.select_checks();
         }
     }
 
@@ -179,7 +200,7 @@ impl World {
         self.hosts[host].process.as_ref().is_some_and(|process| process.leaving.is_some())
     }
 
-    fn takes_requests(&self, host: HostId) -> bool {
+    pub(super) fn takes_requests(&self, host: HostId) -> bool {
         !self.is_leaving(host) && self.hub(host).is_some_and(|hub| hub.readiness().is_ok())
     }
 
@@ -215,6 +236,7 @@ impl World {
             | Act::GetOrStart { host, .. }
             | Act::Stop { host, .. }
             | Act::Cast { host, .. }
+            | Act::Burst { host, .. }
             | Act::Metadata { host, .. }
             | Act::Migrate { host, .. }
             | Act::Labels { host, .. }
@@ -253,8 +275,7 @@ impl World {
             Act::Forget { .. } => contract.with(Faults::Any),
             Act::Wish { ref field, ref value, .. } | Act::Set { ref field, ref value, .. } => {
                 let mut hub = self.config.hub.clone();
-                let checks =
-                    hub.set(field, value).map(|()| contract.checks(&self.bounds_of(&hub), self.contract_state.nodes));
+                let checks = hub.set(field, value).map(|()| self.checks_under(contract, &self.bounds_of(&hub)));
                 let keeps_all =
                     checks.is_ok_and(|checks| self.contract_state.checks.iter().all(|it| checks.contains(it)));
                 let is_planned = ["distribution", "synchronization"].contains(&field.as_str());

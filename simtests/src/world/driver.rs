@@ -21,6 +21,7 @@ impl World {
             self.note_moment(host, &effect);
         }
         self.count_get_or_start(host, &effect);
+        let Some(effect) = self.apply_to_mail(host, incarnation, effect) else { return };
         match effect {
             Effect::Send { to, lane, message: Packet(message) } => self.send(host, &to, lane, message),
             Effect::Dial { addr } => self.dial(host, incarnation, &addr),
@@ -42,9 +43,6 @@ impl World {
                 self.offer_state(host, incarnation, sequence, state, &why)
             }
             Effect::Serve { sequence, .. } => self.serve_child(host, incarnation, sequence),
-            Effect::Deliver { hub, sequence, call, payload, .. } => {
-                self.deliver(host, incarnation, hub, sequence, call, payload);
-            }
             Effect::Reply { id, reply } => self.replied(host, id, reply),
             Effect::Hook { event, .. } => {
                 self.ask_in_hook(host, &event);
@@ -209,6 +207,11 @@ impl World {
                 self.deliver_to_node(host, member, letter);
             }
             Arrival::Child { hub, sequence, event } => self.step(host, Input::Child { hub, sequence, event }),
+            Arrival::Room { sequence } => self.report_room(host, sequence),
+            Arrival::Dropped { id, cause } => {
+                self.step(host, Input::Dropped { hub: self.hub_id().clone(), id, cause, count: 1 })
+            }
+            Arrival::Sender { child, rest } => self.send_burst(host, child, rest),
             Arrival::Load { hub, sample } => self.step(host, Input::Load { hub, sample }),
             Arrival::Request { id, request } => self.step(host, Input::Request { id, request }),
             Arrival::Cancel { id } => self.step(host, Input::Cancel { hub: self.hub_id().clone(), id }),

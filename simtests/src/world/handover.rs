@@ -1,48 +1,23 @@
-//! Simulates the mailboxes, states and handovers of children, including failed calls and failed handovers.
+//! Simulates the handlers, states and handovers of children, including failed calls and failed handovers.
 
 use bytes::Bytes;
 use process_hub_core::driver::ChildEvent;
-use process_hub_core::id::HubId;
-use process_hub_core::{CallKey, Queued, StateUse};
+use process_hub_core::{Queued, StateUse};
 
 use super::World;
 use super::child::NEARLY_ALWAYS;
 use super::event::{ChildStep, Event};
 use super::host::{Arrival, RunningInstance, Stage};
+use super::mail::is_of_burst;
 use super::quirks::{Occasion, QuirkKind};
 use crate::base::HostId;
 use crate::oracles::payload::{SimState, operation_of, reply_to};
 use crate::oracles::seen::Seen;
 
 impl World {
-    fn up_child(&mut self, host: HostId, incarnation: u32, sequence: u64) -> Option<&mut RunningInstance> {
+    pub(super) fn up_child(&mut self, host: HostId, incarnation: u32, sequence: u64) -> Option<&mut RunningInstance> {
         let this = self.hosts[host].process.as_mut().filter(|this| this.number == incarnation)?;
         this.instances.get_mut(&sequence).filter(|running| running.stage == Stage::Up)
-    }
-
-    /// Queues a message in an instance's mailbox. A call is rejected if the instance is not up or the mailbox is full.
-    pub(crate) fn deliver(
-        &mut self,
-        host: HostId,
-        incarnation: u32,
-        hub: HubId,
-        sequence: u64,
-        call: Option<CallKey>,
-        payload: Bytes,
-    ) {
-        let mailbox = self.mailbox_capacity;
-        let Some(running) = self.up_child(host, incarnation, sequence) else {
-            let Some(call) = call else { return };
-            let event = ChildEvent::Replied { call, reply: Err("no such instance runs".into()) };
-            return self.defer_arrival(host, Arrival::Child { hub, sequence, event });
-        };
-        if running.mailbox.len() >= mailbox {
-            self.count("mailbox_full");
-            let Some(call) = call else { return };
-            return self.defer_arrival(host, Arrival::Child { hub, sequence, event: ChildEvent::Refused { call } });
-        }
-        running.mailbox.push_back(Queued { call, payload });
-        self.begin_next_message(host, incarnation, sequence);
     }
 
     /// Starts to handle the next message, unless the instance is busy, snapshotting, frozen or on standby.
@@ -51,7 +26,9 @@ impl World {
         let may = !running.is_handling && running.snapshot_attempt.is_none() && !running.frozen && !running.standby;
         if may && !running.mailbox.is_empty() {
             running.is_handling = true;
+            let is_of_burst = running.mailbox.front().is_some_and(|message| is_of_burst(&message.payload));
             let takes = self.fault_roll(Occasion::Handle, host, sequence).map_or(0, |mut roll| roll.span(5, 3_000));
+            let takes = if is_of_burst { takes.max(self.mail.setup.handling) } else { takes };
             self.queue.push(self.now + takes, Event::Child { host, incarnation, sequence, step: ChildStep::Handle });
         }
     }
@@ -69,6 +46,7 @@ impl World {
         running.operations.push(operation);
         let (hub, value) = (running.hub.clone(), running.handled_count);
         self.notify_oracles(&Seen::Applied { host, sequence, operation });
+        self.check_room(host, sequence);
         if let Some(call) = call {
             if fails {
                 self.count("call_fails");
@@ -133,10 +111,14 @@ impl World {
         if !queued.is_empty() {
             self.count("state_with_queue");
         }
+        if queued.len() + 1 >= self.mailbox_capacity.max(2) {
+            self.count("full_mailbox_moved");
+        }
         self.count(if refuses { "state_refused" } else { "state_taken" });
         if big {
             self.count("state_big");
         }
+        self.pack_belongings(host, sequence, attempt, &state);
         let state = if refuses { Err("told to refuse".into()) } else { Ok(state) };
         self.send_child_event(
             host,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use process_hub_core::config::{
     Distribution, Factor, HubConfig, LoadBalancer, Migration, NodeConfig, Partition, Redundancy, Synchronization,
 };
-use process_hub_core::driver::{ChildEvent, Request, SearchEvent};
+use process_hub_core::driver::{ChildEvent, DropCause, Request, SearchEvent};
 use process_hub_core::id::{Boot, ChildId, HubId, Member, RequestId};
 use process_hub_core::{DialFailure, LoadSample, Node, Queued, Time};
 
@@ -92,6 +92,20 @@ pub(crate) enum Arrival {
         id: RequestId,
     },
     Search(SearchEvent),
+    /// A mailbox may have the room that the node awaits.
+    Room {
+        sequence: u64,
+    },
+    /// The driver has dropped a cast.
+    Dropped {
+        id: ChildId,
+        cause: DropCause,
+    },
+    /// A sender has its confirmation, and goes on.
+    Sender {
+        child: usize,
+        rest: super::mail::Burst,
+    },
     /// Notifies the node that the user has registered alter handlers, which may change a spec before its start.
     Altering,
     /// The node's child types cannot read this child's arguments.
@@ -153,6 +167,8 @@ pub(crate) struct RunningInstance {
     /// The operations that went into the state.
     pub(crate) operations: Vec<u64>,
     pub(crate) mailbox: VecDeque<Queued>,
+    /// The node waits until the mailbox holds fewer messages than this.
+    pub(crate) awaited_share: Option<usize>,
     /// The instance is handling the first message of its mailbox.
     pub(crate) is_handling: bool,
     /// The instance is a standby and does not serve yet.
@@ -177,6 +193,7 @@ impl RunningInstance {
             handled_count: 0,
             operations: Vec::new(),
             mailbox: VecDeque::new(),
+            awaited_share: None,
             is_handling: false,
             standby,
             frozen: false,

@@ -20,6 +20,7 @@ pub(crate) mod host;
 mod insider;
 mod links;
 mod look_ups;
+pub(crate) mod mail;
 mod metadata;
 mod misdelivery;
 pub(crate) mod moment;
@@ -138,6 +139,7 @@ pub(crate) struct World {
     pub(crate) clocks_jump: bool,
     /// Whether some incarnations run the previous release.
     pub(crate) two_releases: bool,
+    pub(crate) mail: mail::Mail,
     /// How many messages a child's mailbox holds.
     pub(crate) mailbox_capacity: usize,
     /// The minimum time between the arrivals of two frames in the same lane (a link's probe queue or bulk queue), in
@@ -215,6 +217,7 @@ impl World {
             disk_failure_rate: 0,
             clocks_jump: false,
             two_releases: false,
+            mail: mail::Mail::default(),
             mailbox_capacity: usize::MAX,
             frame_gap: 0,
             has_lasting_steering: false,

@@ -107,7 +107,9 @@ impl Moment {
     /// The step at which a fault of either end interrupts this message.
     pub(super) fn of_exchange(body: &HubMessage) -> Option<Self> {
         Some(Self::Recovery(match body {
-            HubMessage::Call { .. } => return Some(Self::Call),
+            HubMessage::Call { .. } | HubMessage::CallWithTerms { .. } | HubMessage::Mail { .. } => {
+                return Some(Self::Call);
+            }
             HubMessage::Batch { number: 0, .. } | HubMessage::Resync { .. } => Recovery::Stream,
             HubMessage::Batch { batch, .. } if !batch.grants.is_empty() => Recovery::Grant,
             HubMessage::Batch { batch, .. } if batch.installed.is_some() => Recovery::Mark,

@@ -9,6 +9,7 @@ use process_hub_core::wire::{PROTOCOL, VERSIONS};
 
 use super::World;
 use super::host::Arrival;
+use super::mail::MailDefect;
 use crate::base::HostId;
 use crate::base::random::{Purpose, Random};
 use crate::oracles::ledger;
@@ -26,6 +27,7 @@ impl World {
         let key = if former.is_some() { [u64::MAX, self.now / RELEASE_PERIOD] } else { [u64::MAX - 1, host as u64] };
         let mut random = Random::keyed(self.config.seed, Purpose::Nodes, key);
         let protocol = match self.two_releases.then(|| (random.coin(), random.coin() && random.coin())) {
+            _ if self.mail.has(MailDefect::PourIntoLink) => 7,
             Some((true, _)) => *VERSIONS.start(),
             Some((false, true)) => *VERSIONS.start() + 1,
             Some((false, false)) if random.coin() => *VERSIONS.start() + 2,
@@ -40,6 +42,7 @@ impl World {
         }
         let mut options = HubOptions::default();
         options.max_protocol = protocol;
+        options.reports_room = self.mail.setup.reports_room && !self.mail.has(MailDefect::PourIntoMailbox);
         self.breakages.configure(&mut options);
         options
     }

@@ -4,8 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::driver::{ChildEvent, Effect, Effects, Input, Lane, LinkEvent, QueuedMessage, Request};
-use process_hub_core::id::{ChildId, HubId, Member, RequestId};
+use process_hub_core::driver::{
+    ChildEvent, Effect, Effects, Input, Lane, LinkEvent, QueuedMessage, Request, SendOptions,
+};
+use process_hub_core::id::{ChildId, HubId, Kind, Member, RequestId};
 use process_hub_core::shortcut::{Concern, Outgoing, PERIOD, RemoteCopy, Shortcut, Taken, Traffic};
 use process_hub_core::{Node, Time};
 
@@ -79,9 +81,14 @@ impl World {
             has_room
         };
         let taken = match input {
-            Input::Request { id, request: Request::Call { hub, to, payload, timeout } } if hub == ours && serves() => {
-                let (peer, copy) = routes.get(to.id())?;
-                let call = Outgoing { to, payload, trace: None, timeout: *timeout };
+            Input::Request { id, request } => {
+                let (hub, to, payload, options) = match request {
+                    Request::Call { hub, to, payload, timeout } => (hub, to, payload, SendOptions::call(*timeout)),
+                    Request::Send { hub, to, payload, options } => (hub, to, payload, options.clone()),
+                    _ => return None,
+                };
+                let (peer, copy) = routes.get(to.id()).filter(|_| options.is_call && hub == ours && serves())?;
+                let call = Outgoing { to, payload, options: &options };
                 open.get_mut(peer)?.call(now, *copy, call, *id, |packet| send(peer, packet)).ok()?;
                 "shortcut_called"
             }
@@ -93,7 +100,7 @@ impl World {
                     .then_some("shortcut_replied");
             }
             Input::Message { from, message } if message.traffic() != Traffic::Other => {
-                let deliver = |id: &ChildId, sequence, QueuedMessage { call, payload, .. }| {
+                let deliver = |id: &ChildId, sequence, _: Option<&Kind>, QueuedMessage { call, payload, .. }| {
                     let instance = instances.get(&sequence).filter(|_| mailboxes.get(id) == Some(&sequence));
                     let fits = serves()
                         && instance.is_some_and(|it| it.stage == Stage::Up && it.mailbox.len() < self.mailbox_capacity);
@@ -158,8 +165,10 @@ impl Shortcuts {
                 }
             }
             Effect::Deliver { hub, id, sequence, .. } if hub == ours => {
-                _ = self.mailboxes.insert(id.clone(), *sequence)
+                let is_direct = node.hub(hub).is_some_and(|hub| !hub.keeps_messages_for(id));
+                self.mailboxes.extend(is_direct.then(|| (id.clone(), *sequence)));
             }
+            Effect::AwaitRoom { sequence, .. } => self.mailboxes.retain(|_, of| of != sequence),
             Effect::Stop { id, .. } | Effect::SetRole { id, .. } | Effect::TakeState { id, .. } => {
                 self.mailboxes.remove(id);
             }

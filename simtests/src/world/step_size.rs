@@ -1,8 +1,9 @@
 //! Counts the children in a step's input and replies. The oracles (the simulator's checks) use these counts to limit
 //! how much work the step may do.
 
+use process_hub_core::config::limits;
 use process_hub_core::driver::{ChildEvent, Effect, Input, Packet, Reply, Request};
-use process_hub_core::internals::{HubMessage, Message};
+use process_hub_core::internals::{HubMessage, MailRequest, Message};
 use process_hub_core::request::{StartOutcome, StopOutcome};
 
 /// The number of children that a plan request (which lists the moves that a change would cause) counts as. It exceeds
@@ -29,10 +30,12 @@ pub(super) fn of_input(input: &Input) -> usize {
             HubMessage::Digests { buckets, .. } => buckets.len(),
             HubMessage::CallInquiry(inquiry) => inquiry.numbers.len(),
             HubMessage::CallReport(report) => report.missed.len() + report.answered.len() + report.unknown.len(),
+            HubMessage::Mail { request: MailRequest::Parcel { casts, .. }, .. } => casts.len(),
             HubMessage::Finishing { instances } => instances.len(),
             _ => 1,
         },
         Input::Child { event: ChildEvent::Unhandled { queued }, .. } => queued.len(),
+        Input::Child { event: ChildEvent::Room { free }, .. } => (*free as usize).min(limits::SLICE),
         _ => 1,
     }
 }

@@ -1,6 +1,8 @@
 //! Children that move, and their states.
 
 mod budget;
+mod full_mailboxes;
 mod locks;
+mod mail;
 mod migration;
 mod moves;

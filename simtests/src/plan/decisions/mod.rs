@@ -13,6 +13,7 @@ pub use setup::{ClockSetup, Setup};
 
 pub use crate::world::act::{Act, Decision, Declared, Operation, Restarts};
 pub use crate::world::contract::{Contract, Faults};
+pub use crate::world::mail::{Burst, MailDefect, MailSetup};
 use crate::world::quirks::Quirk;
 
 /// The version of the JSON format of [`Decisions`].
@@ -129,6 +130,7 @@ impl Act {
             | Act::Stop { host, .. }
             | Act::Call { host, .. }
             | Act::Cast { host, .. }
+            | Act::Burst { host, .. }
             | Act::Metadata { host, .. }
             | Act::Drain { host, .. }
             | Act::Weight { host, .. }

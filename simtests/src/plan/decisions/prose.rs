@@ -72,6 +72,7 @@ impl fmt::Display for Act {
             Act::GetOrStart { host, declared, .. } => write!(f, "get_or_start(c{}) at {}", declared.child, Node(*host)),
             Act::Cancel { host, child } => write!(f, "get_or_start(c{child}) is cancelled at {}", Node(*host)),
             Act::Call { host, child, .. } => write!(f, "call(c{child}) at {}", Node(*host)),
+            Act::Burst { host, child, burst } => write!(f, "send(c{child}, {burst:?}) at {}", Node(*host)),
             Act::Cast { host, child, .. } => write!(f, "cast(c{child}) at {}", Node(*host)),
             Act::Migrate { host, child, to, .. } => write!(f, "migrate(c{child} to {}) at {}", Node(*to), Node(*host)),
             Act::Drain { host, .. } => write!(f, "{} is drained", Node(*host)),

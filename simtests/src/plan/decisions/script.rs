@@ -15,7 +15,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{ClockSetup, Decisions, Setup};
+use super::{Burst, ClockSetup, Decisions, Setup};
 use crate::base::{HostId, host_name};
 use crate::world::act::{Act, Decision, Declared, Operation, Restarts};
 use crate::world::quirks::Quirk;
@@ -76,6 +76,7 @@ impl Script {
             relays: false,
             two_releases: false,
             mailbox: None,
+            mail: Default::default(),
             neighbour: false,
             window: None,
             slice: None,
@@ -257,6 +258,13 @@ impl Script {
     /// A caller stops children and waits.
     pub fn stop(&mut self, node: &str, names: &[&str]) -> &mut Self {
         self.act(Act::Stop { host: host(node), children: children(names), wait: true, timeout: TIMEOUT })
+    }
+
+    /// A caller sends a [`Burst`] of `count` messages with `bytes` each.
+    pub fn burst(&mut self, node: &str, name: &str, count: u64, bytes: usize, waits: bool) -> &mut Self {
+        let burst = Burst { first: self.last_number + 1, count, bytes, waits };
+        self.last_number += count;
+        self.act(Act::Burst { host: host(node), child: child(name), burst })
     }
 
     /// An operator migrates a child to the node `to`.

@@ -82,6 +82,9 @@ pub struct Setup {
     /// The capacity of a child's mailbox, in messages; `None` for no limit.
     #[serde(default)]
     pub mailbox: Option<usize>,
+    /// How the drivers treat mailboxes.
+    #[serde(default)]
+    pub mail: super::MailSetup,
     /// Whether each node has a second hub.
     #[serde(default)]
     pub neighbour: bool,
@@ -160,6 +163,7 @@ impl Setup {
             relays: plan.conditions.has_timely_relays,
             two_releases: plan.conditions.two_releases,
             mailbox: plan.mailbox_capacity,
+            mail: plan.mail,
             neighbour: plan.has_second_hub,
             window: plan.conditions.send_window,
             slice: plan.conditions.max_slice,
@@ -275,7 +279,6 @@ impl Setup {
             }
         }
         world.net_faults = NetFaults { jitter: self.jitter, uses_codec: self.codec, ..NetFaults::default() };
-        world.set_contract(self.contract);
         if Preset::ALL.iter().any(|usual| settings(&usual.hub(self.nodes)) == self.hub) {
             world.count("usual_settings");
         }
@@ -299,6 +302,8 @@ impl Setup {
             world.count("compares_seldom");
         }
         world.mailbox_capacity = self.mailbox.unwrap_or(usize::MAX);
+        world.mail.setup = self.mail;
+        world.set_contract(self.contract);
         (world.insider, world.observer.truth.insider) = (self.insider, self.insider);
         (world.observer.truth.is_fault_free, world.observer.truth.has_timely_relays) = (self.calm, self.relays);
         world.observer.truth.send_window = self.window;

@@ -230,7 +230,7 @@ enums! {
     DialFailure { 0 Refused, 1 Unreachable, 2 Rejected, 3 Myself, 4 Duplicate, }
     ChildEvent {
         0 Started, 1 StartFailed { reason }, 2 Exited { reason }, 3 Replied { call, reply }, 4 Altered { spec },
-        5 State { attempt, state, queued }, 6 StateTaken { result }, 7 Refused { call },
+        5 State { attempt, state, queued }, 6 StateTaken { result }, 7 Refused { call }, 30 Room { free },
     }
     ExitReason { 0 Normal, 1 Shutdown, 2 Error(reason), 3 Killed, }
     Request {
@@ -238,7 +238,7 @@ enums! {
         3 Call { hub, to, payload, timeout }, 4 Cast { hub, to, payload }, 5 ResetClusterSize { hub, size },
         6 Restore { hub, part }, 7 Steer { hub, act }, 8 Explain { hub, id }, 9 Plan { hub, change },
         10 LeaveHub { hub, deadline }, 11 Leave { deadline }, 12 GetOrStart { hub, spec, timeout },
-        13 TryLeave { hub, deadline, guards_last_copies },
+        13 TryLeave { hub, deadline, guards_last_copies }, 30 Send { hub, to, payload },
     }
     Target { 0 Child(id), 1 Pid(id, pid), }
     OnFailure { 0 Continue, 1 Rollback, }
@@ -260,7 +260,8 @@ enums! {
         8 RegistryChanged { hub, id }, 9 ViewChanged { hub }, 10 SetRole { hub, id, sequence, role, token },
         11 Alter { hub, pid, spec }, 12 SampleLoad { hub }, 13 TakeState { hub, id, sequence, attempt, deadline },
         14 GiveState { hub, id, sequence, state, why, deadline }, 15 Serve { hub, id, sequence, token },
-        16 HubClosed { hub }, 17 Persist { number, state },
+        16 HubClosed { hub }, 17 Persist { number, state }, 30 AwaitRoom { hub, sequence, is_half },
+        31 Dropped { hub, id, count },
     }
     Lane { 0 Probe, 1 Bulk, }
     Role { 0 Active, 1 Passive, }

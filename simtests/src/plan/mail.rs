@@ -1,0 +1,80 @@
+//! Draws a run's mailboxes, and the bursts that fill a mailbox just before its child moves.
+
+use process_hub_core::config::limits;
+
+use super::Plan;
+use crate::base::random::{Purpose, Random, Stream};
+use crate::world::World;
+use crate::world::act::{Act, Decision};
+use crate::world::contract::Faults;
+use crate::world::host::Stage;
+use crate::world::mail::{Burst, MailSetup};
+
+/// The capacities in runs on a healthy network. Most are small, because those are cheap to fill.
+const CAPACITIES: [usize; 10] = [2, 2, 3, 8, 16, 16, 32, 64, 64, 10_000];
+
+/// A run draws no more bursts once they have had this many messages.
+const MESSAGE_BUDGET: u64 = 300;
+
+/// The longest time that a child takes for a whole burst, in microseconds. Calls behind the burst keep their deadlines.
+const MAX_BURST_TIME: u64 = 400_000;
+
+impl Plan {
+    pub(super) fn draw_mail(&mut self) {
+        let mut random = Random::new(self.world.seed, Stream::Mail);
+        let is_healthy = self.contract.faults <= Faults::Crashes;
+        let (reports_room, has_belongings) = (random.chance(850_000), random.chance(700_000));
+        self.mail = MailSetup { reports_room, has_belongings, ..MailSetup::default() };
+        if !random.chance(if is_healthy { 850_000 } else { 200_000 }) {
+            return;
+        }
+        if is_healthy {
+            self.mailbox_capacity = random.pick(&CAPACITIES);
+            self.child_faults.start_slow = if random.chance(300_000) { 300_000 } else { 0 };
+        }
+        // Without reports of room, or beside an older node, one step passes on a whole burst.
+        let most = if is_healthy && reports_room { limits::WAITING_MESSAGES + 100 } else { 32 };
+        self.mail.burst = self.mailbox_capacity.map_or(most, |capacity| capacity.min(most)) as u64;
+        self.mail.handling = random.log_between(MAX_BURST_TIME / 20, MAX_BURST_TIME) / self.mail.burst.max(16);
+    }
+}
+
+/// The bursts that precede `next`, which is the run's `nth` decision. A sender beside a child that is about to move
+/// fills the mailbox at once. Up to three other senders wait for room, and go on throughout the move.
+pub(crate) fn bursts_before(next: &Decision, nth: usize, world: &World) -> Option<Vec<Decision>> {
+    let (leaver, moved) = match next.act {
+        Act::Migrate { child, .. } => (None, Some(child)),
+        Act::Leave { host, .. } | Act::TryLeave { host, .. } | Act::Drain { host, .. } => (Some(host), None),
+        Act::RollOut { ref order, .. } => (order.first().copied(), None),
+        _ => return None,
+    };
+    let (most, sent) = (world.mail.setup.burst, world.counts.get("burst_message").copied().unwrap_or(0));
+    if most == 0 || sent >= MESSAGE_BUDGET || !world.admits_act(&next.act) {
+        return None;
+    }
+    let (mut hosts, mut movers) = (world.running_hosts(), Vec::new());
+    for &host in &hosts {
+        let instances = world.hosts[host].process.iter().flat_map(|process| process.instances.values());
+        let idle = instances.filter(|it| it.stage == Stage::Up && !it.standby && !it.frozen && it.mailbox.is_empty());
+        let children = idle.filter_map(|it| it.id.as_str().strip_prefix('c')?.parse::<usize>().ok());
+        movers.extend(children.filter(|it| leaver == Some(host) || moved == Some(*it)).map(|child| (host, child)));
+    }
+    let mut random = Random::keyed(world.config.seed, Purpose::Mail, [next.at]);
+    let (home, child) = random.pick(&movers)?;
+    hosts.retain(|host| leaver != Some(*host));
+    // Bytes take time to simulate, so only a run's first burst may exceed a parcel, or even a link's queue.
+    let volume: u64 = match random.below(40) {
+        0 if sent == 0 => 10 << 20,
+        1..8 if sent == 0 => 1 << 20,
+        _ => 0,
+    };
+    let (first, bytes) = ((1 << 48) + ((nth as u64) << 16), ((volume / most) as usize).min(limits::PAYLOAD));
+    // Casts that wait for room enter only the first half of a mailbox.
+    let count = if sent == 0 || random.coin() { most } else { most / 4 };
+    let mut acts = vec![Act::Burst { host: home, child, burst: Burst { first, count, bytes, waits: false } }];
+    for sender in 1..=random.between(1, 3) {
+        let burst = Burst { first: first + (sender << 12), count: random.between(2, 12), bytes: 0, waits: true };
+        acts.push(Act::Burst { host: random.pick(&hosts)?, child, burst });
+    }
+    Some(acts.into_iter().map(|act| Decision { at: next.at, fault: 0, act }).collect())
+}

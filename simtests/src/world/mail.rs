@@ -1,0 +1,211 @@
+//! The simulated driver's bounded mailboxes and belongings, and the senders that fill those mailboxes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use process_hub_checks::Event;
+use process_hub_core::Queued;
+use process_hub_core::driver::{Belongings, ChildEvent, DropCause, Effect, Input, Packet, Reply, Request, SendOptions};
+use process_hub_core::hashing::stable_hash;
+use process_hub_core::id::{ChildId, RequestId};
+use process_hub_core::internals::{HubMessage, Message};
+use process_hub_core::request::Target;
+use serde::{Deserialize, Serialize};
+
+use super::World;
+use super::host::{Arrival, RunningInstance, Stage};
+use crate::base::HostId;
+use crate::base::names::{child_id, hub_id};
+use crate::oracles::payload::operation_of;
+use crate::oracles::seen::Violation;
+
+/// How a run's drivers treat mailboxes. The default is a driver from before protocol 8.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MailSetup {
+    /// Whether the drivers report the room in their mailboxes.
+    pub reports_room: bool,
+    /// Whether states travel with belongings.
+    pub has_belongings: bool,
+    /// The most casts in a drawn burst; 0 for no bursts.
+    pub burst: u64,
+    /// The least time that a child takes for a message of a burst, in microseconds.
+    pub handling: u64,
+    /// A deliberate defect, of which the checks are not told.
+    pub defect: Option<MailDefect>,
+}
+
+/// A way in which a move loses or reorders things. The simulated driver brings each about in an unchanged core.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MailDefect {
+    /// A node pours a mailbox into the link, as under protocol 7.
+    PourIntoLink,
+    /// A node pours its backlog into the mailbox.
+    PourIntoMailbox,
+    /// A successor does not learn of its predecessor's casts, and so waits for no flush.
+    SkipFlush,
+    /// A full mailbox drops casts without a count.
+    DropSilently,
+    /// A state arrives without its belongings.
+    LoseBelongings,
+}
+
+/// The messages of one sender to one child.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Burst {
+    /// The number of the first operation. The others follow.
+    pub first: u64,
+    /// The number of messages.
+    pub count: u64,
+    /// The size of each message.
+    pub bytes: usize,
+    /// Whether the sender awaits room for one cast after the other, and ends with a call. Otherwise it casts all at once.
+    pub waits: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Mail {
+    pub(crate) setup: MailSetup,
+    /// Whether callers have given a message a cause to fail.
+    pub(super) may_fail: bool,
+    /// The child and the remaining messages of each sender, by the request that the sender awaits.
+    senders: BTreeMap<RequestId, (usize, Burst)>,
+    /// The belongings of the state in the next effect.
+    arriving: Belongings,
+}
+
+impl Mail {
+    pub(super) fn has(&self, defect: MailDefect) -> bool {
+        self.setup.defect == Some(defect)
+    }
+}
+
+/// Other messages consist of their operation alone.
+pub(super) fn is_of_burst(payload: &[u8]) -> bool {
+    payload.len() > size_of::<u64>()
+}
+
+impl World {
+    fn instance_mut(&mut self, host: HostId, sequence: u64) -> Option<&mut RunningInstance> {
+        self.hosts[host].process.as_mut()?.instances.get_mut(&sequence)
+    }
+
+    fn record_mail(&mut self, host: HostId, id: &ChildId, event: Event<'_>) {
+        if let Err(found) = self.observer.history.checker.record(id, event) {
+            self.observer.report(Violation::of_check(found, self.now, Some(host)));
+        }
+    }
+
+    /// Carries out an effect's part in the mail. Returns the effect if more is to be done.
+    pub(super) fn apply_to_mail(&mut self, host: HostId, incarnation: u32, effect: Effect) -> Option<Effect> {
+        match effect {
+            Effect::Deliver { id, sequence, call, payload, .. } => {
+                self.deliver(host, incarnation, id, sequence, Queued { call, payload })
+            }
+            Effect::AwaitRoom { sequence, is_half, .. } => {
+                let share = if is_half { (self.mailbox_capacity / 2).max(1) } else { self.mailbox_capacity };
+                self.instance_mut(host, sequence)?.awaited_share = Some(share);
+                self.check_room(host, sequence);
+            }
+            Effect::Dropped { id, count, .. } => {
+                self.count("casts_dropped");
+                self.record_mail(host, &id, Event::Dropped { count });
+            }
+            Effect::Belongings(_) if self.mail.has(MailDefect::LoseBelongings) => {}
+            Effect::Belongings(belongings) => self.mail.arriving = *belongings,
+            Effect::Send { message: Packet(Message::Hub { body: HubMessage::MailKept { .. }, .. }), .. }
+                if self.mail.has(MailDefect::SkipFlush) => {}
+            Effect::GiveState { ref id, ref state, .. } if self.mail.setup.has_belongings => {
+                let belongings = &std::mem::take(&mut self.mail.arriving);
+                self.record_mail(host, id, Event::Unpacked { snapshot: stable_hash(state), belongings });
+                return Some(effect);
+            }
+            Effect::Reply { id, ref reply } => {
+                if let (Some((child, rest)), Reply::Cast(Ok(()))) = (self.mail.senders.remove(&id), reply)
+                    && self.has_random_faults()
+                {
+                    self.defer_arrival(host, Arrival::Sender { child, rest });
+                }
+                return Some(effect);
+            }
+            other => return Some(other),
+        }
+        None
+    }
+
+    /// Queues a message in an instance's mailbox, unless the instance is not up or the mailbox is full.
+    fn deliver(&mut self, host: HostId, incarnation: u32, id: ChildId, sequence: u64, message: Queued) {
+        let (capacity, operation) = (self.mailbox_capacity, operation_of(&message.payload));
+        let cause = match self.up_child(host, incarnation, sequence) {
+            Some(running) if running.mailbox.len() < capacity => {
+                running.mailbox.push_back(message);
+                self.record_mail(host, &id, Event::Delivered { operation });
+                return self.begin_next_message(host, incarnation, sequence);
+            }
+            Some(_) => {
+                self.count("mailbox_full");
+                if let Some(instance) = &self.observer.truth.instance(host, sequence).map(|it| it.pid.clone()) {
+                    self.record_mail(host, &id, Event::Overflowed { instance, operation });
+                }
+                self.note_message_may_fail();
+                DropCause::MailboxFull
+            }
+            None => DropCause::Ended,
+        };
+        let event = match message.call {
+            Some(call) if cause == DropCause::MailboxFull => ChildEvent::Refused { call },
+            Some(call) => ChildEvent::Replied { call, reply: Err("no such instance runs".into()) },
+            None if self.mail.has(MailDefect::DropSilently) => return,
+            None => return self.defer_arrival(host, Arrival::Dropped { id, cause }),
+        };
+        self.defer_arrival(host, Arrival::Child { hub: hub_id(), sequence, event });
+    }
+
+    /// Measures a mailbox after this step, if the node awaits room there.
+    pub(super) fn check_room(&mut self, host: HostId, sequence: u64) {
+        if self.instance_mut(host, sequence).is_some_and(|running| running.awaited_share.is_some()) {
+            self.defer_arrival(host, Arrival::Room { sequence });
+        }
+    }
+
+    pub(super) fn report_room(&mut self, host: HostId, sequence: u64) {
+        let Some(running) = self.instance_mut(host, sequence).filter(|it| it.stage == Stage::Up) else { return };
+        let queued = running.mailbox.len();
+        if let Some(share) = running.awaited_share.take_if(|share| *share > queued) {
+            let event = ChildEvent::Room { free: u32::try_from(share - queued).unwrap_or(u32::MAX) };
+            self.step(host, Input::Child { hub: hub_id(), sequence, event });
+        }
+    }
+
+    /// Reports belongings that differ from state to state. Each field is empty for a third of the states.
+    pub(super) fn pack_belongings(&mut self, host: HostId, sequence: u64, attempt: u32, state: &[u8]) {
+        let id = self.instance_mut(host, sequence).map(|running| running.id.clone());
+        let Some(id) = id.filter(|_| self.mail.setup.has_belongings) else { return };
+        let (snapshot, mut packed) = (stable_hash(state), Belongings::default());
+        let field = |word: u64| Bytes::from(word.to_le_bytes().repeat((word % 3) as usize));
+        (packed.timers, packed.watches, packed.events) = (field(snapshot), field(snapshot >> 8), field(snapshot >> 16));
+        self.record_mail(host, &id, Event::Packed { snapshot, belongings: &packed });
+        let event = ChildEvent::Belongings { attempt, belongings: Box::new(packed) };
+        self.send_child_event(host, Arrival::Child { hub: hub_id(), sequence, event });
+    }
+
+    /// Sends a burst's messages, up to the first one that the sender awaits. A sender gives up on an unready node.
+    pub(super) fn send_burst(&mut self, host: HostId, child: usize, mut burst: Burst) {
+        while burst.count > 0 && self.takes_requests(host) {
+            let mut payload = vec![0; burst.bytes.max(2 * size_of::<u64>())];
+            payload[..size_of::<u64>()].copy_from_slice(&burst.first.to_le_bytes());
+            (burst.first, burst.count) = (burst.first + 1, burst.count - 1);
+            let mut options = SendOptions::call(Duration::from_secs(5));
+            (options.is_call, options.waits_for_room) = (burst.waits && burst.count == 0, burst.waits);
+            let (id, to) = (self.next_request_id(), Target::Child(child_id(child)));
+            self.mail.senders.extend(burst.waits.then_some((id, (child, burst))));
+            self.count("burst_message");
+            let request = Request::Send { hub: hub_id(), to, payload: payload.into(), options };
+            self.arrive(host, Arrival::Request { id, request });
+            if burst.waits {
+                return;
+            }
+        }
+    }
+}
