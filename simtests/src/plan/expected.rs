@@ -3,7 +3,7 @@
 use super::drill::Drill;
 
 /// The faults that a sweep must have seen, by the names under which they are counted.
-pub(crate) const EXPECTED_FAULTS: [&str; 106] = [
+pub(crate) const EXPECTED_FAULTS: [&str; 111] = [
     "crash",
     "silent_crash",
     "restart",
@@ -32,6 +32,11 @@ pub(crate) const EXPECTED_FAULTS: [&str; 106] = [
     "tail_lost",
     "dial_refused",
     "dial_timeout",
+    "dial_unanswered",
+    "link_replaced",
+    "link_drained",
+    "stall_reported",
+    "datagram",
     "relayed_frame",
     "relayed_frame_late",
     "frame_corrupted",
@@ -113,7 +118,8 @@ pub(crate) const EXPECTED_FAULTS: [&str; 106] = [
 ];
 
 /// Expected faults that need particular strategies. They are required only if the sweep draws its strategies.
-pub(crate) const EXPECTED_OF_STRATEGIES: [&str; 17] = [
+pub(crate) const EXPECTED_OF_STRATEGIES: [&str; 18] = [
+    "move_announced",
     "child_altered",
     "compares_seldom",
     "corruption_that_decodes",

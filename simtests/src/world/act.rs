@@ -464,7 +464,7 @@ impl Act {
             }
             Act::StallDisk { host, span } => world.hosts[host].state.stalled_until = world.now.saturating_add(span),
             Act::DeferMoves { host, limit } => world.defer_moves(host, Duration::from_micros(limit)),
-            Act::Congest { from, to, span } => world.congest(from, to, world.now + span),
+            Act::Congest { from, to, span } => world.congest(from, to, span),
             Act::Heal { core: ref survivors, ref crashed, ref silenced } => heal(world, survivors, crashed, silenced),
             Act::LoseNameServer { host, span } => world.lose_name_server(host, span),
             Act::Forget { host, gone } => world.forget(host, gone),

@@ -1,5 +1,6 @@
 //! Encodes messages and decodes them again.
 
+use process_hub_core::driver::Input;
 use process_hub_core::internals::{Message, decode, encode};
 
 /// Encodes `message` and decodes the result.
@@ -15,4 +16,15 @@ pub(crate) fn round_trip_mutated(message: &Message, change: impl FnOnce(&mut Vec
     encode(message, &mut bytes).map_err(|error| error.to_string())?;
     change(&mut bytes);
     decode(&bytes).map_err(|error| error.to_string())
+}
+
+/// Turns a message back into a frame: the oracles need the message, but an embedded driver lets its node decode.
+pub(crate) fn undecoded(input: Input) -> Input {
+    let mut bytes = Vec::new();
+    match input {
+        Input::Message { from, message } if encode(&message.0, &mut bytes).is_ok() => {
+            Input::Frame { from, bytes: bytes.into() }
+        }
+        other => other,
+    }
 }

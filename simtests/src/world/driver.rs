@@ -1,18 +1,22 @@
 //! The simulated driver: carries out a node's effects and feeds it inputs.
 
-use process_hub_core::driver::{Effect, Input, LinkEvent, Packet, Reply};
-use process_hub_core::id::{ChildId, HubId, Member};
+use std::time::Duration;
+
+use process_hub_core::LoadSample;
+use process_hub_core::driver::{ChildEvent, Effect, Input, Packet, Reply};
+use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::internals::{HandoverStep, HubMessage, Message};
-use process_hub_core::{Lane, LoadSample};
 
 use super::World;
 use super::host::{Arrival, RunningInstance};
 use super::moment::Moment;
-use super::net::{Frame, InFlight};
-use super::traffic::MessageClass;
 use crate::base::HostId;
+use crate::base::names::node_name;
 use crate::base::random::{Purpose, Random};
 use crate::oracles::seen::Seen;
+
+/// How long a move waits for the user's handlers, on nodes that have handlers.
+const HANDLER_LIMIT: Duration = Duration::from_secs(1);
 
 impl World {
     /// Carries out one effect of the current step.
@@ -22,9 +26,14 @@ impl World {
         }
         self.count_get_or_start(host, &effect);
         match effect {
-            Effect::Send { to, lane, message: Packet(message) } => self.send(host, &to, lane, message),
-            Effect::Dial { addr } => self.dial(host, incarnation, &addr),
-            Effect::Hangup { member, .. } => self.hangup(host, &member),
+            Effect::Send { to, lane, message: Packet(message) } => self.send(host, to, lane, message),
+            Effect::Dial { .. } | Effect::Hangup { .. } => self.apply_to_links(host, effect),
+            Effect::BeforeMove { hub, instances, .. } => {
+                self.count("move_announced");
+                for (_, sequence) in instances {
+                    self.defer_arrival(host, Arrival::Child { hub: hub.clone(), sequence, event: ChildEvent::MayMove });
+                }
+            }
             Effect::Start { hub, pid, spec, standby, .. } => {
                 self.start_child(
                     host,
@@ -57,11 +66,15 @@ impl World {
                 self.check_precondition(host, &id);
                 changed.push(id);
             }
+            // A datagram is most likely to meet a missing link or member when the view changes.
+            Effect::ViewChanged { hub: Some(_) } if self.net_faults.uses_codec && !self.healed => {
+                let to = node_name(self.input_count as usize % self.hosts.len());
+                self.defer_arrival(host, Arrival::Datagram { to });
+            }
             // Neither effect needs an action. After `HubClosed`, the node replies to the leave request, and that reply
             // ends the process.
             Effect::ViewChanged { .. } | Effect::HubClosed { .. } => {}
-            // The simulated drivers send no datagrams, so only a corrupted frame can cause this effect.
-            Effect::Datagram { .. } => {}
+            Effect::Datagram { .. } => self.count("datagram"),
             Effect::SampleLoad { hub } => self.sample_load(host, hub),
             Effect::Persist { number, state } => self.persist(host, number, &state),
             other => panic!("the simulator does not know the effect {other:?}"),
@@ -108,99 +121,15 @@ impl World {
         self.wake_at(host, at);
     }
 
-    fn send(&mut self, host: HostId, to: &Member, lane: Lane, message: Message) {
-        let Some(peer) = self.host_named(&to.node) else { return };
-        let number = self.history.as_mut().map_or(0, |history| history.sent(self.now, host, peer, &message));
-        let way = self.net.held_link(host, peer).and_then(|number| {
-            let link = self.net.links.get(&number)?;
-            let dir = usize::from(link.ends[0].host != host);
-            (link.ends[1 - dir].member == *to).then_some((number, dir))
-        });
-        let Some((link, dir)) = way else { return self.record_lost(number, "there was no link") };
-        self.sent[host] += 1;
-        if let Some(traffic) = &mut self.traffic {
-            *traffic.entry(MessageClass::of(&message)).or_default() += 1;
-        }
-        if let Message::Hub { body: HubMessage::Batch { batch, .. }, .. } = &message
-            && !(batch.starts.is_empty() && batch.stops.is_empty() && batch.rows.is_empty() && batch.gone.is_empty())
-        {
-            self.batches += 1;
-        }
-        let message = self.forge(host, peer, message);
-        let Some(message) = self.through_codec(message).and_then(|message| self.in_version_of(link, message)) else {
-            return;
-        };
-        let letter = InFlight { number, message, encoding: self.hosts[host].encoding };
-        if !self.is_acknowledged_late(host, peer, &letter) {
-            self.enqueue(link, dir, lane, Frame::Message(letter));
-        }
-    }
-
-    /// Records a lost message in the history, if one is kept.
-    pub(crate) fn record_lost(&mut self, number: u64, why: &str) {
-        if let Some(history) = &mut self.history {
-            history.lost(self.now, number, why);
-        }
-    }
-
-    /// Delivers a message to a node.
-    fn deliver_to_node(&mut self, host: HostId, from: Member, letter: InFlight) {
-        if !self.can_decode(host, &letter) {
-            return self.record_lost(letter.number, "it was in another encoding");
-        }
-        // Sometimes deliver a misaddressed copy first. That runs an extra step, so it must happen before the history
-        // records the real message's arrival.
-        self.misdeliver(host, &from, &letter.message);
-        if let Some(history) = &mut self.history {
-            history.arriving(letter.number);
-        }
-        self.capture(host, &letter.message);
-        self.step(host, Input::Message { from, message: Packet(letter.message) });
-    }
-
-    /// Encodes and decodes a message, in runs that have `codec` enabled.
-    fn through_codec(&mut self, message: Message) -> Option<Message> {
-        if !self.net_faults.uses_codec {
-            return Some(message);
-        }
-        self.count("codec_round_trip");
-        match super::codec::round_trip(&message) {
-            Ok(decoded) => {
-                if decoded != message {
-                    self.observer.fail("ROBUST", self.now, "a message does not survive its encoding".to_owned());
-                }
-                Some(decoded)
-            }
-            Err(error) => {
-                self.observer.fail("ROBUST", self.now, format!("a message that was sent does not decode: {error}"));
-                None
-            }
-        }
-    }
-
-    /// Passes an incoming event to the host's node, unless the event is stale, such as a frame on a link that has been
-    /// replaced.
+    /// Passes an incoming event to the host's node or its links.
     pub(crate) fn handle_arrival(&mut self, host: HostId, arrival: Arrival) {
+        self.report_stall(host);
         match arrival {
-            Arrival::Frame { link, dir, letter } => {
-                let Some(from) = self.peer_of(host, link, dir) else {
-                    return self.record_lost(letter.number, "its link was replaced");
-                };
-                self.deliver_to_node(host, from, letter);
-            }
-            Arrival::Accept { link, dial } => self.accept(host, link, dial),
-            Arrival::Syn { dial } => self.answer_dial(host, dial),
-            Arrival::Fin { link, dir } => self.end_of_link(host, link, dir),
-            Arrival::DialFailed { dial, reason } => self.dial_failed(host, dial, reason),
+            Arrival::Socket(id, event) => self.handle_socket_event(host, id, event),
+            Arrival::LinksTimeout => self.pump_links(host, None),
             Arrival::LateFrame { from, letter } => {
                 // Deliver a delayed relayed message over the current link to the node that relayed it (`from`).
-                let Some(link) = self.net.held_link(host, from) else { return };
-                let Some(member) = self.net.links.get(&link).map(|link| {
-                    let dir = usize::from(link.ends[0].host != from);
-                    link.ends[dir].member.clone()
-                }) else {
-                    return;
-                };
+                let Some(member) = self.open_link(host, from).map(|link| link.member.clone()) else { return };
                 self.count("relayed_frame_astray");
                 // A frame that crosses a cut makes the link look alive, so the relays take over that much later.
                 if self.net.is_cut(from, host) {
@@ -213,7 +142,11 @@ impl World {
             Arrival::Request { id, request } => self.step(host, Input::Request { id, request }),
             Arrival::Cancel { id } => self.step(host, Input::Cancel { hub: self.hub_id().clone(), id }),
             Arrival::Search(event) => self.step(host, Input::Search(event)),
-            Arrival::Altering => self.step(host, Input::Altering { hub: crate::base::names::hub_id(), wanted: true }),
+            Arrival::Altering => {
+                let (hub, limit) = (self.hub_id().clone(), HANDLER_LIMIT);
+                self.step(host, Input::HandlerLimits { hub: hub.clone(), starts: Duration::ZERO, moves: limit });
+                self.step(host, Input::Altering { hub, wanted: true });
+            }
             Arrival::Unreadable { id } => {
                 let (hub, reason) = (self.hub_id().clone(), "its arguments do not fit".into());
                 self.step(host, Input::Unreadable { hub, id, reason });
@@ -228,25 +161,10 @@ impl World {
                 );
             }
             Arrival::Persisted { number } => self.step(host, Input::Persisted { hub: self.hub_id().clone(), number }),
-            Arrival::Hungup { member } => self.step(host, Input::Link(LinkEvent::Down { member })),
-            Arrival::Congested { link, dir } => {
-                let Some(member) = self.peer_of(host, link, 1 - dir) else { return };
-                self.count("congestion");
-                self.step(host, Input::Link(LinkEvent::Congested { member }));
-            }
-            Arrival::Drained { link, dir } => {
-                let Some(member) = self.peer_of(host, link, 1 - dir) else { return };
-                self.step(host, Input::Link(LinkEvent::Drained { member }));
+            Arrival::Datagram { to } => {
+                self.step(host, Input::Datagram { hub: self.hub_id().clone(), to, payload: "an event".into() });
             }
         }
-    }
-
-    /// The member that sends in direction `dir` of `link`, provided that `host` is the receiver and still has that link
-    /// open.
-    pub(super) fn peer_of(&self, host: HostId, link: u32, dir: usize) -> Option<Member> {
-        let ends = &self.net.links.get(&link)?.ends;
-        let held = self.net.held_link(host, ends[dir].host) == Some(link);
-        (held && ends[1 - dir].host == host).then(|| ends[dir].member.clone())
     }
 
     fn note_moment(&mut self, host: HostId, effect: &Effect) {

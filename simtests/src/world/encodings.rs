@@ -1,10 +1,10 @@
 //! Hosts with incompatible encodings, as when an upgrade skips a version. The handshake keeps them apart, and the
 //! decoder rejects any message that arrives anyway.
 
+use process_hub_core::internals::decode;
 use process_hub_core::wire::{ENCODING, VERSIONS};
 
 use super::World;
-use super::net::InFlight;
 use crate::base::HostId;
 use crate::oracles::seen::Seen;
 
@@ -35,21 +35,20 @@ impl World {
             || self.hosts[host].encoding != self.common_encoding()
     }
 
-    /// Whether a host uses the message's encoding. If not, checks that its decoder rejects the message.
-    pub(super) fn can_decode(&mut self, host: HostId, letter: &InFlight) -> bool {
-        let newer = letter.encoding.wrapping_sub(self.hosts[host].encoding);
+    /// If a host has another encoding than a frame to its earlier process, checks that its decoder rejects the frame.
+    pub(super) fn check_foreign_frame(&mut self, host: HostId, encoding: i8, payload: &[u8]) {
+        let newer = encoding.wrapping_sub(self.hosts[host].encoding);
         if newer == 0 {
-            return true;
+            return;
         }
         self.count("frame_of_other_encoding");
         // Compute the version byte that the sender would write. Incompatible encodings are as many versions apart as a
         // build supports.
         let apart = i8::try_from(VERSIONS.len()).unwrap_or(i8::MAX);
         let first = ENCODING.wrapping_add_signed(newer.saturating_mul(apart));
-        if super::codec::round_trip_mutated(&letter.message, |bytes| bytes[0] = first).is_ok() {
+        if decode(&[&[first], &payload[1..]].concat()).is_ok() {
             let text = format!("n{} takes a message in another encoding for one in its own", host + 1);
             self.observer.fail("CFG", self.now, text);
         }
-        false
     }
 }

@@ -3,8 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use process_hub_core::Lane;
-
+use super::net::SocketId;
 use crate::base::HostId;
 
 /// A scheduled event. It is small and `Copy`, because payloads are stored elsewhere.
@@ -14,24 +13,24 @@ pub(crate) enum Event {
     Tick { host: HostId },
     /// A host that was busy or paused processes its inbox.
     Wake { host: HostId },
-    /// The frame at the head of one of a link's send queues (`lane`) reaches the other end.
-    Frame { link: u32, dir: usize, lane: Lane },
-    /// One end of a link learns that the other end has closed it.
-    Fin { link: u32, dir: usize },
+    /// The timer of a node's links fires, unless it has been rescheduled.
+    LinksTimeout { host: HostId },
+    /// The oldest frame in flight from a socket reaches the other end.
+    Frame(SocketId),
+    /// A socket has room again.
+    Writable(SocketId),
     /// A connection attempt reaches the dialled host.
-    Syn { dial: u32 },
+    Syn(SocketId),
     /// "Connection refused" reaches the dialler.
-    Refuse { dial: u32 },
-    /// The dialler gives up.
-    DialTimeout { dial: u32 },
+    Refuse(SocketId),
+    /// The dialler's machine gives up, unless it has connected.
+    ConnectTimeout(SocketId),
     /// An instance makes its next scheduled step.
     Child { host: HostId, incarnation: u32, sequence: u64, step: ChildStep },
     /// The driver delivers a delayed child event to its node.
     DelayedChildReport { host: HostId, incarnation: u32 },
     /// A delayed or duplicated relayed frame arrives.
     LateFrame { index: usize },
-    /// A congested queue has drained.
-    Drain { link: u32, dir: usize },
     /// A host's disk writes the next part of a save.
     Save { host: HostId, incarnation: u32 },
     /// A host's disk reads the next part of a restore.

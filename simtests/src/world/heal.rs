@@ -47,9 +47,8 @@ pub(super) fn heal(world: &mut World, survivors: &[HostId], crashed: &[HostId], 
             }
         }
     }
-    let links: Vec<u32> = world.net.links.keys().copied().collect();
-    for link in links {
-        (0..2).for_each(|dir| world.drain(link, dir));
+    for id in world.net.sockets_where(|socket| socket.flood.is_some()) {
+        world.end_flood(id);
     }
     world.resume_work(survivors);
 }

@@ -7,11 +7,13 @@ use process_hub_core::config::{
     Distribution, Factor, HubConfig, LoadBalancer, Migration, NodeConfig, Partition, Redundancy, Synchronization,
 };
 use process_hub_core::driver::{ChildEvent, Request, SearchEvent};
-use process_hub_core::id::{Boot, ChildId, HubId, Member, RequestId};
-use process_hub_core::{DialFailure, LoadSample, Node, Queued, Time};
+use process_hub_core::id::{Boot, ChildId, HubId, NodeId, RequestId};
+use process_hub_core::{LoadSample, Node, Queued, Time};
 
 use super::disk::PendingSave;
-use super::net::InFlight;
+use super::links::LinkDriver;
+use super::net::{InFlight, SocketId};
+use super::sockets::SocketEvent;
 use super::state_file::StateFile;
 use crate::base::HostId;
 
@@ -53,27 +55,8 @@ impl Clock {
 /// An event that the driver has yet to pass to its node.
 #[derive(Clone, Debug)]
 pub(crate) enum Arrival {
-    Frame {
-        link: u32,
-        dir: usize,
-        letter: InFlight,
-    },
-    /// The dialler learns that its link is open.
-    Accept {
-        link: u32,
-        dial: u32,
-    },
-    Syn {
-        dial: u32,
-    },
-    Fin {
-        link: u32,
-        dir: usize,
-    },
-    DialFailed {
-        dial: u32,
-        reason: DialFailure,
-    },
+    Socket(SocketId, SocketEvent),
+    LinksTimeout,
     LateFrame {
         from: HostId,
         letter: InFlight,
@@ -115,16 +98,8 @@ pub(crate) enum Arrival {
     Persisted {
         number: u64,
     },
-    Hungup {
-        member: Member,
-    },
-    Congested {
-        link: u32,
-        dir: usize,
-    },
-    Drained {
-        link: u32,
-        dir: usize,
+    Datagram {
+        to: NodeId,
     },
 }
 
@@ -217,6 +192,8 @@ pub(crate) struct Host {
     pub(crate) config: NodeConfig,
     pub(crate) clock: Clock,
     pub(crate) process: Option<Process>,
+    /// The links of `process`.
+    pub(crate) link_driver: Option<Box<LinkDriver>>,
     pub(crate) incarnation: u32,
     /// Whether the last incarnation left gracefully.
     pub(crate) has_left: bool,
@@ -271,6 +248,7 @@ impl Host {
             config,
             clock,
             process: None,
+            link_driver: None,
             incarnation: 0,
             has_left: false,
             left_before: false,

@@ -11,6 +11,8 @@ mod disk;
 mod driver;
 mod encodings;
 mod event;
+mod flood;
+mod frames;
 mod get_or_start;
 mod handover;
 mod heal;
@@ -19,7 +21,6 @@ mod hook_requests;
 pub(crate) mod host;
 mod insider;
 mod links;
-mod look_ups;
 mod metadata;
 mod misdelivery;
 pub(crate) mod moment;
@@ -34,10 +35,12 @@ pub(crate) mod quirks;
 mod release;
 mod rollout;
 mod roster;
+mod search;
 mod second_hub;
 mod settings;
 mod shortcuts;
 mod slow_host;
+mod sockets;
 mod state_file;
 mod steering;
 mod step_size;
@@ -66,6 +69,7 @@ use self::net::{InFlight, Net};
 use self::quirks::{Dice, Occasion, QuirkKind};
 use self::rollout::Rollout;
 use self::settings::Settings;
+use self::sockets::SocketEvent;
 use self::trace::Trace;
 use crate::base::HostId;
 use crate::oracles::Observer;
@@ -88,7 +92,7 @@ pub(crate) struct NetFaults {
     pub(crate) acknowledged_late: u32,
     /// Timers that go off twice, in millionths.
     pub(crate) timer_twice: u32,
-    /// Whether each message is encoded and decoded on its way.
+    /// Whether each message is compared with its decoded copy. Such runs also have datagrams and undecoded frames.
     pub(crate) uses_codec: bool,
 }
 
@@ -104,6 +108,7 @@ pub(crate) struct WorldConfig {
     pub(crate) hub: HubConfig,
     /// One-way delay while nothing is slow, in microseconds.
     pub(crate) delay: u64,
+    /// How long a machine tries to connect, in microseconds. The handshake has the timeout of `Links`.
     pub(crate) dial_timeout: u64,
     pub(crate) bounds: Bounds,
     /// The hub settings that apply after `World::reconfigure`, and the limits that the oracles then enforce. `None` if
@@ -140,8 +145,7 @@ pub(crate) struct World {
     pub(crate) two_releases: bool,
     /// How many messages a child's mailbox holds.
     pub(crate) mailbox_capacity: usize,
-    /// The minimum time between the arrivals of two frames in the same lane (a link's probe queue or bulk queue), in
-    /// microseconds.
+    /// The minimum time between the arrivals of two frames on one connection, in microseconds.
     pub(crate) frame_gap: u64,
     /// Whether operators' drains, cordons and pauses stay in effect after the faults have ended.
     pub(crate) has_lasting_steering: bool,
@@ -346,14 +350,14 @@ impl World {
         match event {
             Event::Tick { host } => self.tick(host, time),
             Event::Wake { host } => self.wake(host, time),
-            Event::Frame { link, dir, lane } => self.frame_due(link, dir, lane),
-            Event::Fin { link, dir } => self.fin_due(link, dir),
-            Event::Syn { dial } => self.syn_due(dial),
-            Event::Refuse { dial } => self.refuse_due(dial),
-            Event::DialTimeout { dial } => self.dial_timeout(dial),
+            Event::LinksTimeout { host } => self.links_timeout(host, time),
+            Event::Frame(id) => self.frame_due(id),
+            Event::Writable(id) => self.notify_process(id, SocketEvent::Writable),
+            Event::Syn(id) => self.syn_due(id),
+            Event::Refuse(id) => self.notify_process(id, SocketEvent::Refused),
+            Event::ConnectTimeout(id) => self.connect_timeout(id),
             Event::Child { host, incarnation, sequence, step } => self.child_step(host, incarnation, sequence, step),
             Event::LateFrame { index } => self.late_frame_due(index),
-            Event::Drain { link, dir } => self.drain(link, dir),
             Event::DelayedChildReport { host, incarnation } => self.deliver_delayed_event(host, incarnation),
             Event::Save { host, incarnation } => self.save_due(host, incarnation),
             Event::Restore { host, incarnation } => self.restore_due(host, incarnation),
@@ -369,7 +373,7 @@ impl World {
         }
         let restores = self.is_restoring(host);
         let this = &self.hosts[host];
-        let is_urgent = matches!(&arrival, Arrival::Frame { letter, .. } if letter.message.is_urgent());
+        let is_urgent = matches!(arrival, Arrival::Socket(..)) && arrival.overtakes();
         let waits = if restores { !is_urgent } else { !this.inbox.is_empty() };
         if this.busy_until > self.now || waits {
             let at = this.busy_until.max(self.now);
@@ -430,6 +434,7 @@ impl World {
         if this.clock.at(self.now) < wanted {
             return self.plan_tick(host);
         }
+        self.report_stall(host);
         self.step(host, Input::Tick);
         let rate = self.net_faults.timer_twice;
         if self.dice.roll_for(QuirkKind::TimerTwice, rate, Occasion::Timer, host, "").is_some() {
@@ -529,6 +534,9 @@ impl World {
         self.plan_tick(host);
         while let Some(host) = self.departed_hosts.pop() {
             self.exit(host);
+        }
+        if !self.is_misdelivering {
+            self.pump_links(host, None);
         }
     }
 

@@ -1,20 +1,11 @@
-//! The network: cuts, latencies, and the links with their frames in flight.
+//! The network: cuts, latencies, and the connections with their bytes in flight.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use process_hub_core::Lane;
-use process_hub_core::id::{Addr, Boot, Member};
 use process_hub_core::internals::Message;
+use process_hub_core::links::LinkId;
 
 use crate::base::{HostId, grown_matrix};
-
-/// A frame on a link.
-#[derive(Debug)]
-pub(crate) enum Frame {
-    /// The responder's last handshake message; always the first frame to the dialler.
-    Accept(u32),
-    Message(InFlight),
-}
 
 /// A message in flight.
 #[derive(Clone, Debug)]
@@ -22,64 +13,70 @@ pub(crate) struct InFlight {
     /// The message's number in the run's history, if one is kept.
     pub(crate) number: u64,
     pub(crate) message: Message,
-    /// The version of the sender's wire encoding: its [`Host::encoding`](super::host::Host::encoding).
-    pub(crate) encoding: i8,
 }
 
-/// One end of a link.
-#[derive(Clone, Debug)]
-pub(crate) struct End {
-    pub(crate) host: HostId,
-    pub(crate) incarnation: u32,
-    /// The identity that this end announced in the handshake.
-    pub(crate) member: Member,
-    /// The highest boot number that the *other* end had seen for this end's node.
-    pub(crate) known_boot: Option<Boot>,
-    pub(crate) open: bool,
+/// Identifies one end of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct SocketId {
+    /// The connection's index in [`Net::dials`].
+    pub(crate) dial: usize,
+    pub(crate) is_accepted: bool,
 }
 
-/// One direction of a link.
-#[derive(Debug, Default)]
-pub(crate) struct Direction {
-    pub(crate) lanes: [VecDeque<Frame>; 2],
-    /// For each lane (the probe queue and the bulk queue), the arrival time of its last frame. Later frames cannot
-    /// arrive before that time.
-    pub(crate) last_arrivals: [u64; 2],
-    /// For each lane (probe and bulk), how many frames should already have arrived but are held back by a cut.
-    pub(crate) held_frame_counts: [u32; 2],
-    /// The sender has closed this direction.
-    pub(crate) fin: bool,
-    /// The other end will be notified of the close.
-    pub(crate) is_close_visible: bool,
-    pub(crate) fin_stalled: bool,
-    /// The queue is full: bulk frames are dropped.
-    pub(crate) congested: bool,
-}
-
-/// A connection between two hosts. End 0 dialled; direction 0 goes from end 0 to end 1.
-#[derive(Debug)]
-pub(crate) struct Link {
-    pub(crate) ends: [End; 2],
-    pub(crate) dirs: [Direction; 2],
-}
-
-impl Link {
-    /// Whether the node with the smaller name dialled. If two nodes dial each other, this is the link that they keep.
-    pub(crate) fn is_preferred(&self) -> bool {
-        self.ends[0].member.node < self.ends[1].member.node
+impl SocketId {
+    /// The other end.
+    pub(crate) fn peer(self) -> Self {
+        Self { is_accepted: !self.is_accepted, ..self }
     }
 }
 
-/// An attempt to open a connection.
-#[derive(Clone, Debug)]
-pub(crate) struct Dial {
-    pub(crate) from: HostId,
-    pub(crate) incarnation: u32,
-    pub(crate) to: Option<HostId>,
-    /// The dialled address. It may be an alias of the address that `to` advertises.
-    pub(crate) addr: Addr,
-    pub(crate) member: Member,
-    pub(crate) done: bool,
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum SocketState {
+    #[default]
+    Connecting,
+    Open,
+    Closed,
+    /// The machine lost power, so the other end saw no close.
+    Vanished,
+}
+
+/// One end of a connection, with the bytes that this end has sent.
+#[derive(Debug, Default)]
+pub(crate) struct Socket {
+    pub(crate) host: HostId,
+    pub(crate) peer: HostId,
+    pub(crate) state: SocketState,
+    /// The id that the host's `Links` has given the connection.
+    pub(crate) link: Option<LinkId>,
+    /// The wire encoding and the highest protocol version of the socket's process.
+    pub(crate) encoding: i8,
+    pub(crate) protocol: u16,
+    /// Whether the node has used the connection as its link, and has not replaced it.
+    pub(crate) is_used: bool,
+    /// The frames in flight, each with its time of arrival. `None` is the end of the stream.
+    pub(crate) in_flight: VecDeque<(u64, Option<Vec<u8>>)>,
+    pub(crate) arrived_frames: u64,
+    /// The bytes that the other process has yet to read.
+    pub(crate) unread: usize,
+    /// When the last written byte has left the host, in nanoseconds, and when it arrives, in microseconds.
+    pub(crate) last_departure: u64,
+    pub(crate) last_arrival: u64,
+    pub(crate) flood: Option<Flood>,
+    /// If a history is kept: the number and the encoding of each message that has not been received yet.
+    pub(crate) recorded: Vec<(u64, Vec<u8>)>,
+}
+
+impl Socket {
+    pub(crate) fn is_live(&self) -> bool {
+        matches!(self.state, SocketState::Connecting | SocketState::Open)
+    }
+}
+
+/// The pace at which a socket takes the filler of an [`Act::Congest`](super::act::Act::Congest), in microseconds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Flood {
+    pub(crate) interval: u64,
+    pub(crate) next_at: u64,
 }
 
 /// The network between all hosts.
@@ -94,18 +91,9 @@ pub(crate) struct Net {
     slowdown: Vec<u64>,
     /// How many latencies were drawn for each direction. The count is the key of the next random draw.
     latency_draws: Vec<u64>,
-    pub(crate) links: BTreeMap<u32, Link>,
-    next_link: u32,
-    /// For each host and peer: the link that the host's driver holds open.
-    held_links: Vec<Option<u32>>,
-    pub(crate) dials: Vec<Dial>,
-}
-
-pub(crate) fn lane_index(lane: Lane) -> usize {
-    match lane {
-        Lane::Probe => 0,
-        Lane::Bulk => 1,
-    }
+    pub(crate) sockets: BTreeMap<SocketId, Socket>,
+    /// The host that each dial so far was for, if its address resolved.
+    pub(crate) dials: Vec<Option<HostId>>,
 }
 
 impl Net {
@@ -117,9 +105,7 @@ impl Net {
             delay: vec![delay; pairs],
             slowdown: vec![1; pairs],
             latency_draws: vec![0; pairs],
-            links: BTreeMap::new(),
-            next_link: 0,
-            held_links: vec![None; pairs],
+            sockets: BTreeMap::new(),
             dials: Vec::new(),
         }
     }
@@ -135,7 +121,6 @@ impl Net {
         self.delay = grown_matrix(&self.delay, hosts, &delay);
         self.slowdown = grown_matrix(&self.slowdown, hosts, &1);
         self.latency_draws = grown_matrix(&self.latency_draws, hosts, &0);
-        self.held_links = grown_matrix(&self.held_links, hosts, &None);
         self.hosts += 1;
     }
 
@@ -182,7 +167,7 @@ impl Net {
 
     /// When the last of the frames that were sent so far arrives, unless a cut holds it back.
     pub(crate) fn last_arrival(&self) -> u64 {
-        self.links.values().flat_map(|link| &link.dirs).flat_map(|dir| dir.last_arrivals).max().unwrap_or(0)
+        self.sockets.values().map(|socket| socket.last_arrival).max().unwrap_or(0)
     }
 
     /// Increments the number of random latencies drawn for frames from `from` to `to`, and returns the previous number.
@@ -192,30 +177,13 @@ impl Net {
         self.latency_draws[at] - 1
     }
 
-    pub(crate) fn held_link(&self, host: HostId, peer: HostId) -> Option<u32> {
-        self.held_links[self.pair_index(host, peer)]
+    pub(crate) fn sockets_where(&self, is_wanted: impl Fn(&Socket) -> bool) -> Vec<SocketId> {
+        self.sockets.iter().filter(|(_, socket)| is_wanted(socket)).map(|(id, _)| *id).collect()
     }
 
-    pub(crate) fn set_held_link(&mut self, host: HostId, peer: HostId, link: Option<u32>) {
-        let at = self.pair_index(host, peer);
-        self.held_links[at] = link;
-    }
-
-    pub(crate) fn add_link(&mut self, ends: [End; 2]) -> u32 {
-        self.next_link += 1;
-        self.links.insert(self.next_link, Link { ends, dirs: Default::default() });
-        self.next_link
-    }
-
-    /// The sending and the receiving host of a direction.
-    pub(crate) fn sender_and_receiver(&self, link: u32, dir: usize) -> Option<(HostId, HostId)> {
-        let link = self.links.get(&link)?;
-        Some((link.ends[dir].host, link.ends[1 - dir].host))
-    }
-
-    /// The links of a host that its driver holds open, with the peer.
-    pub(crate) fn open_links(&self, host: HostId) -> Vec<(HostId, u32)> {
-        (0..self.hosts).filter_map(|peer| self.held_link(host, peer).map(|link| (peer, link))).collect()
+    /// The number of dials without an outcome.
+    pub(crate) fn pending_dials(&self) -> usize {
+        self.sockets.iter().filter(|(id, socket)| !id.is_accepted && socket.is_live() && !socket.is_used).count()
     }
 }
 

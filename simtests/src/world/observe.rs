@@ -81,7 +81,7 @@ impl World {
 
     /// The phase of joining that a host is in.
     pub(super) fn joining_phase(&self, host: HostId) -> Option<Joining> {
-        Joining::of(self.hub(host)?, (0..self.hosts.len()).any(|other| self.net.held_link(host, other).is_some()))
+        Joining::of(self.hub(host)?, (0..self.hosts.len()).any(|other| self.open_link(host, other).is_some()))
     }
 
     /// Shows the oracles a lease that a step has renewed, and a view that it has confirmed.

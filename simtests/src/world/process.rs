@@ -10,6 +10,7 @@ use super::World;
 use super::act::Act;
 use super::host::{Arrival, Process};
 use super::moment::Moment;
+use super::net::SocketState;
 use super::rollout::change_local_setting;
 use crate::base::HostId;
 use crate::base::random::{Purpose, Random};
@@ -59,6 +60,7 @@ impl World {
         this.powered = true;
         this.tick_at = None;
         this.busy_until = 0;
+        this.spins = (self.now, 0);
         this.inbox.clear();
         let member = node.member().clone();
         let (number, instances, altering) = (this.incarnation, BTreeMap::new(), BTreeMap::new());
@@ -81,6 +83,7 @@ impl World {
         self.notify_oracles(&Seen::Booted { host, member: &member });
         self.trace.record(self.now, host, "boot", boot.0);
         let options = self.install_release(host);
+        self.create_links(host);
         // A driver opens its hub before it restores it, however slow its host is.
         let service = std::mem::take(&mut self.hosts[host].service_time);
         self.begin_look_ups(host);
@@ -116,6 +119,16 @@ impl World {
         self.end_process(host, silent);
     }
 
+    /// Ends a process gracefully: its sockets close without losing frames.
+    pub(crate) fn exit(&mut self, host: HostId) {
+        self.write_links(host, true);
+        self.close_all(host, SocketState::Closed, false);
+        self.count("left");
+        self.persist_on_exit(host);
+        self.end_process(host, false);
+        self.hosts[host].has_left = true;
+    }
+
     pub(super) fn end_process(&mut self, host: HostId, silent: bool) {
         if !self.is_up(host) {
             return;
@@ -128,18 +141,14 @@ impl World {
         self.notify_oracles(&Seen::Died { host });
         self.trace.record(self.now, host, "crash", u64::from(silent));
         let this = &mut self.hosts[host];
-        this.process = None;
+        (this.process, this.link_driver) = (None, None);
         this.powered = !silent;
         let unread = std::mem::take(&mut this.inbox);
         this.tick_at = None;
         this.busy_until = 0;
-        for (peer, link) in self.net.open_links(host) {
-            self.close_end(link, host, silent);
-            self.net.set_held_link(host, peer, None);
-        }
-        self.abandon_dials(host);
+        self.close_all(host, if silent { SocketState::Vanished } else { SocketState::Closed }, true);
         for arrival in unread {
-            if let Arrival::Frame { letter, .. } | Arrival::LateFrame { letter, .. } = arrival {
+            if let Arrival::LateFrame { letter, .. } = arrival {
                 self.record_lost(letter.number, "its receiver is no more");
             }
         }

@@ -4,11 +4,12 @@
 use process_hub_core::config::HubOptions;
 use process_hub_core::hashing::stable_hash;
 use process_hub_core::id::ChildId;
-use process_hub_core::internals::{Message, decode, encode_in};
+use process_hub_core::internals::{Message, encode_in};
 use process_hub_core::wire::{PROTOCOL, VERSIONS};
 
 use super::World;
 use super::host::Arrival;
+use super::net::SocketId;
 use crate::base::HostId;
 use crate::base::random::{Purpose, Random};
 use crate::oracles::ledger;
@@ -44,24 +45,26 @@ impl World {
         options
     }
 
-    /// The message as it arrives over `link`. On a link of an older version it is always encoded and decoded in
-    /// that version.
-    pub(super) fn in_version_of(&mut self, link: u32, message: Message) -> Option<Message> {
-        let ends = &self.net.links.get(&link)?.ends;
-        let version = ends.iter().map(|end| self.hosts[end.host].protocols[end.incarnation as usize - 1]).min()?;
-        if version == PROTOCOL {
-            return Some(message);
-        }
+    /// The highest protocol version of a host's latest incarnation.
+    pub(super) fn protocol(&self, host: HostId) -> u16 {
+        self.hosts[host].protocols.last().copied().unwrap_or(PROTOCOL)
+    }
+
+    /// The highest protocol version that both ends of a connection speak.
+    pub(super) fn version_of(&self, id: SocketId) -> Option<u16> {
+        Some(self.net.sockets.get(&id)?.protocol.min(self.net.sockets.get(&id.peer())?.protocol))
+    }
+
+    /// Checks that a link of an older version can carry a message. `Links` would only log the failure.
+    pub(super) fn check_version(&mut self, id: SocketId, message: &Message) {
+        let Some(version) = self.version_of(id).filter(|version| *version < PROTOCOL) else { return };
         self.count("frame_of_previous_version");
-        let mut bytes = Vec::new();
-        let written = encode_in(version, &message, &mut bytes).map_err(|error| error.to_string());
-        let read = written.and_then(|()| decode(&bytes).map_err(|error| error.to_string()));
+        let written = encode_in(version, message, &mut Vec::with_capacity(256));
         // The error is a violation only if the run has no malicious member, because such a member may claim to support
         // any version.
-        if let (Err(error), None) = (&read, self.insider) {
+        if let (Err(error), None) = (written, self.insider) {
             self.observer.fail("CFG", self.now, format!("a link of version {version} is given {message:?}: {error}"));
         }
-        read.ok()
     }
 
     /// Checks that a hub knows the version of each member of its view, and uses the lowest.

@@ -36,9 +36,14 @@ impl Process {
 }
 
 impl World {
+    /// Whether the run's drivers behave like the embedded one.
+    pub(super) fn is_embedded(&self) -> bool {
+        self.config.seed.is_multiple_of(DISABLED_ONE_IN)
+    }
+
     /// Passes an input to a shortcut, or else to the core.
     pub(super) fn handle(&mut self, host: HostId, now: Time, input: Input, effects: &mut Effects) {
-        let has_shortcuts = !self.is_misdelivering && !self.config.seed.is_multiple_of(DISABLED_ONE_IN);
+        let has_shortcuts = !self.is_misdelivering && !self.is_embedded();
         if has_shortcuts && let Some(taken) = self.offer(host, now, &input, effects) {
             return self.count(taken);
         }
@@ -46,6 +51,7 @@ impl World {
             return;
         };
         if !has_shortcuts {
+            let input = if self.net_faults.uses_codec { super::codec::undecoded(input) } else { input };
             return node.step(now, input, effects);
         }
         let is_periodic = matches!(input, Input::Tick) && shortcuts.recall_at.take_if(|at| *at <= now).is_some();
@@ -63,16 +69,17 @@ impl World {
 
     /// Offers an input to its shortcut. Returns the name under which a taken input is counted.
     fn offer(&mut self, host: HostId, now: Time, input: &Input, effects: &mut Effects) -> Option<&'static str> {
-        let Process { node, shortcuts, instances, .. } = self.hosts[host].process.as_mut()?;
+        let this = &mut self.hosts[host];
+        let Process { node, shortcuts, instances, .. } = this.process.as_mut()?;
         let (Shortcuts { open, routes, mailboxes, recall_at, .. }, ours) = (shortcuts, &self.config.hub.id);
         let serves = || {
             let hub = node.hub(ours).filter(|hub| !hub.is_locked());
             hub.is_some_and(|hub| !hub.config().partition.is_leased() || hub.leased_until() > Some(now))
         };
         let mut send = |to: &Member, message| {
-            let link = self.observer.truth.members.get(to).and_then(|(peer, _)| self.net.held_link(host, *peer));
-            let link = link.and_then(|link| self.net.links.get(&link));
-            let has_room = link.is_some_and(|link| !link.dirs[usize::from(link.ends[0].host != host)].congested);
+            let link =
+                self.observer.truth.members.get(to).and_then(|(peer, _)| this.link_driver.as_ref()?.open.get(peer));
+            let has_room = link.is_some_and(|link| !link.is_congested);
             if has_room {
                 effects.push(Effect::Send { to: to.clone(), lane: Lane::Bulk, message });
             }

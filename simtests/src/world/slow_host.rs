@@ -1,7 +1,12 @@
 //! A host with too little processor time: what its steps cost, and what goes ahead of its backlog.
 
+use process_hub_core::driver::Packet;
+use process_hub_core::wire::PREFIX;
+
 use super::World;
 use super::host::{Arrival, Process};
+use super::net::SocketId;
+use super::sockets::SocketEvent;
 use crate::base::HostId;
 
 /// Emitting this many effects, or looking at this many children, costs as much as taking one input.
@@ -29,26 +34,34 @@ impl World {
         let this = &self.hosts[host];
         let has_waited = |at| this.clock.true_time_of(at).max(this.ticked_at) + MAX_TURN_TIME <= self.now;
         this.service_time > 0
-            && this.inbox.front().is_none_or(|next| !self.overtakes(host, next))
+            && this.inbox.front().is_none_or(|next| !next.overtakes())
             && self.hosts[host].process.as_ref().and_then(Process::next_timeout).is_some_and(has_waited)
     }
 
     /// Queues an arrival on a busy host.
     pub(super) fn queue_up(&mut self, host: HostId, arrival: Arrival) {
-        let (inbox, overtakes) = (&self.hosts[host].inbox, |arrival: &Arrival| self.overtakes(host, arrival));
-        let at = if overtakes(&arrival) { inbox.iter().take_while(|it| overtakes(it)).count() } else { inbox.len() };
-        self.hosts[host].inbox.insert(at, arrival);
+        let inbox = &mut self.hosts[host].inbox;
+        let at = if arrival.overtakes() { inbox.iter().take_while(|it| it.overtakes()).count() } else { inbox.len() };
+        inbox.insert(at, arrival);
     }
 
-    /// As in the real driver, urgent frames and confirmed writes go ahead of timers and other arrivals.
-    fn overtakes(&self, host: HostId, arrival: &Arrival) -> bool {
-        match arrival {
-            // A frame stays behind the opening of its link.
-            Arrival::Frame { link, dir, letter } => {
-                letter.message.is_urgent() && self.peer_of(host, *link, *dir).is_some()
-            }
-            Arrival::Persisted { .. } => true,
-            _ => false,
-        }
+    /// Whether the `nth` frame to a socket goes ahead of its host's backlog. The real driver runs a handshake in a task
+    /// of its own, so only the frame that opens the link waits. Later frames stay behind that one.
+    pub(super) fn is_urgent(&self, host: HostId, id: SocketId, nth: u64, frame: &[u8]) -> bool {
+        let this = &self.hosts[host];
+        let has_backlog = this.busy_until > self.now || !this.inbox.is_empty() || self.is_restoring(host);
+        nth <= 1 + u64::from(id.is_accepted)
+            || has_backlog
+                && self.net.sockets.get(&id).is_some_and(|socket| socket.is_used)
+                && Packet::decode(&frame[PREFIX..]).is_ok_and(|packet| packet.is_urgent())
+    }
+}
+
+impl Arrival {
+    /// As in the real driver, urgent frames, confirmed writes and the links' own work go ahead of timers and other
+    /// arrivals.
+    pub(super) fn overtakes(&self) -> bool {
+        use SocketEvent::{Accepted, Received, Writable};
+        matches!(self, Self::Persisted { .. } | Self::Socket(_, Accepted | Writable | Received { is_urgent: true, .. }))
     }
 }

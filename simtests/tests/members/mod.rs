@@ -4,6 +4,7 @@ mod crash_loops;
 mod disks;
 mod incarnations;
 mod leavers;
+mod links;
 mod recovery;
 mod rolling;
 mod second_faults;
