@@ -97,8 +97,8 @@ impl Profile {
         if crate::proofs::STEPS.contains(&oracle_or_fault) {
             return self == Profile::Swarm;
         }
-        // Only two profiles keep the premises of these checks.
-        if is_in("MOVED SERVED COUNTED MAILBOX ORDERED") {
+        // Only two profiles are sure to keep the premises of these checks.
+        if is_in("MOVED SERVED COUNTED MAILBOX ORDERED WHOLE") {
             return self == Profile::Planned || self == Profile::Crashes && is_in("MOVED COUNTED");
         }
         match self {

@@ -144,7 +144,12 @@ impl World {
     /// Draws whether a relayed frame is duplicated or delayed. Returns true if it is delayed.
     fn delay_or_duplicate(&mut self, from: HostId, to: HostId, letter: &InFlight) -> bool {
         self.count("relayed_frame");
-        if let Message::Relayed { origin, body: HubMessage::Call { .. }, .. } = &letter.message {
+        if let Message::Relayed {
+            origin,
+            body: HubMessage::Call { .. } | HubMessage::CallWithTerms { .. } | HubMessage::Mail { .. },
+            ..
+        } = &letter.message
+        {
             self.relayed_calls.insert((to, self.hosts[to].incarnation, origin.clone()), (from, letter.clone()));
         }
         let mut roll = self.dice.roll(Occasion::Relay, to, node_name(from).as_str());
