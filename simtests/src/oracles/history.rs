@@ -46,6 +46,11 @@ impl History {
         Self { checker: Checker::new(checks), open: BTreeMap::new(), just_left: None, violations: Vec::new() }
     }
 
+    /// Whether a caller on `host` awaits the answer to a message.
+    pub(crate) fn awaits_answer(&self, host: HostId) -> bool {
+        self.open.iter().any(|((at, _), request)| *at == host && matches!(request, OpenRequest::Call(..)))
+    }
+
     fn record(&mut self, host: HostId, child: &ChildId, event: Event<'_>) {
         self.violations.extend(self.checker.record(child, event).err().map(|violation| (host, violation)));
     }
@@ -96,9 +101,18 @@ impl History {
                 ids.iter().for_each(|child| self.record(host, child, Event::Stop { node, request: id.0 }));
                 OpenRequest::Stop(ids.clone())
             }
-            Request::Call { to, payload, .. } | Request::Cast { to, payload, .. } => {
+            Request::Call { to, payload, .. }
+            | Request::Cast { to, payload, .. }
+            | Request::Send { to, payload, .. } => {
                 let operation = operation_of(payload);
                 self.record(host, to.id(), Event::Send { node, operation });
+                let is_awaited = match request {
+                    Request::Send { options, .. } => options.is_call || options.waits_for_room,
+                    other => matches!(other, Request::Call { .. }),
+                };
+                if is_awaited {
+                    self.record(host, to.id(), Event::Awaited { node, operation });
+                }
                 OpenRequest::Call(to.id().clone(), operation)
             }
             Request::ChangeMetadata { id: child, change, .. } => {
@@ -142,6 +156,13 @@ impl History {
             (Some(OpenRequest::Call(child, operation)), Reply::Call(reply)) => {
                 let event = match reply {
                     Ok(reply) => Event::Replied { operation, to: replied_operation(reply) },
+                    Err(error) => Event::Failed { operation, may_have_been_handled: error.may_have_been_handled() },
+                };
+                self.record(host, &child, event);
+            }
+            (Some(OpenRequest::Call(child, operation)), Reply::Cast(reply)) => {
+                let event = match reply {
+                    Ok(()) => Event::Accepted { operation },
                     Err(error) => Event::Failed { operation, may_have_been_handled: error.may_have_been_handled() },
                 };
                 self.record(host, &child, event);

@@ -325,6 +325,13 @@ pub enum Act {
         #[serde(with = "host_name")]
         leaves: HostId,
     },
+    /// A caller sends many messages to a child.
+    Burst {
+        #[serde(with = "host_name")]
+        host: HostId,
+        child: usize,
+        burst: super::mail::Burst,
+    },
 }
 
 /// An operator's command without arguments.
@@ -464,7 +471,7 @@ impl Act {
             }
             Act::StallDisk { host, span } => world.hosts[host].state.stalled_until = world.now.saturating_add(span),
             Act::DeferMoves { host, limit } => world.defer_moves(host, Duration::from_micros(limit)),
-            Act::Congest { from, to, span } => world.congest(from, to, world.now + span),
+            Act::Congest { from, to, span } => world.congest(from, to, span),
             Act::Heal { core: ref survivors, ref crashed, ref silenced } => heal(world, survivors, crashed, silenced),
             Act::LoseNameServer { host, span } => world.lose_name_server(host, span),
             Act::Forget { host, gone } => world.forget(host, gone),
@@ -472,6 +479,7 @@ impl Act {
             Act::BackUp { host } => world.back_up(host),
             Act::RestoreBackup { host } => world.restore_backup(host),
             Act::Cancel { host, child } => world.cancel_get_or_start(host, &child_id(child)),
+            Act::Burst { host, child, burst } => world.send_burst(host, child, burst),
             _ => self.send_request(world),
         }
     }

@@ -6,12 +6,14 @@ use std::time::Duration;
 use process_hub_core::config::{
     Distribution, Factor, HubConfig, LoadBalancer, Migration, NodeConfig, Partition, Redundancy, Synchronization,
 };
-use process_hub_core::driver::{ChildEvent, Request, SearchEvent};
-use process_hub_core::id::{Boot, ChildId, HubId, Member, RequestId};
-use process_hub_core::{DialFailure, LoadSample, Node, Queued, Time};
+use process_hub_core::driver::{ChildEvent, DropCause, Request, SearchEvent};
+use process_hub_core::id::{Boot, ChildId, HubId, NodeId, RequestId};
+use process_hub_core::{LoadSample, Node, Queued, Time};
 
 use super::disk::PendingSave;
-use super::net::InFlight;
+use super::links::LinkDriver;
+use super::net::{InFlight, SocketId};
+use super::sockets::SocketEvent;
 use super::state_file::StateFile;
 use crate::base::HostId;
 
@@ -53,27 +55,8 @@ impl Clock {
 /// An event that the driver has yet to pass to its node.
 #[derive(Clone, Debug)]
 pub(crate) enum Arrival {
-    Frame {
-        link: u32,
-        dir: usize,
-        letter: InFlight,
-    },
-    /// The dialler learns that its link is open.
-    Accept {
-        link: u32,
-        dial: u32,
-    },
-    Syn {
-        dial: u32,
-    },
-    Fin {
-        link: u32,
-        dir: usize,
-    },
-    DialFailed {
-        dial: u32,
-        reason: DialFailure,
-    },
+    Socket(SocketId, SocketEvent),
+    LinksTimeout,
     LateFrame {
         from: HostId,
         letter: InFlight,
@@ -92,6 +75,20 @@ pub(crate) enum Arrival {
         id: RequestId,
     },
     Search(SearchEvent),
+    /// A mailbox may have the room that the node awaits.
+    Room {
+        sequence: u64,
+    },
+    /// The driver has dropped a cast.
+    Dropped {
+        id: ChildId,
+        cause: DropCause,
+    },
+    /// A sender has its confirmation, and goes on.
+    Sender {
+        child: usize,
+        rest: super::mail::Burst,
+    },
     /// Notifies the node that the user has registered alter handlers, which may change a spec before its start.
     Altering,
     /// The node's child types cannot read this child's arguments.
@@ -115,16 +112,8 @@ pub(crate) enum Arrival {
     Persisted {
         number: u64,
     },
-    Hungup {
-        member: Member,
-    },
-    Congested {
-        link: u32,
-        dir: usize,
-    },
-    Drained {
-        link: u32,
-        dir: usize,
+    Datagram {
+        to: NodeId,
     },
 }
 
@@ -153,6 +142,8 @@ pub(crate) struct RunningInstance {
     /// The operations that went into the state.
     pub(crate) operations: Vec<u64>,
     pub(crate) mailbox: VecDeque<Queued>,
+    /// The node waits until the mailbox holds fewer messages than this.
+    pub(crate) awaited_share: Option<usize>,
     /// The instance is handling the first message of its mailbox.
     pub(crate) is_handling: bool,
     /// The instance is a standby and does not serve yet.
@@ -177,6 +168,7 @@ impl RunningInstance {
             handled_count: 0,
             operations: Vec::new(),
             mailbox: VecDeque::new(),
+            awaited_share: None,
             is_handling: false,
             standby,
             frozen: false,
@@ -217,6 +209,8 @@ pub(crate) struct Host {
     pub(crate) config: NodeConfig,
     pub(crate) clock: Clock,
     pub(crate) process: Option<Process>,
+    /// The links of `process`.
+    pub(crate) link_driver: Option<Box<LinkDriver>>,
     pub(crate) incarnation: u32,
     /// Whether the last incarnation left gracefully.
     pub(crate) has_left: bool,
@@ -271,6 +265,7 @@ impl Host {
             config,
             clock,
             process: None,
+            link_driver: None,
             incarnation: 0,
             has_left: false,
             left_before: false,

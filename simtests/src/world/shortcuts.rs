@@ -4,8 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::driver::{ChildEvent, Effect, Effects, Input, Lane, LinkEvent, QueuedMessage, Request};
-use process_hub_core::id::{ChildId, HubId, Member, RequestId};
+use process_hub_core::driver::{
+    ChildEvent, Effect, Effects, Input, Lane, LinkEvent, QueuedMessage, Request, SendOptions,
+};
+use process_hub_core::id::{ChildId, HubId, Kind, Member, RequestId};
 use process_hub_core::shortcut::{Concern, Outgoing, PERIOD, RemoteCopy, Shortcut, Taken, Traffic};
 use process_hub_core::{Node, Time};
 
@@ -36,9 +38,14 @@ impl Process {
 }
 
 impl World {
+    /// Whether the run's drivers behave like the embedded one.
+    pub(super) fn is_embedded(&self) -> bool {
+        self.config.seed.is_multiple_of(DISABLED_ONE_IN)
+    }
+
     /// Passes an input to a shortcut, or else to the core.
     pub(super) fn handle(&mut self, host: HostId, now: Time, input: Input, effects: &mut Effects) {
-        let has_shortcuts = !self.is_misdelivering && !self.config.seed.is_multiple_of(DISABLED_ONE_IN);
+        let has_shortcuts = !self.is_misdelivering && !self.is_embedded();
         if has_shortcuts && let Some(taken) = self.offer(host, now, &input, effects) {
             return self.count(taken);
         }
@@ -46,6 +53,7 @@ impl World {
             return;
         };
         if !has_shortcuts {
+            let input = if self.net_faults.uses_codec { super::codec::undecoded(input) } else { input };
             return node.step(now, input, effects);
         }
         let is_periodic = matches!(input, Input::Tick) && shortcuts.recall_at.take_if(|at| *at <= now).is_some();
@@ -63,25 +71,31 @@ impl World {
 
     /// Offers an input to its shortcut. Returns the name under which a taken input is counted.
     fn offer(&mut self, host: HostId, now: Time, input: &Input, effects: &mut Effects) -> Option<&'static str> {
-        let Process { node, shortcuts, instances, .. } = self.hosts[host].process.as_mut()?;
+        let this = &mut self.hosts[host];
+        let Process { node, shortcuts, instances, .. } = this.process.as_mut()?;
         let (Shortcuts { open, routes, mailboxes, recall_at, .. }, ours) = (shortcuts, &self.config.hub.id);
         let serves = || {
             let hub = node.hub(ours).filter(|hub| !hub.is_locked());
             hub.is_some_and(|hub| !hub.config().partition.is_leased() || hub.leased_until() > Some(now))
         };
         let mut send = |to: &Member, message| {
-            let link = self.observer.truth.members.get(to).and_then(|(peer, _)| self.net.held_link(host, *peer));
-            let link = link.and_then(|link| self.net.links.get(&link));
-            let has_room = link.is_some_and(|link| !link.dirs[usize::from(link.ends[0].host != host)].congested);
+            let link =
+                self.observer.truth.members.get(to).and_then(|(peer, _)| this.link_driver.as_ref()?.open.get(peer));
+            let has_room = link.is_some_and(|link| !link.is_congested);
             if has_room {
                 effects.push(Effect::Send { to: to.clone(), lane: Lane::Bulk, message });
             }
             has_room
         };
         let taken = match input {
-            Input::Request { id, request: Request::Call { hub, to, payload, timeout } } if hub == ours && serves() => {
-                let (peer, copy) = routes.get(to.id())?;
-                let call = Outgoing { to, payload, trace: None, timeout: *timeout };
+            Input::Request { id, request } => {
+                let (hub, to, payload, options) = match request {
+                    Request::Call { hub, to, payload, timeout } => (hub, to, payload, SendOptions::call(*timeout)),
+                    Request::Send { hub, to, payload, options } => (hub, to, payload, options.clone()),
+                    _ => return None,
+                };
+                let (peer, copy) = routes.get(to.id()).filter(|_| options.is_call && hub == ours && serves())?;
+                let call = Outgoing { to, payload, options: &options };
                 open.get_mut(peer)?.call(now, *copy, call, *id, |packet| send(peer, packet)).ok()?;
                 "shortcut_called"
             }
@@ -93,7 +107,7 @@ impl World {
                     .then_some("shortcut_replied");
             }
             Input::Message { from, message } if message.traffic() != Traffic::Other => {
-                let deliver = |id: &ChildId, sequence, QueuedMessage { call, payload, .. }| {
+                let deliver = |id: &ChildId, sequence, _: Option<&Kind>, QueuedMessage { call, payload, .. }| {
                     let instance = instances.get(&sequence).filter(|_| mailboxes.get(id) == Some(&sequence));
                     let fits = serves()
                         && instance.is_some_and(|it| it.stage == Stage::Up && it.mailbox.len() < self.mailbox_capacity);
@@ -158,8 +172,10 @@ impl Shortcuts {
                 }
             }
             Effect::Deliver { hub, id, sequence, .. } if hub == ours => {
-                _ = self.mailboxes.insert(id.clone(), *sequence)
+                let is_direct = node.hub(hub).is_some_and(|hub| !hub.keeps_messages_for(id));
+                self.mailboxes.extend(is_direct.then(|| (id.clone(), *sequence)));
             }
+            Effect::AwaitRoom { sequence, .. } => self.mailboxes.retain(|_, of| of != sequence),
             Effect::Stop { id, .. } | Effect::SetRole { id, .. } | Effect::TakeState { id, .. } => {
                 self.mailboxes.remove(id);
             }
