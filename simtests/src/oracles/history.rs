@@ -46,11 +46,6 @@ impl History {
         Self { checker: Checker::new(checks), open: BTreeMap::new(), just_left: None, violations: Vec::new() }
     }
 
-    /// Whether a caller on `host` awaits the answer to a message.
-    pub(crate) fn awaits_answer(&self, host: HostId) -> bool {
-        self.open.iter().any(|((at, _), request)| *at == host && matches!(request, OpenRequest::Call(..)))
-    }
-
     fn record(&mut self, host: HostId, child: &ChildId, event: Event<'_>) {
         self.violations.extend(self.checker.record(child, event).err().map(|violation| (host, violation)));
     }

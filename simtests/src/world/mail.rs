@@ -6,9 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use process_hub_checks::Event;
 use process_hub_core::Queued;
-use process_hub_core::driver::{
-    Belongings, ChildEvent, DropCause, Effect, Effects, Input, Packet, Reply, Request, SendOptions,
-};
+use process_hub_core::driver::{Belongings, ChildEvent, DropCause, Effect, Input, Packet, Reply, Request, SendOptions};
 use process_hub_core::hashing::stable_hash;
 use process_hub_core::id::{ChildId, RequestId};
 use process_hub_core::internals::{HubMessage, Message};
@@ -134,15 +132,6 @@ impl World {
             other => return Some(other),
         }
         None
-    }
-
-    /// A leave does not wait for the answers to the node's own callers, and a burst can delay those answers.
-    pub(super) fn note_leaving_callers(&mut self, host: HostId, effects: &Effects) {
-        let has_left =
-            |effect: &Effect| matches!(effect, Effect::Reply { reply: Reply::Left(_) | Reply::HubLeft(Ok(_)), .. });
-        if self.mail.setup.burst > 0 && effects.iter().any(has_left) && self.observer.history.awaits_answer(host) {
-            self.note_message_may_fail();
-        }
     }
 
     /// Queues a message in an instance's mailbox, unless the instance is not up or the mailbox is full.

@@ -481,7 +481,6 @@ impl World {
         let lister = multipart::listing_sender(&input).filter(|_| self.want_moments);
         let is_tick = matches!(input, Input::Tick);
         self.handle(host, time, input, &mut effects);
-        self.note_leaving_callers(host, &effects);
         for branch in take_rare_branches() {
             let now = self.has_random_faults().then_some(self.now);
             self.reached_branches.entry(branch).or_default().add(now);
