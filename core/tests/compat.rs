@@ -88,6 +88,10 @@ fn newer_inputs_keep_their_recorded_bytes() {
     let traced = || vec![driver::QueuedMessage::new(None, "hi".into(), Some(trace()))];
     let member =
         || process_hub_core::id::Member { node: crate::world::node("n2"), boot: process_hub_core::id::Boot(7) };
+    let mut sending = driver::SendOptions::call(second);
+    (sending.waits_for_room, sending.kind, sending.trace) = (true, Some(spec("c").kind), Some(trace()));
+    let mut belongings = Box::<driver::Belongings>::default();
+    (belongings.timers, belongings.watches, belongings.events) = ("t".into(), "w".into(), "e".into());
     let inputs = [
         driver::Input::Request { id, request: driver::Request::OpenHub(HubConfig::new(hub()).into(), options) },
         driver::Input::Request {
@@ -143,6 +147,10 @@ fn newer_inputs_keep_their_recorded_bytes() {
         driver::Input::Search(driver::SearchEvent::Stalled),
         driver::Input::Search(driver::SearchEvent::NameTaken { holder: member(), addr: "n2:1".into(), by: member() }),
         driver::Input::Link(driver::LinkEvent::Unanswered { addr: "n2:1".into() }),
+        request(driver::Request::Send { hub: hub(), to: to(), payload: "hi".into(), options: sending }),
+        child(driver::ChildEvent::Room { free: 300 }),
+        child(driver::ChildEvent::Belongings { attempt: 1, belongings }),
+        driver::Input::Dropped { hub: hub(), id: spec("c").id, cause: driver::DropCause::Encoding, count: 300 },
     ];
     let mut written = Vec::new();
     for input in &inputs {

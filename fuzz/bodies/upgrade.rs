@@ -9,7 +9,7 @@ use process_hub_core::internals::{decode, encode, encode_in};
 use process_hub_core::wire::{DecodeError, ENCODING, PROTOCOL, VERSIONS};
 
 /// Each encoding version so far, with its fixture file.
-const FIXTURES: [(u8, &str); 8] = [
+const FIXTURES: [(u8, &str); 9] = [
     (1, include_str!("../fixtures/encoding-1.txt")),
     (2, include_str!("../fixtures/encoding-2.txt")),
     (3, include_str!("../fixtures/encoding-3.txt")),
@@ -18,6 +18,7 @@ const FIXTURES: [(u8, &str); 8] = [
     (6, include_str!("../fixtures/encoding-6.txt")),
     (7, include_str!("../fixtures/encoding-7.txt")),
     (8, include_str!("../fixtures/encoding-8.txt")),
+    (9, include_str!("../fixtures/encoding-9.txt")),
 ];
 
 /// All fixture messages, as name, encoding version and bytes.

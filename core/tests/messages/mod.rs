@@ -5,10 +5,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, Token};
 use process_hub_core::internals::{
-    Act, Assignment, Batch, CallInquiry, CallReport, HandoverStep, Hello, HubMessage, Known, Mark, Message, Pause,
-    Prompt, RowState, Snapshot, Stamp, Standing, VersionedKey, VersionedMetadata, WireAck, WireAssign, WireAttached,
-    WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant, WireHistory, WireLife, WireLoss, WireMemory,
-    WireMetadata, WireRow, WireSeen, WireStop, WireTrace,
+    Act, Assignment, Batch, CallInquiry, CallReport, CallTerms, Form, HandoverStep, Hello, HubMessage, Known,
+    MailRequest, Mark, Message, Pause, Prompt, RowState, Snapshot, Stamp, Standing, VersionedKey, VersionedMetadata,
+    Wait, WireAck, WireAssign, WireAttached, WireCast, WireContext, WireDot, WireEntry, WireFailure, WireGone,
+    WireGrant, WireHistory, WireLife, WireLoss, WireMemory, WireMetadata, WireRow, WireSeen, WireStop, WireTrace,
 };
 use process_hub_core::monitor::EndReason;
 use process_hub_core::request::CallError;
@@ -197,6 +197,14 @@ fn rumor() -> HubMessage {
     HubMessage::Rumor { origin, view: 7, told: bitmap, batch: Arc::new(batch()) }
 }
 
+fn trace() -> Arc<WireTrace> {
+    Arc::new(WireTrace { trace_id: [0xfe; 16], span_id: [7; 8], flags: 1, state: "a=b".into() })
+}
+
+fn mail(request: MailRequest) -> HubMessage {
+    HubMessage::Mail { number: 11, id: child("c1"), request }
+}
+
 fn bodies() -> Vec<HubMessage> {
     let call = HubMessage::Call {
         number: 11,
@@ -271,8 +279,31 @@ fn bodies() -> Vec<HubMessage> {
             sequence: 5,
             reply: true,
             payload: Bytes::from_static(b"add 3"),
-            trace: Arc::new(WireTrace { trace_id: [0xfe; 16], span_id: [7; 8], flags: 1, state: "a=b".into() }),
+            trace: trace(),
         },
+        HubMessage::CallWithTerms {
+            number: 11,
+            id: child("c1"),
+            sequence: 5,
+            terms: CallTerms { form: Form::PinnedCast, wait: Wait::ForRoom(std::time::Duration::from_secs(5)) },
+            kind: Some(Kind::new("counter").unwrap()),
+            trace: Some(trace()),
+            payload: Bytes::from_static(b"add 3"),
+        },
+        HubMessage::MailKept { id: child("c1") },
+        mail(MailRequest::Parcel {
+            kind: Kind::new("counter").unwrap(),
+            casts: [Some(trace()), None].map(|trace| WireCast { payload: "add 3".into(), trace }).to_vec(),
+        }),
+        mail(MailRequest::Flush),
+        handover(HandoverStep::OfferWhole {
+            len: 1 << 26,
+            checksum: u64::MAX,
+            why: StateUse::Handover,
+            id: 1 << 60,
+            includes: vec![3, u64::MAX],
+            belongings: [1, 300, 70_000],
+        }),
         HubMessage::BackOff { span: std::time::Duration::from_secs(18) },
         HubMessage::Leavers { members: vec![member("n3")], epoch: 2, size: Some(3) },
         HubMessage::Watch { boot: Boot(3), sequences: vec![5, 6] },
@@ -324,6 +355,7 @@ fn step_name(step: &HandoverStep) -> &'static str {
         HandoverStep::Commit => "commit",
         HandoverStep::Abort => "abort",
         HandoverStep::OfferWithId { .. } => "offer_with_id",
+        HandoverStep::OfferWhole { .. } => "offer_whole",
     }
 }
 
@@ -346,6 +378,10 @@ fn body_name(body: &HubMessage) -> String {
         HubMessage::Listing { .. } => "listing".into(),
         HubMessage::Call { .. } => "call".into(),
         HubMessage::TracedCall { .. } => "traced_call".into(),
+        HubMessage::CallWithTerms { .. } => "call_with_terms".into(),
+        HubMessage::MailKept { .. } => "mail_kept".into(),
+        HubMessage::Mail { request: MailRequest::Parcel { .. }, .. } => "mail.parcel".into(),
+        HubMessage::Mail { request: MailRequest::Flush, .. } => "mail.flush".into(),
         HubMessage::StartOnce { .. } => "start_once".into(),
         HubMessage::CallInquiry(_) => "call_inquiry".into(),
         HubMessage::CallReport(_) => "call_report".into(),

@@ -21,6 +21,7 @@ fn older_versions_match_released_bytes() {
     check_released(4, include_str!("../../../fuzz/fixtures/encoding-6.txt"));
     check_released(5, include_str!("../../../fuzz/fixtures/encoding-7.txt"));
     check_released(6, include_str!("../../../fuzz/fixtures/encoding-8.txt"));
+    check_released(7, include_str!("../../../fuzz/fixtures/encoding-9.txt"));
 }
 
 /// Encodes each sample message in protocol `version`, and compares it with `fixture`: the bytes that the last release
@@ -31,6 +32,7 @@ fn check_released(version: u16, fixture: &str) {
         version <= 3 && matches!(name, "hub.handover.offer_with_id" | "hub.traced_call" | "ping")
             || version <= 4 && matches!(name, "hub.batch.failing" | "hub.batch.acks")
             || version <= 6 && name.ends_with(".metadata")
+            || version <= 7 && name == "hub.call_with_terms"
             || version == 2 && name == "hub.batch.unreadable"
     };
     for (name, message) in one_of_each().into_iter().filter(|(name, _)| !is_converted(name)) {
@@ -90,12 +92,16 @@ fn older_versions_omit_new_fields_of_batches() {
 }
 
 #[test]
-fn older_versions_omit_state_ids_traces_pings_and_listed_metadata() {
+fn older_versions_omit_state_ids_traces_terms_pings_and_listed_metadata() {
     let named = |name: &str| one_of_each().into_iter().find(|(its, _)| its == name).unwrap().1;
+    let mut bytes = Vec::new();
+    encode_in(7, &named("hub.call_with_terms"), &mut bytes).unwrap();
+    assert_eq!(decode(&bytes), Ok(named("hub.traced_call")));
     for version in [2, 3] {
         for (new, old) in [
             ("hub.handover.offer_with_id", "hub.handover.offer"),
             ("hub.traced_call", "hub.call"),
+            ("hub.call_with_terms", "hub.call"),
             ("ping", "keepalive"),
             ("hub.listing.metadata", "hub.listing"),
         ] {
@@ -146,7 +152,7 @@ fn max_protocol_must_be_supported() {
         }
     };
     let refused = open(PROTOCOL + 1).unwrap_err().to_string();
-    assert!(refused.contains("max_protocol") && refused.contains("versions 2 to 7"), "{refused}");
+    assert!(refused.contains("max_protocol") && refused.contains(&format!("versions 2 to {PROTOCOL}")), "{refused}");
     assert_eq!(open(OLDEST), Ok(()));
     assert_eq!(held.hub(&hub_id()).map(Hub::max_protocol), Some(OLDEST));
 }

@@ -29,7 +29,7 @@ impl World {
             Some((true, _)) => *VERSIONS.start(),
             Some((false, true)) => *VERSIONS.start() + 1,
             Some((false, false)) if random.coin() => *VERSIONS.start() + 2,
-            Some((false, false)) if random.coin() => PROTOCOL - 1,
+            Some((false, false)) if random.coin() => PROTOCOL - 1 - u16::from(random.coin()),
             _ => PROTOCOL,
         };
         self.hosts[host].protocols.push(protocol);

@@ -73,6 +73,11 @@ const STEPS: &[Step] = &[
         metadata::changes(nodes);
     }),
     ("back to protocol 7", Release::Protocol(7), |nodes| speak(nodes, 7)),
+    ("the new release, limited to protocol 7", Release::This("--max-protocol 7"), |nodes| {
+        speak(nodes, 7);
+        metadata::changes(nodes);
+    }),
+    ("back from the release limited to protocol 7", Release::Protocol(7), |nodes| speak(nodes, 7)),
     ("from protocol 7 to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
     ("back to protocol 6", Release::Protocol(6), |nodes| speak(nodes, 6)),
     ("the new release, limited to protocol 6", Release::This("--max-protocol 6"), |nodes| speak(nodes, 6)),
@@ -187,7 +192,7 @@ fn node_limiting_the_protocol_is_reported() {
     meet(&[&n1, &n2, &n3]);
     let table = String::from_utf8(run(&["members", "--admin", &n2.admin]).stdout).unwrap();
     let column: Vec<&str> = table.lines().filter_map(|line| line.split_whitespace().next_back()).collect();
-    assert_eq!(column, ["PROTOCOL", "7", "7", "6"]);
+    assert_eq!(column, ["PROTOCOL", "8", "8", "7"]);
 
     n3.signal(Signal::TERM);
     n3.ended();
@@ -195,12 +200,12 @@ fn node_limiting_the_protocol_is_reported() {
         let log = n1.log();
         let printed: Vec<_> =
             log.iter().filter_map(|line| Some(line.split_once("members speak hub=demo ")?.1)).collect();
-        when(printed == ["protocol=7", "protocol=6 held_by=\"n3\"", "protocol=7"], format!("{printed:?}"))
+        when(printed == ["protocol=8", "protocol=7 held_by=\"n3\"", "protocol=8"], format!("{printed:?}"))
     });
 
     let refused = run(&["node", "--name", "n4", "--listen", "127.0.0.1:0", "--admin", "off", "--max-protocol", "1"]);
     let printed = String::from_utf8(refused.stderr).unwrap();
-    assert!(refused.status.code() == Some(2) && printed.contains("protocol versions 2 to 7"), "{printed}");
+    assert!(refused.status.code() == Some(2) && printed.contains("protocol versions 2 to 8"), "{printed}");
 }
 
 #[test]
@@ -265,7 +270,7 @@ fn far_apart(node: &Node) -> String {
     thread::spawn(move || {
         for newer in listener.incoming().flatten() {
             let Ok(older) = TcpStream::connect(&target) else { return };
-            let _ = shift(&newer, &older, 6).and_then(|()| shift(&older, &newer, -6));
+            let _ = shift(&newer, &older, 7).and_then(|()| shift(&older, &newer, -7));
             let _ = newer.shutdown(Shutdown::Write);
         }
     });
@@ -279,8 +284,8 @@ fn node_without_a_common_version_is_rejected() {
     let before = agreed(&[&n1, &n2], COUNT);
 
     let n3 = Node::start("n3", &["--join", &far_apart(&n1)]);
-    for (node, theirs) in [(&n1, "8 to 13"), (&n3, "0 to 1")] {
-        let words = format!("the other side speaks protocol versions {theirs}, this node 2 to 7");
+    for (node, theirs) in [(&n1, "9 to 15"), (&n3, "0 to 1")] {
+        let words = format!("the other side speaks protocol versions {theirs}, this node 2 to 8");
         until(&words, || {
             when(node.log().iter().any(|line| line.contains("ERROR") && line.contains(&words)), node.log())
         });

@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use super::{Draw, Due, HostOf, Traffic, describe, hub, name};
 use crate::Time;
-use crate::driver::{ChildEvent, DialFailure, ExitReason, Input, LinkEvent, Reply, Request};
+use crate::driver::{Belongings, ChildEvent, DialFailure, DropCause, ExitReason, Input, LinkEvent, Reply, Request};
 use crate::id::{ChildId, Member};
 
 /// The maximum number of events in one run. The bounds that the host checks assume a short run.
@@ -58,6 +58,19 @@ impl Draw<'_> {
         }
     }
 
+    /// Draws a driver's report about a mailbox or about belongings, which the node may not expect.
+    fn mail_input(&mut self) -> Input {
+        let event = match self.below(3) {
+            0 => return Input::Dropped { hub: hub(), id: self.child(), cause: DropCause::Ended, count: self.number() },
+            1 => ChildEvent::Room { free: self.short() },
+            _ => {
+                let belongings = Belongings { timers: self.raw(4).into(), ..Belongings::default() }.into();
+                ChildEvent::Belongings { attempt: self.short(), belongings }
+            }
+        };
+        Input::Child { hub: hub(), sequence: self.number(), event }
+    }
+
     fn any_act<T: TryFrom<Traffic>, R: TryFrom<Reply>>(&mut self, host: &mut HostOf<T, R>) -> Act {
         match self.below(20) {
             0 => Act::Step(Input::Tick),
@@ -98,6 +111,7 @@ impl Draw<'_> {
             16 | 17 => self.answer_act(host),
             18 => self.end_act(host),
             _ if self.coin() => Act::Step(Input::Altering { hub: hub(), wanted: self.coin() }),
+            _ if self.coin() => Act::Step(self.mail_input()),
             // An event for an instance that never existed.
             _ => {
                 let sequence = 1_000 + u64::from(self.byte());

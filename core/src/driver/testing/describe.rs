@@ -67,7 +67,7 @@ fn step(node: &NodeId, input: &Input) -> String {
         Input::Link(LinkEvent::Drained { member }) => format!("The link from {node} to {member} has drained."),
         Input::Altering { wanted: true, .. } => format!("{node} has handlers that alter specs."),
         Input::Altering { wanted: false, .. } => format!("{node} has no handlers that alter specs."),
-        Input::Child { sequence, event, .. } => format!("{node} gets {event:?} for the unknown instance {sequence}."),
+        Input::Child { sequence, event, .. } => format!("{node} gets {event:?} for the instance {sequence}."),
         other => format!("{node} gets {other:?}."),
     }
 }
@@ -90,6 +90,7 @@ fn describe_request(request: &Request) -> String {
         }
         Request::Call { to: Target::Pid(id, pid), timeout, .. } => format!("call {id} as {pid} within {timeout:?}"),
         Request::Call { to, timeout, .. } => format!("call {} within {timeout:?}", to.id()),
+        Request::Send { to, options, .. } => format!("send to {} with {options:?}", to.id()),
         Request::Cast { to, .. } => format!("cast to {}", to.id()),
         Request::GetOrStart { spec, timeout, .. } => format!("get or start {} within {timeout:?}", child(spec)),
         Request::ResetClusterSize { size, .. } => format!("reset the cluster size to {size}"),

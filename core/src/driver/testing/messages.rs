@@ -10,10 +10,11 @@ use crate::driver::{LoadSample, Packet};
 use crate::id::{Member, Token};
 use crate::monitor::EndReason;
 use crate::protocol::{
-    Act, Assignment, Attributes, Batch, CallInquiry, CallReport, HandoverStep, Hello, HubMessage, Known, Mark, Message,
-    Pause, Phase, Prompt, RowState, Snapshot, Stamp, Standing, StateUse, VersionedKey, VersionedMetadata, WireAck,
-    WireAssign, WireAttached, WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant, WireLife, WireLoss,
-    WireMemory, WireMetadata, WireRow, WireSeen, WireStop, WireTerms,
+    Act, Assignment, Attributes, Batch, CallInquiry, CallReport, CallTerms, Form, HandoverStep, Hello, HubMessage,
+    Known, MailRequest, Mark, Message, Pause, Phase, Prompt, RowState, Snapshot, Stamp, Standing, StateUse,
+    VersionedKey, VersionedMetadata, Wait, WireAck, WireAssign, WireAttached, WireCast, WireContext, WireDot,
+    WireEntry, WireFailure, WireGone, WireGrant, WireLife, WireLoss, WireMemory, WireMetadata, WireRow, WireSeen,
+    WireStop, WireTerms,
 };
 use crate::request::CallError;
 use crate::spec::MetaValue;
@@ -125,6 +126,7 @@ impl Draw<'_> {
             14 if self.below(6) == 0 => {
                 HubMessage::Finishing { instances: vec![WireGone { id: self.child(), sequence: self.number() }] }
             }
+            14 if self.coin() => self.mail(),
             14 => {
                 let (number, id, sequence) = (self.number(), self.child(), self.number());
                 HubMessage::Call { number, id, sequence, reply: self.coin(), payload: self.raw(4).into() }
@@ -186,6 +188,25 @@ impl Draw<'_> {
         }
     }
 
+    fn mail(&mut self) -> HubMessage {
+        let (number, id, kind) = (self.number(), self.child(), self.spec(Vec::new()).kind);
+        match self.below(5) {
+            0 => HubMessage::MailKept { id },
+            1 => HubMessage::Mail { number, id, request: MailRequest::Flush },
+            2 => {
+                let casts = self.some(|draw| WireCast { payload: draw.raw(4).into(), trace: None });
+                HubMessage::Mail { number, id, request: MailRequest::Parcel { kind, casts } }
+            }
+            _ => {
+                let waits = [Wait::Never, Wait::InBacklog, Wait::ForRoom(self.span())];
+                let terms =
+                    CallTerms { form: self.one(&[Form::Call, Form::Cast, Form::PinnedCast]), wait: self.one(&waits) };
+                let (sequence, kind, payload) = (self.number(), self.coin().then_some(kind), self.raw(4).into());
+                HubMessage::CallWithTerms { number, id, sequence, terms, kind, trace: None, payload }
+            }
+        }
+    }
+
     fn handover(&mut self) -> HubMessage {
         let why = match self.coin() {
             true => StateUse::Handover,
@@ -194,7 +215,11 @@ impl Draw<'_> {
         let step = match self.below(7) {
             0 if self.coin() => {
                 let (len, checksum, id) = (self.number(), self.number(), self.number());
-                HandoverStep::OfferWithId { len, checksum, why, id, includes: self.some(Self::number) }
+                let includes = self.some(Self::number);
+                match self.coin().then(|| [(); 3].map(|()| self.number())) {
+                    Some(belongings) => HandoverStep::OfferWhole { len, checksum, why, id, includes, belongings },
+                    None => HandoverStep::OfferWithId { len, checksum, why, id, includes },
+                }
             }
             0 => HandoverStep::Offer { len: self.number(), checksum: self.number(), why },
             1 => HandoverStep::Chunk { offset: self.number(), bytes: self.raw(4).into() },

@@ -4,7 +4,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::driver::{Reply, Request};
+use crate::driver::{Reply, Request, SendOptions};
 use crate::metadata::MetadataChange;
 use crate::request::{OnFailure, StartOptions, StopOptions, Target};
 use crate::steering::{Change, Steer};
@@ -50,6 +50,12 @@ impl Draw<'_> {
                 Some((id, pid)) => Request::Call { hub, to: Target::Pid(id, pid), payload, timeout },
                 None => Request::Call { hub, to: Target::Child(id), payload, timeout },
             },
+            3 if payload.len() > 1 => {
+                let (is_call, waits_for_room) = (self.coin(), self.coin());
+                let kind = self.coin().then(|| self.spec(Vec::new()).kind);
+                let options = SendOptions { is_call, timeout, waits_for_room, kind, trace: None };
+                Request::Send { hub, to: Target::Child(id), payload, options }
+            }
             3 => Request::Cast { hub, to: Target::Child(id), payload },
             4 => Request::ResetClusterSize { hub, size: self.short() },
             5 if !payload.is_empty() => {
