@@ -50,7 +50,22 @@ pub struct SavedPart {
     pub(crate) assigns: WireAttached,
 }
 
+/// The upper half of `context.lives` in a snapshot whose writer remembered no node of an old build. The layout has no
+/// room for a field, and older releases only compare `lives` between the parts of one snapshot.
+const VOUCHING_MARK: u64 = 0x766f_7563;
+
+impl Saving {
+    /// Marks all parts as naming no node of an old build.
+    pub(crate) fn vouch(&mut self) {
+        self.contexts.iter_mut().for_each(|context| context.lives = (VOUCHING_MARK << 32) | (context.lives >> 32));
+    }
+}
+
 impl SavedPart {
+    pub(crate) fn vouches(&self) -> bool {
+        self.context.lives >> 32 == VOUCHING_MARK
+    }
+
     /// The hub.
     #[must_use]
     pub fn hub(&self) -> &HubId {

@@ -191,7 +191,15 @@ impl Hub {
     #[must_use]
     pub fn begin_saving(&self) -> Saving {
         let by = Member { node: self.site.me.node.clone(), boot: self.site.presence().start_boot() };
-        Saving { writer: by, contexts: whole_context(self.site.presence(), &self.site.registry), next_hash: Some(0) }
+        let mut saving = Saving {
+            writer: by,
+            contexts: whole_context(self.site.presence(), &self.site.registry),
+            next_hash: Some(0),
+        };
+        if self.site.vouches() {
+            saving.vouch();
+        }
+        saving
     }
 
     /// Returns the next part of the save, of about 200 KiB; `None` after the last. The hub may handle inputs between
@@ -251,6 +259,7 @@ impl Hub {
             ^ self.site.registry.context().digest()
             ^ self.site.presence().incarnations().digest()
             ^ lineage
+            ^ u64::from(!self.site.vouches())
     }
 }
 

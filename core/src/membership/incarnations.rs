@@ -8,6 +8,7 @@ use crate::registry::Registry;
 use crate::saved::SavedPart;
 use crate::steering::SteerError;
 use crate::step::Step;
+use crate::wire::version::METADATA_SINCE;
 
 impl Membership {
     /// Called when this node has raised its boot above that of an earlier process with the same name. Existing pids and
@@ -48,8 +49,14 @@ impl Membership {
 
     /// Records the incarnations that a peer lists, and the past incarnations that the peer acknowledges.
     pub(crate) fn merge_incarnations(&mut self, registry: &Registry, from: &NodeId, theirs: &WireContext) {
-        self.presence.merge_incarnations(&self.topology, from, &theirs.names);
+        let vouches = self.topology.peers.get(from).is_none_or(Peer::vouches);
+        self.presence.merge_incarnations(&self.topology, from, &theirs.names, vouches);
         self.presence.record_context_acks(&self.config, registry, from, theirs);
+    }
+
+    /// Whether no remembered node, this one included, may be too old for changes of metadata.
+    pub(crate) fn vouches(&self) -> bool {
+        self.topology.max_protocol >= METADATA_SINCE && self.presence.incarnations().vouches(&self.topology.me.node)
     }
 
     pub(crate) fn close_past_incarnations(&mut self, registry: &mut Registry) {
@@ -70,7 +77,7 @@ impl Membership {
             }
             self.restore_tokens(part);
         }
-        self.presence.merge_incarnations(&self.topology, &self.topology.me.node, &part.context.names);
+        self.presence.merge_incarnations(&self.topology, &self.topology.me.node, &part.context.names, part.vouches());
         let has_children = !part.entries.is_empty() || !part.is_last();
         let joins_again = has_children && self.presence.await_recovery(step, &self.config, &self.topology, registry);
         if joins_again {

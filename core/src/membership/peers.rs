@@ -5,6 +5,7 @@ use crate::membership::{Fact, Membership, Update};
 use crate::protocol::{Hello, HubMessage, Phase, WireTerms};
 use crate::step::Step;
 use crate::time::Time;
+use crate::wire::version::VOUCHING_SINCE;
 
 impl Membership {
     /// Sends a hello. With `answer`, the peer is asked for a hello in return.
@@ -26,6 +27,7 @@ impl Membership {
             terms: WireTerms {
                 protocol,
                 lone: self.presence.announced_lone_sequence(&self.topology, update.supervisor),
+                has_older_nodes: self.topology.max_protocol >= VOUCHING_SINCE && !self.vouches(),
                 ..terms
             },
             phase: self.presence.announced_phase(self.topology.phase),

@@ -7,12 +7,13 @@ use crate::peers::peer::Peer;
 use crate::protocol::{Hello, Phase};
 use crate::step::Delivery;
 use crate::supervision::Supervisor;
-use crate::wire::version::OLDEST;
+use crate::wire::version::{OLDEST, VOUCHING_SINCE};
 
 impl Peer {
     /// Records the protocol version in a hello. Returns the delivery as which to treat the hello.
     pub(crate) fn hello_arrived(&mut self, hello: &Hello, delivery: Delivery) -> Delivery {
         self.protocol = hello.terms.protocol.map_or(OLDEST, |version| version.max(OLDEST));
+        self.vouches = self.protocol >= VOUCHING_SINCE && !hello.terms.has_older_nodes;
         self.hello_sent_at = None;
         // Batches that are gossiped or relayed can overtake a direct hello. Such a hello may be stale, so treat it like
         // a relayed hello.

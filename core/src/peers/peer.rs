@@ -62,6 +62,8 @@ pub(crate) struct Peer {
 
     /// The highest protocol version that the peer speaks, according to its hello.
     pub(super) protocol: u16,
+    /// Whether the last hello has ruled out old builds among the nodes that the peer remembers.
+    pub(super) vouches: bool,
     next_hello_at: Time,
     hello_wait: Duration,
     /// When this node sent its last hello, unless a hello has arrived since, or the content has changed.
@@ -69,6 +71,10 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
+    pub(crate) fn vouches(&self) -> bool {
+        self.vouches
+    }
+
     pub(crate) fn new(member: Member, now: Time) -> Self {
         Self {
             pid_boot: member.boot,
@@ -85,6 +91,7 @@ impl Peer {
             released_round: None,
             last_start_at: Time(0),
             protocol: crate::wire::version::OLDEST,
+            vouches: false,
             next_hello_at: now + MIN_HELLO_INTERVAL,
             hello_wait: MIN_HELLO_INTERVAL,
             hello_sent_at: None,

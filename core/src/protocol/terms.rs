@@ -24,6 +24,7 @@ const SEEN: &str = "settings seen";
 const ORDERED: &str = "settings ordered";
 const PROTOCOL: &str = "protocol";
 const LONE: &str = "lone instances";
+const OLDER: &str = "older nodes";
 
 /// The sender's settings, the counters that rank them against other members' settings, and its highest protocol
 /// version.
@@ -57,6 +58,8 @@ pub struct WireTerms {
     /// The sequence number of the last instance that the sender started before it had met another node, or 0 if there
     /// is none. Since protocol version 4.
     pub lone: u64,
+    /// Whether the sender remembers a node that may speak a protocol before 7. Since protocol version 8.
+    pub has_older_nodes: bool,
 }
 
 impl WireTerms {
@@ -82,6 +85,7 @@ impl WireTerms {
             (ORDERED, self.ordered.clone()),
             (PROTOCOL, self.protocol.map(|version| version.to_smolstr())),
             (LONE, unless_zero(self.lone)),
+            (OLDER, unless_zero(self.has_older_nodes.into())),
         ];
         list.extend(named.into_iter().filter_map(|(name, value)| Some((SmolStr::new_static(name), value?))));
         list
@@ -106,6 +110,7 @@ impl From<Vec<Field>> for WireTerms {
                 ORDERED => terms.ordered = Some(value.clone()),
                 PROTOCOL => terms.protocol = value.parse().ok(),
                 LONE => terms.lone = number(),
+                OLDER => terms.has_older_nodes = number() > 0,
                 other => {
                     let Self { shared, wished, orders, overridden, .. } = &mut terms;
                     let lists = [(SHARED, shared), (WISHED, wished), (ORDER, orders), (OVERRIDDEN, overridden)];

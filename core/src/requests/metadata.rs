@@ -60,7 +60,8 @@ fn check_protocols(site: &Site) -> Result<(), MetadataError> {
     let older = incarnations.names().filter(|node| {
         let protocol = if **node == site.me.node { Some(site.max_protocol) } else { incarnations.protocol_of(node) };
         // An earlier change vouches for the absent nodes that this node has never met.
-        protocol.map_or(!site.registry.has_changed_metadata(), |protocol| protocol < METADATA_SINCE)
+        let is_in_doubt = incarnations.may_be_below(node, METADATA_SINCE) && !site.registry.has_changed_metadata();
+        protocol.map_or(is_in_doubt, |protocol| protocol < METADATA_SINCE)
     });
     let older = Vec::from_iter(older.cloned());
     if older.is_empty() { Ok(()) } else { Err(MetadataError::OlderRelease(older)) }

@@ -28,6 +28,12 @@ pub(crate) const DEFERRED_ACKS_SINCE: u16 = 5;
 /// The first protocol version in which batches, listings and digests have changed metadata.
 pub(crate) const METADATA_SINCE: u16 = 7;
 
+/// The first protocol version in which changed metadata may have as many keys as its spec.
+pub(crate) const SPEC_KEYS_SINCE: u16 = 8;
+
+/// The first protocol version whose hellos say whether the sender remembers an older node.
+pub(crate) const VOUCHING_SINCE: u16 = 8;
+
 /// The first protocol version with trace contexts.
 pub(crate) const TRACES_SINCE: u16 = 4;
 

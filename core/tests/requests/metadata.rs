@@ -256,3 +256,48 @@ fn a_change_without_effect_leaves_the_way_back_open() {
     assert_eq!(agreed(&world), tag("red"));
     assert!(world.hubs.values().all(|hub| !hub.registry().has_changed_metadata()));
 }
+
+/// Loses n3, which speaks `protocol`, and restarts the other nodes: in turn, or together from a saved list.
+fn restarted_without_n3(protocol: u16, from_disk: bool) -> World {
+    let mut world = World::new(&["n1", "n2"]);
+    let newest = std::mem::replace(&mut world.max_protocol, protocol);
+    world.join("n3", 1, false);
+    world.max_protocol = newest;
+    start(&mut world);
+    world.crash("n3");
+    if from_disk {
+        let part = saved(&world).into();
+        world = World::new(&[]);
+        world.join("n1", 2, true);
+        world.request("n1", Request::Restore { hub: hub_id(), part });
+        world.join("n2", 2, false);
+        world.run_for(120_000);
+        return world;
+    }
+    for name in ["n1", "n2"] {
+        world.crash(name);
+        world.join(name, 2, false);
+        world.run_for(40_000);
+    }
+    world
+}
+
+#[test]
+fn an_absent_node_of_this_build_needs_no_upgrade() {
+    for from_disk in [false, true] {
+        let mut world = restarted_without_n3(process_hub_core::wire::PROTOCOL, from_disk);
+        assert!(world.hubs["n2"].remembered_nodes().any(|name| *name == node("n3")));
+        assert_eq!(world.hubs["n2"].older_nodes().count(), 0);
+        assert_eq!(change(&mut world, "n2", remove("tag")), Ok(()));
+    }
+}
+
+#[test]
+fn an_absent_older_node_is_named_after_all_others_have_restarted() {
+    for from_disk in [false, true] {
+        let mut world = restarted_without_n3(6, from_disk);
+        assert_eq!(change(&mut world, "n2", remove("tag")), Err(MetadataError::OlderRelease(vec![node("n3")])));
+        world.join("n3", 2, false);
+        assert_eq!(change(&mut world, "n2", remove("tag")), Ok(()));
+    }
+}

@@ -39,7 +39,6 @@ impl Driver {
         let (down_children, down_child) = self.journal.down_children(id);
         let mut protocols = hub.protocols();
         hub.remembered_nodes().for_each(|node| _ = protocols.entry(node.clone()).or_insert(0));
-        let older = protocols.iter().filter(|(_, version)| **version < process_hub_core::wire::PROTOCOL);
         HubCheckup {
             id: id.clone(),
             locks: counts.quorum_losses,
@@ -50,7 +49,7 @@ impl Driver {
             unsaved: saves.map_or(Duration::ZERO, |saves| saves.unsaved_for),
             crowded: hub.crowded().map(|crowded| crowded.to_string()),
             many_forgotten: hub.many_forgotten(),
-            older_nodes: older.map(|(node, _)| node.clone()).collect(),
+            older_nodes: hub.older_nodes().cloned().collect(),
             protocols,
         }
     }

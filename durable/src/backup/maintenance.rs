@@ -179,6 +179,11 @@ async fn require_upgraded(node: &DurableLayer) -> Result<(), DurableError> {
         return Ok(());
     }
     let names = older.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ");
+    if checkup.iter().all(|checkup| older.iter().all(|name| !checkup.older_nodes.contains(name))) {
+        return Err(refusal(format!(
+            "nodes have been down since the store was set up ({names}): start or forget them"
+        )));
+    }
     Err(refusal(format!(
         "nodes of an older protocol would go on hosting durable children ({names}): upgrade or forget them"
     )))
