@@ -69,7 +69,7 @@ fn fits_depth(value: &Value, levels: usize) -> bool {
     }
 }
 
-fn metadata_out(metadata: &Metadata) -> Map<String, Value> {
+pub(crate) fn metadata_out(metadata: &Metadata) -> Map<String, Value> {
     let entry = |value: &MetaValue| match value {
         MetaValue::Text(text) => Value::from(text.as_str()),
         MetaValue::Json(text) => {

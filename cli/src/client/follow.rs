@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 
 use super::http::encode_segment;
 use super::{HubClient, has_tag, resolve_hub, table};
-use crate::api::{KEEP_ALIVE, PlacementRow, RegistryRows};
+use crate::api::{ChildRow, KEEP_ALIVE, PlacementRow, RegistryRows};
 use crate::args::{EventsArgs, HubArgs, SubscribeArgs, WatchArgs};
 use crate::failure::{Failure, Outcome};
 use crate::output::{is_closed, line};
@@ -110,14 +110,14 @@ pub(super) fn print_events(args: &HubArgs, child: &str, limit: Option<u64>, afte
     Ok(())
 }
 
-/// Runs `process-hub watch`: lists a hub's children, then prints each change in where they run.
+/// Runs `process-hub watch`: lists a hub's children, then prints each change of their places or metadata.
 ///
 /// Each event or keep-alive only triggers a new read of the registry. Events alone are not enough, because no event
 /// reports a child that is declared but runs nowhere.
 pub(crate) fn watch(args: &WatchArgs) -> Outcome {
     let hub = resolve_hub(&args.at)?;
     let stream = Stream::open(&hub, "/events")?;
-    let (mut shown, mut pause) = (BTreeMap::<String, _>::new(), Duration::ZERO);
+    let (mut shown, mut pause) = (BTreeMap::<String, ChildRow>::new(), Duration::ZERO);
     while stream.next()?.is_some() && stream.discard_lines_for(pause)? {
         let began = Instant::now();
         let mut rows: RegistryRows = match hub.get("/registry") {
@@ -138,17 +138,26 @@ pub(crate) fn watch(args: &WatchArgs) -> Outcome {
             is_selected
         });
         rows.retain(|_, row| !row.is_shard || args.at.client.json);
-        let now: BTreeMap<_, _> = rows.into_iter().map(|(id, row)| (id, (row.stale, row.placements))).collect();
-        for (id, (stale, places)) in now.iter().filter(|(id, child)| shown.get(*id) != Some(*child)) {
-            let state = match (stale, places.is_empty()) {
+        for (id, row) in &rows {
+            let (before, places) = (shown.get(id), &row.placements);
+            let state = match (row.stale, places.is_empty()) {
                 (true, _) => "stale",
                 (false, true) => "waiting",
                 (false, false) => "running",
             };
-            show(args, id, state, places);
+            if before.is_none_or(|before| before.stale != row.stale || before.placements != *places) {
+                show(args, id, state, places);
+            }
+            if before.is_some_and(|before| before.metadata != row.metadata) {
+                if args.at.client.json {
+                    line(json!({"id": id, "state": state, "placements": places, "metadata": row.metadata}));
+                } else {
+                    line(format_args!("{id} metadata {}", table::format_metadata(&row.metadata)));
+                }
+            }
         }
-        shown.keys().filter(|id| !now.contains_key(*id)).for_each(|id| show(args, id, "stopped", &[]));
-        shown = now;
+        shown.keys().filter(|id| !rows.contains_key(*id)).for_each(|id| show(args, id, "stopped", &[]));
+        shown = rows;
     }
     Ok(())
 }

@@ -86,8 +86,9 @@ fn watch_distinguishes_a_lost_tag_from_a_stop() {
     assert_prints(&node, &["start", "c", "--kind", "counter", "--metadata", "tag=blue"], "1 started");
     let watch = Follower::start(&node, &["watch", "--tag", "blue"]);
     watch.prints("c running n1/");
+    assert_prints(&node, &["set-metadata", "c", "room=1"], "room=1");
+    watch.prints("c metadata room=1 tag=blue");
     assert_prints(&node, &["set-metadata", "c", "tag=green"], "tag=green");
-    // This start is an event, so the command reads the registry at once.
     assert_prints(&node, &["start", "d", "--kind", "counter", "--metadata", "tag=blue"], "1 started");
     watch.prints("c untagged n1/");
     assert!(watch.prints("d running").iter().all(|line| !line.contains("stopped")));

@@ -9,7 +9,7 @@ use smol_str::SmolStr;
 
 use crate::id::{ChildId, Member, NodeId, Pid, Token};
 use crate::request::ChildFailure;
-use crate::spec::{ChildSpec, Role};
+use crate::spec::{ChildSpec, Metadata, Role};
 
 /// Whether a member joined or left a hub's view (the set of members that the hub currently works with).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -234,6 +234,15 @@ pub enum HookEvent {
         /// The changed fields, as (name, old value, new value).
         fields: Vec<(SmolStr, SmolStr, SmolStr)>,
     },
+    /// The metadata of a declared child has changed. Every node reports this. A node that catches up may report
+    /// several changes as one.
+    #[non_exhaustive]
+    ChildMetadataChanged {
+        /// The child.
+        id: ChildId,
+        /// The whole metadata after the change.
+        metadata: Metadata,
+    },
 }
 
 /// The kinds of [`HookEvent`], plus [`HookKind::ChildDataAlter`] and [`HookKind::Custom`], which have no such event.
@@ -302,6 +311,8 @@ pub enum HookKind {
     SettingsChanged,
     /// The user has dispatched an event of a custom type. The core never reports one.
     Custom,
+    /// The metadata of a declared child has changed.
+    ChildMetadataChanged,
 }
 
 impl HookKind {
@@ -338,6 +349,7 @@ impl HookKind {
         HookKind::CoordinatorShutdown,
         HookKind::SettingsChanged,
         HookKind::Custom,
+        HookKind::ChildMetadataChanged,
     ];
 
     /// The hook's name, as in ProcessHub for Elixir.
@@ -375,6 +387,7 @@ impl HookKind {
             HookKind::CoordinatorShutdown => "coordinator_shutdown",
             HookKind::SettingsChanged => "settings_changed",
             HookKind::Custom => "custom",
+            HookKind::ChildMetadataChanged => "child_metadata_changed",
         }
     }
 }
@@ -432,6 +445,7 @@ impl HookEvent {
             HookEvent::ConfigMismatch { .. } => HookKind::ConfigMismatch,
             HookEvent::CoordinatorShutdown { .. } => HookKind::CoordinatorShutdown,
             HookEvent::SettingsChanged { .. } => HookKind::SettingsChanged,
+            HookEvent::ChildMetadataChanged { .. } => HookKind::ChildMetadataChanged,
         }
     }
 

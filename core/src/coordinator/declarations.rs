@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use crate::config::Distribution;
 use crate::coordinator::Hub;
 use crate::driver::Effect;
+use crate::hook::HookEvent;
 use crate::id::{ChildId, Member, NodeId};
 use crate::protocol::{Assignment, Phase, VersionedMetadata, WireAssign, WireEntry, WireMetadata};
 use crate::registry::{AttachOutcome, Context, DeclareOutcome, Dot, Key, Row};
@@ -199,9 +200,14 @@ impl Hub {
         dot: Dot,
         metadata: &VersionedMetadata,
     ) -> AttachOutcome {
+        let current = |hub: &Self| hub.site.registry.winner(key).map(|start| start.current_spec().clone());
+        let before = current(self);
         let taken = self.site.registry.merge_metadata(key, dot, metadata);
         if taken == AttachOutcome::Applied {
             self.emit_registry_changed(step, &key.id);
+            if let Some(spec) = current(self).filter(|spec| Some(spec) != before.as_ref()) {
+                step.emit_hook(HookEvent::ChildMetadataChanged { id: key.id.clone(), metadata: spec.metadata.clone() });
+            }
         }
         taken
     }

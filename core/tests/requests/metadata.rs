@@ -5,6 +5,7 @@ use std::time::Duration;
 use process_hub_core::Time;
 use process_hub_core::config::limits;
 use process_hub_core::driver::{Input, Reply, Request};
+use process_hub_core::hook::{HookEvent, HookKind};
 use process_hub_core::id::RequestId;
 use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::metadata::{MetadataChange, MetadataError};
@@ -299,5 +300,19 @@ fn an_absent_older_node_is_named_after_all_others_have_restarted() {
         assert_eq!(change(&mut world, "n2", remove("tag")), Err(MetadataError::OlderRelease(vec![node("n3")])));
         world.join("n3", 2, false);
         assert_eq!(change(&mut world, "n2", remove("tag")), Ok(()));
+    }
+}
+
+#[test]
+fn each_node_reports_a_new_value_once() {
+    let mut world = cluster();
+    for at in NODES {
+        change(&mut world, at, set("tag", "blue")).unwrap();
+    }
+    world.run_for(40_000);
+    for at in NODES {
+        let events = world.hooks_on(at, |event| event.kind() == HookKind::ChildMetadataChanged);
+        let [HookEvent::ChildMetadataChanged { id: child, metadata, .. }] = &events[..] else { panic!("{events:?}") };
+        assert_eq!((child, metadata), (&id("c"), &tag("blue")));
     }
 }

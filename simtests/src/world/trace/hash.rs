@@ -278,6 +278,7 @@ enums! {
         20 ChildRoleChanged { id, pid, role }, 21 ScoreboardUpdated { node, scoreboard }, 22 CoordinatorShutdown { reason },
         23 ConfigMismatch { node, fields }, 24 QuorumLost { members, needed }, 25 QuorumRegained { members },
         26 JoinerRefused { node, names }, 27 NameForgotten { by }, 28 SettingsChanged { fields },
+        29 ChildMetadataChanged { id, metadata },
     }
 }
 
