@@ -87,7 +87,7 @@ pub enum MetadataError {
     /// The hub has no quorum on this node.
     #[error("hub `{0}` is locked on this node: ask a node that has the quorum")]
     Locked(HubId),
-    /// This node is leaving the hub.
+    /// This node is leaving the hub, and does not run the child.
     #[error("this node is leaving: ask another node")]
     Leaving,
     /// This node has too many open changes, or was joining or catching up until the timeout.

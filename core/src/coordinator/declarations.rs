@@ -3,7 +3,7 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use crate::config::Distribution;
+use crate::config::{Distribution, limits};
 use crate::coordinator::Hub;
 use crate::driver::Effect;
 use crate::hook::HookEvent;
@@ -91,9 +91,17 @@ impl Hub {
 
     /// Applies a start from a local caller or from another member.
     pub(super) fn declare(&mut self, step: &mut Step<'_>, key: &Key, dot: Dot, spec: Arc<ChildSpec>) {
+        let keys = spec.metadata.iter().count();
         let declared = self.site.registry.declare(key, dot, spec);
         if declared == DeclareOutcome::Known {
             return;
+        }
+        if keys > limits::METADATA_KEYS {
+            tracing::warn!(
+                hub = %step.hub, child = %key.id, keys, limit = limits::METADATA_KEYS,
+                "the child's metadata has too many keys, so no change can raise their number: keep such data in the \
+                 child's state"
+            );
         }
         self.placement.child_declared(key);
         if self.site.is_own_start(dot) {

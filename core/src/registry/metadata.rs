@@ -20,9 +20,13 @@ use crate::id::NodeId;
 use crate::metadata::{MetadataChange, MetadataError};
 use crate::protocol::{VersionedKey, VersionedMetadata};
 use crate::spec::{ChildSpec, MetaValue, Metadata};
+use crate::wire::version::SPEC_KEYS_SINCE;
 
 /// No correct node reaches this version.
 const VERSION_END: u64 = 1 << 48;
+
+/// The most values that fit into one list of a message, beside the removals.
+const MAX_VALUES: usize = limits::BATCH - limits::METADATA_KEYS;
 
 impl VersionedKey {
     fn rank(&self) -> impl Ord {
@@ -38,9 +42,8 @@ impl VersionedKey {
     }
 }
 
-/// Returns a test that admits entries while they fit into `bytes` and into the limit on keys.
-fn size_filter(mut bytes: usize) -> impl FnMut(&VersionedKey) -> bool {
-    let mut keys = limits::METADATA_KEYS;
+/// Returns a test that admits entries while they fit into `bytes` and `keys`.
+fn size_filter((mut bytes, mut keys): (usize, usize)) -> impl FnMut(&VersionedKey) -> bool {
     move |entry| {
         let fits = keys > 0 && entry.size() <= bytes;
         if fits {
@@ -53,6 +56,11 @@ fn size_filter(mut bytes: usize) -> impl FnMut(&VersionedKey) -> bool {
 /// The bytes that a spec has room for in its metadata.
 fn available_bytes(spec: &ChildSpec) -> usize {
     limits::METADATA.min(limits::SPEC.saturating_sub(spec.size() - spec.metadata.size()))
+}
+
+/// The keys that a child may have. A start accepts more than the limit, and a change must not cost the child those.
+fn available_keys(spec: &ChildSpec) -> usize {
+    spec.metadata.iter().count().clamp(limits::METADATA_KEYS, MAX_VALUES)
 }
 
 impl VersionedMetadata {
@@ -79,8 +87,8 @@ impl VersionedMetadata {
         }
     }
 
-    /// Merges the metadata of a child, and keeps its values within `room` bytes.
-    pub(super) fn merged(&self, other: &Self, child: &Key, room: usize) -> Self {
+    /// Merges the metadata of a child, and keeps its values within the bytes and keys of `room`.
+    pub(super) fn merged(&self, other: &Self, child: &Key, room: (usize, usize)) -> Self {
         let ours = self.entries.iter().filter(|entry| !other.outranks(entry));
         let mut entries: Vec<_> = ours.chain(other.entries.iter().filter(|it| !self.outranks(it))).cloned().collect();
         entries.sort_by(|one, next| (one.version, &one.key).cmp(&(next.version, &next.key)));
@@ -104,7 +112,7 @@ impl VersionedMetadata {
     /// Replaces the removals that exceed the limits with a higher floor.
     fn with_latest_removals(mut floor: u64, mut entries: Vec<VersionedKey>) -> Self {
         entries.sort_by_key(|entry| Reverse(entry.version));
-        let mut fits = size_filter(limits::METADATA);
+        let mut fits = size_filter((limits::METADATA, limits::METADATA_KEYS));
         if let Some(excess) = entries.iter().find(|entry| entry.value.is_none() && !fits(entry)) {
             floor = floor.max(excess.version + 1);
         }
@@ -146,11 +154,12 @@ impl Start {
         self.changed_metadata().map_or(&self.spec, |changed| &changed.spec)
     }
 
-    /// The metadata after the node `by` has made `change`.
+    /// The metadata after the node `by` has made `change`, in a hub that speaks `protocol`.
     pub(crate) fn metadata_after(
         &self,
         change: &MetadataChange,
         by: &NodeId,
+        protocol: u16,
     ) -> Result<VersionedMetadata, MetadataError> {
         let write =
             |key: &SmolStr, version, by, value| (key.clone(), VersionedKey { key: key.clone(), version, by, value });
@@ -167,7 +176,9 @@ impl Start {
         let values = || entries.values().filter(|entry| entry.value.is_some());
         let (len, keys, limit) =
             (values().map(VersionedKey::size).sum::<usize>(), values().count(), available_bytes(&self.spec));
-        if len > limit || keys > limits::METADATA_KEYS {
+        // An older member would remove the further keys.
+        let max_keys = if protocol < SPEC_KEYS_SINCE { limits::METADATA_KEYS } else { available_keys(&self.spec) };
+        if len > limit || keys > max_keys {
             return Err(MetadataError::TooLarge { id: self.spec.id.clone(), len, keys, limit });
         }
         Ok(VersionedMetadata::with_latest_removals(floor, entries.into_values().collect()))
@@ -230,15 +241,19 @@ impl Registry {
         }
         let Some(start) = self.peek_start(key, dot) else {
             return self.buffer_early(key, dot, |early| {
-                early.metadata =
-                    Some(early.metadata.take().unwrap_or_default().merged(metadata, key, limits::METADATA));
+                early.metadata = Some(early.metadata.take().unwrap_or_default().merged(
+                    metadata,
+                    key,
+                    (limits::METADATA, MAX_VALUES),
+                ));
             });
         };
         let known = start.metadata().map(Arc::as_ref);
         if known == Some(metadata) {
             return AttachOutcome::Outranked;
         }
-        let merged = known.unwrap_or(&VersionedMetadata::default()).merged(metadata, key, available_bytes(&start.spec));
+        let room = (available_bytes(&start.spec), available_keys(&start.spec));
+        let merged = known.unwrap_or(&VersionedMetadata::default()).merged(metadata, key, room);
         if known == Some(&merged) {
             return AttachOutcome::Outranked;
         }

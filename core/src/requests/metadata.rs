@@ -46,12 +46,13 @@ pub(crate) struct MetadataChanges {
     deadlines: BTreeSet<(Time, RequestNumber)>,
 }
 
-/// Why this node can change no metadata, however long a request waits.
-fn refusal(site: &Site) -> Option<MetadataError> {
-    if site.phase == Phase::Leaving {
+/// Why this node cannot change a child's metadata, however long a request waits.
+fn refusal(site: &Site, key: &Key) -> Option<MetadataError> {
+    // A child serves until it has moved, and can ask no other node. The leave waits for the acknowledgements.
+    if site.phase == Phase::Leaving && site.registry.own_row(key).is_none() {
         return Some(MetadataError::Leaving);
     }
-    (site.phase == Phase::Ready && site.quorum().is_locked()).then(|| MetadataError::Locked(site.config().id.clone()))
+    (site.phase != Phase::Joining && site.quorum().is_locked()).then(|| MetadataError::Locked(site.config().id.clone()))
 }
 
 /// Fails unless all remembered nodes can keep changed metadata.
@@ -73,9 +74,9 @@ impl OpenChange {
         let (start, not_found) = (site.registry.winner(&self.key), || MetadataError::NotFound(self.key.id.clone()));
         match &self.stage {
             Stage::Requested(change) => {
-                refusal(site).map_or_else(|| check_protocols(site), Err)?;
+                refusal(site, &self.key).map_or_else(|| check_protocols(site), Err)?;
                 let start = start.ok_or_else(not_found)?;
-                Ok((start.dot, start.metadata_after(change, &site.me.node)?))
+                Ok((start.dot, start.metadata_after(change, &site.me.node, site.protocol())?))
             }
             Stage::Applied { dot, .. } => {
                 let metadata = site.registry.start(&self.key, *dot).and_then(|start| start.metadata());
@@ -116,7 +117,7 @@ impl MetadataChanges {
     /// Whether the first queued change can be sent or refused now.
     pub(crate) fn can_proceed(&self, site: &Site) -> bool {
         let Some(first) = self.queued.first().and_then(|number| self.open.get(number)) else { return false };
-        refusal(site).is_some() || (site.phase == Phase::Ready && !site.is_stale(&first.key))
+        refusal(site, &first.key).is_some() || (site.phase != Phase::Joining && !site.is_stale(&first.key))
     }
 
     /// Refuses or broadcasts the first queued change. Returns the metadata that the registry must merge.
@@ -167,7 +168,7 @@ impl MetadataChanges {
             let Some(&(_, number)) = self.deadlines.first().filter(|(deadline, _)| *deadline <= now) else { return };
             self.answer(step, number, |open| match open.stage {
                 Stage::Requested(_) => {
-                    Err(refusal(site).unwrap_or_else(|| MetadataError::Busy(site.config().id.clone())))
+                    Err(refusal(site, &open.key).unwrap_or_else(|| MetadataError::Busy(site.config().id.clone())))
                 }
                 Stage::Applied { .. } => Err(MetadataError::Unconfirmed(open.key.id)),
             });

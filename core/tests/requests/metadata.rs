@@ -316,3 +316,30 @@ fn each_node_reports_a_new_value_once() {
         assert_eq!((child, metadata), (&id("c"), &tag("blue")));
     }
 }
+
+#[test]
+fn a_leaving_node_changes_a_child_until_the_child_has_moved() {
+    let mut world = World::with(&NODES, config(&[("migration", "hot")]));
+    start(&mut world);
+    let host = NODES.into_iter().find(|name| world.count(name) == 1).unwrap();
+    world.held_links.extend(NODES.map(|to| direction(host, to)));
+    world.input(host, HubInput::Leave);
+    let request = begin(&mut world, host, set("tag", "blue"));
+    world.release();
+    assert_eq!(answer(&mut world, request), Ok(()));
+    assert!(NODES.into_iter().filter(|name| *name != host).all(|name| on(&world, name) == tag("blue")));
+}
+
+#[test]
+fn a_child_that_started_with_300_keys_can_remove_one() {
+    let keys = |from| (from..300).fold(Metadata::new(), |all, key: u32| all.with(&key.to_string(), ""));
+    let mut world = World::new(&NODES);
+    let warnings = crate::world::log::warnings_during(|| {
+        world.start("n1", vec![spec("c").metadata(keys(0))], StartOptions::default()).unwrap();
+    });
+    assert!(warnings.contains("too many keys"), "{warnings}");
+    assert!(matches!(change(&mut world, "n1", set("more", "")), Err(MetadataError::TooLarge { .. })));
+    change(&mut world, "n1", remove("0")).unwrap();
+    world.join("n4", 1, false);
+    assert_eq!((agreed(&world), on(&world, "n4")), (keys(1), keys(1)));
+}
