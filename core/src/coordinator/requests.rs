@@ -105,7 +105,9 @@ impl Hub {
                 self.requests.await_stopped(&self.site.registry, number, &key, awaited);
             }
         }
-        self.requests.finish_stop_slice(step, number, self.outbox.last_stop_op());
+        let probes = self.site.phase == Phase::Ready && self.requests.needs_probe(number);
+        let op = if probes { self.outbox.probe(Phase::Ready) } else { self.outbox.last_stop_op() };
+        self.requests.finish_stop_slice(step, number, op);
         children.len()
     }
 

@@ -35,6 +35,10 @@ impl Requests {
                         (false, false) => self.await_ack(number),
                     }
                 }
+                Some(OpenRequest::Stop(stop)) if stop.must_look_again() => match site.is_acked_by_all(stop.op) {
+                    true => self.look_again(site, number),
+                    false => self.await_ack(number),
+                },
                 Some(OpenRequest::Stop(stop)) if stop.is_resolved() => {
                     if !stop.is_confirmed(site) {
                         self.await_ack(number);

@@ -168,6 +168,10 @@ pub(super) struct StopRequest {
     /// The children left to process. In a rollback, each comes with the id of the one start to remove.
     pub(super) todo: VecDeque<(ChildId, Option<Dot>)>,
     pub(super) slots: Vec<StopSlot>,
+    /// The children that this node did not know. Their starts may be on the way.
+    pub(super) unknown: Vec<ChildId>,
+    /// Whether the request has looked for those children a second time.
+    pub(super) has_looked_again: bool,
     pub(super) pending_count: usize,
     pub(super) op: u64,
     pub(super) deadline: Time,
@@ -183,6 +187,8 @@ impl StopRequest {
             reply,
             awaits_outcome: true,
             slots: Vec::with_capacity(ids.len()),
+            unknown: Vec::new(),
+            has_looked_again: false,
             todo: ids.into_iter().map(|id| (id, None)).collect(),
             pending_count: 0,
             op: 0,
@@ -225,6 +231,7 @@ impl StopRequest {
                 None => stopped.push((slot.id, slot.nodes)),
             }
         }
+        errors.extend(self.unknown.into_iter().map(|id| Failure { id, node: None, reason: ChildFailure::NotFound }));
         errors.extend(self.todo.into_iter().map(|(id, _)| Failure { id, node: None, reason: ChildFailure::Timeout }));
         let status = if errors.is_empty() { Status::Ok } else { Status::Error };
         StopResult { status, stopped, errors }
@@ -265,7 +272,7 @@ impl OpenRequest {
         self.has_work()
             && match self {
                 OpenRequest::Start(start) => start.slots.is_empty(),
-                OpenRequest::Stop(stop) => stop.slots.is_empty(),
+                OpenRequest::Stop(stop) => stop.slots.is_empty() && stop.unknown.is_empty(),
             }
     }
 

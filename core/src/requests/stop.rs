@@ -18,6 +18,12 @@ use crate::step::Step;
 type Dots = SmallVec<[Dot; 1]>;
 
 impl StopRequest {
+    /// Only while the caller waits: after the answer, a second look could remove the caller's next start.
+    pub(super) fn must_look_again(&self) -> bool {
+        let is_awaited = self.awaits_outcome && self.reply.is_some();
+        !self.unknown.is_empty() && self.todo.is_empty() && !self.has_looked_again && is_awaited
+    }
+
     /// Whether every node that could start the stopped children knows of the stop. Under leases that takes a complete
     /// view: until then a lost node may still hold its lease.
     pub(super) fn is_confirmed(&self, site: &Site) -> bool {
@@ -59,7 +65,7 @@ impl Requests {
     }
 
     /// The starts of a child that a stop removes, and those whose copies it then waits for. If there are none, the
-    /// request records that as its failure.
+    /// request records the child as unknown.
     pub(crate) fn starts_removed_by_stop(
         &mut self,
         registry: &Registry,
@@ -71,7 +77,9 @@ impl Requests {
             return Some((Dots::from([dot]), Dots::from([dot])));
         }
         let Some(record) = registry.record(key).filter(|record| !record.starts().is_empty()) else {
-            self.not_found(number, key.id.clone());
+            if let Some(OpenRequest::Stop(stop)) = self.open.get_mut(&number) {
+                stop.unknown.push(key.id.clone());
+            }
             return None;
         };
         let dots: Dots = record.starts().iter().map(|start| start.dot).collect();
@@ -122,11 +130,27 @@ impl Requests {
         }
     }
 
-    fn not_found(&mut self, number: RequestNumber, id: ChildId) {
-        let failure = Some((None, ChildFailure::NotFound));
-        let slot = StopSlot { id, dots: SmallVec::new(), nodes: Vec::new(), failure, pending: false };
-        if let Some(OpenRequest::Stop(stop)) = self.open.get_mut(&number) {
-            stop.push(slot);
+    /// Whether a stop needs an acknowledgement from all members before it may answer `NotFound`. Each acknowledgement
+    /// follows the starts that its sender has made.
+    pub(crate) fn needs_probe(&self, number: RequestNumber) -> bool {
+        matches!(self.open.get(&number), Some(OpenRequest::Stop(stop)) if stop.must_look_again())
+    }
+
+    /// Queues those unknown children of a stop whose starts have arrived since. A start of this node is later than the
+    /// stop, and stays.
+    pub(super) fn look_again(&mut self, site: &Site, number: RequestNumber) {
+        let Some(OpenRequest::Stop(stop)) = self.open.get_mut(&number) else { return };
+        let has_arrived = |id: &mut ChildId| {
+            let starts = site.registry.record(&Key::new(id)).map_or(&[][..], |record| record.starts());
+            !starts.is_empty() && !starts.iter().any(|start| site.is_own_start(start.dot))
+        };
+        stop.todo.extend(stop.unknown.extract_if(.., has_arrived).map(|id| (id, None)));
+        stop.has_looked_again = true;
+        self.unacked.remove(&(stop.op, number));
+        if stop.todo.is_empty() {
+            self.touched.insert(number);
+        } else {
+            self.unprocessed.push_front(number);
         }
     }
 
