@@ -23,7 +23,7 @@ pub(super) fn check(all: &[Report], own: &HubCheckupRow, about: &mut ScopedFindi
     calls(own, about);
     own.work.iter().for_each(|work| failing_work(own, work, about));
     own.work.iter().for_each(|work| waiting_activities(work, about));
-    durable_children(own, about);
+    durable_children(all, own, about);
 }
 
 fn symptoms(all: &[Report], own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
@@ -121,7 +121,7 @@ fn waiting_activities(work: &RecentWork, about: &mut ScopedFindings<'_>) {
     }
 }
 
-fn durable_children(own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
+fn durable_children(all: &[Report], own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
     if let Some(evidence) = &own.lost_writes {
         // Finding `store_rewound` (error): for an hour after a node noticed that the store has lost writes
         about.add(Error, "store_rewound", evidence, "check the recent calls; this finding ends after an hour");
@@ -163,7 +163,12 @@ fn durable_children(own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
         let nodes = list(&own.rows_held_by);
         let message =
             format!("durable children get no rows and park no message while these are down or older: {nodes}");
-        let remedy = "start or `forget` the nodes that are down; upgrade older ones, and remove --max-protocol";
+        let mut members = all.iter().flat_map(|node| &node.members);
+        let remedy = if members.any(|it| it.protocol.is_some() && own.rows_held_by.contains(&it.name)) {
+            "start or `forget` the nodes that are down; upgrade older ones, and remove --max-protocol"
+        } else {
+            "start or `forget` the nodes that are down"
+        };
         // Finding `rows_held_back` (warning): while [rows have not begun](../operate/older-builds.md#protocol-4),
         //   because a node is down or runs an older build. A new cluster has this finding too if it loses a node in its
         //   first seconds
