@@ -3,9 +3,10 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use crate::config::Distribution;
+use crate::config::{Distribution, limits};
 use crate::coordinator::Hub;
 use crate::driver::Effect;
+use crate::hook::HookEvent;
 use crate::id::{ChildId, Member, NodeId};
 use crate::protocol::{Assignment, Phase, VersionedMetadata, WireAssign, WireEntry, WireMetadata};
 use crate::registry::{AttachOutcome, Context, DeclareOutcome, Dot, Key, Row};
@@ -90,9 +91,17 @@ impl Hub {
 
     /// Applies a start from a local caller or from another member.
     pub(super) fn declare(&mut self, step: &mut Step<'_>, key: &Key, dot: Dot, spec: Arc<ChildSpec>) {
+        let keys = spec.metadata.iter().count();
         let declared = self.site.registry.declare(key, dot, spec);
         if declared == DeclareOutcome::Known {
             return;
+        }
+        if keys > limits::METADATA_KEYS {
+            tracing::warn!(
+                hub = %step.hub, child = %key.id, keys, limit = limits::METADATA_KEYS,
+                "the child's metadata has too many keys, so no change can raise their number: keep such data in the \
+                 child's state"
+            );
         }
         self.placement.child_declared(key);
         if self.site.is_own_start(dot) {
@@ -199,9 +208,14 @@ impl Hub {
         dot: Dot,
         metadata: &VersionedMetadata,
     ) -> AttachOutcome {
+        let current = |hub: &Self| hub.site.registry.winner(key).map(|start| start.current_spec().clone());
+        let before = current(self);
         let taken = self.site.registry.merge_metadata(key, dot, metadata);
         if taken == AttachOutcome::Applied {
             self.emit_registry_changed(step, &key.id);
+            if let Some(spec) = current(self).filter(|spec| Some(spec) != before.as_ref()) {
+                step.emit_hook(HookEvent::ChildMetadataChanged { id: key.id.clone(), metadata: spec.metadata.clone() });
+            }
         }
         taken
     }

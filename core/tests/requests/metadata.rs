@@ -5,6 +5,7 @@ use std::time::Duration;
 use process_hub_core::Time;
 use process_hub_core::config::limits;
 use process_hub_core::driver::{Input, Reply, Request};
+use process_hub_core::hook::{HookEvent, HookKind};
 use process_hub_core::id::RequestId;
 use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::metadata::{MetadataChange, MetadataError};
@@ -255,4 +256,90 @@ fn a_change_without_effect_leaves_the_way_back_open() {
     change(&mut world, "n1", remove("absent")).unwrap();
     assert_eq!(agreed(&world), tag("red"));
     assert!(world.hubs.values().all(|hub| !hub.registry().has_changed_metadata()));
+}
+
+/// Loses n3, which speaks `protocol`, and restarts the other nodes: in turn, or together from a saved list.
+fn restarted_without_n3(protocol: u16, from_disk: bool) -> World {
+    let mut world = World::new(&["n1", "n2"]);
+    let newest = std::mem::replace(&mut world.max_protocol, protocol);
+    world.join("n3", 1, false);
+    world.max_protocol = newest;
+    start(&mut world);
+    world.crash("n3");
+    if from_disk {
+        let part = saved(&world).into();
+        world = World::new(&[]);
+        world.join("n1", 2, true);
+        world.request("n1", Request::Restore { hub: hub_id(), part });
+        world.join("n2", 2, false);
+        world.run_for(120_000);
+        return world;
+    }
+    for name in ["n1", "n2"] {
+        world.crash(name);
+        world.join(name, 2, false);
+        world.run_for(40_000);
+    }
+    world
+}
+
+#[test]
+fn an_absent_node_of_this_build_needs_no_upgrade() {
+    for from_disk in [false, true] {
+        let mut world = restarted_without_n3(process_hub_core::wire::PROTOCOL, from_disk);
+        assert!(world.hubs["n2"].remembered_nodes().any(|name| *name == node("n3")));
+        assert_eq!(world.hubs["n2"].older_nodes().count(), 0);
+        assert_eq!(change(&mut world, "n2", remove("tag")), Ok(()));
+    }
+}
+
+#[test]
+fn an_absent_older_node_is_named_after_all_others_have_restarted() {
+    for from_disk in [false, true] {
+        let mut world = restarted_without_n3(6, from_disk);
+        assert_eq!(change(&mut world, "n2", remove("tag")), Err(MetadataError::OlderRelease(vec![node("n3")])));
+        world.join("n3", 2, false);
+        assert_eq!(change(&mut world, "n2", remove("tag")), Ok(()));
+    }
+}
+
+#[test]
+fn each_node_reports_a_new_value_once() {
+    let mut world = cluster();
+    for at in NODES {
+        change(&mut world, at, set("tag", "blue")).unwrap();
+    }
+    world.run_for(40_000);
+    for at in NODES {
+        let events = world.hooks_on(at, |event| event.kind() == HookKind::ChildMetadataChanged);
+        let [HookEvent::ChildMetadataChanged { id: child, metadata, .. }] = &events[..] else { panic!("{events:?}") };
+        assert_eq!((child, metadata), (&id("c"), &tag("blue")));
+    }
+}
+
+#[test]
+fn a_leaving_node_changes_a_child_until_the_child_has_moved() {
+    let mut world = World::with(&NODES, config(&[("migration", "hot")]));
+    start(&mut world);
+    let host = NODES.into_iter().find(|name| world.count(name) == 1).unwrap();
+    world.held_links.extend(NODES.map(|to| direction(host, to)));
+    world.input(host, HubInput::Leave);
+    let request = begin(&mut world, host, set("tag", "blue"));
+    world.release();
+    assert_eq!(answer(&mut world, request), Ok(()));
+    assert!(NODES.into_iter().filter(|name| *name != host).all(|name| on(&world, name) == tag("blue")));
+}
+
+#[test]
+fn a_child_that_started_with_300_keys_can_remove_one() {
+    let keys = |from| (from..300).fold(Metadata::new(), |all, key: u32| all.with(&key.to_string(), ""));
+    let mut world = World::new(&NODES);
+    let warnings = crate::world::log::warnings_during(|| {
+        world.start("n1", vec![spec("c").metadata(keys(0))], StartOptions::default()).unwrap();
+    });
+    assert!(warnings.contains("too many keys"), "{warnings}");
+    assert!(matches!(change(&mut world, "n1", set("more", "")), Err(MetadataError::TooLarge { .. })));
+    change(&mut world, "n1", remove("0")).unwrap();
+    world.join("n4", 1, false);
+    assert_eq!((agreed(&world), on(&world, "n4")), (keys(1), keys(1)));
 }
