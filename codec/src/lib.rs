@@ -25,6 +25,7 @@
 extern crate self as process_hub_codec;
 
 mod guarded;
+mod local_time;
 mod pack;
 mod stack;
 #[cfg(test)]
@@ -98,7 +99,7 @@ pub fn encode_args<T: Serialize + DeserializeOwned>(args: &T) -> Result<Bytes, E
 pub fn encode_state<T: Serialize + ?Sized>(state: &T) -> Result<Bytes, Error> {
     // Do not try sealed (fingerprinted) bincode: computing the fingerprint needs a type that can deserialize the value,
     // and `T` can only serialize.
-    encode_named(state, limits::STATE).or_else(|error| {
+    local_time::warn_if_written(std::any::type_name::<T>(), || encode_named(state, limits::STATE)).or_else(|error| {
         // Fall back to plain bincode, or the child could not move at all.
         let bytes = stack::bincode(state, limits::STATE).ok_or(error)?;
         tracing::warn!(

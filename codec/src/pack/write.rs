@@ -263,7 +263,8 @@ impl<'a> ser::Serializer for &'a mut Writer {
         write_reference(-1 - names.take(1)?, &mut self.out)
     }
 
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &str, value: &T) -> Written {
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: &str, value: &T) -> Written {
+        crate::local_time::note_newtype::<T>(name);
         value.serialize(self)
     }
 

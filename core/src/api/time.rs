@@ -12,8 +12,19 @@ use serde::{Deserialize, Serialize};
 ///
 /// Times from different nodes are never compared. A node's time must not go backwards; if it does, the node treats the
 /// clock as unchanged.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 pub struct Time(pub u64);
+
+/// Writes a newtype of a number. The inner type's name lets the codec warn of a time in a child's state.
+impl Serialize for Time {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        #[derive(Serialize)]
+        #[serde(transparent)]
+        struct NodeLocalMicros(u64);
+
+        serializer.serialize_newtype_struct("Time", &NodeLocalMicros(self.0))
+    }
+}
 
 /// Returns the earlier of two optional deadlines. It is cheaper than `min` over an iterator, which matters because
 /// drivers ask for the next timeout after every input.
