@@ -78,6 +78,7 @@ mod kinds;
 pub mod layer;
 #[cfg(feature = "signals")]
 pub mod leaving;
+mod local_only;
 mod log_backoff;
 mod marks;
 mod messages;

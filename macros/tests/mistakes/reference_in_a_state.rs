@@ -1,0 +1,7 @@
+// error: use a `ChildAddress`
+#[derive(serde::Serialize)]
+struct Agent {
+    rival: process_hub::ChildRef<Agent>,
+}
+
+fn main() {}
