@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
-use process_hub_core::driver::ChildEvent;
+use process_hub_core::driver::{Belongings, ChildEvent};
 use process_hub_core::{CallKey, ExitReason, StateUse, StopReason, Time};
 use tokio::sync::{mpsc, oneshot};
 
 use super::executor::Executor;
-use super::{node_without_driver, or_panic, token};
+use super::{FakeChildren, node_without_driver, or_panic, token};
 use crate::instance::mailbox::{AcceptState, Envelope, Freeze, Mailbox};
 use crate::instance::{Job, run_observed};
 use crate::shared::{ChildReport, Command, Report};
@@ -27,13 +27,15 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 ///
 /// The child runs in the same task as on a node, and its arguments, messages, replies and states are encoded. Each method
 /// returns when the child and its tasks wait. Time passes in [`TestChild::advance`], and while a method waits for the
-/// child's answer. Requests to the hub and calls to other children fail, and no hub removes an idle child.
+/// child's answer. Only [`FakeChildren`] can be called. Requests to the hub fail, and no hub removes an idle child.
 ///
 /// # Panics
 /// Each method panics if a value cannot be encoded, or if the child does not answer within a virtual minute.
 pub struct TestChild<C: Child> {
     host: Host,
     instance: Instance<C>,
+    #[cfg(feature = "streams")]
+    published: mpsc::UnboundedReceiver<bytes::Bytes>,
 }
 
 struct Instance<C: Child> {
@@ -49,6 +51,8 @@ struct Host {
     reports: mpsc::UnboundedReceiver<ChildReport>,
     /// The answer to the one open request.
     answer: Option<ChildEvent>,
+    /// The belongings of the last snapshot.
+    belongings: Option<Box<Belongings>>,
     exits: BTreeMap<u64, ExitReason>,
     /// Numbers the instances and their tokens.
     count: u64,
@@ -62,7 +66,7 @@ impl<C: Child> TestChild<C> {
         or_panic("the child cannot start", Self::start_with(id, args, |hub| hub))
     }
 
-    /// Starts the child in a hub to which `set_up` adds resources.
+    /// Starts the child in a hub to which `set_up` adds resources, such as [`FakeChildren`].
     ///
     /// # Errors
     /// When the id is invalid, a needed resource is missing, or [`Child::start`] fails.
@@ -74,18 +78,30 @@ impl<C: Child> TestChild<C> {
     ) -> Result<Self, ChildError> {
         let (executor, spec) = (Executor::default(), Arc::new(ChildSpec::of::<C>(id, args)?));
         let (node, mut commands, reports) = node_without_driver(executor.clone(), 1_024);
-        let builder = set_up(HubBuilder::new(node, HubConfig::new(HubId::new("test")?)).child::<C>());
+        let builder = HubBuilder::new(node, HubConfig::new(HubId::new("test")?)).child::<C>();
+        #[cfg(feature = "streams")]
+        let (builder, published) = super::published::record(builder);
+        let builder = set_up(builder);
         let (opened, mut hub) = oneshot::channel();
         executor.spawn(async { drop(opened.send(builder.start().await)) });
         executor.run_until_idle();
         if let Ok(Command::Open { answer, .. }) = commands.try_recv() {
             let _ = answer.send(Ok(()));
         }
-        drop(commands);
         executor.run_until_idle();
         let hub = or_panic("the hub does not open: give it only resources", hub.try_recv())?;
-        let mut host = Host { executor, hub, spec, reports, answer: None, exits: BTreeMap::new(), count: 0 };
-        Ok(Self { instance: host.start(StartCause::New)?, host })
+        match hub.shared().resources.get::<FakeChildren>(C::KIND) {
+            Ok(fakes) => executor.spawn(fakes.serve(commands)),
+            Err(_) => drop(commands),
+        }
+        let mut host =
+            Host { executor, hub, spec, reports, answer: None, belongings: None, exits: BTreeMap::new(), count: 0 };
+        Ok(Self {
+            instance: host.start(StartCause::New)?,
+            host,
+            #[cfg(feature = "streams")]
+            published,
+        })
     }
 
     /// Sends a message, and returns the reply. Panics if the call fails.
@@ -133,11 +149,36 @@ impl<C: Child> TestChild<C> {
     /// When the successor's start or a callback of the handover fails. The old instance then goes on.
     #[track_caller]
     pub fn hand_over(&mut self) -> Result<(), ChildError> {
+        self.replace_instance(None)
+    }
+
+    /// Like [`TestChild::hand_over`], but the successor gets `state`, such as one that an earlier release has written, and
+    /// keeps the timers of its own `start`.
+    ///
+    /// # Errors
+    /// As [`TestChild::hand_over`].
+    #[track_caller]
+    pub fn hand_over_state(&mut self, state: State) -> Result<(), ChildError> {
+        self.replace_instance(Some(state))
+    }
+
+    /// Returns the events that the child's instances have published since the last call, in order.
+    #[cfg(feature = "streams")]
+    pub fn take_published(&mut self) -> Vec<C::Event>
+    where
+        C: crate::Publisher,
+    {
+        let events = std::iter::from_fn(|| self.published.try_recv().ok());
+        events.map(|event| or_panic("an event cannot be read", codec::decode::<C::Event>(&event))).collect()
+    }
+
+    #[track_caller]
+    fn replace_instance(&mut self, saved: Option<State>) -> Result<(), ChildError> {
         let mut other = self.host.start(StartCause::Moved)?;
         let moved = self.snapshot().and_then(|state| {
             other.mailbox.accept_state(AcceptState {
-                belongings: None,
-                state: state.into_bytes(),
+                belongings: self.host.belongings.take().filter(|_| saved.is_none()),
+                state: saved.unwrap_or(state).into_bytes(),
                 why: StateUse::Handover,
                 until: self.host.deadline(),
             });
@@ -195,6 +236,7 @@ impl<C: Child> TestChild<C> {
     #[track_caller]
     fn snapshot(&mut self) -> Result<State, ChildError> {
         self.host.settle();
+        self.host.belongings = None;
         self.instance.mailbox.freeze(Freeze { attempt: 0, until: self.host.deadline() });
         self.host.wait(self.instance.sequence, |answer| match answer? {
             ChildEvent::State { state, .. } => Some(state.map(State::received).map_err(ChildError::new)),
@@ -241,6 +283,7 @@ impl Host {
         while let Ok(ChildReport { sequence, report, .. }) = self.reports.try_recv() {
             match report {
                 Report::Event(ChildEvent::Exited { reason }) => drop(self.exits.insert(sequence, reason)),
+                Report::Event(ChildEvent::Belongings { belongings, .. }) => self.belongings = Some(belongings),
                 Report::Event(ChildEvent::Idle) => {}
                 Report::Event(event) => self.answer = Some(event),
                 _ => {}

@@ -4,6 +4,9 @@
 mod alone;
 mod child;
 mod executor;
+mod fakes;
+#[cfg(feature = "streams")]
+mod published;
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -16,6 +19,7 @@ use tokio::sync::mpsc;
 #[cfg(test)]
 pub(crate) use self::alone::*;
 pub use self::child::TestChild;
+pub use self::fakes::FakeChildren;
 use crate::runtime::{AnyRuntime, Runtime};
 use crate::shared::{ChildReport, Command, NodeShared};
 use crate::stats::Stats;
