@@ -77,8 +77,9 @@ pub trait Child: Sized + Send + 'static {
     /// How many messages the mailbox holds. Default: `None`, for the node's `mailbox_capacity`. Values below 2 count as 2.
     const MAILBOX_CAPACITY: Option<u32> = None;
     /// The hub removes a child that has had no message for this long, whatever its restart rule. That happens up to a
-    /// quarter later, and not while the child owes a reply or [defers its move](Child::defer_move). The child's own
-    /// timers and tasks do not count as messages. Default: `None`, so the child stays.
+    /// quarter later, and not while the child owes a reply, has a [named timer](Context::set_timer) or
+    /// [defers its move](Child::defer_move). The child's own timers and tasks do not count as messages. Default:
+    /// `None`, so the child stays.
     ///
     /// A handle from [`Hub::get_or_start`](crate::Hub::get_or_start) starts such a child again for its next message.
     const IDLE_TIMEOUT: Option<Duration> = None;

@@ -114,7 +114,7 @@ impl<C: Child> Context<C> {
         self.hub.shared().resources.get(C::KIND)
     }
 
-    /// The runtime's monotonic clock; virtual in a simulation.
+    /// The runtime's monotonic clock; virtual in a simulation. Each node has its own, so keep no such time in a state.
     #[must_use]
     pub fn now(&self) -> Time {
         self.hub.runtime().now()
@@ -139,7 +139,8 @@ impl<C: Child> Context<C> {
         runtime.sleep_until(runtime.now() + span)
     }
 
-    /// Sends `message` to this instance after `span`. Timers end with the instance.
+    /// Sends `message` to this instance after `span`. The timer ends with the instance: for a deadline that survives a
+    /// move, use [`Context::set_timer`].
     pub fn send_after(&mut self, span: Duration, message: C::Message) -> TimerKey {
         let at = self.now() + span;
         self.background.get_or_insert_default().timers.once(at, Event::Message(message))

@@ -59,6 +59,8 @@ mod subscriptions;
 mod support;
 mod symptoms;
 mod takeover_delay;
+mod timers;
+mod timers_left_behind;
 
 /// The size of a test: `small` in `cargo test`, and `long` with `SIM_LONG=1`.
 fn size<T>(small: T, long: T) -> T {

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Trace;
 use crate::id::Kind;
+use crate::time::Time;
 use crate::wire::bounded;
 
 /// How a [`Request::Send`](super::Request::Send) travels. Start from [`call`](Self::call) or [`cast`](Self::cast).
@@ -53,6 +54,8 @@ pub struct Belongings {
     /// The child's published events, its subscribers and its own subscriptions.
     #[serde(deserialize_with = "bounded::any")]
     pub events: Bytes,
+    /// How many microseconds this node's clock is ahead of the clock of the node that took the snapshot, at most.
+    pub(crate) clock_offset: i64,
 }
 
 impl Belongings {
@@ -60,6 +63,13 @@ impl Belongings {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.lengths() == [0; 3]
+    }
+
+    /// Converts a time of the node that took the snapshot to this node's clock. The result is late by the time that one
+    /// message took between the nodes, and never early.
+    #[must_use]
+    pub fn local_time(&self, time: Time) -> Time {
+        Time(time.0.saturating_add_signed(self.clock_offset))
     }
 
     pub(crate) fn lengths(&self) -> [u64; 3] {
@@ -74,7 +84,7 @@ impl Belongings {
     pub(crate) fn split_from(state: &mut Bytes, [timers, watches, events]: [u64; 3]) -> Self {
         let split = |len: u64| state.split_off(state.len().saturating_sub(len.try_into().unwrap_or(usize::MAX)));
         let [events, watches, timers] = [events, watches, timers].map(split);
-        Self { timers, watches, events }
+        Self { timers, watches, events, clock_offset: 0 }
     }
 }
 
@@ -109,6 +119,9 @@ pub enum DropCause {
     /// A child's timers or watches stayed behind, which counts as one message.
     #[error("the child's next node cannot take its timers or watches: run this release on all nodes, at protocol 8")]
     Unsupported,
+    /// Named timers were pending in an instance that ended without a handover, or whose state was merged.
+    #[error("named timers ended with their instance: give the hub's migration handover, and use a quorum")]
+    Timer,
 }
 
 impl DropCause {
@@ -125,6 +138,7 @@ impl DropCause {
             Self::Unconfirmed => "unconfirmed",
             Self::Encoding => "encoding",
             Self::Unsupported => "unsupported",
+            Self::Timer => "timer",
         }
     }
 }

@@ -73,7 +73,12 @@ impl Migrations {
     ) -> Option<HandoverAction> {
         let Header { source, to, attempt, .. } = header;
         let key = Key::new(id);
-        let belongings = if let HandoverStep::OfferWhole { belongings, .. } = received { belongings } else { [0; 3] };
+        let (belongings, clock_offset) = match received {
+            HandoverStep::OfferWhole { belongings, sent_at, .. } => {
+                (belongings, step.now.0.wrapping_sub(sent_at.0).cast_signed())
+            }
+            _ => ([0; 3], 0),
+        };
         match received {
             HandoverStep::Ack { .. } | HandoverStep::Taken(_) if !self.awaits_answer(header) => {}
             HandoverStep::Ack { upto, granted } => self.chunks_acknowledged(step, site, source, upto, granted),
@@ -96,6 +101,7 @@ impl Migrations {
                 let state = StateIdentity {
                     id,
                     belongings,
+                    clock_offset,
                     included_ids: includes[includes.len().saturating_sub(MAX_RECEIVED_STATES)..].to_vec(),
                 };
                 return self.state_offered(
@@ -245,7 +251,8 @@ impl Migrations {
         match transfer.take_complete_state(step.now + deadline) {
             None => None,
             Some(Ok(mut state)) => {
-                let belongings = Belongings::split_from(&mut state, transfer.state.belongings);
+                let mut belongings = Belongings::split_from(&mut state, transfer.state.belongings);
+                belongings.clock_offset = transfer.state.clock_offset;
                 if !belongings.is_empty() {
                     step.fx.push(Effect::Belongings(Box::new(belongings)));
                 }

@@ -81,13 +81,15 @@ pub(crate) struct StateIdentity {
     included_ids: Vec<u64>,
     /// The sizes of the belongings with which the state's bytes end.
     belongings: [u64; 3],
+    /// How many microseconds this node's clock is ahead of the clock that the belongings refer to.
+    clock_offset: i64,
 }
 
 impl StateIdentity {
     /// The identity of a snapshot. The checksum is part of its id, since the instance may resume and change its state.
     fn of((member, sequence): &InstanceRef, checksum: u64, includes: Vec<u64>) -> Self {
         let text = alloc::format!("{}/{}/{sequence}/{checksum}", member.node, member.boot);
-        Self { id: stable_hash(text.as_bytes()), included_ids: includes, belongings: [0; 3] }
+        Self { id: stable_hash(text.as_bytes()), included_ids: includes, ..Self::default() }
     }
 }
 

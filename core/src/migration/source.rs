@@ -144,9 +144,10 @@ impl Source {
         if !sending.offered {
             sending.offered = true;
             let (len, checksum, why) = (state.len() as u64, self.checksum, sending.purpose.clone());
-            let StateIdentity { id, included_ids: includes, belongings } = self.identity.clone();
+            let StateIdentity { id, included_ids: includes, belongings, clock_offset } = self.identity.clone();
             parts.push(if belongings != [0; 3] {
-                HandoverStep::OfferWhole { len, checksum, why, id, includes, belongings }
+                let sent_at = Time(now.0.saturating_sub_signed(clock_offset));
+                HandoverStep::OfferWhole { len, checksum, why, id, includes, belongings, sent_at }
             } else if sending.has_state_id {
                 HandoverStep::OfferWithId { len, checksum, why, id, includes }
             } else {

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use crate::id::Token;
+use crate::time::Time;
 use crate::wire::bounded;
 
 /// A step in the move of a child's state.
@@ -75,6 +76,8 @@ pub enum HandoverStep {
         includes: Vec<u64>,
         /// The size of each field of the belongings, in bytes.
         belongings: [u64; 3],
+        /// When this offer was sent, on the clock that the belongings refer to.
+        sent_at: Time,
     },
 }
 

@@ -232,6 +232,7 @@ impl HubBuilder {
             }),
             extensions: extensions.clone(),
             stateless_kinds: self.stateless_kinds,
+            kinds_with_dropped_timers: Default::default(),
             placement_changed: watch::Sender::new(()),
             services: Default::default(),
             #[cfg(feature = "streams")]

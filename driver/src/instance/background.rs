@@ -23,7 +23,7 @@ use crate::wait::unless;
 
 type Closure<C> = Box<dyn FnOnce(&mut C, &mut Context<C>) + Send>;
 
-/// An event that an instance sends to itself. It is never encoded and never follows the child to another instance.
+/// An event that an instance sends to itself. Only the message of a named timer follows the child to another instance.
 pub(crate) enum Event<C: Child> {
     Message(C::Message),
     Run(Closure<C>),

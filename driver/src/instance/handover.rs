@@ -74,6 +74,9 @@ pub(super) async fn accept_state<C: Child>(
     take: AcceptState,
 ) -> Outcome {
     let AcceptState { state, belongings, why, until } = take;
+    if why != StateUse::Handover {
+        super::timers::moving::report_unmerged(ctx, belongings.as_deref());
+    }
     let until = ctx.hub().runtime().sleep_until(until);
     let (result, cut) = match why {
         StateUse::Handover => {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use process_hub_core::driver::ChildEvent;
 
+use crate::instance::background::Event;
 use crate::instance::mailbox::Mailbox;
 use crate::{Child, Context};
 
@@ -17,12 +18,15 @@ pub(super) const IDLE_TICKS: u8 = 4;
 pub(super) fn set_timer<C: Child>(ctx: &mut Context<C>, mailbox: &Arc<Mailbox>) {
     let Some(timeout) = C::IDLE_TIMEOUT else { return };
     let (period, mailbox) = ((timeout / IDLE_TICKS.into()).max(Duration::from_millis(1)), mailbox.clone());
-    ctx.run_after(period, move |_, ctx| {
+    let at = ctx.now() + period;
+    let tick = move |_: &mut C, ctx: &mut Context<C>| {
         let streams = ctx.background.as_ref().is_some_and(|background| background.streamed_replies > 0);
-        mailbox.count_idle_tick(streams || ctx.deferred_replies().is_some_and(|deferred| deferred.owes_replies()));
+        let owes_replies = streams || ctx.deferred_replies().is_some_and(|deferred| deferred.owes_replies());
+        mailbox.count_idle_tick(owes_replies || ctx.named_timer_count() > 0);
         if mailbox.is_idle() {
             super::report(ctx, ChildEvent::Idle);
         }
         set_timer(ctx, &mailbox);
-    });
+    };
+    ctx.background.get_or_insert_default().timers.set_idle(at, Event::Run(Box::new(tick)));
 }

@@ -363,6 +363,7 @@ impl<C: Child> LiveInstance<C> {
 
 /// Runs [`Child::stop`], the last callback.
 async fn stop<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mailbox, cause: StopCause) -> Outcome {
+    timers::moving::report_left_behind(ctx, &cause);
     let is_requested = matches!(cause, StopCause::Told(_));
     let reason = match &cause {
         StopCause::Told(_) => ExitReason::Shutdown,

@@ -114,6 +114,9 @@ pub(super) async fn begin<C: Child>(child: &mut C, ctx: &mut Context<C>) {
     if !ctx.is_ending() {
         child.begin_serving(cause, ctx).await;
     }
+    if let (ServeCause::Started, Some(background)) = (cause, &mut ctx.background) {
+        background.timers.mark_started();
+    }
 }
 
 /// Drops the attached streams and tasks, and waits until the tasks have released their resources.

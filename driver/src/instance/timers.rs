@@ -1,5 +1,8 @@
 //! The timers of one instance: messages to itself, kept in its own task.
 
+pub(super) mod moving;
+mod named;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::Pin;
@@ -8,6 +11,7 @@ use std::time::Duration;
 
 use process_hub_core::Time;
 
+use self::named::NamedTimers;
 use crate::runtime::{AnyRuntime, BoxFuture};
 
 /// Identifies a child's timer, to cancel it.
@@ -21,10 +25,21 @@ pub(crate) type MakeMessage<M> = Box<dyn FnMut() -> M + Send>;
 enum TimerKind<M> {
     Once(M),
     Every(Duration, MakeMessage<M>),
+    Named(Box<str>),
+}
+
+impl<M> TimerKind<M> {
+    /// No key cancels a named timer, although the key of another instance may have its number.
+    fn is_named(&self) -> bool {
+        matches!(self, Self::Named(_))
+    }
 }
 
 /// The most timers that a cancellation scans.
 const MAX_SCANNED: usize = 16;
+
+/// The number of the timer that counts the idle time.
+const IDLE_TIMER: u64 = u64::MAX;
 
 /// The due time of each timer, by its number.
 struct DueTimeIndex(BTreeMap<u64, Time>);
@@ -36,12 +51,15 @@ pub(crate) struct Timers<M> {
     /// index.
     index: Option<Box<DueTimeIndex>>,
     next: u64,
+    /// The first number after the first `begin_serving`. A successor sets the earlier timers again.
+    first_late: u64,
+    named: Option<Box<NamedTimers<M>>>,
     sleep: Option<(Time, BoxFuture<()>)>,
 }
 
 impl<M> Default for Timers<M> {
     fn default() -> Self {
-        Self { due: BTreeMap::new(), index: None, next: 0, sleep: None }
+        Self { due: BTreeMap::new(), index: None, next: 0, first_late: 0, named: None, sleep: None }
     }
 }
 
@@ -52,6 +70,19 @@ impl<M> Timers<M> {
 
     pub(crate) fn every(&mut self, now: Time, period: Duration, make: MakeMessage<M>) -> TimerKey {
         self.insert(now + period, TimerKind::Every(period, make))
+    }
+
+    pub(super) fn set_idle(&mut self, at: Time, message: M) {
+        self.schedule(at, IDLE_TIMER, TimerKind::Once(message));
+    }
+
+    pub(super) fn mark_started(&mut self) {
+        self.first_late = self.next;
+    }
+
+    fn has_late_one_shot(&self) -> bool {
+        let late = self.first_late..IDLE_TIMER;
+        self.due.iter().any(|((_, number), kind)| late.contains(number) && matches!(kind, TimerKind::Once(_)))
     }
 
     fn insert(&mut self, at: Time, due: TimerKind<M>) -> TimerKey {
@@ -70,10 +101,12 @@ impl<M> Timers<M> {
 
     pub(crate) fn cancel(&mut self, timer: TimerKey) {
         if self.index.is_none() && self.due.len() <= MAX_SCANNED {
-            return self.due.retain(|(_, number), _| *number != timer.number);
+            return self.due.retain(|(_, number), kind| *number != timer.number || kind.is_named());
         }
         let build = || Box::new(DueTimeIndex(self.due.keys().map(|(at, number)| (*number, *at)).collect()));
-        if let Some(at) = self.index.get_or_insert_with(build).0.remove(&timer.number) {
+        if let Some(at) = self.index.get_or_insert_with(build).0.remove(&timer.number)
+            && !self.due.get(&(at, timer.number)).is_some_and(TimerKind::is_named)
+        {
             self.due.remove(&(at, timer.number));
         }
     }
@@ -100,7 +133,10 @@ impl<M> Timers<M> {
         }
     }
 
-    #[expect(clippy::expect_used, reason = "the caller has just seen a first entry")]
+    #[expect(
+        clippy::expect_used,
+        reason = "the caller has just seen a first entry, and a name is scheduled only while it is pending"
+    )]
     fn fire(&mut self, now: Time) -> M {
         let ((at, number), due) = self.due.pop_first().expect("a timer is due");
         if let Some(index) = &mut self.index {
@@ -108,6 +144,7 @@ impl<M> Timers<M> {
         }
         match due {
             TimerKind::Once(message) => message,
+            TimerKind::Named(name) => self.remove_named(&name).expect("the timer is pending"),
             TimerKind::Every(period, mut make) => {
                 let message = make();
                 // Schedule the timer for the next multiple of its period that lies in the future. Missed ticks are

@@ -69,6 +69,8 @@ pub(crate) struct HubShared {
     pub(crate) extensions: Vec<Arc<dyn crate::layer::Extension>>,
     /// The kinds of children that an extension starts. These children have no state to lose.
     pub(crate) stateless_kinds: Vec<&'static str>,
+    /// The kinds for which the log has warned that a move has dropped a timer.
+    pub(crate) kinds_with_dropped_timers: Mutex<std::collections::BTreeSet<&'static str>>,
     /// Signals a change of the members, of the lock, or of a child of these kinds.
     pub(crate) placement_changed: watch::Sender<()>,
     pub(crate) services: crate::services::Services,

@@ -43,6 +43,7 @@ mod pages {
         steering = "docs/operate/steering.md",
         subscriptions = "docs/children/subscriptions.md",
         testing = "docs/children/testing.md",
+        timers = "docs/children/timers.md",
         tutorial = "docs/start/tutorial.md",
         types = "docs/children/types.md",
         upgrading = "docs/operate/upgrading.md",
