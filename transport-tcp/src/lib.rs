@@ -61,6 +61,7 @@ mod private;
 mod processors;
 mod record;
 mod runtime;
+mod sigterm;
 mod timer;
 #[cfg(feature = "tls")]
 mod tls;

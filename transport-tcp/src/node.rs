@@ -292,6 +292,9 @@ impl NodeBuilder {
         };
         #[cfg(not(feature = "tls"))]
         let started = driver::start(options, runtime, BusyPoll::new(Tcp, window)).await;
+        if let Ok(node) = &started {
+            tokio::spawn(crate::sigterm::report_while_unhandled(node.clone()));
+        }
         started.map_err(|error| match error {
             StartNodeError::Listen { source, .. } if source.kind() == io::ErrorKind::AddrInUse => {
                 StartError::PortInUse { addr: listen }

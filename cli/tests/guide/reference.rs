@@ -116,7 +116,7 @@ fn the_error_codes_are_current() {
 
 #[test]
 fn the_findings_are_current() {
-    let all = ["admin/src", "cli/src", "driver/src", "durable/src"].map(files).concat();
+    let all = ["admin/src", "cli/src", "driver/src", "durable/src", "transport-tcp/src"].map(files).concat();
     let (code, not_ready) = (all.join("\n"), not_ready());
     let findings = entries(&code, "Finding");
     // In a file that reports findings, a literal names a check if it has an underscore or stands in a check's place.
