@@ -12,7 +12,8 @@ use axum::http::header::AUTHORIZATION;
 use axum::http::{Extensions, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
-use driver::{NodeHandle, NotReady};
+use driver::layer::Layer;
+use driver::{NodeHandle, NotReady, Runtime};
 use process_hub_durable::{DurableError, DurableHub, ErrorKind};
 use serde_json::json;
 
@@ -120,8 +121,23 @@ async fn ready(
         return Err(error);
     }
     let place = if marks.get::<Unauthenticated>().is_some() { String::new() } else { place };
+    if is_trusted
+        && why == NotReady::UndecodableStates
+        && let Some(error) = undecodable_states(&node, &place)
+    {
+        return Err(error);
+    }
     // Error `NotReady::code` (503): the node is [not ready](../operate/running.md#is-it-ready)
     Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why.code(), format!("{place}{why}"), hint(why)))
+}
+
+/// Names a child of each kind whose states the first unready hub cannot decode, with its error.
+fn undecodable_states(node: &NodeHandle, place: &str) -> Option<ApiError> {
+    let (why, hubs) = (NotReady::UndecodableStates, node.hubs());
+    let layer = Layer::of(hubs.iter().find(|hub| hub.readiness() == Err(why))?);
+    let symptoms = layer.vitals().symptoms(layer.now()).into_iter().filter(|it| it.check == why.code());
+    let details = symptoms.map(|it| it.message).reduce(|all, next| format!("{all}; {next}"))?;
+    Some(ApiError::unavailable(why.code(), format!("{place}{details}"), hint(why)))
 }
 
 /// Whether calls to durable children succeed through this node, which they can without a quorum.
@@ -177,6 +193,10 @@ pub(crate) fn hint(why: NotReady) -> &'static str {
         NotReady::NoDisk => "start all nodes, and give this one a store that keeps the hub's state too",
         NotReady::BackingOff => {
             "it joins by itself if it stays up; the logs of its earlier runs may show why they ended"
+        }
+        NotReady::UndecodableStates => {
+            "keep the old nodes running, and give this node a release that reads their states; to lose those states \
+             instead, add the label `accept-loss:KIND` to this node"
         }
         NotReady::OtherStore => "give it the store of the others: the log names both",
         NotReady::Rejected => {

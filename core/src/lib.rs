@@ -99,6 +99,8 @@ mod sabotage;
 mod settings;
 mod site;
 mod small_map;
+#[doc(hidden)]
+pub mod state_trials;
 mod step;
 mod supervision;
 mod swim;

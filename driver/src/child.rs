@@ -115,6 +115,9 @@ pub trait Child: Sized + Send + 'static {
     /// Called before the instance's first message: after [`Child::start`], and in a move after
     /// [`Child::accept_handover`]. Called again when the instance resumes after an aborted move. Open connections here,
     /// with [`Context::attach_stream`] or [`Context::attach_task`]. A passive replica gets this call too.
+    ///
+    /// If a successor's first call panics or calls [`Context::fail`], the successor is built again from the state that
+    /// it was handed, up to three times.
     fn begin_serving(&mut self, cause: ServeCause, ctx: &mut Context<Self>) -> impl Future<Output = ()> + Send {
         let _ = (cause, ctx);
         DefaultBeginServing

@@ -28,6 +28,8 @@ pub struct Context<C: Child> {
     cause: StartCause,
     /// The cause for the next [`Child::begin_serving`]; `None` while the instance serves.
     pub(crate) next_serve_cause: Option<ServeCause>,
+    /// Whether a failure now would be retried from the snapshot, and so need not end the instance.
+    pub(crate) may_retry: bool,
     end: Option<Box<StopCause>>,
     // Boxed, because most children have no timers, tasks or deferred replies.
     pub(crate) background: Option<Box<Background<C>>>,
@@ -50,9 +52,25 @@ impl<C: Child> Context<C> {
             role,
             cause,
             next_serve_cause: Some(ServeCause::Started),
+            may_retry: false,
             end: None,
             background: None,
         }
+    }
+
+    /// Makes this the context for a retry of the same instance, and returns the old one. The parts stay that others know
+    /// under the instance's id: its deferral and its log of events.
+    pub(crate) fn reset(&mut self) -> Self {
+        let mut new =
+            Self::new(self.hub.clone(), self.spec.clone(), self.sequence, self.token.clone(), self.role, self.cause);
+        new.may_retry = true;
+        if let Some(old) = &mut self.background {
+            let kept = new.background.get_or_insert_default();
+            kept.deferral = old.deferral.take();
+            #[cfg(feature = "streams")]
+            std::mem::swap(&mut kept.publishing, &mut old.publishing);
+        }
+        std::mem::replace(self, new)
     }
 
     /// The child's name.
@@ -251,7 +269,7 @@ impl<C: Child> Context<C> {
     /// next `get_or_start` does not return the exiting instance. A permanent child needs no report: its messages wait
     /// for the next instance.
     pub(crate) fn report_ending(&self, reason: ExitReason) {
-        if self.spec.restart != Restart::Permanent {
+        if self.spec.restart != Restart::Permanent && (!self.may_retry || matches!(reason, ExitReason::Normal)) {
             let hub = self.hub.shared();
             hub.report(self.sequence, Report::Ending(reason, hub.unapplied_endings.clone()));
         }

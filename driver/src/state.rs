@@ -1,5 +1,9 @@
 //! The state that a child hands over to its successor.
 
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use bytes::Bytes;
 use process_hub_core::config::limits;
 use serde::Serialize;
@@ -13,8 +17,26 @@ use crate::codec::{self, Encoding};
 ///
 /// A successor may run a newer program. Fields are matched by name, so its state type may add fields with defaults.
 /// After a larger change, the successor can try [`State::read`] with each version of the type, the newest first.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct State(Bytes);
+#[derive(Clone)]
+pub struct State {
+    bytes: Bytes,
+    /// For a received state: whether its last decoding has failed. A callback's error cannot tell, since it is any text.
+    is_undecodable: Option<Arc<AtomicBool>>,
+}
+
+impl PartialEq for State {
+    fn eq(&self, other: &Self) -> bool {
+        self.bytes == other.bytes
+    }
+}
+
+impl Eq for State {}
+
+impl fmt::Debug for State {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("State").field(&self.bytes).finish()
+    }
+}
 
 impl State {
     /// The largest state that can be handed over, in bytes.
@@ -33,7 +55,7 @@ impl State {
     /// # Errors
     /// As [`State::of`].
     pub fn encoded<T: Serialize + ?Sized>(value: &T, encoding: Encoding) -> Result<State, ChildError> {
-        Ok(State(codec::encode_state(value, encoding)?))
+        Ok(State { bytes: codec::encode_state(value, encoding)?, is_undecodable: None })
     }
 
     /// Uses these bytes as a state, without copying them.
@@ -43,7 +65,7 @@ impl State {
     pub fn from_bytes(bytes: impl Into<Bytes>) -> Result<State, ChildError> {
         let bytes = bytes.into();
         codec::check_state(bytes.len())?;
-        Ok(State(bytes))
+        Ok(State { bytes, is_undecodable: None })
     }
 
     /// Decodes the state.
@@ -51,24 +73,33 @@ impl State {
     /// # Errors
     /// When the state is not exactly one value of that type.
     pub fn read<T: DeserializeOwned>(&self) -> Result<T, ChildError> {
-        Ok(codec::decode_state(&self.0)?)
+        self.note_decoding(codec::decode_state(&self.bytes).map_err(ChildError::from))
     }
 
     /// The encoded state.
     #[must_use]
     pub fn bytes(&self) -> &Bytes {
-        &self.0
+        &self.bytes
     }
 
     /// Returns the encoded state.
     #[must_use]
     pub fn into_bytes(self) -> Bytes {
-        self.0
+        self.bytes
     }
 
     /// Wraps a state received from another copy. Its size has already been checked.
     pub(crate) fn received(bytes: Bytes) -> State {
-        State(bytes)
+        State { bytes, is_undecodable: Some(Arc::default()) }
+    }
+
+    pub(crate) fn note_decoding<T>(&self, result: Result<T, ChildError>) -> Result<T, ChildError> {
+        self.is_undecodable.iter().for_each(|flag| flag.store(result.is_err(), Ordering::Relaxed));
+        result
+    }
+
+    pub(crate) fn is_undecodable(&self) -> bool {
+        self.is_undecodable.as_ref().is_some_and(|flag| flag.load(Ordering::Relaxed))
     }
 }
 

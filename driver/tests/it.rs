@@ -6,6 +6,7 @@ extern crate process_hub as driver;
 
 mod attached;
 mod background;
+mod bad_release;
 mod before_action;
 mod blocked;
 mod changed_types;

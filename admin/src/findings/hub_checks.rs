@@ -236,9 +236,10 @@ fn check_steering(steering: &SteeringRow, about: &mut ScopedFindings<'_>) {
 fn check_health(own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
     // Skip a locked hub and mismatched settings here, because separate checks report them.
     if let Some(why) = own.not_ready.as_ref().filter(|why| !["locked", "config_mismatch"].contains(&&*why.code)) {
-        let level = if ["joining", "comparing", "leaving"].contains(&&*why.code) { Warning } else { Error };
+        let level =
+            if ["joining", "comparing", "trying_states", "leaving"].contains(&&*why.code) { Warning } else { Error };
         // Finding `not_ready` (error or warning): while a node is not ready, unless `locked` or `other_settings` covers
-        //   the reason; a warning while the node joins, compares or leaves
+        //   the reason; a warning while the node joins, compares, tries its first states or leaves
         about.add(level, "not_ready", format!("not ready: {}", why.message), &why.hint);
     }
     // In maintenance, or without a store, no shard runs.

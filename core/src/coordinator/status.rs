@@ -3,10 +3,12 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use smol_str::SmolStr;
+
 use crate::calls::Calls;
 use crate::config::HubConfig;
 use crate::coordinator::Hub;
-use crate::id::NodeId;
+use crate::id::{ChildId, NodeId};
 use crate::peers::departure::NeededForQuorum;
 use crate::peers::forget::Crowded;
 use crate::peers::peer::Peer;
@@ -16,6 +18,7 @@ use crate::peers::{Peers, Presence};
 use crate::protocol::{Phase, RowState, Standing};
 use crate::quorum::margin::{Lock, Margin};
 use crate::registry::Key;
+use crate::state_trials::{StateTrials, Trial};
 use crate::steering::SharedSettings;
 use crate::supervision::Supervisor;
 use crate::time::Time;
@@ -38,6 +41,18 @@ impl Hub {
         let readiness = self.site.presence().readiness(self.site.config(), &self.site, self.site.quorum());
         readiness
             .map_err(|why| self.site.disk().explain_not_ready(why, self.site.quorum().standing() == Standing::Counted))
+    }
+
+    /// [`Hub::readiness`], with the verdict on the states that this node has tried to decode.
+    #[doc(hidden)]
+    pub fn readiness_after(&self, trials: &mut StateTrials, now: Time) -> Result<(), NotReady> {
+        trials.review(now, &self.site, self.readiness())
+    }
+
+    /// Adds a trial. Returns a reason if the driver must send [`Input::Unreadable`](crate::driver::Input::Unreadable).
+    #[doc(hidden)]
+    pub fn record_trial(&self, trials: &mut StateTrials, id: &ChildId, trial: Trial) -> Option<SmolStr> {
+        trials.record(&self.site, id, trial)
     }
 
     /// The number of the last write that the driver has confirmed with

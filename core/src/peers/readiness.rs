@@ -42,6 +42,10 @@ pub enum NotReady {
     /// The hub is locked, and this node does not count towards the quorum: its driver has restored the children, but
     /// has sent no [`Input::Disk`](crate::driver::Input::Disk). The node needs a serving quorum, or all other nodes.
     NoDisk,
+    /// The node has joined, and waits up to three seconds for the first states that other nodes hand over to it.
+    TryingStates,
+    /// The node's release cannot decode the states of a kind. They would be lost if their nodes stopped.
+    UndecodableStates,
 }
 
 impl NotReady {
@@ -62,6 +66,8 @@ impl NotReady {
             Self::BackingOff => "backing_off",
             Self::AwaitsDisk => "awaits_disk",
             Self::NoDisk => "no_disk",
+            Self::TryingStates => "trying_states",
+            Self::UndecodableStates => "undecodable_states",
         }
     }
 
@@ -98,6 +104,8 @@ impl fmt::Display for NotReady {
             Self::OtherStore => "the hub keeps its durable children in another store than this node's",
             Self::BackingOff => "the node has crashed repeatedly, and waits before it takes children again",
             Self::AwaitsDisk => "the node waits for its disk to confirm a write",
+            Self::TryingStates => "the node waits for its first states, to see whether it can decode them",
+            Self::UndecodableStates => "the node cannot decode the states that other nodes hand over",
             Self::NoDisk => {
                 "the hub is locked, and the node has no disk for its quorum's state, so it waits for all nodes"
             }

@@ -295,6 +295,7 @@ impl Children {
     /// Hands an instance the state of another copy.
     pub(crate) fn deliver_state(&mut self, hub: &HubId, sequence: u64, take: AcceptState) {
         if let Some(instance) = self.instance(hub, sequence) {
+            take.snapshot().into_iter().for_each(|snapshot| instance.mailbox.keep_snapshot(snapshot));
             instance.mailbox.accept_state(take);
         }
     }

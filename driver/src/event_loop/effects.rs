@@ -65,11 +65,12 @@ impl Driver {
                 self.children.freeze(&hub, sequence, attempt, now + deadline);
             }
             Effect::GiveState { hub, sequence, state, why, deadline, .. } => {
-                self.journal.record_state_received(now, &hub, state.len(), &why);
+                self.journal.record_state_received(&hub, sequence, state.len(), &why);
                 let take = AcceptState { state, belongings: prefix.belongings.take(), why, until: now + deadline };
                 self.children.deliver_state(&hub, sequence, take);
             }
             Effect::Serve { hub, sequence, token, .. } => {
+                self.journal.record_serving(now, &hub, sequence);
                 self.journal.record_pause_end(now, &self.children, &hub, sequence);
                 self.children.serve(&hub, sequence, token);
             }
@@ -191,7 +192,7 @@ impl Driver {
         match self.node.hub(hub) {
             core if has_no_state => core.into_iter().for_each(|core| self.journal.skip_stateless_loss(core)),
             Some(core) => self.journal.record_hook(now, core, event),
-            None => self.journal.record_closing(hub, event),
+            None => self.journal.record_uncounted_loss(hub, event),
         }
     }
 
@@ -300,12 +301,12 @@ impl Driver {
 
     /// Publishes each hub's readiness to waiting callers, and sets the time until which its direct routes may be used:
     /// the end of this node's lease.
-    pub(super) fn publish_readiness(&self) {
+    pub(super) fn publish_readiness(&mut self) {
         for core in self.node.hubs() {
             if let Some(hub) = self.children.hub(&core.config().id) {
                 // Programs wait for `Locked`, also with a store that saves only the children.
                 let as_lock = |why| if why == NotReady::NoDisk { NotReady::Locked } else { why };
-                hub.shared().publish_readiness(core.readiness().map_err(as_lock));
+                hub.shared().publish_readiness(self.trials.readiness(self.maintained_at, core, hub).map_err(as_lock));
                 hub.shared().routes.serve_until(serves_until(core));
             }
         }
@@ -316,6 +317,7 @@ impl Driver {
         self.warn_if_last(id);
         self.children.close(id);
         self.unseen_children.close(id);
+        self.trials.close(id);
         self.declared_specs.close(id);
         let Some(hub) = self.hubs_mut().remove(id) else { return };
         hub.shared().view.close();

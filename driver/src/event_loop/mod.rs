@@ -31,6 +31,7 @@ mod spawn;
 mod start_cause;
 mod step;
 mod takeovers;
+mod trials;
 mod unfit;
 
 use std::collections::VecDeque;
@@ -120,6 +121,7 @@ struct Driver {
     leave_losses: LeaveLosses,
     /// Peers whose hub settings conflict with this node's.
     mismatches: Mismatches,
+    trials: trials::Trials,
     missing_peers: missing_peers::MissingPeers,
     settings_monitor: settings::SettingsMonitor,
     quorum_monitor: quorum::QuorumMonitor,
@@ -194,6 +196,7 @@ impl Driver {
             persister: None,
             leave_losses: LeaveLosses::default(),
             mismatches: Mismatches::default(),
+            trials: Default::default(),
             missing_peers: Default::default(),
             settings_monitor: settings::SettingsMonitor::default(),
             quorum_monitor: quorum::QuorumMonitor::default(),
@@ -209,7 +212,8 @@ impl Driver {
             let saves = self.saver.as_ref().and_then(Saver::next_due);
             let writes = self.persister.as_ref().and_then(Persister::next_due);
             let (ends, recall) = (self.children.next_deadline(), self.shortcuts.recall_at);
-            let due = [self.next_timeout(), ends, recall, saves, writes].into_iter().flatten();
+            let review = self.trials.next_review(self.maintained_at);
+            let due = [self.next_timeout(), ends, recall, saves, writes, review].into_iter().flatten();
             let wake =
                 if self.restores.is_empty() { due.fold(self.journal.next_check_at(), Time::min) } else { Time::ZERO };
             let woken = inbox.wait(&self.shared.runtime, self.maintained_at, Some(wake)).await;
@@ -348,6 +352,8 @@ impl Driver {
             match report {
                 Report::Event(event) => self.child_event(now, hub, sequence, event),
                 Report::ServiceReply(event) => self.handle(now, Input::Child { hub, sequence, event }),
+                Report::StateTried(id, trial) => self.state_tried(now, hub, id, trial),
+                Report::StateLost(id, reason) => self.state_lost(&hub, id, reason),
                 Report::Ending(reason, unapplied) => {
                     self.child_event(now, hub, sequence, ChildEvent::Ending { reason });
                     drop(unapplied);

@@ -110,7 +110,10 @@ impl<C: Child> Group<C> {
 
     /// The group's children with their nodes, and a `Gathered` that has no results yet.
     fn members<T>(&self) -> (Vec<(Option<NodeId>, ChildId)>, Gathered<T>) {
-        let is_current = matches!(self.hub.readiness(), Ok(()) | Err(NotReady::NeededForQuorum));
+        let is_current = matches!(
+            self.hub.readiness(),
+            Ok(()) | Err(NotReady::NeededForQuorum | NotReady::TryingStates | NotReady::UndecodableStates)
+        );
         let metadata = self.metadata.iter().map(|(key, text)| (key.as_str(), text.as_str())).collect();
         let query = ChildQuery { hub: &self.hub, local: self.local, metadata };
         let only = self.local.then(|| self.hub.member());

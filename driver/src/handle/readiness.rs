@@ -9,7 +9,8 @@ use crate::wait::unless;
 
 impl Hub {
     /// Whether this node has joined the hub, has its registry, and is known to the other members. It can then accept
-    /// requests, and another node can be restarted. A ready node stays ready until it loses its quorum or leaves.
+    /// requests, and another node can be restarted. A ready node stays ready until it loses its quorum, leaves,
+    /// or [cannot decode the states](NotReady::UndecodableStates) of a kind.
     ///
     /// # Errors
     /// The reason why the node is not ready.

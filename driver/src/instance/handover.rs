@@ -5,13 +5,15 @@ mod tests;
 
 use bytes::Bytes;
 use process_hub_core::StateUse;
-use process_hub_core::driver::ChildEvent;
+use process_hub_core::driver::{Belongings, ChildEvent};
+use process_hub_core::state_trials::Trial;
 use smol_str::SmolStr;
 
-use crate::child::{Child, ChildError};
+use crate::child::{Child, ChildError, has_begin_serving};
 use crate::context::Context;
 use crate::instance::mailbox::{AcceptState, Freeze, Mailbox};
 use crate::instance::{Interruption, Outcome, belongings, guarded_until, outcome, report, serving, yield_now};
+use crate::shared::Report;
 use crate::state::State;
 
 /// Delays a handover until the child has sent its deferred replies. Returns `freeze` if there is no need to wait.
@@ -77,13 +79,19 @@ pub(super) async fn accept_state<C: Child>(
     let until = ctx.hub().runtime().sleep_until(until);
     let (result, cut) = match why {
         StateUse::Handover => {
-            let adopt = async {
-                if !state.is_empty() {
-                    child.accept_handover(State::received(state), ctx).await?;
-                }
-                belongings.map_or(Ok(()), |belongings| belongings::unpack(ctx, &belongings))
+            if !has_begin_serving::<C>() {
+                mailbox.take_snapshot();
+            }
+            let state = State::received(state);
+            let adopted = adopt(child, ctx, state.clone(), belongings.as_deref());
+            let (result, cut) = split_result(guarded_until(mailbox, until, adopted).await);
+            let trial = match &result {
+                Ok(Some(())) if !state.bytes().is_empty() => Trial::Decoded,
+                Err(error) if state.is_undecodable() => Trial::Undecodable(error.clone()),
+                _ => Trial::Inconclusive,
             };
-            split_result(guarded_until(mailbox, until, adopt).await)
+            ctx.hub().shared().report(ctx.sequence(), Report::StateTried(ctx.id().clone(), trial));
+            (result, cut)
         }
         StateUse::Merge { .. } if state.is_empty() => (Ok(None), None),
         StateUse::Merge { .. } => {
@@ -99,6 +107,19 @@ pub(super) async fn accept_state<C: Child>(
     report(ctx, ChildEvent::StateTaken { result: result.map(drop) });
     yield_now().await;
     outcome(ctx, cut)
+}
+
+/// Gives a successor its predecessor's state and belongings.
+pub(super) async fn adopt<C: Child>(
+    child: &mut C,
+    ctx: &mut Context<C>,
+    state: State,
+    belongings: Option<&Belongings>,
+) -> Result<(), ChildError> {
+    if !state.bytes().is_empty() {
+        child.accept_handover(state.clone(), ctx).await?;
+    }
+    belongings.map_or(Ok(()), |belongings| state.note_decoding(belongings::unpack(ctx, belongings)))
 }
 
 /// Splits a callback's result into the result to report and the panic or kill, if any, that ends the instance.

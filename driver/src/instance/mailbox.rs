@@ -79,6 +79,25 @@ pub(crate) struct AcceptState {
     pub(crate) until: Time,
 }
 
+impl AcceptState {
+    /// `None` for a merge, or if there is nothing to lose.
+    pub(crate) fn snapshot(&self) -> Option<Snapshot> {
+        (self.why == StateUse::Handover && (!self.state.is_empty() || self.belongings.is_some())).then(|| Snapshot {
+            state: self.state.clone(),
+            belongings: self.belongings.clone(),
+            retries: 0,
+        })
+    }
+}
+
+/// All that a successor was handed, kept until it has begun to serve.
+#[derive(Debug)]
+pub(crate) struct Snapshot {
+    pub(super) state: Bytes,
+    pub(super) belongings: Option<Box<Belongings>>,
+    pub(super) retries: usize,
+}
+
 /// An instance's queue, written by the driver, links and local callers, and read by the instance's task. A tokio channel
 /// would preallocate room for messages that most children never get, which adds up with a hundred thousand children.
 #[derive(Debug, Default)]
@@ -131,6 +150,8 @@ struct PendingCommands {
     role: Option<(Role, Token)>,
     freeze: Option<Freeze>,
     accept_state: Option<AcceptState>,
+    /// Not a command. Here it takes no room in an instance that serves.
+    snapshot: Option<Snapshot>,
 }
 
 impl Mailbox {
@@ -240,6 +261,40 @@ impl Mailbox {
         });
     }
 
+    /// Makes a rebuilt successor serve, unless it can hand its snapshot on instead.
+    pub(super) fn serve_again(&self, token: Token) {
+        self.command(|commands| {
+            if commands.freeze.is_none() || commands.accept_state.is_some() {
+                commands.serve.get_or_insert(token);
+            }
+        });
+    }
+
+    pub(crate) fn keep_snapshot(&self, snapshot: Snapshot) {
+        self.state().commands.get_or_insert_default().snapshot = Some(snapshot);
+    }
+
+    pub(super) fn take_snapshot(&self) -> Option<Snapshot> {
+        self.state().commands.as_mut()?.snapshot.take()
+    }
+
+    /// Whether the instance must stop, and is not asked for its state.
+    pub(super) fn stops_without_state(&self) -> bool {
+        let state = self.state();
+        state.stop.is_some() && !state.must_freeze()
+    }
+
+    /// Ready once the instance must end or freeze. The command stays unread.
+    pub(super) fn poll_interrupted(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut state = self.state();
+        if self.is_killed() || state.stop.is_some() || state.must_freeze() {
+            return Poll::Ready(());
+        }
+        state.waits_for = WaitsFor::Command;
+        register(&mut state, cx);
+        Poll::Pending
+    }
+
     fn command(&self, change: impl FnOnce(&mut PendingCommands)) {
         let mut state = self.state();
         change(state.commands.get_or_insert_default());
@@ -334,14 +389,14 @@ impl Mailbox {
             return Poll::Ready(NextAction::Killed);
         }
         // If the task runs late, a lock's stop may have caught up with its request for the last snapshot.
-        let is_asked = state.commands.as_ref().is_some_and(|commands| commands.freeze.is_some());
+        let is_asked = state.must_freeze();
         if let Some(why) = state.stop.take_if(|why| !(is_asked && *why == StopReason::Locked)) {
             return Poll::Ready(NextAction::Stop(why));
         }
         if let Some(next) = state.commands.as_mut().and_then(|commands| commands.next()) {
             return Poll::Ready(next);
         }
-        state.commands = None;
+        state.commands.take_if(|commands| commands.snapshot.is_none());
         if serving && let Some(letter) = state.queue.pop_front() {
             self.idle_ticks.store(0, Ordering::Relaxed);
             if let MailboxEntry::Call(call, _) = &letter {
@@ -387,6 +442,10 @@ impl Mailbox {
 }
 
 impl State {
+    fn must_freeze(&self) -> bool {
+        self.commands.as_ref().is_some_and(|commands| commands.freeze.is_some())
+    }
+
     fn capacity(&self, of_node: usize) -> usize {
         self.capacity.map_or(of_node, |capacity| capacity.get() as usize)
     }

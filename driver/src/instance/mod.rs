@@ -9,6 +9,7 @@ mod idle;
 pub(crate) mod mailbox;
 mod progress;
 pub(crate) mod reply;
+mod retry;
 mod serving;
 pub(crate) mod sources;
 mod spans;
@@ -100,21 +101,24 @@ fn run_after_start<C: Child>(
         if !here.should_park {
             yield_now().await;
         }
-        let reason = {
-            // Catch panics around the whole loop, because user code also runs between callbacks: it decodes messages
-            // and creates timer messages.
-            let mut serving = pin!(here.serve());
-            poll_fn(|cx| {
-                catch_panic(|| serving.as_mut().poll(cx))
-                    .map_or_else(|text| Poll::Ready(Err(text)), |polled| polled.map(Ok))
-            })
-            .await
-        };
-        let reason = reason.unwrap_or_else(|text| {
-            note_panic(&here.ctx);
-            ExitReason::Error(text)
-        });
-        end(alive, reason);
+        while let Some(here) = &mut alive {
+            let reason = {
+                // Catch panics around the whole loop, because user code also runs between callbacks: it decodes messages
+                // and creates timer messages.
+                let mut serving = pin!(here.serve());
+                poll_fn(|cx| {
+                    catch_panic(|| serving.as_mut().poll(cx))
+                        .map_or_else(|text| Poll::Ready(Err(text)), |polled| polled.map(Ok))
+                })
+                .await
+            };
+            let reason = reason.unwrap_or_else(|text| {
+                note_panic(&here.ctx);
+                ExitReason::Error(text)
+            });
+            let Some(retry) = retry::end_or_retry(alive.take(), reason) else { return };
+            alive = retry.await;
+        }
     }
 }
 
@@ -159,15 +163,7 @@ async fn begin<C: Child>(job: Job) -> Option<LiveInstance<C>> {
     let reason = match started {
         Ok(Ok(child)) => {
             idle::set_timer(&mut ctx, &mailbox);
-            return Some(LiveInstance {
-                child,
-                ctx,
-                mailbox,
-                is_serving: !standby,
-                last_was_message: false,
-                callbacks_since_yield: 0,
-                should_park: false,
-            });
+            return Some(LiveInstance::new(child, ctx, mailbox, !standby));
         }
         Ok(Err(error)) => error.into_text(),
         Err(Interruption::Panicked(text)) => {
@@ -238,6 +234,10 @@ enum Outcome {
 }
 
 impl<C: Child> LiveInstance<C> {
+    fn new(child: C, ctx: Context<C>, mailbox: Arc<Mailbox>, is_serving: bool) -> Self {
+        Self { child, ctx, mailbox, is_serving, last_was_message: false, callbacks_since_yield: 0, should_park: false }
+    }
+
     /// Runs callbacks until the instance ends.
     async fn serve(&mut self) -> ExitReason {
         loop {
@@ -350,10 +350,7 @@ impl<C: Child> LiveInstance<C> {
                 if let Some(background) = &mut ctx.background {
                     background.handover = None;
                 }
-                Box::pin(async move {
-                    let interruption = guarded(mailbox, serving::begin(child, ctx)).await.err();
-                    outcome(ctx, interruption)
-                })
+                Box::pin(retry::begin_serving(child, ctx, mailbox))
             }
             Todo::Inbox(NextAction::Stop(why)) => Box::pin(stop(child, ctx, mailbox, StopCause::Told(why))),
             Todo::Inbox(NextAction::Killed) => Box::pin(ready(Outcome::Ended(ExitReason::Killed))),

@@ -107,9 +107,12 @@ impl DriverlessHub {
 
     /// Waits for the next report from an instance, which must be an event.
     pub(crate) async fn event(&mut self) -> ChildEvent {
-        match self.reports.recv().await.unwrap().report {
-            Report::Event(event) => event,
-            other => panic!("{other:?}"),
+        loop {
+            match self.reports.recv().await.unwrap().report {
+                Report::Event(event) => return event,
+                Report::StateTried(..) => {}
+                other => panic!("{other:?}"),
+            }
         }
     }
 

@@ -57,6 +57,8 @@ struct HubLog {
     move_batch: Option<MoveBatch>,
     /// The time at which each instance was frozen for a handover, keyed by the instance's sequence number.
     paused_at: BTreeMap<u64, Time>,
+    /// The standbys that were given a state. A state has moved only once its standby serves.
+    standbys_with_state: BTreeSet<u64>,
     /// The children whose last snapshot was empty. The core reports their handovers like any other.
     empty_snapshots: BTreeSet<ChildId>,
     /// The kinds whose lack of a handover the log has reported.
@@ -195,9 +197,8 @@ impl Journal {
         hub_log.seen_losses += u64::from(hub_log.has_unseen_loss(hub));
     }
 
-    /// Counts the lost child states that a hub reports while it closes. By then the core no longer has the hub, so its
-    /// count cannot be read.
-    pub(super) fn record_closing(&mut self, hub: &HubId, event: &HookEvent) {
+    /// Counts a lost state that the core's count lacks: the hub has closed, or a successor has given the state up.
+    pub(super) fn record_uncounted_loss(&mut self, hub: &HubId, event: &HookEvent) {
         if let HookEvent::MigrationFailed { reason, .. } = event {
             let hub_log = self.hub_log(hub);
             hub_log.counts.lost_states += 1;
@@ -231,6 +232,7 @@ impl Journal {
             }
             ChildEvent::Exited { reason } => {
                 hub_log.paused_at.remove(&sequence);
+                hub_log.standbys_with_state.remove(&sequence);
                 if matches!(reason, ExitReason::Normal) {
                     hub_log.log_self_stop(now, hub, sequence);
                 }
@@ -269,10 +271,18 @@ impl Journal {
     }
 
     /// Records that a local child received the state of another copy.
-    pub(super) fn record_state_received(&mut self, now: Time, hub: &HubId, bytes: usize, why: &StateUse) {
+    pub(super) fn record_state_received(&mut self, hub: &HubId, sequence: u64, bytes: usize, why: &StateUse) {
         let hub_log = self.hub_log(hub);
         hub_log.counts.bytes_in += bytes as u64;
         if *why == StateUse::Handover && bytes > 0 {
+            hub_log.standbys_with_state.insert(sequence);
+        }
+    }
+
+    /// Counts the state, if any, with which a standby begins to serve.
+    pub(super) fn record_serving(&mut self, now: Time, hub: &HubId, sequence: u64) {
+        let hub_log = self.hub_log(hub);
+        if hub_log.standbys_with_state.remove(&sequence) {
             hub_log.moves(now).with_state += 1;
         }
     }
@@ -285,6 +295,7 @@ impl Journal {
     /// Records the length of a handover pause, when the frozen child resumes or is stopped.
     pub(super) fn record_pause_end(&mut self, now: Time, children: &Children, id: &HubId, sequence: u64) {
         let Some(hub_log) = self.hubs.get_mut(id) else { return };
+        hub_log.standbys_with_state.remove(&sequence);
         if let Some(since) = hub_log.paused_at.remove(&sequence)
             && let Some(hub) = children.hub(id)
         {

@@ -1,0 +1,186 @@
+//! A release that cannot decode its states halts a rollout, and one that fails to begin serving is retried.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use driver::core::config::{HubConfig, Migration};
+use driver::core::spec::Restart;
+use driver::{Child, ChildError, ChildSpec, Context, Hub, NodeHandle, NotReady, ServeCause, SpecExt, State};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::support::{Network, config, id, log, node, until};
+use crate::symptoms::checks;
+
+const MINUTE: Duration = Duration::from_secs(60);
+const HOT: Migration = Migration::hot_swap();
+const LOTS: usize = 12;
+
+/// How the lots behave on one node.
+enum Release {
+    Sound,
+    NewField,
+    /// Cannot decode the first state that it meets, however often that state is offered.
+    OneOdd(std::sync::OnceLock<driver::ChildId>),
+    DatabaseDown,
+    SlowStart,
+    /// `begin_serving` fails this often, by a panic and by `Context::fail` in turn.
+    Failing(AtomicU32),
+}
+
+#[derive(Serialize, Deserialize)]
+struct Lot {
+    bids: Vec<u32>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct NewLot {
+    reserve: u32,
+}
+
+impl Child for Lot {
+    const KIND: &'static str = "lot";
+    type Args = ();
+    type Message = u32;
+    type Reply = Vec<u32>;
+
+    async fn start((): (), ctx: &mut Context<Self>) -> Result<Self, ChildError> {
+        let is_slow = matches!(*ctx.resource::<Release>()?, Release::SlowStart);
+        sleep(if is_slow { MINUTE } else { Duration::from_millis(50) }).await;
+        Ok(Self { bids: Vec::new() })
+    }
+
+    async fn handle(&mut self, bid: u32, _: &mut Context<Self>) -> Vec<u32> {
+        self.bids.push(bid);
+        self.bids.clone()
+    }
+
+    async fn begin_serving(&mut self, _: ServeCause, ctx: &mut Context<Self>) {
+        let release = ctx.resource::<Release>().unwrap();
+        if let Release::Failing(left) = &*release
+            && left.load(Ordering::Relaxed) > 0
+        {
+            self.bids.clear();
+            assert!(left.fetch_sub(1, Ordering::Relaxed).is_multiple_of(2), "no connection");
+            ctx.fail(ChildError::new("no connection"));
+        }
+    }
+
+    async fn prepare_handover(&mut self, _: &mut Context<Self>) -> Result<Option<State>, ChildError> {
+        State::of(self).map(Some)
+    }
+
+    async fn accept_handover(&mut self, state: State, ctx: &mut Context<Self>) -> Result<(), ChildError> {
+        let (release, as_new) = (ctx.resource::<Release>()?, state.read::<NewLot>().map(drop));
+        match &*release {
+            Release::NewField => as_new,
+            Release::OneOdd(odd) if odd.get_or_init(|| ctx.id().clone()) == ctx.id() => as_new,
+            Release::DatabaseDown => state.read::<Self>().and(Err(ChildError::new("the database is down"))),
+            _ => state.read().map(|state| *self = state),
+        }
+    }
+}
+
+async fn open(network: &Network, name: &str, swap: &Migration, release: Release) -> (NodeHandle, Hub) {
+    let node = node(network, name, &["n1"]).await;
+    let config = HubConfig { migration: swap.clone().with_handover(), ..config() };
+    let hub = node.hub(config).child::<Lot>().resource(release).start().await.unwrap();
+    hub.joined().await.unwrap();
+    (node, hub)
+}
+
+async fn bid(hub: &Hub, lot: usize, amount: u32) -> Vec<u32> {
+    hub.child(&id(&format!("lot{lot}"))).typed::<Lot>().call(amount).await.unwrap()
+}
+
+/// An old node whose lots each have the bid 7, and a new node that has just joined.
+async fn rollout(network: &Network, swap: &Migration, release: Release) -> (Hub, NodeHandle, Hub) {
+    let (_, old) = open(network, "n1", swap, Release::Sound).await;
+    for lot in 0..LOTS {
+        old.start_child(ChildSpec::of::<Lot>(format!("lot{lot}"), ()).unwrap()).await.unwrap().unwrap();
+        bid(&old, lot, 7).await;
+    }
+    let (node, new) = open(network, "n2", swap, release).await;
+    (old, node, new)
+}
+
+async fn halts(hub: &Hub, span: Duration) {
+    assert!(timeout(span, hub.ready()).await.is_err(), "the rollout goes on");
+    assert_eq!(hub.readiness().map_err(NotReady::code), Err("undecodable_states"));
+    assert!(checks(hub).contains(&"undecodable_states".to_owned()));
+}
+
+/// In <https://github.com/dotnet/orleans/issues/1872>, too, an upgrade left the states unreadable.
+#[tokio::test(start_paused = true)]
+async fn a_field_without_a_default_halts_the_rollout_and_loses_nothing() {
+    for swap in [HOT, Migration::cold_swap()] {
+        let network = Network::default();
+        let (old, n2, new) = rollout(&network, &swap, Release::NewField).await;
+        halts(&new, MINUTE).await;
+        assert_eq!(old.readiness(), Ok(()));
+        n2.leave(MINUTE).await.unwrap();
+        let (_, mended) = open(&network, "n2", &swap, Release::Sound).await;
+        timeout(MINUTE, mended.ready()).await.unwrap().unwrap();
+        for lot in 0..LOTS {
+            assert_eq!(bid(&mended, lot, 8).await, [7, 8], "{swap:?}");
+        }
+    }
+}
+
+/// <https://github.com/dotnet/orleans/issues/2452> asks for such an override for single kinds.
+#[tokio::test(start_paused = true)]
+async fn a_label_overrides_the_reason_which_ends_with_the_states() {
+    let (old, _, new) = rollout(&Network::default(), &HOT, Release::NewField).await;
+    halts(&new, Duration::from_secs(5)).await;
+    for (label, is_ready) in [("accept-loss:lot", true), ("accept-loss:agent", false)] {
+        new.operator().set_labels([label].into_iter().collect()).await.unwrap();
+        until(label, || new.readiness().is_ok() == is_ready).await;
+    }
+    old.stop_children((0..LOTS).map(|lot| id(&format!("lot{lot}")))).await.unwrap();
+    until("the reason clears", || new.readiness().is_ok() && checks(&new).is_empty()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_troubles_do_not_hold_a_rollout() {
+    let odd = Release::OneOdd(Default::default());
+    for (release, seconds) in [(Release::Sound, 1), (odd, 1), (Release::DatabaseDown, 1), (Release::SlowStart, 4)] {
+        let (_, _, new) = rollout(&Network::default(), &HOT, release).await;
+        let joined_at = Instant::now();
+        timeout(MINUTE, new.ready()).await.unwrap().unwrap();
+        assert!(joined_at.elapsed() < Duration::from_secs(seconds), "in virtual time");
+        assert!(timeout(Duration::from_secs(10), new.readiness_when(|now| now.is_err())).await.is_err());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_log_counts_no_refused_state() {
+    log::listen();
+    let (_, _, new) = rollout(&Network::default(), &HOT, Release::OneOdd(Default::default())).await;
+    sleep(MINUTE).await;
+    let count = |line: &String| line.split_once("with_state=")?.1.split(' ').next()?.parse::<usize>().ok();
+    let logged: usize = log::about("went=0").iter().filter_map(count).sum();
+    assert_eq!(logged, new.children().local().running().len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_begin_serving_is_retried_three_times_and_keeps_its_mailbox() {
+    for swap in [HOT, Migration::cold_swap()] {
+        for (failures, restart, bids, lost) in
+            [(3, Restart::Temporary, &[7, 8, 9][..], 0), (4, Restart::Permanent, &[8, 9][..], 1)]
+        {
+            let network = Network::default();
+            let (_, old) = open(&network, "n1", &swap, Release::Sound).await;
+            let mut spec = ChildSpec::of::<Lot>("lot0", ()).unwrap();
+            spec.restart = restart;
+            old.start_child(spec).await.unwrap().unwrap();
+            bid(&old, 0, 7).await;
+            let (n2, _) = open(&network, "n2", &swap, Release::Failing(AtomicU32::new(failures))).await;
+            until("both share the hub", || old.members().len() == 2).await;
+            assert_eq!(old.operator().drain(MINUTE).await, Ok(0));
+            old.child(&id("lot0")).typed::<Lot>().cast(8).await.unwrap();
+            sleep(Duration::from_secs(10)).await;
+            assert_eq!(bid(&old, 0, 9).await, bids, "{swap:?}");
+            assert_eq!(n2.checkup().await.unwrap().hubs[0].lost_states, lost);
+        }
+    }
+}
