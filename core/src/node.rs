@@ -312,7 +312,9 @@ impl Node {
             Request::GetOrStart { ref hub, .. } => {
                 (hub, |hub| Reply::GetOrStart(Err(GetOrStartError::UnknownHub(hub))))
             }
-            Request::Monitor { ref hub, .. } => (hub, |hub| Reply::Ended(Err(MonitorError::UnknownHub(hub)))),
+            Request::Monitor { ref hub, .. } | Request::Watch { ref hub, .. } => {
+                (hub, |hub| Reply::Ended(Err(MonitorError::UnknownHub(hub))))
+            }
             Request::ResetClusterSize { ref hub, .. } => (hub, |hub| Reply::Reset(Err(ResetError::UnknownHub(hub)))),
             Request::Restore { ref hub, .. } => (hub, |hub| Reply::Restored(Err(RestoreError::UnknownHub(hub)))),
             Request::ChangeMetadata { ref hub, .. } => {

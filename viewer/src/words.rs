@@ -162,6 +162,7 @@ fn describe_request(request: &Request) -> String {
             truncate(format!("stop {}", ids.join(" ")))
         }
         Request::ChangeMetadata { id, .. } => format!("change the metadata of {id}"),
+        Request::Watch { id, .. } => format!("watch {id}"),
         Request::Monitor { id, pid, .. } => format!("watch {id} ({pid})"),
         Request::GetOrStart { spec, .. } => format!("get or start {}", spec.id),
         Request::Call { to, .. } | Request::TracedCall { to, .. } => format!("call {}", to.id()),

@@ -1,9 +1,34 @@
-//! The outcomes of a [monitor](crate::driver::Request::Monitor).
+//! The outcomes of a [monitor](crate::driver::Request::Monitor) or a [watch](crate::driver::Request::Watch).
 
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use crate::id::{ChildId, HubId};
+use crate::id::{ChildId, HubId, Token};
+#[doc(hidden)]
+pub use crate::monitors::list::WatchList;
+
+/// Where in a child's life a watch begins.
+// This type travels with a watcher's state, so new variants go at the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum WatchFrom {
+    /// At the request. If the hub has no such child for two seconds, the watch reports the name's last end.
+    Now,
+    /// At a start that the caller is about to request. Cancel the watch if that start is refused.
+    Start,
+    /// Where an earlier watch began, on any node: see [`Hub::watch_mark`](crate::Hub::watch_mark).
+    Mark(WatchMark),
+}
+
+/// The oldest instance that a watch concerns, by the order of the fencing tokens.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct WatchMark(pub(crate) u32, pub(crate) u64);
+
+impl From<&Token> for WatchMark {
+    fn from(token: &Token) -> Self {
+        Self(token.lineage, token.counter)
+    }
+}
 
 /// Why a watched instance is gone. With any reason but [`Lost`](Self::Lost), the instance's own node has confirmed the
 /// end.
@@ -27,7 +52,7 @@ pub enum EndReason {
     Locked,
     /// The instance's node has left, and no other node could take the child.
     Left,
-    /// The instance's node no longer knows the reason.
+    /// The instance's node no longer knows the reason, or a watch has found no trace of its child.
     Unknown,
     /// The watcher's node no longer lists the instance, and cannot ask the instance's node. The instance may still run
     /// behind a partition.

@@ -65,7 +65,7 @@ pub mod limits {
     pub const HUBS: usize = 256;
     /// The maximum number of open requests and calls from this node's callers, per hub.
     pub const OPEN_REQUESTS: usize = 65_536;
-    /// The most monitors that one node has in a hub.
+    /// The most monitors that one node has in a hub, and the most watches.
     pub const MONITORS: usize = 1 << 20;
     /// The maximum number of messages that wait for one child to come up.
     pub const WAITING_MESSAGES: usize = 1_024;

@@ -156,6 +156,7 @@ impl Hub {
             self.site.sync.add_tombstone(key, dot, now);
         }
         if let Some(start) = &removed {
+            self.watches.start_removed(now, &key.id);
             if self.requests.start_removed(&self.site, key, dot, start.spec.restart != Restart::Permanent) {
                 self.outbox.advance_op();
                 self.outbox.add_stop(&self.site.registry, &key.id, &[dot]);

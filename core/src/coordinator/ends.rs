@@ -4,13 +4,20 @@ use alloc::vec::Vec;
 
 use crate::coordinator::Hub;
 use crate::driver::{Effects, ExitReason, StopReason};
-use crate::id::{Boot, NodeId, Pid};
-use crate::monitor::EndReason;
+use crate::id::{Boot, NodeId, Pid, RequestId};
+use crate::monitor::{EndReason, WatchMark};
 use crate::step::{Step, truncate_error};
 use crate::supervision::idle_starts_to_remove;
 use crate::time::Time;
 
 impl Hub {
+    /// Where an unanswered [`Request::Watch`](crate::driver::Request::Watch) began. A watch from this mark, on any
+    /// node, also learns of the ends in between.
+    #[must_use]
+    pub fn watch_mark(&self, request: RequestId) -> Option<WatchMark> {
+        self.watches.mark(request)
+    }
+
     pub(super) fn note_end(&mut self, now: Time, sequence: u64, stop: Option<StopReason>, exit: &ExitReason) {
         let pid = Pid { node: self.site.me.node.clone(), boot: self.site.presence().pid_boot(), sequence };
         self.monitors.record_reason(now, &pid, self.ends.record(sequence, stop, exit));
@@ -20,15 +27,19 @@ impl Hub {
         for (sequence, reason) in ends {
             let reason =
                 if let EndReason::Failed(text) = reason { EndReason::Failed(truncate_error(text)) } else { reason };
-            self.monitors.record_reason(now, &Pid { node: from.clone(), boot, sequence }, reason);
+            let pid = Pid { node: from.clone(), boot, sequence };
+            self.watches.record_reason(now, &pid, &reason);
+            self.monitors.record_reason(now, &pid, reason);
         }
     }
 
     /// Sends the last reasons and answers all monitors, because this node has left.
     pub(crate) fn end_monitors(&mut self, now: Time, effects: &mut Effects) {
         let step = &mut Step::new(self.site.config().id.clone(), now, effects);
+        self.watches.share_ends(&self.site, &mut self.ends);
         self.ends.send(step, &self.site, usize::MAX);
         self.monitors.abandon(step);
+        self.watches.abandon(step);
     }
 
     pub(super) fn child_is_idle(&mut self, step: &mut Step<'_>, sequence: u64) {

@@ -183,6 +183,7 @@ impl Hub {
             HubInput::Cancel(id) => {
                 self.get_or_starts.cancel(step, id);
                 self.monitors.cancel(step, id);
+                self.watches.cancel(step, id);
             }
             HubInput::Persisted(number) => {
                 self.update_membership(step, |membership, update| membership.confirm_write(update, number))
@@ -213,6 +214,7 @@ impl Hub {
                 self.with_routes(|calls, routes| calls.request(step, routes, id, request));
             }
             Request::Monitor { id: child, pid, .. } => self.monitors.open(step, &self.site.registry, id, &child, pid),
+            Request::Watch { id: child, from, .. } => self.watches.open(step, &self.site, id, &child, from),
             Request::ResetClusterSize { size, .. } => {
                 self.update_membership(step, |membership, update| membership.reset_cluster_size(update, id, size))
             }

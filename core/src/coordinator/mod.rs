@@ -64,7 +64,7 @@ use crate::hashing::Subject;
 use crate::id::{ChildId, Kind, Member, NodeId};
 use crate::membership::Membership;
 use crate::migration::Migrations;
-use crate::monitors::{EndReasons, Monitors};
+use crate::monitors::{EndReasons, Monitors, Watches};
 use crate::placement::Placement;
 use crate::protocol::{Attributes, Phase};
 use crate::registry::{Key, Registry};
@@ -94,6 +94,7 @@ pub struct Hub {
     metadata: MetadataChanges,
     calls: Calls,
     monitors: Monitors,
+    watches: Watches,
     ends: EndReasons,
     failure_streaks: FailureStreaks,
     /// See [`HubOptions::move_after_failures`].
@@ -166,6 +167,7 @@ impl Hub {
             calls: Calls::new(config, me.boot),
             get_or_starts: GetOrStarts::default(),
             monitors: Monitors::default(),
+            watches: Watches::default(),
             ends: EndReasons::default(),
             move_after_failures: BTreeMap::new(),
             failure_streaks: FailureStreaks::default(),

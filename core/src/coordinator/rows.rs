@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 use crate::coordinator::Hub;
 use crate::hook::HookEvent;
 use crate::id::{Member, NodeId};
-use crate::protocol::{RowState, WireRow};
+use crate::protocol::{Phase, RowState, WireRow};
 use crate::registry::{Dot, HostIx, Key, ME, Row};
 use crate::spec::Role;
 use crate::step::Step;
@@ -217,6 +217,10 @@ impl Hub {
         }
         self.site.finishing.forget_instance(&self.site.registry, row);
         self.monitors.row_ended(step.now, &self.site.registry, row);
+        self.watches.row_removed(step.now, &self.site, key, row, confirmed);
+        if self.site.phase == Phase::Leaving {
+            self.watches.share_ends(&self.site, &mut self.ends);
+        }
         self.requests.note_stopped(&self.site, key, row, confirmed);
     }
 

@@ -137,7 +137,9 @@ impl Hub {
             Timer::CallInquiry => self.calls.inquiry_at(),
             Timer::GetOrStart => self.get_or_starts.deadline(),
             Timer::Finishing => self.site.finishing.deadline(),
-            Timer::Monitors => earlier(self.monitors.deadline(), self.ends.deadline()),
+            Timer::Monitors => {
+                earlier(earlier(self.monitors.deadline(), self.watches.deadline()), self.ends.deadline())
+            }
             Timer::BackOff => self.site.supervisor.deadline(),
             Timer::Deferral => self.placement.deferrals().deadline(),
             Timer::BeforeMove => self.placement.notices().deadline(),
@@ -194,6 +196,7 @@ impl Hub {
             Timer::Monitors => {
                 self.ends.send(step, &self.site, self.site.config().children_per_slice());
                 self.monitors.review(step, &self.site, &self.ends);
+                self.watches.review(step, &self.site, &self.ends);
             }
             Timer::BackOff => {
                 for _ in 0..self.site.config().rechecks_per_step() {

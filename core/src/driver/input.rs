@@ -97,7 +97,7 @@ pub enum Input {
     },
     /// The caller has stopped waiting for an unanswered request. A [`Request::GetOrStart`] then makes no further
     /// attempt to start the child, and is answered at once with a timeout. A [`Request::Monitor`] is answered at once
-    /// too. Other kinds of request continue.
+    /// too, as is a [`Request::Watch`]. Other kinds of request continue.
     Cancel {
         /// The request's hub.
         hub: HubId,

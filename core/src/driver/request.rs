@@ -11,7 +11,7 @@ use super::{SendOptions, Trace};
 use crate::config::{ConfigError, HubConfig, HubOptions};
 use crate::id::{ChildId, HubId, Pid};
 use crate::metadata::{MetadataChange, MetadataError};
-use crate::monitor::{EndReason, MonitorError};
+use crate::monitor::{EndReason, MonitorError, WatchFrom};
 use crate::peers::departure::Stayed;
 use crate::request::{
     CallError, GetOrStartError, GetOrStartOutcome, LeaveHubError, ResetError, StartError, StartOptions, StartOutcome,
@@ -214,6 +214,16 @@ pub enum Request {
         /// The options.
         options: SendOptions,
     },
+    /// Follow a child by its name, across its moves. Answered by [`Reply::Ended`] at the first real end. There is no
+    /// timeout: [`Input::Cancel`](super::Input::Cancel) ends the wait.
+    Watch {
+        /// The hub.
+        hub: HubId,
+        /// The child.
+        id: ChildId,
+        /// Where the watch begins.
+        from: WatchFrom,
+    },
 }
 
 impl Request {
@@ -259,6 +269,6 @@ pub enum Reply {
     Stayed(Stayed),
     /// The answer to [`Request::ChangeMetadata`].
     MetadataChanged(Result<(), MetadataError>),
-    /// The answer to [`Request::Monitor`].
+    /// The answer to [`Request::Monitor`] or [`Request::Watch`].
     Ended(Result<EndReason, MonitorError>),
 }

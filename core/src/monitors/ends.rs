@@ -3,7 +3,8 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use super::END_REASONS_PROTOCOL;
+use super::recent::RecentReasons;
+use super::{END_REASONS_PROTOCOL, Uncompared};
 use crate::config::limits;
 use crate::driver::{ExitReason, StopReason};
 use crate::id::{Boot, ChildId, NodeId};
@@ -13,9 +14,8 @@ use crate::site::Site;
 use crate::step::Step;
 use crate::supervision::{Supervisor, describe_exit};
 use crate::time::Time;
+use crate::wire::version::WHOLE_MOVES_SINCE;
 
-/// How many reasons a node keeps for questions that arrive after the end. Each takes up to 1 KiB.
-const MAX_RECENT_REASONS: u64 = 256;
 /// The most reasons that wait to be sent. Further questions are dropped, and their senders repeat them.
 const MAX_UNSENT_REASONS: usize = 16 * limits::BATCH;
 
@@ -29,24 +29,7 @@ pub(crate) struct EndReasons {
     /// Whether an idle removal has caused a warning since the last loss of a member.
     has_warned_of_idle: bool,
     unsent: BTreeMap<(NodeId, u64), EndReason>,
-    recent: RecentEnds,
-}
-
-/// The last end for each remainder of a sequence number. Equality and hashing ignore the contents, so that a model
-/// checker does not tell states apart by their past.
-#[derive(Clone, Debug, Default)]
-struct RecentEnds(BTreeMap<u64, (u64, EndReason)>);
-
-impl PartialEq for RecentEnds {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl Eq for RecentEnds {}
-
-impl core::hash::Hash for RecentEnds {
-    fn hash<H: core::hash::Hasher>(&self, _: &mut H) {}
+    recent: Uncompared<RecentReasons>,
 }
 
 impl EndReasons {
@@ -56,9 +39,8 @@ impl EndReasons {
 
     /// Why an instance has ended; `None` while the instance runs.
     pub(super) fn reason(&self, supervisor: &Supervisor, sequence: u64) -> Option<EndReason> {
-        let recent = self.recent.0.get(&(sequence % MAX_RECENT_REASONS)).filter(|(of, _)| *of == sequence);
         let has_ended = supervisor.get(sequence).is_none_or(|local| local.is_placeholder());
-        has_ended.then(|| recent.map_or(EndReason::Unknown, |(_, reason)| reason.clone()))
+        has_ended.then(|| self.recent.0.get(sequence))
     }
 
     /// Records an idle removal, and warns if a lost member may serve another copy. To refuse the removal would let idle
@@ -98,8 +80,15 @@ impl EndReasons {
         for watcher in self.watchers.remove(&sequence).unwrap_or_default() {
             self.unsent.insert((watcher, sequence), reason.clone());
         }
-        self.recent.0.insert(sequence % MAX_RECENT_REASONS, (sequence, reason.clone()));
+        self.recent.0.insert(sequence, &reason);
         reason
+    }
+
+    /// Queues a reason for each member that can have watches.
+    pub(super) fn tell_all(&mut self, site: &Site, sequence: u64, reason: &EndReason) {
+        for node in site.peers.names(|peer| site.protocol_with(&peer.member.node) >= WHOLE_MOVES_SINCE) {
+            self.unsent.insert((node, sequence), reason.clone());
+        }
     }
 
     /// Handles a [`HubMessage::Watch`].

@@ -6,6 +6,10 @@
 //! question. This repetition covers lost messages, an end before the watch, and a pid that has overtaken its row.
 
 mod ends;
+pub(crate) mod list;
+mod past;
+mod recent;
+mod watches;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -22,6 +26,7 @@ use crate::small_map::SmallMap;
 use crate::step::Step;
 use crate::time::Time;
 pub(crate) use ends::EndReasons;
+pub(crate) use watches::Watches;
 
 /// The first protocol version in which a node reports why its instances have ended.
 pub(crate) const END_REASONS_PROTOCOL: u16 = 7;
@@ -59,27 +64,57 @@ fn is_listed(registry: &Registry, key: &Key, pid: &Pid) -> bool {
     rows.any(|row| row.state != RowState::Kept && registry.is_visible(row.host) && registry.pid(row) == *pid)
 }
 
-impl Watched {
-    fn next_action<'a>(&self, site: &'a Site, ends: &EndReasons, pid: &Pid) -> WatchAction<'a> {
-        let (topology, is_listed) = (site, is_listed(&site.registry, &self.key, pid));
-        if let Some(reason) = &self.reason {
-            return if is_listed { WatchAction::Wait } else { WatchAction::Report(reason.clone()) };
+/// A record of the past. Equality and hashing ignore it, so that a model checker does not tell states apart by it.
+#[derive(Clone, Debug, Default)]
+struct Uncompared<T>(T);
+
+impl<T> PartialEq for Uncompared<T> {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl<T> Eq for Uncompared<T> {}
+
+impl<T> core::hash::Hash for Uncompared<T> {
+    fn hash<H: core::hash::Hasher>(&self, _: &mut H) {}
+}
+
+type Questions<'a> = SmallMap<(&'a Member, Boot), Vec<u64>>;
+
+fn ask(step: &mut Step<'_>, questions: Questions<'_>) {
+    for ((host, boot), sequences) in questions {
+        for sequences in sequences.chunks(limits::BATCH) {
+            step.send(host, HubMessage::Watch { boot, sequences: sequences.to_vec() });
         }
-        if pid.node == topology.me.node && pid.boot == site.presence().pid_boot() {
-            return ends.reason(&site.supervisor, pid.sequence).map_or(WatchAction::Wait, WatchAction::Report);
-        }
-        let is_in_view = is_listed || site.registry.shown().any(|it| it.node == pid.node && it.boot == pid.boot);
-        match topology
-            .peers
-            .get(&pid.node)
-            .filter(|_| is_in_view && topology.protocol_with(&pid.node) >= END_REASONS_PROTOCOL)
-        {
-            Some(peer) if peer.channel.is_congested() => WatchAction::Retry,
-            Some(peer) => WatchAction::Ask { host: &peer.member, repeats: !is_listed },
-            None if is_listed => WatchAction::Wait,
-            None if self.is_new => WatchAction::Retry,
-            None => WatchAction::Report(EndReason::Lost),
-        }
+    }
+}
+
+fn next_action<'a>(
+    site: &'a Site,
+    ends: &EndReasons,
+    (key, pid): (&Key, &Pid),
+    known: Option<&EndReason>,
+    is_new: bool,
+) -> WatchAction<'a> {
+    let (topology, is_listed) = (site, is_listed(&site.registry, key, pid));
+    if let Some(reason) = known {
+        return if is_listed { WatchAction::Wait } else { WatchAction::Report(reason.clone()) };
+    }
+    if pid.node == topology.me.node && pid.boot == site.presence().pid_boot() {
+        return ends.reason(&site.supervisor, pid.sequence).map_or(WatchAction::Wait, WatchAction::Report);
+    }
+    let is_in_view = is_listed || site.registry.shown().any(|it| it.node == pid.node && it.boot == pid.boot);
+    match topology
+        .peers
+        .get(&pid.node)
+        .filter(|_| is_in_view && topology.protocol_with(&pid.node) >= END_REASONS_PROTOCOL)
+    {
+        Some(peer) if peer.channel.is_congested() => WatchAction::Retry,
+        Some(peer) => WatchAction::Ask { host: &peer.member, repeats: !is_listed },
+        None if is_listed => WatchAction::Wait,
+        None if is_new => WatchAction::Retry,
+        None => WatchAction::Report(EndReason::Lost),
     }
 }
 
@@ -127,12 +162,12 @@ impl Monitors {
 
     /// Reviews a bounded number of the instances that are due.
     pub(crate) fn review(&mut self, step: &mut Step<'_>, site: &Site, ends: &EndReasons) {
-        let mut questions: SmallMap<(&Member, Boot), Vec<u64>> = SmallMap::new();
+        let mut questions = Questions::new();
         for _ in 0..site.config().rechecks_per_step() {
             let Some(due) = self.due.first().filter(|(at, _)| *at <= step.now).cloned() else { break };
             let pid = &due.1;
             let Some(watched) = self.watched.get_mut(pid) else { break };
-            let repeats = match watched.next_action(site, ends, pid) {
+            let repeats = match next_action(site, ends, (&watched.key, pid), watched.reason.as_ref(), watched.is_new) {
                 WatchAction::Wait => false,
                 WatchAction::Retry => true,
                 WatchAction::Ask { host, repeats } => {
@@ -152,11 +187,7 @@ impl Monitors {
                 self.review_at(step.now + RETRY_INTERVAL, pid);
             }
         }
-        for ((host, boot), sequences) in questions {
-            for sequences in sequences.chunks(limits::BATCH) {
-                step.send(host, HubMessage::Watch { boot, sequences: sequences.to_vec() });
-            }
-        }
+        ask(step, questions);
     }
 
     /// Answers all monitors, because this node has left the hub.

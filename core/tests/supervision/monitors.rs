@@ -126,7 +126,7 @@ fn a_mass_stop_keeps_the_reasons_of_all_watched_instances() {
     let count =
         |all: &[RequestId], wanted| all.iter().filter(|it| reason(&world, **it).as_ref() == Some(wanted)).count();
     assert_eq!(count(&early, &EndReason::Stopped), 1_000);
-    assert_eq!([count(&late, &EndReason::Stopped), count(&late, &EndReason::Unknown)], [512, 488]);
+    assert_eq!([count(&late, &EndReason::Stopped), count(&late, &EndReason::Unknown)], [1_000, 0]);
 }
 
 #[test]

@@ -1,0 +1,241 @@
+//! Watches: a caller follows a child's name, and learns once of a real end.
+//!
+//! Every registry sees every instance go. A watch asks for the reason of each such end in turn, and passes over the
+//! moves. So a watch sends nothing while its child runs, and all that travels with a watcher is a [`WatchMark`], which
+//! selects the ends to catch up on. A leaver cannot be asked later, so it sends its real ends to all members unasked.
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::past::{End, PastEnds};
+use super::{EndReasons, Questions, RETRY_INTERVAL, Uncompared, WatchAction, ask, next_action};
+use crate::config::limits;
+use crate::driver::{Effect, Reply};
+use crate::id::{ChildId, Pid, RequestId};
+use crate::monitor::{EndReason, MonitorError, WatchFrom, WatchMark};
+use crate::protocol::{Phase, RowState};
+use crate::registry::{Key, Record, Row};
+use crate::site::Site;
+use crate::spec::Role;
+use crate::step::Step;
+use crate::time::Time;
+
+/// How long a watch waits for a name that the registry lacks. An address can overtake its child's start, and a stop can
+/// overtake the last instance's row.
+const ABSENCE: Duration = Duration::from_secs(2);
+
+/// The watches of this node's callers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Watches {
+    open: BTreeMap<RequestId, Watch>,
+    by_child: BTreeSet<(ChildId, RequestId)>,
+    /// The watches that wait for the reason of their first end.
+    asking: BTreeSet<(Pid, RequestId)>,
+    due: BTreeSet<(Time, RequestId)>,
+    past: Uncompared<PastEnds>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Watch {
+    key: Key,
+    mark: WatchMark,
+    /// The ends to judge, oldest first. Each goes when its node answers or is lost.
+    ends: VecDeque<End>,
+    /// The answer about the first of `ends`.
+    reason: Option<EndReason>,
+    /// The report if the name is gone without a real end; `None` until the watch has seen its child.
+    last_resort: Option<EndReason>,
+    awaits_start: bool,
+    absent_since: Option<Time>,
+    due: Option<Time>,
+}
+
+/// Whether a watch reports this reason. After the others, the child goes on elsewhere or later.
+fn is_real(reason: &EndReason) -> bool {
+    !matches!(reason, EndReason::Moved | EndReason::Superseded | EndReason::Locked)
+}
+
+fn rows<'a>(site: &'a Site, key: &Key) -> impl Iterator<Item = &'a Row> + use<'a> {
+    let rows = site.registry.record(key).map_or(&[][..], Record::rows).iter();
+    rows.filter(|row| site.registry.is_visible(row.host) && !row.awaits_restart())
+}
+
+/// Whether another copy stands for the child, as when a move is aborted, or a spare replica fails.
+fn is_spare(site: &Site, key: &Key, row: &Row) -> bool {
+    rows(site, key).filter(|other| other.host != row.host && other.dot() == row.dot()).any(|other| {
+        let is_replica = site.view.wanted_copy_count() > 1 && other.role == Role::Active;
+        matches!(other.state, RowState::Running | RowState::Kept) && (row.state != RowState::Running || is_replica)
+    })
+}
+
+fn callers<T: Ord + Clone>(index: &BTreeSet<(T, RequestId)>, of: &T) -> Vec<RequestId> {
+    if index.is_empty() {
+        return Vec::new();
+    }
+    index.range((of.clone(), RequestId(0))..=(of.clone(), RequestId(u64::MAX))).map(|(_, caller)| *caller).collect()
+}
+
+impl Watch {
+    /// Judges the first end, and returns the report if that end is real. `reason` is `None` if the instance is back.
+    fn judge(&mut self, reason: Option<EndReason>) -> Option<EndReason> {
+        self.reason = None;
+        let (end, reason) = self.ends.pop_front().zip(reason)?;
+        // A node that has removed an instance in order, and has left without a word, has moved the instance.
+        let is_unexplained = reason == EndReason::Unknown || reason == EndReason::Lost && end.is_confirmed;
+        self.last_resort = Some(if is_unexplained { EndReason::Unknown } else { EndReason::Stopped });
+        (!is_unexplained && is_real(&reason)).then_some(reason)
+    }
+}
+
+impl Watches {
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.due.first().map(|(at, _)| *at)
+    }
+
+    pub(crate) fn mark(&self, caller: RequestId) -> Option<WatchMark> {
+        self.open.get(&caller).map(|watch| watch.mark)
+    }
+
+    pub(crate) fn open(&mut self, step: &mut Step<'_>, site: &Site, caller: RequestId, id: &ChildId, from: WatchFrom) {
+        if self.open.len() >= limits::MONITORS {
+            let reply = Reply::Ended(Err(MonitorError::TooMany(self.open.len())));
+            return step.fx.push(Effect::Reply { id: caller, reply });
+        }
+        self.cancel(step, caller);
+        let (key, past) = (Key::new(id), self.past.0.of(step.now, id));
+        let (mark, ends) = if let WatchFrom::Mark(mark) = from {
+            (mark, past.filter(|end| end.mark >= mark).cloned().collect())
+        } else {
+            let oldest = rows(site, &key).map(|row| WatchMark(row.lineage, row.token)).min();
+            let after_past = || past.map(|end| WatchMark(end.mark.0, end.mark.1.saturating_add(1))).max();
+            (oldest.or_else(after_past).unwrap_or(WatchMark(0, 0)), VecDeque::new())
+        };
+        let (awaits_start, (reason, last_resort, absent_since, due)) = (from == WatchFrom::Start, Default::default());
+        self.open.insert(caller, Watch { key, mark, ends, reason, last_resort, awaits_start, absent_since, due });
+        self.by_child.insert((id.clone(), caller));
+        self.review_at(step.now, caller);
+    }
+
+    pub(crate) fn cancel(&mut self, step: &mut Step<'_>, caller: RequestId) {
+        self.answer(step, caller, Err(MonitorError::Cancelled));
+    }
+
+    pub(crate) fn row_removed(&mut self, now: Time, site: &Site, key: &Key, row: &Row, is_confirmed: bool) {
+        if row.awaits_restart() || is_spare(site, key, row) {
+            return;
+        }
+        let end = End { pid: site.registry.pid(row), mark: WatchMark(row.lineage, row.token), is_confirmed };
+        for caller in callers(&self.by_child, &key.id) {
+            self.review_at(now, caller).into_iter().for_each(|watch| watch.ends.push_back(end.clone()));
+        }
+        self.past.0.push(now, &key.id, end);
+    }
+
+    pub(crate) fn start_removed(&mut self, now: Time, id: &ChildId) {
+        for caller in callers(&self.by_child, id) {
+            if let Some(watch) = self.review_at(now, caller) {
+                watch.last_resort.get_or_insert(EndReason::Stopped);
+                watch.absent_since = None;
+            }
+        }
+    }
+
+    /// Records a reason that another node has given.
+    pub(crate) fn record_reason(&mut self, now: Time, pid: &Pid, reason: &EndReason) {
+        self.past.0.record_reason(pid, reason);
+        for caller in callers(&self.asking, pid) {
+            self.asking.remove(&(pid.clone(), caller));
+            self.review_at(now, caller).into_iter().for_each(|watch| watch.reason = Some(reason.clone()));
+        }
+    }
+
+    /// Queues this node's recent real ends for all members, because this node leaves.
+    pub(crate) fn share_ends(&mut self, site: &Site, ends: &mut EndReasons) {
+        let is_own = |pid: &Pid| pid.node == site.me.node && pid.boot == site.presence().pid_boot();
+        for sequence in self.past.0.take_unshared(is_own) {
+            if let Some(reason) = ends.reason(&site.supervisor, sequence).filter(is_real) {
+                ends.tell_all(site, sequence, &reason);
+            }
+        }
+    }
+
+    /// Reviews a bounded number of the watches that are due.
+    pub(crate) fn review(&mut self, step: &mut Step<'_>, site: &Site, ends: &EndReasons) {
+        let (now, mut questions) = (step.now, Questions::new());
+        for _ in 0..site.config().rechecks_per_step() {
+            let Some(&(_, caller)) = self.due.first().filter(|(at, _)| *at <= now) else { break };
+            self.due.pop_first();
+            let Some(watch) = self.open.get_mut(&caller) else { continue };
+            watch.due = None;
+            let Some(pid) = watch.ends.front().map(|end| end.pid.clone()) else {
+                self.review_name(step, site, caller);
+                continue;
+            };
+            let known = watch.reason.as_ref().or(self.past.0.reason(&pid));
+            let report = match next_action(site, ends, (&watch.key, &pid), known, false) {
+                WatchAction::Wait | WatchAction::Ask { repeats: false, .. } => watch.judge(None),
+                WatchAction::Report(reason) => watch.judge(Some(reason)),
+                action => {
+                    if let WatchAction::Ask { host, .. } = action {
+                        questions.entry((host, pid.boot)).or_default().push(pid.sequence);
+                    }
+                    self.asking.insert((pid, caller));
+                    self.review_at(now + RETRY_INTERVAL, caller);
+                    continue;
+                }
+            };
+            self.asking.remove(&(pid, caller));
+            match report {
+                Some(reason) => self.answer(step, caller, Ok(reason)),
+                None => _ = self.review_at(now, caller),
+            }
+        }
+        ask(step, questions);
+    }
+
+    /// Reviews a watch that has no end to judge.
+    fn review_name(&mut self, step: &mut Step<'_>, site: &Site, caller: RequestId) {
+        let Some(watch) = self.open.get_mut(&caller) else { return };
+        let is_listed = site.registry.winner(&watch.key).is_some() || rows(site, &watch.key).next().is_some();
+        if is_listed || watch.awaits_start && watch.last_resort.is_none() {
+            watch.absent_since = None;
+            return;
+        }
+        let since = if site.phase == Phase::Joining { step.now } else { *watch.absent_since.get_or_insert(step.now) };
+        if step.now < since + ABSENCE {
+            self.review_at(since + ABSENCE, caller);
+        } else if let Some(reason) = watch.last_resort.replace(EndReason::Unknown) {
+            self.answer(step, caller, Ok(reason));
+        } else {
+            // The child was gone before the watch began.
+            watch.ends.extend(self.past.0.of(step.now, &watch.key.id).next_back().cloned());
+            self.review_at(step.now, caller);
+        }
+    }
+
+    /// Answers all watches, because this node has left the hub.
+    pub(crate) fn abandon(&mut self, step: &mut Step<'_>) {
+        while let Some((&caller, _)) = self.open.first_key_value() {
+            self.answer(step, caller, Ok(EndReason::Lost));
+        }
+    }
+
+    fn review_at(&mut self, at: Time, caller: RequestId) -> Option<&mut Watch> {
+        let watch = self.open.get_mut(&caller)?;
+        if let Some(before) = watch.due.replace(at) {
+            self.due.remove(&(before, caller));
+        }
+        self.due.insert((at, caller));
+        Some(watch)
+    }
+
+    fn answer(&mut self, step: &mut Step<'_>, caller: RequestId, outcome: Result<EndReason, MonitorError>) {
+        let Some(Watch { key, mut ends, due, .. }) = self.open.remove(&caller) else { return };
+        step.fx.push(Effect::Reply { id: caller, reply: Reply::Ended(outcome) });
+        self.by_child.remove(&(key.id, caller));
+        due.into_iter().for_each(|due| _ = self.due.remove(&(due, caller)));
+        ends.pop_front().into_iter().for_each(|end| _ = self.asking.remove(&(end.pid, caller)));
+        invariant!(self.due.len().max(self.asking.len()) <= self.open.len(), "an index outlives its watch");
+    }
+}
