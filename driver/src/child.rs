@@ -8,6 +8,8 @@ use std::task::{self, Poll};
 use std::time::Duration;
 
 use process_hub_core::StopReason;
+use process_hub_core::id::ChildId;
+use process_hub_core::monitor::EndReason;
 use process_hub_core::spec::{Restart, Role};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -125,6 +127,17 @@ pub trait Child: Sized + Send + 'static {
     /// `ctx.token()` returns a new fencing token too.
     fn role_changed(&mut self, role: Role, ctx: &mut Context<Self>) -> impl Future<Output = ()> + Send {
         let _ = (role, ctx);
+        async {}
+    }
+
+    /// Called between two messages when a child that [`Context::watch`] follows has ended. That watch is then over.
+    fn watch_ended(
+        &mut self,
+        id: ChildId,
+        reason: EndReason,
+        ctx: &mut Context<Self>,
+    ) -> impl Future<Output = ()> + Send {
+        tracing::warn!(watcher = %ctx.id(), %id, ?reason, "the end of a watched child is ignored: add `watch_ended`");
         async {}
     }
 

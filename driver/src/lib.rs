@@ -127,8 +127,8 @@ pub use group::{Gathered, Group, GroupError};
 #[cfg(feature = "json")]
 pub use handle::JsonCodec;
 pub use handle::{
-    ChildAddress, ChildEntry, ChildQuery, ChildRef, HookHandlers, HubBuilder, MetadataError, Monitor, NodeHandle,
-    Operator, Pending, RawChildRef, StartChildren, StopChildren, WatchMembers,
+    ChildAddress, ChildEntry, ChildQuery, ChildRef, ChildWatch, HookHandlers, HubBuilder, MetadataError, Monitor,
+    NodeHandle, Operator, Pending, RawChildRef, StartChildren, StopChildren, WatchMembers,
 };
 pub use hooks::{HandlerInfo, HookError, HookHandler};
 pub use instance::background::{InstanceEnded, SelfSender};

@@ -59,6 +59,7 @@ mod subscriptions;
 mod support;
 mod symptoms;
 mod takeover_delay;
+mod watches;
 
 /// The size of a test: `small` in `cargo test`, and `long` with `SIM_LONG=1`.
 fn size<T>(small: T, long: T) -> T {

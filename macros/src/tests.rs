@@ -89,6 +89,7 @@ fn half_a_handover_or_a_misspelt_callback_gets_a_warning() {
         ("fn prepare_handover(&mut self) {}", Some("without `accept_handover`")),
         ("fn accept_handover(&mut self, state: State) {}", Some("without `prepare_handover`")),
         ("fn begin_serving(&mut self) {}", Some("add a `ServeCause`")),
+        ("fn watch_ended(&mut self) {}", Some("take a `ChildId` and an `EndReason`")),
         ("fn prepare_handoff(&mut self) {}", Some("name it `prepare_handover`")),
         ("fn prepare_handover(&mut self) {} fn accept_handover(&mut self, state: State) {}", None),
         ("fn role_change(&self) {} #[call] fn begin_service(&self) { self.role_change() }", None),

@@ -3,11 +3,11 @@
 use process_hub_core::Time;
 use process_hub_core::driver::{Input, Reply, Request};
 use process_hub_core::id::{ChildId, HubId, Pid, RequestId};
-use process_hub_core::monitor::MonitorError;
+use process_hub_core::monitor::{MonitorError, WatchFrom};
 use tokio::sync::oneshot;
 
 use crate::event_loop::{Caller, Driver};
-use crate::handle::Monitor;
+use crate::handle::{AwaitedEnd, ChildWatch, Monitor};
 use crate::shared::MailboxCheck;
 
 impl Driver {
@@ -33,7 +33,21 @@ impl Driver {
         let Some(handle) = self.children.hub(&hub).cloned() else { return Err(MonitorError::UnknownHub(hub)) };
         let (request, (answer, reply)) = (RequestId(self.next_request), oneshot::channel());
         self.request(now, Request::Monitor { hub, id, pid: pid.clone() }, Caller::Handle(answer));
-        Monitor::new(handle, request, pid, reply)
+        Ok(Monitor { pid, end: AwaitedEnd::new(handle, request, reply)? })
+    }
+
+    pub(super) fn watch(
+        &mut self,
+        now: Time,
+        hub: HubId,
+        id: ChildId,
+        from: WatchFrom,
+    ) -> Result<ChildWatch, MonitorError> {
+        let Some(handle) = self.children.hub(&hub).cloned() else { return Err(MonitorError::UnknownHub(hub)) };
+        let (request, (answer, reply)) = (RequestId(self.next_request), oneshot::channel());
+        self.request(now, Request::Watch { hub, id: id.clone(), from }, Caller::Handle(answer));
+        let mark = self.node.hub(handle.id()).and_then(|hub| hub.watch_mark(request));
+        Ok(ChildWatch { id, mark, end: AwaitedEnd::new(handle, request, reply)? })
     }
 
     pub(super) fn cancel_monitor(&mut self, now: Time, hub: HubId, id: RequestId) {

@@ -429,6 +429,7 @@ impl Driver {
             }
             Command::Request { request, answer } => self.request(now, request, Caller::Handle(answer)),
             Command::Monitor { hub, id, pid, answer } => drop(answer.send(self.monitor(now, hub, id, pid))),
+            Command::Watch { hub, id, from, answer } => drop(answer.send(self.watch(now, hub, id, from))),
             Command::LastCopies { answer } => drop(answer.send(self.last_copies())),
             Command::Checkup { answer } => drop(answer.send(self.checkup(now))),
             Command::Instance { hub, sequence, answer } => _ = answer.send(self.children.checkup(now, &hub, sequence)),

@@ -25,6 +25,7 @@ mod save;
 mod start;
 mod static_children;
 mod stop;
+mod watch;
 mod weak_quorum;
 
 pub use address::ChildAddress;
@@ -36,6 +37,7 @@ pub use json::JsonCodec;
 pub use lookup::{ChildEntry, ChildQuery};
 pub use members::WatchMembers;
 pub use metadata::MetadataError;
+pub(crate) use monitor::AwaitedEnd;
 pub use monitor::Monitor;
 pub use node::NodeHandle;
 pub use operator::Operator;
@@ -43,5 +45,6 @@ pub use pending::Pending;
 pub use raw_ref::RawChildRef;
 pub use start::StartChildren;
 pub use stop::StopChildren;
+pub use watch::ChildWatch;
 
 pub(crate) use call::CALL_TIMEOUT;

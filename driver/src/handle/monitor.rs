@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 use std::task::{self, Poll};
+use std::time::Duration;
 
 use process_hub_core::driver::Reply;
 use process_hub_core::id::{ChildId, Pid, RequestId};
@@ -9,6 +10,7 @@ use process_hub_core::monitor::{EndReason, MonitorError};
 use tokio::sync::oneshot;
 
 use crate::shared::{Command, Hub, Report, await_answer};
+use crate::wait::unless;
 use crate::{Child, ChildRef, Context, TaskKey};
 
 /// A future for the end of one instance, from [`Hub::monitor`]. Dropping the monitor ends the watch.
@@ -18,25 +20,45 @@ use crate::{Child, ChildRef, Context, TaskKey};
 #[derive(Debug)]
 #[must_use = "dropping a monitor ends the watch"]
 pub struct Monitor {
+    pub(crate) pid: Pid,
+    pub(crate) end: AwaitedEnd,
+}
+
+/// The open request of a monitor or a watch.
+#[derive(Debug)]
+pub(crate) struct AwaitedEnd {
     hub: Hub,
     request: RequestId,
-    pid: Pid,
     reply: oneshot::Receiver<Reply>,
     reason: Option<EndReason>,
 }
 
-impl Monitor {
+impl AwaitedEnd {
     /// Wraps a request that the core has just handled.
-    pub(crate) fn new(
-        hub: Hub,
-        request: RequestId,
-        pid: Pid,
-        mut reply: oneshot::Receiver<Reply>,
-    ) -> Result<Self, MonitorError> {
+    pub(crate) fn new(hub: Hub, request: RequestId, mut reply: oneshot::Receiver<Reply>) -> Result<Self, MonitorError> {
         let reason = if let Ok(Reply::Ended(outcome)) = reply.try_recv() { Some(outcome?) } else { None };
-        Ok(Self { hub, request, pid, reply, reason })
+        Ok(Self { hub, request, reply, reason })
     }
 
+    pub(super) fn poll(&mut self, cx: &mut task::Context<'_>) -> Poll<EndReason> {
+        if self.reason.is_none()
+            && let Poll::Ready(reply) = Pin::new(&mut self.reply).poll(cx)
+        {
+            self.reason = Some(if let Ok(Reply::Ended(Ok(reason))) = reply { reason } else { EndReason::Lost });
+        }
+        self.reason.clone().map_or(Poll::Pending, Poll::Ready)
+    }
+}
+
+impl Drop for AwaitedEnd {
+    fn drop(&mut self) {
+        if self.reason.is_none() {
+            self.hub.shared().report(0, Report::MonitorDropped(self.request));
+        }
+    }
+}
+
+impl Monitor {
     /// The watched instance.
     #[must_use]
     pub fn pid(&self) -> &Pid {
@@ -48,24 +70,27 @@ impl Future for Monitor {
     type Output = EndReason;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<EndReason> {
-        if self.reason.is_none()
-            && let Poll::Ready(reply) = Pin::new(&mut self.reply).poll(cx)
-        {
-            self.reason = Some(if let Ok(Reply::Ended(Ok(reason))) = reply { reason } else { EndReason::Lost });
-        }
-        self.reason.clone().map_or(Poll::Pending, Poll::Ready)
-    }
-}
-
-impl Drop for Monitor {
-    fn drop(&mut self) {
-        if self.reason.is_none() {
-            self.hub.shared().report(0, Report::MonitorDropped(self.request));
-        }
+        self.end.poll(cx)
     }
 }
 
 impl Hub {
+    /// Waits for a child's next serving instance. Fails if the child ends first, or does not exist.
+    async fn next_pid(&self, id: &ChildId) -> Result<Pid, MonitorError> {
+        let serving = async {
+            let mut pause = Duration::from_millis(5);
+            loop {
+                if let Some(pid) = self.child(id).pid() {
+                    return pid;
+                }
+                self.runtime().sleep_until(self.runtime().now() + pause).await;
+                pause = (pause * 2).min(Duration::from_secs(1));
+            }
+        };
+        let ended = self.watch(id).await?;
+        unless(ended, serving).await.map_err(|_| MonitorError::NotRunning(id.clone()))
+    }
+
     /// Watches the instance that serves a child now. A restart or a move ends that instance, and so the monitor.
     ///
     /// # Errors
@@ -88,6 +113,8 @@ impl Hub {
 
 impl<C: Child> Context<C> {
     /// Watches the instance that `other` addresses now, and runs `then` on this child once that instance has ended.
+    /// If no instance serves, waits for the next one. To pass over moves, use [`Context::watch`].
+    ///
     /// `then` also gets the errors of [`Hub::monitor`]. The watch ends with this instance, or with
     /// [`Context::cancel_task`].
     pub fn monitor<D: Child>(
@@ -98,7 +125,10 @@ impl<C: Child> Context<C> {
         let (hub, id) = (other.hub.clone(), other.id().clone());
         let pid = other.pid.as_deref().cloned().or_else(|| other.pid());
         let ended = async move {
-            let pid = pid.ok_or_else(|| MonitorError::NotRunning(id.clone()))?;
+            let pid = match pid {
+                Some(pid) => pid,
+                None => Box::pin(hub.next_pid(&id)).await?,
+            };
             Ok::<_, MonitorError>(hub.monitor_pid(&id, pid).await?.await)
         };
         self.spawn_cancellable(ended, then)

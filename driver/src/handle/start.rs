@@ -1,18 +1,20 @@
 //! Starting children.
 
+use std::collections::BTreeMap;
 use std::future::IntoFuture;
 use std::time::Duration;
 
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{ChildId, NodeId};
+use process_hub_core::monitor::{MonitorError, WatchFrom};
 use process_hub_core::request::{
     ChildFailure, Failure, OnFailure, StartError as Refusal, StartOptions, StartOutcome, StartResult,
 };
 use process_hub_core::spec::{ChildSpec, Metadata};
 
 use crate::error::{Closed, SaveError, StartError};
-use crate::handle::Pending;
 use crate::handle::save::{SaveWait, submit_durably};
+use crate::handle::{ChildWatch, Pending};
 use crate::runtime::BoxFuture;
 use crate::shared::{Hub, ask};
 
@@ -155,6 +157,25 @@ impl StartChildren {
         }
         let (hub, request) = self.request();
         submit_durably(hub, request, save_wait, outcome).await
+    }
+
+    /// Awaits the start, and returns a [watch](Hub::watch) for each child in [`StartResult::started`], in that order.
+    /// The watches begin before the children do, so even the shortest job reports its reason.
+    ///
+    /// # Errors
+    /// As an awaited start. A node with too many watches refuses the batch as overloaded.
+    pub async fn watched(self) -> Result<(StartResult, Vec<ChildWatch>), StartError> {
+        let mut watches = BTreeMap::new();
+        for child in &self.children {
+            match self.hub.watch_from(&child.id, WatchFrom::Start).await {
+                Ok(watch) => _ = watches.insert(child.id.clone(), watch),
+                Err(MonitorError::TooMany(count)) => return Err(Refusal::Overloaded(count).into()),
+                Err(_) => return Err(Closed.into()),
+            }
+        }
+        let result = self.await?;
+        let started = result.started.iter().filter_map(|(id, _)| watches.remove(id)).collect();
+        Ok((result, started))
     }
 
     async fn check(&mut self) -> Result<(), StartError> {

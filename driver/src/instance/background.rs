@@ -18,6 +18,7 @@ use crate::instance::mailbox::Freeze;
 use crate::instance::reply::DeferredReplies;
 use crate::instance::sources::Sources;
 use crate::instance::timers::Timers;
+use crate::instance::watches::{WatchReport, Watches};
 use crate::runtime::{AnyRuntime, BoxFuture};
 use crate::wait::unless;
 
@@ -29,6 +30,7 @@ pub(crate) enum Event<C: Child> {
     Run(Closure<C>),
     /// A spawned task has panicked.
     Panicked(SmolStr),
+    WatchEnded(WatchReport),
 }
 
 pub(crate) struct Background<C: Child> {
@@ -37,6 +39,7 @@ pub(crate) struct Background<C: Child> {
     pub(crate) timers: Timers<Event<C>>,
     pub(crate) tasks: Option<Tasks<C>>,
     pub(crate) sources: Option<Box<Sources<Event<C>>>>,
+    pub(crate) watches: Option<Box<Watches>>,
     pub(crate) deferred: Option<Arc<DeferredReplies<C>>>,
     /// A handover that waits for deferred replies, and the timer that limits the wait.
     pub(crate) handover: Option<Box<(Freeze, BoxFuture<()>)>>,
@@ -54,6 +57,7 @@ impl<C: Child> Default for Background<C> {
             timers: Timers::default(),
             tasks: None,
             sources: None,
+            watches: None,
             deferred: None,
             handover: None,
             deferral: None,

@@ -8,10 +8,12 @@ use crate::context::Context;
 /// Runs after the snapshot. The context keeps everything, since the move may yet be aborted.
 pub(super) fn pack<C: Child>(ctx: &mut Context<C>) -> Result<Belongings, ChildError> {
     let mut belongings = Belongings::default();
+    belongings.watches = super::watches::pack(ctx);
     Ok(belongings)
 }
 
 /// Runs after the successor has accepted its state, and before it serves. An error refuses the move.
 pub(super) fn unpack<C: Child>(ctx: &mut Context<C>, belongings: &Belongings) -> Result<(), ChildError> {
+    super::watches::unpack(ctx, &belongings.watches)?;
     Ok(())
 }

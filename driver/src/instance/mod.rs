@@ -15,6 +15,7 @@ mod spans;
 #[cfg(test)]
 mod tests;
 pub(crate) mod timers;
+mod watches;
 
 use std::any::Any;
 use std::future::{Future, poll_fn, ready};
@@ -318,6 +319,7 @@ impl<C: Child> LiveInstance<C> {
                 let interruption = catch_panic(|| run(child, ctx)).err().map(Interruption::Panicked);
                 Box::pin(ready(outcome(ctx, interruption)))
             }
+            Todo::Background(Event::WatchEnded(end)) => Box::pin(watches::report(child, ctx, mailbox, end)),
             Todo::Background(Event::Panicked(text)) => {
                 Box::pin(ready(outcome(ctx, Some(Interruption::Panicked(text)))))
             }

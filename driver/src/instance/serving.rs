@@ -64,7 +64,11 @@ impl<C: Child> Context<C> {
         }
     }
 
-    fn keyed_task(&mut self, work: impl Future<Output = Event<C>> + Send + 'static, is_attached: bool) -> TaskKey {
+    pub(super) fn keyed_task(
+        &mut self,
+        work: impl Future<Output = Event<C>> + Send + 'static,
+        is_attached: bool,
+    ) -> TaskKey {
         let ((keep, cancelled), (finish, result)) = (oneshot::channel(), oneshot::channel());
         let counted = (self.tasks().running.enter(), is_attached.then(|| self.sources().attached_tasks.enter()));
         let body = Box::pin(async move {
@@ -161,6 +165,7 @@ pub(super) async fn drain<C: Child>(
                 outcome(ctx, cut)
             }
             Some(Event::Panicked(text)) => outcome(ctx, Some(Interruption::Panicked(text))),
+            Some(Event::WatchEnded(end)) => super::watches::report(child, ctx, mailbox, end).await,
             None => Outcome::Done,
         };
         if ctx.is_ending() || matches!(handled, Outcome::Ended(_)) {

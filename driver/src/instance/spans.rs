@@ -58,7 +58,7 @@ impl<C: Child> LiveInstance<C> {
         let (callback, sender) = match &mut todo {
             Todo::Inbox(NextAction::Message(letter)) => (Callback::Handle, letter.take_trace()),
             Todo::Background(Event::Message(_)) => (Callback::Handle, None),
-            Todo::Background(Event::Run(_)) => (Callback::Run, None),
+            Todo::Background(Event::Run(_) | Event::WatchEnded(_)) => (Callback::Run, None),
             Todo::Inbox(NextAction::Serve(_)) if has_begin_serving::<C>() => (Callback::Run, None),
             Todo::Inbox(NextAction::Role(..)) => (Callback::RoleChanged, None),
             // `Freeze` calls `prepare_handover` directly only if there are no deferred replies. Otherwise it first

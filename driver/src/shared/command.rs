@@ -3,12 +3,12 @@
 use process_hub_core::LastCopies;
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{ChildId, HubId, Pid};
-use process_hub_core::monitor::MonitorError;
+use process_hub_core::monitor::{MonitorError, WatchFrom};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::direct::Ticket;
 use crate::error::{CallError, Closed, SaveError};
-use crate::handle::Monitor;
+use crate::handle::{ChildWatch, Monitor};
 use crate::hooks::{Change, HookError};
 use crate::instance::current::CurrentInstance;
 use crate::shared::Hub;
@@ -29,6 +29,8 @@ pub(crate) enum Command {
     },
     /// Watch an instance.
     Monitor { hub: HubId, id: ChildId, pid: Pid, answer: oneshot::Sender<Result<Monitor, MonitorError>> },
+    /// Opens a watch.
+    Watch { hub: HubId, id: ChildId, from: WatchFrom, answer: oneshot::Sender<Result<ChildWatch, MonitorError>> },
     /// Save a hub now.
     Save { hub: HubId, answer: oneshot::Sender<Result<(), SaveError>> },
     /// Open a new hub on this node.

@@ -8,14 +8,17 @@ use super::method::context_name;
 use super::{Errors, Kind, MacroKind, types};
 
 /// The callbacks that return a future, each with the number of its parameters before the context.
-const CALLBACKS: [(&str, usize); 6] = [
+const CALLBACKS: [(&str, usize); 7] = [
     ("begin_serving", 2),
     ("role_changed", 2),
     ("prepare_handover", 1),
     ("accept_handover", 2),
     ("merge", 2),
     ("stop", 2),
+    ("watch_ended", 3),
 ];
+/// The callbacks that count only with a parameter of this type. Existing kinds may have methods of these names.
+const TELLING_TYPES: [(&str, &str); 2] = [("begin_serving", "ServeCause"), ("watch_ended", "EndReason")];
 const HANDOVER_CALLBACKS: [&str; 2] = ["prepare_handover", "accept_handover"];
 
 impl Kind {
@@ -60,16 +63,19 @@ impl Kind {
         let mentions: usize = items.map(|item| item.to_token_stream().to_string().matches(&name).count()).sum();
         let is_marked = self.methods.iter().any(|method| method.ident == name);
         let is_used = mentions > 1 || is_marked || !matches!(function.vis, Visibility::Inherited);
-        let advice = if name == meant { "add a `ServeCause`".to_owned() } else { format!("name it `{meant}`") };
+        let advice = match meant {
+            _ if name != meant => format!("name it `{meant}`"),
+            "watch_ended" => "take a `ChildId` and an `EndReason`".to_owned(),
+            _ => "add a `ServeCause`".to_owned(),
+        };
         (!is_used && self.overridden(meant).is_none()).then(|| format!("the hub never calls `{name}`: {advice}"))
     }
 }
 
-/// Whether the item has the name of the callback `begin_serving`, but takes no `ServeCause`. Existing kinds may have
-/// such a method of their own.
+/// Whether the item has the name of a callback in [`TELLING_TYPES`], but lacks that parameter.
 pub(super) fn only_shares_name(item: &ImplItem) -> bool {
     let ImplItem::Fn(ImplItemFn { sig, .. }) = item else { return false };
-    sig.ident == "begin_serving" && !sig.inputs.to_token_stream().to_string().contains("ServeCause")
+    TELLING_TYPES.iter().any(|(name, ty)| sig.ident == name && !sig.inputs.to_token_stream().to_string().contains(ty))
 }
 
 fn complete_signature(signature: &mut Signature) {

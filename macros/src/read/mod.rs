@@ -32,7 +32,7 @@ impl MacroKind {
         let names = match self {
             Self::Child => {
                 "ENCODING RESTART REPLY_GRACE migrate_args needs role_changed defer_move prepare_handover \
-                 accept_handover merge stop begin_serving"
+                 accept_handover merge stop begin_serving watch_ended"
             }
             Self::Durable => {
                 "VERSION READS IDLE KEEP_KEYS TURN_TIMEOUT ROWS INDEX_VERSION INDEX_NAMES AUTO_REINDEX KEEP_EVENTS \

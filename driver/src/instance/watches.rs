@@ -1,0 +1,111 @@
+//! The watches of a child, which follow the child to its next instance.
+
+use std::future::pending;
+use std::sync::{Arc, OnceLock, PoisonError};
+
+use bytes::Bytes;
+use process_hub_core::id::{ChildId, HubId};
+use process_hub_core::monitor::{EndReason, MonitorError, WatchFrom, WatchList, WatchMark};
+
+use crate::child::{Child, ChildError, ServeCause};
+use crate::instance::background::Event;
+use crate::instance::mailbox::Mailbox;
+use crate::instance::{Outcome, guarded, outcome};
+use crate::{ChildRef, Context, TaskKey};
+
+type Name = (HubId, ChildId);
+/// Each open watch has a task, and a mark once that is known.
+pub(crate) type Watches = WatchList<(TaskKey, Arc<OnceLock<WatchMark>>)>;
+pub(crate) type WatchReport = Box<(Name, EndReason)>;
+
+impl<C: Child> Context<C> {
+    /// Follows `other` by its name, as [`Hub::watch`](crate::Hub::watch) does, and calls [`Child::watch_ended`] once.
+    /// Does nothing if this child watches that name already.
+    ///
+    /// With handover, the watch moves with this child. A watch from [`Child::start`] that is over stays over, although
+    /// the successor's `start` sets it again.
+    pub fn watch<D: Child>(&mut self, other: &ChildRef<D>) {
+        let name = (other.hub.id().clone(), other.id().clone());
+        if matches!(self.next_serve_cause, Some(ServeCause::Started)) {
+            self.watches().from_start.insert(name.clone());
+        }
+        if !self.watches().open.contains_key(&name) {
+            // The instance that serves now may end before the core hears of the watch.
+            let copies = other.hub.child(other.id()).lookup().map(|found| found.placements).unwrap_or_default();
+            let oldest = copies.iter().map(|copy| WatchMark::from(&copy.token)).min();
+            self.open_watch(name, oldest.map_or(WatchFrom::Now, WatchFrom::Mark));
+        }
+    }
+
+    /// Ends the watch of `other`, if there is one. No report follows, even if `other` has ended already.
+    pub fn unwatch<D: Child>(&mut self, other: &ChildRef<D>) {
+        self.close_watch(&(other.hub.id().clone(), other.id().clone()));
+    }
+
+    fn watches(&mut self) -> &mut Watches {
+        self.background.get_or_insert_default().watches.get_or_insert_default()
+    }
+
+    fn close_watch(&mut self, name: &Name) {
+        if let Some((task, _)) = self.watches().open.remove(name) {
+            self.cancel_task(task);
+        }
+    }
+
+    fn open_watch(&mut self, name: Name, from: WatchFrom) {
+        let (own, is_own) = (self.hub(), *self.hub().id() == name.0);
+        let other = || own.shared().node.hubs.read().unwrap_or_else(PoisonError::into_inner).get(&name.0).cloned();
+        let hub = if is_own { Some(own.clone()) } else { other() };
+        let mark = Arc::new(if let WatchFrom::Mark(mark) = from { OnceLock::from(mark) } else { OnceLock::new() });
+        let (key, shared_mark) = (name.clone(), mark.clone());
+        let ended = async move {
+            let opened = match hub {
+                Some(hub) => hub.watch_from(&name.1, from).await,
+                None => Err(MonitorError::UnknownHub(name.0.clone())),
+            };
+            let reason = match opened {
+                Ok(watch) => {
+                    watch.mark.into_iter().for_each(|known| _ = mark.set(known));
+                    watch.await
+                }
+                // The watcher ends with its hub, or runs in a unit test.
+                Err(MonitorError::UnknownHub(_)) if is_own => pending().await,
+                Err(error) => {
+                    tracing::warn!(hub = %name.0, id = %name.1, error = error.to_string(), "a watch is refused, and reports `Lost`");
+                    EndReason::Lost
+                }
+            };
+            Event::WatchEnded(Box::new((name, reason)))
+        };
+        let task = self.keyed_task(ended, false);
+        self.watches().open.insert(key, (task, shared_mark));
+    }
+}
+
+/// Runs [`Child::watch_ended`]. Until now the watch was open, and so would have travelled.
+pub(super) async fn report<C: Child>(
+    child: &mut C,
+    ctx: &mut Context<C>,
+    mailbox: &Mailbox,
+    report: WatchReport,
+) -> Outcome {
+    let (name, reason) = *report;
+    ctx.close_watch(&name);
+    let interruption = guarded(mailbox, async { child.watch_ended(name.1, reason, ctx).await }).await.err();
+    outcome(ctx, interruption)
+}
+
+pub(super) fn pack<C: Child>(ctx: &Context<C>) -> Bytes {
+    let Some(watches) = ctx.background.as_ref().and_then(|it| it.watches.as_ref()) else { return Bytes::new() };
+    watches.pack(|(_, mark)| mark.get().copied().map_or(WatchFrom::Now, WatchFrom::Mark))
+}
+
+pub(super) fn unpack<C: Child>(ctx: &mut Context<C>, bytes: &[u8]) -> Result<(), ChildError> {
+    for (name, from) in Watches::unpack(bytes).map_err(ChildError::new)? {
+        ctx.close_watch(&name);
+        if let Some(from) = from {
+            ctx.open_watch(name, from);
+        }
+    }
+    Ok(())
+}

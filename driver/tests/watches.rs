@@ -1,0 +1,218 @@
+//! Watches follow a name across the moves of either side.
+
+use std::time::Duration;
+
+use driver::core::spec::Restart;
+use driver::prelude::*;
+use driver::{EndReason, NodeHandle};
+use futures_util::FutureExt;
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use crate::support::{Ask, Counter, Network, cluster, cluster_of, config, id};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Carries out its arguments in `start`, and replies with the reasons that it has learned.
+struct Actor(Vec<EndReason>);
+
+#[derive(Serialize, Deserialize)]
+enum Act {
+    Watch(String),
+    Unwatch(String),
+    Monitor(String),
+    /// Asks a room to watch this child and to monitor it.
+    Enter(String),
+    Sleep(u64),
+    /// Ends as [`fate`] says for this number.
+    End(usize),
+    EndSoon(usize),
+}
+
+fn fate(number: usize) -> EndReason {
+    if number.is_multiple_of(7) { EndReason::Failed(number.to_string().into()) } else { EndReason::Finished }
+}
+
+impl Child for Actor {
+    const KIND: &'static str = "actor";
+    const RESTART: Restart = Restart::Temporary;
+    type Args = Vec<Act>;
+    type Message = Vec<Act>;
+    type Reply = Vec<EndReason>;
+
+    async fn start(acts: Vec<Act>, ctx: &mut Context<Self>) -> Result<Self, ChildError> {
+        let mut actor = Self(Vec::new());
+        actor.handle(acts, ctx).await;
+        Ok(actor)
+    }
+
+    async fn handle(&mut self, acts: Vec<Act>, ctx: &mut Context<Self>) -> Vec<EndReason> {
+        let (hub, me) = (ctx.hub().clone(), ctx.id().to_string());
+        for act in acts {
+            match act {
+                Act::Watch(name) => ctx.watch(&actor(&hub, &name)),
+                Act::Unwatch(name) => ctx.unwatch(&actor(&hub, &name)),
+                Act::Monitor(name) => _ = ctx.monitor(&actor(&hub, &name), |this, end, _| this.0.push(end.unwrap())),
+                Act::Enter(room) => {
+                    actor(&hub, &room).cast(vec![Act::Watch(me.clone()), Act::Monitor(me.clone())]).await.unwrap()
+                }
+                Act::Sleep(ms) => ctx.sleep(Duration::from_millis(ms)).await,
+                Act::End(number) if fate(number) == EndReason::Finished => ctx.stop(),
+                Act::End(number) => ctx.fail(ChildError::new(number.to_string())),
+                Act::EndSoon(number) => _ = ctx.send_after(Duration::from_millis(20), vec![Act::End(number)]),
+            }
+        }
+        self.0.clone()
+    }
+
+    async fn watch_ended(&mut self, _: ChildId, reason: EndReason, _: &mut Context<Self>) {
+        self.0.push(reason);
+    }
+
+    async fn prepare_handover(&mut self, ctx: &mut Context<Self>) -> Result<Option<State>, ChildError> {
+        // Leaves time for ends while the watcher is frozen.
+        ctx.sleep(Duration::from_millis(200)).await;
+        Ok(Some(State::of(&self.0)?))
+    }
+
+    async fn accept_handover(&mut self, state: State, _: &mut Context<Self>) -> Result<(), ChildError> {
+        self.0 = state.read()?;
+        Ok(())
+    }
+}
+
+fn actor(hub: &Hub, name: &str) -> ChildRef<Actor> {
+    hub.child_ref(name).unwrap()
+}
+
+fn spec(name: impl AsRef<str>, acts: impl Into<Vec<Act>>) -> ChildSpec {
+    ChildSpec::of::<Actor>(name, acts.into()).unwrap()
+}
+
+async fn three(swap: Migration) -> Vec<(NodeHandle, Hub)> {
+    let config = HubConfig { migration: swap.with_handover(), ..config() };
+    cluster_of::<Actor>(&Network::slow(Duration::from_millis(2)), 3, config).await
+}
+
+async fn learned(hub: &Hub, name: &str) -> Vec<EndReason> {
+    actor(hub, name).call(vec![]).await.unwrap()
+}
+
+/// Moves a child to another node, and waits for longer than any report takes.
+async fn shift(hub: &Hub, name: &str) {
+    let to = if actor(hub, name).pid().unwrap().node.as_str() == "n2" { "n3" } else { "n2" };
+    hub.operator().migrate(&id(name), &to.parse().unwrap(), SECOND * 60).await.unwrap();
+    sleep(SECOND * 3).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_from_start_passes_over_moves_and_reports_once() {
+    for swap in [Migration::hot_swap(), Migration::cold_swap()] {
+        let nodes = three(swap).await;
+        let hub = &nodes[0].1;
+        hub.start_children([spec("w", [Act::Watch("t".into())]), spec("t", [])]).await.unwrap();
+        let mut watch = hub.watch(&id("t")).await.unwrap();
+        for name in ["t", "w", "t", "w"] {
+            shift(hub, name).await;
+        }
+        assert_eq!(((&mut watch).now_or_never(), learned(hub, "w").await), (None, vec![]));
+        hub.stop_child(id("t")).await.unwrap().unwrap();
+        assert_eq!(watch.await, EndReason::Stopped);
+        for _ in 0..3 {
+            shift(hub, "w").await;
+            assert_eq!(learned(hub, "w").await, [EndReason::Stopped]);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_of_a_thousand_short_jobs_reports_its_reason() {
+    let nodes = three(Migration::hot_swap()).await;
+    let (hub, jobs) = (&nodes[0].1, (0..1_000).map(|n| spec(n.to_string(), [Act::EndSoon(n)])));
+    let (result, watches) = hub.start_children(jobs).watched().await.unwrap();
+    assert_eq!(watches.len(), 1_000);
+    for ((job, pids), watch) in result.started.iter().zip(watches) {
+        let expected = fate(job.as_str().parse().unwrap());
+        assert_eq!(watch.await, expected);
+        assert_eq!(hub.monitor_pid(job, pids[0].clone()).await.unwrap().await, expected);
+    }
+    assert_eq!(hub.watch(&id("7")).await.unwrap().await, fate(7));
+    assert_eq!(hub.watch(&id("nobody")).await.unwrap().await, EndReason::Unknown);
+}
+
+#[tokio::test(start_paused = true)]
+async fn watchers_that_move_while_their_targets_end_learn_each_reason_once() {
+    for swap in [Migration::hot_swap(), Migration::cold_swap()] {
+        let nodes = three(swap).await;
+        let (hub, leaver) = (&nodes[0].1, &nodes[2].0);
+        let pairs =
+            (0..484).flat_map(|n| [spec(format!("t{n}"), []), spec(format!("w{n}"), [Act::Watch(format!("t{n}"))])]);
+        hub.start_children(pairs).await.unwrap();
+        let ends = async {
+            for n in 0..484 {
+                actor(hub, &format!("t{n}")).cast(vec![Act::End(n)]).await.unwrap();
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::join!(async { leaver.leave(SECOND * 120).await.unwrap() }, ends);
+        sleep(SECOND * 5).await;
+        for n in 0..484 {
+            assert_eq!(learned(hub, &format!("w{n}")).await, [fate(n)], "watcher {n}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn guests_that_enter_during_their_start_count_as_running() {
+    let nodes = three(Migration::hot_swap()).await;
+    let (hub, names) = (&nodes[0].1, (0..30).map(|n| format!("guest{n}")));
+    hub.start_children([spec("room", [])]).await.unwrap();
+    sleep(SECOND).await;
+    hub.start_children(names.clone().map(|it| spec(it, [Act::Enter("room".into()), Act::Sleep(3_000)]))).await.unwrap();
+    sleep(SECOND * 3).await;
+    assert_eq!(learned(hub, "room").await, []);
+    hub.stop_children(names.map(|it| id(&it))).await.unwrap();
+    sleep(SECOND).await;
+    assert_eq!(learned(hub, "room").await, vec![EndReason::Stopped; 60]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unwatch_drops_a_waiting_report_for_good() {
+    let nodes = three(Migration::hot_swap()).await;
+    let hub = &nodes[0].1;
+    let acts = [Act::Watch("t".into()), Act::Watch("t".into()), Act::Sleep(500), Act::Unwatch("t".into())];
+    hub.start_children([spec("w", acts), spec("t", [Act::EndSoon(1)])]).await.unwrap();
+    shift(hub, "w").await;
+    assert_eq!(learned(hub, "w").await, []);
+}
+
+/// In actor-ts (see its issue 159), a reused name once inherited its predecessor's report.
+#[tokio::test(start_paused = true)]
+async fn a_reused_name_does_not_inherit_the_last_end() {
+    let nodes = three(Migration::cold_swap()).await;
+    let hub = &nodes[0].1;
+    hub.start_children([spec("t", [Act::EndSoon(7)])]).await.unwrap();
+    sleep(SECOND).await;
+    hub.start_children([spec("w", [Act::Watch("t".into())]), spec("t", [])]).await.unwrap();
+    shift(hub, "w").await;
+    actor(hub, "t").call(vec![Act::End(1)]).await.unwrap();
+    sleep(SECOND).await;
+    assert_eq!(learned(hub, "w").await, [EndReason::Finished]);
+}
+
+/// In Akka.NET (see its pull request 899), watchers missed the loss of their target's node.
+#[tokio::test(start_paused = true)]
+async fn a_failure_and_a_lost_node_are_reported_although_the_child_returns() {
+    let mut nodes = cluster(&Network::default(), 2).await;
+    let pid = nodes[0].1.get_or_start::<Counter>("c", 0).await.unwrap().pid().unwrap();
+    let (host, _) = nodes.remove(nodes.iter().position(|(_, hub)| hub.member().node == pid.node).unwrap());
+    sleep(SECOND).await;
+    let hub = &nodes[0].1;
+    let first = hub.watch(&id("c")).await.unwrap();
+    hub.child_ref::<Counter>("c").unwrap().cast(Ask::Panic).await.unwrap();
+    assert_eq!(first.await, EndReason::Failed("panicked: asked to".into()));
+    let second = hub.watch(&id("c")).await.unwrap();
+    sleep(SECOND * 5).await;
+    host.shutdown().await;
+    assert_eq!(second.await, EndReason::Lost);
+}
