@@ -6,10 +6,11 @@ use core::convert::Infallible;
 use core::time::Duration;
 
 use process_hub_core::StopReason;
-use process_hub_core::id::{HubId, Pid, Token};
+use process_hub_core::id::{ChildId, HubId, Pid, Token};
+use process_hub_core::monitor::EndReason;
 use process_hub_core::spec::{ChildSpec, Role};
 
-use crate::BoxError;
+use crate::{BoxError, WatchChanges};
 
 /// One run of a child on this node.
 #[derive(Clone, Debug)]
@@ -79,6 +80,13 @@ pub trait Children {
 
     /// The child begins to handle messages, goes on after a failed move, or has a new role.
     fn serve(&mut self, _child: &mut Self::Child, _instance: &Instance) {}
+
+    /// Takes the watches that the child wants to begin or end. Called after `start`, `serve`, `handle` and
+    /// `watch_ended`, and before `save`. Pass each change once. With handover, the watches move with the child.
+    fn update_watches(&mut self, _child: &mut Self::Child, _changes: &mut WatchChanges) {}
+
+    /// A watched child has really ended, and that watch is over. Called only while the watcher serves.
+    fn watch_ended(&mut self, _child: &mut Self::Child, _id: ChildId, _reason: EndReason) {}
 
     /// Ends a child. Its successor may start as soon as this method returns.
     fn stop(&mut self, _child: Self::Child, _why: StopReason) {}

@@ -7,10 +7,11 @@ use core::fmt;
 use core::time::Duration;
 
 use bytes::Bytes;
-use process_hub_core::driver::{Effect, Effects, Input, Reply, Request, SearchEvent};
+use process_hub_core::driver::{Effect, Effects, Input, Reply, Request, SearchEvent, SendOptions};
 use process_hub_core::id::{ChildId, HubId, Pid, RequestId};
 use process_hub_core::links::{Links, Socket};
 use process_hub_core::metadata::MetadataChange;
+use process_hub_core::monitor::WatchFrom;
 use process_hub_core::request::{CallError, StartOptions, Target};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{ExitReason, Hub, Node, NotReady, Time};
@@ -48,8 +49,8 @@ impl<C> Embedded<C> {
     ///
     /// # Errors
     /// When a setting is out of its range, or a file cannot be restored.
-    pub fn new(setup: Setup, mut files: impl Files + Send + 'static) -> Result<Self, EmbedError> {
-        let mut this = Self::unopened(&setup)?;
+    pub fn new(mut setup: Setup, mut files: impl Files + Send + 'static) -> Result<Self, EmbedError> {
+        let mut this = Self::unopened(&mut setup)?;
         let mut disk = Disk::open(&mut files, &setup.cluster, &setup.node.name, &this.hub)?;
         this.inputs = disk.start_up(setup.hub, setup.options, || this.next_id()).into();
         this.disk = Some((disk, Box::new(files)));
@@ -60,13 +61,14 @@ impl<C> Embedded<C> {
     ///
     /// # Errors
     /// When a setting is out of its range.
-    pub fn without_disk(setup: Setup) -> Result<Self, EmbedError> {
-        let mut this = Self::unopened(&setup)?;
+    pub fn without_disk(mut setup: Setup) -> Result<Self, EmbedError> {
+        let mut this = Self::unopened(&mut setup)?;
         this.request(Request::OpenHub(setup.hub.into(), setup.options));
         Ok(this)
     }
 
-    fn unopened(setup: &Setup) -> Result<Self, EmbedError> {
+    fn unopened(setup: &mut Setup) -> Result<Self, EmbedError> {
+        setup.options.reports_room = true;
         let (node, links) = setup.node_and_links()?;
         Ok(Self {
             node,
@@ -215,7 +217,10 @@ impl<C> Embedded<C> {
     /// its open calls fail with [`CallError::Gone`], and other requests may stay unanswered until their deadlines.
     pub fn request(&mut self, request: Request) -> RequestId {
         let id = self.next_id();
-        if let Request::Call { to, .. } | Request::TracedCall { to, .. } = &request {
+        if let Request::Call { to, .. }
+        | Request::TracedCall { to, .. }
+        | Request::Send { to, options: SendOptions { is_call: true, .. }, .. } = &request
+        {
             let (Target::Child(child) | Target::Pid(child, _)) = to;
             self.calls.insert(id, child.clone());
         }
@@ -260,6 +265,11 @@ impl<C> Embedded<C> {
     /// Watches an instance on any node. The answer is a [`Reply::Ended`]. [`Input::Cancel`] ends the watch.
     pub fn monitor(&mut self, child: ChildId, pid: Pid) -> RequestId {
         self.request(Request::Monitor { hub: self.hub.clone(), id: child, pid })
+    }
+
+    /// Follows a child by its name, across its moves. The answer is a [`Reply::Ended`]. [`Input::Cancel`] ends the watch.
+    pub fn watch(&mut self, child: ChildId) -> RequestId {
+        self.request(Request::Watch { hub: self.hub.clone(), id: child, from: WatchFrom::Now })
     }
 
     /// Hands this node's children over to the others, and leaves the cluster. Keep pumping until

@@ -1,26 +1,33 @@
 //! The instances of a node: their mailboxes, and whether they stand by, serve or are frozen.
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
-use process_hub_core::driver::{ChildEvent, Effect, Input, LoadSample, QueuedMessage, Reply, StateUse, Trace};
+use process_hub_core::driver::{
+    Belongings, ChildEvent, DropCause, Effect, Input, LoadSample, QueuedMessage, Reply, StateUse, Trace,
+};
 use process_hub_core::id::{ChildId, HubId, Pid};
+use process_hub_core::monitor::EndReason;
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{ExitReason, Node, StopReason, Time, invariant};
 use smol_str::{SmolStr, ToSmolStr};
 
+use crate::watches::{WatchChanges, Watches};
 use crate::{BoxError, Children, Instance};
 
 /// A hub and a sequence number.
-type Key = (HubId, u64);
+pub(crate) type Key = (HubId, u64);
 
 /// Carries out the effects that concern instances, on children of type `C`.
 ///
 /// In each turn of its loop, the driver passes every effect to [`apply`](Self::apply), calls [`run`](Self::run), and
-/// passes each [`next_input`](Self::next_input) to the node, ahead of all other inputs.
+/// passes each [`next_input`](Self::next_input) to the node, ahead of all other inputs. Open the hub with
+/// [`reports_room`](process_hub_core::config::HubOptions::reports_room), so that a move overflows no mailbox. The
+/// children's watches use request ids from `u64::MAX` downwards.
 #[derive(Debug)]
 pub struct Instances<C> {
     all: BTreeMap<Key, Running<C>>,
@@ -32,7 +39,12 @@ pub struct Instances<C> {
     unreadable: BTreeMap<(HubId, ChildId), Arc<ChildSpec>>,
     /// The trace of the next message.
     trace: Option<Trace>,
-    dropped_casts: u64,
+    /// The belongings of the next state.
+    belongings: Option<Box<Belongings>>,
+    watches: Watches,
+    room_waits: BTreeMap<Key, RoomWait>,
+    /// The awaited mailboxes that may have room.
+    room_checks: BTreeSet<Key>,
     idle: IdleTimers,
     inputs: VecDeque<Input>,
 }
@@ -48,6 +60,16 @@ struct Running<C> {
     is_scheduled: bool,
     /// How often the idle timer has fired since the last message.
     idle_checks: u8,
+}
+
+/// The node's wait for room in one mailbox.
+#[derive(Debug)]
+struct RoomWait {
+    capacity: usize,
+    /// The part of the mailbox that the node's messages may fill.
+    share: usize,
+    /// The messages from before the wait. Later ones do not count, or steady calls would keep waiting senders out.
+    ahead: usize,
 }
 
 /// How often an idle timer fires within the idle time. So handling a message needs no clock.
@@ -81,6 +103,12 @@ impl IdleTimers {
     }
 }
 
+fn watch_changes<C>(children: &mut impl Children<Child = C>, child: &mut C) -> WatchChanges {
+    let mut changes = WatchChanges(Vec::new());
+    children.update_watches(child, &mut changes);
+    changes
+}
+
 fn text(error: BoxError) -> SmolStr {
     error.to_smolstr()
 }
@@ -90,8 +118,22 @@ impl<C> Instances<C> {
     /// casts with a warning.
     #[must_use]
     pub fn new(capacity: usize) -> Self {
-        let (all, ready, busy, unreadable, trace, dropped_casts, idle, inputs) = Default::default();
-        Self { all, capacity, ready, busy, unreadable, trace, dropped_casts, idle, inputs }
+        let (all, ready, busy, unreadable, trace, idle, inputs) = Default::default();
+        let (belongings, watches, room_waits, room_checks) = Default::default();
+        Self {
+            all,
+            capacity,
+            ready,
+            busy,
+            unreadable,
+            trace,
+            belongings,
+            watches,
+            room_waits,
+            room_checks,
+            idle,
+            inputs,
+        }
     }
 
     /// Carries out an effect on an instance, and answers [`Effect::SampleLoad`] with the number of instances. Hands all
@@ -106,36 +148,60 @@ impl<C> Instances<C> {
                 let running = self.all.get_mut(&key)?;
                 (running.instance.token, running.serves) = (token, true);
                 children.serve(&mut running.child, &running.instance);
+                self.report_watches(children, &key);
                 self.schedule(key);
             }
             Effect::SetRole { hub, sequence, role, token, .. } => {
-                let running = self.all.get_mut(&(hub, sequence))?;
+                let key = (hub, sequence);
+                let running = self.all.get_mut(&key)?;
                 (running.instance.role, running.instance.token) = (role, token);
                 // A passive copy has seen none of the child's messages.
                 running.idle_checks = 0;
                 if running.serves {
                     children.serve(&mut running.child, &running.instance);
+                    self.report_watches(children, &key);
                 }
             }
             Effect::TakeState { hub, sequence, attempt, .. } => {
                 let key = (hub, sequence);
                 let running = self.all.get_mut(&key)?;
                 running.serves = false;
+                self.watches.change(&key, watch_changes(children, &mut running.child), false);
                 let state = children.save(&mut running.child).map(Into::into).map_err(text);
                 let event = ChildEvent::state(attempt, state, mem::take(&mut running.mailbox).into());
+                let mut belongings = Belongings::default();
+                belongings.watches = self.watches.pack(node, &key);
+                if !belongings.is_empty() {
+                    self.report(key.clone(), ChildEvent::Belongings { attempt, belongings: Box::new(belongings) });
+                }
                 self.report(key, event);
             }
-            Effect::GiveState { hub, sequence, state, why, .. } => {
-                let key = (hub, sequence);
+            Effect::Belongings(belongings) => self.belongings = Some(belongings),
+            Effect::GiveState { hub, id, sequence, state, why, .. } => {
+                let (key, belongings) = ((hub, sequence), self.belongings.take());
                 let child = &mut self.all.get_mut(&key)?.child;
                 let result = match why {
-                    StateUse::Handover => children.load(child, &state),
+                    StateUse::Handover => children
+                        .load(child, &state)
+                        .and_then(|()| belongings.map_or(Ok(()), |it| self.adopt(&key, id, &it))),
                     StateUse::Merge { .. } => children.merge(child, &state),
                 };
                 self.report(key, ChildEvent::StateTaken { result: result.map_err(text) });
             }
             Effect::Stop { hub, sequence, why, .. } => {
                 children.stop(self.end(&hub, sequence, ExitReason::Shutdown)?, why);
+            }
+            Effect::AwaitRoom { hub, sequence, is_half } => {
+                let key = (hub, sequence);
+                let running = self.all.get(&key)?;
+                let capacity = children.mailbox_capacity(&running.child).unwrap_or(self.capacity);
+                let share = if is_half { (capacity / 2).max(1) } else { capacity };
+                self.room_waits.insert(key.clone(), RoomWait { capacity, share, ahead: running.mailbox.len() });
+                self.room_checks.insert(key);
+            }
+            Effect::Reply { id, reply: Reply::Ended(outcome) } if self.watches.has_issued(id) => {
+                let key = self.watches.answered(id, outcome.unwrap_or(EndReason::Lost))?;
+                self.report_watches(children, &key);
             }
             Effect::Trace(trace) => self.trace = Some(trace),
             Effect::Deliver { hub, sequence, call, payload, .. } => {
@@ -177,6 +243,11 @@ impl<C> Instances<C> {
             handled += 1;
             running.idle_checks = 0;
             let reply = children.handle(&mut running.child, &message.payload).map(Into::into).map_err(text);
+            self.watches.change(&key, watch_changes(children, &mut running.child), false);
+            if let Some(wait) = self.room_waits.get_mut(&key) {
+                wait.ahead = wait.ahead.saturating_sub(1);
+                self.room_checks.insert(key.clone());
+            }
             if let Some(call) = message.call {
                 self.report(key.clone(), ChildEvent::Replied { call, reply });
             }
@@ -206,13 +277,30 @@ impl<C> Instances<C> {
 
     /// The next input for the node.
     pub fn next_input(&mut self) -> Option<Input> {
-        self.inputs.pop_front()
+        self.watches.inputs.pop_front().or_else(|| self.inputs.pop_front()).or_else(|| self.next_room())
+    }
+
+    /// The next report of room, which is true only as the node's next input.
+    fn next_room(&mut self) -> Option<Input> {
+        loop {
+            let key = self.room_checks.pop_first()?;
+            let Some((wait, running)) = self.room_waits.get(&key).zip(self.all.get(&key)) else { continue };
+            let free = wait.share.saturating_sub(wait.ahead).min(wait.capacity.saturating_sub(running.mailbox.len()));
+            if free > 0 {
+                self.room_waits.remove(&key);
+                let event = ChildEvent::Room { free: free.try_into().unwrap_or(u32::MAX) };
+                return Some(Input::Child { hub: key.0, sequence: key.1, event });
+            }
+        }
     }
 
     /// Whether the driver should run its loop again at once. Messages to busy children do not count.
     #[must_use]
     pub fn has_work(&self) -> bool {
-        !self.inputs.is_empty() || !self.ready.is_empty()
+        !(self.inputs.is_empty()
+            && self.ready.is_empty()
+            && self.watches.inputs.is_empty()
+            && self.room_checks.is_empty())
     }
 
     /// The children that may act and change. Standbys and frozen instances are left out, since a change to them would
@@ -227,6 +315,8 @@ impl<C> Instances<C> {
     pub fn end(&mut self, hub: &HubId, sequence: u64, reason: ExitReason) -> Option<C> {
         let (key, Running { child, mailbox, .. }) = self.all.remove_entry(&(hub.clone(), sequence))?;
         self.idle.cancel(&key);
+        self.room_waits.remove(&key);
+        self.watches.watcher_ended(&key);
         if !mailbox.is_empty() {
             self.report(key.clone(), ChildEvent::unhandled(mailbox.into()));
         }
@@ -240,8 +330,10 @@ impl<C> Instances<C> {
             Ok(child) => child,
             Err(error) => return self.report(key, ChildEvent::StartFailed { reason: text(error) }),
         };
+        self.watches.change(&key, watch_changes(children, &mut child), true);
         if !standby {
             children.serve(&mut child, &instance);
+            self.watches.change(&key, watch_changes(children, &mut child), false);
         }
         if let Some(timeout) = children.idle_timeout(&child) {
             self.idle.set(now, &key, (timeout / CHECKS_PER_IDLE_TIME.into()).max(Duration::from_millis(1)));
@@ -259,6 +351,25 @@ impl<C> Instances<C> {
         self.report(key, ChildEvent::Started);
     }
 
+    /// Continues a predecessor's watches. An embedded child has no timers, so those count as dropped.
+    fn adopt(&mut self, key: &Key, id: ChildId, belongings: &Belongings) -> Result<(), BoxError> {
+        self.watches.unpack(key, &belongings.watches)?;
+        if !belongings.timers.is_empty() {
+            self.inputs.push_back(Input::Dropped { hub: key.0.clone(), id, cause: DropCause::Unsupported, count: 1 });
+        }
+        Ok(())
+    }
+
+    /// Takes a serving instance's changes to its watches, and tells the instance of their ends.
+    fn report_watches(&mut self, children: &mut impl Children<Child = C>, key: &Key) {
+        let Some(running) = self.all.get_mut(key).filter(|running| running.serves) else { return };
+        loop {
+            self.watches.change(key, watch_changes(children, &mut running.child), false);
+            let Some((id, reason)) = self.watches.next_report(key) else { return };
+            children.watch_ended(&mut running.child, id, reason);
+        }
+    }
+
     fn deliver(&mut self, children: &mut impl Children<Child = C>, key: Key, message: QueuedMessage) {
         let Some(running) = self.all.get_mut(&key) else { return self.return_undeliverable(key, message) };
         if running.mailbox.len() < children.mailbox_capacity(&running.child).unwrap_or(self.capacity) {
@@ -266,12 +377,8 @@ impl<C> Instances<C> {
             return self.schedule(key);
         }
         let Some(call) = message.call else {
-            self.dropped_casts += 1;
-            if self.dropped_casts.is_power_of_two() {
-                let (hub, id, times) = (&key.0, &running.instance.spec.id, self.dropped_casts);
-                tracing::warn!(%hub, %id, times, "a cast is dropped, because the child's mailbox is full");
-            }
-            return;
+            let (hub, id) = (key.0, running.instance.spec.id.clone());
+            return self.inputs.push_back(Input::Dropped { hub, id, cause: DropCause::MailboxFull, count: 1 });
         };
         self.report(key, ChildEvent::Refused { call });
     }
@@ -315,6 +422,8 @@ impl<C> Instances<C> {
         self.unreadable.retain(|(hub, _), _| !has_left(hub));
         for (key, running) in self.all.extract_if(.., |(hub, _), _| has_left(hub)) {
             self.idle.cancel(&key);
+            self.room_waits.remove(&key);
+            self.watches.watcher_ended(&key);
             children.stop(running.child, StopReason::Leaving);
         }
     }

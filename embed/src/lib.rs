@@ -111,6 +111,7 @@ mod os;
 mod resend;
 mod setup;
 mod sockets;
+mod watches;
 
 pub use children::{Children, Instance, NoChildren};
 pub use disk::Disk;
@@ -127,6 +128,7 @@ pub use os::tls::{Identity, IdentityError, Tls, TlsError, TlsFiles};
 pub use os::{Dir, Tcp};
 pub use setup::Setup;
 pub use sockets::{SocketEvent, Sockets};
+pub use watches::WatchChanges;
 
 /// The manual's page, so that its examples are compiled as tests.
 #[cfg(doctest)]

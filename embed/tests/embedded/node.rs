@@ -132,6 +132,22 @@ fn flooded_child_starves_neither_the_frame_nor_another_child() {
 }
 
 #[test]
+fn inherited_mailbox_enters_a_smaller_one_without_loss() {
+    let mut game = Game::new(setup("n", 1), Memory::default());
+    game.1.is_busy = true;
+    for _ in 0..20 {
+        game.0.request(Request::Cast { hub: "n".parse().unwrap(), to: Target::Child(id("a")), payload: "x".into() });
+    }
+    game.pump();
+    let sequence = game.0.serving().find(|(it, _)| it.spec.id == id("a")).unwrap().0.pid.sequence;
+    game.0.end(sequence, ExitReason::Normal);
+    (game.1.is_busy, game.1.mailbox_capacity) = (false, Some(4));
+    (0..40).for_each(|_| drop(game.pump()));
+    let call = game.0.call(id("a"), "x", MINUTE);
+    assert_eq!(game.pump(), [(call, counted(21))]);
+}
+
+#[test]
 fn failed_child_leaves_its_mailbox_to_the_next_instance() {
     let mut game = Game::new(setup("n", 1), Memory::default());
     game.1.is_busy = true;

@@ -1,0 +1,112 @@
+//! The watches of embedded children, as requests to the node.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use process_hub_core::Node;
+use process_hub_core::driver::{Input, Request};
+use process_hub_core::id::{ChildId, HubId, RequestId};
+use process_hub_core::monitor::{EndReason, WatchFrom, WatchList};
+
+use crate::instances::Key;
+
+type Name = (HubId, ChildId);
+
+/// A child's changes to its watches: see [`Children::update_watches`](crate::Children::update_watches).
+#[derive(Debug)]
+pub struct WatchChanges(pub(crate) Vec<(ChildId, bool)>);
+
+impl WatchChanges {
+    /// Follows a child of the same hub by its name. Does nothing if the name is watched already.
+    pub fn watch(&mut self, id: ChildId) {
+        self.0.push((id, true));
+    }
+
+    /// Ends a watch without a report.
+    pub fn unwatch(&mut self, id: ChildId) {
+        self.0.push((id, false));
+    }
+}
+
+#[derive(Debug, Default)]
+struct Watcher {
+    list: WatchList<(HubId, RequestId, WatchFrom)>,
+    /// The answers that wait until the instance serves.
+    answers: VecDeque<(RequestId, EndReason)>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Watches {
+    watchers: BTreeMap<Key, Watcher>,
+    requests: BTreeMap<RequestId, (Key, Name)>,
+    /// The ids count down from the highest, and so never meet the driver's.
+    issued: u64,
+    pub(crate) inputs: VecDeque<Input>,
+}
+
+impl Watches {
+    pub(crate) fn change(&mut self, key: &Key, changes: WatchChanges, is_starting: bool) {
+        for (id, is_wanted) in changes.0 {
+            let (name, list) = ((key.0.clone(), id), &mut self.watchers.entry(key.clone()).or_default().list);
+            list.from_start.extend(is_starting.then(|| name.clone()));
+            if is_wanted != list.open.contains_key(&name) {
+                self.replace(key, name, is_wanted.then_some(WatchFrom::Now));
+            }
+        }
+    }
+
+    fn replace(&mut self, key: &Key, name: Name, from: Option<WatchFrom>) {
+        let open = &mut self.watchers.entry(key.clone()).or_default().list.open;
+        if let Some((hub, id, _)) = open.remove(&name) {
+            self.requests.remove(&id);
+            self.inputs.push_back(Input::Cancel { hub, id });
+        }
+        let Some(from) = from else { return };
+        let id = RequestId(u64::MAX - self.issued);
+        self.issued += 1;
+        open.insert(name.clone(), (name.0.clone(), id, from));
+        self.requests.insert(id, (key.clone(), name.clone()));
+        self.inputs.push_back(Input::Request { id, request: Request::Watch { hub: name.0, id: name.1, from } });
+    }
+
+    pub(crate) fn has_issued(&self, id: RequestId) -> bool {
+        id.0 > u64::MAX - self.issued
+    }
+
+    /// Keeps an answer, and returns its watcher.
+    pub(crate) fn answered(&mut self, id: RequestId, reason: EndReason) -> Option<Key> {
+        let (key, _) = self.requests.get(&id)?;
+        self.watchers.get_mut(key)?.answers.push_back((id, reason));
+        Some(key.clone())
+    }
+
+    /// Takes an instance's next answer, which ends that watch.
+    pub(crate) fn next_report(&mut self, key: &Key) -> Option<(ChildId, EndReason)> {
+        let watcher = self.watchers.get_mut(key)?;
+        loop {
+            let (id, reason) = watcher.answers.pop_front()?;
+            if let Some((_, name)) = self.requests.remove(&id) {
+                watcher.list.open.remove(&name);
+                return Some((name.1, reason));
+            }
+        }
+    }
+
+    pub(crate) fn pack(&self, node: &Node, key: &Key) -> Bytes {
+        let Some(Watcher { list, .. }) = self.watchers.get(key) else { return Bytes::new() };
+        list.pack(|(hub, id, from)| node.hub(hub).and_then(|hub| hub.watch_mark(*id)).map_or(*from, WatchFrom::Mark))
+    }
+
+    pub(crate) fn unpack(&mut self, key: &Key, bytes: &[u8]) -> Result<(), &'static str> {
+        WatchList::<()>::unpack(bytes)?.into_iter().for_each(|(name, from)| self.replace(key, name, from));
+        Ok(())
+    }
+
+    pub(crate) fn watcher_ended(&mut self, key: &Key) {
+        for (hub, id, _) in self.watchers.remove(key).into_iter().flat_map(|it| it.list.open.into_values()) {
+            self.requests.remove(&id);
+            self.inputs.push_back(Input::Cancel { hub, id });
+        }
+    }
+}
