@@ -51,8 +51,8 @@ pub enum Check {
     Moved,
     /// Each message to a started child is handled, and each call gets its reply. Premise: only planned acts.
     Served,
-    /// A monitor is answered once. It gives a reason other than `Lost` only after the end, and at rest every watched
-    /// end is reported. No premise.
+    /// A monitor or a watch is answered once. A reason other than `Lost` comes after the end, and fits that end. At rest
+    /// every watched end is reported. No premise; beside `SERVED`, only a leaver may report a running child as `Lost`.
     Monitors,
 }
 

@@ -67,6 +67,7 @@ impl Child {
             Event::Listed { node, start } => {
                 self.changes.listed(node, start);
                 starts.listed(node, start, verdict);
+                monitors.listed(node, start);
                 start.into_iter().for_each(|start| self.saw_start(start));
             }
             Event::Began { instance, start } => {
@@ -83,7 +84,9 @@ impl Child {
                 }
             }
             Event::Frozen { instance } => instances.frozen(instance),
-            Event::Monitor { node, request, instance } => monitors.opened(node, request, instance),
+            Event::Monitor { node, request, instance } => monitors.opened(node, request, Some(instance)),
+            Event::Watch { node, request } => monitors.opened(node, request, None),
+            Event::Observed { instance, event, order } => monitors.observed(instance, event, order),
             Event::Reported { node, request, reason } => monitors.answered((node, request), reason, instances, verdict),
             Event::Handled { instance, operation } => {
                 calls.handled(instance, operation, verdict);
@@ -161,7 +164,7 @@ impl Checker {
                 child.changes.check_at_rest(start, metadata, &mut self.verdict);
             }
             child.calls.check_at_rest(&child.starts, &mut self.verdict);
-            child.monitors.check_at_rest(&part.nodes, &child.instances, &mut self.verdict);
+            child.monitors.check_at_rest(&part.nodes, listed.is_some(), &child.instances, &mut self.verdict);
             self.verdict.take_failure(id)?;
         }
         Ok(())

@@ -1,5 +1,7 @@
 //! The events of a history.
 
+use process_hub_core::StopReason;
+use process_hub_core::driver::ChildEvent;
 use process_hub_core::id::{ChildId, NodeId, Pid, Token};
 use process_hub_core::metadata::MetadataChange;
 use process_hub_core::monitor::EndReason;
@@ -50,7 +52,7 @@ pub enum Event<'a> {
     Finished { node: &'a NodeId },
     /// A caller on `node` begins to watch an instance that has begun.
     Monitor { node: &'a NodeId, request: u64, instance: &'a Pid },
-    /// A monitor has its answer. `reason` is `None` if the monitor was refused or cancelled.
+    /// A monitor or a watch has its answer. `reason` is `None` if the request was refused or cancelled.
     Reported { node: &'a NodeId, request: u64, reason: Option<&'a EndReason> },
     /// The start that `node` has just listed has this metadata.
     ListedMetadata { node: &'a NodeId, metadata: &'a Metadata },
@@ -58,6 +60,10 @@ pub enum Event<'a> {
     Change { node: &'a NodeId, request: u64, change: &'a MetadataChange },
     /// The caller of a change of metadata has its answer.
     Changed { node: &'a NodeId, request: u64, outcome: Outcome },
+    /// A caller on `node` begins to follow the child by its name. A history with watches needs [`Event::Observed`].
+    Watch { node: &'a NodeId, request: u64 },
+    /// An instance's node learns of an event, such as the exit. `order` says why the node has asked for a stop, if it has.
+    Observed { instance: &'a Pid, event: &'a ChildEvent, order: Option<StopReason> },
 }
 
 /// The answer to a start or a stop, for one child.

@@ -1,20 +1,81 @@
-//! The monitors of one child's instances: `MONITORS`.
+//! The monitors and watches of one child: `MONITORS`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use process_hub_core::driver::ChildEvent;
 use process_hub_core::id::{NodeId, Pid};
 use process_hub_core::monitor::EndReason;
+use process_hub_core::{ExitReason, StopReason};
 
 use crate::check::{Check, Verdict};
 use crate::instances::Instances;
 
-/// The watched instance of each monitor that has no answer, by the watcher's node and the request.
 #[derive(Debug, Default)]
-pub(crate) struct Monitors(BTreeMap<(NodeId, u64), Pid>);
+pub(crate) struct Monitors {
+    /// The unanswered requests, by the watcher's node. A monitor has an instance, and a watch has none.
+    open: BTreeMap<(NodeId, u64), Option<Pid>>,
+    fates: BTreeMap<Pid, Fate>,
+    /// The nodes that have reported `Lost` while the child ran. Without faults, only a leaver may do so.
+    lost_sight: BTreeSet<NodeId>,
+    /// The nodes whose lookups have ceased to show a start, or have shown another.
+    saw_removal: BTreeSet<NodeId>,
+    listed: BTreeMap<NodeId, Option<u64>>,
+}
+
+/// The facts about an instance's end, as the instance has seen them.
+#[derive(Debug, Default)]
+struct Fate {
+    order: Option<StopReason>,
+    was_idle: bool,
+    exit: Option<ExitReason>,
+}
+
+impl Fate {
+    fn explains(&self, reason: &EndReason) -> bool {
+        let Some(exit) = &self.exit else { return false };
+        match (reason, self.order) {
+            (EndReason::Failed(_), _) => matches!(exit, ExitReason::Error(_) | ExitReason::Killed),
+            _ if matches!(exit, ExitReason::Error(_)) => false,
+            (EndReason::Idle, _) => self.was_idle,
+            (EndReason::Finished, order) => *exit == ExitReason::Normal || *exit == ExitReason::Shutdown && order.is_none(),
+            (EndReason::Stopped, Some(StopReason::Stopped | StopReason::RolledBack))
+            | (EndReason::Moved, Some(StopReason::Moved))
+            | (EndReason::Superseded, Some(StopReason::Superseded | StopReason::NotNeeded))
+            | (EndReason::Left, Some(StopReason::Leaving))
+            // A lock takes the state first, so the instance may end before the order comes.
+            | (EndReason::Locked, Some(StopReason::Locked) | None) => true,
+            _ => false,
+        }
+    }
+}
+
+/// Whether the script keeps to planned acts, which is the premise of `SERVED`.
+fn is_planned(verdict: &Verdict) -> bool {
+    verdict.enabled.contains(&Check::Served)
+}
 
 impl Monitors {
-    pub(crate) fn opened(&mut self, node: &NodeId, request: u64, instance: &Pid) {
-        self.0.insert((node.clone(), request), instance.clone());
+    pub(crate) fn opened(&mut self, node: &NodeId, request: u64, instance: Option<&Pid>) {
+        self.open.insert((node.clone(), request), instance.cloned());
+    }
+
+    pub(crate) fn listed(&mut self, node: &NodeId, start: Option<u64>) {
+        let before = self.listed.insert(node.clone(), start).flatten();
+        self.saw_removal.extend((start.is_none() || before.is_some() && before != start).then(|| node.clone()));
+    }
+
+    pub(crate) fn observed(&mut self, instance: &Pid, event: &ChildEvent, order: Option<StopReason>) {
+        let exit = match event {
+            ChildEvent::Exited { reason } => Some(reason.clone()),
+            // A start can fail because it is stopped.
+            ChildEvent::StartFailed { .. } => Some(ExitReason::Killed),
+            ChildEvent::Idle => None,
+            _ => return,
+        };
+        let fate = self.fates.entry(instance.clone()).or_default();
+        if fate.exit.is_none() {
+            *fate = Fate { order, was_idle: fate.was_idle || exit.is_none(), exit };
+        }
     }
 
     pub(crate) fn answered(
@@ -24,22 +85,54 @@ impl Monitors {
         instances: &Instances,
         verdict: &mut Verdict,
     ) {
-        let watched = self.0.remove(&(node.clone(), request));
+        let watched = self.open.remove(&(node.clone(), request));
         verdict.check(Check::Monitors, watched.is_some(), || format!("monitor {request} on {node} is answered again"));
-        if let Some((instance, reason)) = watched.zip(reason.filter(|reason| **reason != EndReason::Lost)) {
-            let text = || format!("monitor {request} on {node} reports {reason:?}, but {instance} runs");
-            verdict.check(Check::Monitors, !instances.running.contains_key(&instance), text);
-        }
+        let Some((watched, reason)) = watched.zip(reason) else { return };
+        let runs = watched.as_ref().map_or(!instances.running.is_empty(), |it| instances.running.contains_key(it));
+        let is_explained = || self.fates.values().any(|fate| fate.explains(reason));
+        let is_true = match (&watched, reason) {
+            (_, EndReason::Lost) => return self.lost_sight.extend(runs.then(|| node.clone())),
+            (Some(instance), _) => {
+                let fate = self.fates.get(instance).filter(|fate| fate.exit.is_some());
+                !runs && fate.is_none_or(|fate| fate.explains(reason))
+            }
+            (None, EndReason::Moved | EndReason::Superseded | EndReason::Locked) => false,
+            (None, EndReason::Unknown) => self.listed.get(node).is_none_or(Option::is_none),
+            // A stop between two instances ends none. After faults, a node may also have missed the last instance.
+            (None, EndReason::Stopped) => {
+                let has_finished = self.fates.values().any(|fate| fate.explains(&EndReason::Finished));
+                is_explained() || self.saw_removal.contains(node) && !(has_finished && is_planned(verdict))
+            }
+            (None, _) => is_explained(),
+        };
+        verdict.check(Check::Monitors, is_true, || {
+            format!("monitor {request} on {node} reports {reason:?} of {watched:?}, but the ends are {:?}", self.fates)
+        });
     }
 
-    pub(crate) fn check_at_rest(&self, nodes: &BTreeSet<NodeId>, instances: &Instances, verdict: &mut Verdict) {
-        for ((node, request), instance) in self.0.iter().filter(|((node, _), _)| nodes.contains(node)) {
-            let text = || format!("{instance} has ended, and monitor {request} on {node} reports nothing");
-            verdict.check(Check::Monitors, instances.running.contains_key(instance), text);
+    pub(crate) fn check_at_rest(
+        &self,
+        nodes: &BTreeSet<NodeId>,
+        is_declared: bool,
+        instances: &Instances,
+        verdict: &mut Verdict,
+    ) {
+        for ((node, request), watched) in self.open.iter().filter(|((node, _), _)| nodes.contains(node)) {
+            let name = watched.as_ref().map_or("the child".into(), Pid::to_string);
+            let text = || format!("{name} has ended, and monitor {request} on {node} reports nothing");
+            let may_wait = watched.as_ref().map_or(is_declared, |instance| instances.running.contains_key(instance));
+            verdict.check(Check::Monitors, may_wait, text);
+        }
+        if let Some(node) = self.lost_sight.intersection(nodes).next().filter(|_| is_planned(verdict)) {
+            verdict.check(Check::Monitors, false, || {
+                format!("{node} has reported a running child as lost, without a fault")
+            });
         }
     }
 
     pub(crate) fn process_ended(&mut self, node: &NodeId) {
-        self.0.retain(|(watcher, _), _| watcher != node);
+        self.open.retain(|(watcher, _), _| watcher != node);
+        self.lost_sight.remove(node);
+        self.listed.remove(node);
     }
 }

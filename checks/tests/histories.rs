@@ -5,11 +5,13 @@
 use std::collections::BTreeSet;
 
 use process_hub_checks::{Check, Checker, Event, Outcome, Part};
+use process_hub_core::driver::ChildEvent;
 use process_hub_core::id::{ChildId, NodeId, Pid, Token};
 use process_hub_core::metadata::MetadataChange;
 use process_hub_core::monitor::EndReason;
 use process_hub_core::registry::Placement;
 use process_hub_core::spec::{Metadata, Role};
+use process_hub_core::{ExitReason, StopReason};
 
 /// Start 1 has succeeded, and runs as instance 1 on the node `a`. The nodes `a` and `b` list it.
 const STARTED: &str = "start 1; began a1 1; serves a1 1; listed a 1; listed b 1; started a 1 ok";
@@ -44,6 +46,11 @@ const CASES: &[(Check, &str, &str, &str)] = &[
     (Check::Monitors, "monitor b 5 a1", "ended a1; reported b 5 stopped", "reported b 5 stopped"),
     (Check::Monitors, "monitor b 5 a1; monitor b 6 a1; reported b 5 lost", "reported b 6 lost", "reported b 5 lost"),
     (Check::Monitors, "monitor b 5 a1; crashed a", "reported b 5 lost; rest -", "rest -"),
+    (Check::Monitors, "monitor b 5 a1; ended a1; moved a1", "reported b 5 moved", "reported b 5 stopped"),
+    (Check::Monitors, "monitor b 5 a1; ended a1; broke a1", "reported b 5 failed", "reported b 5 unknown"),
+    (Check::Monitors, "watch b 5; ended a1; broke a1", "reported b 5 failed", "reported b 5 stopped"),
+    (Check::Monitors, "watch b 5; ended a1; moved a1", "listed b -; reported b 5 stopped", "reported b 5 moved"),
+    (Check::Monitors, "watch b 5; ended a1; broke a1", "reported b 5 failed; rest -", "rest -"),
     (Check::Listed, "", "listed b 2", "listed b -"),
     (
         Check::Listed,
@@ -108,6 +115,10 @@ fn part(child: &ChildId, words: &[&str]) -> Part {
 /// Records a history. Returns whether the check has held.
 fn holds(checker: &mut Checker, history: &str) -> bool {
     let child = ChildId::new("c").unwrap();
+    let reasons =
+        [EndReason::Lost, EndReason::Stopped, EndReason::Moved, EndReason::Unknown, EndReason::Failed("no".into())];
+    let [obeyed, broke] =
+        [ExitReason::Shutdown, ExitReason::Error("no".into())].map(|reason| ChildEvent::Exited { reason });
     history.split(';').map(|line| Vec::from_iter(line.split_whitespace())).filter(|line| !line.is_empty()).all(|line| {
         let number = |at: usize| line[at].parse::<u64>().unwrap();
         let state = |from: usize| Vec::from_iter((from..line.len()).map(number));
@@ -134,8 +145,11 @@ fn holds(checker: &mut Checker, history: &str) -> bool {
             "reported" => Event::Reported {
                 node: &node(line[1]),
                 request: number(2),
-                reason: Some(if line[3] == "lost" { &EndReason::Lost } else { &EndReason::Stopped }),
+                reason: reasons.iter().find(|it| format!("{it:?}").to_lowercase().starts_with(line[3])),
             },
+            "watch" => Event::Watch { node: &node(line[1]), request: number(2) },
+            "moved" => Event::Observed { instance: &pid(line[1]), event: &obeyed, order: Some(StopReason::Moved) },
+            "broke" => Event::Observed { instance: &pid(line[1]), event: &broke, order: None },
             "frozen" => Event::Frozen { instance: &pid(line[1]) },
             "handled" => Event::Handled { instance: &pid(line[1]), operation: number(2) },
             "adopted" => Event::Adopted { instance: &pid(line[1]), state: &state(2) },
@@ -165,6 +179,14 @@ fn holds(checker: &mut Checker, history: &str) -> bool {
         };
         checker.record(&child, event).is_ok()
     })
+}
+
+#[test]
+fn without_faults_only_a_leaver_loses_a_running_child() {
+    for (then, is_right) in [("left b", true), ("", false)] {
+        let history = format!("{STARTED}; monitor b 5 a1; reported b 5 lost; {then}; rest 1 a1");
+        assert_eq!(holds(&mut Checker::new([Check::Monitors, Check::Served]), &history), is_right);
+    }
 }
 
 #[test]

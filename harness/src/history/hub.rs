@@ -57,7 +57,7 @@ pub(super) struct Instance {
     is_standby: bool,
     hands_over: bool,
     serves: bool,
-    is_stopping: bool,
+    stop_order: Option<process_hub_core::StopReason>,
     /// The states that the instance is to take.
     pending_snapshots: VecDeque<(Bytes, StateUse)>,
     merged: Vec<Pid>,
@@ -150,6 +150,10 @@ impl HubHistory {
 
     fn on_child_event(&mut self, world: &World, key: InstanceKey, event: &ChildEvent) {
         self.detect_slow_callbacks(world);
+        if let Some(it) = self.instances.get(&key) {
+            let (id, instance, order) = (&it.spec.id.clone(), &it.pid.clone(), it.stop_order);
+            self.record(world, id, Event::Observed { instance, event, order });
+        }
         let Some(it) = self.instances.get_mut(&key) else { return };
         let (id, instance, start) = (&it.spec.id.clone(), &it.pid.clone(), it.start);
         match event {
@@ -220,10 +224,10 @@ impl HubHistory {
 
     fn instance_ended(&mut self, world: &World, key: InstanceKey) {
         let Some(it) = self.instances.remove(&key) else { return };
-        if !it.is_stopping {
+        if it.stop_order.is_none() {
             self.contract.record_disturbance();
         }
-        let event = Event::Ended { instance: &it.pid, by_itself: !it.is_stopping };
+        let event = Event::Ended { instance: &it.pid, by_itself: it.stop_order.is_none() };
         report_violation(world, self.checker.record(&it.spec.id, event));
         self.record(world, &it.spec.id, event);
     }
@@ -272,7 +276,7 @@ impl HubHistory {
                     token: token.clone(),
                     is_standby: *standby,
                     serves: false,
-                    is_stopping: false,
+                    stop_order: None,
                     pending_snapshots: VecDeque::new(),
                     merged: Vec::new(),
                 };
@@ -311,7 +315,8 @@ impl HubHistory {
             Effect::SetRole { role, token, .. } => (it.role, it.token, is_granted) = (*role, token.clone(), true),
             Effect::TakeState { .. } => it.serves = false,
             Effect::GiveState { state, why, .. } => it.pending_snapshots.push_back((state.clone(), why.clone())),
-            _ => it.is_stopping = true,
+            Effect::Stop { why, .. } => it.stop_order = Some(*why),
+            _ => {}
         }
         if is_granted && it.role == Role::Active {
             let (id, token) = (it.spec.id.clone(), &it.token.clone());
@@ -329,7 +334,7 @@ impl HubHistory {
     fn record_serving(&mut self, world: &World, key: InstanceKey) {
         let Some(it) = self.instances.get(&key) else { return };
         let (id, instance, token) = (&it.spec.id.clone(), &it.pid.clone(), &it.token.clone());
-        let serves = it.serves && !it.is_stopping;
+        let serves = it.serves && it.stop_order.is_none();
         let event = if serves { Event::Serves { instance, role: it.role, token } } else { Event::Frozen { instance } };
         if serves && it.hands_over {
             self.state_losses.record_serving(world, key.0, &it.spec);

@@ -95,6 +95,10 @@ impl HubHistory {
                 }
                 OpenRequest::Stop(ids.clone())
             }
+            Request::Watch { hub, id: child, .. } if *hub == self.id => {
+                self.record(world, child, Event::Watch { node: &node(machine), request: id.0 });
+                OpenRequest::Monitor(child.clone())
+            }
             Request::Monitor { hub, id: child, pid } if *hub == self.id && self.child(child).begun.contains(pid) => {
                 self.record(world, child, Event::Monitor { node: &node(machine), request: id.0, instance: pid });
                 OpenRequest::Monitor(child.clone())

@@ -106,6 +106,10 @@ impl History {
                 OpenRequest::Change(child.clone())
             }
             Request::GetOrStart { spec, .. } => OpenRequest::GetOrStart(spec.clone()),
+            Request::Watch { id: child, .. } => {
+                self.record(host, child, Event::Watch { node, request: id.0 });
+                OpenRequest::Monitor(child.clone())
+            }
             Request::Monitor { id: child, pid, .. } => {
                 self.record(host, child, Event::Monitor { node, request: id.0, instance: pid });
                 OpenRequest::Monitor(child.clone())
@@ -162,6 +166,9 @@ impl History {
         let (instance, token) = (&this.pid, &this.token);
         let mut record = |event| self.record(host, &this.id, event);
         let serves = Event::Serves { instance, role: this.role, token };
+        if let Seen::Input { input: Input::Child { event, .. }, .. } = *seen {
+            record(Event::Observed { instance, event, order: this.stop_reason });
+        }
         match *seen {
             Seen::Effect { effect, .. } => {
                 // A standby's token counts once the standby is to serve. A resumed instance may keep its token.

@@ -52,7 +52,7 @@ fn deadline(request: &Request) -> Duration {
         }
         Request::Steer { act: Steer::Drain { deadline }, .. } => *deadline,
         // A monitor has no deadline, so this span outlasts every run. The check `MONITORS` says when it is answered.
-        Request::Monitor { .. } => Duration::from_secs(1 << 32),
+        Request::Monitor { .. } | Request::Watch { .. } => Duration::from_secs(1 << 32),
         // A cast waits a while for its child to come up.
         Request::Cast { .. } => Duration::from_secs(5),
         _ => Duration::ZERO,

@@ -1,7 +1,7 @@
 //! Callers that watch instances, and instances that become idle.
 
 use process_hub_core::driver::{ChildEvent, Reply, Request};
-use process_hub_core::monitor::EndReason;
+use process_hub_core::monitor::{EndReason, WatchFrom};
 
 use super::World;
 use super::event::{ChildStep, Event};
@@ -11,14 +11,18 @@ use crate::base::HostId;
 
 impl World {
     /// Sometimes lets callers on any hosts watch an instance that begins, comes up or ends just now. So a watch may be
-    /// ahead of the instance's row, or race with the end.
+    /// ahead of the instance's row, or race with the end. A third of the callers follow the name.
     pub(super) fn draw_monitors(&mut self, host: HostId, sequence: u64) {
         let Some(instance) = self.observer.truth.instance(host, sequence).filter(|_| !self.healed) else { return };
         let (child, rate) = (&instance.id, self.child_faults.watched);
         let Some(mut roll) = self.dice.roll_for(QuirkKind::Watched, rate, Occasion::Watch, host, child.as_str()) else {
             return;
         };
-        let request = Request::Monitor { hub: self.hub_id().clone(), id: child.clone(), pid: instance.pid.clone() };
+        let (hub, id) = (self.hub_id().clone(), child.clone());
+        let request = match roll.below(3) {
+            0 => Request::Watch { hub, id, from: WatchFrom::Now },
+            _ => Request::Monitor { hub, id, pid: instance.pid.clone() },
+        };
         let up = self.running_hosts();
         for _ in 0..up.len().min(1 + roll.below(3)) {
             let (watcher, id) = (up[roll.below(up.len())], self.next_request_id());
