@@ -71,6 +71,7 @@ impl Child {
             Event::Listed { node, start } => {
                 self.changes.listed(node, start);
                 starts.listed(node, start, verdict);
+                monitors.listed(node, start);
                 start.into_iter().for_each(|start| self.saw_start(start));
             }
             Event::Began { instance, start } => {
@@ -95,7 +96,9 @@ impl Child {
             | Event::Packed { .. }
             | Event::Unpacked { .. } => {}
             Event::Frozen { instance } => instances.frozen(instance),
-            Event::Monitor { node, request, instance } => monitors.opened(node, request, instance),
+            Event::Monitor { node, request, instance } => monitors.opened(node, request, Some(instance)),
+            Event::Watch { node, request } => monitors.opened(node, request, None),
+            Event::Observed { instance, event, order } => monitors.observed(instance, event, order),
             Event::Reported { node, request, reason } => monitors.answered((node, request), reason, instances, verdict),
             Event::Handled { instance, operation } => {
                 calls.handled(instance, operation, verdict);
@@ -187,7 +190,7 @@ impl Checker {
             }
             child.mail.check_at_rest(&child.calls, &child.starts, &mut self.verdict);
             child.calls.check_at_rest(&child.starts, &mut self.verdict);
-            child.monitors.check_at_rest(&part.nodes, &child.instances, &mut self.verdict);
+            child.monitors.check_at_rest(&part.nodes, listed.is_some(), &child.instances, &mut self.verdict);
             self.verdict.take_failure(id)?;
         }
         Ok(())

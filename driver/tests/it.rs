@@ -65,6 +65,7 @@ mod symptoms;
 mod takeover_delay;
 mod timers;
 mod timers_left_behind;
+mod watches;
 
 /// The size of a test: `small` in `cargo test`, and `long` with `SIM_LONG=1`.
 fn size<T>(small: T, long: T) -> T {

@@ -303,6 +303,7 @@ fn bodies() -> Vec<HubMessage> {
             id: 1 << 60,
             includes: vec![3, u64::MAX],
             belongings: [1, 300, 70_000],
+            sent_at: process_hub_core::Time(1 << 40),
         }),
         HubMessage::BackOff { span: std::time::Duration::from_secs(18) },
         HubMessage::Leavers { members: vec![member("n3")], epoch: 2, size: Some(3) },

@@ -13,11 +13,13 @@ pub(super) fn pack<C: Child>(ctx: &mut Context<C>) -> Result<Belongings, ChildEr
         belongings.events = ctx.pack_events()?;
     }
     belongings.timers = super::timers::moving::pack(ctx)?;
+    belongings.watches = super::watches::pack(ctx);
     Ok(belongings)
 }
 
 /// Runs after the successor has accepted its state, and before it serves. An error refuses the move.
 pub(super) fn unpack<C: Child>(ctx: &mut Context<C>, belongings: &Belongings) -> Result<(), ChildError> {
     super::timers::moving::unpack(ctx, belongings)?;
+    super::watches::unpack(ctx, &belongings.watches)?;
     Ok(())
 }

@@ -217,7 +217,15 @@ impl Draw<'_> {
                 let (len, checksum, id) = (self.number(), self.number(), self.number());
                 let includes = self.some(Self::number);
                 match self.coin().then(|| [(); 3].map(|()| self.number())) {
-                    Some(belongings) => HandoverStep::OfferWhole { len, checksum, why, id, includes, belongings },
+                    Some(belongings) => HandoverStep::OfferWhole {
+                        len,
+                        checksum,
+                        why,
+                        id,
+                        includes,
+                        belongings,
+                        sent_at: crate::Time(self.number()),
+                    },
                     None => HandoverStep::OfferWithId { len, checksum, why, id, includes },
                 }
             }
