@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use driver::layer::Layer;
 use driver::prelude::*;
-use driver::{NodeHandle, ServeCause};
+use driver::{NodeHandle, Runtime, ServeCause};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};

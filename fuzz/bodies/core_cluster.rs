@@ -114,6 +114,7 @@ fn setup(draw: &mut Draw<'_>) -> Setup {
     let clocks = (0..nodes).map(|_| clock()).collect();
     let seed: u64 = draw.byte().into();
     Setup {
+        mail: Default::default(),
         clocks,
         seed,
         nodes,

@@ -338,6 +338,7 @@ fn hello_terms_keep_their_wire_names() {
     ];
     let field = |name: &str, value: &str| vec![(name.into(), value.into())];
     let terms = WireTerms {
+        has_older_nodes: true,
         all: field("lease", "3s"),
         shared: field("partition", "divergence"),
         wished: field("partition", "majority:3"),
