@@ -44,9 +44,9 @@ pub struct Setup {
     pub delay: u64,
     /// The most extra time that a frame may take, in millionths of its link's delay.
     pub jitter: u64,
-    /// How long a dial may take.
+    /// How long a dial may take to connect.
     pub dial_timeout: u64,
-    /// Whether each message is encoded and decoded on its way.
+    /// Whether each message is compared with its decoded copy.
     pub codec: bool,
     /// Pairs of nodes in which the first dials the second at an address other than its advertised one.
     pub aliases: Vec<(usize, usize)>,

@@ -10,7 +10,7 @@ use super::traffic::{Cost, table};
 use crate::base::names::node_name;
 
 const SLOWDOWN: u32 = 10;
-/// The real driver's `connect_timeout`, in microseconds. A simulated handshake waits in its host's backlog.
+/// The real driver's `connect_timeout`, in microseconds.
 const DIAL_TIMEOUT: u64 = 5_000_000;
 /// The time that a slow cluster may take to settle.
 const TIMEOUT: Duration = Duration::from_secs(60);
