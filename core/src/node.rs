@@ -491,6 +491,13 @@ impl Node {
         self.detector.members()
     }
 
+    /// [`Node::members`] and the forgotten members, for [`Opening::receive`](crate::links::Opening::receive). A
+    /// forgotten node that returns with an earlier clock can join only if the handshake reports its last boot.
+    #[must_use]
+    pub fn handshake_members(&self) -> Vec<MemberInfo> {
+        self.detector.list_members(true)
+    }
+
     /// The highest boot that this node knows for `node`. The handshake sends this number to `node` in its hello.
     #[must_use]
     pub fn known_boot(&self, node: &NodeId) -> Option<Boot> {

@@ -170,7 +170,7 @@ impl Links {
         stream.progress = Progress::Answered;
         match &mut stream.stage {
             Stage::Open { frames, .. } => frames.push(bytes),
-            Stage::Opening(opening) => match opening.receive(bytes, &node.members(), &mut stream.out) {
+            Stage::Opening(opening) => match opening.receive(bytes, &node.handshake_members(), &mut stream.out) {
                 Ok(None) => return,
                 Ok(Some(Proved { peer, frames })) => {
                     if has_lost_name(&peer, node, &self.events) {

@@ -76,7 +76,8 @@ impl Opening {
         Self { handshake, frames: FrameReader::with_limit(HANDSHAKE_LIMIT), dialled, peer: None }
     }
 
-    /// Takes the next bytes of the stream, and appends the answer to `out`. `members` are [`crate::Node::members`].
+    /// Takes the next bytes of the stream, and appends the answer to `out`.
+    /// `members` are [`crate::Node::handshake_members`].
     ///
     /// An accepted stream yields [`Proved`] only once its first frame after the handshake arrives: see
     /// [`super::Table::offer`].

@@ -244,12 +244,16 @@ impl FailureDetector {
 
     /// All known members, including this node, sorted by name.
     pub(crate) fn members(&self) -> Vec<MemberInfo> {
+        self.list_members(false)
+    }
+
+    pub(crate) fn list_members(&self, with_forgotten: bool) -> Vec<MemberInfo> {
         let state = if self.has_left { MemberState::Left } else { MemberState::Up };
         let me = MemberInfo { member: self.me.clone(), addr: self.addr.clone(), state };
         let mut members: Vec<_> = self
             .names
             .iter()
-            .filter(|(_, name)| !name.is_hidden())
+            .filter(|(_, name)| with_forgotten || !name.is_hidden())
             .map(|(node, name)| MemberInfo {
                 member: name.id.member(),
                 addr: name.id.addr.clone(),

@@ -90,6 +90,7 @@ impl Driver {
             Effect::ViewChanged { hub: None } => {
                 self.shortcuts.close_all();
                 self.shared.members.send_replace(self.node.members().into());
+                self.shared.handshake_members.send_replace(self.node.handshake_members().into());
             }
             Effect::ViewChanged { hub: Some(hub) } => self.install_view(now, &hub),
             Effect::Persist { number, state } => {

@@ -83,6 +83,7 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
         commands,
         reports,
         members: watch::Sender::new(node.members().into()),
+        handshake_members: watch::Sender::new(node.handshake_members().into()),
         hubs: Default::default(),
         stats: Stats::default(),
     });

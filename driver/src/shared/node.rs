@@ -46,6 +46,8 @@ pub(crate) struct NodeShared {
     pub(crate) commands: mpsc::Sender<Command>,
     pub(crate) reports: ChildReports,
     pub(crate) members: watch::Sender<Arc<[MemberInfo]>>,
+    /// `members` and the forgotten members.
+    pub(crate) handshake_members: watch::Sender<Arc<[MemberInfo]>>,
     pub(crate) hubs: RwLock<HubSlot>,
     pub(crate) stats: Stats,
 }

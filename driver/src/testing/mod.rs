@@ -65,6 +65,7 @@ fn node_without_driver(
         commands,
         reports,
         members: watch::Sender::new(Arc::new([])),
+        handshake_members: watch::Sender::new(Arc::new([])),
         hubs: Default::default(),
         stats: Stats::default(),
     });

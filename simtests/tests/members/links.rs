@@ -30,3 +30,15 @@ fn only_volume_above_its_rate_congests_a_link() {
     assert_eq!(congestions(Duration::from_millis(5)), [0, 0]);
     assert_eq!(congestions(Duration::from_micros(100)), [1, 1]);
 }
+
+#[test]
+fn forgotten_node_returns_with_an_earlier_clock() {
+    let mut c = Cluster::new(3);
+    c.crash("n3");
+    c.settle();
+    c.forget("n1", "n3").unwrap();
+    c.run_for_secs(10);
+    c.boot_with_older_clock("n3");
+    c.settle();
+    assert_eq!(c.view("n1"), ["n1", "n2", "n3"]);
+}
