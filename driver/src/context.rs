@@ -14,9 +14,10 @@ use crate::child::{Child, ChildError, ServeCause, StartCause, StopCause};
 use crate::clock::Clock;
 use crate::instance::background::{Background, Event, SelfSender, Tasks};
 use crate::instance::reply::{DeferredReplies, Responder};
-use crate::instance::timers::TimerKey;
+use crate::instance::timers::{TimerKey, Timers};
 use crate::resources::MissingResource;
 use crate::shared::{Hub, Report};
+use crate::witness::Narrator;
 
 /// A child's view of itself and its hub, handed to every callback.
 pub struct Context<C: Child> {
@@ -141,8 +142,8 @@ impl<C: Child> Context<C> {
 
     /// Sends `message` to this instance after `span`. Timers end with the instance.
     pub fn send_after(&mut self, span: Duration, message: C::Message) -> TimerKey {
-        let at = self.now() + span;
-        self.background.get_or_insert_default().timers.once(at, Event::Message(message))
+        let now = self.now();
+        self.timers().once(now, span, Event::Message(message))
     }
 
     /// Sends this instance a new message every `period`, first after one period. Periods missed because the child was
@@ -154,8 +155,8 @@ impl<C: Child> Context<C> {
     /// Like [`Context::send_after`], but runs a closure on the child instead of sending a message. Nothing is encoded,
     /// and unlike a message, the closure cannot be sent by other children.
     pub fn run_after(&mut self, span: Duration, run: impl FnOnce(&mut C, &mut Self) + Send + 'static) -> TimerKey {
-        let at = self.now() + span;
-        self.background.get_or_insert_default().timers.once(at, Event::Run(Box::new(run)))
+        let now = self.now();
+        self.timers().once(now, span, Event::Run(Box::new(run)))
     }
 
     /// Like [`Context::interval`], but runs a closure on the child instead of sending a message.
@@ -170,7 +171,14 @@ impl<C: Child> Context<C> {
     fn every(&mut self, period: Duration, make: impl FnMut() -> Event<C> + Send + 'static) -> TimerKey {
         let period = period.max(Duration::from_millis(1));
         let now = self.now();
-        self.background.get_or_insert_default().timers.every(now, period, Box::new(make))
+        self.timers().every(now, period, Box::new(make))
+    }
+
+    fn timers(&mut self) -> &mut Timers<Event<C>> {
+        let narrator = Narrator::of(self);
+        let timers = &mut self.background.get_or_insert_default().timers;
+        timers.narrator = narrator;
+        timers
     }
 
     /// Cancels a timer; does nothing if it has already ended.

@@ -1,6 +1,7 @@
 //! A simulation's view of a node.
 
-use std::fmt::Debug;
+use std::fmt::{Arguments, Debug};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use process_hub_core::config::HubConfig;
@@ -8,6 +9,8 @@ use process_hub_core::driver::{Effects, Input, Trace};
 use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::{CallKey, Node};
 
+use crate::child::Child;
+use crate::context::Context;
 use crate::handle::HubBuilder;
 
 /// Watches a simulated node: the steps of its core, and the calls of its custom strategies. Only for
@@ -43,11 +46,31 @@ pub trait Witness: Debug + Send + Sync {
         let _ = (hub, sequence, count);
     }
 
+    /// An instance has used a timer or a watch. `act` completes a sentence that begins with the child's name.
+    fn child_acts(&self, _hub: &HubId, _sequence: u64, _act: Arguments<'_>) {}
+
     /// A strategy has answered. A node with a witness asks each question twice.
     fn strategy_answered(&self, question: &Question<'_>, answer: &dyn Debug);
 
     /// A strategy has panicked, and the node uses the fallback.
     fn strategy_panicked(&self, question: &Question<'_>);
+}
+
+/// Adds one instance's acts to a simulation's story. Without a witness, it is empty and formats nothing.
+#[derive(Default)]
+pub(crate) struct Narrator(Option<Box<(Arc<dyn Witness>, HubId, u64)>>);
+
+impl Narrator {
+    pub(crate) fn of<C: Child>(ctx: &Context<C>) -> Self {
+        let witness = ctx.hub().shared().node.witness.clone();
+        Self(witness.map(|witness| Box::new((witness, ctx.hub().id().clone(), ctx.sequence()))))
+    }
+
+    pub(crate) fn note(&self, act: Arguments<'_>) {
+        if let Some((witness, hub, sequence)) = self.0.as_deref() {
+            witness.child_acts(hub, *sequence, act);
+        }
+    }
 }
 
 /// A call of a custom strategy. A pure strategy gives equal questions equal answers.

@@ -9,6 +9,7 @@ use process_hub_core::monitor::{EndReason, MonitorError};
 use tokio::sync::oneshot;
 
 use crate::shared::{Command, Hub, Report, await_answer};
+use crate::witness::Narrator;
 use crate::{Child, ChildRef, Context, TaskKey};
 
 /// A future for the end of one instance, from [`Hub::monitor`]. Dropping the monitor ends the watch.
@@ -97,9 +98,16 @@ impl<C: Child> Context<C> {
     ) -> TaskKey {
         let (hub, id) = (other.hub.clone(), other.id().clone());
         let pid = other.pid.as_deref().cloned().or_else(|| other.pid());
+        let narrator = Narrator::of(self);
+        narrator.note(format_args!("watches {id}"));
         let ended = async move {
-            let pid = pid.ok_or_else(|| MonitorError::NotRunning(id.clone()))?;
-            Ok::<_, MonitorError>(hub.monitor_pid(&id, pid).await?.await)
+            let ended = async {
+                let pid = pid.ok_or_else(|| MonitorError::NotRunning(id.clone()))?;
+                Ok::<_, MonitorError>(hub.monitor_pid(&id, pid).await?.await)
+            };
+            let ended = ended.await;
+            narrator.note(format_args!("ends its watch of {id} with {ended:?}"));
+            ended
         };
         self.spawn_cancellable(ended, then)
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use process_hub_core::Time;
 
 use crate::runtime::{AnyRuntime, BoxFuture};
+use crate::witness::Narrator;
 
 /// Identifies a child's timer, to cancel it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -37,20 +38,23 @@ pub(crate) struct Timers<M> {
     index: Option<Box<DueTimeIndex>>,
     next: u64,
     sleep: Option<(Time, BoxFuture<()>)>,
+    pub(crate) narrator: Narrator,
 }
 
 impl<M> Default for Timers<M> {
     fn default() -> Self {
-        Self { due: BTreeMap::new(), index: None, next: 0, sleep: None }
+        Self { due: BTreeMap::new(), index: None, next: 0, sleep: None, narrator: Narrator::default() }
     }
 }
 
 impl<M> Timers<M> {
-    pub(crate) fn once(&mut self, at: Time, message: M) -> TimerKey {
-        self.insert(at, TimerKind::Once(message))
+    pub(crate) fn once(&mut self, now: Time, span: Duration, message: M) -> TimerKey {
+        self.narrator.note(format_args!("sets timer {} for {span:?}", self.next));
+        self.insert(now + span, TimerKind::Once(message))
     }
 
     pub(crate) fn every(&mut self, now: Time, period: Duration, make: MakeMessage<M>) -> TimerKey {
+        self.narrator.note(format_args!("sets timer {} for every {period:?}", self.next));
         self.insert(now + period, TimerKind::Every(period, make))
     }
 
@@ -69,6 +73,7 @@ impl<M> Timers<M> {
     }
 
     pub(crate) fn cancel(&mut self, timer: TimerKey) {
+        self.narrator.note(format_args!("cancels timer {}", timer.number));
         if self.index.is_none() && self.due.len() <= MAX_SCANNED {
             return self.due.retain(|(_, number), _| *number != timer.number);
         }
@@ -103,6 +108,7 @@ impl<M> Timers<M> {
     #[expect(clippy::expect_used, reason = "the caller has just seen a first entry")]
     fn fire(&mut self, now: Time) -> M {
         let ((at, number), due) = self.due.pop_first().expect("a timer is due");
+        self.narrator.note(format_args!("handles timer {number}"));
         if let Some(index) = &mut self.index {
             index.0.remove(&number);
         }
