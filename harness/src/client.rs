@@ -165,6 +165,7 @@ impl Cluster {
                         if first { String::new() } else { format!(" after attempts through {}", tried.join(", ")) };
                     let text = format!("{text} is acknowledged{when}: the caller receives {}.", text_of(&reply));
                     self.world.log(via, Event::Note(text));
+                    self.world.count_reply(&reply);
                     return reply;
                 }
                 Some(Err(_)) if !hub.is_alive() => format!("{} is down", name(via)),

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use driver::{Hub, HubBuilder, NodeHandle};
 
@@ -16,7 +16,7 @@ use crate::history::ClusterFault;
 use crate::hosts::HostMachine;
 use crate::log::Event;
 use crate::machine::{Machine, Running, Software, one_hub};
-use crate::platform::{Platform, name};
+use crate::platform::{Platform, WALL_CLOCK_START, name};
 use crate::world::{World, lock};
 
 /// How long a test may wait for a reply or a condition before it fails, in simulated time.
@@ -49,7 +49,7 @@ impl Cluster {
     /// as members.
     pub async fn on(platform: Arc<dyn Platform>, seed: u64, size: usize, kinds: fn(HubBuilder) -> HubBuilder) -> Self {
         let cluster = Self::boot(
-            World::new(platform, seed, size, Vec::new(), Arc::default()),
+            World::new(platform, seed, size, size, Vec::new(), Arc::default()),
             &Software::of(one_hub(kinds)),
             Plan::default(),
         );
@@ -60,11 +60,9 @@ impl Cluster {
     pub(crate) fn boot(world: Arc<World>, software: &Software, plan: Plan) -> Self {
         let machines: Vec<_> =
             (0..world.cluster_size).map(|index| Machine::new(world.clone(), index, software.clone())).collect();
-        let hosts = software.hosts.iter().zip(world.cluster_size..);
-        let hosts: Vec<_> =
-            hosts.map(|((_, program), machine)| HostMachine::new(&world, machine, program.clone())).collect();
+        let hosts = Vec::from_iter((0..software.hosts.len()).map(|at| HostMachine::new(&world, &software.hosts, at)));
         hosts.iter().for_each(HostMachine::boot);
-        machines.iter().for_each(Machine::boot);
+        machines[..world.founders].iter().for_each(Machine::boot);
         Self {
             world,
             machines,
@@ -89,10 +87,18 @@ impl Cluster {
         lock(&self.world.log).uses_store
     }
 
-    /// The number of machines.
+    /// The number of machines. A node that [joins](crate::Fault::Join) counts once it has opened its hubs.
     #[must_use]
     pub fn size(&self) -> usize {
-        self.machines.len()
+        let founders = self.world.founders;
+        founders + self.machines[founders..].iter().filter(|joiner| joiner.latest_incarnation().is_some()).count()
+    }
+
+    /// The run's wall clock, for a scenario's deadlines. Each child's `ctx.wall_clock()` shows this time, until a
+    /// [`Fault::Clock`](crate::Fault::Clock) hits its node. `SystemTime::now()` does so only on madsim.
+    #[must_use]
+    pub fn wall_clock(&self) -> SystemTime {
+        UNIX_EPOCH + WALL_CLOCK_START + self.world.now()
     }
 
     /// The node on a machine, in its latest incarnation.
@@ -274,7 +280,7 @@ impl Cluster {
 
     /// The links between some machines and all others, in both directions.
     pub(crate) fn links_around(&self, machines: &[usize]) -> Vec<(usize, usize)> {
-        let others = || (0..self.size()).filter(|other| !machines.contains(other));
+        let others = || (0..self.machines.len()).filter(|other| !machines.contains(other));
         machines.iter().flat_map(|&one| others().flat_map(move |other| [(one, other), (other, one)])).collect()
     }
 

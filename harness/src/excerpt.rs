@@ -1,6 +1,6 @@
 //! Chooses which lines of a long story (the list of a failed run's events) the failure report prints.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How many lines a report prints. `Failure::story` and the HTML page have all of them.
 const MAX_LINES: usize = 60;
@@ -30,15 +30,19 @@ pub(crate) enum LineKind {
     Step,
     /// A child starts or stops.
     Routine,
+    /// A cast, a timer, a watch or a fragment. The report leaves repeats out.
+    Traffic,
 }
 
 /// Returns the indexes of the lines that the report leaves out. The report keeps the lines that mention a name from the
 /// failure's `message`, the faults, the test's own notes and the last lines. It fills the remaining space with the
 /// lines nearest to those mentions.
 pub(crate) fn omitted_lines(lines: &[(LineKind, &str)], message: &str, children: &BTreeSet<&str>) -> BTreeSet<usize> {
-    let subject = subject_lines(lines, message, children);
+    let repeats = repeats(lines);
+    let subject = subject_lines(lines, message, children, &repeats);
     let distance = |at: usize| subject.iter().map(|line| line.abs_diff(at)).min().unwrap_or(lines.len() - at);
     let mut rest: Vec<usize> = (0..lines.len().saturating_sub(LAST_LINES)).filter(|at| !subject.contains(at)).collect();
+    let mut omitted: BTreeSet<usize> = rest.extract_if(.., |at| repeats.contains(at)).collect();
     let runs = lines.chunk_by(|one, next| one.0 == next.0);
     let in_flood: Vec<bool> = runs
         .flat_map(|run| run.iter().map(|line| line.0 == LineKind::Routine && run.len() >= MIN_FLOOD_LINES))
@@ -48,14 +52,34 @@ pub(crate) fn omitted_lines(lines: &[(LineKind, &str)], message: &str, children:
         let kept: Vec<usize> = rest.iter().copied().filter(|&at| lines[at].0 == sort).take(count).collect();
         rest.retain(|at| !kept.contains(at));
     }
-    let room = MAX_LINES.saturating_sub(lines.len() - rest.len());
-    rest.into_iter().skip(room).collect()
+    let room = MAX_LINES.saturating_sub(lines.len() - rest.len() - omitted.len());
+    omitted.extend(rest.into_iter().skip(room));
+    omitted
+}
+
+/// Finds the lines of traffic that differ only in their numbers from both an earlier and a later line, with no fault
+/// between them. So the report shows when a series begins and ends.
+fn repeats(lines: &[(LineKind, &str)]) -> BTreeSet<usize> {
+    let (mut series, mut faults) = (BTreeMap::<_, Vec<usize>>::new(), 0);
+    for (at, (kind, text)) in lines.iter().enumerate() {
+        faults += usize::from(*kind == LineKind::Fault);
+        if *kind == LineKind::Traffic {
+            let words = text.split(|c| !is_in_word(c)).filter(|word| word.starts_with(char::is_alphabetic));
+            series.entry((faults, Vec::from_iter(words))).or_default().push(at);
+        }
+    }
+    series.values().flat_map(|all| all.windows(3).map(|three| three[1])).collect()
 }
 
 /// Returns the indexes of the lines that mention a name from `message`: a word with a digit, a quoted word, or a
 /// child's id. Names are taken rarest first. After the first, a name is included only if all its lines fit in
 /// `SUBJECT_LINES`.
-fn subject_lines(lines: &[(LineKind, &str)], message: &str, children: &BTreeSet<&str>) -> BTreeSet<usize> {
+fn subject_lines(
+    lines: &[(LineKind, &str)],
+    message: &str,
+    children: &BTreeSet<&str>,
+    repeats: &BTreeSet<usize>,
+) -> BTreeSet<usize> {
     let quoted: BTreeSet<&str> = message.split(['"', '`']).skip(1).step_by(2).collect();
     let numbered = message.split(|c| !is_in_word(c)).filter(|word| word.contains(|c: char| c.is_ascii_digit()));
     let named = children.iter().copied().filter(|child| mentions(message, child));
@@ -64,7 +88,10 @@ fn subject_lines(lines: &[(LineKind, &str)], message: &str, children: &BTreeSet<
     let mut found: Vec<_> = names.into_iter().map(lines_of).filter(|lines| !lines.is_empty()).collect();
     found.sort_by_key(Vec::len);
     let mut subject = BTreeSet::new();
-    for lines in found {
+    for mut lines in found {
+        if lines.len() >= MIN_FLOOD_LINES {
+            lines.retain(|at| !repeats.contains(at));
+        }
         if subject.len() + lines.len() <= SUBJECT_LINES {
             subject.extend(lines);
         } else if subject.is_empty() {
@@ -139,6 +166,14 @@ mod tests {
         for (sort, count) in RESERVED_LINES {
             assert_eq!(kept.iter().filter(|at| lines[**at].0 == sort).count(), count);
         }
+    }
+
+    #[test]
+    fn a_series_of_casts_keeps_its_ends_and_the_one_that_the_failure_names() {
+        let casts = Vec::from_iter((0..40).map(|price| format!("rent receives Price({price})")));
+        let mut lines = Vec::from_iter(casts.iter().map(|text| (LineKind::Traffic, text.as_str())));
+        lines[20] = (LineKind::Fault, "n1 crashes");
+        assert_eq!(kept(&lines, "rent has missed 7"), [0, 7, 19, 20, 21, 36, 37, 38, 39]);
     }
 
     #[test]

@@ -48,6 +48,9 @@ pub enum Promise {
     InboxInOrder,
     /// The hub keeps each guarantee whose conditions the run meets. The message begins with the name of the check.
     Guarantees,
+    /// Some seed reaches each situation that the test [requires](crate::Simulation::require). No single run is at fault,
+    /// so the failure has no story and no case.
+    Reached,
 }
 
 impl fmt::Display for Promise {
@@ -70,6 +73,7 @@ impl fmt::Display for Promise {
             Self::Unnoticed => "planned acts fail no call, cut no attempt short, and cause no long wait",
             Self::ConsistentBackup => "a backup holds all durable children as they were at one moment",
             Self::Guarantees => "the hub keeps each guarantee whose conditions the run meets",
+            Self::Reached => "some seed reaches each situation that the test requires",
             Self::InboxInOrder => "the messages of an application's transactions take effect in order",
         })
     }
@@ -124,6 +128,25 @@ pub struct Failure {
 }
 
 impl Failure {
+    pub(crate) fn unreached(seed: u64, message: String) -> Box<Self> {
+        let (place, drawn, events, story, case, page, checks, omitted_lines, is_out_of_time) = Default::default();
+        let promise = Promise::Reached;
+        Box::new(Self {
+            seed,
+            promise,
+            message,
+            place,
+            drawn,
+            events,
+            story,
+            case,
+            page,
+            checks,
+            omitted_lines,
+            is_out_of_time,
+        })
+    }
+
     pub(crate) fn outcome(&self) -> String {
         self.place.as_ref().map_or_else(|| self.message.clone(), |place| format!("{} ({place})", self.message))
     }
@@ -136,6 +159,9 @@ impl Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.promise == Promise::Reached {
+            return write!(f, "the simulation has tested too little: {}", self.message);
+        }
         writeln!(f, "the simulation failed with seed {}: {}", self.seed, self.outcome())?;
         writeln!(f, "Broken promise: {}.", self.promise)?;
         if let Some(size) = self.size() {

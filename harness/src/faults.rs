@@ -7,10 +7,12 @@ use std::time::Duration;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
+use crate::hosts::HostSpec;
 use crate::world::rng_stream;
 
-/// A family (type) of faults that a simulation can inject. A fault lasts between 20 ms and 6 s, except
-/// [`Fault::Deadline`], [`Fault::Backup`] and [`Fault::Move`].
+/// A family (type) of faults that a simulation can inject. Most faults last between 20 ms and 6 s. Under a quorum,
+/// half of the partitions and pauses also outlast the hub's `lease`, `stop_timeout` and `pause_bound`, so that another
+/// node takes over before the owner returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Fault {
@@ -71,10 +73,23 @@ pub enum Fault {
     HostSlow,
     /// A host crashes, which closes its connections, and restarts later.
     HostRestart,
+    /// An operator moves a child, and its snapshot is lost, so that the old instance resumes. Three times in four, the
+    /// operator then calls the move off. Otherwise the hub tries again.
+    AbortedMove,
+    /// A host loses power, and restarts later. Its connections stay open and silent until the node writes to them.
+    /// Needs a host with a port.
+    HostVanish,
+    /// A read from a host returns a part of a write, or several writes. Needs a host with a port.
+    HostFragments,
+    /// One more node joins, at most once in a run. [`Cluster::size`](crate::Cluster::size) then counts that node.
+    Join,
+    /// A node crashes and never returns, at most once in a run. Needs three nodes.
+    NodeLoss,
 }
 
 impl Fault {
-    /// The families of [`Faults::any`]: all but [`Fault::Backup`] and [`Fault::Move`].
+    /// The families of [`Faults::any`]: all but [`Fault::Backup`], [`Fault::Move`], [`Fault::Join`] and
+    /// [`Fault::NodeLoss`].
     pub const ALL: &[Self] = &[
         Self::Crash,
         Self::Restart,
@@ -101,6 +116,9 @@ impl Fault {
         Self::HostCut,
         Self::HostSlow,
         Self::HostRestart,
+        Self::AbortedMove,
+        Self::HostVanish,
+        Self::HostFragments,
     ];
 
     fn is_store_fault(self) -> bool {
@@ -108,18 +126,29 @@ impl Fault {
     }
 
     fn is_host_fault(self) -> bool {
-        matches!(self, Self::HostCut | Self::HostSlow | Self::HostRestart)
+        matches!(self, Self::HostCut | Self::HostSlow | Self::HostRestart) || self.needs_port()
+    }
+
+    pub(crate) fn needs_port(self) -> bool {
+        matches!(self, Self::HostVanish | Self::HostFragments)
     }
 
     fn ends_one_node(self) -> bool {
-        matches!(self, Self::Crash | Self::Restart | Self::Settings | Self::Upgrade)
+        matches!(self, Self::Crash | Self::Restart | Self::Settings | Self::Upgrade | Self::NodeLoss)
     }
 
     fn needs_two_nodes(self) -> bool {
         self.ends_one_node()
             || matches!(
                 self,
-                Self::Partition | Self::Cut | Self::OneWayCut | Self::Loss | Self::Drain | Self::Migration | Self::Move
+                Self::Partition
+                    | Self::Cut
+                    | Self::OneWayCut
+                    | Self::Loss
+                    | Self::Drain
+                    | Self::Migration
+                    | Self::Move
+                    | Self::AbortedMove
             )
     }
 }
@@ -150,19 +179,25 @@ impl Default for Faults {
 }
 
 impl Faults {
-    /// All families but [`Fault::Backup`] and [`Fault::Move`], which [`Faults::with`] adds.
+    /// The families of [`Fault::ALL`]. [`Faults::with`] adds the others.
     pub fn any() -> Self {
         Self::only(Fault::ALL.iter().copied())
     }
 
-    /// Only an operator's planned acts: drains, cordons, migrations, backups, and restarts for new settings or a new version.
+    /// Only an operator's planned acts: drains, cordons, migrations, aborted moves, backups, and restarts for new
+    /// settings or a new version.
+    ///
     /// One node stays open to children meanwhile, so a correct child with handover loses no state. Use these faults for
     /// children that keep their state only in memory.
     ///
     /// Durable children must not notice these acts: see [`Promise::Unnoticed`](crate::Promise::Unnoticed).
     pub fn planned() -> Self {
         let acts = [Fault::Drain, Fault::Cordon, Fault::Migration, Fault::Settings, Fault::Upgrade, Fault::Backup];
-        Self { keeps_migration_target: true, max_durable_wait: Some(millis(5_000)), ..Self::only(acts) }
+        Self {
+            keeps_migration_target: true,
+            max_durable_wait: Some(millis(5_000)),
+            ..Self::only(acts).with(Fault::AbortedMove)
+        }
     }
 
     /// No faults.
@@ -234,7 +269,11 @@ impl Faults {
         self
     }
 
-    pub(crate) fn draw(&self, seed: u64, size: usize, has_hosts: bool) -> Plan {
+    pub(crate) fn has(&self, is_wanted: impl Fn(Fault) -> bool) -> bool {
+        self.families.iter().copied().any(is_wanted)
+    }
+
+    pub(crate) fn draw(&self, seed: u64, size: usize, hosts: &[HostSpec]) -> Plan {
         let mut rng = rng_stream(seed, "faults");
         let Self {
             window,
@@ -254,9 +293,11 @@ impl Faults {
             ..Plan::default()
         };
         let possible = self.families.iter().copied().filter(|it| size > 1 || !it.needs_two_nodes());
+        let possible = possible.filter(|it| size > 2 || *it != Fault::NodeLoss);
+        let possible = possible.filter(|it| !it.needs_port() || hosts.iter().any(|host| host.port.is_some()));
         let (copies, possible): (Vec<_>, Vec<_>) = possible.partition(|it| matches!(it, Fault::Backup | Fault::Move));
         let (of_hosts, possible): (Vec<_>, Vec<_>) = possible.into_iter().partition(|it| it.is_host_fault());
-        let most = if has_hosts { self.max_faults.div_ceil(2) } else { 0 };
+        let most = if hosts.is_empty() { 0 } else { self.max_faults.div_ceil(2) };
         plan.host_faults = self.draw_from(&of_hosts, most, &plan, size, &mut rng_stream(seed, "host faults"));
         let possible = possible.into_iter().filter(|it| *it != Fault::Deadline);
         let (of_store, of_nodes): (Vec<_>, Vec<_>) = possible.partition(|it| it.is_store_fault());
@@ -290,8 +331,14 @@ impl Faults {
         if possible.is_empty() || most == 0 {
             return faults;
         }
+        // Only these let an instance go on after it was replaced or frozen, so they are drawn twice as often.
+        let favoured = possible.iter().filter(|it| matches!(it, Fault::Partition | Fault::Pause | Fault::AbortedMove));
+        let possible = Vec::from_iter(possible.iter().chain(favoured).copied());
         for _ in 0..rng.random_range(most.div_ceil(3)..=most) {
             let family = possible[rng.random_range(0..possible.len())];
+            if matches!(family, Fault::Join | Fault::NodeLoss) && faults.iter().any(|it| it.family == family) {
+                continue;
+            }
             // Overlapping faults are the most likely to reveal bugs, so half of the faults begin soon after the
             // previous one.
             let at = match faults.last() {
@@ -325,6 +372,16 @@ pub(crate) struct PlannedFault {
     pub(crate) peer: usize,
     /// A random number that decides the details of the fault, such as the size of a partition or of a clock jump.
     pub(crate) detail_seed: u16,
+}
+
+impl PlannedFault {
+    /// Lets the longer half of the faults that isolate a live owner outlast the wait for its lease.
+    pub(crate) fn outlasting(mut self, takeover_wait: Duration) -> Self {
+        if matches!(self.family, Fault::Partition | Fault::Pause) && self.duration >= millis(1_500) {
+            self.duration += takeover_wait;
+        }
+        self
+    }
 }
 
 /// An event that shrinking can remove from a run.

@@ -1,6 +1,7 @@
 //! Hosts outside the cluster, such as devices and providers, and their faults.
 
 use std::any::Any;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fmt, io};
@@ -14,14 +15,27 @@ use crate::gate::{Cause, Gate};
 use crate::log::Event;
 use crate::platform::{Task, name};
 use crate::process::Process;
-use crate::world::{World, lock};
+use crate::relay::{Relay, RelayFaults};
+use crate::world::{World, lock, rng_stream};
 
 /// For how long a slow host's packets are held back, and then flow. madsim looks at a held packet after twice the time
 /// that the packet has waited, so the second span must be the longer one.
 const SLOW_LINK_CYCLE: [(bool, Duration); 2] =
     [(true, Duration::from_millis(250)), (false, Duration::from_millis(270))];
 
-pub(crate) type Program = Arc<dyn Fn(Host) -> Task<io::Result<()>> + Send + Sync>;
+#[derive(Clone)]
+pub(crate) struct HostSpec {
+    pub(crate) name: String,
+    pub(crate) port: Option<u16>,
+    pub(crate) program: Arc<dyn Fn(Host) -> Task<io::Result<()>> + Send + Sync>,
+}
+
+impl HostSpec {
+    /// A host with a port takes two machines: a relay has its name, and this one runs its program.
+    pub(crate) fn backend(&self) -> Option<String> {
+        self.port.map(|_| format!("{}_backend", self.name))
+    }
+}
 
 /// One process of a host outside the cluster: see [`Simulation::host`](crate::Simulation::host). Cheap to clone.
 #[derive(Clone, Debug)]
@@ -47,33 +61,62 @@ pub(crate) struct HostMachine {
     world: Arc<World>,
     /// Hosts are numbered after the nodes.
     machine: usize,
-    program: Program,
+    /// The machine of the program. Backends are numbered after the hosts.
+    program_machine: usize,
+    spec: HostSpec,
     process: Mutex<Option<Process>>,
+    relay: Mutex<Option<Process>>,
+    relay_faults: Arc<RelayFaults>,
     /// For each node, a gate that is closed while its link with the host is held.
     link_gates: Vec<Gate>,
 }
 
 impl HostMachine {
-    pub(crate) fn new(world: &Arc<World>, machine: usize, program: Program) -> Self {
-        let links = (0..world.cluster_size).map(|_| Gate::default()).collect();
-        Self { world: world.clone(), machine, program, process: Mutex::default(), link_gates: links }
+    pub(crate) fn new(world: &Arc<World>, hosts: &[HostSpec], index: usize) -> Self {
+        let (spec, machine) = (hosts[index].clone(), world.cluster_size + index);
+        let backend = world.cluster_size + hosts.len() + hosts[..index].iter().filter_map(HostSpec::backend).count();
+        let program_machine = if spec.port.is_some() { backend } else { machine };
+        let link_gates = (0..world.cluster_size).map(|_| Gate::default()).collect();
+        let (process, relay, fragments, vanish_count) = Default::default();
+        let rng = Mutex::new(rng_stream(world.seed, &format!("relay {index}")));
+        let relay_faults = Arc::new(RelayFaults { fragments, vanish_count, rng });
+        Self { world: world.clone(), machine, program_machine, spec, process, relay, relay_faults, link_gates }
+    }
+
+    pub(crate) fn can_suffer(&self, family: Fault) -> bool {
+        self.spec.port.is_some() || !family.needs_port()
     }
 
     pub(crate) fn boot(&self) {
-        self.kill();
+        self.kill_program();
+        if let (Some(port), Some(backend), slot @ None) = (self.spec.port, self.spec.backend(), &mut *lock(&self.relay))
+        {
+            let process = slot.insert(Process::new(self.world.clone(), self.machine, 0, Arc::default())).clone();
+            let relay = Relay { process: process.clone(), port, backend, faults: self.relay_faults.clone() };
+            let run = self.world.platform.start_relay(relay);
+            self.world.platform.boot(self.machine, Box::pin(async move { process.spawn(run) }));
+        }
         let process = Process::new(self.world.clone(), self.machine, 0, Arc::default());
         *lock(&self.process) = Some(process.clone());
         self.world.log(self.machine, Event::Process(What::Boot, "the process starts"));
-        let (program, host, name) = (self.program.clone(), Host(process.clone()), self.name());
+        let (program, host, name) = (self.spec.program.clone(), Host(process.clone()), self.name());
         let run = async move { program(host).await.unwrap_or_else(|error| panic!("the host {name} fails: {error}")) };
-        self.world.platform.boot(self.machine, Box::pin(async move { process.spawn(run) }));
+        self.world.platform.boot(self.program_machine, Box::pin(async move { process.spawn(run) }));
     }
 
     pub(crate) fn kill(&self) {
+        self.kill_program();
+        if let Some(relay) = lock(&self.relay).take() {
+            relay.kill();
+            self.world.platform.kill(self.machine);
+        }
+    }
+
+    fn kill_program(&self) {
         let Some(process) = lock(&self.process).take() else { return };
         process.kill();
         self.world.log(self.machine, Event::Process(What::Crash, "the process ends"));
-        self.world.platform.kill(self.machine);
+        self.world.platform.kill(self.program_machine);
     }
 
     pub(crate) fn is_cut(&self) -> bool {
@@ -104,7 +147,23 @@ impl HostMachine {
                     }
                 }
             }
+            Fault::HostFragments => {
+                self.log_fault(format!("The writes of {host} arrive in fragments for {seconds:.2} s."));
+                self.relay_faults.fragments.set(cause, true);
+                self.world.sleep(span).await;
+                self.relay_faults.fragments.set(cause, false);
+            }
             _ if lock(&self.process).is_none() => {}
+            Fault::HostVanish => {
+                self.log_fault(format!("{host} vanishes: its connections stay open, and nothing arrives on them."));
+                self.relay_faults.vanish_count.fetch_add(1, Ordering::Relaxed);
+                self.hold_all_links(cause, true);
+                self.kill_program();
+                self.world.sleep(span).await;
+                self.log_fault(format!("{host} restarts, and knows none of its old connections."));
+                self.boot();
+                self.hold_all_links(cause, false);
+            }
             _ => {
                 self.log_fault(format!("{host} crashes, and its connections close."));
                 self.kill();

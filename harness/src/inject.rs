@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use driver::core::steering::SteerError as Why;
-use driver::{Hub, LeaveError, NodeHandle, SteerError};
+use driver::{ChildId, Hub, LeaveError, NodeHandle, NodeId, Partition, SteerError};
 
 use crate::client::run_staggered;
 use crate::cluster::Cluster;
@@ -23,6 +23,10 @@ const TARGET_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How many times the simulated operator tries to undo a drain or a cordon. The attempts are half a second apart.
 const UNDO_ATTEMPTS: u32 = 120;
 
+/// How long an operator waits for a move that is to be aborted. The hub retries an aborted move after a second.
+const ABORT_POLL_INTERVAL: Duration = Duration::from_millis(250);
+const ABORT_POLLS: u32 = 20;
+
 /// Begins and ends every planned fault. Afterwards, if a fault gave some nodes a new version or new settings, rolls
 /// that change out to the other nodes.
 pub(crate) async fn inject(cluster: &Cluster) {
@@ -32,11 +36,26 @@ pub(crate) async fn inject(cluster: &Cluster) {
         all.into_iter().filter(|(_, (event, _))| cluster.plan.keeps_event(*event)).map(|(number, (_, fault))| {
             let cause = Cause::Fault(number);
             (cluster.began_at(), async move {
-                Injection { cluster, cause, fault: cluster.wait_for_trigger(cause, fault).await }.run().await
+                let fault = cluster.wait_for_trigger(cause, fault).await.outlasting(takeover_wait(cluster));
+                let has_children = lock(&cluster.world.history).has_children();
+                #[cfg(feature = "durable")]
+                let has_children = has_children || cluster.world.store.has_children();
+                lock(&cluster.world.log).has_tested_children |= has_children;
+                Injection { cluster, cause, fault }.run().await
             })
         });
     run_staggered(&cluster.world, faults.collect()).await;
     complete_rollout(cluster).await;
+}
+
+/// How long the slowest hub waits before it takes over the children of a silent node.
+fn takeover_wait(cluster: &Cluster) -> Duration {
+    let hubs = (0..cluster.size()).flat_map(|index| cluster.latest_incarnation(index).hubs.to_vec());
+    let leased = hubs.filter(|hub| !matches!(hub.config().partition, Partition::Divergence));
+    leased
+        .map(|hub| hub.config().lease + hub.config().stop_timeout + hub.config().pause_bound)
+        .max()
+        .unwrap_or_default()
 }
 
 /// Applies the test's upgrade or new settings to the remaining nodes, and the store of a move to all. Nodes with different
@@ -165,11 +184,23 @@ impl Injection<'_> {
             Fault::Move => cluster.move_store(index).await,
             #[cfg(not(feature = "durable"))]
             Fault::Backup | Fault::Move => unreachable!("only a hub with durable children has a store"),
-            Fault::HostCut | Fault::HostSlow | Fault::HostRestart => {
-                cluster.hosts[usize::from(choice) % cluster.hosts.len()].inject_fault(cause, self.fault).await;
+            Fault::HostCut | Fault::HostSlow | Fault::HostRestart | Fault::HostVanish | Fault::HostFragments => {
+                let hosts = Vec::from_iter(cluster.hosts.iter().filter(|host| host.can_suffer(family)));
+                hosts[usize::from(choice) % hosts.len()].inject_fault(cause, self.fault).await;
+            }
+            Fault::Join => {
+                let joiner = &cluster.machines[cluster.world.founders];
+                self.log_fault(format!("{} joins the cluster.", name(joiner.index())));
+                cluster.world.record_fault(ClusterFault::Join);
+                joiner.boot();
+            }
+            Fault::NodeLoss => {
+                self.log_fault(format!("{node} is lost for good."));
+                cluster.world.record_fault(ClusterFault::DiskLoss);
+                machine.destroy();
             }
             Fault::Clock => self.skew_clock(),
-            Fault::Drain | Fault::Cordon | Fault::Migration => self.run_operator_command().await,
+            Fault::Drain | Fault::Cordon | Fault::Migration | Fault::AbortedMove => self.run_operator_command().await,
             Fault::Settings => redeploy(cluster, machine, Release { reconfigured: true, ..Release::default() }).await,
             Fault::Upgrade => redeploy(cluster, machine, Release { upgraded: true, ..Release::default() }).await,
             Fault::StoreDown => {
@@ -246,8 +277,10 @@ impl Injection<'_> {
         }
         machine.kill();
         self.cluster.sleep(self.fault.duration).await;
-        self.log_fault(format!("{node} restarts."));
-        machine.boot();
+        if !machine.is_destroyed() {
+            self.log_fault(format!("{node} restarts."));
+            machine.boot();
+        }
     }
 
     async fn power_loss(&self) {
@@ -295,7 +328,11 @@ impl Injection<'_> {
 
     /// The hub that an operator's command is for.
     fn target_hub(&self) -> Option<Hub> {
-        let hubs = self.machine().running_node()?.hubs;
+        let mut hubs = self.machine().running_node()?.hubs.to_vec();
+        let hands_over = |hub: &Hub| hub.config().migration.hands_over();
+        if self.fault.family == Fault::AbortedMove && hubs.iter().any(hands_over) {
+            hubs.retain(hands_over);
+        }
         Some(hubs[usize::from(self.fault.detail_seed >> 8) % hubs.len()].clone())
     }
 
@@ -308,7 +345,7 @@ impl Injection<'_> {
                 Some(hub) => hub.operator().uncordon().await.is_ok(),
                 None => false,
             };
-            if undone || !self.machine().software.has_disks {
+            if undone || self.machine().is_destroyed() || !self.machine().software.has_disks {
                 return;
             }
             self.cluster.sleep(Duration::from_millis(500)).await;
@@ -349,8 +386,36 @@ impl Injection<'_> {
                 let here = hub.child(&child).pid().is_some_and(|pid| pid.node == *node);
                 let to = if here { self.cluster.hub(self.fault.peer).member().node.clone() } else { node.clone() };
                 self.log_fault(format!("An operator moves {child} to {to}."));
+                if self.fault.family == Fault::AbortedMove {
+                    return self.abort_move(&hub, &child, &to).await;
+                }
                 let _ = hub.operator().migrate(&child, &to, span).await;
             }
         }
+    }
+
+    /// Begins a move, and loses its snapshot. A retry would soon replace the resumed instance and hide its mistakes, so
+    /// the operator usually sends the child back.
+    async fn abort_move(&self, hub: &Hub, child: &ChildId, to: &NodeId) {
+        let Some(from) = hub.child(child).pid() else { return };
+        let doom = |is_doomed| {
+            let mut history = lock(&self.cluster.world.history);
+            history.hub_history(hub.id()).is_some_and(|it| it.doom_snapshot(child, is_doomed))
+        };
+        doom(true);
+        let moved = hub.operator().migrate(child, to, ABORT_POLL_INTERVAL).await;
+        let polls = if matches!(moved, Err(SteerError::Refused(Why::Timeout { .. }))) { ABORT_POLLS } else { 0 };
+        for _ in 0..polls {
+            if !doom(false) {
+                if !self.fault.duration.as_millis().is_multiple_of(4) {
+                    self.log_fault(format!("The operator calls the move of {child} off."));
+                    let _ = hub.operator().migrate(child, &from.node, ABORT_POLL_INTERVAL).await;
+                }
+                return;
+            }
+            doom(true);
+            self.cluster.sleep(ABORT_POLL_INTERVAL).await;
+        }
+        doom(false);
     }
 }

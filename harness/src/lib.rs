@@ -22,6 +22,7 @@
 
 mod client;
 mod cluster;
+mod coverage;
 mod database;
 mod disk;
 #[cfg(feature = "durable")]
@@ -45,6 +46,7 @@ pub mod platform;
 mod process;
 mod progress;
 mod proxies;
+mod relay;
 mod replay;
 mod run;
 mod seeds;
@@ -59,6 +61,7 @@ mod witness;
 mod world;
 
 pub use cluster::Cluster;
+pub use coverage::Reached;
 pub use database::Database;
 pub use failure::{Failure, Promise};
 pub use faults::{Fault, Faults};

@@ -12,6 +12,7 @@ use process_hub_checks::Check;
 use process_hub_viewer::What;
 use serde_json::Value;
 
+use crate::coverage::Coverage;
 use crate::excerpt::LineKind;
 use crate::failure::Violation;
 use crate::paths::PathCoverage;
@@ -31,6 +32,8 @@ pub(crate) enum Event {
     Note(String),
     /// The state of a child is dropped on this machine, for this cause.
     Dropped(Arc<ChildSpec>, String),
+    /// An instance on this machine does this.
+    Child(Arc<ChildSpec>, LineKind, String),
     /// A line that the test has added.
     Custom(LineKind, String),
     /// A sentence that appears only in the HTML page's full list of steps.
@@ -57,6 +60,9 @@ pub(crate) struct Log {
     /// Whether a `Fault::Deadline` has found a deadline to outlast.
     pub(crate) had_outage: bool,
     pub(crate) path_coverage: PathCoverage,
+    pub(crate) coverage: Coverage,
+    /// Whether a drawn fault has begun while a child existed.
+    pub(crate) has_tested_children: bool,
     /// The marks that the run has reached.
     pub(crate) reached_marks: BTreeSet<&'static str>,
     /// The checks from outside that have judged a case, once the run has ended.

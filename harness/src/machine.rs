@@ -16,7 +16,7 @@ use crate::database::Database;
 use crate::disk::Disk;
 use crate::gate::Cause;
 use crate::history::ClusterFault;
-use crate::hosts::Program;
+use crate::hosts::HostSpec;
 use crate::log::Event;
 use crate::platform::{NodeStart, Task, ip, name};
 use crate::process::{Clock, Process};
@@ -51,7 +51,7 @@ pub(crate) fn one_hub(kinds: fn(HubBuilder) -> HubBuilder) -> Service {
 #[derive(Clone)]
 pub(crate) struct Software {
     pub(crate) open_hubs: Service,
-    pub(crate) hosts: Vec<(String, Program)>,
+    pub(crate) hosts: Vec<HostSpec>,
     pub(crate) settings: fn(&mut HubConfig),
     pub(crate) upgraded_open_hubs: Option<Service>,
     pub(crate) next_settings: Option<fn(&mut HubConfig)>,
@@ -59,6 +59,8 @@ pub(crate) struct Software {
     pub(crate) has_disks: bool,
     /// Whether all messages pass the core, as flight records need. Only a run that is explained writes those records.
     pub(crate) is_recorded: bool,
+    /// Whether each node's first boot sets `first_start`, which saves a quorum's idle wait before the scenario.
+    pub(crate) starts_quickly: bool,
 }
 
 // Tests catch the panic of a simulation. That is safe, because a run never mutates `Software`.
@@ -67,7 +69,7 @@ impl RefUnwindSafe for Software {}
 
 impl Software {
     pub(crate) fn host_names(&self) -> Vec<String> {
-        self.hosts.iter().map(|(name, _)| name.clone()).collect()
+        self.hosts.iter().map(|host| host.name.clone()).collect()
     }
 
     pub(crate) fn of(service: Service) -> Self {
@@ -80,6 +82,7 @@ impl Software {
             resources: Vec::new(),
             has_disks: false,
             is_recorded: false,
+            starts_quickly: false,
         }
     }
 }
@@ -106,6 +109,7 @@ pub struct Machine {
 #[derive(Default)]
 struct State {
     incarnations: u64,
+    is_destroyed: bool,
     process: Option<Process>,
     /// The latest incarnation of the node that has started its hub. It is kept even after that incarnation crashes.
     latest_incarnation: Option<Running>,
@@ -199,6 +203,16 @@ impl Machine {
         true
     }
 
+    /// Ends the process, and prevents all further boots.
+    pub(crate) fn destroy(&self) {
+        lock(&self.state).is_destroyed = true;
+        self.kill();
+    }
+
+    pub(crate) fn is_destroyed(&self) -> bool {
+        lock(&self.state).is_destroyed
+    }
+
     pub(crate) fn pause(&self, cause: Cause, paused: bool) {
         if self.process().is_some_and(|process| process.paused.set(cause, paused)) {
             self.world.platform.pause(self.index, paused);
@@ -215,6 +229,9 @@ impl Machine {
 
     /// Starts a new incarnation, in place of the current one if there is one.
     pub(crate) fn boot(self: &Arc<Self>) {
+        if self.is_destroyed() {
+            return;
+        }
         self.kill();
         let process = {
             let mut state = lock(&self.state);
@@ -233,7 +250,7 @@ impl Machine {
         let addr = |machine| format!("{}:{PORT}", ip(machine));
         let mut options = NodeOptions::new(NodeId::new(&name).expect("a name"), addr(self.index));
         options.join =
-            (0..self.world.cluster_size).filter(|other| *other != self.index).map(|other| addr(other).into()).collect();
+            (0..self.world.founders).filter(|other| *other != self.index).map(|other| addr(other).into()).collect();
         options.cookies = vec![Cookie::new("only for simulations").expect("a cookie")];
         options.record =
             (software.is_recorded && lock(&self.world.log).keeps_events).then(|| Sink::new(process.clone()));
@@ -268,6 +285,8 @@ impl Machine {
         // `first_start` declares that the node was never a member. An operator sets it only for the first boot, so
         // clear it when a node with a disk restarts.
         config.first_start &= !self.software.has_disks || lock(&self.state).incarnations == 1;
+        config.first_start |=
+            self.software.starts_quickly && self.index < self.world.founders && lock(&self.state).incarnations == 1;
         if release.reconfigured {
             self.software.next_settings.unwrap_or(|config| config.concurrent_moves = 1)(config);
         }

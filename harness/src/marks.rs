@@ -44,7 +44,7 @@ pub(crate) fn on_mark_reached(mark: &'static str) {
     let Some(world) = notes::world() else { return };
     let known = &mut lock(&world.log).reached_marks;
     known.insert(mark);
-    let Some(process) = notes::current_process().filter(|process| process.machine < world.cluster_size) else { return };
+    let Some(process) = notes::current_process().filter(|process| process.machine < world.founders) else { return };
     let is_ready = |pending: &PendingFault| {
         pending.hit.is_none() && pending.earliest_at <= world.now() && pending.spared_machine != Some(process.machine)
     };
@@ -65,7 +65,7 @@ impl Cluster {
     pub(crate) async fn wait_for_trigger(&self, cause: Cause, fault: PlannedFault) -> PlannedFault {
         let (world, plan) = (&self.world, &self.plan);
         let mut due = world.platform.sleep_until(self.began_at() + fault.at);
-        if !plan.follows_marks || matches!(fault.family, Fault::Clock | Fault::Backup | Fault::Move) {
+        if !plan.follows_marks || matches!(fault.family, Fault::Clock | Fault::Join | Fault::Backup | Fault::Move) {
             due.await;
             return fault;
         }

@@ -17,10 +17,14 @@ use crate::world::{World, lock};
 pub(crate) type Payload = Box<dyn Any + Send>;
 
 /// Parts of tokio's panics about a missing driver, on turmoil and on madsim.
-const NO_DRIVER_MESSAGES: [&str; 2] = ["but IO is disabled", "there is no reactor running"];
+const NO_DRIVER_MESSAGES: [&str; 3] = ["but timers are disabled", "but IO is disabled", "there is no reactor running"];
 const REAL_IO_HINT: &str = "a real socket or another part of the real tokio is used in a simulation: on madsim, depend on \
                        `madsim-tokio` under the name `tokio`; on turmoil, take sockets from `process_hub::turmoil::net`. \
-                       Run the other end with `Simulation::host`";
+                       Run the other end with `Simulation::host`. Files and processes are never simulated: put them behind a resource";
+const THREAD_HINT: &str = "madsim cannot simulate a thread, which `tokio::fs` needs too: use a task, or put the work behind \
+                           a resource and give the simulation a fake";
+/// Part of tokio's own panic after that of a spawned task, on turmoil with `--cfg tokio_unstable`.
+const SHUTDOWN_MESSAGE: &str = "configured to shut down on unhandled panic";
 
 thread_local! {
     /// The panics that the story lacks, each with its machine. The hook cannot log them, because the log may be locked.
@@ -41,7 +45,16 @@ pub(crate) fn install_hook(silent: bool) {
     HOOK.call_once(|| {
         let former = take_hook();
         set_hook(Box::new(move |panic| {
-            let noted = (text(panic.payload()), panic.location().map(ToString::to_string));
+            let mut noted = (text(panic.payload()), panic.location().map(ToString::to_string));
+            if noted.0.contains(SHUTDOWN_MESSAGE) && notes::world().is_some() {
+                return;
+            }
+            // madsim refuses a thread through an error code, on which the standard library asserts.
+            if noted.0.contains("left: -1")
+                && noted.1.as_ref().is_some_and(|at| at.contains("std/src/sys/") && at.contains("thread"))
+            {
+                noted.0 = THREAD_HINT.to_owned();
+            }
             let is_real_io = noted.0 == REAL_IO_HINT && notes::world().is_some();
             if notes::world().is_some() {
                 let violation =
@@ -60,7 +73,7 @@ pub(crate) fn install_hook(silent: bool) {
     SILENT.set(silent);
 }
 
-/// Adds the latest panics to the story. A real socket ends the run at once, even if children may panic.
+/// Adds the latest panics to the story. A real socket or thread ends the run at once, even if children may panic.
 pub(crate) fn log(world: &World) {
     for (machine, panic) in UNLOGGED.take() {
         let on = machine.map(|machine| format!(" on {}", world.name(machine))).unwrap_or_default();
@@ -71,7 +84,7 @@ pub(crate) fn log(world: &World) {
             format!("panics{at}: {}", panic.text)
         };
         world.log(machine.unwrap_or(0), Event::Custom(LineKind::Failure, format!("A task{on} {does}.")));
-        if panic.text == REAL_IO_HINT {
+        if [REAL_IO_HINT, THREAD_HINT].contains(&panic.text.as_str()) {
             lock(&world.log).record_violation(panic);
         }
     }
@@ -97,7 +110,15 @@ pub(crate) fn spawned_task_panics() -> u64 {
 }
 
 pub(crate) fn violation(promise: Promise, panic: &Payload) -> Violation {
-    Violation { promise, text: text(&**panic), source_location: last().1 }
+    let (text, (last, source_location)) = (text(&**panic), last());
+    if text.contains(SHUTDOWN_MESSAGE) {
+        let text = format!(
+            "a task of `tokio::spawn` panicked with \"{last}\", which ends a run on turmoil: if the task may panic, \
+                            use `ctx.spawn` and `may_panic()`"
+        );
+        return Violation { promise: Promise::NoPanic, text, source_location };
+    }
+    Violation { promise, text: if last == THREAD_HINT { last } else { text }, source_location }
 }
 
 pub(crate) fn poll_catching_panic<F: Future>(

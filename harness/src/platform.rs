@@ -12,9 +12,13 @@ use driver::{NodeHandle, NodeOptions, StartNodeError, Transport};
 use crate::network::FaultyTransport;
 use crate::process::Process;
 use crate::proxies::ProxiedTransport;
+pub use crate::relay::Relay;
 
 /// The most simulated time that a run may take. A scenario that waits for ever fails after this.
 pub const LONGEST: Duration = Duration::from_secs(24 * 3_600);
+
+/// The wall clock when a run begins, since 1970.
+pub const WALL_CLOCK_START: Duration = Duration::from_secs(1_700_000_000);
 
 /// A boxed future that can be spawned.
 pub type Task<T = ()> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -64,6 +68,11 @@ pub trait Platform: Send + Sync {
 
     /// Calls [`NodeStart::on`] with the simulator's transport.
     fn start_node(&self, node: NodeStart) -> Task<Result<NodeHandle, StartNodeError>>;
+
+    /// Calls [`Relay::on`] with the simulator's transport.
+    fn start_relay(&self, _relay: Relay) -> Task {
+        panic!("this simulator cannot run a host with a port: implement `Platform::start_relay`")
+    }
 
     /// A number that differs between two runs that used the simulator's randomness differently. Constant if the
     /// simulator cannot detect that.

@@ -23,11 +23,9 @@ use crate::gate::Gate;
 use crate::log::Event;
 use crate::notes;
 use crate::panics;
-use crate::platform::Task;
+use crate::platform::{Task, WALL_CLOCK_START};
 use crate::world::{World, lock, rng_stream, to_micros};
 
-/// The wall clock when a run begins, in milliseconds since 1970.
-const WALL_CLOCK_START_MS: u64 = 1_700_000_000_000;
 const MILLION: i128 = 1_000_000;
 
 /// The clocks of a machine. Times are in microseconds.
@@ -233,7 +231,8 @@ impl Runtime for Process {
 
     fn wall_clock_ms(&self) -> u64 {
         let clock = *lock(&self.clock);
-        (WALL_CLOCK_START_MS + clock.reading(self.world.now()) / 1_000).saturating_add_signed(clock.wall_offset_ms)
+        (WALL_CLOCK_START.as_secs() * 1_000 + clock.reading(self.world.now()) / 1_000)
+            .saturating_add_signed(clock.wall_offset_ms)
     }
 
     fn fill(&self, bytes: &mut [u8]) {

@@ -33,11 +33,7 @@ pub(crate) fn add_story_and_page(failure: &mut Failure, log: &Log, runner: &Runn
         repeat: format!("SIM_CASE={}", failure.case),
         about: format!("{} nodes. {}", runner.cluster_size, failure.size().unwrap_or_default()),
         late_after: 2 * to_micros(runner.latency.end),
-        lanes: (0..runner.cluster_size)
-            .map(name)
-            .chain(runner.software.host_names())
-            .map(|name| (name, false))
-            .collect(),
+        lanes: (0..runner.machines()).map(name).chain(runner.software.host_names()).map(|name| (name, false)).collect(),
         most_steps: About::MOST_STEPS,
     });
     let (story, sorts, nodes, instances, calls, in_flight) = Default::default();
@@ -138,6 +134,10 @@ impl Replay<'_> {
                 self.add_story_line(&text, LineKind::Failure);
             }
             Event::Dropped(..) => {}
+            Event::Child(spec, kind, act) => {
+                let text = self.describe_child(spec, act, *kind);
+                self.recorder.happens(self.t, self.lane, What::Other, &text, None);
+            }
             Event::Custom(sort, text) => self.add_story_line(text, *sort),
             Event::Detail(text) => self.recorder.happens(self.t, self.lane, What::Other, text, None),
         }
@@ -197,6 +197,13 @@ impl Replay<'_> {
             Effect::Start { hub, spec, pid, standby, .. } => {
                 self.instances.insert((self.lane, hub, pid.sequence), Instance { spec, standby, merging: false });
             }
+            Effect::Serve { hub, sequence, .. } => {
+                let Some(it) = self.instances.get_mut(&(self.lane, hub, sequence)) else { return };
+                if !std::mem::take(&mut it.standby) {
+                    let (spec, does) = (it.spec.clone(), "serves again (`ServeCause::Resumed`): its move is aborted");
+                    self.describe_child(&spec, does, LineKind::Step);
+                }
+            }
             Effect::GiveState { hub, sequence, why, .. } => {
                 self.instances
                     .entry((self.lane, hub, sequence))
@@ -207,7 +214,7 @@ impl Replay<'_> {
                 let (spec, text) = (it.spec.clone(), format_payload(&payload));
                 match call {
                     Some(call) => drop(self.open_call_texts.insert((hub, call), text)),
-                    None => drop(self.describe_child(&spec, &format!("receives {text}"), LineKind::Step)),
+                    None => drop(self.describe_child(&spec, &format!("receives {text}"), LineKind::Traffic)),
                 }
             }
             _ => {}

@@ -15,8 +15,9 @@ use rand::RngExt;
 
 use crate::cluster::Cluster;
 use crate::failure::{Promise, Violation};
-use crate::faults::{DrawnEvent, Faults, Plan};
+use crate::faults::{DrawnEvent, Fault, Faults, Plan};
 use crate::history::ClusterFault;
+use crate::hosts::HostSpec;
 use crate::inject::inject;
 use crate::log::Log;
 use crate::machine::{Running, Software};
@@ -92,20 +93,34 @@ impl Runner {
     }
 
     pub(crate) fn plan(&self, seed: u64) -> Plan {
-        self.faults.draw(seed, self.cluster_size, !self.software.hosts.is_empty())
+        self.faults.draw(seed, self.cluster_size, &self.software.hosts)
+    }
+
+    /// The number of machines for nodes.
+    pub(crate) fn machines(&self) -> usize {
+        self.cluster_size + usize::from(self.faults.has(|it| it == Fault::Join))
     }
 
     fn run_on_this_thread(mut self, scenario: Scenario, case: Case, purpose: Purpose) -> Outcome {
         panics::install_hook(matches!(purpose, Purpose::Shrink | Purpose::Explain));
         self.software.is_recorded = case.is_recorded();
         let plan = Plan { kept_events: case.kept_events.clone(), timing_seed: case.timing, ..self.plan(case.seed) };
+        // A run with faults begins once all nodes are ready. One seed in eight still takes the long way there.
+        self.software.starts_quickly = plan.events(false).next().is_some() && case.seed % 8 != 5;
         let (simulator, setup) = (self.simulator, self.setup(&case, &plan));
         let transcript = (purpose == Purpose::Compare).then(Transcript::default);
         let log = Arc::new(Mutex::new(Log { keeps_events: purpose == Purpose::Explain, transcript, ..Log::default() }));
         let ended = Rc::new(RefCell::new(None));
         let (shared_log, result) = (log.clone(), ended.clone());
         let main: Main = Box::new(move |platform| {
-            let world = World::new(platform, case.seed, self.cluster_size, self.software.host_names(), shared_log);
+            let world = World::new(
+                platform,
+                case.seed,
+                self.cluster_size,
+                self.machines(),
+                self.software.host_names(),
+                shared_log,
+            );
             Box::pin(async move { drop(result.replace(Some(self.main(world, plan, scenario).await))) })
         });
         let ended = catch_unwind(AssertUnwindSafe(|| simulator(setup, main)))
@@ -131,7 +146,9 @@ impl Runner {
         } else {
             self.latency.clone()
         };
-        Setup { seed, machines: self.cluster_size, hosts: self.software.host_names(), latency }
+        let mut hosts = self.software.host_names();
+        hosts.extend(self.software.hosts.iter().filter_map(HostSpec::backend));
+        Setup { seed, machines: self.machines(), hosts, latency }
     }
 
     async fn main(&self, world: Arc<World>, plan: Plan, scenario: Scenario) -> Result<Fingerprint, Payload> {
@@ -181,6 +198,7 @@ impl Runner {
             cluster.injecting.store(true, Ordering::Relaxed);
         }
         let began = cluster.began_at();
+        lock(&cluster.world.log).coverage = Default::default();
         if let Some((at, choice)) = cluster.plan.outage.filter(|_| cluster.plan.keeps_event(DrawnEvent::Outage)) {
             cluster.world.store_faults.plan(Outage::Planned(began + at, began + cluster.plan.window.end * 2, choice));
         }
@@ -201,6 +219,9 @@ impl Runner {
             // The rest of a failed run would only slow shrinking down.
             if lock(&cluster.world.log).violation.is_some() {
                 return Poll::Ready(());
+            }
+            if panics::spawned_task_panics() > 0 {
+                self.check_panics(cluster);
             }
             if cluster.injecting.load(Ordering::Relaxed) && faults.as_mut().poll(cx).is_ready() {
                 cluster.injecting.store(false, Ordering::Relaxed);

@@ -63,7 +63,10 @@ pub fn seeds(usual: Range<u64>) -> Range<u64> {
         .unwrap_or_else(|| panic!("SIM_SEEDS = {text}: it must be a range that is not empty, such as 0..100"))
 }
 
-/// The parameters that determine a run. Written as `SEED`, or as `SEED:TIMING:EVENTS` once shrunk.
+/// Raise this when a seed draws other faults, so that an older case is refused instead of passing as another run.
+const CASE_VERSION: &str = "v2";
+
+/// The parameters that determine a run. Written as `SEED:VERSION`, or as `SEED:VERSION:TIMING:EVENTS` once shrunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Case {
     pub(crate) seed: u64,
@@ -84,9 +87,25 @@ impl Case {
         self.timing > 0 || self.seed % 4 != 3
     }
 
-    pub(crate) fn parse(text: &str) -> Option<Self> {
-        let Some((seed, rest)) = text.split_once(':') else { return text.parse().ok().map(Self::with_all_events) };
-        let (timing, events) = rest.split_once(':')?;
+    /// Panics if the text is no case of this version.
+    pub(crate) fn read(text: &str) -> Self {
+        Self::parse(text).unwrap_or_else(|| match text.split(':').next().and_then(|seed| seed.parse::<u64>().ok()) {
+            Some(seed) if !text.contains(CASE_VERSION) => panic!(
+                "SIM_CASE={text} is from another version of ProcessHub, whose seeds draw other faults: repeat it with \
+                 that version, or search again. SIM_CASE={seed}:{CASE_VERSION} runs today's seed {seed}"
+            ),
+            _ => {
+                panic!("\"{text}\" is no case: copy SIM_CASE from a failure report, such as 7:{CASE_VERSION}:0:f1,o12")
+            }
+        })
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let (seed, rest) = text.split_once(':')?;
+        if rest == CASE_VERSION {
+            return seed.parse().ok().map(Self::with_all_events);
+        }
+        let (timing, events) = rest.strip_prefix(CASE_VERSION)?.strip_prefix(':')?.split_once(':')?;
         let event = |text: &str| match text.split_at_checked(1)? {
             ("f", number) => number.parse().ok().map(DrawnEvent::Fault),
             ("s", number) => number.parse().ok().map(DrawnEvent::StoreFault),
@@ -103,7 +122,7 @@ impl Case {
 
 impl fmt::Display for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Some(kept) = &self.kept_events else { return write!(f, "{}", self.seed) };
+        let Some(kept) = &self.kept_events else { return write!(f, "{}:{CASE_VERSION}", self.seed) };
         let events = kept.iter().map(|event| match event {
             DrawnEvent::Fault(number) => format!("f{number}"),
             DrawnEvent::StoreFault(number) => format!("s{number}"),
@@ -111,7 +130,7 @@ impl fmt::Display for Case {
             DrawnEvent::Outage => "d".to_owned(),
             DrawnEvent::Operation(number) => format!("o{number}"),
         });
-        write!(f, "{}:{}:{}", self.seed, self.timing, events.collect::<Vec<_>>().join(","))
+        write!(f, "{}:{CASE_VERSION}:{}:{}", self.seed, self.timing, events.collect::<Vec<_>>().join(","))
     }
 }
 
@@ -127,10 +146,10 @@ mod tests {
 
     #[test]
     fn cases_round_trip_through_text() {
-        for text in ["7", "7:0:", "7:2:f1,f10,s0,h2,d,o3"] {
+        for text in ["7:v2", "7:v2:0:", "7:v2:2:f1,f10,s0,h2,d,o3"] {
             assert_eq!(Case::parse(text).unwrap().to_string(), text);
         }
-        for text in ["", "x", "7:", "7:0", "7:0:g1", "7:0:f", "7:0:é", "7:0:,"] {
+        for text in ["", "x", "7", "7:0:f1", "7:v2:0", "7:v2:0:g1", "7:v2:0:f", "7:v2:0:é", "7:v2:0:,"] {
             assert_eq!(Case::parse(text), None, "{text}");
         }
     }

@@ -54,7 +54,7 @@ mod tests {
     #[test]
     fn events_that_only_shift_timing_are_removed() {
         let fails = |case: &Case| has(case, 3) && has(case, 41) && (has(case, 20) || case.timing == 2);
-        assert_eq!(shrink(7, events(), 500, |_| true, fails).to_string(), "7:2:o3,o41");
+        assert_eq!(shrink(7, events(), 500, |_| true, fails).to_string(), "7:v2:2:o3,o41");
     }
 
     #[test]

@@ -13,14 +13,15 @@ use driver::core::config::HubConfig;
 use driver::{HubBuilder, NodeHandle};
 
 use crate::cluster::Cluster;
+use crate::coverage::Reached;
 use crate::failure::{Failure, Promise, Violation};
-use crate::faults::{DrawnEvent, Faults};
-use crate::hosts::Host;
+use crate::faults::{DrawnEvent, Fault, Faults};
+use crate::hosts::{Host, HostSpec};
 use crate::log::Log;
 use crate::machine::{Machine, Service, Software, one_hub, service};
 use crate::panics::Payload;
 use crate::platform::Simulator;
-use crate::progress::Progress;
+use crate::progress::{Progress, print};
 use crate::replay::add_story_and_page;
 use crate::run::{Outcome, Purpose, Runner, Scenario};
 use crate::seeds::{Case, seeds};
@@ -30,8 +31,10 @@ use crate::transcript::Difference;
 
 /// One in this many seeds runs twice, to check determinism.
 const DETERMINISM_CHECK_EVERY: u64 = 8;
-const NONDETERMINISM_HINT: &str = "something takes time, randomness or an order from outside the simulation, such as an unbiased \
-                       `select!` or the order of a `HashMap`";
+const NONDETERMINISM_HINT: &str = "something takes time, randomness or an order from outside the simulation. Known causes: \
+    `select!` or `watch` without `--cfg tokio_unstable`; rand 0.8, fastrand, or the hashers of hashbrown and ahash; a \
+    `static` that outlives a run; threads and files; and on turmoil also any unseeded generator, the order of a \
+    `HashMap`, the clocks of `std::time`, and the order in which a crash drops the tasks of `tokio::spawn`";
 
 /// Simulates a cluster on the simulator `S` under many seeds. Each seed gives different faults, delays and task orders.
 #[derive(Clone)]
@@ -47,6 +50,9 @@ struct Search {
     seeds: Range<u64>,
     budget: Budget,
     marks: BTreeSet<&'static str>,
+    required: BTreeSet<Reached>,
+    /// The test's own seeds, which environment variables may have replaced.
+    usual_seeds: Range<u64>,
     case: Option<String>,
     disks: Option<bool>,
     shrink_runs: usize,
@@ -101,6 +107,8 @@ impl<S: Simulator> Simulation<S> {
             seeds: seeds(0..16),
             budget,
             marks,
+            required: BTreeSet::new(),
+            usual_seeds: 0..16,
             case,
             disks: None,
             shrink_runs,
@@ -119,6 +127,9 @@ impl<S: Simulator> Simulation<S> {
     /// Adds a host outside the cluster, such as a device or a provider, which children reach at `NAME:PORT` over the
     /// simulator's TCP. The host runs `program` whenever it boots, and an error of `program` fails the run.
     ///
+    /// Write the name with its port, such as `"bank:443"`. Only that TCP port is then reachable, through a relay that
+    /// adds [`Fault::HostVanish`] and [`Fault::HostFragments`]. A bare name has all ports, but lacks these faults.
+    ///
     /// # Panics
     /// When the name is taken, or does not consist of a letter followed by letters, digits, `-` and `.`.
     pub fn host<F>(mut self, name: &str, program: impl Fn(Host) -> F + Send + Sync + 'static) -> Self
@@ -126,13 +137,16 @@ impl<S: Simulator> Simulation<S> {
         F: Future<Output = io::Result<()>> + Send + 'static,
     {
         let hosts = &mut self.search.runner.software.hosts;
+        let with_port =
+            name.split_once(':').and_then(|(name, port)| Some((name, port.parse().ok().filter(|it| *it > 0)?)));
+        let (name, port) = with_port.map_or((name, None), |(name, port)| (name, Some(port)));
         let is_valid = name.starts_with(char::is_alphabetic)
             && name.chars().all(|c| c.is_ascii_alphanumeric() || "-.".contains(c));
-        assert!(is_valid, "{name:?} is no host name: write a name without a port, such as \"bank.example\"");
+        assert!(is_valid, "{name:?} is no host name: write a name and a port, such as \"bank.example:443\"");
         let is_node = name.strip_prefix('n').is_some_and(|number| number.parse::<u8>().is_ok());
-        let is_taken = is_node || ["test", "localhost"].contains(&name) || hosts.iter().any(|(other, _)| other == name);
+        let is_taken = is_node || ["test", "localhost"].contains(&name) || hosts.iter().any(|other| other.name == name);
         assert!(!is_taken, "the host name {name:?} is taken: choose another");
-        hosts.push((name.to_owned(), Arc::new(move |host| Box::pin(program(host)))));
+        hosts.push(HostSpec { name: name.to_owned(), port, program: Arc::new(move |host| Box::pin(program(host))) });
         self
     }
 
@@ -140,6 +154,13 @@ impl<S: Simulator> Simulation<S> {
     /// reached. Faults aim at all marks, named or not.
     pub fn marks(mut self, marks: impl IntoIterator<Item = &'static str>) -> Self {
         self.search.marks.extend(marks);
+        self
+    }
+
+    /// Fails the simulation unless each of these situations occurs in some seed. A single case only warns, and so does a
+    /// run that `SIM_SEEDS` has narrowed to fewer seeds than the test's own.
+    pub fn require(mut self, situations: impl IntoIterator<Item = Reached>) -> Self {
+        self.search.required.extend(situations);
         self
     }
 
@@ -171,13 +192,14 @@ impl<S: Simulator> Simulation<S> {
 
     /// Sets the seeds to run. Environment variables override them: see [`seeds()`].
     pub fn seeds(mut self, usual: Range<u64>) -> Self {
-        self.search.seeds = seeds(usual);
+        (self.search.seeds, self.search.usual_seeds) = (seeds(usual.clone()), usual);
         self
     }
 
-    /// Runs only the case that a failure report names, as `SIM_CASE` does.
+    /// Runs only the case that a failure report names, as `SIM_CASE` does. A bare number is a seed of this version.
     pub fn case(mut self, case: &str) -> Self {
-        self.search.case = Some(case.to_owned());
+        self.search.case =
+            Some(case.parse().map_or_else(|_| case.to_owned(), |seed| Case::with_all_events(seed).to_string()));
         self
     }
 
@@ -251,6 +273,8 @@ impl<S: Simulator> Simulation<S> {
 
     /// Lets children, hook handlers and tasks of `tokio::spawn` panic. Without this a panic fails the run, even though
     /// the node or tokio catches it. A custom strategy may never panic.
+    ///
+    /// With `--cfg tokio_unstable`, turmoil itself ends the run at a panic in a task of `tokio::spawn`.
     pub fn may_panic(mut self) -> Self {
         self.search.runner.may_panic = true;
         self
@@ -338,11 +362,7 @@ struct FailedRun {
 impl Search {
     fn run(mut self, scenario: Scenario) -> Result<Ran, (Box<Failure>, Payload)> {
         self.runner.software.has_disks = self.disks.unwrap_or(self.runner.faults != Faults::none());
-        let only = self.case.as_deref().map(|text| {
-            Case::parse(text).unwrap_or_else(|| {
-                panic!("\"{text}\" is no case: copy SIM_CASE from a failure report, such as 7 or 7:0:f1,o12")
-            })
-        });
+        let only = self.case.as_deref().map(Case::read);
         assert!(only.is_some() || !self.seeds.is_empty(), "there are no seeds to simulate with: nothing was tested");
         let mut summary = Summary::new(self.marks.clone());
         let searched = match only {
@@ -352,7 +372,7 @@ impl Search {
                 self.budget.sweep(self.seeds.clone(), attempt, |log| summary.add(log))
             }
         };
-        let Err(found) = searched else { return Ok(summary.report(self.runner.faults != Faults::none())) };
+        let Err(found) = searched else { return self.conclude(summary) };
         let FailedRun { case, log, violation, panic, difference } = *found;
         let is_whole = self.case.is_none() && self.shrink_runs > 0;
         let mut progress = Progress::begin(&case, &violation, self.shrink_time);
@@ -363,6 +383,23 @@ impl Search {
         let smaller =
             hard_to_read.then(|| self.find_smaller_failure(&scenario, &failure, &violation, &mut progress)).flatten();
         Err(smaller.unwrap_or((failure, panic)))
+    }
+
+    /// Reports what the passed seeds have tested, and whether that is enough.
+    fn conclude(&self, summary: Summary) -> Result<Ran, (Box<Failure>, Payload)> {
+        let (unmet, faults) = (summary.unmet(&self.required), &self.runner.faults);
+        let ran = summary.report(*faults != Faults::none());
+        let portless = self.runner.software.hosts.iter().filter(|host| host.port.is_none());
+        for HostSpec { name, .. } in portless.filter(|_| faults.has(Fault::needs_port)) {
+            print(format_args!("warning: {name} has neither vanished nor sent fragments: name it \"{name}:PORT\""));
+        }
+        let Some(unmet) = unmet else { return Ok(ran) };
+        let len = |seeds: &Range<u64>| seeds.end.saturating_sub(seeds.start);
+        if self.case.is_none() && len(&self.seeds) >= len(&self.usual_seeds) {
+            return Err((Failure::unreached(self.seeds.start, unmet.clone()), Box::new(unmet)));
+        }
+        print(format_args!("warning: {unmet}"));
+        Ok(ran)
     }
 
     /// Runs a case, and some cases twice.

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use process_hub_checks::Check;
 
+use crate::coverage::{Coverage, Reached};
 use crate::excerpt::printable;
 use crate::log::Log;
 use crate::paths::PathCoverage;
@@ -62,6 +63,8 @@ pub(crate) struct Summary {
     path_coverage: PathCoverage,
     unreached_marks: BTreeSet<&'static str>,
     exercised_checks: BTreeSet<Check>,
+    coverage: Coverage,
+    has_tested_children: bool,
     printed_at: Instant,
 }
 
@@ -73,6 +76,8 @@ impl Summary {
             path_coverage: paths,
             unreached_marks: marks,
             exercised_checks: judges,
+            coverage: Coverage::default(),
+            has_tested_children: false,
             printed_at: Instant::now(),
         }
     }
@@ -82,6 +87,9 @@ impl Summary {
         self.seeds_run.twice += u64::from(log.transcript.is_some());
         self.path_coverage.merge(log.path_coverage);
         self.unreached_marks.retain(|mark| !log.reached_marks.contains(mark));
+        self.coverage.merge(log.coverage);
+        log.reached_marks.iter().for_each(|mark| self.coverage.add(Reached::Mark(mark), 1));
+        self.has_tested_children |= log.has_tested_children;
         self.exercised_checks.extend(log.exercised_checks);
         if self.printed_at.elapsed() >= 2 * PRINT_INTERVAL {
             self.printed_at = Instant::now();
@@ -89,11 +97,26 @@ impl Summary {
         }
     }
 
-    pub(crate) fn report(self, names_checks: bool) -> Ran {
+    /// Describes the required situations that no seed has reached.
+    pub(crate) fn unmet(&self, required: &BTreeSet<Reached>) -> Option<String> {
+        let unmet = required.iter().filter(|it| self.coverage.count(**it) == 0);
+        let texts = unmet.map(|it| format!("{} seeds had no {it}: {}", self.seeds_run.seeds, it.advice()));
+        texts.reduce(|all, next| format!("{all}; {next}"))
+    }
+
+    pub(crate) fn report(self, has_faults: bool) -> Ran {
         let seeds = self.seeds_run.seeds;
-        if names_checks && !self.exercised_checks.is_empty() {
+        if has_faults && !self.exercised_checks.is_empty() {
             let names = Vec::from_iter(self.exercised_checks.iter().map(|check| check.name())).join(", ");
             print(format_args!("{seeds} seeds have passed, judged by {names}"));
+        }
+        if has_faults {
+            print(format_args!("{seeds} seeds have tested {}", self.coverage));
+        }
+        if has_faults && !self.has_tested_children {
+            print(format_args!(
+                "warning: no fault has reached a child: start children earlier, or set `Faults::between`"
+            ));
         }
         if let Some(missed) = self.path_coverage.missed() {
             print(format_args!("{seeds} seeds have passed, but none has run {}", printable(&missed)));

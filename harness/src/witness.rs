@@ -1,6 +1,6 @@
 //! Connects a node's hubs to the run, and passes their steps and the calls of their custom strategies to the checks.
 
-use std::fmt::Debug;
+use std::fmt::{Arguments, Debug};
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, Weak};
 
@@ -10,6 +10,7 @@ use driver::core::{CallKey, ExitReason, Node};
 use driver::layer::{Question, Witness};
 use driver::{HubBuilder, HubConfig, HubId};
 
+use crate::excerpt::LineKind;
 use crate::failure::Promise;
 use crate::history::HubHistory;
 use crate::machine::{Machine, Release};
@@ -79,6 +80,9 @@ impl Witness for Watcher {
     }
 
     fn label(&self, input: &mut Input) {
+        if let Input::Child { hub, sequence, event } = input {
+            self.record(hub, |history| history.lose_doomed_snapshot((self.machine, *sequence), event));
+        }
         if let Input::Request { id, request } = input
             && self.is_recorded
             && !self.is_killed()
@@ -126,6 +130,10 @@ impl Witness for Watcher {
 
     fn results_dropped(&self, hub: &HubId, sequence: u64, count: usize) {
         self.record(hub, |history| history.results_dropped(&self.world, (self.machine, sequence), count));
+    }
+
+    fn child_acts(&self, hub: &HubId, sequence: u64, act: Arguments<'_>) {
+        self.record(hub, |history| history.narrate(&self.world, (self.machine, sequence), LineKind::Traffic, act));
     }
 
     fn strategy_answered(&self, question: &Question<'_>, answer: &dyn Debug) {

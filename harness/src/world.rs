@@ -40,7 +40,10 @@ pub(crate) fn to_micros(span: Duration) -> u64 {
 pub(crate) struct World {
     pub(crate) platform: Arc<dyn Platform>,
     pub(crate) seed: u64,
+    /// The number of machines for nodes, including one for `Fault::Join`.
     pub(crate) cluster_size: usize,
+    /// The number of nodes when the run begins.
+    pub(crate) founders: usize,
     /// The names of the machines outside the cluster.
     pub(crate) host_names: Vec<String>,
     pub(crate) pending_faults: Mutex<PendingFaults>,
@@ -62,6 +65,7 @@ impl World {
     pub(crate) fn new(
         platform: Arc<dyn Platform>,
         seed: u64,
+        founders: usize,
         size: usize,
         hosts: Vec<String>,
         log: Arc<Mutex<Log>>,
@@ -72,6 +76,7 @@ impl World {
             platform,
             seed,
             cluster_size: size,
+            founders,
             host_names: hosts,
             pending_faults: aims,
             log,
@@ -79,7 +84,7 @@ impl World {
             #[cfg(feature = "durable")]
             store: crate::durable::Store::new(seed),
             store_faults: StoreFaults::new(size),
-            history: Mutex::new(History::new(size)),
+            history: Mutex::new(History::new(founders)),
             strategy_answers: answers,
             subscriptions,
             max_durable_wait: Mutex::default(),

@@ -9,8 +9,8 @@ use driver::HubBuilder;
 use madsim::runtime::Handle;
 use madsim::time::sleep;
 
-use crate::Cluster;
-use crate::platform::{Machines, runtime};
+use crate::platform::Machines;
+use crate::{Cluster, executor};
 
 /// How long [`until`] waits, in simulated time.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -24,7 +24,7 @@ where
     F: Future<Output = T>,
     T: Send + 'static,
 {
-    let simulation = thread::spawn(move || runtime(seed).block_on(run()));
+    let simulation = thread::spawn(move || executor::with_runtime(seed, |runtime| runtime.block_on(run())));
     simulation.join().unwrap_or_else(|panic| {
         eprintln!("to repeat this simulation: MADSIM_TEST_SEED={seed}");
         std::panic::resume_unwind(panic)

@@ -26,6 +26,8 @@
 #[cfg(madsim)]
 mod cluster;
 #[cfg(madsim)]
+mod executor;
+#[cfg(madsim)]
 mod platform;
 #[cfg(madsim)]
 mod runtime;
@@ -39,7 +41,8 @@ pub use cluster::{cluster, simulate, until};
 pub use madsim::{self, net};
 #[cfg(madsim)]
 pub use process_hub_harness::{
-    Cluster, Database, Failure, Fault, Faults, Host, Machine, Promise, Ran, note, platform::LONGEST, seed, seeds,
+    Cluster, Database, Failure, Fault, Faults, Host, Machine, Promise, Ran, Reached, note, platform::LONGEST, seed,
+    seeds,
 };
 #[cfg(madsim)]
 pub use runtime::Madsim;
@@ -72,7 +75,7 @@ macro_rules! must_simulate {
             if let Some(name) = wanted {
                 panic!(
                     "{name} is set, and the simulated tests of this file are not compiled in: run them with \
-                     RUSTFLAGS='--cfg madsim', or say with PROCESS_HUB_SIM=0 that this command is to run without them"
+                     RUSTFLAGS='--cfg madsim --cfg tokio_unstable', or say with PROCESS_HUB_SIM=0 that this command is to run without them"
                 );
             }
         }

@@ -6,25 +6,18 @@ use std::time::Duration;
 
 use driver::{NodeHandle, StartNodeError};
 use madsim::net::NetSim;
-use madsim::runtime::{Handle, Runtime};
+use madsim::runtime::Handle;
 use madsim::task::NodeId;
 use madsim::time::Instant;
-use process_hub_harness::platform::{LONGEST, Main, NodeStart, Platform, Setup, Simulator, Task, ip, name};
+use process_hub_harness::platform::{LONGEST, Main, NodeStart, Platform, Relay, Setup, Simulator, Task, ip, name};
 
-use crate::{Madsim, MadsimTcp};
+use crate::{Madsim, MadsimTcp, executor};
 
 const FIRST_HOST: Ipv4Addr = Ipv4Addr::new(192, 168, 0, 1);
 
-pub(crate) fn runtime(seed: u64) -> Runtime {
-    let mut runtime = Runtime::with_seed_and_config(seed, Default::default());
-    // Without a limit, the nodes' timers would keep the run going forever if its scenario hangs.
-    runtime.set_time_limit(LONGEST);
-    runtime
-}
-
 impl Simulator for Madsim {
     fn run(setup: Setup, main: Main) {
-        runtime(setup.seed).block_on(async move {
+        executor::run_past_panics(setup.seed, async move {
             NetSim::current().update_config(|config| config.send_latency = setup.latency);
             main(Machines::create(setup.machines, &setup.hosts)).await;
         });
@@ -70,7 +63,13 @@ impl Platform for Machines {
     }
 
     fn kill(&self, machine: usize) {
+        // madsim would drop a paused machine's tasks in the caller's context, where their destructors could spawn.
+        self.pause(machine, false);
         Handle::current().kill(self.ids[machine]);
+    }
+
+    fn start_relay(&self, relay: Relay) -> Task {
+        relay.on(MadsimTcp, false)
     }
 
     fn start_node(&self, node: NodeStart) -> Task<Result<NodeHandle, StartNodeError>> {

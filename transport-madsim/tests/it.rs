@@ -12,6 +12,8 @@ mod conformance;
 #[cfg(madsim)]
 mod copies;
 #[cfg(madsim)]
+mod executor;
+#[cfg(madsim)]
 mod guarantees;
 #[cfg(madsim)]
 mod inbox;

@@ -1,7 +1,9 @@
 //! ProcessHub on turmoil: simulated clusters in which children can use `tokio::time`, `tokio::spawn` and
 //! `turmoil::net`.
 //!
-//! This crate needs no compiler flag. [`Simulation`] is the same harness as in `process-hub-madsim`, and its guide is
+//! This crate needs no compiler flag, but tokio's `select!` and `watch` repeat only with `--cfg tokio_unstable`.
+//!
+//! [`Simulation`] is the same harness as in `process-hub-madsim`, and its guide is
 //! `docs/core/simulate-your-cluster.md`, in the project's source. To run nodes in your own `turmoil::Sim`, pass [`Turmoil`]
 //! and [`TurmoilTcp`] to `process_hub::start`. Without durable children, turn off the default feature `durable`.
 //!
@@ -20,7 +22,9 @@ mod platform;
 mod runtime;
 mod transport;
 
-pub use process_hub_harness::{Cluster, Database, Failure, Fault, Faults, Host, Machine, Promise, Ran, note, seeds};
+pub use process_hub_harness::{
+    Cluster, Database, Failure, Fault, Faults, Host, Machine, Promise, Ran, Reached, note, seeds,
+};
 pub use runtime::Turmoil;
 pub use transport::{TurmoilListener, TurmoilTcp};
 /// The simulator, in the version that this crate uses, and its sockets.

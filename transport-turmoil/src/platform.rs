@@ -6,7 +6,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
 use driver::{NodeHandle, StartNodeError};
-use process_hub_harness::platform::{LONGEST, Main, NodeStart, Platform, Setup, Simulator, Task, ip};
+use process_hub_harness::platform::{
+    LONGEST, Main, NodeStart, Platform, Relay, Setup, Simulator, Task, WALL_CLOCK_START, ip,
+};
 
 use crate::{Turmoil, TurmoilTcp, runtime};
 
@@ -31,7 +33,7 @@ impl Simulator for Turmoil {
     fn run(setup: Setup, main: Main) {
         let mut sim = turmoil::Builder::new()
             .rng_seed(setup.seed)
-            .epoch(UNIX_EPOCH)
+            .epoch(UNIX_EPOCH + WALL_CLOCK_START)
             .simulation_duration(LONGEST)
             .min_message_latency(setup.latency.start)
             .max_message_latency(setup.latency.end)
@@ -90,6 +92,10 @@ impl Platform for Hosts {
     fn hold(&self, node: usize, host: usize, is_held: bool) {
         let (node, host) = (self.ips[node], self.ips[host]);
         if is_held { turmoil::hold(node, host) } else { turmoil::release(node, host) }
+    }
+
+    fn start_relay(&self, relay: Relay) -> Task {
+        relay.on(TurmoilTcp, true)
     }
 
     fn start_node(&self, node: NodeStart) -> Task<Result<NodeHandle, StartNodeError>> {

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use process_hub::prelude::*;
-use process_hub::turmoil::{Cluster, Faults, Simulation};
+use process_hub::turmoil::{Cluster, Faults, Reached, Simulation};
 
 /// The orders for a show, in the order of their seats.
 #[derive(Default, serde::Serialize, serde::Deserialize)]
@@ -40,6 +40,7 @@ fn no_seat_is_sold_twice() {
     Simulation::of(|hub| hub.child::<Show>())
         .hub(|config| config.migration = Migration::hot_swap().with_handover())
         .faults(Faults::planned())
+        .require([Reached::Success, Reached::Move, Reached::AbortedMove])
         .seeds(0..10)
         .run(sell);
 }

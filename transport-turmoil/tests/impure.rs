@@ -1,7 +1,7 @@
 //! Code whose results do not follow from the seed fails the run: children, and custom strategies.
 
 use std::collections::HashMap;
-use std::future::ready;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -10,7 +10,7 @@ use process_hub::prelude::*;
 use process_hub::{Distribution, NodeId};
 use process_hub_turmoil::{Cluster, Failure, Promise, Simulation};
 
-/// Replies with a map, whose one random value comes from a `select!` if the message is true.
+/// Replies with a map, whose one random value comes from a hasher if the message is true.
 struct Coin;
 
 impl Child for Coin {
@@ -24,7 +24,7 @@ impl Child for Coin {
     }
 
     async fn handle(&mut self, tosses: bool, _: &mut Context<Self>) -> Self::Reply {
-        let side = tokio::select! { side = ready(0) => side, side = ready(1), if tosses => side };
+        let side = u8::from(tosses && RandomState::new().hash_one(0).is_multiple_of(2));
         [("a", 0), ("b", 0), ("side", side)].map(|(name, value)| (name.to_owned(), value)).into()
     }
 }

@@ -1,6 +1,7 @@
 //! Runs the shared harness tests on turmoil, and tests the features specific to turmoil.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
+#![allow(unexpected_cfgs, reason = "`cargo sim` sets `tokio_unstable`")]
 
 #[path = "../../transport-madsim/tests/both/mod.rs"]
 mod both;
@@ -91,7 +92,9 @@ fn a_panic_in_a_spawned_task_fails_the_run() {
     let failure = simulation().try_run(scenario).unwrap_err();
     assert_eq!(failure.promise, sim::Promise::NoPanic);
     assert!(failure.to_string().contains("in the background"), "{failure}");
-    simulation().may_panic().run(scenario);
+    let tolerated =
+        simulation().may_panic().try_run(scenario).map(drop).map_err(|it| it.message.contains("`ctx.spawn`"));
+    assert_eq!(tolerated, if cfg!(tokio_unstable) { Err(true) } else { Ok(()) });
 }
 
 #[test]

@@ -124,6 +124,7 @@ impl Cluster {
                     let content = || Content::of_value(&reply);
                     self.world.transcribe(format_args!("The caller of {text} to {id} receives"), content);
                     self.world.waited(began, call_name);
+                    self.world.count_reply(&reply);
                     return Ok(reply);
                 }
                 Some(Err(error)) => match error.kind() {

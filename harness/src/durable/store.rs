@@ -88,6 +88,11 @@ impl Store {
         lock(&self.state).oracle.wall_ms
     }
 
+    pub(crate) fn has_children(&self) -> bool {
+        let state = lock(&self.state);
+        !state.sites[state.current].tables.heads.is_empty()
+    }
+
     /// A node has left in order, and its process is about to end.
     pub(crate) fn node_left(&self, world: &World, machine: usize) {
         lock(&self.state).watch.node_left(world, machine);

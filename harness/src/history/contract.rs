@@ -16,6 +16,8 @@ pub(crate) enum ClusterFault {
     /// A disk is missing, wiped or full.
     DiskLoss,
     ClockJump,
+    /// One more machine is about to boot.
+    Join,
     Pause(usize),
     Resume(usize),
 }
@@ -58,6 +60,10 @@ impl Contract {
             ClusterFault::Disturbance => self.record_disturbance(),
             ClusterFault::DiskLoss => self.lacks_a_disk = true,
             ClusterFault::ClockJump => self.weaken_to(Faults::Any),
+            ClusterFault::Join => {
+                self.statuses.push(NodeStatus::Empty);
+                self.is_converged = false;
+            }
             ClusterFault::Pause(machine) => {
                 self.paused_since.insert(machine, now);
                 self.record_disturbance();
@@ -98,6 +104,10 @@ impl Contract {
             self.is_converged =
                 self.is_converged || hashes.is_some() && self.statuses.iter().all(|it| *it == self.statuses[machine]);
         }
+    }
+
+    pub(super) fn size(&self) -> usize {
+        self.statuses.len()
     }
 
     pub(super) fn is_converged(&self) -> bool {

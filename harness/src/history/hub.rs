@@ -13,7 +13,9 @@ use process_hub_checks::{Check, Checker, Event, Part, Violation};
 use super::child::{Child, HUB_CHECKS, Snapshot};
 use super::contract::Contract;
 use super::dropped::{StateLossTracker, hands_over};
+use super::ownership::{LOST_SNAPSHOT, Ownership};
 use super::requests::{Requests, operation_of};
+use crate::coverage::Reached;
 use crate::excerpt::LineKind;
 use crate::failure::Promise;
 use crate::invariants::Verdict;
@@ -36,6 +38,7 @@ pub(crate) struct HubHistory {
     pub(super) instances: BTreeMap<InstanceKey, Instance>,
     /// The children that are no shards. Durable children have checks of their own for their messages.
     pub(super) ordinary_children: BTreeSet<ChildId>,
+    pub(super) ownership: Ownership,
     checker: Checker,
     children: BTreeMap<ChildId, Child>,
     judges_children: bool,
@@ -51,7 +54,7 @@ pub(super) struct Instance {
     /// The messages that have gone into the instance's state.
     pub(super) operations: BTreeSet<u64>,
     start: u64,
-    role: Role,
+    pub(super) role: Role,
     token: Token,
     /// Whether the instance has yet to get the order to serve.
     is_standby: bool,
@@ -77,6 +80,7 @@ impl HubHistory {
             requests,
             instances,
             ordinary_children: ordinary,
+            ownership: Ownership::default(),
             checker,
             children,
             judges_children,
@@ -122,6 +126,7 @@ impl HubHistory {
     pub(super) fn node_ended(&mut self, world: &World, machine: usize, has_crashed: bool, cause: &str) {
         let node = node(machine);
         self.contract.node_ended(machine, has_crashed, world.now());
+        self.ownership.unlocked.remove(&machine);
         self.instances.retain(|key, _| key.0 != machine);
         self.callback_pending_since.retain(|key, _| key.0 != machine);
         self.requests.open.retain(|key, _| key.0 != machine);
@@ -175,6 +180,9 @@ impl HubHistory {
                     operations,
                 });
             }
+            // An injected abort is a planned act, so all checks stay on.
+            ChildEvent::State { state: Err(error), .. } | ChildEvent::TracedState { state: Err(error), .. }
+                if error == LOST_SNAPSHOT => {}
             ChildEvent::State { .. } | ChildEvent::TracedState { .. } => self.contract.record_disturbance(),
             ChildEvent::StateTaken { result } => self.on_snapshot_result(world, key, result.is_ok()),
             ChildEvent::StartFailed { .. } => self.instance_ended(world, key),
@@ -229,10 +237,14 @@ impl HubHistory {
     }
 
     pub(super) fn observe_effects(&mut self, world: &World, machine: usize, node: &Node, effects: &Effects) {
-        self.detect_false_suspicions(world, machine, node);
+        self.detect_false_suspicions(machine, node);
         for effect in effects.iter() {
             self.state_losses.observe_effect(world, machine, node, &self.id, effect);
             self.observe_effect(world, machine, node, effect);
+            self.follow_owner(world, machine, node, effect);
+        }
+        if let Some(core) = node.hub(&self.id) {
+            self.follow_lock(world, machine, core.is_locked());
         }
         let ready = node.hub(&self.id).filter(|core| core.readiness().is_ok());
         self.contract
@@ -303,6 +315,7 @@ impl HubHistory {
     fn on_instance_command(&mut self, world: &World, key: InstanceKey, order: &Effect) {
         let Some(it) = self.instances.get_mut(&key) else { return };
         let mut is_granted = false;
+        let resumes = matches!(order, Effect::Serve { .. }) && !it.serves && !it.is_standby;
         match order {
             // A resumed instance may keep its token.
             Effect::Serve { token, .. } => {
@@ -316,6 +329,9 @@ impl HubHistory {
         if is_granted && it.role == Role::Active {
             let (id, token) = (it.spec.id.clone(), &it.token.clone());
             self.record(world, &id, Event::Granted { token });
+        }
+        if resumes {
+            world.count(Reached::AbortedMove);
         }
         if !matches!(order, Effect::Serve { .. } | Effect::SetRole { .. }) {
             self.callback_pending_since.entry(key).or_insert(world.now());
@@ -373,10 +389,10 @@ impl HubHistory {
     }
 
     /// A node that drops a live member shows an unhealthy network, also if the test has used the simulator's own faults.
-    fn detect_false_suspicions(&mut self, world: &World, machine: usize, of: &Node) {
+    fn detect_false_suspicions(&mut self, machine: usize, of: &Node) {
         let Some(core) = of.hub(&self.id).filter(|_| self.contract.is_converged()) else { return };
         if self.view_hashes.insert(machine, core.view_hash()) != Some(core.view_hash())
-            && core.view().len() < world.cluster_size
+            && core.view().len() < self.contract.size()
         {
             self.contract.record_disturbance();
         }

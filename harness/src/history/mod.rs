@@ -7,6 +7,7 @@ mod child;
 mod contract;
 mod dropped;
 mod hub;
+mod ownership;
 mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,6 +60,11 @@ impl History {
 
     pub(crate) fn hub_history(&mut self, hub: &HubId) -> Option<&mut HubHistory> {
         self.hubs.get_mut(hub)
+    }
+
+    /// Whether an ordinary child has an instance.
+    pub(crate) fn has_children(&self) -> bool {
+        self.hubs.values().any(|hub| hub.instances.values().any(|it| hub.ordinary_children.contains(&it.spec.id)))
     }
 
     /// The checks that have judged a case.

@@ -173,6 +173,20 @@ fn the_invariants_hold_under_a_quorum() {
 }
 
 #[test]
+fn a_node_joins_and_another_is_lost_for_good() {
+    only([Fault::Join, Fault::NodeLoss]).run(async |cluster| {
+        assert_eq!(cluster.size(), 3);
+        keeps_its_children(cluster.clone()).await;
+        assert_eq!((cluster.size(), cluster.hub(3).members().len()), (4, 3));
+    });
+}
+
+#[test]
+fn the_invariants_hold_while_nodes_come_and_go() {
+    probes(Faults::any().with(Fault::Join).with(Fault::NodeLoss)).run(keeps_its_children);
+}
+
+#[test]
 fn the_invariants_hold_in_tiny_clusters() {
     for nodes in [1, 2] {
         probes(Faults::any()).nodes(nodes).run(keeps_its_children);

@@ -47,11 +47,18 @@ impl Reader {
         };
         tokio::time::timeout(Duration::from_millis(100), exchange).await.ok()?.ok()
     }
+
+    #[call]
+    async fn download(&mut self) -> bool {
+        let mut bytes = Vec::new();
+        TcpStream::connect("bank:80").await.unwrap().read_to_end(&mut bytes).await.unwrap();
+        bytes.into_iter().eq((0..=250).cycle().take(40_000))
+    }
 }
 
 fn readers() -> Simulation {
     let reader = |hub: process_hub::HubBuilder| hub.child::<Reader>().static_children(ChildSpec::of::<Reader>("r", ()));
-    Simulation::of(reader).host("device", device).nodes(1).seeds(0..1).shrink_time(Duration::MAX)
+    Simulation::of(reader).host("device:80", device).nodes(1).seeds(0..1).shrink_time(Duration::MAX)
 }
 
 async fn read(cluster: &Cluster) -> Option<u64> {
@@ -91,6 +98,7 @@ fn each_host_fault_is_detected_shrunk_and_reported() {
         (Fault::HostCut, "n1 and device cannot reach each other"),
         (Fault::HostSlow, "The packets of device are delayed"),
         (Fault::HostRestart, "device crashes"),
+        (Fault::HostVanish, "device vanishes"),
     ] {
         let failure = readers().faults(Faults::only([family])).try_run(scenario).unwrap_err();
         let story = failure.story.join("\n");
@@ -109,6 +117,25 @@ fn a_host_is_back_after_all_faults() {
 }
 
 #[test]
+fn a_host_delivers_all_bytes_before_its_close() {
+    let sender = async |_| {
+        let listener = TcpListener::bind("0.0.0.0:80").await?;
+        loop {
+            let (mut stream, _) = listener.accept().await?;
+            stream.write_all(&Vec::from_iter((0..=250).cycle().take(40_000))).await?;
+            stream.flush().await?;
+        }
+    };
+    for name in ["bank", "bank:80"] {
+        readers().host(name, sender).faults(Faults::only([Fault::HostFragments])).run(async |cluster| {
+            cluster.sleep(Duration::from_millis(50)).await;
+            let download = async |_| cluster.ask("r", async |it: ChildRef<Reader>| it.download().await).await;
+            assert_eq!(cluster.workload(10, download).await, [true; 10]);
+        });
+    }
+}
+
+#[test]
 fn an_error_or_a_panic_on_a_host_fails_the_run() {
     let fails = readers().host("bank", async |_| Err(io::Error::other("no vault")));
     let panics = readers().host("bank", async |host: Host| {
@@ -123,9 +150,9 @@ fn an_error_or_a_panic_on_a_host_fails_the_run() {
 }
 
 #[test]
-#[should_panic = "write a name without a port"]
-fn a_host_name_with_a_port_is_refused() {
-    let _ = readers().host("bank:80", device);
+#[should_panic = "write a name and a port"]
+fn a_host_name_with_a_bad_port_is_refused() {
+    let _ = readers().host("bank:http", device);
 }
 
 #[cfg(unix)]

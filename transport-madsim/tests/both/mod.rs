@@ -3,12 +3,15 @@
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
+mod coverage;
 mod direct;
 pub(crate) mod durable;
 mod families;
 mod hosts;
 pub(crate) mod ledger;
 mod promises;
+#[cfg(tokio_unstable)]
+mod repeats;
 pub(crate) mod rows;
 mod services;
 mod stories;

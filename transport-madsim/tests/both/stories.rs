@@ -112,6 +112,18 @@ fn a_durable_story_leaves_the_shards_out() {
     assert!(!report.contains(".shard."), "{report}");
 }
 
+/// Runs the current test again with `INNER_TEST` set, and returns its standard error.
+pub(super) fn in_another_process() -> String {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    for variable in ["RUST_TEST_NOCAPTURE", "SIM_CASE", "SIM_SEEDS", "MADSIM_TEST_SEED"] {
+        command.env_remove(variable);
+    }
+    let output =
+        command.args(["--exact", std::thread::current().name().unwrap()]).env("INNER_TEST", "1").output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
 /// The test runs itself in another process. It passes there, so the test runner drops all captured output, and only
 /// output that bypasses the capture remains.
 #[test]
@@ -126,16 +138,9 @@ fn a_failing_seed_and_the_progress_get_past_the_test_runner() {
         assert_eq!((failure.promise, failure.seed), (Promise::Assertion, 5));
         return assert!(failure.to_string().contains("raise `shrink_time`"), "{failure}");
     }
-    let name = std::thread::current().name().unwrap().to_owned();
-    let mut command = Command::new(std::env::current_exe().unwrap());
-    for variable in ["RUST_TEST_NOCAPTURE", "SIM_CASE", "SIM_SEEDS", "MADSIM_TEST_SEED"] {
-        command.env_remove(variable);
-    }
-    let output = command.args(["--exact", &name]).env("INNER_TEST", "1").output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    let printed = String::from_utf8(output.stderr).unwrap();
+    let (name, printed) = (std::thread::current().name().unwrap().to_owned(), in_another_process());
     let lines: Vec<_> = printed.lines().collect();
-    assert_eq!(lines[0], format!("{name}: seed 5 fails: too many. To repeat it: SIM_CASE=5"));
+    assert_eq!(lines[0], format!("{name}: seed 5 fails: too many. To repeat it: SIM_CASE=5:v2"));
     assert!(lines[1].contains("shrinking has left 5000 of 5000 faults and operations: SIM_CASE=5"), "{printed}");
 }
 

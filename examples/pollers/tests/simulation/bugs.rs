@@ -1,16 +1,18 @@
 //! Children with typical mistakes, in place of the service's own. `--nocapture` prints their reports.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use futures_util::StreamExt;
+use futures_util::{StreamExt, stream};
 use pollers::BoxError;
-use pollers::feed::{Connection, Feed, Reading};
-use pollers::poller::{BACK_OFF, Totals};
+use pollers::feed::{Connection, Feed, Reading, TIMEOUT};
+use pollers::poller::{BACK_OFF, Poller, Totals};
 use pollers::site::Site;
-use process_hub::ServeCause;
 use process_hub::madsim::{Cluster, Failure, Fault, Faults, Simulation, note};
 use process_hub::prelude::*;
+use process_hub::{ServeCause, State, TimerKey};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 use super::{DEVICES, SITE, no_reading_is_lost, reading_goes_on, site};
 
@@ -68,6 +70,58 @@ impl Deaf {
     }
 }
 
+/// Takes one `read` for a whole line, and waits for that read until `timeout`.
+fn careless_feed(timeout: Duration) -> Feed {
+    Feed::new(move |device, clock| {
+        stream::try_unfold(None, move |socket: Option<TcpStream>| {
+            let (device, clock) = (device.clone(), clock.clone());
+            async move {
+                let (mut socket, request) = match socket {
+                    Some(socket) => (socket, "ok\n".to_owned()),
+                    None => (TcpStream::connect(SITE).await?, format!("read {device}\n")),
+                };
+                socket.write_all(request.as_bytes()).await?;
+                socket.flush().await?;
+                let mut line = Vec::new();
+                clock.timeout(timeout, socket.read_buf(&mut line)).await??;
+                let line = String::from_utf8_lossy(&line);
+                let mut numbers = line.split_whitespace().flat_map(str::parse);
+                Ok(numbers.next().map(|number| (Reading { number, value: numbers.next().unwrap_or(0) }, Some(socket))))
+            }
+        })
+    })
+}
+
+/// Cancels its timer for a move, and does not set it again when the move is aborted.
+#[derive(Default)]
+struct Ticker {
+    timer: Option<TimerKey>,
+    ticks: u64,
+}
+
+#[process_hub::child(kind = "ticker")]
+impl Ticker {
+    fn begin_serving(&mut self, cause: ServeCause, ctx: &mut Context<Self>) {
+        if cause == ServeCause::Started {
+            self.timer = Some(ctx.run_every(Duration::from_millis(100), |ticker, _| ticker.ticks += 1));
+        }
+    }
+
+    fn prepare_handover(&mut self, ctx: &mut Context<Self>) -> Result<Option<State>, ChildError> {
+        self.timer.take().into_iter().for_each(|timer| ctx.cancel(timer));
+        Ok(None)
+    }
+
+    fn accept_handover(&mut self, _: State, _: &mut Context<Self>) -> Result<(), ChildError> {
+        Ok(())
+    }
+
+    #[call]
+    fn ticks(&self) -> u64 {
+        self.ticks
+    }
+}
+
 /// A watchdog that reports the time of its count, with or without its token.
 struct Reporter {
     is_fenced: bool,
@@ -76,13 +130,14 @@ struct Reporter {
 #[process_hub::child(kind = "watchdog")]
 impl Reporter {
     fn start(is_fenced: bool, ctx: &mut Context<Self>) -> Result<Self, ChildError> {
-        ctx.interval(Duration::from_millis(500), || ReporterMessage::Check);
+        ctx.interval(Duration::from_secs(1), || ReporterMessage::Check);
         Ok(Self { is_fenced })
     }
 
     #[call]
     async fn check(&mut self, ctx: &mut Context<Self>) {
-        let millis = ctx.now().0 / 1_000;
+        // Faults skew the node's clocks, but not this one.
+        let millis = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() % 1_000_000;
         process_hub::mark("counted, not yet reported");
         let Ok(mut site) = Connection::to(SITE.to_owned()).await else { return };
         let token = if self.is_fenced { ctx.token().to_sortable_text() } else { "-".to_owned() };
@@ -99,7 +154,7 @@ fn with<C: Child<Args: Copy + Sync>>(ids: &'static [&str], args: C::Args, faults
         let specs = ids.iter().map(|id| ChildSpec::of::<C>(*id, args)).collect::<Result<Vec<_>, _>>()?;
         Ok::<_, BoxError>(node.hub(config).child::<C>().static_children(specs).start().await?)
     });
-    simulation.host("site", site).faults(faults).seeds(0..200).shrink_time(Duration::MAX)
+    simulation.host(SITE, site).faults(faults).seeds(0..100).shrink_time(Duration::MAX)
 }
 
 /// Asserts that the failure is small, and that its report has these texts.
@@ -121,30 +176,82 @@ fn a_missing_reconnect_is_found() {
     assert_mentions(&failure, &["is read again", "site"]);
 }
 
+fn careless(timeout: Duration) -> Simulation {
+    with::<Poller>(&DEVICES, (), Faults::any()).resources(move |hub, _| hub.resource(careless_feed(timeout)))
+}
+
+#[test]
+fn a_reader_without_a_timeout_is_found() {
+    let reads_again = async |cluster: Arc<Cluster>| {
+        cluster.quiet().await;
+        let read = || cluster.shared::<Site>().stats().acknowledged.get("dev0").copied();
+        let (before, deadline) = (read(), cluster.wall_clock() + 3 * TIMEOUT);
+        cluster.until("dev0 is read or overdue", || read() > before || cluster.wall_clock() > deadline).await;
+        assert!(read() > before, "dev0 is no longer read");
+    };
+    let failure = careless(Duration::from_secs(3_600)).try_run(reads_again).unwrap_err();
+    assert_mentions(&failure, &["is no longer read", "site vanishes"]);
+    careless(TIMEOUT).case(&failure.case).run(reads_again);
+}
+
+#[test]
+fn a_read_that_is_taken_for_a_line_is_found() {
+    let sums_are_right = async |cluster: Arc<Cluster>| {
+        cluster.quiet().await;
+        for device in DEVICES {
+            let Totals { last, count, sum } =
+                cluster.ask(device, async |it: ChildRef<Poller>| pollers::poller::PollerCalls::totals(&it).await).await;
+            let expected: u64 = (1..=last).map(|number| number % 10).sum();
+            assert!(count < last || sum == expected, "{device} has the sum {sum} instead of {expected}");
+        }
+    };
+    let failure = careless(TIMEOUT).try_run(sums_are_right).unwrap_err();
+    assert_mentions(&failure, &["has the sum", "A read from site gets only"]);
+    careless(TIMEOUT).resources(|hub, _| hub.resource(Feed::at(SITE))).case(&failure.case).run(sums_are_right);
+}
+
+#[test]
+fn a_timer_that_is_lost_in_an_aborted_move_is_found() {
+    let failure = with::<Ticker>(&["clock"], (), Faults::planned()).try_run(async |cluster| {
+        cluster.quiet().await;
+        let ticks = async || cluster.ask("clock", async |it: ChildRef<Ticker>| it.ticks().await).await;
+        let before = ticks().await;
+        cluster.sleep(Duration::from_millis(300)).await;
+        assert!(ticks().await != before, "clock stands still");
+    });
+    assert_mentions(
+        &failure.unwrap_err(),
+        &["sets timer 0", "handles timer 0", "cancels timer 0", "its move is aborted"],
+    );
+}
+
 fn reporter(is_fenced: bool, faults: Faults) -> Simulation {
-    // A takeover must fit into a pause, which lasts for up to six seconds.
-    with::<Reporter>(&["watchdog"], is_fenced, faults.at_most(3)).hub(|config| {
-        [config.lease, config.stop_timeout, config.pause_bound] = [1_000, 500, 200].map(Duration::from_millis);
-    })
+    with::<Reporter>(&["watchdog"], is_fenced, faults)
 }
 
 async fn no_report_is_stale(cluster: Arc<Cluster>) {
     let mut latest = 0;
-    for _ in 0..1_200 {
-        let (_, millis) = cluster.shared::<Site>().stats().report;
-        assert!(millis + 100 > latest, "the count of {millis} ms has replaced that of {latest} ms");
-        latest = millis;
-        cluster.sleep(Duration::from_millis(10)).await;
-    }
+    let watch = async {
+        loop {
+            let (_, millis) = cluster.shared::<Site>().stats().report;
+            // The network alone can delay a report for some seconds.
+            assert!(millis + 8_000 > latest, "the count of {millis} ms has replaced that of {latest} ms");
+            latest = millis;
+            cluster.sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::select! { () = watch => {}, () = cluster.quiet() => {} }
 }
 
 #[test]
 fn an_unfenced_write_is_found_at_a_mark() {
-    let pauses = Faults::only([Fault::Pause]);
-    let failure = reporter(false, pauses.clone()).try_run(no_report_is_stale).unwrap_err();
-    assert_mentions(&failure, &["has replaced", "reaches the mark \"counted, not yet reported\"", "is paused"]);
-    reporter(true, pauses.clone()).case(&failure.case).run(no_report_is_stale);
-    reporter(false, pauses.ignore_marks()).case(&failure.seed.to_string()).run(no_report_is_stale);
+    let failure = reporter(false, Faults::any()).try_run(no_report_is_stale).unwrap_err();
+    assert_mentions(
+        &failure,
+        &["has replaced", "reaches the mark \"counted, not yet reported\"", "is paused", "takes over from"],
+    );
+    reporter(true, Faults::any()).case(&failure.case).run(no_report_is_stale);
+    reporter(false, Faults::any().ignore_marks()).case(&failure.seed.to_string()).run(no_report_is_stale);
 }
 
 #[test]

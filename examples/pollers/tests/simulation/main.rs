@@ -9,7 +9,7 @@ use std::time::Duration;
 use pollers::poller::{Poller, PollerCalls, Totals};
 use pollers::site::Site;
 use process_hub::ChildRef;
-use process_hub::madsim::{Cluster, Faults, Host, Simulation};
+use process_hub::madsim::{Cluster, Faults, Host, Reached, Simulation};
 use tokio::net::TcpListener;
 
 const SITE: &str = "site:4000";
@@ -21,8 +21,8 @@ async fn site(host: Host) -> std::io::Result<()> {
 
 fn service() -> Simulation {
     Simulation::service(async |node| pollers::open(&node, SITE, DEVICES.len()).await)
-        .host("site", site)
-        .marks(["counted, not yet reported"])
+        .host(SITE, site)
+        .require([Reached::Mark("counted, not yet reported"), Reached::AbortedMove])
         .record(concat!(env!("CARGO_TARGET_TMPDIR"), "/sim-runs"))
 }
 
@@ -51,7 +51,7 @@ fn planned_acts_lose_no_reading() {
 
 #[test]
 fn the_service_recovers_from_any_fault() {
-    service().faults(Faults::any()).run(async |cluster| {
+    service().faults(Faults::any()).require([Reached::Takeover, Reached::Lock]).run(async |cluster| {
         reading_goes_on(cluster.clone()).await;
         let report = || cluster.shared::<Site>().stats().report;
         let before = report();
