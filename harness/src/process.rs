@@ -189,6 +189,11 @@ impl Drop for Spawned {
     /// After a crash, the first wrapper to be dropped drops all of the process's tasks, in spawn order. This keeps runs
     /// deterministic: tokio's own drop order depends on earlier runs, and would decide which socket closes first.
     fn drop(&mut self) {
+        // After a panic, turmoil with `tokio_unstable` drops all tasks while its scheduler is borrowed. A destructor that
+        // woke another task would then abort the test program, so the tasks of such a failed run are leaked.
+        if !self.process.is_killed() && panics::last().1.is_some() {
+            return;
+        }
         let mut tasks = lock(&self.process.tasks);
         let all = self.process.is_killed().then(|| std::mem::take(&mut tasks.waiting));
         let own = tasks.waiting.remove(&self.number);
