@@ -113,7 +113,7 @@ fn a_short_leave_timeout_is_noticed() {
 
 #[test]
 fn a_release_that_the_last_cannot_read_is_noticed() {
-    assert_noticed(shop(release::<1>).upgrade(release::<3>).seeds(4..20), "has failed");
+    assert_noticed(shop(release::<1>).upgrade(release::<3>).seeds(2..100), "has failed");
 }
 
 #[test]
