@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 
 use crate::shared::{Command, Hub, Report, await_answer};
 use crate::wait::unless;
+use crate::witness::Narrator;
 use crate::{Child, ChildRef, Context, TaskKey};
 
 /// A future for the end of one instance, from [`Hub::monitor`]. Dropping the monitor ends the watch.
@@ -124,12 +125,19 @@ impl<C: Child> Context<C> {
     ) -> TaskKey {
         let (hub, id) = (other.hub.clone(), other.id().clone());
         let pid = other.pid.as_deref().cloned().or_else(|| other.pid());
+        let narrator = Narrator::of(self);
+        narrator.note(format_args!("watches {id}"));
         let ended = async move {
-            let pid = match pid {
-                Some(pid) => pid,
-                None => Box::pin(hub.next_pid(&id)).await?,
+            let ended = async {
+                let pid = match pid {
+                    Some(pid) => pid,
+                    None => Box::pin(hub.next_pid(&id)).await?,
+                };
+                Ok::<_, MonitorError>(hub.monitor_pid(&id, pid).await?.await)
             };
-            Ok::<_, MonitorError>(hub.monitor_pid(&id, pid).await?.await)
+            let ended = ended.await;
+            narrator.note(format_args!("ends its watch of {id} with {ended:?}"));
+            ended
         };
         self.spawn_cancellable(ended, then)
     }

@@ -13,6 +13,7 @@ use process_hub_core::Time;
 
 use self::named::NamedTimers;
 use crate::runtime::{AnyRuntime, BoxFuture};
+use crate::witness::Narrator;
 
 /// Identifies a child's timer, to cancel it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -55,20 +56,31 @@ pub(crate) struct Timers<M> {
     first_late: u64,
     named: Option<Box<NamedTimers<M>>>,
     sleep: Option<(Time, BoxFuture<()>)>,
+    pub(crate) narrator: Narrator,
 }
 
 impl<M> Default for Timers<M> {
     fn default() -> Self {
-        Self { due: BTreeMap::new(), index: None, next: 0, first_late: 0, named: None, sleep: None }
+        Self {
+            due: BTreeMap::new(),
+            index: None,
+            next: 0,
+            first_late: 0,
+            named: None,
+            sleep: None,
+            narrator: Narrator::default(),
+        }
     }
 }
 
 impl<M> Timers<M> {
-    pub(crate) fn once(&mut self, at: Time, message: M) -> TimerKey {
-        self.insert(at, TimerKind::Once(message))
+    pub(crate) fn once(&mut self, now: Time, span: Duration, message: M) -> TimerKey {
+        self.narrator.note(format_args!("sets timer {} for {span:?}", self.next));
+        self.insert(now + span, TimerKind::Once(message))
     }
 
     pub(crate) fn every(&mut self, now: Time, period: Duration, make: MakeMessage<M>) -> TimerKey {
+        self.narrator.note(format_args!("sets timer {} for every {period:?}", self.next));
         self.insert(now + period, TimerKind::Every(period, make))
     }
 
@@ -100,6 +112,7 @@ impl<M> Timers<M> {
     }
 
     pub(crate) fn cancel(&mut self, timer: TimerKey) {
+        self.narrator.note(format_args!("cancels timer {}", timer.number));
         if self.index.is_none() && self.due.len() <= MAX_SCANNED {
             return self.due.retain(|(_, number), kind| *number != timer.number || kind.is_named());
         }
@@ -139,6 +152,11 @@ impl<M> Timers<M> {
     )]
     fn fire(&mut self, now: Time) -> M {
         let ((at, number), due) = self.due.pop_first().expect("a timer is due");
+        match &due {
+            TimerKind::Named(name) => self.narrator.note(format_args!("handles timer {name:?}")),
+            _ if number == IDLE_TIMER => {}
+            _ => self.narrator.note(format_args!("handles timer {number}")),
+        }
         if let Some(index) = &mut self.index {
             index.0.remove(&number);
         }

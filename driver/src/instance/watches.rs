@@ -11,6 +11,7 @@ use crate::child::{Child, ChildError, ServeCause};
 use crate::instance::background::Event;
 use crate::instance::mailbox::Mailbox;
 use crate::instance::{Outcome, guarded, outcome};
+use crate::witness::Narrator;
 use crate::{ChildRef, Context, TaskKey};
 
 type Name = (HubId, ChildId);
@@ -53,6 +54,7 @@ impl<C: Child> Context<C> {
     }
 
     fn open_watch(&mut self, name: Name, from: WatchFrom) {
+        Narrator::of(self).note(format_args!("watches {}", name.1));
         let (own, is_own) = (self.hub(), *self.hub().id() == name.0);
         let other = || own.shared().node.hubs.read().unwrap_or_else(PoisonError::into_inner).get(&name.0).cloned();
         let hub = if is_own { Some(own.clone()) } else { other() };
@@ -90,6 +92,7 @@ pub(super) async fn report<C: Child>(
     report: WatchReport,
 ) -> Outcome {
     let (name, reason) = *report;
+    Narrator::of(ctx).note(format_args!("ends its watch of {} with {reason:?}", name.1));
     ctx.close_watch(&name);
     let interruption = guarded(mailbox, async { child.watch_ended(name.1, reason, ctx).await }).await.err();
     outcome(ctx, interruption)

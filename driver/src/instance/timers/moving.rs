@@ -55,8 +55,8 @@ pub(crate) fn unpack<C: Child>(ctx: &mut Context<C>, belongings: &Belongings) ->
         return Ok(());
     }
     let Packed { clock, pending, used } = codec::decode_state(&belongings.timers)?;
-    let here = clock_id(ctx);
-    let timers = &mut ctx.background.get_or_insert_default().timers;
+    let (here, now) = (clock_id(ctx), ctx.now());
+    let timers = ctx.timers();
     let repeated = Vec::from_iter(timers.named_mut().pending.keys().filter(|name| used.may_contain(name)).cloned());
     for name in repeated {
         timers.remove_named(&name);
@@ -72,6 +72,7 @@ pub(crate) fn unpack<C: Child>(ctx: &mut Context<C>, belongings: &Belongings) ->
         } else if trail.len() > MAX_TRAIL {
             trail.remove(0);
         }
+        timers.narrator.note(format_args!("inherits timer {name:?}, due in {:?}", at.since(now)));
         timers.set_named(name, at, Event::Message(message), trail);
     }
     Ok(())

@@ -76,12 +76,16 @@ impl<C: Child> Context<C> {
     /// idle child alive. A restart or a crash ends the timer.
     pub fn set_timer(&mut self, name: impl AsRef<str>, span: Duration, message: C::Message) {
         let (name, at) = (SmolStr::new(name), self.now() + span);
-        self.background.get_or_insert_default().timers.set_named(name, at, Event::Message(message), Trail::new());
+        let timers = self.timers();
+        timers.narrator.note(format_args!("sets timer {name:?} for {span:?}"));
+        timers.set_named(name, at, Event::Message(message), Trail::new());
     }
 
     /// Cancels a named timer, even if it is due. Returns whether the timer was pending.
     pub fn cancel_timer(&mut self, name: impl AsRef<str>) -> bool {
-        self.background.as_mut().and_then(|background| background.timers.remove_named(name.as_ref())).is_some()
+        let (Some(background), name) = (&mut self.background, name.as_ref()) else { return false };
+        background.timers.narrator.note(format_args!("cancels timer {name:?}"));
+        background.timers.remove_named(name).is_some()
     }
 
     /// The time until a named timer fires: zero if the timer is due, and `None` unless it is pending.
