@@ -2,13 +2,14 @@
 //! one node, then with three on an in-memory network. Counting this process's processor time keeps the results stable on a
 //! busy machine.
 //!
-//! `cargo bench -p process-hub-driver [-- CHILDREN]`. The argument `monitors` skips the other parts.
+//! `cargo bench -p process-hub-driver [-- CHILDREN]`. The argument `monitors` or `moves` skips the other parts.
 
 #![allow(clippy::unwrap_used, missing_docs, reason = "a bench ends where what it needs is not there")]
 
 extern crate process_hub as driver;
 
-#[path = "../tests/support/mod.rs"]
+mod moves;
+#[path = "../../tests/support/mod.rs"]
 mod support;
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -23,12 +24,15 @@ use support::{Ask, Counter, Network, hub, id, node};
 
 static ALLOCATED_BYTES: AtomicUsize = AtomicUsize::new(0);
 
+static PEAK_BYTES: AtomicUsize = AtomicUsize::new(0);
+
 struct Counting;
 
 // SAFETY: every call is forwarded unchanged to the system allocator; this wrapper only counts sizes.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        ALLOCATED_BYTES.fetch_add(layout.size(), Ordering::Relaxed);
+        let before = ALLOCATED_BYTES.fetch_add(layout.size(), Ordering::Relaxed);
+        PEAK_BYTES.fetch_max(before + layout.size(), Ordering::Relaxed);
         unsafe { System.alloc(layout) }
     }
     unsafe fn dealloc(&self, place: *mut u8, layout: Layout) {
@@ -201,11 +205,17 @@ fn main() {
     let count = std::env::args().filter_map(|arg| arg.parse().ok()).next().unwrap_or(usual);
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(async {
-        if std::env::args().all(|arg| arg != "monitors") {
+        let only = std::env::args().find(|arg| arg == "monitors" || arg == "moves");
+        if only.is_none() {
             measure(1, count).await;
             measure(3, count).await;
         }
-        monitors(count / 10).await;
-        monitors(count).await;
+        if only.as_deref() != Some("moves") {
+            monitors(count / 10).await;
+            monitors(count).await;
+        }
+        if only.as_deref() != Some("monitors") {
+            moves::measure(count / 5).await;
+        }
     });
 }
