@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use crate::config::limits;
 use crate::driver::{CallKey, QueuedMessage};
-use crate::id::{Kind, Member};
+use crate::id::{Kind, Member, Token};
 use crate::protocol::Form;
 use crate::registry::Key;
 use crate::time::{Time, earlier};
@@ -138,6 +138,8 @@ pub(super) struct Backlog {
     /// The flushes that other nodes await from this one.
     pub(super) owed_flushes: Vec<CallKey>,
     pub(super) has_parcel_under_way: bool,
+    /// The copy that was still listed for the leaver that sent the last parcel, and so no longer serves.
+    pub(super) stale_copy: Option<Token>,
     /// No parcel leaves before this time, since the last one was refused.
     pub(super) next_parcel_at: Time,
     /// The member that knows of the casts.
@@ -192,13 +194,18 @@ impl Backlog {
 
     /// Whether a message that entered the mailbox now could overtake another.
     pub(super) fn holds_back_arrivals(&self) -> bool {
-        self.len() > 0 || self.awaited_flushes > 0
+        self.len() > 0 || self.holds_back_senders()
     }
 
-    /// Whether a new message fits, if the other backlogs have `other_bytes`.
-    pub(super) fn fits(&self, message: &QueuedMessage, other_bytes: usize) -> bool {
-        let new_bytes = self.newer.bytes + self.waiters.bytes + size_of(message);
-        new_bytes <= limits::BACKLOG_BYTES / 16 && other_bytes + new_bytes <= limits::BACKLOG_BYTES / 4
+    /// Whether a new message fits beside the `others`. A first one always does, so that no child blocks another.
+    pub(super) fn fits(&self, message: &QueuedMessage, others: &Backlogs) -> bool {
+        let bytes = self.new_bytes() + size_of(message);
+        self.new_bytes() == 0
+            || bytes <= limits::BACKLOG_BYTES / 16 && others.new_bytes + bytes <= limits::BACKLOG_BYTES / 4
+    }
+
+    fn new_bytes(&self) -> usize {
+        self.newer.bytes + self.waiters.bytes
     }
 
     /// Removes all calls but those of the waiters.
@@ -218,7 +225,7 @@ impl Backlog {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.older.bytes + self.newer.bytes + self.waiters.bytes
+        self.older.bytes + self.new_bytes()
     }
 
     fn deadline(&self) -> Option<Time> {
@@ -236,6 +243,7 @@ pub(super) struct Backlogs {
     by_child: BTreeMap<Key, Box<Backlog>>,
     deadlines: BTreeSet<(Time, Key)>,
     bytes: usize,
+    new_bytes: usize,
     owning_casts: usize,
 }
 
@@ -264,6 +272,7 @@ impl Backlogs {
     pub(super) fn take(&mut self, key: &Key) -> Box<Backlog> {
         let Some(backlog) = self.by_child.remove(key) else { return Box::default() };
         self.bytes -= backlog.bytes();
+        self.new_bytes -= backlog.new_bytes();
         self.owning_casts -= usize::from(backlog.owns_casts());
         if let Some(at) = backlog.deadline() {
             self.deadlines.remove(&(at, key.clone()));
@@ -275,6 +284,7 @@ impl Backlogs {
         invariant!(self.get(key).is_none(), "the backlog of {} has changed while it was taken out", key.id);
         if backlog.is_needed() {
             self.bytes += backlog.bytes();
+            self.new_bytes += backlog.new_bytes();
             self.owning_casts += usize::from(backlog.owns_casts());
             self.deadlines.extend(backlog.deadline().map(|at| (at, key.clone())));
             self.by_child.insert(key.clone(), backlog);

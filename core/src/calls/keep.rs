@@ -92,9 +92,7 @@ impl Calls {
         let outruns_child = !is_delayed && backlog.is_overrun();
         let admitted = match receiver {
             Receiver::Stuck | Receiver::Absent => Err(CallError::NotFound(key.id.clone())),
-            _ if outruns_child || !backlog.fits(&message, self.backlogs.bytes()) => {
-                Err(CallError::Overloaded(key.id.clone()))
-            }
+            _ if outruns_child || !backlog.fits(&message, &self.backlogs) => Err(CallError::Overloaded(key.id.clone())),
             _ => Ok(()),
         };
         if admitted.is_ok() {
@@ -129,7 +127,7 @@ impl Calls {
         let mut backlog = self.take_backlog(step, routes.site, key);
         if backlog.kind.as_ref().is_none_or(|declared| kind.is_some_and(|kind| kind != declared)) {
             self.count_dropped(step, &key.id, DropCause::Ended, 1);
-        } else if backlog.fits(&cast, self.backlogs.bytes()) {
+        } else if backlog.fits(&cast, &self.backlogs) {
             backlog.push(cast, true);
         } else {
             self.count_dropped(step, &key.id, DropCause::MailboxFull, 1);
@@ -272,6 +270,8 @@ impl Calls {
         let is_active = receiver == Receiver::Active(sequence);
         for delivered in 0.. {
             let waiter = match backlog.due_waiter() {
+                // The oldest casts may yet come back.
+                _ if is_active && backlog.has_parcel_under_way => return,
                 _ if is_active && backlog.older.len() > 0 => None,
                 _ if backlog.awaited_flushes > 0 => return,
                 None if is_active && backlog.newer.len() > 0 => None,

@@ -131,6 +131,7 @@ impl Calls {
             return;
         }
         let active = site.registry.peer_rows(key).filter(|row| serves(row, &site.registry) && row.role == Role::Active);
+        let active = active.filter(|row| Some(site.registry.token(row)) != backlog.stale_copy);
         let row = active.max_by_key(|row| (row.lineage, row.token));
         let to = row.map(|row| &site.registry.host(row.host).member).or_else(|| next_keeper(site, key));
         let Some((to, kind)) = to.filter(|to| site.can_call(to)).zip(backlog.kind.clone()) else { return };
@@ -244,6 +245,11 @@ impl Calls {
                 let taken = if backlog.kind != Some(kind) || is_leaving || bytes > limits::BACKLOG_BYTES {
                     Err(CallError::Overloaded(key.id.clone()))
                 } else {
+                    let listed =
+                        site.registry.peer_rows(key).find(|row| site.registry.host(row.host).member == call.caller);
+                    backlog.stale_copy = listed
+                        .filter(|row| row.state == RowState::Running && site.view.is_leaving(&call.caller.node))
+                        .map(|row| site.registry.token(row));
                     backlog.delayed += casts.len();
                     casts.into_iter().for_each(|cast| backlog.older.push(cast));
                     Ok(Bytes::new())

@@ -216,8 +216,24 @@ impl Calls {
         {
             self.await_own_casts(step, routes, key, &routes.site.me);
         }
-        if !sabotaged!(self.defect, KeepWaiting) {
-            self.take_waiting(key).into_iter().for_each(|number| self.dispatch_again(step, routes, number));
+        if sabotaged!(self.defect, KeepWaiting) {
+            return;
+        }
+        let mut waiting = self.take_waiting(key);
+        while let Some(number) = waiting.pop_first() {
+            let renumbered = self.next_number + 1;
+            self.dispatch_again(step, routes, number);
+            // The later messages would be held back too. This one takes its place in front of them again.
+            if self.backlogs.get(key).is_some_and(|backlog| backlog.has_held_senders)
+                && self.waiting_for_copy.get(key).is_some_and(|held| held.contains(&renumbered))
+                && let Some(call) = self.remove(renumbered)
+            {
+                self.deadlines.insert((call.deadline, number));
+                self.open.insert(number, call);
+                waiting.extend(self.take_waiting(key).into_iter().chain([number]));
+                self.waiting_for_copy.insert(key.clone(), waiting);
+                return;
+            }
         }
     }
 

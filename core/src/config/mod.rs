@@ -70,7 +70,7 @@ pub mod limits {
     /// The maximum number of messages that wait for one child to come up.
     pub const WAITING_MESSAGES: usize = 1_024;
     /// The most bytes of messages that a hub keeps for its children on one node, outside their mailboxes. New messages
-    /// may take a quarter of that, and a sixteenth for one child.
+    /// have a limit of their own: a quarter of that, and a sixteenth for one child.
     pub const BACKLOG_BYTES: usize = 1 << 30;
     /// How long a node keeps the casts of a child that does not serve.
     pub const BACKLOG_TIME: core::time::Duration = core::time::Duration::from_secs(300);

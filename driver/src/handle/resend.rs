@@ -24,7 +24,7 @@ pub(crate) const OFFER_SERVICE: &str = "offer";
 const OFFER_PROTOCOL: u16 = 7;
 
 /// How long such a cast waits here. An offer does not say when its sender gives up.
-const OFFER_WAIT: Duration = Duration::from_millis(16);
+const OFFER_WAIT: Duration = Duration::from_millis(250);
 
 /// The second attempt follows at once. Then the pause doubles between these values.
 const MIN_BACKOFF: Duration = Duration::from_millis(1);
