@@ -65,7 +65,11 @@ impl StateTrials {
     pub(crate) fn record(&mut self, site: &Site, id: &ChildId, trial: Trial) -> Option<SmolStr> {
         let key = Key::new(id);
         let kind = &site.registry.winner(&key)?.spec.kind;
-        let trials = self.kinds.get_mut(kind)?;
+        // A kind without a state can still fail on its timers.
+        let trials = match trial {
+            Trial::Undecodable(_) => self.kinds.entry(kind.clone()).or_default(),
+            _ => self.kinds.get_mut(kind)?,
+        };
         trials.awaited.remove(&key);
         match trial {
             Trial::Inconclusive => None,

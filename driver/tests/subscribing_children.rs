@@ -148,9 +148,13 @@ async fn the_last_events_arrive_if_the_publisher_ends_during_the_move() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_closure_can_end_its_subscription() {
+async fn a_closure_ends_its_subscription_for_good() {
     let [hot, _] = swaps();
-    let (nodes, ticker) = listening(hot, None, Listener { last_wanted: Some(2), ..Listener::default() }).await;
-    ticker.call(4).await.unwrap();
-    assert_eq!(seen(&nodes).await, [0, 1, 2]);
+    let listener = Listener { last_wanted: Some(2), subscribes_in_start: true, ..Listener::default() };
+    let (nodes, ticker) = listening(hot, None, listener).await;
+    for _ in 0..3 {
+        ticker.call(4).await.unwrap();
+        assert_eq!(seen(&nodes).await, [0, 1, 2]);
+        assert!(move_on(&nodes, "l").await);
+    }
 }

@@ -105,7 +105,12 @@ impl Watches {
         self.cancel(step, caller);
         let (key, past) = (Key::new(id), self.past.0.of(step.now, id));
         let (mark, ends) = if let WatchFrom::Mark(mark) = from {
-            (mark, past.filter(|end| end.mark >= mark).cloned().collect())
+            // An instance that has come back into view has several ends, of which the last one holds.
+            let mut seen = BTreeSet::new();
+            let mut ends: VecDeque<_> =
+                past.rev().filter(|end| end.mark >= mark && seen.insert(end.pid.clone())).cloned().collect();
+            ends.make_contiguous().reverse();
+            (mark, ends)
         } else {
             let oldest = rows(site, &key).map(|row| WatchMark(row.lineage, row.token)).min();
             let after_past = || past.map(|end| WatchMark(end.mark.0, end.mark.1.saturating_add(1))).max();

@@ -89,7 +89,9 @@ pub(super) async fn accept_state<C: Child>(
             let adopted = adopt(child, ctx, state.clone(), belongings.as_deref());
             let (result, cut) = split_result(guarded_until(mailbox, until, adopted).await);
             let trial = match &result {
-                Ok(Some(())) if !state.bytes().is_empty() => Trial::Decoded,
+                Ok(Some(())) if !state.bytes().is_empty() || belongings.is_some_and(|it| !it.timers.is_empty()) => {
+                    Trial::Decoded
+                }
                 Err(error) if state.is_undecodable() => Trial::Undecodable(error.clone()),
                 _ => Trial::Inconclusive,
             };

@@ -15,8 +15,8 @@ use crate::context::Context;
 use crate::instance::mailbox::{Mailbox, Snapshot};
 use crate::instance::spans::Boxed;
 use crate::instance::{
-    Interruption, LiveInstance, Outcome, drop_guarded, end, guarded, handover, idle, note_panic, outcome, report_end,
-    serving,
+    Interruption, LiveInstance, Outcome, drop_guarded, end, guarded, guarded_until, handover, idle, note_panic,
+    outcome, report_end, serving,
 };
 use crate::shared::Report;
 use crate::state::State;
@@ -24,6 +24,8 @@ use crate::wait::unless;
 
 /// The pause before each retry. Together they are shorter than the default timeout of a waiting call.
 const PAUSES: [Duration; 3] = [Duration::from_millis(100), Duration::from_millis(400), Duration::from_millis(1_600)];
+/// The core sees a running instance, so no other timeout ends a retry that hangs.
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Lets a standby or a frozen instance serve, and drops its snapshot once that has succeeded.
 pub(super) async fn begin_serving<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mailbox) -> Outcome {
@@ -86,15 +88,16 @@ async fn retry<C: Child>(
         if mailbox.stops_without_state() {
             break ExitReason::Shutdown;
         }
-        let rebuilt = guarded(&mailbox, rebuild(&mut ctx, &snapshot)).await;
+        let rebuilt = guarded_until(&mailbox, ctx.sleep(TIMEOUT), rebuild(&mut ctx, &snapshot)).await;
         error = match rebuilt {
-            Ok(Ok(child)) => {
+            Ok(Some(Ok(child))) => {
                 idle::set_timer(&mut ctx, &mailbox);
                 mailbox.keep_snapshot(snapshot);
                 mailbox.serve_again(ctx.token().clone());
                 return Some(LiveInstance::new(child, ctx, mailbox, false));
             }
-            Ok(Err(error)) => error.into_text(),
+            Ok(Some(Err(error))) => error.into_text(),
+            Ok(None) => SmolStr::new_static("`start` and `accept_handover` took too long"),
             Err(Interruption::Panicked(text)) => {
                 note_panic(&ctx);
                 text

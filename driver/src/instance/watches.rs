@@ -2,6 +2,7 @@
 
 use std::future::pending;
 use std::sync::{Arc, OnceLock, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::id::{ChildId, HubId};
@@ -12,7 +13,7 @@ use crate::instance::background::Event;
 use crate::instance::mailbox::Mailbox;
 use crate::instance::{Outcome, guarded, outcome};
 use crate::witness::Narrator;
-use crate::{ChildRef, Context, TaskKey};
+use crate::{ChildRef, Context, Hub, TaskKey};
 
 type Name = (HubId, ChildId);
 /// Each open watch has a task, and a mark once that is known.
@@ -20,7 +21,7 @@ pub(crate) type Watches = WatchList<(TaskKey, Arc<OnceLock<WatchMark>>)>;
 pub(crate) type WatchReport = Box<(Name, EndReason)>;
 
 impl<C: Child> Context<C> {
-    /// Follows `other` by its name, as [`Hub::watch`](crate::Hub::watch) does, and calls [`Child::watch_ended`] once.
+    /// Follows `other` by its name, as [`Hub::watch`] does, and calls [`Child::watch_ended`] once.
     /// Does nothing if this child watches that name already.
     ///
     /// With handover, the watch moves with this child. A watch from [`Child::start`] that is over stays over, although
@@ -55,12 +56,11 @@ impl<C: Child> Context<C> {
 
     fn open_watch(&mut self, name: Name, from: WatchFrom) {
         Narrator::of(self).note(format_args!("watches {}", name.1));
-        let (own, is_own) = (self.hub(), *self.hub().id() == name.0);
-        let other = || own.shared().node.hubs.read().unwrap_or_else(PoisonError::into_inner).get(&name.0).cloned();
-        let hub = if is_own { Some(own.clone()) } else { other() };
+        let (own, is_own) = (self.hub().clone(), *self.hub().id() == name.0);
         let mark = Arc::new(if let WatchFrom::Mark(mark) = from { OnceLock::from(mark) } else { OnceLock::new() });
         let (key, shared_mark) = (name.clone(), mark.clone());
         let ended = async move {
+            let hub = if is_own { Some(own) } else { other_hub(&own, &name.0).await };
             let opened = match hub {
                 Some(hub) => hub.watch_from(&name.1, from).await,
                 None => Err(MonitorError::UnknownHub(name.0.clone())),
@@ -82,6 +82,18 @@ impl<C: Child> Context<C> {
         let task = self.keyed_task(ended, false);
         self.watches().open.insert(key, (task, shared_mark));
     }
+}
+
+/// Waits 30 s for another hub of this node, since a watcher may move in while a new node still starts its hubs.
+async fn other_hub(own: &Hub, id: &HubId) -> Option<Hub> {
+    for _ in 0..300 {
+        let hub = own.shared().node.hubs.read().unwrap_or_else(PoisonError::into_inner).get(id).cloned();
+        if hub.is_some() {
+            return hub;
+        }
+        own.runtime().sleep_until(own.runtime().now() + Duration::from_millis(100)).await;
+    }
+    None
 }
 
 /// Runs [`Child::watch_ended`]. Until now the watch was open, and so would have travelled.

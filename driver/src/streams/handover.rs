@@ -21,6 +21,8 @@ struct Packed {
     from: NodeId,
     published: Option<History>,
     subscriptions: Vec<(Key, Bookmark)>,
+    /// The subscriptions from `start` that the child has ended.
+    closed: Vec<Key>,
 }
 
 impl<C: Child> Context<C> {
@@ -33,13 +35,18 @@ impl<C: Child> Context<C> {
         };
         let epoch = has_log.then(|| self.stream_epoch());
         let published = epoch.map(|epoch| with_logs(self.hub(), |logs, _, _| logs.hand_over(epoch)));
-        let (open, mut room) = (self.background.as_ref().and_then(|it| it.subscriptions.as_deref()), MAX_UNREAD_BYTES);
+        let (all, mut room) = (self.background.as_ref().and_then(|it| it.subscriptions.as_deref()), MAX_UNREAD_BYTES);
         let subscriptions: Vec<_> =
-            open.into_iter().flatten().map(|(key, it)| (key.clone(), it.bookmark(&mut room))).collect();
-        if published.is_none() && subscriptions.is_empty() {
+            all.into_iter().flat_map(|all| &all.open).map(|(key, it)| (key.clone(), it.bookmark(&mut room))).collect();
+        let closed: Vec<_> = all
+            .into_iter()
+            .flat_map(|all| all.from_start.iter().filter(|key| !all.open.contains_key(*key)))
+            .cloned()
+            .collect();
+        if published.is_none() && subscriptions.is_empty() && closed.is_empty() {
             return Ok(Bytes::new());
         }
-        let packed = Packed { from: self.hub().member().node.clone(), published, subscriptions };
+        let packed = Packed { from: self.hub().member().node.clone(), published, subscriptions, closed };
         Ok(codec::encode_state(&packed, Encoding::MessagePack)?)
     }
 
@@ -48,8 +55,9 @@ impl<C: Child> Context<C> {
         if bytes.is_empty() {
             return Ok(());
         }
-        let Packed { from, published, subscriptions } = codec::decode_state(bytes)?;
+        let Packed { from, published, subscriptions, closed } = codec::decode_state(bytes)?;
         subscriptions.into_iter().for_each(|(key, bookmark)| self.resume_subscription(key, bookmark));
+        closed.iter().for_each(|key| drop(self.close_inbox(key)));
         let Some(history) = published else { return Ok(()) };
         // Subscribers may have seen the numbers of an instance that has served.
         if self.next_serve_cause != Some(ServeCause::Started) {
@@ -57,6 +65,13 @@ impl<C: Child> Context<C> {
             return Ok(());
         }
         let (epoch, head) = (self.stream_epoch(), history.head);
+        // A retry counts on, because subscribers may have seen the events of the failed try.
+        if self.may_retry {
+            if with_logs(self.hub(), |logs, _, _| logs.last_number(epoch)) != Some(head.number) {
+                self.publish_gap();
+            }
+            return Ok(());
+        }
         if let Some(observer) = &self.hub().0.streams.observer {
             observer.continued(self.id(), head, epoch);
         }

@@ -1,7 +1,7 @@
 //! The subscriptions of a child. Each has a follower of its own, because its position moves with the child.
 
 use std::any::type_name;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 
@@ -17,14 +17,18 @@ use super::ring::Reader;
 use super::{Publisher, Update, feed, lock};
 use crate::instance::background::Event;
 use crate::instance::sources::{Source, TaskKey};
-use crate::{Child, ChildRef, Context, Hub, NodeHandle, codec};
+use crate::{Child, ChildRef, Context, Hub, NodeHandle, ServeCause, codec};
 
 /// Identifies a publisher.
 pub(super) type Key = (HubId, ChildId);
-pub(crate) type Subscriptions<C> = BTreeMap<Key, Subscribed<C>>;
 /// An event with its number, or `None` for a gap.
 type Item = Option<(u64, Bytes)>;
 type Handler<C> = Arc<Mutex<dyn FnMut(&mut C, Item, &mut Context<C>) + Send>>;
+
+pub(crate) struct Subscriptions<C: Child> {
+    pub(super) open: BTreeMap<Key, Subscribed<C>>,
+    pub(super) from_start: BTreeSet<Key>,
+}
 
 /// A child's subscription to one publisher.
 pub(crate) struct Subscribed<C: Child> {
@@ -135,7 +139,10 @@ impl<C: Child> Context<C> {
             then(child, update, ctx);
         }));
         let key = key_of(publisher);
-        match self.subscriptions().get_mut(&key) {
+        if self.next_serve_cause == Some(ServeCause::Started) {
+            self.subscriptions().from_start.insert(key.clone());
+        }
+        match self.subscriptions().open.get_mut(&key) {
             Some(subscribed) => subscribed.handler = Some(handler),
             None => self.open_inbox(&publisher.hub, key.1, Bookmark::default(), Some(handler)),
         }
@@ -156,7 +163,8 @@ impl<C: Child> Context<C> {
     }
 
     fn subscriptions(&mut self) -> &mut Subscriptions<C> {
-        self.background.get_or_insert_default().subscriptions.get_or_insert_default()
+        let new = || Box::new(Subscriptions { open: BTreeMap::new(), from_start: BTreeSet::new() });
+        self.background.get_or_insert_default().subscriptions.get_or_insert_with(new)
     }
 
     fn open_inbox(&mut self, hub: &Hub, publisher: ChildId, bookmark: Bookmark, handler: Option<Handler<C>>) {
@@ -171,17 +179,17 @@ impl<C: Child> Context<C> {
             Poll::Ready(Some(Event::<C>::Run(Box::new(move |child, ctx| ctx.handle_update(child, &from, item)))))
         });
         let source = self.sources().insert(Source::Subscription(Box::pin(updates)));
-        self.subscriptions().insert(key, Subscribed { inbox, handler, source, _feed: feed });
+        self.subscriptions().open.insert(key, Subscribed { inbox, handler, source, _feed: feed });
     }
 
-    fn close_inbox(&mut self, key: &Key) -> Option<Handler<C>> {
-        let closed = self.subscriptions().remove(key)?;
+    pub(super) fn close_inbox(&mut self, key: &Key) -> Option<Handler<C>> {
+        let closed = self.subscriptions().open.remove(key)?;
         self.cancel_task(closed.source);
         closed.handler
     }
 
     fn handle_update(&mut self, child: &mut C, key: &Key, item: Item) {
-        if let Some(handler) = self.subscriptions().get(key).and_then(|it| it.handler.clone()) {
+        if let Some(handler) = self.subscriptions().open.get(key).and_then(|it| it.handler.clone()) {
             let mut then = lock(&*handler);
             return (*then)(child, item, self);
         }

@@ -82,6 +82,10 @@ impl Logs {
         number
     }
 
+    pub(super) fn last_number(&self, epoch: u64) -> Option<u64> {
+        self.last_numbers.get(&epoch).copied()
+    }
+
     /// Whether an instance has recent events or subscribers.
     pub(super) fn contains(&self, epoch: u64) -> bool {
         self.logs.contains_key(&Topic::Instance(epoch))
@@ -120,7 +124,11 @@ impl Logs {
     pub(super) fn end(&mut self, now: Time, epoch: u64, answers: &mut Answers) {
         let Some(number) = self.last_numbers.remove(&epoch) else { return };
         self.logs.entry(Topic::Instance(epoch)).or_default().has_ended = true;
+        let (earlier, successor) = (answers.len(), self.lineages.get(&epoch).and_then(|it| it.successor.clone()));
         self.append(now, Topic::Instance(epoch), Position { epoch, number }, None, answers);
+        for (_, last) in answers[earlier..].iter_mut().filter(|(_, batch)| batch.is_last) {
+            last.successor.clone_from(&successor);
+        }
     }
 
     /// Adds events that follow the position `before`. If `before` is not the log's latest position, the log drops its

@@ -85,6 +85,10 @@ impl InstanceFollower {
     /// Every call without an instance counts as an absence, even if the last one was reported: an instance may have
     /// started and ended between two reads of the registry.
     fn locate(&mut self, now: Time, pid: Option<Pid>, is_awaited: bool) {
+        // In a cold move, the source learns of its successor late. That successor may have come and gone unseen.
+        if let Some(source) = self.source.as_mut().filter(|_| pid.is_none() && self.is_awaited && !is_awaited) {
+            source.fetch_at = now;
+        }
         let since = self.absent_since.filter(|_| is_awaited == self.is_awaited).unwrap_or(now);
         (self.absent_since, self.is_awaited) = (pid.is_none().then_some(since), is_awaited);
         if let Some(former) = std::mem::replace(&mut self.registered_pid, pid)
