@@ -71,7 +71,10 @@ impl Mail {
             Event::Unpacked { snapshot, belongings } => {
                 let packed = self.packed.get(&snapshot);
                 let text = || format!("a state arrives with {belongings:?}, and was packed with {packed:?}");
-                verdict.check(Check::Whole, packed == Some(belongings), text);
+                let is_same = packed.is_some_and(|it| {
+                    it.timers == belongings.timers && it.watches == belongings.watches && it.events == belongings.events
+                });
+                verdict.check(Check::Whole, is_same, text);
             }
             _ => {}
         }
