@@ -184,7 +184,11 @@ impl Message {
         let (Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. }) = self else {
             return Some(Cow::Borrowed(self));
         };
-        let is_converted = version < WHOLE_MOVES_SINCE && !matches!(body, HubMessage::Call { .. });
+        let is_converted = match body {
+            HubMessage::CallWithTerms { .. } => version < WHOLE_MOVES_SINCE,
+            HubMessage::TracedCall { .. } => version < TRACES_SINCE,
+            _ => false,
+        };
         let call = is_converted.then(|| body.as_call()).flatten();
         let older = call.map(|call| call.into_message(version)).or_else(|| body.with_batch_in(version));
         let older = older.or_else(|| (version <= 3).then(|| body.in_version_3()).flatten());
