@@ -90,9 +90,12 @@ async fn deploy_faulty_release(addresses: &[String], aborts: usize) -> Result<()
     Ok(node.try_leave(TIMEOUT).await.map(drop)?)
 }
 
-async fn move_on(hub: &Hub, child: &ChildId) -> Result<(), BoxError> {
+/// Moves a child to the next node, and returns the number of that node.
+async fn move_on(hub: &Hub, child: &ChildId) -> Result<usize, BoxError> {
     let from: usize = hub.child(child).pid().ok_or("the child has ended")?.node.as_str()[1..].parse()?;
-    Ok(hub.operator().migrate(child, &format!("n{}", (from + 1) % 3).parse()?, TIMEOUT).await.map(drop)?)
+    let to = (from + 1) % 3;
+    hub.operator().migrate(child, &format!("n{to}").parse()?, TIMEOUT).await?;
+    Ok(to)
 }
 
 async fn run(lots: usize, moves: usize, aborts: usize, restarts: usize) -> Result<(), BoxError> {
@@ -124,7 +127,7 @@ async fn run(lots: usize, moves: usize, aborts: usize, restarts: usize) -> Resul
     }
     // The pins draw a lot and an agent to the faulty release.
     for child in &children[..2] {
-        hub.operator().migrate(child, &"n0".parse()?, TIMEOUT).await?;
+        while move_on(&hub, child).await? != 0 {}
     }
     for (number, process) in nodes.iter_mut().enumerate().take(restarts) {
         process.terminate().await;
