@@ -43,6 +43,9 @@ use crate::time::{Time, earlier};
 use callers::Callers;
 pub(crate) use send::local_receiver;
 
+/// How long a leave waits for the answers to its own node's messages: the default timeout of a call.
+const LEAVE_GRACE: Duration = Duration::from_secs(5);
+
 /// The state of the hub that decides where a message goes.
 pub(crate) struct Routes<'a> {
     pub(crate) site: &'a Site,
@@ -150,6 +153,8 @@ pub(crate) struct Calls {
     /// The delivered or kept calls that are really casts to a pid, so that no caller learns of their loss.
     pinned_casts: BTreeSet<CallKey>,
     dropped: BTreeMap<DropCause, u64>,
+    /// While this node leaves, the latest deadline of a message whose answer the leave awaits.
+    awaited_by_leave: Option<Time>,
     /// See [`HubOptions::reports_room`](crate::config::HubOptions::reports_room).
     pub(crate) reports_room: bool,
     defect: InjectedDefect,
@@ -162,6 +167,16 @@ impl Calls {
 
     pub(crate) fn len(&self) -> usize {
         self.open.len()
+    }
+
+    pub(crate) fn set_leaving(&mut self, now: Time, is_leaving: bool) {
+        self.awaited_by_leave = is_leaving.then(|| self.awaited_by_leave.unwrap_or(now + LEAVE_GRACE));
+    }
+
+    /// Whether the end of a leave would cut short a message by name that is answered or times out within the grace.
+    pub(crate) fn delays_leave(&self) -> bool {
+        let mut due = self.deadlines.iter().take_while(|(at, _)| Some(*at) <= self.awaited_by_leave);
+        due.any(|(_, number)| self.open.get(number).is_some_and(|call| call.pid.is_none()))
     }
 
     /// The largest number of new messages that wait for any one child.

@@ -38,7 +38,8 @@ impl Hub {
     /// Once this leaving node is idle and its first `Leaving` broadcast is acknowledged, broadcasts `Leaving` again.
     /// The acknowledgements of the first broadcast show that all calls to this node have arrived; those of the second
     /// show that its answers have arrived.
-    pub(super) fn send_goodbye(&mut self) {
+    pub(super) fn send_goodbye(&mut self, now: Time) {
+        self.calls.set_leaving(now, self.site.phase == Phase::Leaving);
         if self.site.phase == Phase::Leaving
             && !self.site.presence().has_sent_goodbye()
             && self.is_idle_and_acknowledged()
@@ -64,7 +65,7 @@ impl Hub {
         self.site.phase == Phase::Leaving && self.site.quorum().is_locked() && self.site.supervisor.is_empty()
     }
 
-    /// Whether nothing runs here, all changes are sent and acknowledged, and all casts are forwarded.
+    /// Whether nothing runs here, all changes are sent and acknowledged, and all messages are passed on or answered.
     fn is_idle_and_acknowledged(&self) -> bool {
         self.has_ended()
             && !self.has_changes_to_send()
@@ -72,7 +73,7 @@ impl Hub {
             && !(self.site.presence().has_registry_to_share(&self.site.registry)
                 && self.site.presence().is_needed_by_joiner(&self.site.peers, self.site.quorum(), &self.outbox))
             && (self.site.presence().all_view_peers_leave(&self.site)
-                || !(self.requests.may_roll_back() || self.calls.has_queued_casts()))
+                || !(self.requests.may_roll_back() || self.calls.has_queued_casts() || self.calls.delays_leave()))
     }
 
     /// Whether this leaving node runs no instance and will start none, and no member waits for a state that it keeps.

@@ -180,7 +180,7 @@ impl Hub {
             self.update_membership(step, Membership::announce_forgotten);
         }
         // After the flush: a node without peers gets no acknowledgement that would cause another step.
-        self.send_goodbye();
+        self.send_goodbye(step.now);
         self.begin_comparisons(step);
     }
 }
