@@ -149,9 +149,11 @@ async fn run(lots: usize, moves: usize, aborts: usize, restarts: usize) -> Resul
             for child in &children {
                 let _ = move_on(&hub, child).await;
             }
-            audit::is_complete(&agent.diary().await.unwrap())
+            !agent.diary().await.unwrap().ends.is_empty()
         })
         .await;
+        // A subscriber reports its publisher's absence after a second on one node.
+        until("the subscription has ended", async || audit::is_complete(&agent.diary().await.unwrap())).await;
         let diary = agent.diary().await?;
         println!("{}: {} bids, closed {:?} late", agent.id(), diary.offered, audit::check(agent.id().as_str(), &diary));
     }
