@@ -8,7 +8,6 @@ use crate::registry::Registry;
 use crate::saved::SavedPart;
 use crate::steering::SteerError;
 use crate::step::Step;
-use crate::wire::version::METADATA_SINCE;
 
 impl Membership {
     /// Called when this node has raised its boot above that of an earlier process with the same name. Existing pids and
@@ -52,11 +51,6 @@ impl Membership {
         let vouches = self.topology.peers.get(from).is_none_or(Peer::vouches);
         self.presence.merge_incarnations(&self.topology, from, &theirs.names, vouches);
         self.presence.record_context_acks(&self.config, registry, from, theirs);
-    }
-
-    /// Whether no remembered node, this one included, may be too old for changes of metadata.
-    pub(crate) fn vouches(&self) -> bool {
-        self.topology.max_protocol >= METADATA_SINCE && self.presence.incarnations().vouches(&self.topology.me.node)
     }
 
     pub(crate) fn close_past_incarnations(&mut self, registry: &mut Registry) {

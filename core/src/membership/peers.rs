@@ -5,7 +5,7 @@ use crate::membership::{Fact, Membership, Update};
 use crate::protocol::{Hello, HubMessage, Phase, WireTerms};
 use crate::step::Step;
 use crate::time::Time;
-use crate::wire::version::VOUCHING_SINCE;
+use crate::wire::version::{METADATA_SINCE, VOUCHING_SINCE};
 
 impl Membership {
     /// Sends a hello. With `answer`, the peer is asked for a hello in return.
@@ -89,5 +89,10 @@ impl Membership {
         let Some(peer) = self.topology.peers.get(node) else { return };
         let could_own = peer.phase() == Some(Phase::Ready) && self.topology.view.has_member(&peer.member);
         update.push_fact(Fact::AcksEnded { node: node.clone(), acked_op: peer.acked_op(), could_own });
+    }
+
+    /// Whether no remembered node, this one included, may be too old for changes of metadata.
+    pub(crate) fn vouches(&self) -> bool {
+        self.topology.max_protocol >= METADATA_SINCE && self.presence.incarnations().vouches(&self.topology.me.node)
     }
 }
