@@ -34,9 +34,10 @@ impl Reached {
             Self::Move => "start children before the faults, allow `Fault::Migration`, or run more seeds",
             Self::AbortedMove => "give the hub handover, allow `Fault::AbortedMove`, or run more seeds",
             Self::Lock => "give the hub a quorum, allow `Fault::Partition`, or run more seeds",
-            Self::Success | Self::Mark(_) => {
-                "check the scenario's calls, and take its deadlines from `cluster.wall_clock()`"
+            Self::Mark(_) => {
+                "check the mark's spelling and the scenario's calls, and take deadlines from `cluster.wall_clock()`"
             }
+            Self::Success => "check the scenario's calls, and take its deadlines from `cluster.wall_clock()`",
         }
     }
 }

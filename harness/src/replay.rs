@@ -209,6 +209,13 @@ impl Replay<'_> {
                     .entry((self.lane, hub, sequence))
                     .and_modify(|it| it.merging = why != StateUse::Handover);
             }
+            Effect::Dropped { id, cause, count, .. } if cause != process_hub_core::driver::DropCause::Ended => {
+                let node = name(self.lane as usize);
+                self.push_line(
+                    &format!("{node} drops {count} of the messages or timers of {id}, because {cause}."),
+                    LineKind::Step,
+                );
+            }
             Effect::Deliver { hub, sequence, call, payload, .. } => {
                 let Some(it) = self.instances.get(&(self.lane, hub.clone(), sequence)) else { return };
                 let (spec, text) = (it.spec.clone(), format_payload(&payload));
@@ -232,7 +239,7 @@ impl Replay<'_> {
             ChildEvent::State { state: Ok(state), .. } | ChildEvent::TracedState { state: Ok(state), .. }
                 if state.is_empty() =>
             {
-                "has no state to hand over".to_owned()
+                "has no state to hand over, so its successor starts afresh".to_owned()
             }
             ChildEvent::State { state: Ok(state), .. } | ChildEvent::TracedState { state: Ok(state), .. } => {
                 format!("hands its state over (`prepare_handover`): {}", format_payload(state))

@@ -17,6 +17,7 @@ use super::ring::Reader;
 use super::{Publisher, Update, feed, lock};
 use crate::instance::background::Event;
 use crate::instance::sources::{Source, TaskKey};
+use crate::witness::Narrator;
 use crate::{Child, ChildRef, Context, Hub, NodeHandle, ServeCause, codec};
 
 /// Identifies a publisher.
@@ -168,6 +169,7 @@ impl<C: Child> Context<C> {
     }
 
     fn open_inbox(&mut self, hub: &Hub, publisher: ChildId, bookmark: Bookmark, handler: Option<Handler<C>>) {
+        Narrator::of(self).note(format_args!("subscribes to {publisher}"));
         let Bookmark { cursor, unread } = bookmark;
         let (follower, bytes) = (InstanceFollower::resume(cursor), unread.iter().map(size).sum());
         let inbox = Arc::new(Mutex::new(Inbox { follower, unread, bytes, waker: None }));
@@ -193,6 +195,7 @@ impl<C: Child> Context<C> {
             let mut then = lock(&*handler);
             return (*then)(child, item, self);
         }
+        Narrator::of(self).note(format_args!("loses its subscription to {}: subscribe in `begin_serving`", key.1));
         tracing::warn!(
             hub = %self.hub().id(), id = %self.id(), publisher = %key.1,
             "a subscription has ended with its child's move: subscribe in `begin_serving`"

@@ -100,6 +100,7 @@ pub(crate) fn report_left_behind<C: Child>(ctx: &Context<C>, cause: &StopCause) 
         && ctx.background.as_ref().is_some_and(|background| background.timers.has_late_one_shot())
         && ctx.hub().shared().kinds_with_dropped_timers.lock().is_ok_and(|mut kinds| kinds.insert(C::KIND))
     {
+        crate::witness::Narrator::of(ctx).note(format_args!("loses an unnamed timer in its move: use `set_timer`"));
         tracing::warn!(
             hub = %ctx.hub().id(), id = %ctx.id(), kind = C::KIND,
             "a move has dropped a timer of `send_after` or `run_after`: use `set_timer`, in a hub with handover"
