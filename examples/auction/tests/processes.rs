@@ -95,6 +95,8 @@ async fn move_on(hub: &Hub, child: &ChildId) -> Result<usize, BoxError> {
     let from: usize = hub.child(child).pid().ok_or("the child has ended")?.node.as_str()[1..].parse()?;
     let to = (from + 1) % 3;
     hub.operator().migrate(child, &format!("n{to}").parse()?, TIMEOUT).await?;
+    let has_moved = async || hub.child(child).pid().is_none_or(|pid| pid.node.as_str() != format!("n{from}"));
+    until("the old instance is gone", has_moved).await;
     Ok(to)
 }
 
