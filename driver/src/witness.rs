@@ -58,7 +58,8 @@ pub trait Witness: Debug + Send + Sync {
 
 /// Adds one instance's acts to a simulation's story. Without a witness, it is empty and formats nothing.
 #[derive(Default)]
-pub(crate) struct Narrator(Option<Box<(Arc<dyn Witness>, HubId, u64)>>);
+pub(crate) struct Narrator(Option<Box<Narration>>);
+type Narration = (Arc<dyn Witness>, HubId, u64);
 
 impl Narrator {
     pub(crate) fn of<C: Child>(ctx: &Context<C>) -> Self {

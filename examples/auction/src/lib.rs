@@ -1,4 +1,5 @@
 //! A live auction. Agents bid on a lot, and late bids extend its deadline. No line here deals with moves.
+#![allow(clippy::disallowed_types, reason = "each `SystemTime` comes from the context")]
 
 use std::time::{Duration, SystemTime};
 
