@@ -19,7 +19,7 @@ const fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// What all instances share with the test.
+/// The data that all instances share with the test.
 #[derive(Default)]
 struct Office {
     handled: Vec<u64>,

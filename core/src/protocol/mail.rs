@@ -16,7 +16,7 @@ use crate::wire::bounded;
 pub struct CallTerms {
     /// Whether the message is a call or a cast.
     pub form: Form,
-    /// What happens at a full mailbox.
+    /// The behaviour at a full mailbox.
     pub wait: Wait,
 }
 
@@ -31,7 +31,7 @@ pub enum Form {
     PinnedCast,
 }
 
-/// What a message does at a full mailbox.
+/// A message's behaviour at a full mailbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Wait {
     /// The message is refused or dropped.
