@@ -5,6 +5,7 @@ mod disks;
 mod incarnations;
 mod leavers;
 mod links;
+mod overload;
 mod recovery;
 mod rolling;
 mod second_faults;

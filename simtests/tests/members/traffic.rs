@@ -43,8 +43,15 @@ fn a_crash_ends_the_hold_of_marks() {
 }
 
 #[test]
-fn slow_processors_do_not_multiply_dials_or_messages() {
+fn slow_processors_do_not_multiply_dials_or_frames() {
     let load = Load::measure(NODES, 200, &Partition::Divergence, Duration::from_millis(2));
+    assert!(load.violations().is_empty(), "{:?}\n{}", load.violations(), load.table());
+}
+
+#[test]
+fn slow_processors_do_not_multiply_frames_under_a_quorum() {
+    let majority = Partition::MajorityQuorum { initial_cluster_size: 15, track_max_size: true };
+    let load = Load::measure(15, 100, &majority, Duration::from_millis(2));
     assert!(load.violations().is_empty(), "{:?}\n{}", load.violations(), load.table());
 }
 

@@ -33,6 +33,12 @@ impl Cost {
         self.traffic.iter().filter(|(sort, _)| **sort != MessageClass::Membership).map(|(_, count)| count).sum()
     }
 
+    /// The number of all frames, with those of membership and leases.
+    #[must_use]
+    pub fn frames(&self) -> u64 {
+        self.traffic.values().sum()
+    }
+
     /// The number of messages between hubs, without the periodic ones that renew leases.
     pub(super) fn non_lease_messages(&self) -> u64 {
         self.messages() - self.traffic.get(&MessageClass::Quorum).unwrap_or(&0)
