@@ -10,6 +10,7 @@
 mod bulk;
 mod opening;
 mod queue;
+mod share;
 mod stream;
 mod survey;
 mod table;
@@ -26,6 +27,8 @@ use rand_chacha::ChaCha20Rng;
 
 pub use opening::{OpenError, Opening, Proved, holder};
 pub use queue::{Pushed, SendQueue};
+#[doc(hidden)]
+pub use share::GossipShare;
 #[doc(hidden)]
 pub use survey::Survey;
 pub use table::{LinkId, OpenLink, Table};

@@ -2,6 +2,7 @@
 
 use process_hub_core::driver::{Input, LinkEvent, Packet};
 use process_hub_core::id::Member;
+use process_hub_core::links::GossipShare;
 use process_hub_core::{DialFailure, Lane, Time};
 
 use crate::event_loop::Driver;
@@ -9,6 +10,9 @@ use crate::session::urgent::Activity;
 use crate::session::{Dialled, Opened, SessionEvent};
 
 const LOG: &str = "process_hub::driver::link_events";
+
+/// Beyond this many waiting packets, gossip exceeds its share of the steps, so that its queue stays bounded.
+const MAX_WAITING_GOSSIP: usize = 4_096;
 
 impl Driver {
     pub(super) fn handle_session_event(&mut self, now: Time, news: SessionEvent) {
@@ -21,6 +25,7 @@ impl Driver {
                     if !self.links.is_open(link, &from) {
                         break;
                     }
+                    self.gossip_share.note_backlog_step();
                     self.handle(now, Input::Message { from: from.clone(), message });
                 }
                 // Lend first, so that the link's next messages find their shortcuts ready.
@@ -59,13 +64,30 @@ impl Driver {
     }
 
     fn handle_urgent_messages(&mut self) {
-        let Some(members) = self.shared.urgent.take() else { return };
-        for from in members {
+        for from in self.shared.urgent.take().into_iter().flatten() {
             let Some((link, messages)) = self.links.take_urgent(&from) else { continue };
             for message in messages {
-                if self.links.is_open(link, &from) {
+                if GossipShare::covers(&message) {
+                    self.gossip.push_back((link, from.clone(), message));
+                    self.handle_gossip();
+                } else if self.links.is_open(link, &from) {
                     self.handle(self.now(), Input::Message { from: from.clone(), message });
                 }
+            }
+        }
+        self.handle_gossip();
+    }
+
+    fn handle_gossip(&mut self) {
+        while !self.gossip.is_empty() {
+            let now = self.now();
+            if !self.gossip_share.admit(now) && self.gossip.len() <= MAX_WAITING_GOSSIP {
+                return;
+            }
+            if let Some((link, from, message)) = self.gossip.pop_front()
+                && self.links.is_open(link, &from)
+            {
+                self.handle(now, Input::Message { from, message });
             }
         }
     }

@@ -8,6 +8,7 @@ use process_hub_core::config::{
 };
 use process_hub_core::driver::{ChildEvent, DropCause, Request, SearchEvent};
 use process_hub_core::id::{Boot, ChildId, HubId, NodeId, RequestId};
+use process_hub_core::links::GossipShare;
 use process_hub_core::{LoadSample, Node, Queued, Time};
 
 use super::disk::PendingSave;
@@ -253,6 +254,7 @@ pub(crate) struct Host {
     pub(crate) service_time: u64,
     /// When a slow host finished its last tick.
     pub(crate) ticked_at: u64,
+    pub(crate) gossip_share: GossipShare,
     pub(crate) wake_at: Option<u64>,
     pub(crate) tick_at: Option<u64>,
     /// The true time of the last step, and how many consecutive steps came at that time.
@@ -288,6 +290,7 @@ impl Host {
             busy_until: 0,
             service_time: 0,
             ticked_at: 0,
+            gossip_share: GossipShare::default(),
             wake_at: None,
             tick_at: None,
             spins: (0, 0),

@@ -30,7 +30,7 @@ const TAIL_LOSS_RATE: u32 = 800_000;
 pub(crate) enum SocketEvent {
     Accepted,
     Writable,
-    Received { frame: Vec<u8>, is_urgent: bool },
+    Received { frame: Vec<u8>, is_urgent: bool, is_gossip: bool },
     Refused,
     Closed,
 }
@@ -145,7 +145,8 @@ impl World {
             (_, None) => self.notify_process(id.peer(), SocketEvent::Closed),
             (SocketState::Open, Some(frame)) => {
                 let is_urgent = self.is_urgent(host, id.peer(), nth, &frame);
-                self.arrive(host, Arrival::Socket(id.peer(), SocketEvent::Received { frame, is_urgent }));
+                let is_gossip = is_urgent && self.is_rationed(host, id.peer(), &frame);
+                self.arrive(host, Arrival::Socket(id.peer(), SocketEvent::Received { frame, is_urgent, is_gossip }));
             }
             // A machine that is on again resets the connection.
             (SocketState::Vanished, _) if self.hosts[host].powered => self.close(id.peer(), SocketState::Closed, false),
