@@ -9,6 +9,7 @@
 
 mod bulk;
 mod opening;
+mod pulse;
 mod queue;
 mod share;
 mod stream;
@@ -26,6 +27,8 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha20Rng;
 
 pub use opening::{OpenError, Opening, Proved, holder};
+#[doc(hidden)]
+pub use pulse::Pulse;
 pub use queue::{Pushed, SendQueue};
 #[doc(hidden)]
 pub use share::GossipShare;

@@ -6,7 +6,6 @@ use process_hub_core::links::GossipShare;
 use process_hub_core::{DialFailure, Lane, Time};
 
 use crate::event_loop::Driver;
-use crate::session::urgent::Activity;
 use crate::session::{Dialled, Opened, SessionEvent};
 
 const LOG: &str = "process_hub::driver::link_events";
@@ -18,7 +17,7 @@ impl Driver {
     pub(super) fn handle_session_event(&mut self, now: Time, news: SessionEvent) {
         match news {
             SessionEvent::Opened(opened) => self.link_opened(now, opened),
-            SessionEvent::Messages { link, from, messages, handled } => {
+            SessionEvent::Messages { link, from, messages, handled, room } => {
                 // Frames may still arrive from a link that was replaced or closed. Drop them.
                 for message in messages {
                     let now = self.maintain_if_due();
@@ -30,7 +29,7 @@ impl Driver {
                 }
                 // Lend first, so that the link's next messages find their shortcuts ready.
                 self.maintain_shortcuts(now);
-                drop(handled);
+                drop((handled, room));
             }
             SessionEvent::Urgent => self.handle_urgent(),
             SessionEvent::Drained { link, member } => {
@@ -94,12 +93,7 @@ impl Driver {
 
     /// Passes the core a keep-alive for each peer that has sent data, because its real messages may still be queued.
     pub(super) fn report_live_peers(&mut self) {
-        for (from, activity) in self.links.take_activity() {
-            if activity == Activity::Backlog {
-                // Send a keep-alive too: the peer's ping may be stuck behind its other data, and the peer may be
-                // waiting for the answer.
-                self.links.send(&from, Lane::Probe, Packet::KEEPALIVE);
-            }
+        for from in self.links.take_activity() {
             self.handle(self.now(), Input::Message { from, message: Packet::KEEPALIVE });
         }
     }

@@ -8,7 +8,7 @@ use process_hub_core::id::{Member, NodeId};
 use process_hub_core::links::{LinkId, OpenLink, Pushed, Table};
 
 use crate::session::outbox::Outbox;
-use crate::session::urgent::{Activity, Urgent};
+use crate::session::urgent::Urgent;
 
 /// A link is flushed after this many messages, without waiting for the end of the driver's turn. Otherwise all calls
 /// would travel as one batch, and the two nodes would alternate instead of working in parallel.
@@ -73,9 +73,8 @@ impl Links {
     }
 
     /// The members that have sent bytes since the last call, even if their messages are not handled yet.
-    pub(crate) fn take_activity(&self) -> Vec<(Member, Activity)> {
-        let activity = |link: &OpenLink<Queues>| link.data.urgent.take_activity().map(|it| (link.member.clone(), it));
-        self.open.links().filter_map(activity).collect()
+    pub(crate) fn take_activity(&self) -> Vec<Member> {
+        self.open.links().filter(|link| link.data.urgent.pulse().take_news()).map(|link| link.member.clone()).collect()
     }
 
     /// Queues a message for `to`; `None` when there is no such link.

@@ -30,8 +30,8 @@ const LOG: &str = "process_hub::driver::spawn";
 
 /// Capacity of the command channel. When it is full, callers wait.
 const COMMAND_CAPACITY: usize = 1_024;
-/// Capacity of the session event channel. When it is full, the links' readers wait, which slows their peers down.
-const SESSION_EVENT_CAPACITY: usize = 256;
+/// Capacity of the session event channel. Messages use up the [`session::ReadBudget`] long before it is full.
+const SESSION_EVENT_CAPACITY: usize = 1 << 16;
 
 /// Binds the node's address and spawns the driver and the tasks of its links.
 pub(crate) async fn spawn<R: Runtime, T: Transport>(
@@ -78,6 +78,7 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
         has_store: options.store.is_some(),
         witness: options.witness.clone(),
         stall_guard: Default::default(),
+        read_budget: Default::default(),
         urgent: Default::default(),
         runtime: AnyRuntime::new(runtime.clone()),
         commands,

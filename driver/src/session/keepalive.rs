@@ -12,17 +12,16 @@ use process_hub_core::{Lane, Time};
 use crate::runtime::Runtime;
 use crate::session::LinkId;
 use crate::session::outbox::Outbox;
+use crate::session::urgent::Urgent;
 
-/// For how long keep-alives are sent on behalf of a busy driver. One step of the driver may take this long; after that
-/// the driver counts as stuck, and the keep-alives stop.
-const MAX_DRIVER_STALL: Duration = Duration::from_secs(10);
+type Links = LiteMap<LinkId, (Arc<Outbox>, Arc<Urgent>)>;
 
 /// Detects stalls of the driver. A healthy driver with links runs its loop at least twice in each keep-alive period.
 #[derive(Debug, Default)]
 pub(crate) struct StallGuard {
     /// When the driver last ran an iteration of its loop.
     last_turn_at: AtomicU64,
-    outboxes: Mutex<LiteMap<LinkId, Arc<Outbox>>>,
+    links: Mutex<Links>,
 }
 
 impl StallGuard {
@@ -30,32 +29,35 @@ impl StallGuard {
         self.last_turn_at.store(now.0, Ordering::Relaxed);
     }
 
-    pub(crate) fn add(&self, link: LinkId, outbox: Arc<Outbox>) {
-        self.outboxes().insert(link, outbox);
+    pub(crate) fn add(&self, link: LinkId, outbox: Arc<Outbox>, urgent: Arc<Urgent>) {
+        self.links().insert(link, (outbox, urgent));
     }
 
     pub(crate) fn remove(&self, link: LinkId) {
-        self.outboxes().remove(&link);
+        self.links().remove(&link);
     }
 
-    /// Sends a keep-alive on every link for each `period` in which the driver's loop has not run, and calls `sent` for
-    /// each keep-alive. Never returns.
+    /// Sends the keep-alives that the links need in each `period`, and calls `sent` for each one during a stall. Never
+    /// returns.
     pub(crate) async fn run(&self, runtime: &impl Runtime, period: Duration, sent: impl Fn()) {
         loop {
             let (now, turned) = (runtime.now(), Time(self.last_turn_at.load(Ordering::Relaxed)));
-            if (period..MAX_DRIVER_STALL).contains(&now.since(turned)) {
-                for outbox in self.outboxes().values() {
+            let stall = now.since(turned);
+            for (outbox, urgent) in self.links().values() {
+                if urgent.pulse().needs_keepalive(stall, period) {
                     outbox.push(Lane::Probe, Packet::KEEPALIVE);
                     outbox.flush();
-                    sent();
+                    if stall >= period {
+                        sent();
+                    }
                 }
             }
-            runtime.sleep_until(if now.since(turned) < period { turned } else { now } + period).await;
+            runtime.sleep_until(if stall < period { turned } else { now } + period).await;
         }
     }
 
-    fn outboxes(&self) -> MutexGuard<'_, LiteMap<LinkId, Arc<Outbox>>> {
-        self.outboxes.lock().unwrap_or_else(PoisonError::into_inner)
+    fn links(&self) -> MutexGuard<'_, Links> {
+        self.links.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -74,7 +76,7 @@ mod tests {
     async fn keepalives(turns: Duration) -> Vec<u64> {
         let (runtime, guard, outbox) = (TestRuntime::current(), StallGuard::default(), Arc::new(Outbox::new(1_024)));
         let (began, times) = (runtime.now(), Mutex::new(Vec::new()));
-        guard.add(LinkId(1), outbox.clone());
+        guard.add(LinkId(1), outbox.clone(), Arc::default());
         let driver = async {
             loop {
                 guard.record_turn(runtime.now());

@@ -26,6 +26,8 @@ use crate::wait::{unless, within, write_all};
 /// The most bytes read or written at a time. This also limits how much data is written ahead of a newly queued
 /// failure-detection probe. Either is larger only if a single message exceeds this size.
 pub(crate) const MAX_CHUNK_BYTES: usize = 64 << 10;
+/// The least that the messages of one read take from the budget.
+const MIN_READ_COST: usize = 1_024;
 /// A write buffer that has grown beyond this size is freed. Shrinking would copy the buffer, and so would growing.
 const MAX_BUFFER_BYTES: usize = 256 << 10;
 /// If a large write takes this long, the link counts as slow for [`SLOW_MODE_DURATION`], and sends large messages in parts.
@@ -61,7 +63,7 @@ impl<R: Runtime> Link<R> {
         let (writing, written) = oneshot::channel();
         let writer = Writer::new(Box::pin(this.clone().write(writer, read, writing)));
         this.outbox.attach(&writer);
-        this.node.stall_guard.add(this.id, this.outbox.clone());
+        this.node.stall_guard.add(this.id, this.outbox.clone(), this.urgent.clone());
         this.runtime.spawn(writer.run());
         let why = match unless(written, this.read(reader, frames)).await {
             Ok(why) => why,
@@ -80,8 +82,8 @@ impl<R: Runtime> Link<R> {
         let mut shortcuts = shortcuts::Receiver::new(&self.node, self.id);
         loop {
             match self.decode(&mut frames) {
-                Ok(messages) => {
-                    if !self.forward_to_driver(messages, &mut shortcuts).await {
+                Ok((messages, bytes)) => {
+                    if !self.forward_to_driver(messages, bytes, &mut shortcuts).await {
                         return SmolStr::new_static("the node has ended");
                     }
                 }
@@ -101,7 +103,7 @@ impl<R: Runtime> Link<R> {
             match read {
                 Ok(0) => return SmolStr::new_static("closed there"),
                 Ok(count) => {
-                    self.urgent.record_received(count);
+                    self.urgent.pulse().note_read(count);
                     self.node.stats.bytes_received.add(count as u64);
                 }
                 // Treat this error as an ordinary close: a peer that is killed does not shut down its TLS stream
@@ -116,9 +118,13 @@ impl<R: Runtime> Link<R> {
 
     /// Sends the messages that no shortcut takes to the driver, and waits for room if necessary. Returns false if the
     /// driver has ended.
-    async fn forward_to_driver(&self, mut messages: Vec<Packet>, shortcuts: &mut shortcuts::Receiver<'_>) -> bool {
-        if self.urgent.extract_urgent(&mut messages) {
-            self.node.urgent.add(&self.member);
+    async fn forward_to_driver(
+        &self,
+        mut messages: Vec<Packet>,
+        bytes: usize,
+        shortcuts: &mut shortcuts::Receiver<'_>,
+    ) -> bool {
+        if self.urgent.extract_urgent(&mut messages) && self.node.urgent.add(&self.member) {
             // If the channel is full, the driver is busy and checks for urgent messages anyway.
             let _ = self.events.try_send(SessionEvent::Urgent);
         }
@@ -126,22 +132,28 @@ impl<R: Runtime> Link<R> {
         if messages.is_empty() {
             return true;
         }
-        let news = SessionEvent::Messages { link: self.id, from: self.member.clone(), messages, handled };
+        let (budget, cost) = (&self.node.read_budget.0, bytes.clamp(MIN_READ_COST, MAX_CHUNK_BYTES) as u32);
+        let mut room = budget.clone().try_acquire_many_owned(cost).ok();
+        if room.is_none() {
+            self.urgent.pulse().set_reader_blocked(true);
+            room = budget.clone().acquire_many_owned(cost).await.ok();
+            self.urgent.pulse().set_reader_blocked(false);
+        }
+        let Some(room) = room else { return false };
+        let news = SessionEvent::Messages { link: self.id, from: self.member.clone(), messages, handled, room };
         let Err(refused) = self.events.try_send(news) else { return true };
-        self.urgent.set_reader_blocked(true);
-        let taken = self.events.send(refused.into_inner()).await;
-        self.urgent.set_reader_blocked(false);
-        taken.is_ok()
+        self.events.send(refused.into_inner()).await.is_ok()
     }
 
-    /// Decodes all complete frames that have arrived.
-    fn decode(&self, frames: &mut FrameReader) -> Result<Vec<Packet>, SmolStr> {
-        let mut messages = Vec::new();
+    /// Decodes all complete frames that have arrived. Also returns their size.
+    fn decode(&self, frames: &mut FrameReader) -> Result<(Vec<Packet>, usize), SmolStr> {
+        let (mut messages, mut bytes) = (Vec::new(), 0);
         while let Some(payload) = frames.next().map_err(|error| format_smolstr!("bad frame: {error}"))? {
+            bytes += payload.len();
             messages.push(Packet::decode_shared(&payload).map_err(|error| format_smolstr!("bad frame: {error}"))?);
         }
         self.node.stats.frames_received.add(messages.len() as u64);
-        Ok(messages)
+        Ok((messages, bytes))
     }
 
     /// Writes the outbox's messages until the outbox is closed, the stream fails, or the reader ends. Sending on
@@ -176,6 +188,7 @@ impl<R: Runtime> Link<R> {
             match poll_fn(|cx| self.outbox.poll_take(cx, MAX_CHUNK_BYTES, &mut messages)).await {
                 WriterAction::Close => return Ok(()),
                 WriterAction::Write { drained } => {
+                    self.urgent.pulse().note_write();
                     let payloads = self.encode(&mut messages, &mut buffer, &mut unsent);
                     let len = buffer.len() + payloads.iter().map(|(_, payload)| payload.len()).sum::<usize>();
                     let (began, mut written) = ((len >= MAX_CHUNK_BYTES).then(|| self.runtime.now()), 0);

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use process_hub_core::driver::{Packet, SearchEvent};
 use process_hub_core::id::{Addr, Boot, Member};
 use smol_str::SmolStr;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use crate::session::outbox::Outbox;
 use crate::session::urgent::Urgent;
@@ -40,7 +40,13 @@ pub(crate) enum SessionEvent {
     /// A dialled link is authenticated, and waits for the driver to decide whether to keep it.
     Opened(Opened),
     /// Messages arrived. Until the driver drops `handled`, the link sends all later messages to the driver too.
-    Messages { link: LinkId, from: Member, messages: Vec<Packet>, handled: Option<oneshot::Sender<()>> },
+    Messages {
+        link: LinkId,
+        from: Member,
+        messages: Vec<Packet>,
+        handled: Option<oneshot::Sender<()>>,
+        room: OwnedSemaphorePermit,
+    },
     /// Urgent messages wait in a link's [`Urgent`] queue, or an accepted link waits in its own channel.
     Urgent,
     /// The congested outbox of the link to this member has fallen below its low-water mark.
@@ -90,7 +96,17 @@ impl Dialled {
     }
 }
 
-/// The channel from links to the driver. It is bounded, so that a busy driver slows its peers down.
+/// The room for messages that wait for the driver, in bytes. Without room the readers wait, which slows the peers down.
+#[derive(Debug)]
+pub(crate) struct ReadBudget(Arc<Semaphore>);
+
+impl Default for ReadBudget {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(256 * link::MAX_CHUNK_BYTES)))
+    }
+}
+
+/// The channel from links to the driver.
 pub(crate) type SessionEventSender = mpsc::Sender<SessionEvent>;
 
 /// The channel of accepted links, which overtake the driver's backlog: the peer has kept such a link already, and hangs

@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 
 use crate::error::NodeFailure;
 use crate::runtime::AnyRuntime;
+use crate::session::ReadBudget;
 use crate::session::keepalive::StallGuard;
 use crate::session::urgent::UrgentMembers;
 use crate::shared::{ChildReports, Command, HubSlot};
@@ -41,6 +42,7 @@ pub(crate) struct NodeShared {
     pub(crate) has_store: bool,
     pub(crate) witness: Option<Arc<dyn Witness>>,
     pub(crate) stall_guard: StallGuard,
+    pub(crate) read_budget: ReadBudget,
     pub(crate) urgent: UrgentMembers,
     pub(crate) runtime: AnyRuntime,
     pub(crate) commands: mpsc::Sender<Command>,

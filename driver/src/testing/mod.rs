@@ -64,6 +64,7 @@ fn node_without_driver(
         has_store: false,
         witness: None,
         stall_guard: Default::default(),
+        read_budget: Default::default(),
         urgent: Default::default(),
         runtime: AnyRuntime::new(runtime),
         commands,
