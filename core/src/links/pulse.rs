@@ -1,6 +1,10 @@
 //! The keep-alives that a link sends by itself, under a driver whose links run beside the node's loop.
 
+use alloc::vec::Vec;
 use core::time::Duration;
+
+use crate::driver::Packet;
+use crate::protocol::Message;
 
 /// One step of the node may take this long. After that the node counts as stuck, and its links fall silent.
 const MAX_STALL: Duration = Duration::from_secs(10);
@@ -11,6 +15,8 @@ const BACKLOG_BYTES: usize = 1_024;
 #[derive(Debug, Default)]
 pub struct Pulse {
     unanswered_bytes: usize,
+    /// A peer that has pinged once asks whenever it needs a sign of life.
+    peer_pings: bool,
     has_news: bool,
     is_reader_blocked: bool,
 }
@@ -36,11 +42,22 @@ impl Pulse {
         core::mem::take(&mut self.has_news) || self.is_reader_blocked
     }
 
+    /// Whether to answer these packets with a keep-alive. Removes the answered pings, except the link's first one,
+    /// after which the node ends its periodic keep-alives.
+    pub fn answer_pings(&mut self, packets: &mut Vec<Packet>, stall: impl FnOnce() -> Duration) -> bool {
+        let is_ping = |packet: &Packet| matches!(packet.0, Message::Ping);
+        let answers = packets.iter().any(is_ping) && stall() < MAX_STALL;
+        if answers && core::mem::replace(&mut self.peer_pings, true) {
+            packets.retain(|packet| !is_ping(packet));
+        }
+        answers
+    }
+
     /// Whether to send a keep-alive. The driver asks once in each keep-alive `period`.
     #[must_use]
     pub fn needs_keepalive(&self, stall: Duration, period: Duration) -> bool {
         let may_miss_ping = self.is_reader_blocked || self.unanswered_bytes >= BACKLOG_BYTES;
-        stall < MAX_STALL && (may_miss_ping || stall >= period)
+        stall < MAX_STALL && (may_miss_ping || (stall >= period && !self.peer_pings))
     }
 }
 
@@ -53,6 +70,16 @@ mod tests {
     /// The decisions for a punctual, a late and a stuck node.
     fn keepalives(pulse: &Pulse) -> [bool; 3] {
         [Duration::ZERO, PERIOD, MAX_STALL].map(|stall| pulse.needs_keepalive(stall, PERIOD))
+    }
+
+    #[test]
+    fn peer_that_pings_gets_only_answers_until_the_node_is_stuck() {
+        let mut pulse = Pulse::default();
+        for (stall, expected) in [(PERIOD, (true, 1)), (PERIOD, (true, 0)), (MAX_STALL, (false, 1))] {
+            let mut packets = alloc::vec![Packet(Message::Ping)];
+            assert_eq!((pulse.answer_pings(&mut packets, || stall), packets.len()), expected);
+            assert_eq!(keepalives(&pulse), [false; 3]);
+        }
     }
 
     #[test]

@@ -29,6 +29,11 @@ impl StallGuard {
         self.last_turn_at.store(now.0, Ordering::Relaxed);
     }
 
+    /// The time since the driver's loop last ran.
+    pub(crate) fn stall(&self, now: Time) -> Duration {
+        now.since(Time(self.last_turn_at.load(Ordering::Relaxed)))
+    }
+
     pub(crate) fn add(&self, link: LinkId, outbox: Arc<Outbox>, urgent: Arc<Urgent>) {
         self.links().insert(link, (outbox, urgent));
     }

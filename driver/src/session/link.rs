@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub_core::Time;
 use process_hub_core::driver::Packet;
 use process_hub_core::id::Member;
 use process_hub_core::wire::FrameReader;
+use process_hub_core::{Lane, Time};
 use smol_str::{SmolStr, format_smolstr};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::oneshot;
@@ -124,6 +124,10 @@ impl<R: Runtime> Link<R> {
         bytes: usize,
         shortcuts: &mut shortcuts::Receiver<'_>,
     ) -> bool {
+        if self.urgent.pulse().answer_pings(&mut messages, || self.node.stall_guard.stall(self.runtime.now())) {
+            self.outbox.push(Lane::Probe, Packet::KEEPALIVE);
+            self.outbox.flush();
+        }
         if self.urgent.extract_urgent(&mut messages) && self.node.urgent.add(&self.member) {
             // If the channel is full, the driver is busy and checks for urgent messages anyway.
             let _ = self.events.try_send(SessionEvent::Urgent);
