@@ -2,8 +2,11 @@
 //!
 //! In a small cluster both ends of a link send a keep-alive in every period. In a large cluster that would be most of
 //! an idle node's work, so a node pings instead, and only on links where it expects a frame: after it has sent a
-//! message or a probe, and on all links while any member is suspect. After the first ping on a link the peer need not
-//! send keep-alives, except while it receives hub messages: on a slow link a ping would wait behind those messages.
+//! message or a probe, and to a suspect. A suspicion may mean a partition, so the node then checks all links. A slow
+//! node always has suspects, and checks all links only if a suspect is silent.
+//!
+//! After the first ping on a link the peer need not send keep-alives, except while it receives hub messages: on a slow
+//! link a ping would wait behind those messages.
 //! Each end decides for itself, so the two need not agree on the size of the cluster.
 
 use alloc::vec::Vec;
@@ -36,11 +39,21 @@ impl FailureDetector {
         }
     }
 
+    /// Whether a suspect's link is silent too. A suspect that is only slow still answers pings.
+    pub(super) fn has_silent_suspect(&self) -> bool {
+        let limit = self.config.keepalive / 2 * self.timeout_factor();
+        self.suspects.iter().filter_map(|node| self.names.get(node)).any(|name| match &name.link {
+            Some(link) => link.waiting_since.is_some_and(|since| self.now.since(since) >= limit),
+            None => name.fell_silent,
+        })
+    }
+
     /// Sends the keep-alives and pings that are due, and closes the links on which nothing arrives.
     pub(super) fn keepalive_tick(&mut self, facts: &mut Vec<Fact>) {
         let silence = self.config.keepalive * 3 * self.timeout_factor();
         let is_large = self.names.linked().nth(MAX_KEEPALIVE_LINKS).is_some();
         self.has_pinged |= is_large;
+        let checks_all = !self.suspects.is_empty() && (self.timeout_factor() == 1 || self.has_silent_suspect());
         let Self { names, swim, config, now, suspects, .. } = self;
         let half = config.keepalive / 2;
         let mut silent = Vec::new();
@@ -66,7 +79,8 @@ impl FailureDetector {
             }
             // Start waiting for a frame from the peer. Always do so if the peer does not ping, because such a peer
             // would not notice that its own frames are lost.
-            if pings || !link.peer_pings || name.up_incarnation.is_none() || !suspects.is_empty() {
+            let is_doubted = checks_all || suspects.binary_search(node).is_ok();
+            if pings || !link.peer_pings || name.up_incarnation.is_none() || is_doubted {
                 link.waiting_since.get_or_insert(*now);
             }
             if name.up_incarnation.is_none() && !name.id.has_left() {
