@@ -19,6 +19,9 @@ use crate::time::Time;
 /// A node with more links than this pings instead of expecting keep-alives.
 pub(super) const MAX_KEEPALIVE_LINKS: usize = 12;
 
+/// In a large cluster, the pause between announcements to a member that is down doubles up to this many ticks.
+const MAX_ANNOUNCE_TICKS: u32 = 16;
+
 const REASON_SILENT: &str = "silent for three keep-alive periods";
 
 impl FailureDetector {
@@ -83,7 +86,10 @@ impl FailureDetector {
             if pings || !link.peer_pings || name.up_incarnation.is_none() || is_doubted {
                 link.waiting_since.get_or_insert(*now);
             }
-            if name.up_incarnation.is_none() && !name.id.has_left() {
+            let is_down = name.up_incarnation.is_none() && !name.id.has_left();
+            link.ticks_down = if is_down { link.ticks_down.wrapping_add(1) } else { 0 };
+            let is_turn = link.ticks_down.is_power_of_two() || link.ticks_down.is_multiple_of(MAX_ANNOUNCE_TICKS);
+            if is_down && (is_turn || !is_large) {
                 // The peer is linked but considered down. Announce this node to it: the exchange that follows makes the
                 // side that was declared down rejoin.
                 swim.announce(name.id.clone());

@@ -30,6 +30,8 @@ pub(super) struct Link {
     pub(super) owes_keepalive: bool,
     /// When this node began to wait for a frame from the peer, if it is waiting. Used only if this node pings the peer.
     pub(super) waiting_since: Option<Time>,
+    /// For how many keep-alive ticks in a row the peer has counted as down.
+    pub(super) ticks_down: u32,
 }
 
 /// The most unanswered probes that are tracked for one member.
@@ -127,6 +129,7 @@ impl NodeRecord {
             peer_pings: false,
             owes_keepalive: false,
             waiting_since: None,
+            ticks_down: 0,
         });
         self.was_linked = true;
         self.fell_silent = false;
