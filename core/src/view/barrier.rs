@@ -36,6 +36,13 @@ const MAX_EXTRA_TIMEOUTS: u32 = 7;
 /// message.
 const LARGE_MESSAGE_BYTES: usize = 16 << 10;
 
+/// The timeout of which a hold may take a quarter, while the median round trip is `lag`. The hold stays below one plain
+/// `barrier_timeout`, because the load, and with it the other members' stretch, may end during the hold.
+pub(super) fn stretched_timeout(config: &HubConfig, lag: Duration) -> Duration {
+    let extra = u32::try_from(lag.as_micros() / LAG_PER_EXTRA_TIMEOUT.as_micros()).unwrap_or(u32::MAX);
+    config.barrier_timeout.saturating_mul(1 + extra.min(2))
+}
+
 /// The state of the wait for all members to mark the installed view.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Barrier {

@@ -62,9 +62,10 @@ impl View {
         self.pause.clone_from(pause);
         let (before, was_held) = (self.epoch, self.is_mark_held());
         let nodes = (peers.expected_count(now) + 1).max(self.members.len());
-        let hold_times = config
-            .size_if_large(nodes)
-            .map(|nodes| HoldTimes::new(nodes, peers.median_lag(now), config.barrier_timeout));
+        let hold_times = config.size_if_large(nodes).map(|nodes| {
+            let lag = peers.median_lag(now);
+            HoldTimes::new(nodes, lag, super::barrier::stretched_timeout(config, lag))
+        });
         let gone: Vec<NodeId> = self.members.keys().filter(|node| !members.contains_key(*node)).cloned().collect();
         self.install(members, deadline);
         self.debouncer.note_view_change(now, hold_times, stage, &gone);

@@ -25,7 +25,7 @@ pub(super) struct HoldTimes {
 }
 
 impl HoldTimes {
-    /// A hold takes a quarter of `barrier_timeout` at most, so that no member drops this node for it.
+    /// A hold takes a quarter of the stretched `barrier_timeout` at most, so that no member drops this node for it.
     pub(super) fn new(nodes: usize, lag: Duration, barrier_timeout: Duration) -> Self {
         let quiet = QUIET_PER_PAIR * u32::try_from(nodes.saturating_mul(nodes)).unwrap_or(u32::MAX);
         // On busy machines, changes that belong together arrive a round trip (`lag`) apart.
