@@ -71,6 +71,8 @@ impl FailureDetector {
             }
             let is_due = |last| now.since(last) + half > config.keepalive;
             let pings = match link.pinged_at {
+                // An open link loses no ping, so repeats stretch with the timeout.
+                Some(last) if link.received_at < last && now.since(last) + half <= silence / 3 => false,
                 Some(last) => is_due(last) && link.waiting_since.is_some_and(|since| now.since(since) >= half),
                 None => is_large,
             };

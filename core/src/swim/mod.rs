@@ -429,6 +429,10 @@ impl FailureDetector {
                     (after * self.timeout_factor(), Due::Swim(timer))
                 }
                 Timer::ProbeRandomMember(_) => (after * self.timeout_factor(), Due::Swim(timer)),
+                // Gossip about members that are only slow would slow a large cluster further.
+                Timer::PeriodicGossip(_) if self.has_pinged && !self.has_silent_suspect() => {
+                    (after * self.timeout_factor(), Due::Swim(timer))
+                }
                 _ => (after, Due::Swim(timer)),
             };
             self.timers.push(self.now + due.0, due.1);
