@@ -20,6 +20,7 @@ mod messages;
 mod metadata;
 mod mismatches;
 mod missing_peers;
+mod movable;
 mod persisting;
 mod quorum;
 mod restoring;

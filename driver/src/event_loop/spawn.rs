@@ -14,6 +14,7 @@ use crate::error::StartNodeError;
 use crate::event_loop::Driver;
 use crate::event_loop::dialler::Dialler;
 use crate::event_loop::inbox::Inbox;
+use crate::event_loop::movable::Movable;
 use crate::event_loop::persisting::Persister;
 use crate::event_loop::saving::Saver;
 use crate::options::NodeOptions;
@@ -109,14 +110,18 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
     }
     let inbox = Inbox::new(from_handles, from_children, from_links, from_store);
     let period = options.membership.keepalive;
+    let driver = Movable::new(Box::pin(driver.run(inbox).instrument(span.clone())));
+    let late_driver = Arc::downgrade(&driver);
     let accepts = async move {
-        let guard = links.node.stall_guard.run(&links.runtime, period, || links.node.stats.keepalives_late.increment());
+        let rescue = || late_driver.upgrade().into_iter().for_each(|driver| driver.spawn(&links.runtime));
+        let guard =
+            links.node.stall_guard.run(&links.runtime, period, rescue, || links.node.stats.keepalives_late.increment());
         // The stall guard and the survey never complete; they are dropped when the accept loop ends.
         let endless = unless(guard, session::survey(&links));
         let _ = unless(session::accept(links.clone(), listener, stopped), endless).await;
     };
-    runtime.spawn(accepts.instrument(span.clone()));
-    runtime.spawn(driver.run(inbox).instrument(span));
+    runtime.spawn(accepts.instrument(span));
+    driver.spawn(&runtime);
     Ok(shared)
 }
 

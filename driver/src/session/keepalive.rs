@@ -42,9 +42,9 @@ impl StallGuard {
         self.links().remove(&link);
     }
 
-    /// Sends the keep-alives that the links need in each `period`, and calls `sent` for each one during a stall. Never
-    /// returns.
-    pub(crate) async fn run(&self, runtime: &impl Runtime, period: Duration, sent: impl Fn()) {
+    /// Sends the keep-alives that the links need in each `period`, and calls `sent` for each one during a stall. Calls
+    /// `stalled` in each period of a stall. Never returns.
+    pub(crate) async fn run(&self, runtime: &impl Runtime, period: Duration, stalled: impl Fn(), sent: impl Fn()) {
         loop {
             let (now, turned) = (runtime.now(), Time(self.last_turn_at.load(Ordering::Relaxed)));
             let stall = now.since(turned);
@@ -56,6 +56,9 @@ impl StallGuard {
                         sent();
                     }
                 }
+            }
+            if stall >= period {
+                stalled();
             }
             runtime.sleep_until(if stall < period { turned } else { now } + period).await;
         }
@@ -89,7 +92,7 @@ mod tests {
             }
         };
         let sent = || times.lock().unwrap().push(runtime.now().since(began).as_millis() as u64);
-        let both = futures_util::future::join(driver, guard.run(&runtime, PERIOD, sent));
+        let both = futures_util::future::join(driver, guard.run(&runtime, PERIOD, || (), sent));
         within(&runtime, Duration::from_secs(60), both).await;
         let (times, mut queued) = (times.into_inner().unwrap(), Vec::new());
         let _ = outbox.poll_take(&mut Context::from_waker(Waker::noop()), 1_024, &mut queued);
