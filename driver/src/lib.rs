@@ -108,6 +108,9 @@ mod wakeups;
 mod watch;
 mod witness;
 
+#[doc(hidden)]
+pub use crate::instance::progress::advance_coarse_clock;
+
 pub use checkup::{Checkup, HubCheckup};
 pub use child::{Child, ChildError, ServeCause, StartCause, StopCause};
 pub use clock::Clock;

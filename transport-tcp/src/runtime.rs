@@ -24,7 +24,7 @@ pub struct Tokio {
 }
 
 impl Tokio {
-    /// Uses the current tokio runtime. If that has several workers, this starts a thread that keeps sockets and timers
+    /// Uses the current tokio runtime. This starts a thread that times callbacks, and keeps sockets and timers
     /// working while one worker is blocked. The thread ends with the last clone.
     ///
     /// # Panics

@@ -3,13 +3,17 @@
 //! Only one idle worker waits for sockets and timers. If that worker wakes and runs a task that blocks, the others
 //! sleep on. A task from outside wakes one of them, which then takes over the waiting.
 
+use std::sync::LazyLock;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
 
 /// The longest time for which no worker may poll. Each period costs an idle node two wake-ups.
 const PERIOD: Duration = Duration::from_millis(250);
+
+/// The origin of the clock by which all nodes of the process find blocking callbacks.
+static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// A thread that spawns an empty task once per [`PERIOD`]. It ends when the last clone is dropped.
 #[derive(Clone, Debug)]
@@ -18,21 +22,23 @@ pub(crate) struct Watchdog {
 }
 
 impl Watchdog {
-    /// Starts the thread, unless the runtime has no second worker to wake.
+    /// Starts the thread. Without a second worker to wake, the thread only advances the clock.
     pub(crate) fn start(handle: Handle) -> Self {
         let (keep, dropped) = mpsc::channel();
-        if handle.metrics().num_workers() > 1 {
-            let watch = move || {
-                while dropped.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout) {
+        let has_second_worker = handle.metrics().num_workers() > 1;
+        let watch = move || {
+            while dropped.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout) {
+                driver::advance_coarse_clock(u32::try_from(ORIGIN.elapsed().as_secs()).unwrap_or(u32::MAX));
+                if has_second_worker {
                     drop(handle.spawn(async {}));
                 }
-            };
-            if let Err(error) = std::thread::Builder::new().name("hub-watchdog".into()).spawn(watch) {
-                tracing::warn!(
-                    error = error.to_string(),
-                    "the watchdog's thread cannot start, so one blocking callback can stall this node: raise the limit on threads"
-                );
             }
+        };
+        if let Err(error) = std::thread::Builder::new().name("hub-watchdog".into()).spawn(watch) {
+            tracing::warn!(
+                error = error.to_string(),
+                "the watchdog's thread cannot start, so one blocking callback can stall this node: raise the limit on threads"
+            );
         }
         Self { _keep: keep }
     }

@@ -15,7 +15,7 @@ use process_hub_core::{CallKey, StateUse, StopReason, Time};
 use crate::direct::message::{AnyCall, AnyCast};
 use crate::direct::remote::SharedShortcut;
 use crate::instance::catch_panic;
-use crate::instance::progress::CallbackProgress;
+use crate::instance::progress::{Blocking, CallbackProgress};
 
 /// After this many direct casts to one mailbox, the sender yields, so that the child gets a chance to run even if both
 /// share a thread.
@@ -110,6 +110,7 @@ pub(crate) struct Mailbox {
     /// How often the idle timer has fired since the last message.
     idle_ticks: AtomicU8,
     pub(crate) progress: CallbackProgress,
+    pub(crate) blocking: Blocking,
 }
 
 #[derive(Debug, Default)]

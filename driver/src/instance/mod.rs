@@ -7,7 +7,7 @@ pub(crate) mod deferral;
 mod handover;
 mod idle;
 pub(crate) mod mailbox;
-mod progress;
+pub(crate) mod progress;
 pub(crate) mod reply;
 mod retry;
 mod serving;
@@ -500,7 +500,7 @@ async fn guarded<T>(mailbox: &Mailbox, callback: impl Future<Output = T>) -> Res
             return Poll::Ready(Err(Interruption::Killed { panicked: false }));
         }
         let step = || callback.as_mut().as_pin_mut().map_or(Poll::Pending, |callback| callback.poll(cx));
-        match current::CurrentInstance::of(mailbox).during(|| catch_panic(step)) {
+        match current::CurrentInstance::of(mailbox).during(|| mailbox.blocking.timed(|| catch_panic(step))) {
             Ok(Poll::Ready(value)) => Poll::Ready(Ok(value)),
             Ok(Poll::Pending) => mailbox.poll_killed(cx).map(|()| Err(Interruption::Killed { panicked: false })),
             Err(text) => Poll::Ready(Err(Interruption::Panicked(text))),

@@ -1,14 +1,44 @@
 //! The age of an instance's running callback. The instance's task reads no clock for this: the task only sets a flag,
 //! and the first observer of that flag replaces it with the time.
 
-use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Duration;
 
 const IDLE: u32 = 0;
 const UNOBSERVED: u32 = 1;
 /// From this value on, the number counts the seconds from the node's start to the first observation.
 const OBSERVED: u32 = 2;
+
+/// A clock in seconds that costs only a load. It stands still unless a runtime advances it.
+static COARSE_CLOCK: AtomicU32 = AtomicU32::new(0);
+
+/// Advances the clock that finds blocking callbacks. Call this from a thread that runs no tasks.
+pub fn advance_coarse_clock(seconds: u32) {
+    COARSE_CLOCK.fetch_max(seconds, Relaxed);
+}
+
+/// Whether a callback has kept its thread for long.
+#[derive(Debug, Default)]
+pub(crate) struct Blocking(AtomicBool);
+
+impl Blocking {
+    /// Runs one poll of a callback, and notes whether it kept its thread for two ticks of the coarse clock.
+    #[inline]
+    pub(crate) fn timed<T>(&self, poll: impl FnOnce() -> T) -> T {
+        let began = COARSE_CLOCK.load(Relaxed);
+        let polled = poll();
+        if COARSE_CLOCK.load(Relaxed).wrapping_sub(began) > 1 {
+            self.0.store(true, Relaxed);
+        }
+        polled
+    }
+
+    /// Whether a callback has blocked its thread since the last call.
+    pub(crate) fn take_blocked(&self) -> bool {
+        self.0.load(Relaxed) && self.0.swap(false, Relaxed)
+    }
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct CallbackProgress(AtomicU32);
@@ -31,6 +61,20 @@ impl CallbackProgress {
             IDLE => None,
             UNOBSERVED => self.0.compare_exchange(UNOBSERVED, now, Relaxed, Relaxed).ok().map(|_| 0),
             since => Some(now.saturating_sub(since)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_poll_that_spans_two_ticks_has_blocked() {
+        let blocking = Blocking::default();
+        for (clock, has_blocked) in [(1, false), (3, true), (3, false)] {
+            blocking.timed(|| advance_coarse_clock(clock));
+            assert_eq!(blocking.take_blocked(), has_blocked);
         }
     }
 }
