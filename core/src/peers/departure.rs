@@ -41,6 +41,8 @@ pub struct NeededForQuorum {
     pub staying: Vec<NodeId>,
     /// The nodes that leave before this one, or have not answered whether they do.
     pub leaving: Vec<NodeId>,
+    /// The nodes in `leaving` that have only not answered yet. They may be slow.
+    pub unanswered: Vec<NodeId>,
     /// The nodes that are up but do not count towards the quorum yet.
     pub waiting: Vec<NodeId>,
     /// The names that the quorum's size includes, but whose nodes are not connected.
@@ -51,7 +53,14 @@ impl fmt::Display for NeededForQuorum {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (hub, needed, staying) = (&self.hub, self.needed, self.staying.len());
         write!(f, "hub `{hub}` needs {needed} nodes for its quorum, and would keep {staying} without this one")?;
-        let others = [("leaving", &self.leaving), ("not counting yet", &self.waiting), ("absent", &self.absent)];
+        let leaving: Vec<NodeId> =
+            self.leaving.iter().filter(|node| !self.unanswered.contains(node)).cloned().collect();
+        let others = [
+            ("leaving", &leaving),
+            ("no answer yet", &self.unanswered),
+            ("not counting yet", &self.waiting),
+            ("absent", &self.absent),
+        ];
         let mut others = others.into_iter().filter(|(_, nodes)| !nodes.is_empty());
         others.try_for_each(|(state, nodes)| write!(f, " ({state}: {})", format_names(nodes)))
     }
@@ -218,11 +227,13 @@ impl Presence {
         };
         let others = margin.counting.into_iter().filter(|node| *node != topology.me.node);
         let (staying, mut leaving): (Vec<NodeId>, Vec<NodeId>) = others.partition(stays);
+        let is_unanswered = |node: &&NodeId| topology.peers.get(*node).is_some_and(|peer| !self.has_ticket(peer));
+        let unanswered = leaving.iter().filter(is_unanswered).cloned().collect();
         leaving.extend(margin.leaving);
         leaving.sort_unstable();
         let (hub, needed, waiting, absent) = (config.id.clone(), margin.needed, margin.waiting, margin.absent);
         let is_needed = !quorum.holds_with(staying.len());
-        is_needed.then_some(NeededForQuorum { hub, needed, staying, leaving, waiting, absent })
+        is_needed.then_some(NeededForQuorum { hub, needed, staying, leaving, unanswered, waiting, absent })
     }
 
     fn has_ticket(&self, peer: &Peer) -> bool {

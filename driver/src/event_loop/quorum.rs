@@ -108,7 +108,12 @@ impl LogBackoffs {
             tracing::warn!(
                 target: LOG,
                 hub = %needed.hub,
-                "the node waits to leave, and keeps serving: {needed}; start another node, stop all, or force the leave"
+                "the node waits to leave, and keeps serving: {needed}; {}",
+                if needed.unanswered.is_empty() {
+                    "start another node, stop all, or force the leave"
+                } else {
+                    "wait for the answers, or check those nodes' load"
+                }
             );
         }
     }
