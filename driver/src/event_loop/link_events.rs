@@ -70,6 +70,7 @@ impl Driver {
                     self.gossip.push_back((link, from.clone(), message));
                     self.handle_gossip();
                 } else if self.links.is_open(link, &from) {
+                    self.links.clear_activity(&from);
                     self.handle(self.now(), Input::Message { from: from.clone(), message });
                 }
             }
@@ -86,6 +87,7 @@ impl Driver {
             if let Some((link, from, message)) = self.gossip.pop_front()
                 && self.links.is_open(link, &from)
             {
+                self.links.clear_activity(&from);
                 self.handle(now, Input::Message { from, message });
             }
         }

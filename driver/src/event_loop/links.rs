@@ -77,6 +77,13 @@ impl Links {
         self.open.links().filter(|link| link.data.urgent.pulse().take_news()).map(|link| link.member.clone()).collect()
     }
 
+    /// Records that the core is about to get a message from `member`, and so needs no other sign of its life.
+    pub(crate) fn clear_activity(&mut self, member: &Member) {
+        if let Some(link) = self.open.to(member) {
+            link.data.urgent.pulse().take_news();
+        }
+    }
+
     /// Queues a message for `to`; `None` when there is no such link.
     pub(crate) fn send(&mut self, to: &Member, lane: Lane, message: Packet) -> Option<Pushed> {
         let link = &mut self.open.to(to)?.data;
