@@ -25,6 +25,9 @@ impl World {
         };
         let (socket, is_full) = (link.socket, link.is_congested && lane == Lane::Bulk);
         self.sent[host] += 1;
+        if let Some(pulse) = self.pulse(host, socket) {
+            pulse.note_write();
+        }
         if let Some(traffic) = &mut self.traffic {
             *traffic.entry(MessageClass::of(&message)).or_default() += 1;
         }
@@ -96,6 +99,9 @@ impl World {
                 return self.observer.fail("ROBUST", self.now, text);
             }
         };
+        if let Some(pulse) = self.pulse(host, id).filter(|_| letter.message.is_urgent()) {
+            pulse.take_news();
+        }
         if matches!(letter.message, Message::Relayed { .. }) && self.delay_or_duplicate(peer, host, &letter) {
             return;
         }

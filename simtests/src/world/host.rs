@@ -14,6 +14,7 @@ use process_hub_core::{LoadSample, Node, Queued, Time};
 use super::disk::PendingSave;
 use super::links::LinkDriver;
 use super::net::{InFlight, SocketId};
+use super::pulses::Pulses;
 use super::sockets::SocketEvent;
 use super::state_file::StateFile;
 use crate::base::HostId;
@@ -250,6 +251,7 @@ pub(crate) struct Host {
     pub(crate) inbox: VecDeque<Arrival>,
     /// The host handles nothing until this time, because it is paused or slow.
     pub(crate) busy_until: u64,
+    pub(crate) pulses: Option<Pulses>,
     /// The time that the host takes for one input, in microseconds. A step that does much costs a multiple of it.
     pub(crate) service_time: u64,
     /// When a slow host finished its last tick.
@@ -288,6 +290,7 @@ impl Host {
             state: StateFile::default(),
             inbox: VecDeque::new(),
             busy_until: 0,
+            pulses: None,
             service_time: 0,
             ticked_at: 0,
             gossip_share: GossipShare::default(),

@@ -31,6 +31,7 @@ pub(crate) mod net;
 mod newcomer;
 mod observe;
 mod process;
+mod pulses;
 mod quiet_phase;
 pub(crate) mod quirks;
 mod release;
@@ -460,6 +461,7 @@ impl World {
 
     /// Runs one step of a node: feeds it the input, carries out the effects, and notifies the oracles.
     pub(crate) fn step(&mut self, host: HostId, input: Input) {
+        self.note_turn(host, &input);
         let time = self.hosts[host].clock.at(self.now);
         let Some(number) = self.hosts[host].process.as_ref().map(|process| process.number) else { return };
         self.input_count += 1;

@@ -143,6 +143,7 @@ impl World {
         let (nth, encoding) = (sender.arrived_frames, sender.encoding);
         match (state, frame) {
             (_, None) => self.notify_process(id.peer(), SocketEvent::Closed),
+            (SocketState::Open, Some(frame)) if !self.read_beside_node(host, peer, id.peer(), &frame) => {}
             (SocketState::Open, Some(frame)) => {
                 let is_urgent = self.is_urgent(host, id.peer(), nth, &frame);
                 let is_gossip = is_urgent && self.is_rationed(host, id.peer(), &frame);

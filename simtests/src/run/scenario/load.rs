@@ -99,6 +99,7 @@ impl Cluster {
 
     fn cost_under_load(&mut self, event: Event, children: usize, service: Duration) -> Cost {
         self.world.config.dial_timeout = DIAL_TIMEOUT;
+        self.world.hosts.iter_mut().for_each(|host| host.pulses = Some(Default::default()));
         let names: Vec<_> = (0..self.world.hosts.len()).map(node_name).collect();
         let names: Vec<&str> = names.iter().map(|name| name.as_str()).collect();
         names.iter().for_each(|node| self.joins(node, if *node == "n1" { &[] } else { &["n1"] }));
