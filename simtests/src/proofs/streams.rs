@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use process_hub_core::driver::Effect;
+use process_hub_core::hook::HookEvent;
 use process_hub_core::id::Member;
 use process_hub_core::internals::{Batch, Hello, HubMessage, Prompt, Snapshot};
 
@@ -137,6 +139,10 @@ impl Checks {
                     _ => {}
                 }
             }
+            // A switch to gossip begins new streams, also if the same step switches back.
+            Event::Effect(Effect::Hook { event: HookEvent::SettingsChanged { .. }, .. }) => {
+                self.current_hello.take_if(|(_, outcome)| matches!(outcome, HelloOutcome::KeepsStream(_)));
+            }
             Event::StepEnded => {
                 let has_reacted = std::mem::take(&mut self.has_reacted);
                 let Some((member, greeted)) = self.current_hello.take() else { return };
@@ -144,7 +150,6 @@ impl Checks {
                 match greeted {
                     HelloOutcome::EndsStream(_) if !has_reacted => {}
                     HelloOutcome::EndsStream(epoch) => out.ended_stream_epoch = epoch,
-                    HelloOutcome::KeepsStream(_) if at.node.has_switched => {}
                     HelloOutcome::KeepsStream(epoch) => at.check("CROSSED", out.stream_epoch == epoch, || {
                         format!("a crossed hello of {member} begins a new stream")
                     }),
