@@ -9,14 +9,15 @@ use crate::protocol::Message;
 
 /// By how many steps gossip may lead the backlog. A calm node never reaches this.
 const MAX_LEAD: u32 = 32;
-/// Gossip that has paused for this long gets a new lead, since a step of the backlog can cost far more than a probe.
+/// Gossip that has waited this long in all gets a new lead, since a step of the backlog can cost far more than a probe.
 const MAX_PAUSE: Duration = Duration::from_millis(100);
 
 /// Decides whether gossip may overtake the backlog. A driver whose backlog is empty starts again from the default.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct GossipShare {
     lead: u32,
-    admitted_at: Time,
+    refused_at: Option<Time>,
+    waited: Duration,
 }
 
 impl GossipShare {
@@ -28,13 +29,15 @@ impl GossipShare {
 
     /// Whether one such packet may go next. If so, counts its step.
     pub fn admit(&mut self, now: Time) -> bool {
-        if now.since(self.admitted_at) >= MAX_PAUSE {
-            self.lead = 0;
+        self.waited += self.refused_at.take().map_or(Duration::ZERO, |at| now.since(at));
+        if self.waited >= MAX_PAUSE {
+            *self = Self::default();
         }
         if self.lead == MAX_LEAD {
+            self.refused_at = Some(now);
             return false;
         }
-        (self.lead, self.admitted_at) = (self.lead + 1, now);
+        self.lead += 1;
         true
     }
 
@@ -55,6 +58,12 @@ mod tests {
         let mut share = GossipShare::default();
         assert_eq!(admitted(&mut share, 0), 32);
         share.note_backlog_step();
-        assert_eq!([1, 100, 101].map(|at| admitted(&mut share, at)), [1, 0, 32]);
+        assert_eq!([1, 99, 100].map(|at| admitted(&mut share, at)), [1, 0, 32]);
+    }
+
+    #[test]
+    fn slow_gossip_earns_no_new_lead() {
+        let mut share = GossipShare::default();
+        assert_eq!((0..100).take_while(|step| share.admit(Time::from_millis(step * 200))).count(), 32);
     }
 }
