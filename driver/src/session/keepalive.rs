@@ -43,12 +43,13 @@ impl StallGuard {
     }
 
     /// Sends the keep-alives that the links need in each `period`, and calls `sent` for each one during a stall. Calls
-    /// `stalled` in each period of a stall. Never returns.
+    /// `stalled` in each period of a stall, and helps writers that are held up. Never returns.
     pub(crate) async fn run(&self, runtime: &impl Runtime, period: Duration, stalled: impl Fn(), sent: impl Fn()) {
         loop {
             let (now, turned) = (runtime.now(), Time(self.last_turn_at.load(Ordering::Relaxed)));
             let stall = now.since(turned);
             for (outbox, urgent) in self.links().values() {
+                outbox.help_writer();
                 if urgent.pulse().needs_keepalive(stall, period) {
                     outbox.push(Lane::Probe, Packet::KEEPALIVE);
                     outbox.flush();

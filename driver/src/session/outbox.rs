@@ -92,6 +92,14 @@ impl Outbox {
         }
     }
 
+    /// Writes in place of a writer that was woken and has not finished. Its task may wait behind a blocking callback.
+    pub(super) fn help_writer(&self) {
+        let is_woken = self.state().waker.is_none();
+        if let Some(writer) = self.writer.get().filter(|_| is_woken).and_then(Weak::upgrade) {
+            writer.stand_in();
+        }
+    }
+
     /// Registers the writer that empties this outbox.
     pub(super) fn attach(&self, writer: &Arc<Writer>) {
         self.writer.get_or_init(|| Arc::downgrade(writer));

@@ -5,32 +5,41 @@
 //! On tokio that switch would also wake an idle thread, which costs more than the write.
 
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use crate::instance::catch_panic;
 use crate::runtime::BoxFuture;
 
-/// A link's write future; `None` once it has completed.
-pub(crate) struct Writer(Mutex<Option<BoxFuture<()>>>);
+pub(crate) struct Writer {
+    /// The link's write future; `None` once it has completed.
+    future: Mutex<Option<BoxFuture<()>>>,
+    task: OnceLock<Waker>,
+}
 
 impl Writer {
     pub(crate) fn new(future: BoxFuture<()>) -> Arc<Self> {
-        Arc::new(Self(Mutex::new(Some(future))))
+        Arc::new(Self { future: Mutex::new(Some(future)), task: OnceLock::new() })
     }
 
     /// The body of the writer's task.
     pub(crate) async fn run(self: Arc<Self>) {
-        poll_fn(|cx| poll(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), cx)).await;
+        poll_fn(|cx| Poll::Ready(self.task.get_or_init(|| cx.waker().clone()))).await;
+        poll_fn(|cx| poll(&mut self.future.lock().unwrap_or_else(PoisonError::into_inner), cx)).await;
     }
 
     /// Polls the future on the calling task instead of waking the writer's task. If the future has to wait, it later
     /// wakes the writer's task through `waker`.
     pub(crate) fn poll_inline(&self, waker: Waker) {
-        let polled = self.0.try_lock().map(|mut future| poll(&mut future, &mut Context::from_waker(&waker)));
+        let polled = self.future.try_lock().map(|mut future| poll(&mut future, &mut Context::from_waker(&waker)));
         if !matches!(polled, Ok(Poll::Pending)) {
             waker.wake();
         }
+    }
+
+    /// Polls the future in place of the writer's task, if that task has begun.
+    pub(crate) fn stand_in(&self) {
+        self.task.get().into_iter().for_each(|task| self.poll_inline(task.clone()));
     }
 }
 
