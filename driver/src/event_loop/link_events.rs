@@ -5,7 +5,7 @@ use process_hub_core::id::Member;
 use process_hub_core::links::GossipShare;
 use process_hub_core::{DialFailure, Lane, Time};
 
-use crate::event_loop::Driver;
+use crate::event_loop::{Driver, LIVENESS_PERIOD};
 use crate::session::{Dialled, Opened, SessionEvent};
 
 const LOG: &str = "process_hub::driver::link_events";
@@ -23,6 +23,10 @@ impl Driver {
                     let now = self.maintain_if_due();
                     if !self.links.is_open(link, &from) {
                         break;
+                    }
+                    if GossipShare::covers(&message) && !message.is_urgent() {
+                        // After a goodbye, the sender's older gossip would look as if the goodbye were forged.
+                        self.gossip.retain(|(other, ..)| *other != link);
                     }
                     self.gossip_share.note_backlog_step();
                     self.handle(now, Input::Message { from: from.clone(), message });
@@ -57,6 +61,8 @@ impl Driver {
             self.link_opened(self.now(), opened);
             // Many links may wait, and their first frames and the leases must not.
             self.handle_urgent_messages();
+            self.shared.stall_guard.record_turn(self.now());
+            self.report_live_peers(self.now());
             self.tick(self.now());
             self.links.flush();
         }
@@ -94,7 +100,11 @@ impl Driver {
     }
 
     /// Passes the core a keep-alive for each peer that has sent data, because its real messages may still be queued.
-    pub(super) fn report_live_peers(&mut self) {
+    pub(super) fn report_live_peers(&mut self, now: Time) {
+        if now.since(self.liveness_reported_at) < LIVENESS_PERIOD {
+            return;
+        }
+        self.liveness_reported_at = now;
         for from in self.links.take_activity() {
             self.handle(self.now(), Input::Message { from, message: Packet::KEEPALIVE });
         }

@@ -258,10 +258,7 @@ impl Driver {
         self.shared.stats.longest_turn_us.raise_to(now.since(self.maintained_at).as_micros() as u64);
         self.note_running(now, Time::ZERO);
         self.handle_urgent();
-        if now.since(self.liveness_reported_at) >= LIVENESS_PERIOD {
-            self.liveness_reported_at = now;
-            self.report_live_peers();
-        }
+        self.report_live_peers(now);
         self.continue_restores(now);
         self.tick(now);
         self.maintain_shortcuts(now);
