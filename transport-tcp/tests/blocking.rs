@@ -114,3 +114,34 @@ fn blocking_handler_causes_no_takeover() -> Result<(), Box<dyn Error>> {
     }
     Ok(())
 }
+
+struct Sleeper;
+
+impl Child for Sleeper {
+    const KIND: &'static str = "sleeper";
+    type Args = ();
+    type Message = ();
+    type Reply = ();
+
+    async fn start((): (), _: &mut Context<Self>) -> Result<Self, ChildError> {
+        Ok(Self)
+    }
+
+    async fn handle(&mut self, (): (), _: &mut Context<Self>) {
+        std::thread::sleep(BLOCK);
+    }
+}
+
+#[tokio::test]
+#[ignore = "long"]
+async fn log_names_the_callback_that_has_blocked_the_only_thread() -> Result<(), Box<dyn Error>> {
+    let path = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("blocking.log");
+    let log = tracing_subscriber::fmt().with_ansi(false).with_writer(std::fs::File::create(&path)?);
+    tracing::subscriber::set_global_default(log.finish())?;
+    let node = Node::builder("n1").start().await?;
+    let hub = node.hub(HubConfig::new(HubId::new("hub")?)).child::<Sleeper>().start().await?;
+    hub.get_or_start::<Sleeper>("s1", ()).await?.with_timeout(BLOCK * 10).call(()).await?;
+    let log = std::fs::read_to_string(path)?;
+    assert!(log.contains(r#"id=s1 kind="sleeper" callback=Handle"#), "{log}");
+    Ok(())
+}

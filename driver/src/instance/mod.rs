@@ -135,6 +135,7 @@ struct LiveInstance<C: Child> {
     // Callbacks since the task last waited or yielded.
     callbacks_since_yield: u8,
     should_park: bool,
+    running: Option<Callback>,
 }
 
 /// Starts an instance. If the start fails, reports the failure to the driver and returns `None`.
@@ -161,6 +162,7 @@ async fn begin<C: Child>(job: Job) -> Option<LiveInstance<C>> {
         Ok(Err(error)) => Ok(Err(ChildError::new(format!("its arguments do not fit: {error}")))),
         Err(text) => Err(Interruption::Panicked(text)),
     };
+    mailbox.blocking.report(&ctx, Some(Callback::Start));
     let reason = match started {
         Ok(Ok(child)) => {
             idle::set_timer(&mut ctx, &mailbox);
@@ -236,7 +238,16 @@ enum Outcome {
 
 impl<C: Child> LiveInstance<C> {
     fn new(child: C, ctx: Context<C>, mailbox: Arc<Mailbox>, is_serving: bool) -> Self {
-        Self { child, ctx, mailbox, is_serving, last_was_message: false, callbacks_since_yield: 0, should_park: false }
+        Self {
+            child,
+            ctx,
+            mailbox,
+            is_serving,
+            last_was_message: false,
+            callbacks_since_yield: 0,
+            should_park: false,
+            running: None,
+        }
     }
 
     /// Runs callbacks until the instance ends.
@@ -249,10 +260,11 @@ impl<C: Child> LiveInstance<C> {
                 yield_now().await;
             }
             let outcome = match self.ctx.take_end() {
-                Some(cause) => spans::in_scope(
-                    spans::root_scope::<C>(self.ctx.hub(), self.ctx.id(), Callback::Stop),
-                    Box::pin(stop(&mut self.child, &mut self.ctx, &self.mailbox, cause)),
-                ),
+                Some(cause) => {
+                    self.running = Some(Callback::Stop);
+                    let scope = spans::root_scope::<C>(self.ctx.hub(), self.ctx.id(), Callback::Stop);
+                    spans::in_scope(scope, Box::pin(stop(&mut self.child, &mut self.ctx, &self.mailbox, cause)))
+                }
                 None => {
                     self.mailbox.progress.callback_ends();
                     let todo = poll_fn(|cx| self.poll_todo(cx)).await;
@@ -262,10 +274,13 @@ impl<C: Child> LiveInstance<C> {
                         self.ctx.hub().shared().report(self.ctx.sequence(), Report::Room);
                     }
                     self.show_trace(&todo);
+                    self.running = self.callback_of(&todo);
                     if crate::spans::are_on() { self.traced_callback(todo) } else { self.callback(todo) }
                 }
             };
-            match outcome.await {
+            let outcome = outcome.await;
+            self.mailbox.blocking.report(&self.ctx, self.running);
+            match outcome {
                 Outcome::Done => {}
                 Outcome::Reported => self.should_park = true,
                 Outcome::Ended(reason) => return reason,
@@ -316,7 +331,8 @@ impl<C: Child> LiveInstance<C> {
         match todo {
             Todo::Background(Event::Message(message)) => Box::pin(handle_message(child, ctx, mailbox, message, None)),
             Todo::Background(Event::Run(run)) => {
-                let interruption = catch_panic(|| run(child, ctx)).err().map(Interruption::Panicked);
+                let interruption =
+                    mailbox.blocking.timed(|| catch_panic(|| run(child, ctx))).err().map(Interruption::Panicked);
                 Box::pin(ready(outcome(ctx, interruption)))
             }
             Todo::Background(Event::WatchEnded(end)) => Box::pin(watches::report(child, ctx, mailbox, end)),

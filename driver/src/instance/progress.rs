@@ -5,6 +5,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::time::Duration;
 
+use process_hub_core::id::{ChildId, HubId};
+
+use crate::spans::Callback;
+use crate::{Child, Context};
+
 const IDLE: u32 = 0;
 const UNOBSERVED: u32 = 1;
 /// From this value on, the number counts the seconds from the node's start to the first observation.
@@ -34,8 +39,25 @@ impl Blocking {
         polled
     }
 
+    /// Logs the callback that has just ended, if it has blocked its thread.
+    #[inline]
+    pub(crate) fn report<C: Child>(&self, ctx: &Context<C>, callback: Option<Callback>) {
+        if self.take_blocked() {
+            Self::warn_of_blocking(ctx.hub().id(), ctx.id(), C::KIND, callback.unwrap_or(Callback::Run));
+        }
+    }
+
+    #[cold]
+    fn warn_of_blocking(hub: &HubId, id: &ChildId, kind: &str, callback: Callback) {
+        tracing::warn!(
+            %hub, %id, kind, ?callback,
+            "a callback has kept its thread for a second or more: move blocking work to `spawn_blocking`"
+        );
+    }
+
     /// Whether a callback has blocked its thread since the last call.
-    pub(crate) fn take_blocked(&self) -> bool {
+    #[inline]
+    fn take_blocked(&self) -> bool {
         self.0.load(Relaxed) && self.0.swap(false, Relaxed)
     }
 }

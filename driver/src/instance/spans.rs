@@ -53,26 +53,29 @@ impl<C: Child> LiveInstance<C> {
         }
     }
 
-    /// Like [`LiveInstance::callback`], but runs the callback inside its tracing span.
-    pub(super) fn traced_callback(&mut self, mut todo: Todo<C>) -> Boxed<'_, Outcome> {
-        let (callback, sender) = match &mut todo {
-            Todo::Inbox(NextAction::Message(letter)) => (Callback::Handle, letter.take_trace()),
-            Todo::Background(Event::Message(_)) => (Callback::Handle, None),
-            Todo::Background(Event::Run(_) | Event::WatchEnded(_)) => (Callback::Run, None),
-            Todo::Inbox(NextAction::Serve(_)) if has_begin_serving::<C>() => (Callback::Run, None),
-            Todo::Inbox(NextAction::Role(..)) => (Callback::RoleChanged, None),
+    /// The callback that an action runs, if any.
+    pub(super) fn callback_of(&mut self, todo: &Todo<C>) -> Option<Callback> {
+        Some(match todo {
+            Todo::Inbox(NextAction::Message(_)) | Todo::Background(Event::Message(_)) => Callback::Handle,
+            Todo::Background(Event::Run(_) | Event::WatchEnded(_)) => Callback::Run,
+            Todo::Inbox(NextAction::Serve(_)) if has_begin_serving::<C>() => Callback::Run,
+            Todo::Inbox(NextAction::Role(..)) => Callback::RoleChanged,
             // `Freeze` calls `prepare_handover` directly only if there are no deferred replies. Otherwise it first
             // waits for them, and the callback runs later, as `Todo::Prepare`.
-            Todo::Inbox(NextAction::Freeze(_)) if self.ctx.deferred_replies().is_none() => {
-                (Callback::PrepareHandover, None)
-            }
-            Todo::Prepare(_) => (Callback::PrepareHandover, None),
+            Todo::Inbox(NextAction::Freeze(_)) if self.ctx.deferred_replies().is_none() => Callback::PrepareHandover,
+            Todo::Prepare(_) => Callback::PrepareHandover,
             Todo::Inbox(NextAction::AcceptState(AcceptState { state, why, .. })) if !state.is_empty() => {
-                (if *why == StateUse::Handover { Callback::AcceptHandover } else { Callback::Merge }, None)
+                if *why == StateUse::Handover { Callback::AcceptHandover } else { Callback::Merge }
             }
-            Todo::Inbox(NextAction::Stop(_)) => (Callback::Stop, None),
-            _ => return self.callback(todo),
-        };
+            Todo::Inbox(NextAction::Stop(_)) => Callback::Stop,
+            _ => return None,
+        })
+    }
+
+    /// Like [`LiveInstance::callback`], but runs the callback inside its tracing span.
+    pub(super) fn traced_callback(&mut self, mut todo: Todo<C>) -> Boxed<'_, Outcome> {
+        let Some(callback) = self.running else { return self.callback(todo) };
+        let sender = if let Todo::Inbox(NextAction::Message(letter)) = &mut todo { letter.take_trace() } else { None };
         let mut scope = scope::<C>(self.ctx.hub(), self.ctx.id(), callback, sender);
         // `callback` itself runs a child's closure or decodes a message, so call it inside the span too.
         let future = scope.run(|| self.callback(todo));

@@ -103,12 +103,6 @@ impl HubInstances {
         let (mut kinds, mut oldest) = (BTreeSet::new(), LiteMap::new_vec());
         for (sequence, instance) in self.instances.iter().skip(from).take(slice) {
             kinds.insert(instance.kind_index);
-            if instance.mailbox.blocking.take_blocked()
-                && let Some((kind, _)) = self.hub.shared().kinds.at(instance.kind_index)
-            {
-                let id = core.child_of(*sequence).map(tracing::field::display);
-                tracing::warn!(hub = %self.hub.id(), id, %kind, "a callback of this child has kept its thread for a second or more: move blocking work to `spawn_blocking`");
-            }
             // An instance that was asked to stop has no id here. Its stop timeout ends the callback.
             if let Some(age) = instance.mailbox.progress.observe(uptime).filter(|age| *age > HANGS_AFTER)
                 && !self.is_allowed_slow_start(instance)
