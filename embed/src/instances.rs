@@ -42,6 +42,8 @@ pub struct Instances<C> {
     /// The belongings of the next state.
     belongings: Option<Box<Belongings>>,
     watches: Watches,
+    /// The instances whose watches the node has refused. They wait for `run`, since a child may watch again at once.
+    refused_watchers: BTreeSet<Key>,
     room_waits: BTreeMap<Key, RoomWait>,
     /// The awaited mailboxes that may have room.
     room_checks: BTreeSet<Key>,
@@ -131,6 +133,7 @@ impl<C> Instances<C> {
             watches,
             room_waits,
             room_checks,
+            refused_watchers: BTreeSet::new(),
             idle,
             inputs,
         }
@@ -200,8 +203,13 @@ impl<C> Instances<C> {
                 self.room_checks.insert(key);
             }
             Effect::Reply { id, reply: Reply::Ended(outcome) } if self.watches.has_issued(id) => {
+                let is_refused = outcome.is_err();
                 let key = self.watches.answered(id, outcome.unwrap_or(EndReason::Lost))?;
-                self.report_watches(children, &key);
+                if is_refused {
+                    self.refused_watchers.insert(key);
+                } else {
+                    self.report_watches(children, &key);
+                }
             }
             Effect::Trace(trace) => self.trace = Some(trace),
             Effect::Deliver { hub, sequence, call, payload, .. } => {
@@ -227,6 +235,7 @@ impl<C> Instances<C> {
 
     /// Lets the serving instances handle at most `most` messages in all. They take turns, one message each.
     pub fn run(&mut self, children: &mut impl Children<Child = C>, most: usize) {
+        core::mem::take(&mut self.refused_watchers).iter().for_each(|key| self.report_watches(children, key));
         self.ready.extend(self.busy.drain(..));
         let mut handled = 0;
         while handled < most
@@ -300,6 +309,7 @@ impl<C> Instances<C> {
         !(self.inputs.is_empty()
             && self.ready.is_empty()
             && self.watches.inputs.is_empty()
+            && self.refused_watchers.is_empty()
             && self.room_checks.is_empty())
     }
 

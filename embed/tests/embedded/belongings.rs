@@ -6,7 +6,7 @@ use std::time::Duration;
 use process_hub_core::Node;
 use process_hub_core::driver::{Belongings, ChildEvent, DropCause, Effect, Input, Reply, Request, StateUse};
 use process_hub_core::id::{ChildId, HubId, Pid, RequestId, Token};
-use process_hub_core::monitor::EndReason;
+use process_hub_core::monitor::{EndReason, MonitorError};
 use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_embed::{BoxError, Children, Instance, Instances, WatchChanges};
 
@@ -86,4 +86,19 @@ fn open_watches_travel_and_timers_count_as_dropped() {
     assert_eq!(host.2.0, ["a"], "neither a frozen instance nor a standby gets a report");
     host.apply(Effect::Serve { hub: hub(), id: id(), sequence: 2, token: token() });
     assert_eq!(host.2.0, ["a", "b"]);
+}
+
+/// A child that watches again at each report would otherwise keep a pump from ending.
+#[test]
+fn refused_watch_is_reported_in_the_next_run() {
+    let mut host = Host(crate::fuzz::setup("n", 1).node_and_links().unwrap().0, Instances::new(8), Watchers(vec![]));
+    let pid: Pid = "n/1/1".parse().unwrap();
+    let token = Token { lineage: 0, counter: 1, node: pid.node.clone(), boot: pid.boot };
+    let spec = ChildSpec::new("w".parse().unwrap(), "k".parse().unwrap(), []).into();
+    let start = Effect::Start { hub: "n".parse().unwrap(), spec, pid, token, role: Role::Active, standby: false };
+    let id = watches(&host.apply(start))[0];
+    host.apply(Effect::Reply { id, reply: Reply::Ended(Err(MonitorError::TooMany(1))) });
+    assert!(host.2.0.is_empty() && host.1.has_work());
+    host.1.run(&mut host.2, 1);
+    assert_eq!(host.2.0, ["a"]);
 }
