@@ -117,7 +117,7 @@ pub enum DropCause {
     #[error("they cannot be encoded or decoded, or exceed 512 KiB: check the kind's messages in both releases")]
     Encoding,
     /// A child's timers or watches stayed behind, which counts as one message.
-    #[error("the child's next node cannot take its timers or watches: run this release on all nodes, at protocol 8")]
+    #[error("the child's next node cannot take its timers or watches: use protocol 8, and no embedded node for timers")]
     Unsupported,
     /// Named timers were pending in an instance that ended without a handover, or whose state was merged.
     #[error("named timers ended with their instance: give the hub's migration handover, and use a quorum")]
