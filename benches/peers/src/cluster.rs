@@ -138,6 +138,8 @@ pub async fn visible() -> Result<()> {
         // Let the cluster become idle, because changes in quick succession are sent as one batch.
         tokio::time::sleep(IDLE).await;
     }
+    times.sort_by(f64::total_cmp);
+    report("visible-p99", times[times.len() * 99 / 100]);
     report("visible", median(times));
     Ok(())
 }

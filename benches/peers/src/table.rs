@@ -24,6 +24,7 @@ const ROWS: &[(&str, &str, &str, Beside)] = &[
     ("memory a child, on each node", "memory", "bytes", Beside::Before),
     ("a start is visible on another node", "visible", "µs", Beside::Before),
     ("a start is visible on another node", "visible", "µs", Beside::Figure("floor-cold", "a cold round trip")),
+    ("the same, 99th percentile", "visible-p99", "µs", Beside::Before),
     ("local calls, one caller", "local-1", "k/s", Beside::Before),
     ("local calls, one caller", "local-1", "k/s", Beside::Figure("kameo-1", "kameo")),
     ("local calls, one caller", "local-1", "k/s", Beside::Figure("ractor-1", "ractor")),
