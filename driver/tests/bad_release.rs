@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::support::{Network, config, id, log, node, until};
 use crate::symptoms::checks;
+use crate::timers::Order;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOT: Migration = Migration::hot_swap();
@@ -26,6 +27,15 @@ enum Release {
     SlowStart,
     /// `begin_serving` fails this often, by a panic and by `Context::fail` in turn.
     Failing(AtomicU32),
+    /// `begin_serving` fails at stage 0, and the next `start` hangs at stage 1.
+    HangingRetry(AtomicU32),
+}
+
+impl Release {
+    fn passes_stage(&self, stage: u32) -> bool {
+        let Self::HangingRetry(current) = self else { return false };
+        current.compare_exchange(stage, stage + 1, Ordering::Relaxed, Ordering::Relaxed).is_ok()
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -45,6 +55,9 @@ impl Child for Lot {
     type Reply = Vec<u32>;
 
     async fn start((): (), ctx: &mut Context<Self>) -> Result<Self, ChildError> {
+        if ctx.resource::<Release>()?.passes_stage(1) {
+            std::future::pending::<()>().await;
+        }
         let is_slow = matches!(*ctx.resource::<Release>()?, Release::SlowStart);
         sleep(if is_slow { MINUTE } else { Duration::from_millis(50) }).await;
         Ok(Self { bids: Vec::new() })
@@ -57,6 +70,7 @@ impl Child for Lot {
 
     async fn begin_serving(&mut self, _: ServeCause, ctx: &mut Context<Self>) {
         let release = ctx.resource::<Release>().unwrap();
+        assert!(!release.passes_stage(0), "no connection");
         if let Release::Failing(left) = &*release
             && left.load(Ordering::Relaxed) > 0
         {
@@ -81,10 +95,27 @@ impl Child for Lot {
     }
 }
 
+/// Has no state, but a timer that no successor can decode.
+struct Bell;
+
+impl Child for Bell {
+    const KIND: &'static str = "bell";
+    type Args = ();
+    type Message = Order;
+    type Reply = ();
+
+    async fn start((): (), ctx: &mut Context<Self>) -> Result<Self, ChildError> {
+        ctx.set_timer("ring", MINUTE, Order::Retired);
+        Ok(Self)
+    }
+
+    async fn handle(&mut self, _: Order, _: &mut Context<Self>) {}
+}
+
 async fn open(network: &Network, name: &str, swap: &Migration, release: Release) -> (NodeHandle, Hub) {
     let node = node(network, name, &["n1"]).await;
     let config = HubConfig { migration: swap.clone().with_handover(), ..config() };
-    let hub = node.hub(config).child::<Lot>().resource(release).start().await.unwrap();
+    let hub = node.hub(config).child::<Lot>().child::<Bell>().resource(release).start().await.unwrap();
     hub.joined().await.unwrap();
     (node, hub)
 }
@@ -182,5 +213,33 @@ async fn a_failed_begin_serving_is_retried_three_times_and_keeps_its_mailbox() {
             assert_eq!(bid(&old, 0, 9).await, bids, "{swap:?}");
             assert_eq!(n2.checkup().await.unwrap().hubs[0].lost_states, lost);
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_that_hangs_times_out_and_the_next_keeps_the_state() {
+    log::listen();
+    let network = Network::default();
+    let (_, old) = open(&network, "n1", &HOT, Release::Sound).await;
+    old.start_child(ChildSpec::of::<Lot>("lot0", ()).unwrap()).await.unwrap().unwrap();
+    bid(&old, 0, 7).await;
+    let (_, new) = open(&network, "n2", &HOT, Release::HangingRetry(AtomicU32::new(0))).await;
+    until("both share the hub", || old.members().len() == 2).await;
+    assert_eq!(old.operator().drain(MINUTE).await, Ok(0));
+    sleep(Duration::from_secs(11)).await;
+    assert_eq!(bid(&new, 0, 8).await, [7, 8]);
+    assert_eq!(log::about("`start` and `accept_handover` took too long").len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn undecodable_timers_of_a_kind_without_state_halt_the_rollout() {
+    for swap in [HOT, Migration::cold_swap()] {
+        let network = Network::default();
+        let (_, old) = open(&network, "n1", &swap, Release::Sound).await;
+        old.start_children((0..20).map(|n| ChildSpec::of::<Bell>(format!("bell{n}"), ()).unwrap())).await.unwrap();
+        let (_, new) = open(&network, "n2", &swap, Release::Sound).await;
+        // A new node awaits no trial of such a kind, so it may be ready until the refusals.
+        sleep(Duration::from_secs(5)).await;
+        halts(&new, Duration::from_secs(5)).await;
     }
 }

@@ -350,3 +350,18 @@ async fn a_move_under_protocol_7_counts_its_losses() {
     assert_eq!(cluster.handled().await.len() as u64 + cluster.total("casts_dropped"), 300);
     assert_eq!(cluster.reported_causes(), ["link"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_leave_awaits_its_nodes_calls_that_are_due_within_five_seconds() {
+    for (timeout, is_answered) in [(millis(5_000), true), (millis(6_000), false)] {
+        let cluster = Cluster::new(hot(), 1_024).await;
+        cluster.office.lock().unwrap().work_time = millis(4_000);
+        let clerk = cluster.plain(2).with_timeout(timeout);
+        let leave = async {
+            sleep(millis(200)).await;
+            cluster.nodes[2].0.leave(MINUTE).await
+        };
+        let (answer, left) = tokio::join!(clerk.call(note(0)), leave);
+        assert_eq!((answer.is_ok(), left), (is_answered, Ok(0)), "{answer:?}");
+    }
+}

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use driver::prelude::*;
-use driver::{NodeHandle, Subscription};
+use driver::{NodeHandle, ServeCause, Subscription};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
@@ -25,6 +25,8 @@ pub(crate) enum Quirk {
     TicksOnArrival,
     TicksInStop,
     StopsAtFive,
+    /// A successor publishes as it begins to serve, and fails if that event has the number 3.
+    FailsAtThree,
 }
 
 impl Ticker {
@@ -54,6 +56,14 @@ impl Child for Ticker {
         let mut ticker = Self { count: 0, quirk };
         ticker.tick(ticker.has(Quirk::TicksInStart).into(), ctx);
         Ok(ticker)
+    }
+
+    async fn begin_serving(&mut self, _: ServeCause, ctx: &mut Context<Self>) {
+        if self.has(Quirk::FailsAtThree) && self.count > 0 && ctx.publish(&3).unwrap() == 3 {
+            // Lets the subscriber read the event first.
+            ctx.sleep(Duration::from_secs(2)).await;
+            ctx.fail(ChildError::new("no connection"));
+        }
     }
 
     async fn handle(&mut self, times: u64, ctx: &mut Context<Self>) {
@@ -177,5 +187,19 @@ async fn a_move_is_a_gap_only_if_a_number_is_used_again() {
             ticker.call(1).await.unwrap();
             assert_eq!(drain(&mut updates).await, expected);
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retried_successor_counts_on_after_a_gap() {
+    for config in swaps() {
+        let (nodes, ticker, mut updates) = subscribed(config, Some(Quirk::FailsAtThree)).await;
+        ticker.call(2).await.unwrap();
+        assert!(move_on(&nodes, "t").await);
+        let mut numbers = Vec::new();
+        while let Ok(Some(update)) = timeout(Duration::from_secs(6), updates.next()).await {
+            numbers.push(if let Update::Event(number, _) = update { number } else { 0 });
+        }
+        assert_eq!(numbers, [1, 2, 3, 0, 5]);
     }
 }

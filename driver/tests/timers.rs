@@ -18,7 +18,7 @@ const LATENCY: Duration = Duration::from_millis(5);
 struct Lot(Vec<u32>);
 
 #[derive(Serialize, Deserialize)]
-enum Order {
+pub(crate) enum Order {
     Read,
     Fire(u32),
     #[serde(skip_deserializing)]

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use driver::core::spec::Restart;
 use driver::prelude::*;
-use driver::{EndReason, NodeHandle};
+use driver::{ChildAddress, EndReason, NodeHandle};
 use futures_util::FutureExt;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::support::{Ask, Counter, Network, cluster, cluster_of, config, id};
+use crate::support::{Ask, Counter, Network, cluster, cluster_of, config, hub_with, id};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -19,6 +19,7 @@ struct Actor(Vec<EndReason>);
 #[derive(Serialize, Deserialize)]
 enum Act {
     Watch(String),
+    WatchCounter(ChildAddress<Counter>),
     Unwatch(String),
     Monitor(String),
     /// Asks a room to watch this child and to monitor it.
@@ -51,6 +52,7 @@ impl Child for Actor {
         for act in acts {
             match act {
                 Act::Watch(name) => ctx.watch(&actor(&hub, &name)),
+                Act::WatchCounter(address) => ctx.watch(&address.open(&hub).unwrap()),
                 Act::Unwatch(name) => ctx.unwatch(&actor(&hub, &name)),
                 Act::Monitor(name) => _ = ctx.monitor(&actor(&hub, &name), |this, end, _| this.0.push(end.unwrap())),
                 Act::Enter(room) => {
@@ -215,4 +217,25 @@ async fn a_failure_and_a_lost_node_are_reported_although_the_child_returns() {
     sleep(SECOND * 5).await;
     host.shutdown().await;
     assert_eq!(second.await, EndReason::Lost);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_moved_watch_waits_for_another_hub_that_opens_late() {
+    let nodes = three(Migration::hot_swap()).await;
+    let hub = &nodes[0].1;
+    let open_beside_watcher = async || {
+        let host = actor(hub, "w").pid().unwrap().node;
+        let (node, _) = nodes.iter().find(|(node, _)| node.member().node == host).unwrap();
+        hub_with(node, HubConfig::new(HubId::new("other").unwrap())).await
+    };
+    hub.start_children([spec("w", [])]).await.unwrap();
+    let counter = open_beside_watcher().await.get_or_start::<Counter>("c", 0).await.unwrap();
+    actor(hub, "w").call(vec![Act::WatchCounter((&counter).into())]).await.unwrap();
+    shift(hub, "w").await;
+    let other = open_beside_watcher().await;
+    sleep(SECOND * 5).await;
+    assert_eq!(learned(hub, "w").await, []);
+    other.stop_child(id("c")).await.unwrap().unwrap();
+    sleep(SECOND * 3).await;
+    assert_eq!(learned(hub, "w").await, [EndReason::Stopped]);
 }

@@ -6,10 +6,11 @@ use process_hub_core::ExitReason;
 use process_hub_core::driver::{ChildEvent, Reply, Request};
 use process_hub_core::id::{Boot, Pid, RequestId};
 use process_hub_core::internals::{HubInput, HubMessage};
-use process_hub_core::monitor::{EndReason, MonitorError};
+use process_hub_core::monitor::{EndReason, MonitorError, WatchFrom};
 use process_hub_core::request::Target;
+use process_hub_core::steering::Steer;
 
-use crate::world::build::{balanced, direction};
+use crate::world::build::{balanced, direction, steer};
 use crate::world::log::warnings_during;
 use crate::world::{World, hub_id, id};
 
@@ -187,4 +188,27 @@ fn idle_removals_cause_one_warning_in_each_partition() {
         assert_eq!(remove_two(&mut world), 1);
         world.heal();
     }
+}
+
+#[test]
+fn a_moved_watch_passes_over_the_loss_of_an_instance_that_came_back() {
+    let (mut world, child, pid) = pair(8);
+    let copy = |world: &World| world.hubs["n1"].registry().lookup(&id(&child)).unwrap().placements[0].clone();
+    let from = WatchFrom::Mark((&copy(&world).token).into());
+    // The cordon keeps n1 from starting a duplicate.
+    world.request("n1", steer(Steer::Cordon));
+    world.partition(&["n1"], &["n2"]);
+    world.run_for(1_000);
+    world.heal();
+    world.run_for(1_000);
+    assert_eq!(copy(&world).pid, pid);
+    world.request("n1", steer(Steer::Uncordon));
+    world.input("n2", HubInput::Leave);
+    world.run_for(1_000);
+    world.crash("n2");
+    let watch = world.request("n1", Request::Watch { hub: hub_id(), id: id(&child), from });
+    world.run_for(3_000);
+    assert_eq!(reason(&world, watch), None);
+    world.stop("n1", &[&child]);
+    assert_eq!(reason(&world, watch), Some(EndReason::Stopped));
 }
