@@ -6,7 +6,8 @@ use std::ops::Range;
 use std::str::FromStr;
 use std::sync::Once;
 
-use crate::faults::DrawnEvent;
+use crate::faults::{DrawnEvent, Plan};
+use crate::log::Log;
 use crate::progress::print;
 
 /// The seed in `MADSIM_TEST_SEED`, or 1.
@@ -100,6 +101,24 @@ impl Case {
         })
     }
 
+    /// Panics if the case names events that the simulation lacks. Only the log of a `passed` run shows all operations,
+    /// and whether there is a store.
+    pub(crate) fn assert_fits(&self, plan: &Plan, passed: Option<&Log>) {
+        let uses_store = passed.is_none_or(|log| log.uses_store);
+        let exists = |event: DrawnEvent| match event {
+            DrawnEvent::Operation(number) => passed.is_none_or(|log| number < log.operation_count),
+            DrawnEvent::Outage => uses_store && plan.outage.is_some(),
+            fault => plan.events(uses_store).any(|(planned, _)| planned == fault),
+        };
+        let missing = format_events(self.kept_events.iter().flatten().copied().filter(|event| !exists(*event)));
+        assert!(
+            missing.is_empty(),
+            "SIM_CASE={self} names {missing}, which this simulation lacks: run only the test that reported the case, \
+             with the same faults and workload, or search again. SIM_CASE={} runs the whole seed",
+            Self::with_all_events(self.seed)
+        );
+    }
+
     fn parse(text: &str) -> Option<Self> {
         let (seed, rest) = text.split_once(':')?;
         if rest == CASE_VERSION {
@@ -123,15 +142,19 @@ impl Case {
 impl fmt::Display for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(kept) = &self.kept_events else { return write!(f, "{}:{CASE_VERSION}", self.seed) };
-        let events = kept.iter().map(|event| match event {
-            DrawnEvent::Fault(number) => format!("f{number}"),
-            DrawnEvent::StoreFault(number) => format!("s{number}"),
-            DrawnEvent::HostFault(number) => format!("h{number}"),
-            DrawnEvent::Outage => "d".to_owned(),
-            DrawnEvent::Operation(number) => format!("o{number}"),
-        });
-        write!(f, "{}:{CASE_VERSION}:{}:{}", self.seed, self.timing, events.collect::<Vec<_>>().join(","))
+        write!(f, "{}:{CASE_VERSION}:{}:{}", self.seed, self.timing, format_events(kept.iter().copied()))
     }
+}
+
+fn format_events(events: impl Iterator<Item = DrawnEvent>) -> String {
+    let names = events.map(|event| match event {
+        DrawnEvent::Fault(number) => format!("f{number}"),
+        DrawnEvent::StoreFault(number) => format!("s{number}"),
+        DrawnEvent::HostFault(number) => format!("h{number}"),
+        DrawnEvent::Outage => "d".to_owned(),
+        DrawnEvent::Operation(number) => format!("o{number}"),
+    });
+    names.collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]

@@ -366,7 +366,14 @@ impl Search {
         assert!(only.is_some() || !self.seeds.is_empty(), "there are no seeds to simulate with: nothing was tested");
         let mut summary = Summary::new(self.marks.clone());
         let searched = match only {
-            Some(case) => self.run_case(&scenario, case).map(|log| summary.add(log)),
+            Some(case) => {
+                let plan = self.runner.plan(case.seed);
+                case.assert_fits(&plan, None);
+                self.run_case(&scenario, case.clone()).map(|log| {
+                    case.assert_fits(&plan, Some(&log));
+                    summary.add(log);
+                })
+            }
             None => {
                 let attempt = |seed| self.run_case(&scenario, Case::with_all_events(seed));
                 self.budget.sweep(self.seeds.clone(), attempt, |log| summary.add(log))

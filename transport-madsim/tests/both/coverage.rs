@@ -79,3 +79,17 @@ fn a_story_shows_a_watch_and_its_end() {
 fn an_old_case_is_refused_by_name() {
     lots().case("7:0:f1,o12").run(async |_| {});
 }
+
+#[test]
+#[should_panic = "names f1,s0,h0,d, which this simulation lacks: run only the test"]
+fn a_case_with_unplanned_faults_is_refused() {
+    lots().faults(Faults::only([Fault::Migration]).at_most(1)).case("1:v2:0:f0,f1,s0,h0,d").run(async |_| {});
+}
+
+#[test]
+#[should_panic = "names o2, which this simulation lacks"]
+fn a_case_with_operations_beyond_the_workload_is_refused() {
+    lots().case("1:v2:0:o1,o2").run(async |cluster| {
+        cluster.workload(2, async |number| number).await;
+    });
+}
