@@ -103,7 +103,6 @@ impl Plan {
         let bounds = bounds(&hub, &membership, nodes, delay + delay * jitter / SECOND, dial_timeout);
         let drifts = random.coin();
         let clocks = (0..nodes).map(|_| Clock {
-            began_at: 0,
             offset: random.log_between(1, 1 << 40),
             ppm: if drifts { i64::try_from(random.between(0, 400)).unwrap_or(0) - 200 } else { 0 },
         });

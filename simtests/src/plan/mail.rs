@@ -7,7 +7,6 @@ use crate::base::random::{Purpose, Random, Stream};
 use crate::world::World;
 use crate::world::act::{Act, Decision};
 use crate::world::contract::Faults;
-use crate::world::host::Stage;
 use crate::world::mail::{Burst, MailSetup};
 
 /// The capacities in runs on a healthy network. Most are small, because those are cheap to fill.
@@ -54,9 +53,8 @@ pub(crate) fn bursts_before(next: &Decision, nth: usize, world: &World) -> Optio
     }
     let (mut hosts, mut movers) = (world.running_hosts(), Vec::new());
     for &host in &hosts {
-        let instances = world.hosts[host].process.iter().flat_map(|process| process.instances.values());
-        let idle = instances.filter(|it| it.stage == Stage::Up && !it.standby && !it.frozen && it.mailbox.is_empty());
-        let children = idle.filter_map(|it| it.id.as_str().strip_prefix('c')?.parse::<usize>().ok());
+        let idle = world.hosts[host].children.idle();
+        let children = idle.filter_map(|id| id.as_str().strip_prefix('c')?.parse::<usize>().ok());
         movers.extend(children.filter(|it| leaver == Some(host) || moved == Some(*it)).map(|child| (host, child)));
     }
     let mut random = Random::keyed(world.config.seed, Purpose::Mail, [next.at]);

@@ -96,7 +96,7 @@ impl Run {
         // The end of the faults restarts the nodes that are leaving.
         let stays =
             |host: HostId| self.world.hosts[host].process.as_ref().is_some_and(|process| process.leaving.is_none());
-        let remembers = |host: &&HostId| stays(**host) && self.world.hosts[**host].boots.len() == 1;
+        let remembers = |host: &&HostId| stays(**host) && self.world.hosts[**host].incarnation == 1;
         let boots = |act: &Act| matches!(act, Act::Boot { .. });
         let resets = |act: &Act| matches!(act, Act::ResetSize { .. });
         let since = self.applied_decisions.iter().rev().map(|done| &done.act).take_while(|act| !boots(act));

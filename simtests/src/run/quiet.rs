@@ -25,11 +25,11 @@ impl Run {
     /// Runs a quiet phase, and postpones the remaining faults and requests by its length.
     pub(super) fn quiet_phase(&mut self) {
         let began = self.world.now;
-        let rollout = self.world.begin_quiet_phase();
+        self.world.begin_quiet_phase();
         for hosts in self.await_rest() {
             self.call_a_child(&hosts);
         }
-        self.world.end_quiet_phase(rollout);
+        self.world.end_quiet_phase();
         self.probed_at = self.world.now;
         if let DecisionSource::Drawn { chaos, client } = &mut self.source
             && !self.world.healed

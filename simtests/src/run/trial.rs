@@ -254,7 +254,7 @@ impl Run {
         self.world.roll_out(&order, deadline, setting);
         let within = (self.bounds().leaves + self.converges_within(survivors)) * survivors.len() as u64;
         self.expect_within(survivors[0], "a rolling restart", within, |run| {
-            run.world.rollout.is_some().then(|| "not all are back".to_owned())
+            run.world.operator.is_rolling_out().then(|| "not all are back".to_owned())
         });
         if self.is_over() {
             return;

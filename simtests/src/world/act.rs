@@ -469,7 +469,7 @@ impl Act {
                     world.count("disconnect");
                 }
             }
-            Act::StallDisk { host, span } => world.hosts[host].state.stalled_until = world.now.saturating_add(span),
+            Act::StallDisk { host, span } => world.hosts[host].disk.stall(world.now, span),
             Act::DeferMoves { host, limit } => world.defer_moves(host, Duration::from_micros(limit)),
             Act::Congest { from, to, span } => world.congest(from, to, span),
             Act::Heal { core: ref survivors, ref crashed, ref silenced } => heal(world, survivors, crashed, silenced),

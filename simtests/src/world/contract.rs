@@ -141,8 +141,7 @@ impl World {
                 }
                 let truth = &self.observer.truth;
                 // A disk that its last incarnation has not written is taken for a backup.
-                let is_written = self.hosts[host].state.written_in == self.hosts[host].incarnation
-                    && !truth.is_down_or_joining(host);
+                let is_written = self.hosts[host].disk.has_own_state() && !truth.is_down_or_joining(host);
                 if !is_written || !truth.has_disks || truth.older_release {
                     self.contract_state.voters.remove(&host);
                 }
@@ -205,7 +204,7 @@ impl World {
     }
 
     fn has_leaver(&self) -> bool {
-        self.rollout.is_some() || (0..self.hosts.len()).any(|host| self.is_leaving(host))
+        self.operator.is_rolling_out() || (0..self.hosts.len()).any(|host| self.is_leaving(host))
     }
 
     fn is_expendable(&self, host: HostId) -> bool {
@@ -283,7 +282,7 @@ impl World {
             }
             Act::Disconnect { .. } => contract.with(Faults::Crashes),
             // A rolling restart goes on during a cut, so all nodes of one side may lose their memory.
-            Act::Cut { .. } | Act::Pause { .. } if self.rollout.is_some() => contract.with(Faults::Unforgotten),
+            Act::Cut { .. } | Act::Pause { .. } if self.operator.is_rolling_out() => contract.with(Faults::Unforgotten),
             _ => planned_if(false),
         }
     }
@@ -312,11 +311,11 @@ impl World {
             *other != host && !self.is_leaving(*other) && self.observer.truth.hosts[*other].phase == Some(Phase::Ready)
         };
         let staying = self.running_hosts().into_iter().filter(stays).count();
-        let is_spare = self.is_expendable(host) || self.contract_state.is_whole && self.rollout.is_none();
+        let is_spare = self.is_expendable(host) || self.contract_state.is_whole && !self.operator.is_rolling_out();
         let is_saved = saves && self.observer.truth.has_disks;
         let memory = if is_spare {
             Memory::Shared
-        } else if is_saved && self.rollout.is_none() {
+        } else if is_saved && !self.operator.is_rolling_out() {
             Memory::Saved
         } else {
             Memory::Lost

@@ -8,7 +8,8 @@ use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::internals::{HandoverStep, HubMessage, Message};
 
 use super::World;
-use super::host::{Arrival, RunningInstance};
+use super::context::context;
+use super::host::{Arrival, Host};
 use super::moment::Moment;
 use crate::base::HostId;
 use crate::base::names::node_name;
@@ -20,12 +21,13 @@ const HANDLER_LIMIT: Duration = Duration::from_secs(1);
 
 impl World {
     /// Carries out one effect of the current step.
-    pub(crate) fn apply_effect(&mut self, host: HostId, incarnation: u32, effect: Effect, changed: &mut Vec<ChildId>) {
+    pub(crate) fn apply_effect(&mut self, host: HostId, effect: Effect, changed: &mut Vec<ChildId>) {
         if self.want_moments {
             self.note_moment(host, &effect);
         }
         self.count_get_or_start(host, &effect);
-        let Some(effect) = self.apply_to_mail(host, incarnation, effect) else { return };
+        let Some(effect) = self.apply_to_mail(host, effect) else { return };
+        let Host { children, clock, .. } = &mut self.hosts[host];
         match effect {
             Effect::Send { to, lane, message: Packet(message) } => self.send(host, to, lane, message),
             Effect::Dial { .. } | Effect::Hangup { .. } => self.apply_to_links(host, effect),
@@ -35,23 +37,18 @@ impl World {
                     self.defer_arrival(host, Arrival::Child { hub: hub.clone(), sequence, event: ChildEvent::MayMove });
                 }
             }
-            Effect::Start { hub, pid, spec, standby, .. } => {
-                self.start_child(
-                    host,
-                    incarnation,
-                    RunningInstance::starting(hub, spec.id.clone(), standby),
-                    pid.sequence,
-                );
+            Effect::Start { pid, spec, standby, .. } => self.start_child(host, pid.sequence, &spec.id, standby),
+            Effect::Alter { pid, spec, .. } => children.alter(context!(self), pid.sequence, spec),
+            Effect::Stop { sequence, deadline, .. } => {
+                children.stop(context!(self), sequence, clock.true_duration(deadline))
             }
-            Effect::Alter { pid, spec, .. } => self.alter_child(host, incarnation, pid.sequence, spec),
-            Effect::Stop { sequence, deadline, .. } => self.stop_child(host, incarnation, sequence, deadline),
             // Simulated children ignore roles. The oracles see the effect itself.
             Effect::SetRole { .. } => {}
-            Effect::TakeState { sequence, attempt, .. } => self.request_snapshot(host, incarnation, sequence, attempt),
+            Effect::TakeState { sequence, attempt, .. } => children.request_snapshot(context!(self), sequence, attempt),
             Effect::GiveState { sequence, state, why, .. } => {
-                self.offer_state(host, incarnation, sequence, state, &why)
+                children.offer_state(context!(self), sequence, state, &why)
             }
-            Effect::Serve { sequence, .. } => self.serve_child(host, incarnation, sequence),
+            Effect::Serve { sequence, .. } => self.serve_child(host, sequence),
             Effect::Reply { id, reply } => self.replied(host, id, reply),
             Effect::Hook { event, .. } => {
                 self.ask_in_hook(host, &event);
@@ -85,7 +82,7 @@ impl World {
         if random.chance(250_000) {
             return;
         }
-        let children = self.hosts[host].process.as_ref().map_or(0, |process| process.instances.len());
+        let children = self.hosts[host].children.count();
         let sample = LoadSample {
             cpu_permille: u32::try_from(random.between(0, 1_000)).unwrap_or(0),
             run_queue: u32::try_from(random.log_between(1, 200)).unwrap_or(0),

@@ -20,23 +20,32 @@ pub(crate) enum Event {
     /// A socket has room again.
     Writable(SocketId),
     /// A connection attempt reaches the dialled host.
-    Syn(SocketId),
+    Syn(SocketId, HostId),
     /// "Connection refused" reaches the dialler.
     Refuse(SocketId),
     /// The dialler's machine gives up, unless it has connected.
     ConnectTimeout(SocketId),
-    /// An instance makes its next scheduled step.
-    Child { host: HostId, incarnation: u32, sequence: u64, step: ChildStep },
-    /// The driver delivers a delayed child event to its node.
-    DelayedChildReport { host: HostId, incarnation: u32 },
     /// A delayed or duplicated relayed frame arrives.
     LateFrame { index: usize },
-    /// A host's disk writes the next part of a save.
-    Save { host: HostId, incarnation: u32 },
-    /// A host's disk reads the next part of a restore.
-    Restore { host: HostId, incarnation: u32 },
-    /// A host's disk finishes a write of the durable state.
-    Persist { host: HostId, incarnation: u32 },
+    /// A task of a process is due, unless that process has ended.
+    Task(ProcessId, Task),
+}
+
+/// A host and the number of one of its incarnations.
+pub(super) type ProcessId = (HostId, u32);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Task {
+    /// The instance with this sequence number makes its next scheduled step.
+    Child(u64, ChildStep),
+    /// The driver delivers a delayed child event to its node.
+    DelayedChildReport,
+    /// The disk writes the next part of a save.
+    Save,
+    /// The disk reads the next part of a restore.
+    Restore,
+    /// The disk finishes a write of the durable state.
+    Persist,
 }
 
 /// A scheduled step of an instance.
@@ -106,6 +115,25 @@ impl Queue {
 
     pub(crate) fn pop(&mut self) -> Option<(u64, Event)> {
         self.heap.pop().map(|entry| (entry.0.time, entry.0.event))
+    }
+}
+
+/// A timer that can be brought forward. The queue cancels nothing, so the timer ignores its outdated events.
+#[derive(Debug, Default)]
+pub(super) struct Timer(Option<u64>);
+
+impl Timer {
+    /// Schedules `event`, unless the timer fires by then anyway.
+    pub(super) fn set(&mut self, queue: &mut Queue, at: u64, event: Event) {
+        if self.0.is_none_or(|planned| planned > at) {
+            self.0 = Some(at);
+            queue.push(at, event);
+        }
+    }
+
+    /// Whether the event that was scheduled for `time` counts. If so, the timer is no longer set.
+    pub(super) fn fire(&mut self, time: u64) -> bool {
+        self.0.take_if(|at| *at == time).is_some()
     }
 }
 

@@ -3,17 +3,16 @@
 use bytes::Bytes;
 use process_hub_core::driver::{Effect, Input, Lane, Packet};
 use process_hub_core::id::Member;
-use process_hub_core::internals::{HubMessage, Message, decode, encode_in};
+use process_hub_core::internals::{HubMessage, Message, decode};
 
 use super::World;
-use super::event::Event;
+use super::context::context;
 use super::host::Arrival;
-use super::net::{InFlight, Socket, SocketId};
+use super::net::{InFlight, SocketId};
 use super::quirks::{Occasion, QuirkKind};
 use super::sockets::SocketEvent;
 use super::traffic::MessageClass;
 use crate::base::HostId;
-use crate::base::names::node_name;
 
 impl World {
     pub(super) fn send(&mut self, host: HostId, to: Member, lane: Lane, message: Message) {
@@ -40,7 +39,8 @@ impl World {
         self.check_codec(&message);
         self.check_version(socket, &message);
         let letter = InFlight { number, message };
-        if self.is_acknowledged_late(host, peer, &letter) {
+        let (sender, route) = (self.hosts[host].process.as_ref(), (host, (peer, self.hosts[peer].incarnation)));
+        if sender.is_some_and(|it| self.detours.delay_ack(context!(self), it.node.member(), route, &letter)) {
             return;
         }
         if is_full {
@@ -63,20 +63,10 @@ impl World {
         }
     }
 
-    /// Remembers a message's bytes, by which the history recognises its arrival: the send queue reorders messages.
     pub(super) fn record_queued(&mut self, id: SocketId, number: u64, message: &Message) {
-        let mut bytes = Vec::new();
-        let encoded = self.version_of(id).and_then(|version| encode_in(version, message, &mut bytes).ok());
-        match encoded.and(self.net.sockets.get_mut(&id)) {
-            Some(socket) => socket.recorded.push((number, bytes)),
-            None => self.record_lost(number, "its link broke"),
+        if self.net.record(id, number, message).is_none() {
+            self.record_lost(number, "its link broke");
         }
-    }
-
-    /// Records all messages of a socket as lost that have not been received.
-    pub(super) fn lose_recorded(&mut self, id: SocketId, why: &str) {
-        let recorded = self.net.sockets.get_mut(&id).map(|socket| std::mem::take(&mut socket.recorded));
-        recorded.into_iter().flatten().for_each(|(number, _)| self.record_lost(number, why));
     }
 
     /// Records a lost message in the history, if one is kept.
@@ -88,9 +78,7 @@ impl World {
 
     /// Handles a frame that the links have read from a socket.
     pub(super) fn receive(&mut self, host: HostId, id: SocketId, from: Member, bytes: Bytes) {
-        let Some(Socket { host: peer, recorded, .. }) = self.net.sockets.get_mut(&id.peer()) else { return };
-        let at = recorded.iter().position(|(_, sent)| bytes == *sent);
-        let (peer, number) = (*peer, at.map_or(0, |at| recorded.remove(at).0));
+        let Some((peer, number)) = self.net.recognise(id, &bytes) else { return };
         let letter = match decode(&bytes) {
             Ok(message) => InFlight { number, message },
             Err(_) if self.insider.is_some() => return self.step(host, Input::Frame { from, bytes }),
@@ -102,7 +90,7 @@ impl World {
         if let Some(pulse) = self.pulse(host, id).filter(|_| letter.message.is_urgent()) {
             pulse.take_news();
         }
-        if matches!(letter.message, Message::Relayed { .. }) && self.delay_or_duplicate(peer, host, &letter) {
+        if self.detours.delay_or_duplicate(context!(self), (peer, (host, self.hosts[host].incarnation)), &letter) {
             return;
         }
         let Some(bytes) = self.corrupt(host, &from, &bytes) else { return self.deliver_to_node(host, from, letter) };
@@ -147,50 +135,8 @@ impl World {
         Some(bytes.into())
     }
 
-    /// Draws whether a relayed frame is duplicated or delayed. Returns true if it is delayed.
-    fn delay_or_duplicate(&mut self, from: HostId, to: HostId, letter: &InFlight) -> bool {
-        self.count("relayed_frame");
-        if let Message::Relayed {
-            origin,
-            body: HubMessage::Call { .. } | HubMessage::CallWithTerms { .. } | HubMessage::Mail { .. },
-            ..
-        } = &letter.message
-        {
-            self.relayed_calls.insert((to, self.hosts[to].incarnation, origin.clone()), (from, letter.clone()));
-        }
-        let mut roll = self.dice.roll(Occasion::Relay, to, node_name(from).as_str());
-        let late = self.dice.occurs(&roll, QuirkKind::RelayedLate, self.net_faults.relayed_late);
-        if !late && !self.dice.occurs(&roll, QuirkKind::RelayedTwice, self.net_faults.relayed_twice) {
-            return false;
-        }
-        self.count(if late { "relayed_frame_late" } else { "relayed_frame_twice" });
-        self.arrives_after(roll.span(1_000, 20_000_000), to, from, letter.clone());
-        late
-    }
-
-    /// Repeats the last relayed call of each caller that has returned to a host's view. Drawn repeats seldom come then.
-    pub(super) fn repeat_calls(&mut self, host: HostId, view: &[Member]) {
-        for caller in view {
-            if !self.observer.truth.hosts[host].view.contains(caller)
-                && let Some((relay, letter)) =
-                    self.relayed_calls.remove(&(host, self.hosts[host].incarnation, caller.clone()))
-            {
-                self.count("relayed_call_after_return");
-                self.arrives_after(1_000, host, relay, letter);
-            }
-        }
-    }
-
-    /// Delivers a message after `wait`, outside the link's order. Only the receiver's current incarnation gets it,
-    /// because a relay knows which incarnation it is linked to.
-    pub(super) fn arrives_after(&mut self, wait: u64, to: HostId, from: HostId, letter: InFlight) {
-        let index = self.late_frames.len();
-        self.late_frames.push(Some((to, self.hosts[to].incarnation, from, letter)));
-        self.queue.push(self.now + wait, Event::LateFrame { index });
-    }
-
     pub(crate) fn late_frame_due(&mut self, index: usize) {
-        let Some((to, incarnation, from, letter)) = self.late_frames[index].take() else { return };
+        let Some(((from, (to, incarnation)), letter)) = self.detours.take(index) else { return };
         if self.hosts[to].incarnation != incarnation {
             return self.record_lost(letter.number, "its receiver is no more");
         }

@@ -11,14 +11,13 @@ pub(super) fn heal(world: &mut World, survivors: &[HostId], crashed: &[HostId], 
     world.healed = true;
     world.note_quirk();
     world.observer.truth.troubled_until = world.observer.truth.troubled_until.min(world.now);
-    world.rollout = None;
+    world.operator.interrupt();
     world.two_releases &= !world.may_have_other_settings();
     world.want_moments = false;
     world.child_faults = ChildFaults::default();
     world.net_faults =
         NetFaults { jitter: world.net_faults.jitter, uses_codec: world.net_faults.uses_codec, ..NetFaults::default() };
-    let astray: Vec<_> = world.late_frames.iter_mut().filter_map(Option::take).collect();
-    astray.iter().for_each(|(.., letter)| world.record_lost(letter.number, "it went astray"));
+    world.detours.lose_all().into_iter().for_each(|number| world.record_lost(number, "it went astray"));
     let (hosts, encoding) = (world.hosts.len(), world.common_encoding());
     for host in 0..hosts {
         world.hosts[host].service_time = 0;
@@ -37,9 +36,9 @@ pub(super) fn heal(world: &mut World, survivors: &[HostId], crashed: &[HostId], 
     if world.settings_differ() {
         (0..hosts).filter(|host| !survivors.contains(host)).for_each(|host| world.crash(host, false));
     }
+    world.net.end_slowdowns();
     for from in 0..hosts {
         for to in 0..hosts {
-            world.net.set_slow(from, to, 1);
             if survivors.contains(&from) && survivors.contains(&to) {
                 world.uncut_all(from, to);
             } else if from != to {
@@ -47,9 +46,7 @@ pub(super) fn heal(world: &mut World, survivors: &[HostId], crashed: &[HostId], 
             }
         }
     }
-    for id in world.net.sockets_where(|socket| socket.flood.is_some()) {
-        world.end_flood(id);
-    }
+    world.net.flooded().into_iter().for_each(|id| world.end_flood(id));
     world.resume_work(survivors);
 }
 

@@ -1,4 +1,4 @@
-//! One simulated host: its clock and its current incarnation, if any.
+//! One simulated host: its parts and its current incarnation, if any.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -7,51 +7,27 @@ use process_hub_core::config::{
     Distribution, Factor, HubConfig, LoadBalancer, Migration, NodeConfig, Partition, Redundancy, Synchronization,
 };
 use process_hub_core::driver::{ChildEvent, DropCause, Request, SearchEvent};
-use process_hub_core::id::{Boot, ChildId, HubId, NodeId, RequestId};
+use process_hub_core::id::{ChildId, HubId, NodeId, RequestId};
 use process_hub_core::links::GossipShare;
-use process_hub_core::{LoadSample, Node, Queued, Time};
+use process_hub_core::{LoadSample, Node, Time};
 
-use super::disk::PendingSave;
+use super::child::Children;
+use super::clock::HostClock;
+use super::disk::Disk;
+use super::event::Timer;
 use super::links::LinkDriver;
 use super::net::{InFlight, SocketId};
 use super::pulses::Pulses;
 use super::sockets::SocketEvent;
-use super::state_file::StateFile;
 use crate::base::HostId;
 
-/// The clock of a host's process. It runs slightly fast or slow, and starts at an arbitrary offset (near zero after a
-/// restart).
+/// How a host's clock is set at the beginning of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Clock {
-    /// The true time at which the clock started.
-    pub(crate) began_at: u64,
-    /// The clock's reading at `began_at`, in microseconds.
+    /// The clock's first reading, in microseconds.
     pub(crate) offset: u64,
     /// The clock's drift, in parts per million. Positive is fast.
     pub(crate) ppm: i64,
-}
-
-const MILLION: i128 = 1_000_000;
-
-impl Clock {
-    /// The clock's reading at the true time `now`.
-    pub(crate) fn at(self, now: u64) -> Time {
-        let run = i128::from(now.saturating_sub(self.began_at)) * (MILLION + i128::from(self.ppm)) / MILLION;
-        Time(self.offset.saturating_add(u64::try_from(run).unwrap_or(0)))
-    }
-
-    /// The true time, in microseconds, that the clock takes to advance by `span`.
-    pub(crate) fn true_duration(self, span: Duration) -> u64 {
-        let span = i128::try_from(span.as_micros()).unwrap_or(i128::MAX >> 32);
-        u64::try_from(span * MILLION / (MILLION + i128::from(self.ppm))).unwrap_or(u64::MAX)
-    }
-
-    /// The first true time at which the clock shows `time` or more.
-    pub(crate) fn true_time_of(self, time: Time) -> u64 {
-        let run = i128::from(time.0.saturating_sub(self.offset));
-        let rate = MILLION + i128::from(self.ppm);
-        self.began_at.saturating_add(u64::try_from((run * MILLION + rate - 1) / rate).unwrap_or(u64::MAX))
-    }
 }
 
 /// An event that the driver has yet to pass to its node.
@@ -119,97 +95,30 @@ pub(crate) enum Arrival {
     },
 }
 
-/// The lifecycle stage of an instance, as its driver sees it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
-    Starting,
-    Up,
-    Stopping,
-}
-
-/// An instance that the driver of a host runs.
-#[derive(Clone, Debug)]
-pub(crate) struct RunningInstance {
-    pub(crate) hub: HubId,
-    pub(crate) id: ChildId,
-    pub(crate) stage: Stage,
-    /// The instance takes seconds to start.
-    pub(crate) hangs_on_start: bool,
-    /// The instance has asked to defer its move.
-    pub(crate) defers_move: bool,
-    /// The instance was asked to stop while it was still starting.
-    pub(crate) is_stop_requested: bool,
-    /// The child's state: a counter of handled messages.
-    pub(crate) handled_count: u64,
-    /// The operations that went into the state.
-    pub(crate) operations: Vec<u64>,
-    pub(crate) mailbox: VecDeque<Queued>,
-    /// The node waits until the mailbox holds fewer messages than this.
-    pub(crate) awaited_share: Option<usize>,
-    /// The instance is handling the first message of its mailbox.
-    pub(crate) is_handling: bool,
-    /// The instance is a standby and does not serve yet.
-    pub(crate) standby: bool,
-    /// The instance has delivered a snapshot and handles no messages.
-    pub(crate) frozen: bool,
-    /// The attempt number of a pending snapshot request.
-    pub(crate) snapshot_attempt: Option<u32>,
-    /// A received state that is not yet adopted, and whether to merge it.
-    pub(crate) incoming_state: Option<(bytes::Bytes, bool)>,
-}
-
-impl RunningInstance {
-    pub(crate) fn starting(hub: HubId, id: ChildId, standby: bool) -> Self {
-        Self {
-            hub,
-            id,
-            hangs_on_start: false,
-            defers_move: false,
-            stage: Stage::Starting,
-            is_stop_requested: false,
-            handled_count: 0,
-            operations: Vec::new(),
-            mailbox: VecDeque::new(),
-            awaited_share: None,
-            is_handling: false,
-            standby,
-            frozen: false,
-            snapshot_attempt: None,
-            incoming_state: None,
-        }
-    }
-}
-
 /// One incarnation of a node.
 #[derive(Debug)]
 pub(crate) struct Process {
     pub(crate) number: u32,
     pub(crate) node: Node,
     pub(crate) shortcuts: super::shortcuts::Shortcuts,
-    pub(crate) instances: BTreeMap<u64, RunningInstance>,
     /// The cluster size that the hub last reported.
     pub(crate) cluster_size: u32,
     /// The end of the lease, and the lineage and ballot, that the hub last reported.
     pub(crate) lease: Option<Time>,
     pub(crate) ballot: Option<(u32, u64)>,
-    /// For each instance whose alter handler is still running, the spec that the handler will return.
-    pub(crate) pending_altered_specs: BTreeMap<u64, std::sync::Arc<process_hub_core::spec::ChildSpec>>,
     /// The view hash that was last seen, so that a change is noticed cheaply.
     pub(crate) view_hash: u64,
     pub(crate) phase: Option<process_hub_core::Phase>,
     pub(crate) leaving: Option<RequestId>,
-    /// Delayed child events. The last one is delivered at `delayed_until`.
-    pub(crate) delayed_events: VecDeque<Arrival>,
-    pub(crate) delayed_until: u64,
-    /// The parts of an earlier incarnation's saved data that this incarnation has yet to restore.
-    pub(crate) to_restore: VecDeque<Vec<u8>>,
 }
 
 /// One simulated host.
 #[derive(Debug)]
 pub(crate) struct Host {
     pub(crate) config: NodeConfig,
-    pub(crate) clock: Clock,
+    pub(crate) clock: HostClock,
+    pub(super) disk: Disk,
+    pub(crate) children: Children,
     pub(crate) process: Option<Process>,
     /// The links of `process`.
     pub(crate) link_driver: Option<Box<LinkDriver>>,
@@ -223,8 +132,6 @@ pub(crate) struct Host {
     pub(crate) powered: bool,
     /// Whether this host's hub has different settings from the other hosts.
     pub(crate) has_skewed_settings: bool,
-    /// Which per-node setting is changed on this host, if any.
-    pub(crate) changed_local_setting: Option<u8>,
     /// The version of the wire encoding that this host uses, relative to the version that all hosts start with.
     pub(crate) encoding: i8,
     /// The highest protocol version of each of the host's incarnations.
@@ -236,18 +143,6 @@ pub(crate) struct Host {
     pub(crate) resolves_from: Option<u64>,
     /// Whether every child start fails on this host.
     pub(crate) starts_fail: bool,
-    /// The boot numbers of all incarnations so far, so that none is reused.
-    pub(crate) boots: Vec<Boot>,
-    /// The contents of the disk: the encoded parts of the last save that was completed.
-    pub(crate) disk: Vec<Vec<u8>>,
-    /// The incarnation that saved last, and the fingerprint of that save.
-    pub(crate) last_save: Option<(u32, u64)>,
-    /// The save in progress.
-    pub(crate) pending_save: Option<PendingSave>,
-    pub(crate) state: StateFile,
-    pub(crate) backup: Option<super::backup::Backup>,
-    /// The last incarnation that an operator has tried to forget.
-    pub(crate) forgotten_incarnation: Option<u32>,
     pub(crate) inbox: VecDeque<Arrival>,
     /// The host handles nothing until this time, because it is paused or slow.
     pub(crate) busy_until: u64,
@@ -257,17 +152,17 @@ pub(crate) struct Host {
     /// When a slow host finished its last tick.
     pub(crate) ticked_at: u64,
     pub(crate) gossip_share: GossipShare,
-    pub(crate) wake_at: Option<u64>,
-    pub(crate) tick_at: Option<u64>,
-    /// The true time of the last step, and how many consecutive steps came at that time.
-    pub(crate) spins: (u64, u32),
+    pub(super) wake: Timer,
+    pub(super) tick: Timer,
 }
 
 impl Host {
-    pub(crate) fn new(config: NodeConfig, clock: Clock) -> Self {
+    pub(crate) fn new(host: HostId, config: NodeConfig, clock: Clock) -> Self {
         Self {
             config,
-            clock,
+            clock: HostClock::new(clock),
+            disk: Disk::new(host),
+            children: Children::default(),
             process: None,
             link_driver: None,
             incarnation: 0,
@@ -275,28 +170,19 @@ impl Host {
             left_before: false,
             powered: true,
             has_skewed_settings: false,
-            changed_local_setting: None,
             encoding: 0,
             protocols: Vec::new(),
             retyped: None,
-            backup: None,
-            forgotten_incarnation: None,
             resolves_from: None,
             starts_fail: false,
-            boots: Vec::new(),
-            disk: Vec::new(),
-            last_save: None,
-            pending_save: None,
-            state: StateFile::default(),
             inbox: VecDeque::new(),
             busy_until: 0,
             pulses: None,
             service_time: 0,
             ticked_at: 0,
             gossip_share: GossipShare::default(),
-            wake_at: None,
-            tick_at: None,
-            spins: (0, 0),
+            wake: Timer::default(),
+            tick: Timer::default(),
         }
     }
 }
@@ -342,26 +228,5 @@ pub(crate) fn change_shared_settings(hub: &mut HubConfig, which: u64, host: Host
             }
         }
         _ => {}
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn true_time_is_the_earliest_match() {
-        for ppm in [-200, -1, 0, 1, 200] {
-            let clock = Clock { began_at: 55_555, offset: 12_345_678, ppm };
-            for wait in [0, 1, 999, 1_000_000, 77_777_777] {
-                let wanted = Time(clock.offset + wait);
-                let when = clock.true_time_of(wanted);
-                assert!(clock.at(when) >= wanted, "{ppm} {wait}");
-                assert!(
-                    when == clock.began_at || clock.at(when - 1) < wanted,
-                    "{ppm} {wait}: not a moment later than needed"
-                );
-            }
-        }
     }
 }

@@ -10,8 +10,9 @@ use process_hub_core::wire::{Cookie, HandshakeConfig, VERSIONS};
 use process_hub_core::{DialFailure, Node};
 
 use super::World;
-use super::event::Event;
-use super::host::Arrival;
+use super::context::context;
+use super::event::{Event, Timer};
+use super::host::{Arrival, Host};
 use super::net::{SocketId, SocketState};
 use super::sockets::SocketEvent;
 use crate::base::HostId;
@@ -25,7 +26,7 @@ pub(crate) struct LinkDriver {
     pub(super) open: BTreeMap<HostId, OpenLink>,
     needs_write: bool,
     is_pumping: bool,
-    timeout_at: Option<u64>,
+    timer: Timer,
 }
 
 #[derive(Clone, Debug)]
@@ -55,7 +56,7 @@ impl World {
             open: BTreeMap::new(),
             needs_write: false,
             is_pumping: false,
-            timeout_at: None,
+            timer: Timer::default(),
         }));
     }
 
@@ -69,7 +70,7 @@ impl World {
     }
 
     pub(super) fn register_socket(&mut self, host: HostId, id: SocketId, link: LinkId) {
-        self.net.sockets.entry(id).and_modify(|socket| socket.link = Some(link));
+        self.net.bind(id, link);
         let Some((driver, _)) = self.link_driver(host) else { return };
         driver.sockets.insert(link, id);
         driver.links.secured(link, unique_bytes(id.dial as u64, 1), None);
@@ -85,7 +86,7 @@ impl World {
 
     pub(super) fn handle_socket_event(&mut self, host: HostId, id: SocketId, event: SocketEvent) {
         let now = self.hosts[host].clock.at(self.now);
-        let (link, is_used) = self.net.sockets.get(&id).map_or((None, false), |socket| (socket.link, socket.is_used));
+        let (link, is_used) = (self.net.link_of(id), self.net.is_used(id));
         let Some((driver, node)) = self.link_driver(host) else { return };
         driver.needs_write |= !(is_used && matches!(event, SocketEvent::Received { .. }));
         match event {
@@ -115,7 +116,7 @@ impl World {
 
     pub(super) fn links_timeout(&mut self, host: HostId, time: u64) {
         let Some((driver, _)) = self.link_driver(host) else { return };
-        if driver.timeout_at.take_if(|at| *at == time).is_some() {
+        if driver.timer.fire(time) {
             driver.needs_write = true;
             self.arrive(host, Arrival::LinksTimeout);
         }
@@ -145,21 +146,16 @@ impl World {
 
     /// Writes, connects and closes. A process that `waits` writes all that is queued.
     pub(super) fn write_links(&mut self, host: HostId, waits: bool) {
-        let Some(mut driver) = self.hosts[host].link_driver.take() else { return };
-        let (LinkDriver { links, sockets, needs_write, timeout_at, .. }, clock) =
-            (&mut *driver, self.hosts[host].clock);
+        let Host { link_driver: Some(driver), clock, .. } = &mut self.hosts[host] else { return };
+        let LinkDriver { links, sockets, needs_write, timer, .. } = &mut **driver;
         links.write(clock.at(self.now), |link, bytes| {
-            sockets.get(&link).map_or(0, |id| self.write_socket(*id, bytes, waits))
+            sockets.get(&link).map_or(0, |id| self.net.write(context!(self), *id, bytes, waits))
         });
         *needs_write = false;
         let jobs: Vec<Job> = std::iter::from_fn(|| links.socket()).collect();
-        if let Some(at) = links.next_timeout().map(|at| clock.true_time_of(at).max(self.now + 1))
-            && timeout_at.is_none_or(|planned| planned > at)
-        {
-            *timeout_at = Some(at);
-            self.queue.push(at, Event::LinksTimeout { host });
+        if let Some(at) = links.next_timeout() {
+            timer.set(&mut self.queue, clock.fires_at(self.now, at), Event::LinksTimeout { host });
         }
-        self.hosts[host].link_driver = Some(driver);
         for job in jobs {
             match job {
                 Job::Connect(link, addr) => self.connect(host, link, &addr),
@@ -192,11 +188,11 @@ impl World {
         match event {
             LinkEvent::Up { member, .. } => {
                 let socket = read?;
-                if let Some(old) = open.insert(peer, OpenLink { socket, member: member.clone(), is_congested: false }) {
-                    self.net.sockets.entry(old.socket).and_modify(|old| old.is_used = false);
+                let old = open.insert(peer, OpenLink { socket, member: member.clone(), is_congested: false });
+                if old.is_some() {
                     self.count("link_replaced");
                 }
-                self.net.sockets.get_mut(&socket)?.is_used = true;
+                self.net.take_into_use(socket, old.map(|old| old.socket))?;
                 // `Links` itself sends a link's first frame.
                 let number = self.history.as_mut()?.sent(self.now, host, peer, &Message::Keepalive);
                 self.record_queued(socket, number, &Message::Keepalive);

@@ -14,7 +14,7 @@ use process_hub_core::request::Target;
 use serde::{Deserialize, Serialize};
 
 use super::World;
-use super::host::{Arrival, RunningInstance, Stage};
+use super::host::Arrival;
 use crate::base::HostId;
 use crate::base::names::{child_id, hub_id};
 use crate::oracles::payload::operation_of;
@@ -81,16 +81,7 @@ impl Mail {
     }
 }
 
-/// Other messages consist of their operation alone.
-pub(super) fn is_of_burst(payload: &[u8]) -> bool {
-    payload.len() > size_of::<u64>()
-}
-
 impl World {
-    fn instance_mut(&mut self, host: HostId, sequence: u64) -> Option<&mut RunningInstance> {
-        self.hosts[host].process.as_mut()?.instances.get_mut(&sequence)
-    }
-
     fn record_mail(&mut self, host: HostId, id: &ChildId, event: Event<'_>) {
         if let Err(found) = self.observer.history.checker.record(id, event) {
             self.observer.report(Violation::of_check(found, self.now, Some(host)));
@@ -98,14 +89,13 @@ impl World {
     }
 
     /// Carries out an effect's part in the mail. Returns the effect if more is to be done.
-    pub(super) fn apply_to_mail(&mut self, host: HostId, incarnation: u32, effect: Effect) -> Option<Effect> {
+    pub(super) fn apply_to_mail(&mut self, host: HostId, effect: Effect) -> Option<Effect> {
         match effect {
             Effect::Deliver { id, sequence, call, payload, .. } => {
-                self.deliver(host, incarnation, id, sequence, Queued { call, payload })
+                self.deliver(host, id, sequence, Queued { call, payload })
             }
             Effect::AwaitRoom { sequence, is_half, .. } => {
-                let share = if is_half { (self.mailbox_capacity / 2).max(1) } else { self.mailbox_capacity };
-                self.instance_mut(host, sequence)?.awaited_share = Some(share);
+                self.hosts[host].children.await_room(sequence, self.mailbox_capacity, is_half);
                 self.check_room(host, sequence);
             }
             Effect::Dropped { id, count, .. } => {
@@ -135,25 +125,20 @@ impl World {
     }
 
     /// Queues a message in an instance's mailbox, unless the instance is not up or the mailbox is full.
-    fn deliver(&mut self, host: HostId, incarnation: u32, id: ChildId, sequence: u64, message: Queued) {
-        let (capacity, operation) = (self.mailbox_capacity, operation_of(&message.payload));
-        let cause = match self.up_child(host, incarnation, sequence) {
-            Some(running) if running.mailbox.len() < capacity => {
-                running.mailbox.push_back(message);
-                self.record_mail(host, &id, Event::Delivered { operation });
-                return self.begin_next_message(host, incarnation, sequence);
-            }
-            Some(_) => {
-                self.count("mailbox_full");
-                if let Some(instance) = &self.observer.truth.instance(host, sequence).map(|it| it.pid.clone()) {
-                    self.record_mail(host, &id, Event::Overflowed { instance, operation });
-                }
-                self.note_message_may_fail();
-                DropCause::MailboxFull
-            }
-            None => DropCause::Ended,
+    fn deliver(&mut self, host: HostId, id: ChildId, sequence: u64, message: Queued) {
+        let (call, operation) = (message.call.clone(), operation_of(&message.payload));
+        let Err(cause) = self.hosts[host].children.deliver(sequence, message, self.mailbox_capacity) else {
+            self.record_mail(host, &id, Event::Delivered { operation });
+            return self.begin_next_message(host, sequence);
         };
-        let event = match message.call {
+        if cause == DropCause::MailboxFull {
+            self.count("mailbox_full");
+            if let Some(instance) = &self.observer.truth.instance(host, sequence).map(|it| it.pid.clone()) {
+                self.record_mail(host, &id, Event::Overflowed { instance, operation });
+            }
+            self.note_message_may_fail();
+        }
+        let event = match call {
             Some(call) if cause == DropCause::MailboxFull => ChildEvent::Refused { call },
             Some(call) => ChildEvent::Replied { call, reply: Err("no such instance runs".into()) },
             None if self.mail.has(MailDefect::DropSilently) => return,
@@ -164,30 +149,25 @@ impl World {
 
     /// Measures a mailbox after this step, if the node awaits room there.
     pub(super) fn check_room(&mut self, host: HostId, sequence: u64) {
-        if self.instance_mut(host, sequence).is_some_and(|running| running.awaited_share.is_some()) {
+        if self.hosts[host].children.is_room_awaited(sequence) {
             self.defer_arrival(host, Arrival::Room { sequence });
         }
     }
 
     pub(super) fn report_room(&mut self, host: HostId, sequence: u64) {
-        let Some(running) = self.instance_mut(host, sequence).filter(|it| it.stage == Stage::Up) else { return };
-        let queued = running.mailbox.len();
-        if let Some(share) = running.awaited_share.take_if(|share| *share > queued) {
-            let event = ChildEvent::Room { free: u32::try_from(share - queued).unwrap_or(u32::MAX) };
+        if let Some(event) = self.hosts[host].children.report_room(sequence) {
             self.step(host, Input::Child { hub: hub_id(), sequence, event });
         }
     }
 
-    /// Reports belongings that differ from state to state. Each field is empty for a third of the states.
-    pub(super) fn pack_belongings(&mut self, host: HostId, sequence: u64, attempt: u32, state: &[u8]) {
-        let id = self.instance_mut(host, sequence).map(|running| running.id.clone());
-        let Some(id) = id.filter(|_| self.mail.setup.has_belongings) else { return };
-        let (snapshot, mut packed) = (stable_hash(state), Belongings::default());
+    /// Makes belongings that differ from state to state. Each field is empty for a third of the states.
+    pub(super) fn pack_belongings(&mut self, host: HostId, id: &ChildId, state: &[u8]) -> Option<Box<Belongings>> {
+        let (snapshot, mut packed) =
+            self.mail.setup.has_belongings.then(|| (stable_hash(state), Belongings::default()))?;
         let field = |word: u64| Bytes::from(word.to_le_bytes().repeat((word % 3) as usize));
         (packed.timers, packed.watches, packed.events) = (field(snapshot), field(snapshot >> 8), field(snapshot >> 16));
-        self.record_mail(host, &id, Event::Packed { snapshot, belongings: &packed });
-        let event = ChildEvent::Belongings { attempt, belongings: Box::new(packed) };
-        self.send_child_event(host, Arrival::Child { hub: hub_id(), sequence, event });
+        self.record_mail(host, id, Event::Packed { snapshot, belongings: &packed });
+        Some(Box::new(packed))
     }
 
     /// Sends a burst's messages, up to the first one that the sender awaits. A sender gives up on an unready node.

@@ -1,12 +1,23 @@
 //! The simulated world: hosts, the network between them, virtual time, and the event loop.
+//!
+//! Five parts keep their state private, and know neither [`World`] nor the oracles. A part gets a
+//! [`Context`](context::Context), and returns what happened. The world passes that on to the nodes and the oracles.
+//!
+//! | part | the world's side |
+//! |---|---|
+//! | `net` | `sockets`, `frames` |
+//! | `disk` | `storage` |
+//! | `clock` | `process`, and the event loop |
+//! | `child` | `instances`, `mail` |
+//! | `operator` | `steering` |
 
 pub(crate) mod act;
-mod backup;
 pub(crate) mod breakage;
 pub(crate) mod child;
+mod clock;
 mod codec;
+mod context;
 pub(crate) mod contract;
-mod delays;
 mod disk;
 mod driver;
 mod encodings;
@@ -14,12 +25,12 @@ mod event;
 mod flood;
 mod frames;
 mod get_or_start;
-mod handover;
 mod heal;
 pub(crate) mod history;
 mod hook_requests;
 pub(crate) mod host;
 mod insider;
+mod instances;
 mod links;
 pub(crate) mod mail;
 mod metadata;
@@ -30,22 +41,21 @@ mod multipart;
 pub(crate) mod net;
 mod newcomer;
 mod observe;
+mod operator;
 mod process;
 mod pulses;
 mod quiet_phase;
 pub(crate) mod quirks;
 mod release;
-mod rollout;
-mod roster;
 mod search;
 mod second_hub;
 mod settings;
 mod shortcuts;
 mod slow_host;
 mod sockets;
-mod state_file;
 mod steering;
 mod step_size;
+mod storage;
 pub(crate) mod story;
 mod trace;
 pub(crate) mod traffic;
@@ -63,13 +73,13 @@ use process_hub_core::{Hub, Node};
 use self::act::Act;
 use self::child::ChildFaults;
 use self::contract::ContractState;
-use self::event::{Event, Queue};
+use self::event::{Event, Queue, Task};
 use self::history::HistoryTap;
 use self::host::{Arrival, Clock, Host, Process};
 use self::moment::{Moment, Reached};
-use self::net::{InFlight, Net};
+use self::net::{Detours, Net};
+use self::operator::Operator;
 use self::quirks::{Dice, Occasion, QuirkKind};
-use self::rollout::Rollout;
 use self::settings::Settings;
 use self::sockets::SocketEvent;
 use self::trace::Trace;
@@ -125,10 +135,11 @@ pub(crate) struct World {
     pub(crate) config: WorldConfig,
     pub(crate) hosts: Vec<Host>,
     pub(crate) net: Net,
+    detours: Detours,
     pub(crate) net_faults: NetFaults,
     pub(crate) child_faults: ChildFaults,
     pub(crate) breakages: breakage::Breakages,
-    pub(crate) queue: Queue,
+    queue: Queue,
     pub(crate) dice: Dice,
     /// Whether the faults are over.
     pub(crate) healed: bool,
@@ -167,10 +178,6 @@ pub(crate) struct World {
     pub(crate) trace: Trace,
     /// Records the history for the viewer, if requested.
     pub(crate) history: Option<Box<HistoryTap>>,
-    /// Delayed relayed frames: receiver, its incarnation, sender and message.
-    pub(crate) late_frames: Vec<Option<(HostId, u32, HostId, InFlight)>>,
-    /// The last relayed call of each caller to each host and incarnation, with its relay.
-    relayed_calls: BTreeMap<(HostId, u32, Member), (HostId, InFlight)>,
     pub(crate) replies: BTreeMap<(HostId, RequestId), Reply>,
     pub(crate) keep_replies: bool,
     pub(crate) hooks: Vec<(u64, HostId, HookEvent)>,
@@ -184,8 +191,7 @@ pub(crate) struct World {
     pub(crate) batches: u64,
     /// The messages sent, by their sort, while a scenario counts them.
     pub(crate) traffic: Option<traffic::Traffic>,
-    /// Hosts that an operator restarts one after the other.
-    pub(crate) rollout: Option<Rollout>,
+    pub(crate) operator: Operator,
     pub(crate) settings: Settings,
     /// Hosts that left and whose process ended by itself.
     pub(crate) departed_hosts: Vec<HostId>,
@@ -201,7 +207,8 @@ impl World {
         take_rare_branches().for_each(drop);
         let seed = config.seed;
         let count = config.nodes.len();
-        let hosts = config.nodes.iter().zip(&config.clocks).map(|(node, clock)| Host::new(node.clone(), *clock));
+        let hosts = config.nodes.iter().zip(&config.clocks).enumerate();
+        let hosts = hosts.map(|(host, (node, clock))| Host::new(host, node.clone(), *clock));
         let terms = ContractState::new(None, config.bounds, count);
         watch.history = crate::oracles::history::History::new(terms.checks.clone());
         Self {
@@ -235,8 +242,7 @@ impl World {
             observer: watch,
             trace: Trace::new(seed),
             history: None,
-            late_frames: Vec::new(),
-            relayed_calls: BTreeMap::new(),
+            detours: Detours::default(),
             replies: BTreeMap::new(),
             keep_replies: false,
             hooks: Vec::new(),
@@ -247,7 +253,7 @@ impl World {
             sent: vec![0; count],
             batches: 0,
             traffic: None,
-            rollout: None,
+            operator: Operator::default(),
             settings: Settings::default(),
             departed_hosts: Vec::new(),
             input_count: 0,
@@ -357,17 +363,35 @@ impl World {
             Event::LinksTimeout { host } => self.links_timeout(host, time),
             Event::Frame(id) => self.frame_due(id),
             Event::Writable(id) => self.notify_process(id, SocketEvent::Writable),
-            Event::Syn(id) => self.syn_due(id),
+            Event::Syn(id, to) => self.syn_due(id, to),
             Event::Refuse(id) => self.notify_process(id, SocketEvent::Refused),
             Event::ConnectTimeout(id) => self.connect_timeout(id),
-            Event::Child { host, incarnation, sequence, step } => self.child_step(host, incarnation, sequence, step),
             Event::LateFrame { index } => self.late_frame_due(index),
-            Event::DelayedChildReport { host, incarnation } => self.deliver_delayed_event(host, incarnation),
-            Event::Save { host, incarnation } => self.save_due(host, incarnation),
-            Event::Restore { host, incarnation } => self.restore_due(host, incarnation),
-            Event::Persist { host, incarnation } => self.persist_due(host, incarnation),
+            Event::Task((host, incarnation), _) if !self.is_up(host) || self.hosts[host].incarnation != incarnation => {
+            }
+            Event::Task((host, _), task) => self.run_task(host, task, event),
         }
         self.advance_rollout();
+    }
+
+    /// Runs a task of a live process, or postpones the task's `event`.
+    fn run_task(&mut self, host: HostId, task: Task, event: Event) {
+        let busy_until = self.hosts[host].busy_until;
+        match task {
+            // A stall freezes the host's children too. Check again within 10 ms, because the pause may end early.
+            Task::Child(..) if self.observer.truth.hosts[host].stalled => {
+                self.queue.push(busy_until.clamp(self.now + 1, self.now + 10_000), event);
+            }
+            Task::Child(sequence, step) => self.child_step(host, sequence, step),
+            Task::DelayedChildReport => self.deliver_delayed_event(host),
+            Task::Save | Task::Restore if busy_until > self.now => self.queue.push(busy_until, event),
+            Task::Save => self.continue_save(host, self.slow_disks),
+            Task::Restore => {
+                self.count("restored_by_and_by");
+                self.restore(host);
+            }
+            Task::Persist => self.persist_due(host),
+        }
     }
 
     /// Handles an arrival now, or queues it if the host is busy.
@@ -375,10 +399,9 @@ impl World {
         if !self.is_up(host) {
             return;
         }
-        let restores = self.is_restoring(host);
         let this = &self.hosts[host];
         let is_urgent = matches!(arrival, Arrival::Socket(..)) && arrival.overtakes();
-        let waits = if restores { !is_urgent } else { !this.inbox.is_empty() };
+        let waits = if this.disk.is_restoring() { !is_urgent } else { !this.inbox.is_empty() };
         if this.busy_until > self.now || waits {
             let at = this.busy_until.max(self.now);
             self.queue_up(host, arrival);
@@ -388,18 +411,13 @@ impl World {
     }
 
     pub(crate) fn wake_at(&mut self, host: HostId, at: u64) {
-        let this = &mut self.hosts[host];
-        if this.wake_at.is_none_or(|planned| planned > at) {
-            this.wake_at = Some(at);
-            self.queue.push(at, Event::Wake { host });
-        }
+        self.hosts[host].wake.set(&mut self.queue, at, Event::Wake { host });
     }
 
     fn wake(&mut self, host: HostId, time: u64) {
-        if self.hosts[host].wake_at != Some(time) {
+        if !self.hosts[host].wake.fire(time) {
             return;
         }
-        self.hosts[host].wake_at = None;
         if self.hosts[host].busy_until > self.now {
             let until = self.hosts[host].busy_until;
             return self.wake_at(host, until);
@@ -408,7 +426,7 @@ impl World {
             self.notify_oracles(&Seen::Stalled { host, on: false });
             self.plan_tick(host);
         }
-        if self.is_restoring(host) {
+        if self.hosts[host].disk.is_restoring() {
             return;
         }
         while self.hosts[host].busy_until <= self.now {
@@ -424,15 +442,12 @@ impl World {
     }
 
     fn tick(&mut self, host: HostId, time: u64) {
-        if self.hosts[host].tick_at != Some(time) {
+        let this = &mut self.hosts[host];
+        if !this.tick.fire(time) {
             return;
         }
-        self.hosts[host].tick_at = None;
-        let this = &self.hosts[host];
         if this.busy_until > self.now {
-            let until = this.busy_until;
-            self.hosts[host].tick_at = Some(until);
-            return self.queue.push(until, Event::Tick { host });
+            return this.tick.set(&mut self.queue, this.busy_until, Event::Tick { host });
         }
         let Some(wanted) = this.process.as_ref().and_then(Process::next_timeout) else { return };
         if this.clock.at(self.now) < wanted {
@@ -449,14 +464,9 @@ impl World {
 
     /// Schedules a tick for the node's next timeout.
     pub(crate) fn plan_tick(&mut self, host: HostId) {
-        let this = &self.hosts[host];
+        let this = &mut self.hosts[host];
         let Some(wanted) = this.process.as_ref().and_then(Process::next_timeout) else { return };
-        // An expired timeout fires a microsecond later, because real drivers also take time.
-        let at = this.clock.true_time_of(wanted).max(self.now + 1);
-        if this.tick_at.is_none_or(|planned| planned > at) {
-            self.hosts[host].tick_at = Some(at);
-            self.queue.push(at, Event::Tick { host });
-        }
+        this.tick.set(&mut self.queue, this.clock.fires_at(self.now, wanted), Event::Tick { host });
     }
 
     /// Runs one step of a node: feeds it the input, carries out the effects, and notifies the oracles.
@@ -504,11 +514,11 @@ impl World {
                 history.effect(&effect);
             }
             if self.is_second_hub_effect(&effect) {
-                self.apply_second_hub_effect(host, number, effect);
+                self.apply_second_hub_effect(host, effect);
                 continue;
             }
             self.observer.see(self.now, &Seen::Effect { host, effect: &effect });
-            self.apply_effect(host, number, effect, &mut changed);
+            self.apply_effect(host, effect, &mut changed);
         }
         self.effects = effects;
         if let Some(history) = &mut self.history {
@@ -518,7 +528,7 @@ impl World {
             return;
         }
         self.observe_rows(host, viewed, changed);
-        let spins = self.count_spin(host);
+        let spins = self.hosts[host].clock.count_spin(self.now);
         let hub = self.hub(host);
         let open = hub.map_or(0, Hub::open_requests);
         let waiting = hub.map_or((0, 0), Hub::waiting);

@@ -1,10 +1,10 @@
 //! Callers that watch instances, and instances that become idle.
 
-use process_hub_core::driver::{ChildEvent, Reply, Request};
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::monitor::{EndReason, WatchFrom};
 
 use super::World;
-use super::event::{ChildStep, Event};
+use super::event::{ChildStep, Event, Task};
 use super::host::Arrival;
 use super::quirks::{Occasion, QuirkKind};
 use crate::base::HostId;
@@ -34,18 +34,13 @@ impl World {
     }
 
     /// Sometimes gives an instance that has come up an idle time.
-    pub(super) fn draw_idle_time(&mut self, host: HostId, incarnation: u32, sequence: u64) {
+    pub(super) fn draw_idle_time(&mut self, host: HostId, sequence: u64) {
         let Some(instance) = self.observer.truth.instance(host, sequence) else { return };
         let (child, rate) = (instance.id.as_str(), self.child_faults.idles);
         if let Some(mut roll) = self.dice.roll_for(QuirkKind::Idles, rate, Occasion::Idle, host, child) {
-            let event = Event::Child { host, incarnation, sequence, step: ChildStep::Idle };
+            let event = Event::Task((host, self.hosts[host].incarnation), Task::Child(sequence, ChildStep::Idle));
             self.queue.push(self.now + roll.span(1_000, 20_000_000), event);
         }
-    }
-
-    pub(super) fn report_idle(&mut self, host: HostId, sequence: u64) {
-        self.count("child_idle");
-        self.send_child_event(host, Arrival::Child { hub: self.hub_id().clone(), sequence, event: ChildEvent::Idle });
     }
 
     pub(super) fn count_monitor(&mut self, reply: &Reply) {

@@ -15,7 +15,7 @@ impl World {
         let mut config = NodeConfig::new(node_name(host), address(host));
         config.join = survivors.iter().map(|other| address(*other).into()).collect();
         config.membership = self.hosts[0].config.membership.clone();
-        self.hosts.push(Host::new(config, Clock { began_at: 0, offset: 1, ppm: 0 }));
+        self.hosts.push(Host::new(host, config, Clock { offset: 1, ppm: 0 }));
         self.net.add_host(self.config.delay);
         self.sent.push(0);
         self.observer.truth.add_host();
@@ -77,7 +77,7 @@ impl World {
                         let name = node_name(other);
                         let is_known = |info: &MemberInfo| {
                             info.state != MemberState::Left
-                                && (!that.left_before || Some(&info.member.boot) == that.boots.last())
+                                && (!that.left_before || that.clock.is_latest(info.member.boot))
                         };
                         process.node.members().iter().any(|info| info.member.node == name && is_known(info))
                     })

@@ -4,6 +4,7 @@ use process_hub_core::Phase;
 use process_hub_core::id::{ChildId, NodeId, RequestId};
 
 use super::World;
+use super::context::context;
 use super::moment::{Joining, Moment};
 use crate::base::HostId;
 use crate::oracles::ledger;
@@ -33,15 +34,6 @@ impl World {
         self.observer.truth.at_rest = self.config.bounds.quorum > 0 && (0..self.hosts.len()).all(rests);
     }
 
-    /// Counts a host's consecutive steps at the same time, to detect busy loops.
-    pub(super) fn count_spin(&mut self, host: HostId) -> u32 {
-        let this = &mut self.hosts[host];
-        let (time, spins) = this.spins;
-        // Steps within a microsecond of each other count as one moment.
-        this.spins = if self.now <= time + 1 { (self.now, spins + 1) } else { (self.now, 0) };
-        this.spins.1
-    }
-
     /// If a host's view has changed, passes it to the oracles, since the step's effects are based on it. Returns
     /// whether it has changed.
     pub(super) fn observe_view(&mut self, host: HostId) -> bool {
@@ -63,12 +55,14 @@ impl World {
         }
         let Some(process) = self.hosts[host].process.as_ref() else { return false };
         if let Some(hub) = process.node.hub(&self.config.hub.id).filter(|_| viewed) {
-            let (config, protocol, ppm) = (hub.config(), hub.max_protocol(), self.hosts[host].clock.ppm);
+            let (config, protocol, ppm) = (hub.config(), hub.max_protocol(), self.hosts[host].clock.ppm());
             self.observer.see(self.now, &Seen::Configured { host, config, protocol, ppm });
             let view = hub.view();
             self.contract_state.is_whole &= view == self.observer.truth.hosts[host].view;
-            let member = &process.node.member().clone();
-            self.repeat_calls(host, &view);
+            let member = process.node.member();
+            for caller in view.iter().filter(|it| !self.observer.truth.hosts[host].view.contains(it)) {
+                self.detours.repeat_call(context!(self), (host, process.number), caller);
+            }
             let seen = Seen::View { host, member, view: &view, hash, phase };
             self.observer.see(self.now, &seen);
             if self.want_moments {

@@ -1,17 +1,16 @@
 //! Starts and crashes the process of a host.
 
-use std::collections::{BTreeMap, VecDeque};
-
 use process_hub_core::Node;
 use process_hub_core::driver::Request;
-use process_hub_core::id::Boot;
 
 use super::World;
 use super::act::Act;
+use super::child::Children;
+use super::context::context;
+use super::event::Timer;
 use super::host::{Arrival, Process};
 use super::moment::Moment;
 use super::net::SocketState;
-use super::rollout::change_local_setting;
 use crate::base::HostId;
 use crate::base::random::{Purpose, Random};
 use crate::oracles::seen::Seen;
@@ -27,58 +26,33 @@ impl World {
         if self.is_up(host) {
             return;
         }
-        let former = self.hosts[host].boots.last().copied();
         let key = [host as u64, u64::from(self.hosts[host].incarnation)];
         let mut random = Random::keyed(self.config.seed, Purpose::Nodes, key);
-        let mut boot = Boot(1_000_000_000 + self.now / 1_000 * 1_000 + random.between(0, 999));
-        if let (true, Some(former)) = (lower, former) {
-            boot = Boot(former.0.saturating_sub(random.between(1, 1_000_000)));
-        }
-        if self.clocks_jump && random.chance(200_000) {
-            // Set the clock a second to a day ahead. The next incarnation then gets a lower boot number, unless its
-            // clock is ahead too.
-            boot.0 += random.log_between(1_000_000, 86_400_000_000);
-            self.count("clock_ahead");
-        }
-        while self.hosts[host].boots.contains(&boot) {
-            boot.0 += 1;
-        }
+        let boot = self.hosts[host].clock.boot(context!(self), &mut random, lower, self.clocks_jump);
         let seed = random.next_u64();
         let this = &mut self.hosts[host];
         let Ok(node) = Node::new(this.config.clone(), boot, seed) else {
             unreachable!("the configuration was checked")
         };
-        this.boots.push(boot);
-        if this.incarnation > 0 {
-            // A real driver's clock starts near zero with its process, so reset the clock on a restart.
-            (this.clock.began_at, this.clock.offset) = (self.now, 1);
-        }
         this.incarnation += 1;
         self.contract_state.is_whole = false;
         this.left_before = std::mem::take(&mut this.has_left);
         this.has_skewed_settings = skewed;
         this.powered = true;
-        this.tick_at = None;
         this.busy_until = 0;
-        this.spins = (self.now, 0);
+        this.children = Children::new((host, this.incarnation));
         this.inbox.clear();
         let member = node.member().clone();
-        let (number, instances, altering) = (this.incarnation, BTreeMap::new(), BTreeMap::new());
         this.process = Some(Process {
-            number,
+            number: this.incarnation,
             node,
             shortcuts: Default::default(),
-            instances,
             cluster_size: 0,
             lease: None,
             ballot: None,
-            pending_altered_specs: altering,
             view_hash: 0,
             phase: None,
             leaving: None,
-            delayed_events: VecDeque::new(),
-            delayed_until: 0,
-            to_restore: VecDeque::new(),
         });
         self.notify_oracles(&Seen::Booted { host, member: &member });
         self.trace.record(self.now, host, "boot", boot.0);
@@ -89,9 +63,7 @@ impl World {
         self.begin_look_ups(host);
         let mut hub = self.config.hub.clone();
         hub.first_start = self.hosts[host].incarnation == 1;
-        if let Some(setting) = self.hosts[host].changed_local_setting {
-            change_local_setting(&mut hub, setting);
-        }
+        self.operator.configure(host, &mut hub);
         let second = hub.clone();
         if skewed {
             super::host::change_shared_settings(&mut hub, random.next_u64(), host);
@@ -99,13 +71,13 @@ impl World {
             self.apply_flags(host, &mut hub);
         }
         self.note_wish(host, &hub);
-        self.maybe_fail_disk(host);
-        self.load_state_file(host);
+        self.mount_disk(host);
         self.request(host, Request::OpenHub(hub.into(), options.clone()));
         if self.has_alter_handlers {
             self.arrive(host, Arrival::Altering);
         }
         self.open_second_hub(host, second, options);
+        self.hosts[host].disk.begin_restore();
         self.restore(host);
         self.hosts[host].service_time = service;
         if self.want_moments {
@@ -124,7 +96,7 @@ impl World {
         self.write_links(host, true);
         self.close_all(host, SocketState::Closed, false);
         self.count("left");
-        self.persist_on_exit(host);
+        self.hosts[host].disk.flush_state();
         self.end_process(host, false);
         self.hosts[host].has_left = true;
     }
@@ -134,17 +106,18 @@ impl World {
             return;
         }
         if self.has_disks && !self.disks_lag {
-            self.save_on_exit(host);
+            // Finish the save in progress, and then save any later changes.
+            self.continue_save(host, false);
+            self.begin_save(host, false);
         }
-        self.abort_save(host);
-        self.interrupt_write(host);
+        self.hosts[host].disk.interrupt(context!(self));
         self.notify_oracles(&Seen::Died { host });
         self.trace.record(self.now, host, "crash", u64::from(silent));
         let this = &mut self.hosts[host];
         (this.process, this.link_driver) = (None, None);
         this.powered = !silent;
         let unread = std::mem::take(&mut this.inbox);
-        this.tick_at = None;
+        (this.children, this.tick) = (Children::default(), Timer::default());
         this.busy_until = 0;
         self.close_all(host, if silent { SocketState::Vanished } else { SocketState::Closed }, true);
         for arrival in unread {

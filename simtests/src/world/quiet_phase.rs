@@ -10,27 +10,25 @@ use process_hub_core::steering::NodeSteering;
 use process_hub_core::{Hub, NotReady};
 
 use super::World;
-use super::rollout::Rollout;
 use crate::base::HostId;
 use crate::oracles::ledger::version;
 use crate::oracles::seen::Violation;
 
 impl World {
     /// Begins a quiet phase. Cuts, dead and broken hosts and cordons stay. No new mishap occurs, slow links and hosts
-    /// recover, and the operator interrupts the returned rolling restart.
-    pub(crate) fn begin_quiet_phase(&mut self) -> Option<Rollout> {
+    /// recover, and the operator interrupts a rolling restart.
+    pub(crate) fn begin_quiet_phase(&mut self) {
         self.count("quiet_phase");
         self.dice.is_quiet = true;
-        for from in 0..self.hosts.len() {
-            self.hosts[from].service_time = 0;
-            (0..self.hosts.len()).for_each(|to| self.net.set_slow(from, to, 1));
-        }
-        self.rollout.take()
+        self.hosts.iter_mut().for_each(|host| host.service_time = 0);
+        self.net.end_slowdowns();
+        self.operator.interrupt();
     }
 
     /// Ends a quiet phase.
-    pub(crate) fn end_quiet_phase(&mut self, rollout: Option<Rollout>) {
-        (self.dice.is_quiet, self.rollout) = (false, rollout);
+    pub(crate) fn end_quiet_phase(&mut self) {
+        self.dice.is_quiet = false;
+        self.operator.resume();
         self.moments.clear();
     }
 

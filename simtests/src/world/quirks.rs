@@ -93,7 +93,7 @@ pub(crate) struct Quirk {
 #[derive(Clone, Debug)]
 pub(crate) struct Roll {
     host: HostId,
-    pub(crate) subject: SmolStr,
+    subject: SmolStr,
     nth: u32,
     random: Random,
     uses_min_durations: bool,

@@ -53,14 +53,9 @@ impl World {
         self.hosts[host].protocols.last().copied().unwrap_or(PROTOCOL)
     }
 
-    /// The highest protocol version that both ends of a connection speak.
-    pub(super) fn version_of(&self, id: SocketId) -> Option<u16> {
-        Some(self.net.sockets.get(&id)?.protocol.min(self.net.sockets.get(&id.peer())?.protocol))
-    }
-
     /// Checks that a link of an older version can carry a message. `Links` would only log the failure.
     pub(super) fn check_version(&mut self, id: SocketId, message: &Message) {
-        let Some(version) = self.version_of(id).filter(|version| *version < PROTOCOL) else { return };
+        let Some(version) = self.net.version_of(id).filter(|version| *version < PROTOCOL) else { return };
         self.count("frame_of_previous_version");
         let written = encode_in(version, message, &mut Vec::with_capacity(256));
         // The error is a violation only if the run has no malicious member, because such a member may claim to support

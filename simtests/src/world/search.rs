@@ -1,13 +1,13 @@
 //! The driver's reports for a node that searches for its cluster: look-ups, the details of dials, and stalls.
 
 use process_hub_core::driver::{Input, LinkEvent, SearchEvent};
-use process_hub_core::{DialFailure, Node, Time};
+use process_hub_core::{DialFailure, Node};
 
 use super::World;
 use super::host::Arrival;
 use super::net::SocketId;
+use crate::base::HostId;
 use crate::base::names::address;
-use crate::base::{HostId, micros};
 
 impl World {
     /// Makes all name look-ups of a host fail for `span` microseconds. Its peers can still dial it.
@@ -56,20 +56,16 @@ impl World {
 
     /// Reports that a closing socket was dialled by an incompatible node, as the async driver does.
     pub(super) fn report_rejected_peer(&mut self, id: SocketId) {
-        let (Some(own), Some(other)) = (self.net.sockets.get(&id), self.net.sockets.get(&id.peer())) else { return };
-        if id.is_accepted && own.encoding != other.encoding && !self.is_embedded() {
-            let from = address(other.host).into();
-            self.defer_arrival(own.host, Arrival::Search(SearchEvent::RejectedIncoming { from }));
+        if let Some((host, dialler)) = self.net.incompatible_ends(id).filter(|_| id.is_accepted && !self.is_embedded())
+        {
+            let from = address(dialler).into();
+            self.defer_arrival(host, Arrival::Search(SearchEvent::RejectedIncoming { from }));
         }
     }
 
     /// Reports a stall if the node's last step and its next timeout are both long past.
     pub(super) fn report_stall(&mut self, host: HostId) {
-        let this = &self.hosts[host];
-        let is_long_ago = |time: Time| this.clock.at(self.now).since(time) >= SearchEvent::STALL;
-        if self.now - this.spins.0 >= micros(SearchEvent::STALL)
-            && self.node(host).and_then(Node::next_timeout).is_some_and(is_long_ago)
-        {
+        if self.hosts[host].clock.has_stalled(self.now, || self.node(host).and_then(Node::next_timeout)) {
             self.count("stall_reported");
             self.step(host, Input::Search(SearchEvent::Stalled));
         }

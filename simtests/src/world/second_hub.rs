@@ -107,7 +107,7 @@ impl World {
     }
 
     /// Carries out an effect of the second hub, at once and without a fault.
-    pub(super) fn apply_second_hub_effect(&mut self, host: HostId, incarnation: u32, effect: Effect) {
+    pub(super) fn apply_second_hub_effect(&mut self, host: HostId, effect: Effect) {
         let (sequence, event) = match effect {
             Effect::Start { pid, .. } => (pid.sequence, ChildEvent::Started),
             Effect::Stop { sequence, .. } => (sequence, ChildEvent::Exited { reason: ExitReason::Shutdown }),
@@ -116,7 +116,7 @@ impl World {
             }
             Effect::GiveState { sequence, .. } => (sequence, ChildEvent::StateTaken { result: Ok(()) }),
             effect @ (Effect::Send { .. } | Effect::SampleLoad { .. }) => {
-                return self.apply_effect(host, incarnation, effect, &mut Vec::new());
+                return self.apply_effect(host, effect, &mut Vec::new());
             }
             Effect::Reply { reply: Reply::Start(Ok(_)), .. } => return self.is_second_hub_refilled = self.healed,
             // Ignore all other effects: the second hub's children have no mailboxes and receive no calls.

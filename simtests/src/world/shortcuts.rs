@@ -12,7 +12,7 @@ use process_hub_core::shortcut::{Concern, Outgoing, PERIOD, RemoteCopy, Shortcut
 use process_hub_core::{Node, Time};
 
 use super::World;
-use super::host::{Process, Stage};
+use super::host::Process;
 use crate::base::HostId;
 
 /// In one seed in this many all calls go through the core, as on an embedded node or with a flight recorder.
@@ -72,7 +72,7 @@ impl World {
     /// Offers an input to its shortcut. Returns the name under which a taken input is counted.
     fn offer(&mut self, host: HostId, now: Time, input: &Input, effects: &mut Effects) -> Option<&'static str> {
         let this = &mut self.hosts[host];
-        let Process { node, shortcuts, instances, .. } = this.process.as_mut()?;
+        let Process { node, shortcuts, .. } = this.process.as_mut()?;
         let (Shortcuts { open, routes, mailboxes, recall_at, .. }, ours) = (shortcuts, &self.config.hub.id);
         let serves = || {
             let hub = node.hub(ours).filter(|hub| !hub.is_locked());
@@ -108,9 +108,9 @@ impl World {
             }
             Input::Message { from, message } if message.traffic() != Traffic::Other => {
                 let deliver = |id: &ChildId, sequence, _: Option<&Kind>, QueuedMessage { call, payload, .. }| {
-                    let instance = instances.get(&sequence).filter(|_| mailboxes.get(id) == Some(&sequence));
                     let fits = serves()
-                        && instance.is_some_and(|it| it.stage == Stage::Up && it.mailbox.len() < self.mailbox_capacity);
+                        && mailboxes.get(id) == Some(&sequence)
+                        && this.children.has_room(sequence, self.mailbox_capacity);
                     if fits {
                         effects.push(Effect::Deliver { hub: ours.clone(), id: id.clone(), sequence, call, payload });
                     }

@@ -64,7 +64,7 @@ impl World {
     /// Whether an urgent frame falls under a slow host's [`GossipShare`].
     pub(super) fn is_rationed(&self, host: HostId, id: SocketId, frame: &[u8]) -> bool {
         self.hosts[host].service_time > 0
-            && self.net.sockets.get(&id).is_some_and(|socket| socket.is_used)
+            && self.net.is_used(id)
             && Packet::decode(&frame[PREFIX..]).is_ok_and(|packet| GossipShare::covers(&packet))
     }
 
@@ -72,10 +72,10 @@ impl World {
     /// of its own, so only the frame that opens the link waits. Later frames stay behind that one.
     pub(super) fn is_urgent(&self, host: HostId, id: SocketId, nth: u64, frame: &[u8]) -> bool {
         let this = &self.hosts[host];
-        let has_backlog = this.busy_until > self.now || !this.inbox.is_empty() || self.is_restoring(host);
+        let has_backlog = this.busy_until > self.now || !this.inbox.is_empty() || this.disk.is_restoring();
         nth <= 1 + u64::from(id.is_accepted)
             || has_backlog
-                && self.net.sockets.get(&id).is_some_and(|socket| socket.is_used)
+                && self.net.is_used(id)
                 && Packet::decode(&frame[PREFIX..]).is_ok_and(|packet| packet.is_urgent())
     }
 }

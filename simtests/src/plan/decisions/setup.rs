@@ -264,8 +264,7 @@ impl Setup {
                 *place = alias(&plain).into();
             }
         }
-        let clocks =
-            self.clocks.iter().map(|clock| Clock { began_at: 0, offset: clock.offset, ppm: clock.ppm }).collect();
+        let clocks = self.clocks.iter().map(|clock| Clock { offset: clock.offset, ppm: clock.ppm }).collect();
         let (seed, delay, dial_timeout) = (self.seed, self.delay, self.dial_timeout);
         Ok(WorldConfig { seed, nodes, clocks, hub, delay, dial_timeout, bounds, reconfigured: later })
     }

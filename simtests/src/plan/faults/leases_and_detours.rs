@@ -13,12 +13,12 @@ impl Chaos {
     /// children may then use their whole stop timeout, so no other node may take over early.
     pub(super) fn isolate_lease_holder(&mut self, world: &mut World, now: u64) {
         let serves = |host: &HostId| {
-            let runs = world.hosts[*host].process.as_ref().is_some_and(|process| !process.instances.is_empty());
+            let runs = world.hosts[*host].children.count() > 0;
             runs && world.hub(*host).and_then(Hub::leased_until).is_some()
         };
         let serving: Vec<_> = (0..world.hosts.len()).filter(serves).collect();
         // Prefer the host with the slowest clock: its lease expires last, so it keeps serving the longest.
-        let slowest = serving.iter().copied().min_by_key(|host| world.hosts[*host].clock.ppm);
+        let slowest = serving.iter().copied().min_by_key(|host| world.hosts[*host].clock.ppm());
         let any = self.random.pick(&serving);
         let Some(host) = (if self.random.chance(700_000) { slowest } else { any }) else { return };
         world.count("lease_used_up");

@@ -98,7 +98,7 @@ impl Run {
         } else {
             self.world.roll_out(hosts, micros(TRIAL_TIMEOUT), None);
             let within = (self.bounds().leaves + self.converges_within(hosts)) * hosts.len() as u64;
-            self.advance_until(within, |run| run.world.rollout.is_none())?;
+            self.advance_until(within, |run| !run.world.operator.is_rolling_out())?;
         }
         self.await_ready(hosts, "restarts after a change of settings")?;
         // If the nodes' flags wrongly replaced the operator's setting, that would show within a few round trips.

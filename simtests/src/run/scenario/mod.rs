@@ -191,7 +191,7 @@ impl Cluster {
     pub fn roll_out(&mut self, nodes: &[&str], setting: Option<u8>) {
         let order: Vec<_> = nodes.iter().map(|node| self.host(node)).collect();
         self.world.roll_out(&order, micros(Duration::from_secs(15)), setting);
-        self.run_until(Duration::from_secs(60) * 5, |cluster| cluster.world.rollout.is_none());
+        self.run_until(Duration::from_secs(60) * 5, |cluster| !cluster.world.operator.is_rolling_out());
         assert!(self.counted("rolled_out") > 0, "not all of {nodes:?} are back: {}", self.describe_unsettled());
     }
 

@@ -78,13 +78,13 @@ impl Cluster {
 
     /// The cost of all that happens during `event`, with the dials that are under way at its beginning.
     pub(super) fn count(&mut self, event: impl FnOnce(&mut Self)) -> Cost {
-        let (began, dialled) = (self.now(), self.world.net.dials.len());
+        let (began, dialled) = (self.now(), self.world.net.dials().len());
         let pending = self.world.net.pending_dials();
         self.world.traffic = Some(Traffic::new());
         event(self);
         let took = self.now() - began;
         self.run_for(EXTRA_COUNTING_TIME);
-        let dials = self.world.net.dials[dialled..].iter().flatten().copied();
+        let dials = self.world.net.dials()[dialled..].iter().flatten().copied();
         let dials = (pending + dials.filter(|to| self.world.is_up(*to)).count()) as u64;
         Cost { traffic: self.world.traffic.take().unwrap_or_default(), dials, took }
     }

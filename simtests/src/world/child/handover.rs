@@ -1,0 +1,97 @@
+//! The states of instances, and their handovers, which may fail.
+
+use bytes::Bytes;
+use process_hub_core::StateUse;
+use process_hub_core::driver::ChildEvent;
+
+use super::{ChildStep, Children, Context, Instance, Occasion, Outcome, QuirkKind, SimState, Stage};
+
+impl Children {
+    pub(crate) fn request_snapshot(&mut self, cx: &mut Context<'_>, sequence: u64, attempt: u32) {
+        let Some(it) = self.instances.get_mut(&sequence) else { return };
+        let (mut roll, faults) = (it.roll(cx, Occasion::Freeze), cx.child_faults);
+        let hangs = cx.dice.occurs(&roll, QuirkKind::StateHangs, faults.state_hangs);
+        let slow = cx.dice.occurs(&roll, QuirkKind::StateSlow, it.rate(cx, faults.slow_states, faults.state_slow));
+        let takes = if slow { roll.span(30_000, 3_000_000) } else { roll.span(20, 3_000) };
+        if it.stage == Stage::Up {
+            it.snapshot_attempt = Some(attempt);
+            if hangs {
+                return cx.count("state_hangs");
+            }
+            cx.count_if(slow, "state_slow");
+            it.schedule(cx, takes, ChildStep::SnapshotReady { attempt });
+        }
+    }
+
+    /// Lets a standby or frozen instance serve. Returns whether that is a change.
+    pub(crate) fn serve(&mut self, sequence: u64) -> bool {
+        let Some(it) = self.up(sequence).filter(|it| !it.serves()) else { return false };
+        (it.standby, it.frozen, it.snapshot_attempt) = (false, false, None);
+        true
+    }
+
+    /// Hands another instance's state to this instance.
+    pub(crate) fn offer_state(&mut self, cx: &mut Context<'_>, sequence: u64, state: Bytes, why: &StateUse) {
+        let Some(it) = self.instances.get_mut(&sequence) else { return };
+        let (mut roll, faults) = (it.roll(cx, Occasion::Give), cx.child_faults);
+        let hangs = cx.dice.occurs(&roll, QuirkKind::TakeHangs, faults.adopt_hangs);
+        let slow = cx.dice.occurs(&roll, QuirkKind::TakeSlow, it.rate(cx, faults.slow_states, faults.adopt_slow));
+        let takes = if slow { roll.span(30_000, 5_000_000) } else { roll.span(20, 5_000) };
+        if it.stage == Stage::Up {
+            it.incoming_state = Some((state, *why != StateUse::Handover));
+            if hangs {
+                return cx.count("take_hangs");
+            }
+            cx.count_if(slow, "take_slow");
+            it.schedule(cx, takes, ChildStep::StateAdopted);
+        }
+    }
+}
+
+impl Instance {
+    pub(super) fn serves(&self) -> bool {
+        !self.standby && !self.frozen && self.snapshot_attempt.is_none()
+    }
+
+    /// Completes a snapshot once the current message is handled. The instance is then frozen.
+    pub(super) fn finish_snapshot(&mut self, cx: &mut Context<'_>, attempt: u32) -> Option<Outcome> {
+        let mut roll = self.roll(cx, Occasion::State);
+        let refuses = cx.dice.occurs(&roll, QuirkKind::StateRefused, cx.child_faults.state_refused);
+        let big = cx.dice.occurs(&roll, QuirkKind::StateBig, cx.child_faults.state_big);
+        let len = if big { roll.span(300_000, 3_000_000) } else { roll.span(28, 2_000) };
+        let stale = cx.dice.occurs(&roll, QuirkKind::StateStale, cx.child_faults.state_stale);
+        let source = (self.process.0, self.process.1, self.sequence);
+        if self.snapshot_attempt != Some(attempt) {
+            cx.count_if(stale, "state_stale");
+            let state = Ok(SimState { value: 0, source }.encode(&[], 0));
+            return stale.then(|| Outcome::Event(ChildEvent::State { attempt, state, queued: Vec::new() }));
+        }
+        if self.is_handling {
+            self.schedule(cx, 100, ChildStep::SnapshotReady { attempt });
+            return None;
+        }
+        (self.snapshot_attempt, self.frozen) = (None, true);
+        cx.count_if(!self.mailbox.is_empty(), "state_with_queue");
+        cx.count(if refuses { "state_refused" } else { "state_taken" });
+        cx.count_if(big, "state_big");
+        let state = SimState { value: self.handled_count, source };
+        let state = state.encode(&self.operations, usize::try_from(len).unwrap_or(0));
+        Some(Outcome::Frozen { id: self.id.clone(), attempt, state, refuses, queued: self.mailbox.drain(..).collect() })
+    }
+
+    /// Completes a handover: the instance adopts, merges or refuses the state.
+    pub(super) fn finish_adoption(&mut self, cx: &mut Context<'_>) -> Option<Outcome> {
+        let roll = self.roll(cx, Occasion::Take);
+        let refuses = cx.dice.occurs(&roll, QuirkKind::TakeRefused, cx.child_faults.adopt_refused);
+        let (state, merge) = self.incoming_state.take()?;
+        let Some((state, operations)) = SimState::decode(&state).filter(|_| !refuses) else {
+            cx.count("take_refused");
+            return Some(Outcome::Event(ChildEvent::StateTaken { result: Err("told to refuse".into()) }));
+        };
+        self.handled_count = if merge { self.handled_count.max(state.value) } else { state.value };
+        self.operations.retain(|own| merge && !operations.contains(own));
+        self.operations.extend(&operations);
+        cx.count(if merge { "state_merged" } else { "state_given" });
+        Some(Outcome::Adopted { state, operations, merge })
+    }
+}

@@ -1,0 +1,68 @@
+//! The bounded mailboxes of instances, and their handlers.
+
+use process_hub_core::Queued;
+use process_hub_core::driver::{ChildEvent, DropCause};
+use process_hub_core::id::ChildId;
+
+use super::{ChildStep, Children, Context, Instance, Occasion, Outcome, QuirkKind, Stage};
+use crate::oracles::payload::{operation_of, reply_to};
+
+impl Children {
+    /// The children that serve and have no message.
+    pub(crate) fn idle(&self) -> impl Iterator<Item = &ChildId> {
+        let serving = self.instances.values().filter(|it| it.stage == Stage::Up && !it.standby && !it.frozen);
+        serving.filter(|it| it.mailbox.is_empty()).map(|it| &it.id)
+    }
+
+    pub(crate) fn has_room(&self, sequence: u64, capacity: usize) -> bool {
+        self.instances.get(&sequence).is_some_and(|it| it.stage == Stage::Up && it.mailbox.len() < capacity)
+    }
+
+    pub(crate) fn deliver(&mut self, sequence: u64, message: Queued, capacity: usize) -> Result<(), DropCause> {
+        let mailbox = &mut self.up(sequence).ok_or(DropCause::Ended)?.mailbox;
+        (mailbox.len() < capacity).then(|| mailbox.push_back(message)).ok_or(DropCause::MailboxFull)
+    }
+
+    /// The node waits until the mailbox is not full, or less than half full.
+    pub(crate) fn await_room(&mut self, sequence: u64, capacity: usize, is_half: bool) {
+        let share = if is_half { (capacity / 2).max(1) } else { capacity };
+        self.instances.entry(sequence).and_modify(|it| it.awaited_share = Some(share));
+    }
+
+    pub(crate) fn is_room_awaited(&self, sequence: u64) -> bool {
+        self.instances.get(&sequence).is_some_and(|it| it.awaited_share.is_some())
+    }
+
+    /// Ends the node's wait, if the mailbox has the awaited room.
+    pub(crate) fn report_room(&mut self, sequence: u64) -> Option<ChildEvent> {
+        let it = self.up(sequence)?;
+        let free = it.awaited_share.take_if(|share| *share > it.mailbox.len())? - it.mailbox.len();
+        Some(ChildEvent::Room { free: u32::try_from(free).unwrap_or(u32::MAX) })
+    }
+
+    /// Starts to handle the next message, if the instance is free to. A message of a burst takes `burst_time` at least.
+    pub(crate) fn begin_next_message(&mut self, cx: &mut Context<'_>, sequence: u64, burst_time: u64) {
+        let Some(it) = self.up(sequence).filter(|it| it.serves() && !it.is_handling) else { return };
+        let Some(message) = it.mailbox.front() else { return };
+        // Other messages consist of their operation alone.
+        let least = if message.payload.len() > size_of::<u64>() { burst_time } else { 0 };
+        let takes = it.roll(cx, Occasion::Handle).span(5, 3_000).max(least);
+        it.is_handling = true;
+        it.schedule(cx, takes, ChildStep::Handle);
+    }
+}
+
+impl Instance {
+    pub(super) fn finish_message(&mut self, cx: &mut Context<'_>) -> Option<Outcome> {
+        let roll = self.roll(cx, Occasion::Call);
+        let fails = cx.dice.occurs(&roll, QuirkKind::CallFails, cx.child_faults.call_fails);
+        self.is_handling = false;
+        let Queued { call, payload } = self.mailbox.pop_front()?;
+        let operation = operation_of(&payload);
+        self.handled_count += 1;
+        self.operations.push(operation);
+        cx.count_if(fails && call.is_some(), "call_fails");
+        let reply = || if fails { Err("told to fail".into()) } else { Ok(reply_to(operation, self.handled_count)) };
+        Some(Outcome::Handled { operation, reply: call.map(|call| ChildEvent::Replied { call, reply: reply() }) })
+    }
+}

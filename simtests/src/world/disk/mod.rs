@@ -1,0 +1,179 @@
+//! A host's disk, which keeps the declared children and the state file across restarts, and its backup.
+
+mod state_file;
+
+use std::collections::VecDeque;
+
+use process_hub_core::Hub;
+use process_hub_core::saved::{SavedPart, Saving};
+
+use super::context::Context;
+use super::event::{Event, Task};
+use super::moment::Moment;
+use super::quirks::{Occasion, QuirkKind};
+use crate::base::HostId;
+
+/// The range of times to write one part or to commit the save, in microseconds. It allows for a busy disk.
+const WRITE_TIMES: (u64, u64) = (1_000, 1_000_000);
+/// The range of times to restore one part of a save, in microseconds.
+const READ_TIMES: (u64, u64) = (10, 5_000);
+
+/// A save in progress. It replaces the previous save only once it is complete.
+#[derive(Debug)]
+struct PendingSave {
+    saving: Saving,
+    /// The fingerprint of the state being saved.
+    fingerprint: u64,
+    parts: Vec<SavedPart>,
+}
+
+/// The data directory.
+#[derive(Clone, Debug, Default)]
+struct Files {
+    /// The encoded parts of the last save that was completed.
+    parts: Vec<Vec<u8>>,
+    state: Option<Vec<u8>>,
+}
+
+/// An `Err` of a method describes a defect of the core.
+#[derive(Debug, Default)]
+pub(super) struct Disk {
+    host: HostId,
+    incarnation: u32,
+    files: Files,
+    /// A copy of the files, with the incarnation that ran, or had last run, when the copy was made.
+    backup: Option<(u32, Files)>,
+    /// The fingerprint of this incarnation's last save.
+    last_save: Option<u64>,
+    pending_save: Option<PendingSave>,
+    to_restore: VecDeque<Vec<u8>>,
+    writes: state_file::Writes,
+}
+
+impl Disk {
+    pub(super) fn new(host: HostId) -> Self {
+        Self { host, ..Self::default() }
+    }
+
+    /// Passes the disk to the host's next incarnation, and erases the disk if it has failed. A real driver detects
+    /// damage by checksum. Decoding the damaged bytes anyway must give a value or a non-empty error, and never panic.
+    pub(super) fn mount(&mut self, cx: &mut Context<'_>) -> Result<(), String> {
+        (self.incarnation, self.last_save) = (self.incarnation + 1, None);
+        if cx.healed || self.files.parts.is_empty() {
+            return Ok(());
+        }
+        let roll = cx.dice.roll_for(QuirkKind::DiskFails, cx.disk_failure_rate, Occasion::Boot, self.host, "");
+        let Some(mut roll) = roll else { return Ok(()) };
+        cx.count("disk_failed");
+        let mut bytes = self.files.parts.swap_remove(roll.below(self.files.parts.len()));
+        self.wipe();
+        let at = roll.below(bytes.len());
+        bytes[at] ^= 1 << roll.below(8);
+        bytes.truncate(if roll.coin() { at + 1 } else { bytes.len() });
+        let lacks_words = SavedPart::decode(&bytes).is_err_and(|error| error.to_string().is_empty());
+        if lacks_words { Err("an error without words".to_owned()) } else { Ok(()) }
+    }
+
+    pub(super) fn wipe(&mut self) {
+        (self.files, self.last_save) = (Files::default(), None);
+    }
+
+    /// Abandons the work of a process that ends.
+    pub(super) fn interrupt(&mut self, cx: &mut Context<'_>) {
+        self.to_restore.clear();
+        if let Some(unfinished) = self.pending_save.take() {
+            let is_whole = unfinished.parts.last().is_some_and(SavedPart::is_last);
+            cx.count(if is_whole { "save_not_put_in_place" } else { "save_cut_short" });
+        }
+        self.interrupt_write(cx);
+    }
+
+    /// Draws whether a write fails, as on a full disk. `key` names the file.
+    fn fails_write(&self, cx: &mut Context<'_>, rate: u32, key: &str) -> bool {
+        !cx.healed && cx.dice.roll_for(QuirkKind::SaveFails, rate, Occasion::Save, self.host, key).is_some()
+    }
+
+    fn schedule(&self, cx: &mut Context<'_>, after: u64, task: Task) {
+        cx.schedule(after, Event::Task((self.host, self.incarnation), task));
+    }
+
+    /// Begins to save the declared children if they have changed, as the real driver does. Returns whether it has.
+    pub(super) fn begin_save(&mut self, cx: &mut Context<'_>, hub: Option<&Hub>) -> bool {
+        if self.is_restoring() || self.pending_save.is_some() {
+            cx.count("saves_already");
+        } else if self.fails_write(cx, cx.disk_failure_rate / 4, "") {
+            cx.count("save_failed");
+        } else if let Some(hub) = hub {
+            let fingerprint = hub.saved_print();
+            if self.last_save != Some(fingerprint) {
+                self.pending_save = Some(PendingSave { saving: hub.begin_saving(), fingerprint, parts: Vec::new() });
+                return true;
+            }
+            cx.count("nothing_to_save");
+        }
+        false
+    }
+
+    /// Writes the remaining parts, or only one if `is_gradual`. Returns whether that has completed a save. A node that
+    /// has left the hub stops saving.
+    pub(super) fn write(&mut self, cx: &mut Context<'_>, hub: Option<&Hub>, is_gradual: bool) -> Result<bool, String> {
+        let Some((mut save, hub)) = self.pending_save.take().zip(hub) else { return Ok(false) };
+        if cx.slow_disks {
+            // Also after the last part: the parts date from different times, and a crash tests their restore.
+            cx.offer(self.host, Moment::Part);
+        }
+        while let Some(part) = hub.save_part(&mut save.saving) {
+            if !save.parts.last().map_or(part.is_first(), |before| part.follows(before)) {
+                return Err("a saved part does not follow the one before it".to_owned());
+            }
+            save.parts.push(part);
+            if is_gradual {
+                self.pending_save = Some(save);
+                let wait = cx.dice.roll(Occasion::Part, self.host, "").span(WRITE_TIMES.0, WRITE_TIMES.1);
+                self.schedule(cx, wait, Task::Save);
+                return Ok(false);
+            }
+        }
+        (self.files.parts, self.last_save) = (vec![Vec::new(); save.parts.len()], Some(save.fingerprint));
+        for (part, bytes) in save.parts.iter().zip(&mut self.files.parts) {
+            part.encode(bytes).unwrap_or_else(|error| unreachable!("a declared child has an encoding: {error}"));
+        }
+        cx.count("saved");
+        Ok(true)
+    }
+
+    pub(super) fn begin_restore(&mut self) {
+        self.to_restore = self.files.parts.clone().into();
+    }
+
+    pub(super) fn is_restoring(&self) -> bool {
+        !self.to_restore.is_empty()
+    }
+
+    pub(super) fn read_part(&mut self) -> Option<SavedPart> {
+        let part = SavedPart::decode(&self.to_restore.pop_front()?);
+        Some(part.unwrap_or_else(|error| unreachable!("an encoded part decodes: {error}")))
+    }
+
+    pub(super) fn schedule_read(&self, cx: &mut Context<'_>) {
+        let wait = cx.dice.roll(Occasion::Part, self.host, "").span(READ_TIMES.0, READ_TIMES.1);
+        self.schedule(cx, wait, Task::Restore);
+    }
+
+    pub(super) fn back_up(&mut self) {
+        self.backup = Some((self.incarnation, self.files.clone()));
+    }
+
+    pub(super) fn has_backup(&self) -> bool {
+        self.backup.is_some()
+    }
+
+    /// Replaces the files by their backup. The state file is deleted, as the manual demands, unless the core promises
+    /// to notice that it is old: the last incarnation is a later one, and `is_known` to all hosts.
+    pub(super) fn restore_backup(&mut self, cx: &mut Context<'_>, is_known: bool) {
+        let Some((incarnation, Files { parts, state })) = self.backup.take() else { return };
+        let is_noticed = incarnation < self.incarnation && is_known;
+        cx.count(if is_noticed { "backup_with_state" } else { "backup_restored" });
+        self.files = Files { parts, state: state.filter(|_| is_noticed) };
+    }
+}
