@@ -11,6 +11,7 @@ mod handover;
 mod joiners;
 mod locked;
 mod members;
+mod orders;
 mod placement;
 mod quorum;
 mod record;
@@ -36,7 +37,7 @@ use crate::oracles::seen::{Seen, Violation};
 use crate::oracles::truth::{Instance, Truth};
 
 /// The names of the checks.
-pub const STEPS: [&str; 53] = [
+pub const STEPS: [&str; 56] = [
     "ACK",
     "BALLOT",
     "CLAIMS",
@@ -60,11 +61,13 @@ pub const STEPS: [&str; 53] = [
     "JOIN",
     "LEASE",
     "LEAVE",
+    "LEAVERS",
     "LONE",
     "MERGE",
     "MET",
     "MISSED",
     "NAMES",
+    "OBEYED",
     "ORDER",
     "PIN",
     "PLACE",
@@ -79,6 +82,7 @@ pub const STEPS: [&str; 53] = [
     "RESET",
     "RESTART",
     "RESUME",
+    "RETURN",
     "ROUND",
     "SHRINK",
     "STAYS",
@@ -93,14 +97,17 @@ pub const STEPS: [&str; 53] = [
 ];
 
 /// The checks that seldom have a case to judge, each with the smallest sweep, in seeds, that must give it one.
-pub(crate) const RARE_STEPS: [(&str, u64); 10] = [
+pub(crate) const RARE_STEPS: [(&str, u64); 13] = [
     ("CLOSE", 1_000),
     ("GROW", 1_000),
+    ("LEAVERS", 1_000),
     ("LONE", 1_000),
+    ("OBEYED", 1_000),
     ("PROVEN", 1_000),
     ("REPEAT", 1_000),
     ("REPORT", 1_000),
     ("RESUME", 5_000),
+    ("RETURN", 1_000),
     ("SHRINK", 1_000),
     ("UNFIT", 1_000),
     ("WISH", 1_000),
@@ -223,6 +230,7 @@ pub(crate) struct Proofs {
     requests: requests::Checks,
     quorum: quorum::Checks,
     roster: roster::Checks,
+    orders: orders::Checks,
     settings: settings::Checks,
     handover: handover::Checks,
     locked: locked::Checks,
@@ -256,6 +264,7 @@ impl Proofs {
         self.quorum.see(at, event);
         self.roster.see(at, event);
         self.settings.see(at, event);
+        self.orders.see(at, event);
         self.handover.see(at, event);
         self.locked.see(at, event);
         self.placement.see(at, event);

@@ -1,12 +1,14 @@
 //! "Quorum": when a name begins and ends to count. These are the rules for restarts, growing, places, shrinking and
 //! leaves.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use process_hub_core::Phase;
+use process_hub_core::config::Partition;
 use process_hub_core::driver::{Input, LinkEvent, Request};
 use process_hub_core::id::{Member, NodeId};
 use process_hub_core::internals::{HubMessage, Standing, WireMemory};
+use process_hub_core::steering::Steer;
 
 use super::record::{LeaseAnswer, MIN_PROTOCOL, Process, quorum_state_of};
 use super::{CheckContext, Event};
@@ -16,6 +18,8 @@ use crate::oracles::seen::Seen;
 #[derive(Debug, Default)]
 pub(super) struct Checks {
     nodes: Vec<Entry>,
+    /// Whether an operator has tried to forget a node.
+    has_forgotten: bool,
 }
 
 #[derive(Debug, Default)]
@@ -43,8 +47,10 @@ struct Entry {
     /// The last list of names that the node has sent, and the highest epoch that it has sent or received.
     last_sent_names: WireMemory,
     highest_quorum_epoch: u32,
-    /// The places that the node has promised in this epoch.
-    promised_places: BTreeSet<Member>,
+    /// The places that the node has promised in this epoch, each with the last round for which it did.
+    promised_places: BTreeMap<Member, u64>,
+    /// The last round of each member's promise of a place to the joining node, and the last round returned to it.
+    own_places: BTreeMap<Member, (Option<u64>, Option<u64>)>,
     /// Whether this step handles an answer to a lease request. Only such a step takes a step of shrinking.
     handles_lease_answer: bool,
     /// The view and the new epoch of the node's last step of shrinking.
@@ -103,6 +109,9 @@ impl Checks {
             Event::Input(Input::Request { request: Request::ResetClusterSize { .. }, .. }) => {
                 (own.may_found, own.is_resetting) = (true, true);
             }
+            Event::Input(Input::Request { request: Request::Steer { act: Steer::Forget { .. }, .. }, .. }) => {
+                self.has_forgotten = true
+            }
             Event::Input(&Input::Link(LinkEvent::Up { known: Some(boot), .. })) if !own.has_joined => {
                 let Some(disk) = &own.inherited_from else { return };
                 let shown = at.record.node(&Member { node: disk.node.clone(), boot });
@@ -113,10 +122,13 @@ impl Checks {
                 own.known_names.extend(view.iter().filter(|other| other != member).map(|other| other.node.clone()));
             }
             Event::Received(from, body) => own.received(at, from, body),
+            Event::Sent(to, &HubMessage::LeaseRelease { round }) if !own.has_joined => {
+                own.own_places.entry(to.clone()).or_default().1 = Some(round);
+            }
             Event::Sent(to, body) => {
-                if let &HubMessage::LeaseGrant { granted, standing: Standing::Counted, .. } = body {
+                if let &HubMessage::LeaseGrant { round, granted, standing: Standing::Counted, .. } = body {
                     if !granted {
-                        own.check_newcomer_place(at, to);
+                        own.check_newcomer_place(at, to, round);
                     } else if !std::mem::replace(&mut own.has_voted, true) {
                         own.check_first_vote(at, to);
                     }
@@ -129,7 +141,7 @@ impl Checks {
                 {
                     check_size_reset(at, to, memory);
                 }
-                own.sent(at, body);
+                own.sent(at, body, self.has_forgotten);
             }
             Event::StepEnded => {
                 if let Some(names) = own.joint_size.take().filter(|_| node.grows() && !node.has_switched) {
@@ -149,13 +161,18 @@ impl Checks {
 impl Entry {
     fn received(&mut self, at: &CheckContext<'_>, from: &Member, body: &HubMessage) {
         match body {
-            HubMessage::LeaseGrant { granted, .. } => {
+            HubMessage::LeaseGrant { round, granted, standing, .. } => {
+                if *standing == Standing::Counted && !self.has_joined {
+                    let (promised, _) = self.own_places.entry(from.clone()).or_default();
+                    *promised = Some(*round).max(*promised);
+                }
                 self.handles_lease_answer = true;
                 self.witnesses.extend(at.record.node(from).filter(|_| *granted).map(|node| node.id));
                 self.note_reading(at);
             }
             HubMessage::Reset(_) => self.may_found = true,
-            HubMessage::LeaseRelease { .. } | HubMessage::Bye => drop(self.promised_places.remove(from)),
+            HubMessage::LeaseRelease { round } => self.promised_places.retain(|to, last| to != from || *last > *round),
+            HubMessage::Bye => drop(self.promised_places.remove(from)),
             _ => {}
         }
         if let Some(WireMemory { known, names, .. }) = memory_of(body) {
@@ -169,11 +186,12 @@ impl Entry {
         self.highest_quorum_epoch = self.highest_quorum_epoch.max(quorum_state_of(body).map_or(0, |known| known.epoch));
     }
 
-    fn sent(&mut self, at: &CheckContext<'_>, body: &HubMessage) {
+    fn sent(&mut self, at: &CheckContext<'_>, body: &HubMessage, has_forgotten: bool) {
         let Some(known) = quorum_state_of(body) else { return };
         if let Some(memory) = memory_of(body) {
             if known.epoch > self.highest_quorum_epoch && self.handles_lease_answer && !at.node.has_switched {
                 self.check_shrink_step(at, memory);
+                self.check_leavers(at, memory, has_forgotten);
             }
             self.last_sent_names.clone_from(memory);
         }
@@ -199,7 +217,8 @@ impl Entry {
 
     /// RESTART: a restarted node without promises on its disk votes only after F, and once it has read from a quorum or
     /// may begin a lineage. The same holds if a peer has shown a later incarnation than the disk's. GROW: a
-    /// newcomer votes only once as many members have voted for it as it has read from.
+    /// newcomer votes only once as many members have voted for it as it has read from. RETURN: that quorum
+    /// includes no promise that the node has returned.
     fn check_first_vote(&self, at: &CheckContext<'_>, to: &Member) {
         let (node, host) = (at.node, &at.truth.hosts[at.node.host]);
         if host.incarnation == 1 || self.is_unguarded || self.inherited_from.is_some() && !self.is_stale {
@@ -209,6 +228,13 @@ impl Entry {
         at.check("RESTART", has_waited && (self.read_quorum.is_some() || self.may_found), || {
             format!("it votes for {to} with the disk of {:?}; it has waited: {has_waited}", self.inherited_from)
         });
+        if !self.may_found && node.rules.len() == 1 && self.own_places.values().any(|(_, returned)| returned.is_some())
+        {
+            let kept = self.own_places.values().filter(|(promised, returned)| promised > returned).count();
+            at.check("RETURN", kept >= self.read_quorum.unwrap_or(usize::MAX).min(node.quorum().0), || {
+                format!("it votes for {to}, and has returned all but {kept} promises of a place")
+            });
+        }
         let is_new = host.member.as_ref().is_some_and(|me| !self.known_names.contains(&me.node));
         if let Some(needed) = self.read_quorum.filter(|_| is_new && node.grows() && !self.may_found) {
             at.check("GROW", self.witnesses.len() >= needed || node.rules.len() > 1, || {
@@ -228,22 +254,41 @@ impl Entry {
     }
 
     /// PLACE: where the number of names is fixed, a node promises a newcomer only a place that it has not given away.
-    fn check_newcomer_place(&mut self, at: &CheckContext<'_>, to: &Member) {
+    /// A returned place is free, unless the node has promised it again in a later round.
+    fn check_newcomer_place(&mut self, at: &CheckContext<'_>, to: &Member, round: u64) {
+        self.promised_places.entry(to.clone()).and_modify(|last| *last = round.max(*last));
         let (node, is_new) = (at.node, |member: &Member| !self.known_names.contains(&member.node));
         let is_current = self.last_sent_names.known.epoch == self.highest_quorum_epoch && !node.has_switched;
         if !node.is_guarded() || node.grows() || self.inherited_from.is_some() || !is_current || !is_new(to) {
             return;
         }
-        self.promised_places.retain(|member| is_new(member) && !at.truth.has_died(member));
-        if self.promised_places.iter().all(|member| member.node != to.node) {
+        self.promised_places.retain(|member, _| is_new(member) && !at.truth.has_died(member));
+        if self.promised_places.keys().all(|member| member.node != to.node) {
             let taken = self.last_sent_names.names.len() + self.promised_places.len();
             at.check("PLACE", taken < node.quorum().1, || format!("it promises {to} a place, and {taken} are taken"));
-            self.promised_places.insert(to.clone());
+            self.promised_places.insert(to.clone(), round);
+        }
+    }
+
+    /// LEAVERS: a step drops no member's name. It goes below the configured size only after an operator's forget.
+    fn check_leavers(&self, at: &CheckContext<'_>, next: &WireMemory, has_forgotten: bool) {
+        let last = &self.last_sent_names;
+        let mut dropped =
+            last.names.iter().filter(|it| last.known.epoch + 1 == next.known.epoch && !next.names.contains(it));
+        let member = dropped.find(|name| at.node.stable_peers(at.record).any(|(member, _)| member.node == **name));
+        at.check("LEAVERS", member.is_none() || !at.node.is_guarded(), || format!("it drops the member {member:?}"));
+        if next.known.size < at.node.size_before && !has_forgotten {
+            let mut rules = at.record.nodes.iter().flat_map(|node| node.rules.iter().flatten());
+            let is_allowed = rules.any(|rule| match rule.partition {
+                Partition::MajorityQuorum { initial_cluster_size, .. } => initial_cluster_size <= next.known.size,
+                _ => false,
+            });
+            at.check("LEAVERS", is_allowed, || format!("it shrinks to {}, below the configured size", next.known.size));
         }
     }
 
     /// SHRINK: a step waits until all members have answered from within the view, and a quorum has voted in the last
-    /// epoch. It drops no member. It lowers the size at most by one, and only if it drops no name and follows the
+    /// epoch. It lowers the size at most by one, and only if it drops no name and follows the
     /// author's own step in this view.
     fn check_shrink_step(&mut self, at: &CheckContext<'_>, next: &WireMemory) {
         let (node, last) = (at.node, next.known.epoch - 1);

@@ -2,6 +2,7 @@
 
 mod calls;
 mod conflicts;
+mod exclusion;
 mod streams;
 
 use std::collections::BTreeSet;

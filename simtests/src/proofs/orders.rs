@@ -1,0 +1,82 @@
+//! "Settings": an operator's order outlasts a restart. Otherwise a node could return without the ordered quorum rule,
+//! or with shorter fences.
+
+use process_hub_core::driver::{Effect, Input, Request};
+use process_hub_core::internals::HubMessage;
+use process_hub_core::saved::SavedState;
+use process_hub_core::steering::Steer;
+use smol_str::SmolStr;
+
+use super::{CheckContext, Event};
+use crate::oracles::seen::Seen;
+
+/// A setting's name and value.
+type Field = (SmolStr, SmolStr);
+
+#[derive(Debug, Default)]
+pub(super) struct Checks {
+    nodes: Vec<Entry>,
+    /// The states that nodes have saved under orders.
+    saved: Vec<(SavedState, Orders)>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Orders {
+    /// The shared settings with which the node opened its hub.
+    configured: Vec<Field>,
+    /// The values that replace configured ones, by the node's last hello.
+    ordered: Vec<Field>,
+}
+
+#[derive(Debug, Default)]
+struct Entry {
+    orders: Orders,
+    generation: Option<u64>,
+    /// The state that this step saves.
+    saving: Option<SavedState>,
+    /// The orders under which the node's disk was written, until the hub is open.
+    inherited: Option<Orders>,
+}
+
+impl Checks {
+    /// OBEYED: a node that restarts with its former configuration, from a state that it saved under an order, begins
+    /// with the ordered value.
+    pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
+        let own = at.node_entry(&mut self.nodes);
+        let Orders { configured, ordered } = &mut own.orders;
+        match event {
+            Event::Sent(_, HubMessage::Hello(hello)) => {
+                let terms = &hello.terms;
+                let is_ordered = |it: &&Field| terms.overridden.iter().any(|(name, _)| *name == it.0);
+                (*ordered, own.generation) =
+                    (terms.shared.iter().filter(is_ordered).cloned().collect(), terms.generation);
+            }
+            // These two inputs may end an order, and no hello need follow at once.
+            Event::Received(_, HubMessage::Hello(hello)) if hello.terms.generation >= own.generation => {
+                let replaces = |name| hello.terms.orders.iter().any(|it| it.0 == name && configured.contains(it));
+                ordered.retain(|it| hello.terms.shared.contains(it) && replaces(it.0.clone()));
+            }
+            Event::Input(Input::Request { request: Request::Steer { act, .. }, .. }) => {
+                ordered.retain(|it| !matches!(act, Steer::Set { name, .. } | Steer::Unset { name } if *name == it.0));
+            }
+            Event::Effect(Effect::Persist { state, .. }) => own.saving = Some(SavedState::clone(state)),
+            Event::StepEnded => {
+                // At generation 0 a node writes no settings.
+                let state = own.saving.take().filter(|_| !ordered.is_empty() && own.generation > Some(0));
+                self.saved.extend(state.map(|state| (state, own.orders.clone())));
+            }
+            Event::Input(Input::Disk { last: Some(state), .. }) => {
+                own.inherited = self.saved.iter().rfind(|(saved, _)| *saved == **state).map(|(_, it)| it.clone());
+            }
+            Event::Input(Input::Request { request: Request::OpenHub(config, _), .. }) => {
+                *configured = config.shared_fields()
+            }
+            Event::Other(Seen::Configured { config, .. }) => {
+                let Some(before) = own.inherited.take().filter(|it| it.configured == *configured) else { return };
+                let lost = before.ordered.iter().find(|it| !config.shared_fields().contains(it));
+                at.check("OBEYED", lost.is_none(), || format!("the node restarts without the ordered {lost:?}"));
+            }
+            _ => {}
+        }
+    }
+}
