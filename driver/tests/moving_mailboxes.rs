@@ -352,10 +352,12 @@ async fn a_move_under_protocol_7_counts_its_losses() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leave_awaits_its_nodes_calls_that_are_due_within_five_seconds() {
-    for (timeout, is_answered) in [(millis(5_000), true), (millis(6_000), false)] {
+async fn a_leave_awaits_its_nodes_calls_for_five_seconds() {
+    for (timeout, work_time, is_answered) in
+        [(millis(5_000), 4_000, true), (MINUTE, 4_000, true), (MINUTE, 6_000, false)]
+    {
         let cluster = Cluster::new(hot(), 1_024).await;
-        cluster.office.lock().unwrap().work_time = millis(4_000);
+        cluster.office.lock().unwrap().work_time = millis(work_time);
         let clerk = cluster.plain(2).with_timeout(timeout);
         let leave = async {
             sleep(millis(200)).await;

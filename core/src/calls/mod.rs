@@ -153,8 +153,9 @@ pub(crate) struct Calls {
     /// The delivered or kept calls that are really casts to a pid, so that no caller learns of their loss.
     pinned_casts: BTreeSet<CallKey>,
     dropped: BTreeMap<DropCause, u64>,
-    /// While this node leaves, the latest deadline of a message whose answer the leave awaits.
-    awaited_by_leave: Option<Time>,
+    /// While this node leaves, the end of its wait for answers.
+    leave_grace_end: Option<Time>,
+    is_in_leave_grace: bool,
     /// See [`HubOptions::reports_room`](crate::config::HubOptions::reports_room).
     pub(crate) reports_room: bool,
     defect: InjectedDefect,
@@ -170,13 +171,16 @@ impl Calls {
     }
 
     pub(crate) fn set_leaving(&mut self, now: Time, is_leaving: bool) {
-        self.awaited_by_leave = is_leaving.then(|| self.awaited_by_leave.unwrap_or(now + LEAVE_GRACE));
+        self.leave_grace_end = is_leaving.then(|| self.leave_grace_end.unwrap_or(now + LEAVE_GRACE));
+        self.is_in_leave_grace = Some(now) < self.leave_grace_end;
     }
 
-    /// Whether the end of a leave would cut short a message by name that is answered or times out within the grace.
+    /// Whether the end of a leave would cut short a message by name that is older than the leave, or is due within the
+    /// grace. Busy callers would make any other message hold up each leave.
     pub(crate) fn delays_leave(&self) -> bool {
-        let mut due = self.deadlines.iter().take_while(|(at, _)| Some(*at) <= self.awaited_by_leave);
-        due.any(|(_, number)| self.open.get(number).is_some_and(|call| call.pid.is_none()))
+        let Some(end) = self.leave_grace_end.filter(|_| self.is_in_leave_grace) else { return false };
+        let is_awaited = |call: &Call| call.deadline <= end + call.options.timeout.saturating_sub(LEAVE_GRACE);
+        self.open.values().any(|call| call.pid.is_none() && is_awaited(call))
     }
 
     /// The largest number of new messages that wait for any one child.
@@ -186,7 +190,9 @@ impl Calls {
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        earlier(self.deadlines.first().map(|(at, _)| *at), self.backlogs.next_due().map(|(at, _)| *at))
+        let grace_end = self.leave_grace_end.filter(|_| self.is_in_leave_grace);
+        let call = self.deadlines.first().and_then(|(at, _)| earlier(Some(*at), grace_end));
+        earlier(call, self.backlogs.next_due().map(|(at, _)| *at))
     }
 
     /// Handles a member's call, reply, inquiry, report or mail. Ignores any other message.
@@ -226,6 +232,7 @@ impl Calls {
 
     /// Times out up to `most` calls whose deadline is not after `now`.
     pub(crate) fn expire(&mut self, step: &mut Step<'_>, now: Time, most: usize) {
+        self.is_in_leave_grace &= Some(now) < self.leave_grace_end;
         for _ in 0..most {
             let Some(&(_, number)) = self.deadlines.first().filter(|(at, _)| *at <= now) else { break };
             // A sender that waits for room learns for certain that its message was not handled.
