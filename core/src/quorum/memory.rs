@@ -108,7 +108,9 @@ impl QuorumMemory {
 
     /// Records that the newcomer `to` was promised a place among the allowed node names in lease round `round`.
     pub(super) fn record_promised_place(&mut self, to: &Member, round: u64) {
-        self.promised_places.insert(to.node.clone(), (to.boot, round));
+        // A late repeat of an old request must not let a late return free the place.
+        let last = self.promised_places.get(&to.node).filter(|(boot, _)| *boot == to.boot).map_or(0, |(_, last)| *last);
+        self.promised_places.insert(to.node.clone(), (to.boot, round.max(last)));
     }
 
     /// The newcomers that were promised a place among the allowed node names.
@@ -300,6 +302,7 @@ mod tests {
         assert!(!gives(&mut memory, "d", 1), "c goes first");
         assert!(gives(&mut memory, "c", 0) && gives(&mut memory, "c", 5) && memory.has_place(&node("c")));
         assert!(!gives(&mut memory, "d", 0) && !memory.has_place(&node("d")));
+        assert!(memory.try_promise_place(&member("c"), 5, 3, 0), "an older request arrives late");
         memory.return_place(&member("c"), 6);
         assert!(!gives(&mut memory, "d", 0), "it has asked again since");
         memory.return_place(&member("c"), 7);
