@@ -17,7 +17,9 @@ use crate::work::{Job, Pass};
 impl Hub {
     /// Reconciles all children that this step has queued so far.
     pub(super) fn reconcile_dirty(&mut self, step: &mut Step<'_>) {
-        while let Some(key) = step.next_dirty() {
+        for round in 0_u64.. {
+            let Some(key) = step.next_dirty() else { return };
+            invariant!(round < 10_000_000, "a step reconciles without end");
             self.reconcile(step, &key);
             self.review_backlog(step, &key);
         }

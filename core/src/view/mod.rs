@@ -389,7 +389,7 @@ impl View {
 
     /// The nodes that a child belongs to, in order of preference. Empty while no member can own it.
     pub(crate) fn owners(&self, subject: &Subject<'_>) -> Owners<'_> {
-        if sabotaged!(self.defect, RingInJoinOrder) {
+        if sabotaged!(self.defect, RingInJoinOrder) && subject.assigned.is_none() {
             let at = usize::try_from(subject.hash >> 8).unwrap_or(0) % self.join_order.len().max(1);
             return self
                 .join_order
