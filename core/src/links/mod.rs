@@ -11,7 +11,6 @@ mod bulk;
 mod opening;
 mod pulse;
 mod queue;
-mod share;
 mod stream;
 mod survey;
 mod table;
@@ -30,8 +29,6 @@ pub use opening::{OpenError, Opening, Proved, holder};
 #[doc(hidden)]
 pub use pulse::Pulse;
 pub use queue::{Pushed, SendQueue};
-#[doc(hidden)]
-pub use share::GossipShare;
 #[doc(hidden)]
 pub use survey::Survey;
 pub use table::{LinkId, OpenLink, Table};

@@ -2,16 +2,12 @@
 
 use process_hub_core::driver::{Input, LinkEvent, Packet};
 use process_hub_core::id::Member;
-use process_hub_core::links::GossipShare;
 use process_hub_core::{DialFailure, Lane, Time};
 
 use crate::event_loop::{Driver, LIVENESS_PERIOD};
 use crate::session::{Dialled, Opened, SessionEvent};
 
 const LOG: &str = "process_hub::driver::link_events";
-
-/// Beyond this many waiting packets, gossip exceeds its share of the steps, so that its queue stays bounded.
-const MAX_WAITING_GOSSIP: usize = 4_096;
 
 impl Driver {
     pub(super) fn handle_session_event(&mut self, now: Time, news: SessionEvent) {
@@ -24,11 +20,6 @@ impl Driver {
                     if !self.links.is_open(link, &from) {
                         break;
                     }
-                    if GossipShare::covers(&message) && !message.is_urgent() {
-                        // After a goodbye, the sender's older gossip would look as if the goodbye were forged.
-                        self.gossip.retain(|(other, ..)| *other != link);
-                    }
-                    self.gossip_share.note_backlog_step();
                     self.handle(now, Input::Message { from: from.clone(), message });
                 }
                 // Lend first, so that the link's next messages find their shortcuts ready.
@@ -72,29 +63,10 @@ impl Driver {
         for from in self.shared.urgent.take().into_iter().flatten() {
             let Some((link, messages)) = self.links.take_urgent(&from) else { continue };
             for message in messages {
-                if GossipShare::covers(&message) {
-                    self.gossip.push_back((link, from.clone(), message));
-                    self.handle_gossip();
-                } else if self.links.is_open(link, &from) {
+                if self.links.is_open(link, &from) {
                     self.links.clear_activity(&from);
                     self.handle(self.now(), Input::Message { from: from.clone(), message });
                 }
-            }
-        }
-        self.handle_gossip();
-    }
-
-    fn handle_gossip(&mut self) {
-        while !self.gossip.is_empty() {
-            let now = self.now();
-            if !self.gossip_share.admit(now) && self.gossip.len() <= MAX_WAITING_GOSSIP {
-                return;
-            }
-            if let Some((link, from, message)) = self.gossip.pop_front()
-                && self.links.is_open(link, &from)
-            {
-                self.links.clear_activity(&from);
-                self.handle(now, Input::Message { from, message });
             }
         }
     }

@@ -41,9 +41,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use process_hub_core::config::{HubOptions, limits};
-use process_hub_core::driver::{ChildEvent, Effects, Input, Packet, QueuedMessage, Reply, Request};
-use process_hub_core::id::{Addr, HubId, Member, RequestId};
-use process_hub_core::links::{GossipShare, LinkId};
+use process_hub_core::driver::{ChildEvent, Effects, Input, QueuedMessage, Reply, Request};
+use process_hub_core::id::{Addr, HubId, RequestId};
 use process_hub_core::{Node, Time};
 use tokio::sync::{mpsc, oneshot};
 
@@ -93,9 +92,6 @@ struct Driver {
     // Dropped to stop listening.
     listen_guard: Option<ListenGuard>,
     accepted_links: mpsc::UnboundedReceiver<Opened>,
-    /// Gossip and probes that wait for their share of the steps.
-    gossip: VecDeque<(LinkId, Member, Packet)>,
-    gossip_share: GossipShare,
     callers: IdMap<RequestId, Caller>,
     journal: Journal,
     #[cfg(feature = "metrics")]
@@ -184,8 +180,6 @@ impl Driver {
             listen_guard: Some(stop),
             accepted_links: accepted,
             shared,
-            gossip: VecDeque::new(),
-            gossip_share: GossipShare::default(),
             callers: IdMap::default(),
             next_request: 0,
             effects: Effects::new(),
@@ -221,16 +215,13 @@ impl Driver {
             let (ends, recall) = (self.children.next_deadline(), self.shortcuts.recall_at);
             let review = self.trials.next_review(self.maintained_at);
             let due = [self.next_timeout(), ends, recall, saves, writes, review].into_iter().flatten();
-            let may_sleep = self.restores.is_empty() && self.gossip.is_empty();
-            let wake = if may_sleep { due.fold(self.journal.next_check_at(), Time::min) } else { Time::ZERO };
+            let wake =
+                if self.restores.is_empty() { due.fold(self.journal.next_check_at(), Time::min) } else { Time::ZERO };
             let woken = inbox.wait(&self.shared.runtime, self.maintained_at, Some(wake)).await;
             self.maintained_at = self.read_clock();
             self.note_running(self.maintained_at, wake);
             if inbox.has_slept {
                 self.yielded_at = self.maintained_at;
-            }
-            if inbox.has_slept || woken != WakeReason::Inputs {
-                self.gossip_share = GossipShare::default();
             }
             match woken {
                 WakeReason::Inputs => self.handle_inbox(&mut inbox).await,
@@ -356,7 +347,6 @@ impl Driver {
             // Run due timers before handling the report: handling it may drain the mailbox of a child that is frozen
             // for a handover, and a due timer may resume that child.
             let now = self.maintain_and_yield(inbox).await;
-            self.gossip_share.note_backlog_step();
             match report {
                 Report::Event(event) => self.child_event(now, hub, sequence, event),
                 Report::ServiceReply(event) => self.handle(now, Input::Child { hub, sequence, event }),
@@ -381,7 +371,6 @@ impl Driver {
         }
         for command in commands.drain(..) {
             let now = self.maintain_and_yield(inbox).await;
-            self.gossip_share.note_backlog_step();
             self.command(now, command);
         }
         // Keep the buffers.

@@ -8,7 +8,6 @@ use process_hub_core::config::{
 };
 use process_hub_core::driver::{ChildEvent, DropCause, Request, SearchEvent};
 use process_hub_core::id::{ChildId, HubId, NodeId, RequestId};
-use process_hub_core::links::GossipShare;
 use process_hub_core::{LoadSample, Node, Time};
 
 use super::child::Children;
@@ -151,7 +150,6 @@ pub(crate) struct Host {
     pub(crate) service_time: u64,
     /// When a slow host finished its last tick.
     pub(crate) ticked_at: u64,
-    pub(crate) gossip_share: GossipShare,
     pub(super) wake: Timer,
     pub(super) tick: Timer,
 }
@@ -180,7 +178,6 @@ impl Host {
             pulses: None,
             service_time: 0,
             ticked_at: 0,
-            gossip_share: GossipShare::default(),
             wake: Timer::default(),
             tick: Timer::default(),
         }

@@ -433,7 +433,7 @@ impl World {
             if self.is_timer_overdue(host) {
                 self.step(host, Input::Tick);
             } else {
-                let Some(arrival) = self.next_arrival(host) else { return };
+                let Some(arrival) = self.hosts[host].inbox.pop_front() else { return };
                 self.handle_arrival(host, arrival);
             }
         }

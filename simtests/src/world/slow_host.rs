@@ -1,7 +1,6 @@
 //! A host with too little processor time: what its steps cost, and what goes ahead of its backlog.
 
 use process_hub_core::driver::Packet;
-use process_hub_core::links::GossipShare;
 use process_hub_core::wire::PREFIX;
 
 use super::World;
@@ -35,7 +34,7 @@ impl World {
         let this = &self.hosts[host];
         let has_waited = |at| this.clock.true_time_of(at).max(this.ticked_at) + MAX_TURN_TIME <= self.now;
         this.service_time > 0
-            && this.inbox.front().is_none_or(|next| !next.overtakes() || next.is_gossip())
+            && this.inbox.front().is_none_or(|next| !next.overtakes())
             && self.hosts[host].process.as_ref().and_then(Process::next_timeout).is_some_and(has_waited)
     }
 
@@ -44,28 +43,6 @@ impl World {
         let inbox = &mut self.hosts[host].inbox;
         let at = if arrival.overtakes() { inbox.iter().take_while(|it| it.overtakes()).count() } else { inbox.len() };
         inbox.insert(at, arrival);
-    }
-
-    /// Takes the first arrival. Gossip that has used up its share lets the next other arrival pass.
-    pub(super) fn next_arrival(&mut self, host: HostId) -> Option<Arrival> {
-        let this = &mut self.hosts[host];
-        if this.inbox.back()?.overtakes() {
-            this.gossip_share = GossipShare::default();
-        }
-        let waits = this.inbox.front()?.is_gossip() && !this.gossip_share.admit(this.clock.at(self.now));
-        let at = this.inbox.iter().position(|it| !(waits && it.is_gossip()))?;
-        let arrival = this.inbox.remove(at)?;
-        if !arrival.overtakes() {
-            this.gossip_share.note_backlog_step();
-        }
-        Some(arrival)
-    }
-
-    /// Whether an urgent frame falls under a slow host's [`GossipShare`].
-    pub(super) fn is_rationed(&self, host: HostId, id: SocketId, frame: &[u8]) -> bool {
-        self.hosts[host].service_time > 0
-            && self.net.is_used(id)
-            && Packet::decode(&frame[PREFIX..]).is_ok_and(|packet| GossipShare::covers(&packet))
     }
 
     /// Whether the `nth` frame to a socket goes ahead of its host's backlog. The real driver runs a handshake in a task
@@ -81,10 +58,6 @@ impl World {
 }
 
 impl Arrival {
-    fn is_gossip(&self) -> bool {
-        matches!(self, Self::Socket(_, SocketEvent::Received { is_gossip: true, .. }))
-    }
-
     /// As in the real driver, urgent frames, confirmed writes and the links' own work go ahead of timers and other
     /// arrivals.
     pub(super) fn overtakes(&self) -> bool {

@@ -16,7 +16,7 @@ use crate::oracles::seen::Seen;
 pub(crate) enum SocketEvent {
     Accepted,
     Writable,
-    Received { frame: Vec<u8>, is_urgent: bool, is_gossip: bool },
+    Received { frame: Vec<u8>, is_urgent: bool },
     Refused,
     Closed,
 }
@@ -65,8 +65,7 @@ impl World {
             Arrived::Frame { from, frame, .. } if !self.read_beside_node(host, from, id, &frame) => {}
             Arrived::Frame { nth, frame, .. } => {
                 let is_urgent = self.is_urgent(host, id, nth, &frame);
-                let is_gossip = is_urgent && self.is_rationed(host, id, &frame);
-                self.arrive(host, Arrival::Socket(id, SocketEvent::Received { frame, is_urgent, is_gossip }));
+                self.arrive(host, Arrival::Socket(id, SocketEvent::Received { frame, is_urgent }));
             }
             // A machine that is on again resets the connection.
             Arrived::Stray { state: SocketState::Vanished, .. } if self.hosts[host].powered => {
