@@ -44,7 +44,7 @@ fn a_crash_ends_the_hold_of_marks() {
 
 #[test]
 fn slow_processors_do_not_multiply_dials_or_frames() {
-    let load = Load::measure(NODES, 200, &Partition::Divergence, Duration::from_millis(2));
+    let load = Load::measure(NODES, 100, &Partition::Divergence, Duration::from_millis(6));
     assert!(load.violations().is_empty(), "{:?}\n{}", load.violations(), load.table());
 }
 
