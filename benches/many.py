@@ -12,10 +12,12 @@ import http.client
 import json
 import os
 import re
+import signal
 import socket
 import struct
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -114,13 +116,43 @@ class Cluster:
             raise SystemExit("the nodes do not agree yet: raise --limit, or run with --logs")
 
 
-def hold_children(cluster: Cluster, count: int, victims: list[int]) -> None:
+@contextlib.contextmanager
+def slowed(cluster: Cluster, factor: int) -> Iterator[None]:
+    """Stops all nodes between slices of 10 ms, as a processor limit would."""
+    done = threading.Event()
+
+    def send(number: int) -> None:
+        for process in list(cluster.nodes.values()):
+            process.send_signal(number)
+
+    def throttle() -> None:
+        # On a busy machine a slice overshoots, so the pause follows the measured time.
+        began = time.monotonic()
+        while factor > 1 and not done.wait(0.01):
+            send(signal.SIGSTOP)
+            done.wait((factor - 1) * (time.monotonic() - began))
+            began = time.monotonic()
+            send(signal.SIGCONT)
+
+    thread = threading.Thread(target=throttle)
+    thread.start()
+    try:
+        yield
+    finally:
+        done.set()
+        thread.join()
+
+
+def start_children(cluster: Cluster, count: int) -> None:
     with cluster.measure(f"{count} children start", count):
         for first in range(0, count, BATCH):
             children = [{"id": f"c{n}", "kind": "counter"} for n in range(first, min(count, first + BATCH))]
             result = cluster.ask(0, "/v1/hubs/demo/children", {"children": children, "timeout_ms": 120_000})
             if json.loads(result)["status"] != "ok":
                 raise SystemExit(f"a start has failed: {result[-500:]}")
+
+
+def kill_and_return(cluster: Cluster, count: int, victims: list[int]) -> None:
     # The counters of the victims end with their processes, so only the survivors are measured.
     doomed = Cluster(cluster.args)
     doomed.nodes = {node: cluster.nodes.pop(node) for node in victims}
@@ -140,6 +172,8 @@ def main() -> None:
     parser.add_argument("--nodes", type=int, default=40)
     parser.add_argument("--children", type=int, default=0)
     parser.add_argument("--kill", type=int, default=10, help="how many nodes are killed, with --children")
+    parser.add_argument("--rounds", type=int, default=1, help="how often those are killed and return")
+    parser.add_argument("--slowdown", type=int, default=1, help="how many times slower the nodes run as they start")
     parser.add_argument("--limit", type=int, default=300, help="the seconds that each event may take")
     parser.add_argument("--logs", type=Path, help="an existing directory for the nodes' logs")
     args = parser.parse_args()
@@ -149,11 +183,13 @@ def main() -> None:
     cluster = Cluster(args)
     print("| event | time | processor time | frames a pair | dials a pair |\n|---|---|---|---|---|")
     try:
-        with cluster.measure(f"{args.nodes} nodes start", 0):
+        with slowed(cluster, args.slowdown), cluster.measure(f"{args.nodes} nodes start", 0):
             for node in range(args.nodes):
                 cluster.start(node)
         if args.children:
-            hold_children(cluster, args.children, list(range(args.nodes - args.kill, args.nodes)))
+            start_children(cluster, args.children)
+            for _ in range(args.rounds):
+                kill_and_return(cluster, args.children, list(range(args.nodes - args.kill, args.nodes)))
     finally:
         cluster.kill(list(cluster.nodes))
 
