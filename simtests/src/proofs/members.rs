@@ -19,6 +19,8 @@ struct Presence {
     phase: Option<Phase>,
     /// The earliest deadline of a leave.
     leave_deadline: Option<u64>,
+    /// The instances that the answer to a leave of the hub has counted. They end with their hub.
+    closed_instances: u64,
     /// Whether any node has answered a comparison of this node, and whether this step handles such an answer.
     has_compared: bool,
     is_comparing: bool,
@@ -40,9 +42,15 @@ impl Checks {
             }
             // LEAVE: a leave ends beside a running instance only at its deadline, and its answer counts those
             // instances.
-            Event::Effect(Effect::Reply { reply: Reply::Left(left) | Reply::HubLeft(Ok(left)), .. }) => {
+            Event::Effect(Effect::Reply { reply: reply @ (Reply::Left(left) | Reply::HubLeft(Ok(left))), .. }) => {
                 let running = at.truth.live.values().flatten().filter(|key| key.0 == node.host).count() as u64;
-                let may_end = running == 0 || own.leave_deadline <= Some(now) && running <= *left;
+                let closed = if let Reply::Left(_) = reply {
+                    own.closed_instances
+                } else {
+                    own.closed_instances = *left;
+                    0
+                };
+                let may_end = running == 0 || own.leave_deadline <= Some(now) && running <= left + closed;
                 at.check("LEAVE", may_end, || format!("the node leaves {running} instances, and reports {left}"));
             }
             Event::Sent(to, HubMessage::BatchAck { .. }) if node.view.len() == 1 => {
