@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::driver::{ChildEvent, Effect, Input};
+use process_hub_core::driver::{ChildEvent, Effect, Input, Request};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, Member, NodeId, Pid, Token};
 use process_hub_core::spec::{Restart, Role};
+use process_hub_core::steering::Steer;
 use process_hub_core::{ExitReason, Phase, StopReason};
 
 use super::bounds::Bounds;
@@ -107,7 +108,7 @@ pub(crate) struct HostTruth {
     pub(crate) disturbed_at: u64,
     /// Since when all members of its view have been ready and connected, with that same view.
     pub(crate) settled_since: Option<u64>,
-    /// The members that were in the view of this incarnation while its hub was joining.
+    /// The members that were in the view of this incarnation while its hub was joining, unless forgotten since.
     pub(crate) met_while_joining: BTreeSet<Member>,
 }
 
@@ -264,6 +265,10 @@ impl Truth {
         let now = self.now;
         ledger::see(self, seen);
         if let Seen::Input { host, input } = *seen {
+            if let Input::Request { request: Request::Steer { act: Steer::Forget { node }, .. }, .. } = input {
+                let HostTruth { met_while_joining, view, .. } = &mut self.hosts[host];
+                met_while_joining.retain(|member| member.node != *node || view.contains(member));
+            }
             self.just_started = match input {
                 Input::Child { sequence, event: ChildEvent::Started, .. } => Some((host, *sequence)),
                 _ => None,
