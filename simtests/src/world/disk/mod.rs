@@ -5,7 +5,7 @@ mod state_file;
 use std::collections::VecDeque;
 
 use process_hub_core::Hub;
-use process_hub_core::saved::{SavedPart, Saving};
+use process_hub_core::saved::{SavedPart, Saving, files};
 
 use super::context::Context;
 use super::event::{Event, Task};
@@ -55,8 +55,8 @@ impl Disk {
         Self { host, ..Self::default() }
     }
 
-    /// Passes the disk to the host's next incarnation, and erases the disk if it has failed. A real driver detects
-    /// damage by checksum. Decoding the damaged bytes anyway must give a value or a non-empty error, and never panic.
+    /// Passes the disk to the host's next incarnation, and erases the disk if it has failed. The shipped reader must
+    /// then reject the damaged file.
     pub(super) fn mount(&mut self, cx: &mut Context<'_>) -> Result<(), String> {
         (self.incarnation, self.last_save) = (self.incarnation + 1, None);
         if cx.healed || self.files.parts.is_empty() {
@@ -65,13 +65,14 @@ impl Disk {
         let roll = cx.dice.roll_for(QuirkKind::DiskFails, cx.disk_failure_rate, Occasion::Boot, self.host, "");
         let Some(mut roll) = roll else { return Ok(()) };
         cx.count("disk_failed");
-        let mut bytes = self.files.parts.swap_remove(roll.below(self.files.parts.len()));
+        let mut file = files::begin_children("cluster").unwrap_or_default();
+        self.files.parts.iter().for_each(|part| files::write_block(part, &mut file).unwrap_or_default());
         self.wipe();
-        let at = roll.below(bytes.len());
-        bytes[at] ^= 1 << roll.below(8);
-        bytes.truncate(if roll.coin() { at + 1 } else { bytes.len() });
-        let lacks_words = SavedPart::decode(&bytes).is_err_and(|error| error.to_string().is_empty());
-        if lacks_words { Err("an error without words".to_owned()) } else { Ok(()) }
+        let (at, was_intact) = (roll.below(file.len()), files::read_children(&file).is_ok());
+        file[at] ^= 1 << roll.below(8);
+        file.truncate(if roll.below(4) == 0 { at } else { file.len() });
+        let is_noticed = was_intact && files::read_children(&file).is_err();
+        if is_noticed { Ok(()) } else { Err(format!("damage at byte {at} of a saved file goes unnoticed")) }
     }
 
     pub(super) fn wipe(&mut self) {
