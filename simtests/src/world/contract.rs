@@ -1,9 +1,9 @@
 //! Reports a run's faults and settings to [`process_hub_checks::contract`], which selects the checks that judge it.
 //!
-//! A drawn run *signs* its contract, and the world then refuses every act that would break it. So a shrunk run keeps
-//! the premises too. A script signs none, and keeps the strongest contract that its acts allow.
+//! A run keeps the strongest contract that its acts so far allow. A drawn run also *signs* a contract, and the world
+//! then refuses every act that would break the signed one. So a shrunk run keeps the premises too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use process_hub_checks::Check;
 pub use process_hub_checks::contract::Faults;
@@ -31,13 +31,16 @@ pub struct Contract {
 }
 
 impl Contract {
+    const STRONGEST: Self = Self { faults: Faults::Planned, quorum: true };
+
     /// The checks whose premises this contract keeps, on `nodes` nodes with the settings that `bounds` describes.
     /// `premises` has the facts about the run's mail.
     fn checks(self, bounds: &Bounds, nodes: usize, mut premises: Premises) -> Vec<Check> {
         premises.faults = self.faults;
         premises.has_quorum = self.quorum && 2 * bounds.quorum > nodes;
         premises.has_long_pauses = bounds.tokens && !bounds.mutex;
-        premises.may_delay_children = bounds.guided;
+        // A guided child waits for its nodes, but runs no more copies than any other.
+        premises.moves_may_time_out = bounds.guided;
         premises.has_replicas = bounds.copies > 0;
         premises.has_active_replicas = premises.has_replicas && !bounds.one_active;
         premises.moves_overlap = bounds.overlaps;
@@ -45,6 +48,11 @@ impl Contract {
         premises.some_hand_over = bounds.hands_over;
         premises.all_hand_over = bounds.all_hand_over;
         premises.checks()
+    }
+
+    /// The strongest contract that allows whatever either one allows.
+    fn or(self, other: Self) -> Self {
+        Self { quorum: self.quorum && other.quorum, ..self.with(other.faults) }
     }
 
     fn with(self, faults: Faults) -> Self {
@@ -56,7 +64,14 @@ impl Contract {
 #[derive(Debug)]
 pub(crate) struct ContractState {
     pub(crate) contract: Contract,
-    is_enforced: bool,
+    /// The contract that the world enforces until the heal.
+    signed: Option<Contract>,
+    /// The incarnations that have ended or begun to leave since the cluster was last whole.
+    losses: BTreeSet<(HostId, u32)>,
+    /// The hosts that have served without a second member since then.
+    loners: BTreeSet<HostId>,
+    /// Whether the conditions of guarantee 8 still hold. They allow the loss of any one node, also during a cut.
+    changes_survive: bool,
     /// The checks that the contract turns on.
     pub(super) checks: Vec<Check>,
     /// The run's first settings, and its first number of nodes.
@@ -77,11 +92,14 @@ pub(crate) struct ContractState {
 impl ContractState {
     pub(super) fn new(signed: Option<Contract>, bounds: Bounds, nodes: usize) -> Self {
         let contract = signed.unwrap_or(Contract { faults: Faults::Remembered, quorum: true });
+        let contract = Contract { faults: contract.faults.min(Faults::Remembered), ..contract };
         let (checks, voters) = (contract.checks(&bounds, nodes, Premises::default()), BTreeMap::new());
-        let is_enforced = signed.is_some();
         Self {
             contract,
-            is_enforced,
+            signed,
+            losses: BTreeSet::new(),
+            loners: BTreeSet::new(),
+            changes_survive: true,
             checks,
             bounds,
             nodes,
@@ -107,7 +125,11 @@ impl World {
         (premises.moves_are_whole, premises.accounts_for_casts) = (!self.two_releases, true);
         premises.reports_room = self.mail.setup.reports_room || self.mailbox_capacity == usize::MAX;
         premises.may_fail_messages = self.mail.may_fail;
-        contract.checks(bounds, self.contract_state.nodes, premises)
+        let mut checks = contract.checks(bounds, self.contract_state.nodes, premises);
+        if contract.faults == Faults::Unforgotten && self.contract_state.changes_survive {
+            checks.push(Check::Survives);
+        }
+        checks
     }
 
     fn select_checks(&mut self) {
@@ -123,22 +145,25 @@ impl World {
 
     /// Whether the act may happen now. After the heal every run is a script.
     pub(crate) fn admits_act(&self, act: &Act) -> bool {
-        !self.contract_state.is_enforced
-            || matches!(act, Act::Heal { .. })
-            || self.contract_after(act) == self.contract_state.contract
+        matches!(act, Act::Heal { .. })
+            || self.contract_state.signed.is_none_or(|signed| signed.or(self.contract_after(act)) == signed)
     }
 
     /// Takes note of an act that is about to happen.
     pub(super) fn note_act(&mut self, act: &Act) {
-        self.contract_state.is_enforced &= !matches!(act, Act::Heal { .. });
-        let contract =
-            if self.contract_state.is_enforced { self.contract_state.contract } else { self.contract_after(act) };
-        self.keep(contract);
+        self.contract_state.signed.take_if(|_| matches!(act, Act::Heal { .. }));
+        let mut needed = self.contract_after(act);
+        // The steps of an admitted act, such as the leaves of a rolling restart, keep the signed contract too.
+        if let Some(signed) = self.contract_state.signed {
+            needed = Contract { faults: needed.faults.min(signed.faults), quorum: needed.quorum || signed.quorum };
+        }
+        self.lower(needed, needed.faults <= Faults::Remembered || self.loses_one_node_at_most(act));
         match *act {
             Act::Crash { host, .. } | Act::Leave { host, .. } | Act::RestoreBackup { host } if self.is_up(host) => {
                 if std::mem::take(&mut self.contract_state.is_whole) {
                     self.contract_state.expendable_host = Some(host);
                 }
+                self.contract_state.losses.insert((host, self.hosts[host].incarnation));
                 let truth = &self.observer.truth;
                 // A disk that its last incarnation has not written is taken for a backup.
                 let is_written = self.hosts[host].disk.has_own_state() && !truth.is_down_or_joining(host);
@@ -154,9 +179,32 @@ impl World {
         }
     }
 
-    fn keep(&mut self, contract: Contract) {
-        if std::mem::replace(&mut self.contract_state.contract, contract) != contract {
+    fn lower(&mut self, needed: Contract, changes_survive: bool) {
+        let state = &mut self.contract_state;
+        let after = (state.contract.or(needed), state.changes_survive && changes_survive);
+        if (state.contract, state.changes_survive) != after {
+            (state.contract, state.changes_survive) = after;
             self.select_checks();
+        }
+    }
+
+    /// Whether a second member still knows each acknowledged change after this act.
+    fn loses_one_node_at_most(&self, act: &Act) -> bool {
+        let ContractState { losses, loners, has_formed, .. } = &self.contract_state;
+        match *act {
+            Act::Crash { host, .. } | Act::Leave { host, .. } | Act::KillLeaver { host } => {
+                let this = (host, self.hosts[host].incarnation);
+                *has_formed && !loners.contains(&host) && losses.iter().all(|lost| *lost == this)
+            }
+            // Each leave of a rolling restart is judged by itself.
+            Act::RollOut { .. } | Act::Cut { .. } | Act::Pause { .. } => true,
+            _ => false,
+        }
+    }
+
+    fn note_loner(&mut self, host: HostId) {
+        if self.observer.truth.hosts[host].view.len() < 2 && self.hub(host).is_some_and(|hub| !hub.is_locked()) {
+            self.contract_state.loners.insert(host);
         }
     }
 
@@ -167,10 +215,12 @@ impl World {
         let truth = &self.observer.truth;
         let members = truth.hosts[host].view.len();
         let is_unsaved = is_stop && truth.saves_states && !truth.has_disks && members < self.hosts.len();
-        let is_at_risk = self.is_leaving(host) && members < 2 || self.has_leaver() && is_unsaved;
-        if is_at_risk && self.contract_state.contract.faults == Faults::Remembered {
-            self.keep(self.contract_state.contract.with(Faults::Unforgotten));
+        let is_alone = self.is_leaving(host) && members < 2;
+        if (is_alone || self.has_leaver() && is_unsaved) && self.contract_state.contract.faults >= Faults::Remembered {
+            self.contract_state.signed = self.contract_state.signed.map(|signed| signed.with(Faults::Unforgotten));
+            self.lower(Contract::STRONGEST.with(Faults::Unforgotten), !is_alone);
         }
+        self.note_loner(host);
     }
 
     /// Notices that the cluster is whole.
@@ -178,6 +228,7 @@ impl World {
         if self.contract_state.is_whole {
             return;
         }
+        (0..self.hosts.len()).for_each(|host| self.note_loner(host));
         let booted: Vec<HostId> = (0..self.hosts.len()).filter(|host| self.hosts[*host].incarnation > 0).collect();
         let Some(first) = booted.first().and_then(|host| self.hub(*host)) else { return };
         let with_metadata = self.share_metadata(&booted);
@@ -192,6 +243,7 @@ impl World {
             (self.contract_state.voters, self.contract_state.quorum) = (voters, self.bounds_of(first.config()).quorum);
             (self.contract_state.is_whole, self.contract_state.has_formed, self.contract_state.expendable_host) =
                 (true, true, None);
+            (self.contract_state.losses, self.contract_state.loners) = Default::default();
         }
     }
 
@@ -211,9 +263,9 @@ impl World {
         self.contract_state.expendable_host == Some(host) && (!self.is_up(host) || self.is_leaving(host))
     }
 
-    /// The strongest contract that holds after this act.
+    /// The strongest contract that allows this act.
     fn contract_after(&self, act: &Act) -> Contract {
-        let contract = self.contract_state.contract;
+        let contract = Contract::STRONGEST;
         let planned_if = |is_planned: bool| {
             contract.with(if is_planned && self.contract_state.has_formed {
                 Faults::Planned
@@ -274,11 +326,13 @@ impl World {
             Act::Forget { .. } => contract.with(Faults::Any),
             Act::Wish { ref field, ref value, .. } | Act::Set { ref field, ref value, .. } => {
                 let mut hub = self.config.hub.clone();
-                let checks = hub.set(field, value).map(|()| self.checks_under(contract, &self.bounds_of(&hub)));
+                let checks = hub
+                    .set(field, value)
+                    .map(|()| self.checks_under(self.contract_state.contract, &self.bounds_of(&hub)));
                 let keeps_all =
                     checks.is_ok_and(|checks| self.contract_state.checks.iter().all(|it| checks.contains(it)));
                 let is_planned = ["distribution", "synchronization"].contains(&field.as_str());
-                Contract { quorum: contract.quorum && keeps_all, ..planned_if(is_planned) }
+                Contract { quorum: keeps_all, ..planned_if(is_planned) }
             }
             Act::Disconnect { .. } => contract.with(Faults::Crashes),
             // A rolling restart goes on during a cut, so all nodes of one side may lose their memory.
@@ -288,7 +342,7 @@ impl World {
     }
 
     fn is_planned_timeout(&self, timeout: u64) -> bool {
-        timeout >= micros(MIN_PLANNED_TIMEOUT) && (!self.contract_state.is_enforced || timeout >= MIN_DRAWN_TIMEOUT)
+        timeout >= micros(MIN_PLANNED_TIMEOUT) && (self.contract_state.signed.is_none() || timeout >= MIN_DRAWN_TIMEOUT)
     }
 
     fn has_cut(&self) -> bool {
@@ -303,7 +357,7 @@ impl World {
 
     /// The contract after the end of a host's process. With `saves`, the process writes its disk to the last.
     fn contract_after_loss(&self, host: HostId, saves: bool) -> Contract {
-        let contract = self.contract_state.contract;
+        let contract = Contract::STRONGEST;
         if !self.is_up(host) {
             return contract;
         }
@@ -321,6 +375,6 @@ impl World {
             Memory::Lost
         };
         let faults = Faults::of_node_loss(memory, staying, self.contract_state.bounds.quorum);
-        Contract { quorum: contract.quorum && (is_saved || staying > 0), ..contract.with(faults) }
+        Contract { quorum: is_saved || staying > 0, ..contract.with(faults) }
     }
 }
