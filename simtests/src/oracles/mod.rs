@@ -88,7 +88,7 @@ fn all() -> Vec<Box<dyn Oracle>> {
         Box::new(hooks::HooksFireOnce::default()),
         Box::new(restarts::RestartRule::default()),
         Box::new(steps::BoundedQueues),
-        Box::new(steps::NoLoop),
+        Box::new(steps::NoLoop::default()),
         Box::new(steps::RegistryCounters),
         Box::new(steps::NoNeedlessResend::default()),
         Box::new(starts::UniquePids::default()),

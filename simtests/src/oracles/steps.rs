@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use process_hub_core::config::limits;
 use process_hub_core::driver::{Effect, Input, LinkEvent, Packet};
-use process_hub_core::id::{HubId, NodeId};
+use process_hub_core::id::{ChildId, HubId, NodeId};
 use process_hub_core::internals::{Batch, HubMessage, Message};
 
 use super::seen::{Oracle, Seen, Verdict, kind};
@@ -85,8 +85,14 @@ impl Oracle for BoundedQueues {
 
 /// ROBUST: a node does not spin without time passing. The work of a step is proportional to its input and output, not
 /// to the total number of children. A panic is caught elsewhere and also counts as ROBUST.
-#[derive(Debug)]
-pub(super) struct NoLoop;
+#[derive(Debug, Default)]
+pub(super) struct NoLoop {
+    /// How many instances of each child the nodes have stopped since the last request.
+    stops: BTreeMap<ChildId, u32>,
+}
+
+/// The number of such stops that counts as endless churn. The run then ends, instead of churning until its deadline.
+const MAX_STOPS: u32 = 500;
 
 /// The number of steps at one simulated instant that counts as an endless loop. Even a large batch needs only a few
 /// steps.
@@ -102,11 +108,19 @@ impl Oracle for NoLoop {
     }
 
     fn wants(&self) -> u32 {
-        kind::STEP
+        kind::STEP | kind::REQUEST | kind::CHILD_EFFECT
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
-        let Seen::Step { host, size } = *seen else { return };
+        let (host, size) = match *seen {
+            Seen::Step { host, size } => (host, size),
+            Seen::Input { .. } => return self.stops.clear(),
+            Seen::Effect { host, effect: Effect::Stop { id, .. } } => {
+                let stops = *self.stops.entry(id.clone()).and_modify(|stops| *stops += 1).or_insert(1);
+                return verdict.check(stops != MAX_STOPS, host, id, || format!("{stops} stops without a request"));
+            }
+            _ => return,
+        };
         verdict.count_check();
         if size.spins == MAX_SPINS {
             verdict.fails(Some(host), None, format!("{MAX_SPINS} steps in one moment"));
