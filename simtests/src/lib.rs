@@ -19,7 +19,7 @@
 //! | `base` | names, units, random streams, custom strategies |
 //! | `oracles`, `proofs` | the ground truth, the invariants and their time bounds; the steps of the proofs |
 //! | `world` | hosts, network, disks and children around real core nodes |
-//! | `plan` | options, profiles, the settings, faults and requests drawn from a seed, scripts |
+//! | `plan` | the space of runs, its presets, the generator of faults and requests, scripts |
 //! | `run` | runs a plan in a world: single seeds, sweeps, scenarios |
 //! | `shrink` | reduces a failing run |
 
@@ -37,10 +37,9 @@ mod world;
 pub use base::HostId;
 pub use oracles::seen::Violation;
 pub use plan::branch::Branch;
-pub use plan::chains::short_chains;
 pub use plan::drill::Drill;
-pub use plan::focus::Focus;
-pub use plan::profile::Profile;
+pub use plan::generator::short_chains;
+pub use plan::presets::{Focus, Profile};
 pub use plan::{Options, decisions, repeat};
 pub use process_hub_viewer::History;
 pub use proofs::STEPS;

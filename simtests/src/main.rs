@@ -151,12 +151,9 @@ enum Command {
     },
     /// Runs a range of seeds and adds up what happened.
     ///
-    /// Unless an option fixes something, each seed also gets a run of the profile `small` and a chain of partitions,
-    /// and every other seed a run of planned acts. Some small runs are repeated with each single fault at a rare state.
-    ///
-    /// A sweep of 200 seeds or more also fails when an oracle had nothing to check or a fault never happened; one of
-    /// 1000 when two strategies were never drawn together; one of 5000 when one of the rarest faults never happened.
-    /// With `--with`, strategy pairs and strategy-specific faults are not required; oracles still are.
+    /// Each seed is one run. A sweep of 600 seeds or more also fails when a common check had nothing to judge, or a
+    /// feature never met a healed partition, a crash or a leave. Longer sweeps demand the rare cases too. Under a
+    /// profile, a focus, a drill or `--with`, a sweep demands less.
     Sweep {
         /// The seeds, as A..B: from A to below B.
         #[arg(long, value_parser = range)]
@@ -174,7 +171,7 @@ enum Command {
 
 #[derive(Clone, Debug, Args)]
 struct RunArgs {
-    /// How many nodes. Default: drawn from the seed, 3 to 7.
+    /// How many nodes. Default: drawn from the seed.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=64))]
     nodes: Option<u16>,
     /// How many different child ids. Default: drawn from the seed.
@@ -183,17 +180,16 @@ struct RunArgs {
     /// How long the faults last, in simulated seconds. Default: drawn from the seed.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     seconds: Option<u64>,
-    /// The fault profile: calm, swarm, hell, permanent, production, insider, small, chain, long-chain or script.
+    /// A preset: calm, swarm, hell, permanent, production, insider, small, planned, crashes, chain, long-chain or script.
     #[arg(long, default_value_t)]
     profile: Profile,
-    /// The topic that the runs focus on. Default: drawn for most seeds, but never under `calm`, `production` or
-    /// `insider`.
+    /// A preset that turns on the features of one topic.
     #[arg(long, value_enum)]
     focus: Option<Focus>,
-    /// The drill that the runs end with, where it fits the cluster. Default: drawn for some seeds of `swarm`.
+    /// The drill that the runs end with, where it fits the cluster. Default: drawn for some seeds.
     #[arg(long, value_enum)]
     drill: Option<Drill>,
-    /// One more fault at an exact time, as MICROSECONDS:NODE:FAULT. A sweep tries these by itself.
+    /// One more fault at an exact time, as MICROSECONDS:NODE:FAULT.
     #[arg(long)]
     branch: Option<Branch>,
     /// A strategy that the hub must have, such as `pubsub`; may be given several times. Default: all drawn from the
@@ -574,9 +570,7 @@ fn print_summary(summary: &Summary, commit: Option<&str>) {
     println!("each oracle had something to check: {}", pairs(&summary.checked));
     println!("each oracle judged so many runs: {}", pairs(&summary.judged));
     println!("each pair of strategies was drawn: {}", summary.pairs.len());
-    if let Some((pair, runs)) = summary.meetings.iter().min_by_key(|(_, runs)| **runs) {
-        println!("hazards met requests in {} ways; the rarest, {pair}, in {runs} runs", summary.meetings.len());
-    }
+    println!("{}", summary.coverage());
     println!("each fault happened: {}", pairs(&summary.faults));
     println!("each rare branch was taken: {}", pairs(&summary.branches));
     if !summary.never.is_empty() {

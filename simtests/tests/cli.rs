@@ -61,7 +61,7 @@ fn seed_ranges_exclude_their_end() {
 #[test]
 #[ignore = "long"]
 fn a_sweep_fails_when_something_never_happened() {
-    let (status, stdout, _) = sim("sweep --seeds 0..200 --nodes 1 --seconds 1");
+    let (status, stdout, _) = sim("sweep --seeds 0..600 --nodes 1 --seconds 1");
     let violations: u64 = last(&stdout).strip_prefix("violations: ").unwrap().parse().unwrap();
     let never = stdout.lines().find(|line| line.starts_with("VIOLATION never checked, or never happened: ")).unwrap();
     assert!(status == 1 && violations > 5 && never.contains("relayed_frame"), "{never}");

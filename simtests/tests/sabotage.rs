@@ -40,9 +40,10 @@ use CaughtBy::{AnyOf, Each};
 fn caught(defect: Sabotage, strategy: &str, by: &CaughtBy) {
     let mut base = Options::default();
     for name in STRATEGIES.into_iter().chain(strategy.split_whitespace()) {
-        match name.parse() {
-            Ok(profile) => base.profile = profile,
-            Err(_) => base = base.with(name).unwrap_or_else(|error| panic!("{error}")),
+        match (name.parse(), clap::ValueEnum::from_str(name, false)) {
+            (Ok(profile), _) => base.profile = profile,
+            (_, Ok(focus)) => base.focus = Some(focus),
+            _ => base = base.with(name).unwrap_or_else(|error| panic!("{error}")),
         }
     }
     let mut found = BTreeSet::new();
@@ -68,7 +69,7 @@ fn caught(defect: Sabotage, strategy: &str, by: &CaughtBy) {
 
 macro_rules! defects {
     ($($test:ident: $defect:ident, $words:literal, $strategy:literal, $by:expr;)*) => {
-        /// Each defect with its description, the strategies and profile of its runs, and the oracles that catch it.
+        /// Each defect with its description, the strategies and presets of its runs, and the oracles that catch it.
         const DEFECTS: &[(Sabotage, &str, &str, CaughtBy)] = &[$((Sabotage::$defect, $words, $strategy, $by)),*];
 
         $(#[test]
@@ -80,7 +81,7 @@ macro_rules! defects {
 
 defects! {
     forgetting_a_removal_in_a_merge_is_caught: ForgetRemoval, "merging with a peer forgets that a start was removed", "small", Each(&["UNDONE"]);
-    a_ring_in_join_order_is_caught: RingInJoinOrder, "owners depend on the order in which members were met", "", Each(&["OWNERS", "CONVERGED"]);
+    a_ring_in_join_order_is_caught: RingInJoinOrder, "owners depend on the order in which members were met", "names", Each(&["OWNERS", "CONVERGED"]);
     a_row_of_an_old_boot_is_caught: AcceptOldBoot, "batches of an earlier incarnation are applied", "",
         AnyOf(&["NEWEST", "OWNROWS", "INVIEW", "REST"]);
     retracting_instead_of_filtering_is_caught: RetractInsteadOfFilter, "rows of a member that is taken to be down are removed for good", "long-chain",
@@ -95,11 +96,11 @@ defects! {
         "hot-handover small", AnyOf(&["TRUTH", "STATE"]);
     forgotten_state_is_caught: ForgetState, "a copy that has ended takes its state with it", "cold-handover small", Each(&["HANDOVER"]);
     flip_flopping_is_caught: FlipFlop, "a node starts again what it has just ended, and does not own", "autonomous",
-        AnyOf(&["TRUTH", "REST", "PLACED"]);
+        AnyOf(&["TRUTH", "REST", "PLACED", "ROBUST"]);
     a_child_that_is_started_twice_is_caught: StartTwice, "a child is started twice on its node", "planned", Each(&["LOCAL", "PID"]);
     a_start_beside_other_copies_is_caught: IgnoreClaims, "an owner starts its copy whatever copies others have", "planned", Each(&["COLD"]);
     a_copy_that_never_yields_is_caught: NeverYield, "a copy that belongs elsewhere is never ended", "", Each(&["REST", "PLACED"]);
-    restarted_temporary_child_is_caught: RestartTemporary, "a temporary child is restarted", "", Each(&["SUPERVISED"]);
+    restarted_temporary_child_is_caught: RestartTemporary, "a temporary child is restarted", "restarts", Each(&["SUPERVISED"]);
     half_a_quorum_is_caught: HalfAQuorum, "half of a quorum is enough", "static-quorum", Each(&["LEASE"]);
     a_hub_that_stays_locked_is_caught: NeverUnlock, "a hub that has its quorum back stays locked", "majority-quorum", Each(&["FINISHED"]);
     repeated_tokens_are_caught: RepeatTokens, "each copy is given the token of the one before", "majority-quorum planned", Each(&["TOKENS", "PID"]);
@@ -117,10 +118,10 @@ defects! {
     a_hook_that_comes_twice_is_caught: HookTwice, "the hook for a started child fires twice", "", Each(&["HOOKONCE"]);
     ignored_stop_is_caught: NeverStop, "a child that was stopped goes on where it runs", "planned", Each(&["TRUTH"]);
     double_delivery_is_caught: DeliverTwice, "a message is handed to its child twice", "planned", Each(&["CALLS"]);
-    chatter_is_caught: Chatter, "a node sends its whole state on each tick", "", Each(&["QUIET"]);
+    chatter_is_caught: Chatter, "a node sends its whole state on each tick", "calm names", Each(&["QUIET"]);
     a_step_without_bound_is_caught: Shout, "a tick sends one change thousands of times", "", Each(&["BOUNDED"]);
     work_without_end_is_caught: NeverRest, "there is always something left to do", "", Each(&["ROBUST"]);
-    full_registry_scan_is_caught: LookAround, "a tick scans the whole registry for each member", "gossip", Each(&["ROBUST"]);
+    full_registry_scan_is_caught: LookAround, "a tick scans the whole registry for each member", "gossip crowds", Each(&["ROBUST"]);
     reapplied_batch_is_caught: ApplyAgain, "a duplicate batch is applied again", "small", Each(&["NEWEST"]);
     grants_that_are_forgotten_are_caught: ForgetGrants, "leases granted to lost members are forgotten at once", "static-quorum",
         Each(&["FENCE"]);
@@ -129,10 +130,10 @@ defects! {
     leftover_standby_is_caught: KeepStandby, "a copy that stands by goes on doing so although its move was given up",
         "hot-handover small", Each(&["TRUTH"]);
     serving_stale_reads_is_caught: ServeUnread,
-        "a copy that stood by serves with what it had read while its predecessor went on", "hot-handover", Each(&["READ"]);
+        "a copy that stood by serves with what it had read while its predecessor went on", "hot-handover moves", Each(&["READ"]);
     copy_left_frozen_is_caught: StayFrozen, "a copy stays frozen after its move has failed", "hot-handover small", Each(&["TRUTH"]);
-    restlessness_is_caught: Unrest, "a node ends and starts a child now and then although nothing has changed", "", Each(&["REST"]);
-    unbounded_memory_is_caught: Hoard, "a node keeps everything it ever received", "", Each(&["MEMORY"]);
+    restlessness_is_caught: Unrest, "a node ends and starts a child now and then although nothing has changed", "calm", Each(&["REST"]);
+    unbounded_memory_is_caught: Hoard, "a node keeps everything it ever received", "calm", Each(&["MEMORY"]);
     nondeterminism_is_caught: OutsideState, "when a node compares depends on what others of its process have done", "",
         Each(&["REPLAY"]);
     a_member_with_other_settings_is_caught: LetIn, "a member with other settings counts in a complete view", "", Each(&["CFG"]);
@@ -141,11 +142,11 @@ defects! {
         Each(&["SERVED"]);
     dropped_message_is_caught: Deaf, "now and then a message is dropped as if it had come before", "planned", Each(&["SERVED"]);
     a_registry_that_miscounts_is_caught: Miscount, "removed rows still count for their starts", "", Each(&["SELF"]);
-    ending_the_last_copy_is_caught: EndUntaken, "a copy is ended although no node can take it", "", Each(&["LAST"]);
-    a_change_that_is_not_acknowledged_is_caught: AnswerLate, "one change in eight is not acknowledged the first time", "", Each(&["TWICE"]);
+    ending_the_last_copy_is_caught: EndUntaken, "a copy is ended although no node can take it", "operators", Each(&["LAST"]);
+    a_change_that_is_not_acknowledged_is_caught: AnswerLate, "one change in eight is not acknowledged the first time", "calm", Each(&["TWICE"]);
     answer_before_replication_is_caught: AnswerAlone, "a start is answered before another member knows of it", "", Each(&["RECORDED"]);
-    a_node_that_is_not_emptied_is_caught: KeepDrained, "a node that drains keeps its children", "", Each(&["PLACED"]);
-    ignored_cordon_is_caught: IgnoreCordon, "a cordoned node starts new children", "", Each(&["PROMPT"]);
+    a_node_that_is_not_emptied_is_caught: KeepDrained, "a node that drains keeps its children", "operators", Each(&["PLACED"]);
+    ignored_cordon_is_caught: IgnoreCordon, "a cordoned node starts new children", "operators", Each(&["PROMPT"]);
     shortened_lease_is_caught: ShortLease, "the fence omits a fifth of the lease", "majority-quorum",
         Each(&["FENCE"]);
     shortened_stop_timeout_is_caught: ShortStop, "the fence omits a fifth of the stop timeout",
@@ -154,16 +155,16 @@ defects! {
         "majority-quorum", Each(&["FENCE"]);
     ignored_clock_drift_is_caught: IgnoreDrift, "the fence ignores clock drift", "majority-quorum",
         Each(&["FENCE"]);
-    unforwarded_answers_are_caught: KeepAnswers, "answers of children are not passed on for others", "", Each(&["PROMPT"]);
+    unforwarded_answers_are_caught: KeepAnswers, "answers of children are not passed on for others", "relays", Each(&["PROMPT"]);
     unreplaced_leader_is_caught: MissLeader, "where the load balancer's leader is gone there is none until the next change",
         "load-balancer", Each(&["REST"]);
     a_stop_that_stays_open_is_caught: KeepStopsOpen, "a stop is not answered when its copy has ended", "", Each(&["PROMPT"]);
     ignored_tokens_are_caught: IgnoreTokens, "a node ignores the tokens that others issue", "", Each(&["OUTRANK"]);
     truncated_mapping_is_caught: OneOfMapping, "of the nodes that were named for a child only the first counts",
         "guided active-active", Each(&["GUIDED"]);
-    inconsistent_save_is_caught: ClaimLater, "a save's last part claims starts seen since its first part", "gossip",
+    inconsistent_save_is_caught: ClaimLater, "a save's last part claims starts seen since its first part", "gossip disks",
         Each(&["LISTED"]);
-    counting_aborted_comparisons_is_caught: CountBrokenOff, "a member that is lost in the middle of a comparison counts as compared", "gossip",
+    counting_aborted_comparisons_is_caught: CountBrokenOff, "a member that is lost in the middle of a comparison counts as compared", "gossip disks",
         Each(&["LISTED"]);
     several_starters_are_caught: EveryStarter, "every node acts as the starter of a get-or-start", "", Each(&["ONCE"]);
     finding_too_early_is_caught: FindEarly, "a get-or-start finds a child that is declared and does not run", "", Each(&["GOT"]);

@@ -7,20 +7,14 @@ pub(crate) enum Purpose {
     Config = 1,
     Network = 2,
     Faults = 3,
-    Clients = 4,
     Children = 5,
     Nodes = 6,
-    Moments = 7,
     Heal = 8,
     Strategies = 9,
     Load = 10,
-    Steering = 11,
     Delays = 12,
     Quirks = 13,
     Trial = 14,
-    Getters = 15,
-    Sequels = 16,
-    Joiners = 17,
     Mail = 30,
 }
 
@@ -30,77 +24,12 @@ pub(crate) enum Purpose {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u128)]
 pub(crate) enum Stream {
-    /// Decides the size of the cluster, the hub's timeouts, the clients' behaviour and the rates of the common faults.
+    /// The clocks, the names, and other details of the setup.
     Cluster = unkeyed(Purpose::Config),
-    /// Which node is the insider, the malicious member that forges messages.
-    Insider = keyed(Purpose::Config, 0),
-    /// The focus of a seed: the part of the protocol that it exercises most.
-    Focus = keyed(Purpose::Config, 1),
-    /// Whether the seed's focus (the topic that it tests most) is replaced by `Outages`, `Takeovers` or `Crowds`.
-    OtherFocus = keyed(Purpose::Config, 2),
-    /// How often operators send commands, such as a migration, a cordon or a drain.
-    Steering = unkeyed(Purpose::Steering),
-    /// How often frames are corrupted and timers fire twice, and whether hosts have disks.
-    Corruption = keyed(Purpose::Faults, u64::MAX),
-    /// Whether disks are out of date, the mailbox capacity, how many nodes join late, whether there is a second hub,
-    /// and the rates of compound faults.
-    Hosts = keyed(Purpose::Faults, u64::MAX - 1),
-    /// How often messages arrive late or misaddressed, and which nodes the others join through.
-    Delivery = keyed(Purpose::Faults, u64::MAX - 2),
-    /// Whether disks fail, child starts hang and clocks jump.
-    Failures = keyed(Purpose::Faults, u64::MAX - 3),
-    /// Stalls of a process that last longer than the hub's `pause_bound` setting.
-    OverlongStalls = keyed(Purpose::Faults, u64::MAX - 4),
-    /// Whether and how often nodes restart with an incompatible wire encoding.
-    Versions = keyed(Purpose::Faults, u64::MAX - 5),
-    /// The limit on how many children a node examines in one step.
-    Slices = keyed(Purpose::Faults, u64::MAX - 6),
-    /// The sizes of the parts in which large transfers and saves are split, and crashes between two parts.
-    Parts = keyed(Purpose::Faults, u64::MAX - 7),
-    /// Whether operators' cordons, drains and pauses stay in effect after the faults end, and how often the load
-    /// balancer's leader is lost.
-    LastingSteering = keyed(Purpose::Faults, u64::MAX - 8),
-    /// Whether the nodes run a mix of two releases, and whether some restart with changed child types.
-    Releases = keyed(Purpose::Faults, u64::MAX - 20),
-    /// Whether and how often the answer to a step of a state handover is lost.
-    HandoverAcks = keyed(Purpose::Faults, u64::MAX - 21),
-    /// Whether operators forget nodes, reset the size or restore backups during the faults.
-    Operations = keyed(Purpose::Faults, u64::MAX - 40),
-    /// The strategies and steps of a small run.
-    Small = keyed(Purpose::Faults, u64::MAX - 41),
-    /// The contract of a run, and its quiet phases.
-    Contract = keyed(Purpose::Config, 20),
-    /// Whether a run has the default settings or those of the chart.
-    Preset = keyed(Purpose::Config, 21),
-    /// The cluster and the callers of a run with planned acts.
-    Planned = keyed(Purpose::Config, 22),
-    /// The mailboxes, and how the drivers treat them.
-    Mail = unkeyed(Purpose::Mail),
-    /// The phases and settings of a chain.
-    Chain = keyed(Purpose::Faults, u64::MAX - 60),
-    /// Whether links lag before a cut, and whether hazards are made to meet requests.
-    Hazards = keyed(Purpose::Faults, u64::MAX - 61),
-    /// How many instances are watched, and how many become idle.
-    Monitors = keyed(Purpose::Faults, u64::MAX - 83),
-    /// The hub's restart and recovery settings.
-    Recovery = keyed(Purpose::Strategies, u64::MAX),
-    /// Whether the periodic comparison of the nodes' registries (anti-entropy) runs only rarely.
-    SyncInterval = keyed(Purpose::Strategies, u64::MAX - 1),
-    /// The hub's settings before the cluster is reconfigured.
-    InitialHub = keyed(Purpose::Strategies, u64::MAX - 2),
-    /// How often shared settings change.
-    SettingChanges = keyed(Purpose::Strategies, u64::MAX - 9),
-    /// The random choices that the simulated clients make before their first request.
-    Clients = unkeyed(Purpose::Clients),
-    /// The behaviour of the simulated callers that send get-or-start requests.
-    Getters = unkeyed(Purpose::Getters),
-    /// The times at which hosts first start, and the other random choices that the fault injector makes before the
-    /// first fault.
-    Faults = unkeyed(Purpose::Faults),
-    /// When the cluster is reconfigured.
-    Reconfigure = keyed(Purpose::Faults, 0),
-    /// Which protocol steps faults are timed to hit.
-    Moments = unkeyed(Purpose::Moments),
+    /// The hub's timeouts.
+    Hub = unkeyed(Purpose::Strategies),
+    /// The requests and the faults.
+    Acts = unkeyed(Purpose::Faults),
     /// How the period of faults ends, such as which hosts stay in the cluster.
     Heal = unkeyed(Purpose::Heal),
     /// Which trial (one more operation or fault, after the cluster has converged) is run, or which setting is changed
@@ -112,17 +41,8 @@ pub(crate) enum Stream {
     /// Which final operation or fault is tried on a converged cluster in which two nodes reach each other only through
     /// other nodes.
     RelayedTrial = keyed(Purpose::Trial, 2),
-    /// Which drill the run ends with.
-    Drill = keyed(Purpose::Trial, 3),
     /// The hosts and times of the steps of the drill, the scripted scenario that ends a run.
     DrillSteps = keyed(Purpose::Trial, 4),
-    /// Whether network cuts and process stalls last about as long as the cluster's timeouts, and whether some faults
-    /// are followed by a second fault.
-    Outages = unkeyed(Purpose::Sequels),
-    /// The changes of metadata.
-    Metadata = keyed(Purpose::Getters, 7),
-    /// Which get-or-start requests are cancelled by their callers.
-    Cancels = keyed(Purpose::Getters, 0),
 }
 
 /// Set in the discriminant of a [`Stream`] that has a key.
@@ -227,6 +147,17 @@ impl Random {
         from.get(self.below(from.len())).copied()
     }
 
+    /// One of the choices, each as likely as its weight; `None` if there is none.
+    pub(crate) fn weighted<T>(&mut self, mut choices: impl Iterator<Item = (T, u64)> + Clone) -> Option<T> {
+        let mut left = self.scaled_below(choices.clone().map(|(_, weight)| weight).sum());
+        choices.find(|(_, weight)| left.checked_sub(*weight).map(|rest| left = rest).is_none()).map(|(it, _)| it)
+    }
+
+    /// A log-uniform time from `low` to `high` milliseconds.
+    pub(crate) fn millis(&mut self, low: u64, high: u64) -> std::time::Duration {
+        std::time::Duration::from_millis(self.log_between(low, high))
+    }
+
     /// Shuffles `list` in place.
     pub(crate) fn shuffle<T>(&mut self, list: &mut [T]) {
         for at in (1..list.len()).rev() {
@@ -247,12 +178,8 @@ mod tests {
 
     #[test]
     fn named_streams_follow_purpose_and_key() {
-        assert_eq!(Random::new(7, Stream::Faults).next_u64(), Random::keyed(7, Purpose::Faults, []).next_u64());
-        assert_eq!(Random::new(7, Stream::Reconfigure).next_u64(), Random::keyed(7, Purpose::Faults, [0]).next_u64());
-        assert_eq!(
-            Random::new(7, Stream::Parts).next_u64(),
-            Random::keyed(7, Purpose::Faults, [u64::MAX - 7]).next_u64()
-        );
+        assert_eq!(Random::new(7, Stream::Acts).next_u64(), Random::keyed(7, Purpose::Faults, []).next_u64());
+        assert_eq!(Random::new(7, Stream::DrillSteps).next_u64(), Random::keyed(7, Purpose::Trial, [4]).next_u64());
     }
 
     #[test]

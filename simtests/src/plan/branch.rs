@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use super::Family;
+use super::space::Feature;
 use crate::base::HostId;
 
 /// One more fault at an exact time. Its text is `MICROSECONDS:NODE:FAULT`, such as `7300250:n2:crash`.
@@ -11,39 +11,28 @@ use crate::base::HostId;
 pub struct Branch {
     pub(crate) at: u64,
     pub(crate) host: HostId,
-    pub(crate) fault: SingleFault,
+    /// An index into `FAULTS`.
+    fault: usize,
 }
 
-/// An index into `FAULTS`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct SingleFault(usize);
-
-const FAULTS: [(&str, Family); 6] = [
-    ("crash", Family::Crash),
-    ("power-off", Family::Silence),
-    ("isolate", Family::Isolate),
-    ("disconnect", Family::Disconnect),
-    ("stall", Family::Pause),
-    ("leave", Family::Leave),
+const FAULTS: [(&str, Feature); 6] = [
+    ("crash", Feature::Crash),
+    ("power-off", Feature::PowerOff),
+    ("isolate", Feature::Isolate),
+    ("disconnect", Feature::Disconnect),
+    ("stall", Feature::Stall),
+    ("leave", Feature::Leave),
 ];
 
-impl SingleFault {
-    pub(crate) fn family(self) -> Family {
-        FAULTS[self.0].1
-    }
-}
-
 impl Branch {
-    /// Each single fault on each of `hosts` hosts, at one time.
-    pub(crate) fn all(at: u64, hosts: usize) -> impl Iterator<Item = Branch> {
-        (0..hosts)
-            .flat_map(move |host| (0..FAULTS.len()).map(move |fault| Branch { at, host, fault: SingleFault(fault) }))
+    pub(super) fn feature(self) -> Feature {
+        FAULTS[self.fault].1
     }
 }
 
 impl fmt::Display for Branch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:n{}:{}", self.at, self.host + 1, FAULTS[self.fault.0].0)
+        write!(f, "{}:n{}:{}", self.at, self.host + 1, FAULTS[self.fault].0)
     }
 }
 
@@ -54,7 +43,7 @@ impl FromStr for Branch {
         let read = || {
             let (at, rest) = text.split_once(":n")?;
             let (host, fault) = rest.split_once(':')?;
-            let fault = SingleFault(FAULTS.iter().position(|(name, _)| *name == fault)?);
+            let fault = FAULTS.iter().position(|(name, _)| *name == fault)?;
             Some(Branch { at: at.parse().ok()?, host: host.parse::<HostId>().ok()?.checked_sub(1)?, fault })
         };
         read().ok_or_else(|| {
@@ -72,7 +61,7 @@ mod tests {
 
     #[test]
     fn branches_are_read_as_they_are_written() {
-        for branch in Branch::all(7, 3) {
+        for branch in (0..FAULTS.len()).map(|fault| Branch { at: 7, host: 2, fault }) {
             assert_eq!(branch.to_string().parse(), Ok(branch));
         }
         for wrong in ["", "7:n0:crash", "7:n1:melt", "x:n1:crash", "7:1:crash"] {

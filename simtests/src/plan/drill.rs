@@ -3,9 +3,8 @@
 use process_hub_core::config::{HubConfig, Partition};
 use serde::{Deserialize, Serialize};
 
-use super::profile::Profile;
-use super::{Options, Plan};
-use crate::base::random::{Random, Stream};
+use super::space::{Feature, Point};
+use crate::base::random::Random;
 use crate::oracles::bounds::Bounds;
 
 /// A procedure that a run ends with, once its cluster has converged.
@@ -40,23 +39,23 @@ pub enum Drill {
     Broken,
 }
 
-impl Drill {
-    /// Each drill with its weight in the random draw. Drills that fit few clusters have higher weights.
-    const WEIGHTS: [(Drill, usize); 12] = [
-        (Drill::ShortCuts, 2),
-        (Drill::Outage, 1),
-        (Drill::Visitor, 2),
-        (Drill::Rename, 2),
-        (Drill::Shrink, 2),
-        (Drill::Evictions, 5),
-        (Drill::KillAndRestart, 10),
-        (Drill::Cookie, 1),
-        (Drill::Setting, 2),
-        (Drill::DrainAndReboot, 3),
-        (Drill::Survivors, 5),
-        (Drill::Broken, 3),
-    ];
+/// Each drill with its counter and its weight. Drills that fit few clusters have higher weights.
+pub(crate) const DRILLS: [(Drill, &str, u64); 12] = [
+    (Drill::ShortCuts, "drill_short_cuts", 7),
+    (Drill::Outage, "drill_outage", 1),
+    (Drill::Visitor, "drill_visitor", 3),
+    (Drill::Rename, "drill_rename", 3),
+    (Drill::Shrink, "drill_shrink", 3),
+    (Drill::Evictions, "drill_evictions", 10),
+    (Drill::KillAndRestart, "drill_kill_and_restart", 20),
+    (Drill::Cookie, "drill_cookie", 2),
+    (Drill::Setting, "drill_setting", 2),
+    (Drill::DrainAndReboot, "drill_drain_and_reboot", 5),
+    (Drill::Survivors, "drill_survivors", 10),
+    (Drill::Broken, "drill_broken", 3),
+];
 
+impl Drill {
     /// Whether the drill makes sense on a cluster with this hub configuration, these guarantees (`bounds`), and with or
     /// without disks.
     pub(crate) fn fits(self, hub: &HubConfig, bounds: &Bounds, disks: bool) -> bool {
@@ -77,51 +76,16 @@ impl Drill {
 
     /// The name under which a run counts the drill.
     pub(crate) fn counter_name(self) -> &'static str {
-        match self {
-            Drill::ShortCuts => "drill_short_cuts",
-            Drill::Outage => "drill_outage",
-            Drill::Visitor => "drill_visitor",
-            Drill::Rename => "drill_rename",
-            Drill::Shrink => "drill_shrink",
-            Drill::Evictions => "drill_evictions",
-            Drill::KillAndRestart => "drill_kill_and_restart",
-            Drill::Cookie => "drill_cookie",
-            Drill::Setting => "drill_setting",
-            Drill::DrainAndReboot => "drill_drain_and_reboot",
-            Drill::Survivors => "drill_survivors",
-            Drill::Broken => "drill_broken",
-        }
+        DRILLS[self as usize].1
     }
 }
 
-impl Plan {
-    /// Draws the drill that a seed's run ends with, if any. A drill needs a cluster that runs a single release and a
-    /// single hub, and in which any node can restart.
-    pub(super) fn draw_drill(&mut self, options: &Options) {
-        if let Some(drill) = options.drill {
-            (self.has_second_hub, self.initial_hub, self.drill) = (false, None, Some(drill));
-            (self.conditions.two_releases, self.conditions.has_timely_relays, self.conditions.seed_nodes) =
-                (false, false, 0);
-            self.has_disks |= matches!(drill, Drill::KillAndRestart | Drill::DrainAndReboot);
-            return;
-        }
-        let is_plain = !self.has_second_hub && !self.conditions.two_releases && self.conditions.seed_nodes == 0;
-        // Every fourth seed has no drill, so that its run can end with a trial (one more operation or fault on the
-        // converged cluster).
-        let is_free =
-            !options.seed.is_multiple_of(4) && self.initial_hub.is_none() && !self.conditions.has_timely_relays;
-        if options.profile != Profile::Swarm || !is_plain || !is_free {
-            return;
-        }
-        let (hub, bounds) = (&self.world.hub, &self.world.bounds);
-        let fitting = Drill::WEIGHTS.into_iter().filter(|(drill, _)| drill.fits(hub, bounds, self.has_disks));
-        let mut lots: Vec<_> = fitting.flat_map(|(drill, weight)| vec![drill; weight]).collect();
-        if bounds.quorum > 0 && bounds.all_hand_over {
-            lots.extend([Drill::Outage; 8]);
-        }
-        if bounds.quorum > 0 && matches!(hub.partition, Partition::MajorityQuorum { track_max_size: true, .. }) {
-            lots.extend([Drill::Visitor, Drill::Rename, Drill::Shrink].repeat(4));
-        }
-        self.drill = Random::new(options.seed, Stream::Drill).pick(&lots);
-    }
+/// Draws the drill that a run ends with, if any.
+pub(super) fn draw(point: &Point, hub: &HubConfig, bounds: &Bounds, random: &mut Random) -> Option<Drill> {
+    let fitting = DRILLS.into_iter().filter(|(drill, ..)| drill.fits(hub, bounds, point.has(Feature::Disks)));
+    // KEPT judges only an outage of such a cluster.
+    let kept = (bounds.quorum > 0 && bounds.all_hand_over).then_some((Drill::Outage, 50));
+    random
+        .weighted(fitting.map(|(drill, _, weight)| (drill, weight)).chain(kept))
+        .filter(|_| point.has(Feature::Drilled))
 }

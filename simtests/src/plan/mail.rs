@@ -2,15 +2,12 @@
 
 use process_hub_core::config::limits;
 
-use super::Plan;
-use crate::base::random::{Purpose, Random, Stream};
+use super::space::{Feature, Point};
+use crate::base::random::{Purpose, Random};
 use crate::world::World;
 use crate::world::act::{Act, Decision};
 use crate::world::contract::Faults;
 use crate::world::mail::{Burst, MailSetup};
-
-/// The capacities in runs on a healthy network. Most are small, because those are cheap to fill.
-const CAPACITIES: [usize; 10] = [2, 2, 3, 8, 16, 16, 32, 64, 64, 10_000];
 
 /// A run draws no more bursts once they have had this many messages.
 const MESSAGE_BUDGET: u64 = 300;
@@ -18,24 +15,14 @@ const MESSAGE_BUDGET: u64 = 300;
 /// The longest time that a child takes for a whole burst, in microseconds. Calls behind the burst keep their deadlines.
 const MAX_BURST_TIME: u64 = 400_000;
 
-impl Plan {
-    pub(super) fn draw_mail(&mut self) {
-        let mut random = Random::new(self.world.seed, Stream::Mail);
-        let is_healthy = self.contract.faults <= Faults::Crashes;
-        let (reports_room, has_belongings) = (random.chance(850_000), random.chance(700_000));
-        self.mail = MailSetup { reports_room, has_belongings, ..MailSetup::default() };
-        if !random.chance(if is_healthy { 850_000 } else { 200_000 }) {
-            return;
-        }
-        if is_healthy {
-            self.mailbox_capacity = random.pick(&CAPACITIES);
-            self.child_faults.start_slow = if random.chance(300_000) { 300_000 } else { 0 };
-        }
-        // Without reports of room, or beside an older node, one step passes on a whole burst.
-        let most = if is_healthy && reports_room { limits::WAITING_MESSAGES + 100 } else { 32 };
-        self.mail.burst = self.mailbox_capacity.map_or(most, |capacity| capacity.min(most)) as u64;
-        self.mail.handling = random.log_between(MAX_BURST_TIME / 20, MAX_BURST_TIME) / self.mail.burst.max(16);
-    }
+pub(super) fn draw_setup(point: &Point, random: &mut Random) -> MailSetup {
+    let (reports_room, has_belongings) = (point.has(Feature::ReportsRoom), point.has(Feature::Belongings));
+    // Without reports of room, or beside an older node, one step passes on a whole burst.
+    let may_be_large = point.faults() <= Faults::Crashes && reports_room;
+    let most = if may_be_large && random.chance(250_000) { limits::WAITING_MESSAGES + 100 } else { 32 };
+    let burst = point.size(Feature::Mailbox).map_or(most, |capacity| capacity.min(most)) as u64;
+    let handling = random.log_between(MAX_BURST_TIME / 20, MAX_BURST_TIME) / burst.max(16);
+    MailSetup { reports_room, has_belongings, burst: burst * point.get(Feature::Bursts), handling, defect: None }
 }
 
 /// The bursts that precede `next`, which is the run's `nth` decision. A sender beside a child that is about to move

@@ -1,13 +1,10 @@
 //! The choices that a caller fixes instead of leaving them to the seed.
 
-use std::time::Duration;
-
 use process_hub_core::config::HubConfig;
 
 use super::branch::Branch;
 use super::drill::Drill;
-use super::focus::Focus;
-use super::profile::Profile;
+use super::presets::{Focus, Profile};
 use super::strategies::{self, RunFacts, Wanted};
 use crate::base::names::hub_id;
 
@@ -16,17 +13,17 @@ use crate::base::names::hub_id;
 pub struct Options {
     /// The seed that everything is drawn from.
     pub seed: u64,
-    /// The number of nodes. If `None`, it is drawn from 3 to 7.
+    /// The number of nodes.
     pub nodes: Option<usize>,
-    /// The number of different child ids. If `None`, it is drawn from 1 to 60.
+    /// The number of different child ids.
     pub children: Option<usize>,
-    /// How long the faults last, in simulated seconds. If `None`, it is drawn from 5 to 40.
+    /// How long the faults last, in simulated seconds.
     pub seconds: Option<u64>,
     /// Which faults the run has, and how severe they are.
     pub profile: Profile,
-    /// The part of the protocol to exercise most. If `None`, ten of sixteen seeds draw a focus.
+    /// The part of the protocol to exercise most.
     pub focus: Option<Focus>,
-    /// The drill that the run ends with, if it fits the cluster. If `None`, one seed in five draws a drill.
+    /// The drill that the run ends with, if it fits the cluster.
     pub drill: Option<Drill>,
     /// One more fault at an exact time.
     pub branch: Option<Branch>,
@@ -44,21 +41,14 @@ impl Options {
     /// # Errors
     /// If there is no such strategy, or it is incompatible with those already fixed. Nothing is changed then.
     pub fn with(mut self, strategy: &str) -> Result<Options, String> {
-        strategies::require_strategy(&mut self.wanted, strategy)?;
-        let frame = RunFacts { nodes: 3, sync_interval: Duration::from_secs(1) };
-        strategies::draw(&mut HubConfig::new(hub_id()), 0, &self.wanted, frame)?;
+        let (kind, name) = strategies::all().find(|(_, name)| *name == strategy).ok_or_else(|| {
+            let names: Vec<_> = strategies::all().map(|(_, name)| name).collect();
+            format!("there is no strategy `{strategy}`; there are {}", names.join(", "))
+        })?;
+        self.wanted[kind] = Some(name);
+        let hub = HubConfig::new(hub_id());
+        strategies::draw(&mut hub.clone(), 0, &self.wanted, RunFacts::of(&hub, 3))?;
         Ok(self)
-    }
-
-    /// Whether everything about the cluster and its faults is left to the seed.
-    pub(crate) fn are_all_drawn(&self) -> bool {
-        let free = Options {
-            seed: self.seed,
-            #[cfg(feature = "sabotage")]
-            sabotage: self.sabotage,
-            ..Options::default()
-        };
-        *self == free
     }
 
     /// The names of the strategies that the caller has chosen, and that are therefore not drawn.

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use super::run;
 use crate::plan::Options;
-use crate::plan::profile::Profile;
+use crate::plan::presets::Profile;
 
 /// How many seeds of each profile the command `golden` runs.
 pub const GOLDEN_SEEDS: u64 = 8;

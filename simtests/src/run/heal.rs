@@ -7,7 +7,7 @@ use process_hub_core::quorum::{grants, most_names};
 use super::quiet::MAX_ONGOING_FAULT;
 use super::{DecisionSource, PROBE_INTERVAL, Run, Stage};
 use crate::base::HostId;
-use crate::plan::faults::serving_part;
+use crate::plan::generator::serving_part;
 use crate::world::act::{Act, Decision, Operation};
 use crate::world::contract::Faults;
 
@@ -19,12 +19,12 @@ impl Run {
     pub(super) fn heal(&mut self) -> Option<Vec<HostId>> {
         let end = self.setup.faults_until;
         match &mut self.source {
-            DecisionSource::Drawn { chaos, .. } => {
+            DecisionSource::Drawn(generator) => {
                 self.world.run_until(end);
                 // A part that serves under another partition rule than the rest may have to adopt their rule, under
                 // which it has no quorum.
                 let serves = serving_part(&self.world).is_some() && self.world.has_one_partition_rule();
-                let act = chaos.heal(&self.world);
+                let act = generator.heal(&self.world);
                 self.apply_unplanned_act(end, act);
                 self.restart_nodes();
                 if self.world.contract_state.contract.faults > Faults::Crashes {
@@ -118,7 +118,7 @@ impl Run {
     }
 
     /// In some runs, cuts links of one surviving node for good, so that other nodes must relay its messages. It cuts
-    /// one link, or all but one if the run focuses on relays. Runs that end by checking the traffic of an idle cluster
+    /// one link, or all but one if the run has `Relays`. Runs that end by checking the traffic of an idle cluster
     /// are exempt.
     fn cut_links_permanently(&mut self) {
         let Some(survivors) = self

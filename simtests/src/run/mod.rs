@@ -10,10 +10,10 @@ use crate::oracles::Observer;
 use crate::oracles::bounds::Bounds;
 use crate::oracles::census::{state_size, take_census};
 use crate::oracles::seen::{Census, Seen, Violation};
-use crate::plan::client::Client;
 use crate::plan::decisions::{Decisions, Setup};
-use crate::plan::faults::{Chaos, overlaps};
+use crate::plan::generator::Generator;
 use crate::plan::mail::bursts_before;
+use crate::plan::space::Feature;
 use crate::plan::{Options, Plan, repeat};
 use crate::world::act::{Act, Decision, PERMANENT_CUT_COUNTER};
 use crate::world::contract::Faults;
@@ -23,11 +23,11 @@ use crate::world::quirks::Dice;
 use crate::world::story::Story;
 use crate::world::{World, WorldConfig};
 
+mod coverage;
 mod drills;
 pub(crate) mod golden;
 mod heal;
 mod join;
-mod mix;
 mod nearest_pass;
 pub(crate) mod panics;
 pub(crate) mod partition_table;
@@ -77,7 +77,7 @@ pub struct Report {
     pub checked: BTreeMap<&'static str, u64>,
     /// How often each fault really happened.
     pub faults: BTreeMap<&'static str, u64>,
-    /// The pairs of a hazard and a request that met, each as `hazard+request`.
+    /// The pairs of a feature and a healed partition, a crash or a leave, such as `Disks+crash`.
     pub meetings: Vec<String>,
     /// The rare branches of the core that the nodes took.
     pub branches: BTreeMap<&'static str, Reached>,
@@ -102,7 +102,7 @@ pub(crate) enum Stage {
 #[derive(Debug)]
 enum DecisionSource {
     /// Drawn from the seed during the run.
-    Drawn { chaos: Box<Chaos>, client: Box<Client> },
+    Drawn(Box<Generator>),
     /// Replayed from a recording.
     Recorded(VecDeque<Decision>),
 }
@@ -218,21 +218,15 @@ pub fn story(options: &Options, violation: &Violation) -> Vec<String> {
 
 impl Run {
     fn draw(options: &Options) -> Self {
-        let plan = Plan::draw(options);
-        let setup = Setup::of(&plan);
-        let source = DecisionSource::Drawn { chaos: Box::new(Chaos::new(&plan)), client: Box::new(Client::new(&plan)) };
-        let config = match setup.world_config() {
-            Ok(config) => config,
-            Err(error) => unreachable!("what was drawn can be simulated: {error}"),
-        };
-        let mut run = Self::new(setup, config, source);
-        run.world.net_faults = plan.net.clone();
-        run.world.child_faults = plan.child_faults;
-        run.world.disk_failure_rate = plan.conditions.disk_failure_rate;
+        let generator = Box::new(Generator::new(Plan::draw(options)));
+        let plan = generator.plan.clone();
+        let config = plan.setup.world_config().unwrap_or_else(|error| unreachable!("a drawn setup is valid: {error}"));
+        let mut run = Self::new(plan.setup.clone(), config, DecisionSource::Drawn(generator));
+        plan.set_rates(&mut run.world);
         (run.about, run.strategies) = (plan.describe(), plan.strategies.to_vec());
-        if !plan.converges {
+        if plan.point.has(Feature::Endless) {
             run.last_stage = Stage::Faults;
-        } else if !plan.long_quiet {
+        } else if !plan.setup.long_quiet {
             run.last_stage = Stage::Convergence;
         }
         run
@@ -418,6 +412,7 @@ impl Run {
             Act::Quiet => self.quiet_phase(),
             _ => {}
         }
+        self.count_event(&decision.act);
         decision.act.carry_out(&mut self.world);
         self.applied_decisions.push(decision);
     }
@@ -439,14 +434,11 @@ impl Run {
             }
             if next == world {
                 self.world.run_one();
-                if let DecisionSource::Drawn { chaos, client } = &mut self.source {
-                    let moments = std::mem::take(&mut self.world.moments);
-                    chaos.on_moments(self.world.now, &moments);
-                    client.on_moments(self.world.now, &moments);
-                    self.world.want_moments = chaos.awaits_moment() || client.awaits_moment();
+                if let DecisionSource::Drawn(generator) = &mut self.source {
+                    generator.take_moments(&mut self.world);
                 }
             } else if next == act {
-                self.act();
+                self.act(act);
             } else {
                 self.world.run_until(probe);
                 self.probed_at = probe;
@@ -458,9 +450,7 @@ impl Run {
     /// The time of the next decision in the fault stage.
     fn next_act_time(&self) -> u64 {
         let next = match &self.source {
-            DecisionSource::Drawn { chaos, client } => {
-                chaos.next_time().map_or(client.next_time(), |at| at.min(client.next_time()))
-            }
+            DecisionSource::Drawn(generator) => generator.next_time().unwrap_or(u64::MAX),
             DecisionSource::Recorded(decisions) => match decisions.front() {
                 Some(Decision { act: Act::Heal { .. }, .. }) | None => u64::MAX,
                 Some(decision) => decision.at,
@@ -469,33 +459,17 @@ impl Run {
         next.max(self.world.now)
     }
 
-    fn act(&mut self) {
+    fn act(&mut self, at: u64) {
+        self.world.run_until(at);
         let decisions = match &mut self.source {
-            DecisionSource::Drawn { chaos, client } => match chaos.next_time().filter(|at| *at <= client.next_time()) {
-                Some(at) => {
-                    self.world.run_until(at);
-                    chaos.run_one(&mut self.world).into_iter().collect()
-                }
-                None => {
-                    let at = client.next_time();
-                    self.world.run_until(at);
-                    let acts = client.run_one(&mut self.world);
-                    acts.into_iter().map(|act| Decision { at, fault: 0, act }).collect()
-                }
-            },
-            DecisionSource::Recorded(decisions) => {
-                let next = decisions.pop_front();
-                self.world.run_until(next.as_ref().map_or(0, |decision| decision.at));
-                Vec::from_iter(next)
+            DecisionSource::Drawn(generator) => {
+                let Some(next) = generator.run_one(&mut self.world) else { return };
+                [bursts_before(&next, self.applied_decisions.len(), &self.world).unwrap_or_default(), vec![next]]
+                    .concat()
             }
+            DecisionSource::Recorded(decisions) => Vec::from_iter(decisions.pop_front()),
         };
-        for decision in decisions {
-            if matches!(self.source, DecisionSource::Drawn { .. }) {
-                let bursts = bursts_before(&decision, self.applied_decisions.len(), &self.world);
-                bursts.into_iter().flatten().for_each(|burst| self.carry_out(burst));
-            }
-            self.carry_out(decision);
-        }
+        decisions.into_iter().for_each(|decision| self.carry_out(decision));
     }
 
     /// Whether all hosts of `survivors` seem to agree. This is a cheap test; the oracles check thoroughly later.
@@ -566,6 +540,7 @@ impl Run {
     }
 
     fn report(self, seed: u64, repeat: String) -> (Report, Decisions) {
+        let meetings = self.meetings();
         let mut decisions = Decisions::new(self.setup, self.applied_decisions, self.world.dice.recorded());
         decisions.violates = self.world.observer.violations.first().map(|violation| violation.oracle.to_owned());
         let report = Report {
@@ -581,7 +556,7 @@ impl Run {
             converged_after: self.converged_after,
             checked: self.world.observer.check_counts().into_iter().collect(),
             faults: self.world.counts.clone().into_iter().collect(),
-            meetings: overlaps(&decisions.decisions),
+            meetings,
             branches: self.world.reached_branches,
             violations: self.world.observer.violations,
         };

@@ -31,12 +31,11 @@ impl Run {
         }
         self.world.end_quiet_phase();
         self.probed_at = self.world.now;
-        if let DecisionSource::Drawn { chaos, client } = &mut self.source
+        if let DecisionSource::Drawn(generator) = &mut self.source
             && !self.world.healed
         {
             let span = self.world.now - began;
-            chaos.postpone(span);
-            client.postpone(span);
+            generator.postpone(span);
             self.setup.faults_until += span;
         }
     }

@@ -7,41 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use process_hub_core::internals::RARE_BRANCHES;
 
-use super::mix::runs_of;
 use super::{Report, run, run_unhashed};
 use crate::oracles::Observer;
-use crate::plan::expected::{
-    EXPECTED_FAULTS, EXPECTED_IN_LONG_SWEEPS, EXPECTED_OF_INSIDERS, EXPECTED_OF_STRATEGIES, expected_drills,
-};
-use crate::plan::faults::all_overlaps;
-use crate::plan::profile::Profile;
 use crate::plan::{Options, strategies};
-
-/// A sweep of at least this many seeds must produce every common fault and exercise every common oracle.
-const MIN_SEEDS_FOR_COMMON: u64 = 200;
-
-/// A sweep of the `swarm` profile with at least this many seeds must reach the core's rarely taken code branches.
-const MIN_SEEDS_FOR_BRANCHES: u64 = 1_000;
-
-/// A sweep of at least this many seeds must draw every pair of strategies, and with the `swarm` profile must run every
-/// drill. The rarest come up about five times in a thousand seeds.
-const MIN_SEEDS_FOR_PAIRS: u64 = 3_000;
-
-/// A sweep of at least this many seeds must also produce the rare faults, which occur once in several hundred seeds.
-const MIN_SEEDS_FOR_RARE: u64 = 5_000;
-
-/// Oracles that seldom have anything to check, each with the smallest sweep (in seeds) that must exercise it.
-const RARELY_CHECKED_ORACLES: [(&str, u64); 2] = [("CUT", 1_000), ("KEPT", 1_000)];
-
-/// Branches of the core that are taken fewer than ten times in a thousand seeds, each with the smallest sweep (in
-/// seeds) that must reach it.
-const RARELY_TAKEN_BRANCHES: [(&str, u64); 5] = [
-    ("CommitUnanswered", 5_000),
-    ("FrozenCopyResumes", 5_000),
-    ("StandbyAborted", 5_000),
-    ("MergeOfferedAgain", 20_000),
-    ("ResumedUnderLeases", 20_000),
-];
 
 /// One seed in this many is run twice, and the two traces are compared.
 const RERUN_ONE_IN: u64 = 64;
@@ -51,7 +19,7 @@ const RERUN_ONE_IN: u64 = 64;
 pub struct Summary {
     /// How many seeds ran.
     pub seeds: u64,
-    /// How many runs they made.
+    /// How many runs they made: one for each seed.
     pub runs: u64,
     /// The total number of inputs that nodes handled.
     pub inputs: u64,
@@ -67,7 +35,7 @@ pub struct Summary {
     pub branches: BTreeMap<&'static str, u64>,
     /// How often each pair of strategies was drawn.
     pub pairs: BTreeMap<String, u64>,
-    /// For each pair of a hazard and a request, in how many runs they met.
+    /// For each pair of a feature and a healed partition, a crash or a leave, in how many runs they met.
     pub meetings: BTreeMap<String, u64>,
     /// The slowest convergence, as a percentage of the time allowed for it, and the seed in which it occurred.
     pub worst_convergence: (u64, u64),
@@ -90,8 +58,7 @@ pub fn oracles() -> Vec<&'static str> {
     oracles
 }
 
-/// Runs `seeds` with the given options on `jobs` threads. Calls `done` with the last report of each seed, which is
-/// its failure if it has one, in no particular order.
+/// Runs `seeds` with the given options on `jobs` threads. Calls `done` with each report, in no particular order.
 pub fn sweep(seeds: Range<u64>, options: &Options, jobs: usize, done: impl Fn(&Report) + Sync) -> Summary {
     let next = AtomicU64::new(seeds.start);
     let branches = RARE_BRANCHES.iter().map(|branch| (*branch, 0)).collect();
@@ -104,11 +71,9 @@ pub fn sweep(seeds: Range<u64>, options: &Options, jobs: usize, done: impl Fn(&R
                     if seed >= seeds.end {
                         return;
                     }
-                    let reports = runs_of(&Options { seed, ..*options });
-                    done(reports.last().unwrap_or(&Report::default()));
-                    let mut summary = summary.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-                    summary.seeds += 1;
-                    reports.into_iter().for_each(|report| summary.add(report));
+                    let report = run_seed(&Options { seed, ..*options });
+                    done(&report);
+                    summary.lock().unwrap_or_else(std::sync::PoisonError::into_inner).add(report);
                 }
             });
         }
@@ -119,7 +84,7 @@ pub fn sweep(seeds: Range<u64>, options: &Options, jobs: usize, done: impl Fn(&R
 }
 
 /// Runs one seed, and for some seeds checks that a second run gives the same trace.
-pub(super) fn run_seed(options: &Options) -> Report {
+fn run_seed(options: &Options) -> Report {
     if !options.seed.is_multiple_of(RERUN_ONE_IN) {
         return run_unhashed(options);
     }
@@ -146,7 +111,7 @@ fn check_same_trace(report: &mut Report, again: &Report) {
 
 impl Summary {
     fn add(&mut self, report: Report) {
-        self.runs += 1;
+        (self.seeds, self.runs) = (self.seeds + 1, self.runs + 1);
         for (branch, reached) in &report.branches {
             *self.branches.entry(branch).or_default() += reached.steps;
         }
@@ -178,35 +143,7 @@ impl Summary {
 
     fn finish(&mut self, options: &Options) {
         self.failed.sort_by_key(|report| report.seed);
-        if self.seeds >= MIN_SEEDS_FOR_COMMON && options.focus.is_none() && options.drill.is_none() {
-            let oracles = oracles().into_iter();
-            let rare = || RARELY_CHECKED_ORACLES.iter().chain(&crate::proofs::RARE_STEPS);
-            let too_few = |oracle: &str| rare().any(|(rare, seeds)| *rare == oracle && self.seeds < *seeds);
-            let oracles = oracles.filter(|oracle| !too_few(oracle));
-            let unchecked = oracles.filter(|oracle| self.checked.get(oracle).is_none_or(|checked| *checked == 0));
-            let drawn = options.profile.draws_strategies() && options.fixed_strategies().next().is_none();
-            let of_strategies = EXPECTED_OF_STRATEGIES.into_iter().filter(|_| drawn);
-            let rare = EXPECTED_IN_LONG_SWEEPS.into_iter().filter(|_| drawn && self.seeds >= MIN_SEEDS_FOR_RARE);
-            let expected = EXPECTED_FAULTS.into_iter().chain(of_strategies).chain(rare).chain(EXPECTED_OF_INSIDERS);
-            let unseen = expected.filter(|fault| !self.faults.contains_key(fault));
-            let never = unchecked.chain(unseen).filter(|never| options.profile.must_cover(never));
-            self.never.extend(never.map(str::to_owned));
-            if self.seeds >= MIN_SEEDS_FOR_PAIRS && drawn {
-                let pairs = strategies::all_pairs();
-                self.never.extend(pairs.into_iter().filter(|pair| !self.pairs.contains_key(pair)));
-            }
-            if self.seeds >= MIN_SEEDS_FOR_BRANCHES && drawn && options.profile == Profile::Swarm {
-                let may_miss = |branch: &str| {
-                    RARELY_TAKEN_BRANCHES.iter().any(|(rare, seeds)| *rare == branch && self.seeds < *seeds)
-                };
-                let unreached = self.branches.iter().filter(|(branch, count)| **count == 0 && !may_miss(branch));
-                self.never.extend(unreached.map(|(branch, _)| format!("branch {branch}")));
-                self.never
-                    .extend(all_overlaps().filter(|pair| options.are_all_drawn() && !self.meetings.contains_key(pair)));
-                let drills = expected_drills().filter(|_| self.seeds >= MIN_SEEDS_FOR_PAIRS);
-                self.never.extend(drills.filter(|drill| !self.faults.contains_key(drill)).map(str::to_owned));
-            }
-        }
+        self.never = self.gaps(options);
         let found: usize = self.failed.iter().map(|report| report.violations.len()).sum();
         self.violations = found as u64 + self.never.len() as u64;
     }

@@ -7,7 +7,7 @@ use crate::base::names::node_name;
 use crate::base::random::{Random, Stream};
 use crate::oracles::seen::Seen;
 use crate::oracles::truth::Key;
-use crate::plan::faults::other_settings;
+use crate::plan::generator::other_settings;
 
 impl Run {
     /// Changes one shared setting. Checks that all children end up where the new value places them, and that no copy is

@@ -495,6 +495,9 @@ impl World {
         self.handle(host, time, input, &mut effects);
         for branch in take_rare_branches() {
             let now = self.has_random_faults().then_some(self.now);
+            if self.want_moments && !self.reached_branches.contains_key(branch) {
+                self.moments.push((host, Moment::RareBranch));
+            }
             self.reached_branches.entry(branch).or_default().add(now);
         }
         if self.want_moments {

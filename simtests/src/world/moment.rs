@@ -31,6 +31,8 @@ pub(crate) enum Moment {
     Recovery(Recovery),
     /// The node is in this phase of joining.
     Joining(Joining),
+    /// The node is the first in the run to take one of the core's rare branches.
+    RareBranch,
 }
 
 /// A phase of joining.

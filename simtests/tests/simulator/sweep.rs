@@ -1,4 +1,4 @@
-//! Simulates a range of seeds in every test run: 3 seeds, or 200 with `SIM_LONG=1`. To choose another range, set a
+//! Simulates a range of seeds in every test run: 8 seeds, or 600 with `SIM_LONG=1`. To choose another range, set a
 //! variable such as `PROCESS_HUB_SEEDS=0..10000`.
 
 use std::collections::BTreeSet;
@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use process_hub_simtests::{Options, run, sweep};
 
 fn range() -> std::ops::Range<u64> {
-    let usual = if crate::long() { "0..200" } else { "0..3" };
+    let usual = if crate::long() { "0..600" } else { "0..8" };
     let text = std::env::var("PROCESS_HUB_SEEDS").unwrap_or_else(|_| usual.to_owned());
     let ends = text.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
-    ends.unwrap_or_else(|| panic!("PROCESS_HUB_SEEDS={text} is no range such as 0..200"))
+    ends.unwrap_or_else(|| panic!("PROCESS_HUB_SEEDS={text} is no range such as 0..600"))
 }
 
-/// No seed may violate an oracle. With 200 seeds or more, each oracle must also have had a case to check, and each kind
+/// No seed may violate an oracle. With 600 seeds or more, each oracle must also have had a case to check, and each kind
 /// of fault must have happened.
 #[test]
 fn no_seed_fails() {

@@ -9,6 +9,7 @@ mod setup;
 use serde::{Deserialize, Serialize};
 
 pub use script::Script;
+pub(crate) use setup::hub_settings;
 pub use setup::{ClockSetup, Setup};
 
 pub use crate::world::act::{Act, Decision, Declared, Operation, Restarts};

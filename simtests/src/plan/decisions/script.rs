@@ -13,9 +13,7 @@
 //! script.assert_holds();
 //! ```
 
-use std::collections::BTreeMap;
-
-use super::{Burst, ClockSetup, Decisions, Setup};
+use super::{Burst, Decisions, Setup};
 use crate::base::{HostId, host_name};
 use crate::world::act::{Act, Decision, Declared, Operation, Restarts};
 use crate::world::quirks::Quirk;
@@ -54,45 +52,7 @@ impl Script {
     /// All methods panic on invalid names. Invalid settings cause a panic when the script runs.
     #[must_use]
     pub fn new(seed: u64, nodes: usize) -> Self {
-        let setup = Setup {
-            seed,
-            nodes,
-            hub: BTreeMap::new(),
-            hub_before: None,
-            clocks: vec![ClockSetup { offset: 1, ppm: 0 }; nodes],
-            delay: 500,
-            jitter: 0,
-            dial_timeout: 1_000_000,
-            codec: false,
-            aliases: Vec::new(),
-            seeds: 0,
-            altering: false,
-            disks: false,
-            disks_lag: false,
-            disks_fail: false,
-            clocks_jump: false,
-            overlong: false,
-            steered: false,
-            relays: false,
-            two_releases: false,
-            mailbox: None,
-            mail: Default::default(),
-            neighbour: false,
-            window: None,
-            slice: None,
-            part: None,
-            apart: 0,
-            insider: None,
-            calm: false,
-            prompt: true,
-            faults_until: 0,
-            long_quiet: true,
-            brief: false,
-            drill: None,
-            contract: None,
-            sabotage: None,
-        };
-        Self { decisions: Decisions::new(setup, Vec::new(), Vec::new()), now: 0, last_number: 0 }
+        Self { decisions: Decisions::new(Setup::plain(seed, nodes), Vec::new(), Vec::new()), now: 0, last_number: 0 }
     }
 
     /// Changes the setup, for options other than the hub's settings.

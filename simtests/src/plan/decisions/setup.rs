@@ -11,8 +11,7 @@ use crate::base::random::{Purpose, Random};
 use crate::base::{custom, host_name};
 use crate::oracles::bounds::{Bounds, bounds};
 use crate::plan::drill::Drill;
-use crate::plan::presets::Preset;
-use crate::plan::{ALTER_HANDLER_TIMEOUT, Plan, node_configs};
+use crate::plan::{ALTER_HANDLER_TIMEOUT, node_configs};
 use crate::world::contract::Contract;
 use crate::world::host::Clock;
 use crate::world::{NetFaults, World, WorldConfig};
@@ -27,7 +26,7 @@ pub struct ClockSetup {
 }
 
 /// The simulated cluster and its settings. Durations are in microseconds.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Setup {
     /// The seed for delays, boot numbers and similar details.
     pub seed: u64,
@@ -137,48 +136,10 @@ fn yes() -> bool {
 }
 
 impl Setup {
-    /// Extracts the setup from a plan.
-    pub(crate) fn of(plan: &Plan) -> Self {
-        let world = &plan.world;
-        let clock = |clock: &Clock| ClockSetup { offset: clock.offset, ppm: clock.ppm };
-        Self {
-            seed: world.seed,
-            nodes: world.nodes.len(),
-            hub: settings(&world.hub),
-            hub_before: plan.initial_hub.as_ref().map(settings),
-            clocks: world.clocks.iter().map(clock).collect(),
-            delay: world.delay,
-            jitter: plan.net.jitter,
-            dial_timeout: world.dial_timeout,
-            codec: plan.net.uses_codec,
-            aliases: plan.aliases.clone(),
-            seeds: plan.conditions.seed_nodes,
-            altering: plan.child_faults.altered > 0,
-            disks: plan.has_disks,
-            disks_lag: plan.disks_lag,
-            disks_fail: plan.has_disks && plan.conditions.disk_failure_rate > 0,
-            clocks_jump: plan.conditions.clocks_jump,
-            overlong: plan.conditions.has_overlong_stalls,
-            steered: plan.conditions.has_lasting_steering,
-            relays: plan.conditions.has_timely_relays,
-            two_releases: plan.conditions.two_releases,
-            mailbox: plan.mailbox_capacity,
-            mail: plan.mail,
-            neighbour: plan.has_second_hub,
-            window: plan.conditions.send_window,
-            slice: plan.conditions.max_slice,
-            part: plan.conditions.starts_per_part.filter(|_| plan.has_disks),
-            apart: plan.conditions.frame_gap,
-            insider: plan.insider,
-            prompt: false,
-            calm: plan.is_fault_free,
-            faults_until: plan.faults_until,
-            long_quiet: plan.long_quiet,
-            brief: plan.ends_early,
-            drill: plan.drill,
-            contract: plan.script.is_empty().then_some(plan.contract),
-            sabotage: sabotage_of(&world.hub),
-        }
+    /// Nodes with default settings on a fast network.
+    pub(crate) fn plain(seed: u64, nodes: usize) -> Self {
+        let (clocks, dial_timeout) = (vec![ClockSetup { offset: 1, ppm: 0 }; nodes], 1_000_000);
+        Self { seed, nodes, clocks, delay: 500, dial_timeout, prompt: true, long_quiet: true, ..Self::default() }
     }
 
     /// # Errors
@@ -278,9 +239,6 @@ impl Setup {
             }
         }
         world.net_faults = NetFaults { jitter: self.jitter, uses_codec: self.codec, ..NetFaults::default() };
-        if Preset::ALL.iter().any(|usual| settings(&usual.hub(self.nodes)) == self.hub) {
-            world.count("usual_settings");
-        }
         world.has_alter_handlers = self.altering;
         world.breakages.max_failures = (self.drill == Some(Drill::Broken)).then_some(1 + (self.seed % 3) as u32);
         (world.has_disks, world.disks_lag, world.clocks_jump) = (self.disks, self.disks_lag, self.clocks_jump);
@@ -288,18 +246,6 @@ impl Setup {
         (world.two_releases, world.observer.truth.older_release) = (self.two_releases, self.two_releases);
         world.has_second_hub = self.neighbour;
         (world.frame_gap, world.has_lasting_steering) = (self.apart, self.steered);
-        if self.apart > 0 {
-            world.count("frames_one_by_one");
-        }
-        if self.window.is_some() {
-            world.count("small_window");
-        }
-        if self.slice.is_some() {
-            world.count("small_slice");
-        }
-        if world.config.hub.synchronization.sync_interval() > Duration::from_secs(10) {
-            world.count("compares_seldom");
-        }
         world.mailbox_capacity = self.mailbox.unwrap_or(usize::MAX);
         world.mail.setup = self.mail;
         world.set_contract(self.contract);
@@ -312,7 +258,7 @@ impl Setup {
 }
 
 /// The settings of a hub as text that [`HubConfig::set`] reads.
-fn settings(hub: &HubConfig) -> BTreeMap<String, String> {
+pub(crate) fn hub_settings(hub: &HubConfig) -> BTreeMap<String, String> {
     let mut settings: BTreeMap<String, String> =
         hub.fields().iter().map(|(field, value)| (field.to_string(), value.to_string())).collect();
     let spans = [
@@ -335,22 +281,12 @@ fn text(span: Duration) -> String {
 }
 
 #[cfg(feature = "sabotage")]
-fn sabotage_of(hub: &HubConfig) -> Option<String> {
-    hub.sabotage.map(|sabotage| format!("{sabotage:?}"))
-}
-
-#[cfg(feature = "sabotage")]
 fn sabotage(hub: &mut HubConfig, name: Option<&str>) -> Result<(), String> {
     use process_hub_core::config::Sabotage;
     let Some(name) = name else { return Ok(()) };
     let found = Sabotage::ALL.into_iter().find(|sabotage| format!("{sabotage:?}") == name);
     hub.sabotage = Some(found.ok_or_else(|| format!("there is no defect {name}; there are {:?}", Sabotage::ALL))?);
     Ok(())
-}
-
-#[cfg(not(feature = "sabotage"))]
-fn sabotage_of(_: &HubConfig) -> Option<String> {
-    None
 }
 
 #[cfg(not(feature = "sabotage"))]

@@ -3,7 +3,7 @@
 use crate::base::random::Random;
 use crate::base::{HostId, SECOND, micros};
 use crate::oracles::outage::HEALTHY_AFTER;
-use crate::plan::faults::{Outage, around_a_timeout, draw_tolerated_duration};
+use crate::plan::generator::{Outage, around_a_timeout, draw_tolerated_duration};
 use crate::run::{PROBE_INTERVAL, Run};
 use crate::world::act::Act;
 

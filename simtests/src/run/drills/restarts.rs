@@ -8,7 +8,7 @@ use crate::base::random::Random;
 use crate::base::{HostId, SECOND, micros};
 use crate::oracles::seen::Seen;
 use crate::plan::drill::Drill;
-use crate::plan::faults::other_settings;
+use crate::plan::generator::other_settings;
 use crate::run::Run;
 use crate::run::trial::TRIAL_TIMEOUT;
 use crate::world::act::Act;

@@ -2,9 +2,12 @@
 
 use std::sync::LazyLock;
 
-use super::{NodeAct, Phase};
+use super::chain::{ACTS, Phase};
 
 const MAX_PHASES: u32 = 3;
+
+/// A prime that does not divide the number of chains.
+const STRIDE: u64 = 1_000_003;
 
 /// A new name for each node.
 pub(super) type Renaming = [usize; 3];
@@ -13,13 +16,10 @@ pub(super) const RENAMINGS: [Renaming; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1
 
 /// Every phase: each of the five partitions, with no act or with one act on one node.
 static PHASES: LazyLock<Vec<Phase>> = LazyLock::new(|| {
-    let acts = NodeAct::ENUMERATED_ACTS.into_iter().flat_map(|deed| (0..3).map(move |host| vec![(deed, host)]));
-    let acts: Vec<_> = acts.chain([Vec::new()]).collect();
+    let acts = ACTS.into_iter().flat_map(|deed| (0..3).map(move |host| Some((deed, host))));
+    let acts: Vec<_> = acts.chain([None]).collect();
     let partitions = [[0, 0, 0], [0, 1, 1], [0, 1, 0], [0, 0, 2], [0, 1, 2]];
-    partitions
-        .iter()
-        .flat_map(|sides| acts.iter().map(|acts| Phase { sides: sides.to_vec(), acts: acts.clone() }))
-        .collect()
+    partitions.iter().flat_map(|sides| acts.iter().map(|act| Phase { sides: sides.to_vec(), act: *act })).collect()
 });
 
 /// For each renaming and phase, the index of the renamed phase.
@@ -37,10 +37,7 @@ impl Phase {
     pub(super) fn renamed(&self, names: Renaming) -> Self {
         let old = |new| names.iter().position(|name| *name == new).unwrap_or(0);
         let side = |host| (0..3).find(|first| self.sides[old(*first)] == self.sides[old(host)]).unwrap_or(0);
-        Self {
-            sides: (0..3).map(side).collect(),
-            acts: self.acts.iter().map(|(deed, host)| (*deed, names[*host])).collect(),
-        }
+        Self { sides: (0..3).map(side).collect(), act: self.act.map(|(deed, host)| (deed, names[host])) }
     }
 }
 
@@ -66,8 +63,13 @@ pub(super) fn chain_count() -> u64 {
     CHAINS_BY_LENGTH.iter().sum()
 }
 
+/// Steps through all chains so that any range of numbers is an even sample.
+pub(super) fn sample(number: u64) -> Vec<Phase> {
+    chain(number % chain_count() * STRIDE % chain_count())
+}
+
 /// The chain with this number, which is below [`chain_count`].
-pub(super) fn chain(mut number: u64) -> Vec<Phase> {
+fn chain(mut number: u64) -> Vec<Phase> {
     let mut falls_in = |count: u64| number.checked_sub(count).map(|rest| number = rest).is_none();
     let len = (1..).zip(CHAINS_BY_LENGTH.iter()).find(|(_, count)| falls_in(**count)).map_or(0, |(len, _)| len);
     let (mut renamings, mut chain) = (ALL.to_vec(), Vec::new());
@@ -91,6 +93,7 @@ mod tests {
         let orbits = |len| (95_u64.pow(len) + 3 * 21_u64.pow(len) + 2 * 2_u64.pow(len)) / 6;
         assert_eq!(*CHAINS_BY_LENGTH, [1, 2, 3].map(orbits));
         assert_eq!(chain(chain_count() - 1).len(), 3);
+        assert!(!chain_count().is_multiple_of(STRIDE));
     }
 
     #[test]

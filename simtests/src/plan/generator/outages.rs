@@ -2,7 +2,8 @@
 
 use process_hub_core::config::Migration;
 
-use super::Chaos;
+use super::Generator;
+use super::network::links;
 use crate::base::random::Random;
 use crate::base::{HostId, SECOND, custom, micros};
 use crate::world::World;
@@ -11,9 +12,6 @@ use crate::world::act::Act;
 /// The longest outage, in microseconds. This cap keeps runs short even if a handover timeout such as `state_ttl` is
 /// minutes long.
 const MAX_OUTAGE: u64 = 30 * SECOND;
-
-/// How long a cluster gets to recover after an outage that is short enough for it to tolerate, in microseconds.
-const RECOVERY_TIME: u64 = 5 * SECOND;
 
 /// A cut or a stall, to be turned into timed actions.
 #[derive(Clone, Copy, Debug)]
@@ -60,7 +58,7 @@ impl Outage {
         let spread = if random.coin() { random.log_between(1_000, (self.until - self.from) / 2) } else { 0 };
         world.count(if spread > 0 { "outage_ends_link_by_link" } else { "outage" });
         let mut acts = Vec::new();
-        for (one, other) in pairs(world).filter(|(one, other)| one < other) {
+        for (one, other) in links(world.hosts.len()).filter(|(one, other)| one < other) {
             let back = self.until.saturating_sub(random.between(0, spread)).max(self.from);
             for (from, to) in [(one, other), (other, one)] {
                 acts.extend([(self.from, Act::Cut { from, to }), (back, Act::Uncut { from, to })]);
@@ -70,15 +68,9 @@ impl Outage {
     }
 
     fn cut(self, world: &World, is_cut: impl Fn(HostId, HostId) -> bool) -> Vec<(u64, Act)> {
-        let cut = pairs(world).filter(|(from, to)| is_cut(*from, *to));
+        let cut = links(world.hosts.len()).filter(|(from, to)| is_cut(*from, *to));
         cut.flat_map(|(from, to)| [(self.from, Act::Cut { from, to }), (self.until, Act::Uncut { from, to })]).collect()
     }
-}
-
-/// All ordered pairs of different hosts.
-fn pairs(world: &World) -> impl Iterator<Item = (HostId, HostId)> + use<> {
-    let hosts = world.hosts.len();
-    (0..hosts).flat_map(move |from| (0..hosts).map(move |to| (from, to))).filter(|(from, to)| from != to)
 }
 
 /// Draws a duration close to one of the timeouts in effect, in microseconds.
@@ -112,17 +104,16 @@ pub(crate) fn draw_tolerated_duration(world: &World, random: &mut Random) -> Opt
     (most > 2_000).then(|| most - random.log_between(most / 200, most / 2))
 }
 
-impl Chaos {
-    /// Schedules a cut or stall that lasts about as long as a timeout, and lets the cluster recover before the next.
+impl Generator {
+    /// Schedules a cut or stall that lasts about as long as a timeout.
     pub(super) fn timed_outage(&mut self, world: &mut World, now: u64, host: HostId) {
         let short = draw_tolerated_duration(world, &mut self.random).filter(|_| self.random.chance(400_000));
         let until = now + short.unwrap_or_else(|| around_a_timeout(world, &mut self.random));
         // Use at most a third of the bound, because another pause may follow this one.
-        let longest_stall = self.pause_bound.map_or(u64::MAX, |bound| bound / 3);
+        let longest_stall = self.plan.pause_bound.map_or(u64::MAX, |bound| bound / 3);
         let outage = Outage { host, from: now, until, longest_stall };
         for (at, act) in outage.draw_acts(world, &mut self.random) {
             self.at(at, act);
         }
-        self.busy_until = self.busy_until.max(until + if short.is_some() { RECOVERY_TIME } else { 2 * RECOVERY_TIME });
     }
 }

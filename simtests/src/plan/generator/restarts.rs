@@ -1,31 +1,29 @@
 //! Rolling restarts, and upgrades that change a host's wire encoding.
 
-use super::Chaos;
+use super::Generator;
 use crate::base::HostId;
-use crate::world::World;
 use crate::world::act::Act;
 use crate::world::contract::MIN_DRAWN_TIMEOUT;
 
-impl Chaos {
+impl Generator {
     /// Has the hosts leave gracefully and restart, one by one. The next host leaves either when the previous one
     /// reports ready, or after a fixed time.
-    pub(super) fn restart_all(&mut self, world: &mut World, now: u64) {
-        let order = self.shuffled_hosts(world);
+    pub(super) fn restart_all(&mut self, now: u64) {
+        let order = self.shuffled_hosts();
         if self.random.coin() {
             let deadline = self.random.between(1_000_000, 15_000_000);
             let setting = self.random.coin().then(|| self.random.below(5) as u8);
             self.busy_until = now + order.len() as u64 * 4_000_000;
             return self.at(now, Act::RollOut { order, deadline, setting });
         }
-        world.count("rolling_restart");
         self.busy_until = self.restart_in_turn(now, &order, |host| Act::Boot { host, lower: false });
     }
 
     /// Restarts one host or several as an orchestrator does, with time enough to leave.
-    pub(super) fn restart_gracefully(&mut self, world: &World, now: u64, host: HostId) {
+    pub(super) fn restart_gracefully(&mut self, now: u64, host: HostId) {
         let deadline = 3 * MIN_DRAWN_TIMEOUT;
         let leave = match self.random.below(4) {
-            0 => Act::RollOut { order: self.shuffled_hosts(world), deadline, setting: None },
+            0 => Act::RollOut { order: self.shuffled_hosts(), deadline, setting: None },
             1 => Act::Leave { host, deadline, hub_only: self.random.coin() },
             _ => Act::TryLeave { host, deadline },
         };
@@ -39,12 +37,12 @@ impl Chaos {
 
     /// Restarts a host whose name look-ups fail until `until`. Usually its peers cannot reach it either, as if it had a
     /// new address.
-    pub(super) fn restart_without_dns(&mut self, world: &World, now: u64, host: HostId, until: u64) {
+    pub(super) fn restart_without_dns(&mut self, now: u64, host: HostId, until: u64) {
         let until = until.max(now + self.random.between(1_000_000, 6_000_000));
         self.at(now, Act::Crash { host, silent: false });
         self.at(now, Act::LoseNameServer { host, span: until - now });
         if self.random.chance(700_000) {
-            self.cut_pairs(world, now, until, |one, other| (one == host) != (other == host));
+            self.isolate(now, host, until);
         }
         let back = now + self.random.log_between(1_000, 500_000);
         self.restart(back, host);
@@ -52,18 +50,18 @@ impl Chaos {
 
     /// Changes the encoding of one host for a while, or rolls a new encoding out host by host. A rollout that does not
     /// reach all hosts is rolled back.
-    pub(super) fn upgrade(&mut self, world: &mut World, now: u64, host: HostId, until: u64) {
-        if self.random.coin() {
-            return self.other_version(now, host, until);
+    pub(super) fn upgrade(&mut self, now: u64, host: HostId, until: u64) {
+        let (former, next) = (self.encoding, self.encoding.wrapping_add(if self.random.coin() { 1 } else { -1 }));
+        if now < self.busy_until || self.random.coin() {
+            self.at(now, Act::Upgrade { host, encoding: next });
+            return self.at(until, Act::Upgrade { host, encoding: former });
         }
-        world.count("rolling_upgrade");
-        let (former, next) = (self.encoding, self.other_encoding());
-        let mut order = self.shuffled_hosts(world);
+        let mut order = self.shuffled_hosts();
         if self.random.coin() {
             order.truncate(self.random.between(1, order.len() as u64) as usize);
         }
         self.busy_until = self.restart_in_turn(now, &order, |host| Act::Upgrade { host, encoding: next });
-        if order.len() == world.hosts.len() {
+        if order.len() == self.plan.setup.nodes {
             self.encoding = next;
         } else {
             self.busy_until =
@@ -71,23 +69,8 @@ impl Chaos {
         }
     }
 
-    /// Gives a host another encoding until `until`.
-    pub(super) fn other_version(&mut self, now: u64, host: HostId, until: u64) {
-        let encoding = self.other_encoding();
-        self.at(now, Act::Upgrade { host, encoding });
-        if self.restarts_during_faults {
-            self.at(until, Act::Upgrade { host, encoding: self.encoding });
-        }
-    }
-
-    /// Draws the encoding just above or just below the current one.
-    fn other_encoding(&mut self) -> i8 {
-        let step = if self.random.coin() { 1 } else { -1 };
-        self.encoding.wrapping_add(step)
-    }
-
-    pub(super) fn shuffled_hosts(&mut self, world: &World) -> Vec<HostId> {
-        let mut order: Vec<_> = (0..world.hosts.len()).collect();
+    pub(super) fn shuffled_hosts(&mut self) -> Vec<HostId> {
+        let mut order: Vec<_> = self.hosts().collect();
         self.random.shuffle(&mut order);
         order
     }

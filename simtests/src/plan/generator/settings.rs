@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use process_hub_core::config::{Distribution, HubConfig};
 
-use super::{Chaos, around_a_timeout};
+use super::{Generator, around_a_timeout};
 use crate::base::HostId;
 use crate::base::random::Random;
 use crate::plan::strategies;
@@ -12,11 +12,11 @@ use crate::plan::strategies::{RunFacts, Wanted};
 use crate::world::World;
 use crate::world::act::Act;
 
-impl Chaos {
+impl Generator {
     pub(super) fn change_settings(&mut self, world: &mut World, now: u64, host: HostId, until: u64) {
         let changes = other_settings(world, &mut self.random);
-        let mut order = self.shuffled_hosts(world);
-        let way = self.random.below(4);
+        let mut order = self.shuffled_hosts();
+        let way = self.random.below(6).saturating_sub(2);
         if way == 3 {
             order = vec![host];
         }
@@ -55,11 +55,11 @@ impl Chaos {
     /// Cuts some nodes off just as `host` changes a setting, so that the two sides use different values for a while.
     fn partition_during_change(&mut self, world: &mut World, now: u64, host: HostId) {
         world.count("setting_meets_cut");
-        let from = now + self.random.between(0, 2 * self.delay);
+        let from = now + self.random.between(0, 2 * self.plan.setup.delay);
         let until = from + around_a_timeout(world, &mut self.random) * self.random.between(1, 2);
         let share = if self.random.coin() { 0 } else { 500_000 };
         let with: Vec<_> = (0..world.hosts.len()).map(|other| other == host || self.random.chance(share)).collect();
-        self.cut_pairs(world, from, until, |one, other| with[one] != with[other]);
+        self.cut(from, until, |one, other| with[one] != with[other]);
     }
 }
 
@@ -68,7 +68,7 @@ pub(crate) fn other_settings(world: &World, random: &mut Random) -> Vec<(String,
     let base = &world.config.hub;
     let mut other = base.clone();
     if !random.chance(250_000) {
-        let frame = RunFacts { nodes: world.config.nodes.len(), sync_interval: base.synchronization.sync_interval() };
+        let frame = RunFacts::of(base, world.config.nodes.len());
         if strategies::draw(&mut other, random.next_u64(), &Wanted::default(), frame).is_err() {
             return Vec::new();
         }
