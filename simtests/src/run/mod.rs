@@ -469,7 +469,11 @@ impl Run {
             }
             DecisionSource::Recorded(decisions) => Vec::from_iter(decisions.pop_front()),
         };
-        decisions.into_iter().for_each(|decision| self.carry_out(decision));
+        for decision in decisions {
+            // A replay, too, handles what the last decision has caused at this instant.
+            self.world.run_until(at);
+            self.carry_out(decision);
+        }
     }
 
     /// Whether all hosts of `survivors` seem to agree. This is a cheap test; the oracles check thoroughly later.
