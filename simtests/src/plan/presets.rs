@@ -20,7 +20,7 @@ const PROFILES: [(&str, &str); 12] = [
     ("insider", "Insider divergence -Remembered -Chain -QuietPhases -TwoNodes -SecondHub -SeedNodes -LastingOrders \
         -Relays -Reconfigure -Settings -Forget -Backup -Drilled"),
     ("small", "Nodes=3 Children=6 Move -Chain -Drilled"),
-    ("planned", "Planned"),
+    ("planned", "Planned Mailbox Bursts Move"),
     ("crashes", "Crashes"),
     ("chain", "Numbered Children=6 Populated QuietPhases=1 -Remembered -KeepsQuorum -Variety -Relapse -Mishaps \
         -NoRestarts -LateNodes -SeedNodes -SecondHub -Reconfigure -Relays -LongStalls -Drilled -LongRest \
