@@ -301,7 +301,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_preset_changes_only_what_it_names() {
+    fn a_preset_changes_only_its_features() {
         for seed in 0..100 {
             let mut expected = Point::draw(seed, "");
             expected.set(Feature::Nodes, 9);
