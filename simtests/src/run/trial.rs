@@ -309,7 +309,7 @@ impl Run {
         // The remaining nodes must still have a quorum, if one is needed.
         let serves = match self.world.hub_in_effect().partition {
             Partition::Divergence => true,
-            _ => self.bounds().quorum > 0 && stay.len() >= self.bounds().quorum,
+            _ => self.bounds().quorum > 0 && stay.len() >= self.bounds().quorum.max(survivors.len() / 2 + 1),
         };
         if !serves {
             return;
