@@ -164,11 +164,13 @@ impl World {
                     self.contract_state.expendable_host = Some(host);
                 }
                 self.contract_state.losses.insert((host, self.hosts[host].incarnation));
-                let truth = &self.observer.truth;
-                // A disk that its last incarnation has not written is taken for a backup.
-                let is_written = self.hosts[host].disk.has_own_state() && !truth.is_down_or_joining(host);
-                if !is_written || !truth.has_disks || truth.older_release {
-                    self.contract_state.voters.remove(&host);
+                self.forget_unsaved_votes(host);
+            }
+            Act::Reconfigure => {
+                if let Some((later, _)) = self.config.reconfigured.as_deref() {
+                    // A saved vote holds only under its own rule.
+                    self.contract_state.voters.retain(|_, rule| *rule == later.partition);
+                    self.running_hosts().into_iter().for_each(|host| self.forget_unsaved_votes(host));
                 }
             }
             Act::Disconnect { .. } => self.observer.history.checker.link_broke(),
@@ -176,6 +178,15 @@ impl World {
         }
         if let Act::RestoreBackup { host } | Act::Forget { gone: host, .. } = act {
             self.contract_state.voters.remove(host);
+        }
+    }
+
+    fn forget_unsaved_votes(&mut self, host: HostId) {
+        let truth = &self.observer.truth;
+        // A disk that its last incarnation has not written is taken for a backup.
+        let is_written = self.hosts[host].disk.has_own_state() && !truth.is_down_or_joining(host);
+        if !is_written || !truth.has_disks || truth.older_release {
+            self.contract_state.voters.remove(&host);
         }
     }
 
