@@ -21,7 +21,7 @@ impl World {
     }
 
     /// Whether all these hosts speak a protocol that has changes of metadata.
-    pub(super) fn share_metadata(&self, hosts: &[HostId]) -> bool {
+    pub(crate) fn share_metadata(&self, hosts: &[HostId]) -> bool {
         hosts.iter().all(|host| self.hosts[*host].protocols.last() >= Some(&7))
     }
 }
