@@ -488,8 +488,8 @@ impl World {
             history.begin(self.now, host, &input);
         }
         let mut effects = std::mem::take(&mut self.effects);
-        let of_hub = |hub: &Hub| (hub.looked(), hub.held_changes(), hub.waiting().0);
-        let (before, held, unacknowledged) = self.hub(host).map_or((0, 0, 0), of_hub);
+        let of_hub = |hub: &Hub| (hub.looked(), hub.held_changes(), hub.waiting());
+        let (before, held, (unacknowledged, queued)) = self.hub(host).map_or((0, 0, (0, 0)), of_hub);
         let lister = multipart::listing_sender(&input).filter(|_| self.want_moments);
         let is_tick = matches!(input, Input::Tick);
         self.handle(host, time, input, &mut effects);
@@ -536,7 +536,8 @@ impl World {
         let open = hub.map_or(0, Hub::open_requests);
         let waiting = hub.map_or((0, 0), Hub::waiting);
         let size = StepSize {
-            input_children: input_size + held,
+            // Like held changes, the waiting messages that the step has released were earlier inputs.
+            input_children: input_size + held + queued.saturating_sub(waiting.1),
             effects: count,
             output_children: output,
             visited: looked,
