@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use process_hub_core::Phase;
 use process_hub_core::driver::Effect;
+use process_hub_core::hook::HookEvent;
 use process_hub_core::id::Member;
 use process_hub_core::internals::{HubMessage, Known, Mark, Standing};
 
@@ -11,6 +12,9 @@ use super::record::{LeaseAnswer, LeaseRule, MIN_PROTOCOL, Process};
 use super::{CheckContext, Event};
 use crate::base::{HostId, micros};
 use crate::oracles::seen::Seen;
+
+/// A node that begins more rounds within two leases is in a loop. Its run would take minutes to miss a deadline.
+const MAX_RECENT_ROUNDS: usize = 1_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Checks {
@@ -25,6 +29,8 @@ pub(super) struct Checks {
 struct LeaseHolder {
     /// When the lease ends.
     lease_until: u64,
+    /// Whether the node leaves, and has released its lease for good.
+    has_released: bool,
     /// The tick at which the node got each lease, and the time by which the instances under that lease have ended.
     leases: Vec<(u64, u64)>,
     /// The ballot that the node's rounds ask for, and the tick at which the first of those rounds began.
@@ -53,6 +59,7 @@ fn runs_none(at: &CheckContext<'_>, host: HostId) -> bool {
 impl Checks {
     pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
         let (node, own) = (at.node, at.node_entry(&mut self.nodes));
+        own.check_release_is_final(at, event);
         match event {
             Event::Other(&Seen::StatePersisted { promises, .. }) => {
                 own.promises_on_disk = promises.map(|(known, grantees)| (known, grantees.to_vec()));
@@ -77,6 +84,9 @@ impl Checks {
             Event::Received(from, &HubMessage::LeaseAsk { round, known, .. }) => {
                 own.current_request = Some((from.clone(), round, known));
             }
+            Event::StepEnded if node.rounds.len() > MAX_RECENT_ROUNDS => {
+                at.check("ROUND", false, || format!("it begins {} rounds within two leases", node.rounds.len()));
+            }
             Event::StepEnded => own.current_request = None,
             Event::Sent(to, &HubMessage::LeaseGrant { round, granted: true, mark, standing, known }) => {
                 own.check_size(at, to, round, known);
@@ -90,6 +100,8 @@ impl Checks {
             {
                 at.check("RELEASE", runs_none(at, node.host), || "it releases its lease while an instance runs".into());
                 own.lease_until = 0;
+                // With the same message, a rejected newcomer only returns its places.
+                own.has_released |= node.answers.iter().all(|answer| answer.standing != Standing::Waiting);
             }
             Event::Received(from, &HubMessage::LeaseRelease { round }) => {
                 let is_released = |vote: &Vote| vote.round <= round || vote.by != node.id;
@@ -204,6 +216,19 @@ fn check_round(at: &CheckContext<'_>, ballot: u64) {
 }
 
 impl LeaseHolder {
+    /// RELEASE: a leaver that has released its lease asks for no other. Nor does it lock, which would fail the calls
+    /// that it still passes on.
+    fn check_release_is_final(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
+        self.has_released &= at.truth.hosts[at.node.host].phase == Some(Phase::Leaving);
+        let deed = match event {
+            _ if !self.has_released => return,
+            Event::Sent(_, HubMessage::LeaseAsk { .. }) => "asks for a lease",
+            Event::Effect(Effect::Hook { event: HookEvent::QuorumLost { .. }, .. }) => "locks",
+            _ => return,
+        };
+        at.check("RELEASE", false, || format!("it {deed} after its release"));
+    }
+
     /// LEASE: a lease ends at most one `lease` after the node asked for each vote of a quorum, and none of those votes
     /// is from an epoch that the node has left. Its own vote needs its disk like any other.
     fn check_lease(&mut self, at: &CheckContext<'_>, until: u64) {

@@ -57,6 +57,8 @@ struct Entry {
     last_shrink_step: Option<(u64, u32)>,
     /// The number of old and new names together, while the node handles another node's step.
     joint_size: Option<usize>,
+    /// The epoch and lineage of a step that has dropped the node's name, until a member may have admitted it again.
+    dropped_in: Option<(u32, u32)>,
     departure: Departure,
 }
 
@@ -101,6 +103,7 @@ impl Checks {
     pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
         let (node, own) = (at.node, at.node_entry(&mut self.nodes));
         own.departure.see(at, event);
+        own.check_dropped_name(at, event);
         match event {
             Event::Input(Input::Disk { last: Some(state), .. }) => {
                 own.inherited_from = state.promised_by();
@@ -267,6 +270,29 @@ impl Entry {
             let taken = self.last_sent_names.names.len() + self.promised_places.len();
             at.check("PLACE", taken < node.quorum().1, || format!("it promises {to} a place, and {taken} are taken"));
             self.promised_places.insert(to.clone(), round);
+        }
+    }
+
+    /// SHRINK: a node whose name a step has dropped does not list that name again before a member has answered it.
+    fn check_dropped_name(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
+        let (Event::Sent(_, body) | Event::Received(_, body)) = event else { return };
+        if matches!(event, Event::Received(_, HubMessage::LeaseGrant { .. })) {
+            self.dropped_in = None;
+        }
+        let (Some(list), Some(me)) = (memory_of(body), &at.truth.hosts[at.node.host].member) else { return };
+        let (step, is_listed) = ((list.known.epoch, list.known.lineage), list.names.contains(&me.node));
+        let last = &self.last_sent_names;
+        match event {
+            // A change of rule, or an older node, can begin an epoch without a list of names.
+            _ if !at.node.is_guarded() || at.node.rules.len() > 1 || at.truth.older_release => {}
+            Event::Sent(..) if self.dropped_in == Some(step) => {
+                at.check("SHRINK", !is_listed, || format!("it takes its dropped name back unasked: {list:?}"));
+            }
+            Event::Received(..) if is_listed => self.dropped_in = self.dropped_in.filter(|it| it.0 > step.0),
+            Event::Received(..) if step.0 > self.highest_quorum_epoch => {
+                self.dropped_in = (step.1 == last.known.lineage && last.names.contains(&me.node)).then_some(step);
+            }
+            _ => {}
         }
     }
 
