@@ -1,13 +1,24 @@
 //! Encodes messages and decodes them again.
 
-use process_hub_core::driver::Input;
+use process_hub_core::driver::{Input, Packet};
 use process_hub_core::internals::{Message, decode, encode};
+use process_hub_core::wire::{PREFIX, PROTOCOL};
 
 /// Encodes `message` and decodes the result.
 pub(crate) fn round_trip(message: &Message) -> Result<Message, String> {
     let mut bytes = Vec::new();
     encode(message, &mut bytes).map_err(|error| error.to_string())?;
     decode(&bytes).map_err(|error| error.to_string())
+}
+
+/// Whether the codec that does not copy large payloads agrees with the plain one, which `Links` uses.
+pub(crate) fn agrees_without_copy(message: &Message) -> bool {
+    let (packet, mut plain, mut frame) = (Packet(message.clone()), Vec::new(), Vec::new());
+    let is_encoded = packet.encode_frame(PROTOCOL, &mut plain).is_ok();
+    let Ok(tail) = packet.encode_frame_head(PROTOCOL, &mut frame) else { return !is_encoded };
+    frame.extend_from_slice(&tail.unwrap_or_default());
+    frame == plain
+        && Packet::decode_shared(&frame.split_off(PREFIX).into()).ok() == Packet::decode(&plain[PREFIX..]).ok()
 }
 
 /// Encodes `message`, applies `change` to the bytes, and decodes the result.

@@ -52,8 +52,14 @@ impl World {
         self.apply_to_links(host, Effect::Send { to, lane, message: Packet(letter.message) });
     }
 
-    /// Checks that a message survives its encoding, in runs that have `codec` enabled.
+    /// Checks that a message survives its encoding, in runs that have `codec` enabled. Any run checks its calls, since
+    /// few of them are large.
     fn check_codec(&mut self, message: &Message) {
+        if let Message::Hub { body: HubMessage::Call { .. } | HubMessage::CallWithTerms { .. }, .. } = message
+            && !super::codec::agrees_without_copy(message)
+        {
+            self.observer.fail("ROBUST", self.now, "a call changes if its payload is not copied".to_owned());
+        }
         if self.net_faults.uses_codec {
             self.count("codec_round_trip");
             let decoded = super::codec::round_trip(message);
