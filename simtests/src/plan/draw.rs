@@ -134,7 +134,8 @@ fn fit(point: &mut Point, hub: &HubConfig, bounds: &Bounds, nodes: usize) {
     point.require(!point.has(Reconfigure) && !point.has(SecondHub), &[Settings]);
     point.require(!point.has(Relays), &[RelayedLate, SeedNodes]);
     // A forgotten node is found again only through join addresses, and only a forget in every hub frees a name.
-    point.require(!point.has(SeedNodes) && !point.has(SecondHub), &[Forget]);
+    point.require(!point.has(SeedNodes) && !point.has(SecondHub), &[Forget, Shrinks]);
+    point.require(point.has(Chain) && !point.has(Numbered) && bounds.lease > 0, &[Shrinks]);
     // A drill needs one release and one hub, and restarts any node.
     let hinders_drills = [SecondHub, TwoReleases, SeedNodes, Reconfigure, Relays, Permanent];
     point.require(!hinders_drills.into_iter().any(|it| point.has(it)), &[Drilled]);

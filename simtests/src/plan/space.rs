@@ -102,6 +102,7 @@ space! {
         NoRestarts      5%     1 to 1     Remembered "Crashed nodes stay down until the faults end."
         NoHeals         5%     1 to 1     Remembered "Cuts stay until the faults end."
         Permanent      35%     1 to 1     Any        "Some nodes never return."
+        Shrinks        50%     1 to 1     Remembered "Before a chain, a node is forgotten. It returns in the first partition."
         Endless         0%     1 to 1     Remembered "The run ends with its faults, so only safety is checked."
         Insider         0%     1 to 1     Any        "One member forges messages."
         LongRest        3%     1 to 1     Planned    "The converged cluster must stay idle for a long time."

@@ -37,12 +37,16 @@ impl Generator {
             return chain.iter().map(|phase| phase.renamed(names)).collect();
         }
         let may_forget = !self.has(Feature::SeedNodes) && !self.has(Feature::SecondHub);
+        // A drawn phase seldom leaves a quorum that can drop a name.
+        let first = self
+            .has(Feature::Shrinks)
+            .then(|| Phase { sides: vec![0; self.plan.setup.nodes], act: Some((Forget, self.any_host())) });
         let phases = (0..self.plan.point.get(Feature::Chain)).map(|_| {
             let act =
                 self.random.pick(&ACTS).filter(|act| (may_forget || *act != Forget) && self.random.chance(800_000));
             Phase { sides: self.draw_sides(), act: act.map(|act| (act, self.any_host())) }
         });
-        phases.collect()
+        first.into_iter().chain(phases).collect()
     }
 
     pub(super) fn plan_chain(&mut self) {
