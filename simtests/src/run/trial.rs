@@ -25,8 +25,8 @@ const FIRST_OPERATION: u64 = u64::MAX / 2;
 const STATE_REFUSAL_RATE: u32 = 300_000;
 /// One seed in this many has a trial, because a trial takes a third as long as a run.
 const TRIAL_ONE_IN: u64 = 4;
-/// One further seed in this many has the trial with shards.
-const SHARDS_ONE_IN: u64 = 4 * TRIAL_ONE_IN;
+/// One further seed in this many has the trial with shards, which few of their clusters allow.
+const SHARDS_ONE_IN: u64 = TRIAL_ONE_IN;
 /// How long the last node without a disk dials absent nodes that do not answer, before it leaves.
 const SUCCESSOR_SEARCH_TIME: u64 = 3 * SECOND;
 /// The timeout of a trial's requests, and the deadline of its leaves.

@@ -45,7 +45,7 @@ fn diverted_shards(hub: &Hub, survivors: &[HostId]) -> Option<(Labels, Vec<(Chil
 }
 
 impl Run {
-    /// Starts diverted shards. Then a node crashes and returns, which changes the spread twice.
+    /// Starts diverted shards. Then an owner loses its label for a while, and a node crashes and returns.
     pub(super) fn spread_shards(&mut self, survivors: &[HostId], random: &mut Random) {
         let (Some(heavy), Some(by), Some(victim)) =
             (random.pick(survivors), random.pick(survivors), random.pick(survivors))
@@ -57,7 +57,7 @@ impl Run {
         let hub = self.world.hub(by).filter(|hub| hub.protocol() >= Spread::SINCE && !self.is_over());
         let Some((labels, shards)) = hub.and_then(|hub| diverted_shards(hub, survivors)) else { return };
         self.world.count("trial_shards");
-        self.offer_shards(survivors, &labels);
+        self.offer_shards(survivors, survivors, &labels);
         for (id, owner) in &shards {
             self.start_shard(survivors, by, id, &labels);
             self.expect_within(by, "a shard", self.bounds().answers, |run| {
@@ -65,20 +65,26 @@ impl Run {
                 (found != Some(owner)).then(|| format!("{id} belongs to {found:?} instead of {owner}"))
             });
         }
+        // The ring stays the same, so only the label can move the shard.
+        if let Some(owner) = self.world.host_named(&shards[0].1) {
+            self.offer_shards(survivors, &[owner], &Labels::default());
+            self.offer_shards(survivors, &[owner], &labels);
+        }
         if self.is_over() {
             return;
         }
+        self.world.notify_oracles(&Seen::Healed { survivors });
         self.world.crash(victim, random.coin());
         self.run_until(self.world.now + random.log_between(1, 20 * SECOND));
         self.world.boot(victim, false);
         self.agree(survivors);
-        self.offer_shards(survivors, &labels);
+        self.offer_shards(survivors, survivors, &labels);
     }
 
-    fn offer_shards(&mut self, survivors: &[HostId], labels: &Labels) {
+    fn offer_shards(&mut self, survivors: &[HostId], hosts: &[HostId], labels: &Labels) {
         if !self.is_over() {
             self.world.notify_oracles(&Seen::Healed { survivors });
-            survivors.iter().for_each(|host| self.world.steer(*host, Steer::Labels(labels.clone())));
+            hosts.iter().for_each(|host| self.world.steer(*host, Steer::Labels(labels.clone())));
             self.agree(survivors);
         }
     }
