@@ -62,7 +62,8 @@ impl Plan {
             mail: super::mail::draw_setup(&point, &mut random),
             neighbour: point.has(SecondHub),
             window: point.size(SmallWindow),
-            slice: point.size(SmallSlice),
+            // As with the real limits, one slice of a listing must fit into the window.
+            slice: point.size(SmallSlice).or(point.size(SmallWindow).map(|it| it / 64).filter(|it| *it < children)),
             part: point.size(SlowDisks),
             apart: point.get(FrameGap),
             insider: point.has(Insider).then(|| random.below(nodes)),
