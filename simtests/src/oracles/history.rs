@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use process_hub_checks::{Check, Checker, Event, Outcome};
-use process_hub_core::ExitReason;
 use process_hub_core::driver::{ChildEvent, Effect, Input, Reply, Request};
-use process_hub_core::id::{ChildId, NodeId, RequestId};
+use process_hub_core::hook::HookEvent;
+use process_hub_core::id::{ChildId, NodeId, Pid, RequestId};
 use process_hub_core::request::GetOrStartOutcome;
 use process_hub_core::spec::{ChildSpec, Role};
+use process_hub_core::{ExitReason, Phase, StopReason};
 
 use super::ledger::{attempt_versions, version};
 use super::payload::{operation_of, replied_operation};
@@ -21,6 +22,8 @@ pub(crate) struct History {
     open: BTreeMap<(HostId, RequestId), OpenRequest>,
     /// The host whose node has just left in order.
     just_left: Option<HostId>,
+    /// The last instance of each child whose spec a host's handlers were asked to alter.
+    altered: BTreeMap<(HostId, ChildId), Pid>,
     violations: Vec<(HostId, process_hub_checks::Violation)>,
 }
 
@@ -43,7 +46,13 @@ impl Violation {
 
 impl History {
     pub(crate) fn new(checks: Vec<Check>) -> Self {
-        Self { checker: Checker::new(checks), open: BTreeMap::new(), just_left: None, violations: Vec::new() }
+        Self {
+            checker: Checker::new(checks),
+            open: BTreeMap::new(),
+            just_left: None,
+            altered: BTreeMap::new(),
+            violations: Vec::new(),
+        }
     }
 
     fn record(&mut self, host: HostId, child: &ChildId, event: Event<'_>) {
@@ -70,6 +79,12 @@ impl History {
                 self.checker.process_ended(node(host), self.just_left.take() != Some(host));
             }
             Seen::Healed { .. } => self.checker.wake(),
+            Seen::Effect { host, effect: Effect::Alter { pid, spec, .. } } => {
+                self.altered.insert((host, spec.id.clone()), pid.clone());
+            }
+            Seen::Effect { host, effect: Effect::Hook { event: HookEvent::PostChildrenStart { children }, .. } } => {
+                children.iter().for_each(|child| self.on_start_ended(host, &child.id, truth));
+            }
             Seen::Effect { host, effect: Effect::Start { pid, .. } } => {
                 self.on_child_event(host, pid.sequence, seen, truth)
             }
@@ -84,6 +99,15 @@ impl History {
         }
         let found = self.violations.drain(..);
         violations.extend(found.map(|(host, found)| Violation::of_check(found, truth.now, Some(host))));
+    }
+
+    /// A leave can end an instance while its spec is altered. No driver has started that instance, or reports its end.
+    fn on_start_ended(&mut self, host: HostId, child: &ChildId, truth: &Truth) {
+        let Some(instance) = &self.altered.remove(&(host, child.clone())) else { return };
+        if truth.instance(host, instance.sequence).is_none() && truth.hosts[host].phase == Some(Phase::Leaving) {
+            let event = &ChildEvent::Exited { reason: ExitReason::Shutdown };
+            self.record(host, child, Event::Observed { instance, event, order: Some(StopReason::Leaving) });
+        }
     }
 
     fn on_request(&mut self, host: HostId, node: &NodeId, id: RequestId, request: &Request) {
