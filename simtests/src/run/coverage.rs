@@ -1,4 +1,4 @@
-//! What a run has covered, and what a sweep must cover.
+//! The coverage of a run, and the coverage that a sweep must reach.
 
 use super::sweep::{Summary, oracles};
 use super::{DecisionSource, Run};
@@ -106,7 +106,7 @@ impl Summary {
         format!("runs with a healed partition/a crash/a leave: {rows}\nin fewer than one run of a hundred: {thin}")
     }
 
-    /// What a sweep of this size should have covered, and has not.
+    /// The gaps in the coverage that a sweep of this size must reach.
     pub(super) fn gaps(&self, options: &Options) -> Vec<String> {
         let words = |text: &'static str| text.split_whitespace().collect::<Vec<_>>();
         let is_narrowed = options.focus.is_some() || options.drill.is_some() || options.fixed_strategies().count() > 0;
