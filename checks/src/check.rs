@@ -23,7 +23,8 @@ pub enum Check {
     State,
     /// At rest, all nodes of a part give the same lookups. No premise.
     Agree,
-    /// At rest, the lookups list exactly the instances that run. No premise.
+    /// At rest, the lookups list exactly the instances that run. Only a successor that
+    /// [awaits a state](crate::Part::may_await_state) is not listed yet.
     Truth,
     /// At rest, each declared child has its copies, no other child runs, and no instance begins or ends. No premise.
     Rest,

@@ -24,6 +24,7 @@ pub(crate) struct Child {
     lookups: BTreeMap<NodeId, Lookup>,
     metadata: BTreeMap<NodeId, Metadata>,
     copies: Option<RangeInclusive<usize>>,
+    may_await_state: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -80,6 +81,12 @@ impl Part {
         self.children.entry(child.clone()).or_default().copies = Some(copies);
     }
 
+    /// Tells that a locked member may keep the state of `child`, which the member must not hand over before it has its
+    /// quorum. While no instance serves, a successor may then stand by for that state.
+    pub fn may_await_state(&mut self, child: &ChildId) {
+        self.children.entry(child.clone()).or_default().may_await_state = true;
+    }
+
     /// Judges one child, and returns the start that the part declares.
     pub(crate) fn judge(&self, id: &ChildId, instances: &Instances, verdict: &mut Verdict) -> Option<u64> {
         let (child, nothing) = (self.children.get(id), Lookup::default());
@@ -94,10 +101,13 @@ impl Part {
             }
         }
 
+        let awaits_state = child.is_some_and(|child| child.may_await_state) && lookup.placements.is_empty();
         for (pid, instance) in instances.running.iter().filter(|(pid, _)| self.nodes.contains(&pid.node)) {
             let listed = lookup.placements.iter().find(|copy| copy.pid == *pid);
             let listed = listed.map(|copy| (copy.role, copy.token.clone()));
-            let is_true = listed.is_some() && listed == instance.serving_as && lookup.start == Some(instance.start);
+            let is_true = (listed.is_some() || awaits_state)
+                && listed == instance.serving_as
+                && lookup.start == Some(instance.start);
             verdict.check(Check::Truth, is_true, || {
                 let does =
                     instance.serving_as.as_ref().map(|(role, token)| format!("serves ({role:?}, token {token})"));

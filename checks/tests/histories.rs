@@ -216,6 +216,24 @@ fn holds(checker: &mut Checker, history: &str) -> bool {
 }
 
 #[test]
+fn a_successor_stands_by_at_rest_only_for_the_state_of_a_locked_member() {
+    let child = ChildId::new("c").unwrap();
+    for (history, lookup, is_locked, is_right) in [
+        ("ended a1; began b1 1", &["1"][..], true, true),
+        ("ended a1; began b1 1", &["1"], false, false),
+        ("ended a1; began b1 1; serves b1 1", &["1"], true, false),
+        ("began b1 1", &["1", "a1"], true, false),
+    ] {
+        let (mut checker, mut part) = (Checker::new([Check::Truth]), part(&child, lookup));
+        assert!(holds(&mut checker, &format!("{STARTED}; {history}")));
+        if is_locked {
+            part.may_await_state(&child);
+        }
+        assert_eq!(checker.judge(&part).is_ok(), is_right, "{history}");
+    }
+}
+
+#[test]
 fn without_faults_only_a_leaver_loses_a_running_child() {
     for (then, is_right) in [("left b", true), ("", false)] {
         let history = format!("{STARTED}; monitor b 5 a1; reported b 5 lost; {then}; rest 1 a1");

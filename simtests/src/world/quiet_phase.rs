@@ -182,6 +182,10 @@ impl World {
             let may_wait = has_locked_member || lacks_reports && hosts.iter().any(|host| self.cannot_read(*host, id));
             let able = if may_wait { 0 } else { steering.nodes.iter().filter(is_able).count() };
             part.expects(id, copies(able)..=copies(hosts.len()));
+            // Only a hub with leases keeps states through a lock.
+            if has_locked_member && config.partition.is_leased() && hubs().any(|(_, hub)| !hub.is_locked()) {
+                part.may_await_state(id);
+            }
         }
         // The copy that waits for a locked member may be the active one.
         part.one_active(config.redundancy.model() == Model::ActivePassive && !has_locked_member)
