@@ -101,3 +101,40 @@ fn order_outlasts_a_restart() {
         assert_eq!(trace.has_fired("OBEYED"), fires);
     }
 }
+
+#[test]
+fn leaver_asks_for_no_lease_after_its_release() {
+    for (phase, fires) in [(Phase::Leaving, true), (Phase::Ready, false)] {
+        let (mut trace, view) = (Trace::new(), [0, 1, 2].map(member));
+        trace.see(&Seen::View { host: 0, member: &member(0), view: &view, hash: 7, phase });
+        trace.end_step(0);
+        trace.send(0, 1, HubMessage::LeaseRelease { round: 1 });
+        trace.send(0, 1, HubMessage::LeaseAsk { round: 2, ballot: 0, known: KNOWN });
+        assert_eq!(trace.has_fired("RELEASE"), fires);
+    }
+}
+
+#[test]
+fn rounds_do_not_loop() {
+    for (rounds, fires) in [(10, false), (1_001, true)] {
+        let mut trace = Trace::new();
+        (1..=rounds).for_each(|round| trace.send(0, 1, HubMessage::LeaseAsk { round, ballot: 0, known: KNOWN }));
+        trace.end_step(0);
+        assert_eq!(trace.has_fired("ROUND"), fires);
+    }
+}
+
+#[test]
+fn dropped_name_returns_only_after_an_answer() {
+    for is_answered in [false, true] {
+        let (mut trace, next) = (Trace::new(), Known { epoch: 1, ..KNOWN });
+        trace.send(2, 0, names(KNOWN, 3));
+        trace.receive(2, 0, names(next, 2));
+        trace.end_step(2);
+        if is_answered {
+            trace.receive(2, 0, answer(1, false));
+        }
+        trace.send(2, 0, names(next, 3));
+        assert_eq!(trace.has_fired("SHRINK"), !is_answered);
+    }
+}
