@@ -21,6 +21,8 @@ pub(super) struct Checks {
 #[derive(Debug, Default)]
 struct NodeState {
     confirmed: Vec<ConfirmedView>,
+    /// The ballot that this incarnation has on its disk.
+    saved_ballot: u64,
     /// Whether this step has confirmed a view. The step's starts may belong to the view before.
     is_confirming: bool,
     /// The smallest quorum since the first confirmed view.
@@ -42,6 +44,8 @@ struct ConfirmedView {
     ballot: u64,
     tick: u64,
     members: BTreeSet<Process>,
+    /// Whether the node's vote had to wait for its disk, and the other members' votes made a quorum without it.
+    is_confirmed_by_others: bool,
     /// The instances that the node has started in the view.
     started: Vec<u64>,
 }
@@ -58,11 +62,19 @@ impl Checks {
     pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
         let (node, own) = (at.node, at.node_entry(&mut self.nodes));
         match event {
+            Event::Other(&Seen::StatePersisted { promises: Some((known, _)), .. }) => own.saved_ballot = known.ballot,
             Event::Other(&Seen::Confirmed { ballot: (_, ballot), .. }) => {
+                let awaits_disk = at.truth.saves_states && node.is_guarded() && own.saved_ballot < ballot;
+                let votes = node
+                    .answers
+                    .iter()
+                    .filter(|it| it.is_vote() && it.round.ballot == ballot && it.quorum_state.ballot >= ballot);
+                let voters: BTreeSet<_> = votes.map(|answer| &answer.from.node).collect();
                 own.confirmed.push(ConfirmedView {
                     ballot,
                     tick: at.record.tick,
                     members: processes(at),
+                    is_confirmed_by_others: awaits_disk && voters.len() >= node.quorum().0,
                     started: Vec::new(),
                 });
                 (own.is_confirming, own.min_quorum) = (true, own.min_quorum.or(Some(usize::MAX)));
@@ -128,7 +140,7 @@ impl Checks {
         }
     }
 
-    /// REPORT: a report reaches back only if no earlier incarnation has confirmed a view since (1). It is whole only if
+    /// REPORT: a report reaches back only if no earlier incarnation has voted for a view since (1). It is whole only if
     /// the members of its views without the asker are present (2), and it lists each child that came up in those views
     /// (3). A standby that it lists has not served, and never does (4).
     fn check_report(&self, at: &CheckContext<'_>, to: &Member, report: &WireHistory) {
@@ -137,7 +149,7 @@ impl Checks {
         let is_missed = |view: &&ConfirmedView| view.ballot > *since && !view.members.contains(&asker.id);
         let basis = self.nodes.get(asker.id).and_then(|it| it.confirmed.iter().find(|view| view.ballot == *since));
         let earlier = at.record.nodes[..at.node.id].iter().filter(|node| node.host == at.node.host);
-        let mut forgotten = earlier.flat_map(|node| &self.nodes[node.id].confirmed).filter(is_missed);
+        let mut forgotten = earlier.flat_map(|node| self.nodes[node.id].voted_views()).filter(is_missed);
         let has_gap = forgotten.any(|view| basis.is_some_and(|basis| basis.tick < view.tick));
         let (present, missed) = (processes(at), || own.confirmed.iter().filter(is_missed));
         let mut started = missed().flat_map(|view| &view.started).filter_map(|sequence| at.instance(*sequence));
@@ -153,6 +165,10 @@ impl Checks {
 }
 
 impl NodeState {
+    fn voted_views(&self) -> impl Iterator<Item = &ConfirmedView> {
+        self.confirmed.iter().filter(|view| !view.is_confirmed_by_others || view.ballot <= self.saved_ballot)
+    }
+
     /// PROVEN: a node uses a state that it kept through a lock only once, in one view, all members have sent a whole
     /// report without the child (2, 3), a quorum's reports reach back (1), and no committed standby has served (4).
     fn check_kept_state_use(&self, at: &CheckContext<'_>, source: u64) {
