@@ -255,7 +255,13 @@ impl RunArgs {
             sabotage: self.sabotage,
             ..Options::default()
         };
-        self.with.iter().try_fold(options, |options, strategy| options.with(strategy))
+        let options = self.with.iter().try_fold(options, |options, strategy| options.with(strategy))?;
+        for strategy in self.with.iter().filter(|strategy| !options.wanted.contains(&Some(strategy.as_str()))) {
+            eprintln!(
+                "warning: `--with {strategy}` has no effect, because a later `--with` names a strategy of its kind"
+            );
+        }
+        Ok(options)
     }
 }
 
@@ -362,6 +368,7 @@ fn read_decisions(file: &Path) -> Result<Decisions, String> {
 
 /// Shrinks a failing run and writes the result to `out`.
 fn shrink_to_file(decisions: &Decisions, out: &Path) -> Result<(), String> {
+    eprintln!("shrinking can take some minutes");
     let Shrunk { decisions, violation, events: (before, after), tries } = shrink(decisions)?;
     write(out, &decisions.to_regression())?;
     println!("{before} events, {after} left after {tries} tries");
