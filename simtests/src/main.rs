@@ -256,6 +256,11 @@ impl RunArgs {
             ..Options::default()
         };
         let options = self.with.iter().try_fold(options, |options, strategy| options.with(strategy))?;
+        if self.profile == Profile::Chain && self.nodes.is_some_and(|nodes| nodes != 3) {
+            eprintln!(
+                "warning: `--nodes` has no effect on the profile `chain`, which has three nodes: use `long-chain`"
+            );
+        }
         for strategy in self.with.iter().filter(|strategy| !options.wanted.contains(&Some(strategy.as_str()))) {
             eprintln!(
                 "warning: `--with {strategy}` has no effect, because a later `--with` names a strategy of its kind"
