@@ -73,7 +73,7 @@ fn repeats(lines: &[(LineKind, &str)]) -> BTreeSet<usize> {
 
 /// Returns the indexes of the lines that mention a name from `message`: a word with a digit, a quoted word, or a
 /// child's id. Names are taken rarest first. After the first, a name is included only if all its lines fit in
-/// `SUBJECT_LINES`.
+/// `SUBJECT_LINES`. The last acts of the named children fill the remaining room.
 fn subject_lines(
     lines: &[(LineKind, &str)],
     message: &str,
@@ -83,7 +83,7 @@ fn subject_lines(
     let quoted: BTreeSet<&str> = message.split(['"', '`']).skip(1).step_by(2).collect();
     let numbered = message.split(|c| !is_in_word(c)).filter(|word| word.contains(|c: char| c.is_ascii_digit()));
     let named = children.iter().copied().filter(|child| mentions(message, child));
-    let names: BTreeSet<&str> = numbered.chain(quoted).chain(named).filter(|name| !name.is_empty()).collect();
+    let names: BTreeSet<&str> = numbered.chain(quoted).chain(named.clone()).filter(|name| !name.is_empty()).collect();
     let lines_of = |name| (0..lines.len()).filter(|&at| mentions(lines[at].1, name)).collect::<Vec<_>>();
     let mut found: Vec<_> = names.into_iter().map(lines_of).filter(|lines| !lines.is_empty()).collect();
     found.sort_by_key(Vec::len);
@@ -100,6 +100,13 @@ fn subject_lines(
             subject.extend(lines.iter().take(SUBJECT_LINES / 2).chain(lines.iter().rev().take(SUBJECT_LINES / 2)));
         }
     }
+    let acts =
+        |text: &str| named.clone().any(|child| text.strip_prefix(child).is_some_and(|it| it.starts_with(" on ")));
+    for at in (0..lines.len()).rev().filter(|at| acts(lines[*at].1) && !repeats.contains(at)) {
+        if subject.len() < SUBJECT_LINES {
+            subject.insert(at);
+        }
+    }
     subject
 }
 
@@ -108,7 +115,7 @@ fn is_in_word(c: char) -> bool {
 }
 
 /// Whether `text` has `name`, and not only as part of a longer word.
-fn mentions(text: &str, name: &str) -> bool {
+pub(crate) fn mentions(text: &str, name: &str) -> bool {
     text.match_indices(name)
         .any(|(at, _)| !text[..at].ends_with(is_in_word) && !text[at + name.len()..].starts_with(is_in_word))
 }
@@ -155,6 +162,15 @@ mod tests {
         assert_eq!(kept.len(), MAX_LINES);
         assert!([200, 300, 399, 400, 404, 500, 600, 999].iter().all(|at| kept.contains(at)), "{kept:?}");
         assert!(!kept.contains(&401) && !kept.contains(&0));
+    }
+
+    #[test]
+    fn a_rare_number_does_not_crowd_out_the_acts_of_the_named_child() {
+        let mut lines = vec![(LineKind::Step, "desk on n1 asks rent"); 300];
+        lines[100] = (LineKind::Step, "rent on n2 sets a timer");
+        lines[250] = (LineKind::Step, "desk on n1 stores 3152");
+        let kept = kept(&lines, "rent is 3152 ms late");
+        assert!(kept.contains(&100) && kept.contains(&250), "{kept:?}");
     }
 
     #[test]

@@ -1,21 +1,21 @@
 //! Builds the story (the list of events) and the HTML page of a failed run, by replaying the nodes' flight records (the
 //! logs of their inputs).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use driver::core::driver::{ChildEvent, Effect, Effects, Input, Packet};
-use driver::core::id::{HubId, NodeId};
+use driver::core::id::{ChildId, HubId, NodeId};
 use driver::core::spec::ChildSpec;
 use driver::core::wire::record::RecordedStep;
 use driver::core::{CallKey, ExitReason, Lane, Node, StateUse};
 use driver::record::Piece;
 use process_hub_viewer::{About, History, Recorder, Story, What};
 
-use crate::excerpt::{LineKind, omitted_lines, printable};
+use crate::excerpt::{LineKind, mentions, omitted_lines, printable};
 use crate::failure::Failure;
 use crate::log::{Event, Log};
 use crate::platform::name;
@@ -39,6 +39,8 @@ pub(crate) fn add_story_and_page(failure: &mut Failure, log: &Log, runner: &Runn
     let (story, sorts, nodes, instances, calls, in_flight) = Default::default();
     let mut replay = Replay {
         log,
+        message: &failure.message,
+        shown_children: log.called_children.iter().cloned().collect(),
         recorder,
         story,
         line_kinds: sorts,
@@ -57,14 +59,14 @@ pub(crate) fn add_story_and_page(failure: &mut Failure, log: &Log, runner: &Runn
         (replay.t, replay.lane) = (to_micros(*at), lane(*machine));
         replay.replay_event(event);
     }
-    let Replay { mut recorder, mut story, line_kinds: sorts, t, .. } = replay;
+    let Replay { mut recorder, mut story, line_kinds: sorts, shown_children, t, .. } = replay;
     recorder.happens(t, 0, What::Other, "The test fails.", None);
     recorder.violation(t, None, &format!("{:?}", failure.promise), None, &failure.outcome());
     story.promise = failure.promise.to_string();
     failure.story = story.lines.iter().map(|line| format!("{:7.3} s  {}", line.t as f64 / 1e6, line.text)).collect();
     let lines: Vec<_> = sorts.into_iter().zip(story.lines.iter().map(|line| line.text.as_str())).collect();
     failure.omitted_lines =
-        omitted_lines(&lines, &failure.message, &log.called_children.iter().map(|id| id.as_str()).collect());
+        omitted_lines(&lines, &failure.message, &shown_children.iter().map(|id| id.as_str()).collect());
     failure.page = dir.map(|dir| {
         let file = format!("{}-{}.html", test.replace(|c: char| !c.is_alphanumeric(), "_"), failure.seed);
         write(dir, &file, &recorder.finish(t), &story).map_err(|error| {
@@ -92,6 +94,9 @@ struct Instance {
 
 struct Replay<'a> {
     log: &'a Log,
+    /// The failure's message.
+    message: &'a str,
+    shown_children: BTreeSet<ChildId>,
     recorder: Recorder,
     story: Story,
     /// The category of each line in `story`. It decides which lines a shortened report keeps.
@@ -129,7 +134,7 @@ impl Replay<'_> {
             Event::Cut(to, cut) => self.recorder.cut(self.t, self.lane, lane(*to), *cut),
             Event::Fault(text) => self.add_story_line(text, LineKind::Fault),
             Event::Note(text) => self.add_story_line(text, LineKind::Step),
-            Event::Dropped(spec, cause) if !self.log.is_shard(spec) && self.is_called(spec) => {
+            Event::Dropped(spec, cause) if !self.log.is_shard(spec) && self.is_in_story(spec) => {
                 let text = format!("The state of {} on {} is dropped: {cause}.", spec.id, name(self.lane as usize));
                 self.add_story_line(&text, LineKind::Failure);
             }
@@ -270,19 +275,22 @@ impl Replay<'_> {
     }
 
     /// Returns a sentence about a child, and adds it to the story unless it is filtered out. If callers addressed any
-    /// children, the story covers only those. Shards (the children that host durable children) appear only if they
-    /// fail.
+    /// children, the story covers only those, and the children that the failure names. Shards (the children that host
+    /// durable children) appear only if they fail.
     fn describe_child(&mut self, spec: &ChildSpec, does: &str, sort: LineKind) -> String {
         let text = format!("{} on {} {does}.", spec.id, name(self.lane as usize));
-        let is_shown = if self.log.is_shard(spec) { sort == LineKind::Failure } else { self.is_called(spec) };
+        let is_shown = if self.log.is_shard(spec) { sort == LineKind::Failure } else { self.is_in_story(spec) };
         if is_shown {
+            self.shown_children.insert(spec.id.clone());
             self.push_line(&text, sort);
         }
         text
     }
 
-    fn is_called(&self, spec: &ChildSpec) -> bool {
-        self.log.called_children.is_empty() || self.log.called_children.contains(&spec.id)
+    fn is_in_story(&self, spec: &ChildSpec) -> bool {
+        self.log.called_children.is_empty()
+            || self.log.called_children.contains(&spec.id)
+            || mentions(self.message, spec.id.as_str())
     }
 }
 

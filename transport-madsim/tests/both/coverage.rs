@@ -62,6 +62,20 @@ fn the_summary_counts_and_warns() {
 }
 
 #[test]
+fn a_story_shows_an_uncalled_child_that_the_failure_names() {
+    let failure = lots().try_run(async |cluster| {
+        cluster.quiet().await;
+        bid(cluster.clone(), 3).await;
+        for id in ["urn", "jug"] {
+            cluster.hub(0).get_or_start::<Lot>(id, cluster.wall_clock()).await.unwrap();
+        }
+        panic!("urn is unsold");
+    });
+    let report = failure.unwrap_err().to_string();
+    assert!(report.contains("urn on n") && !report.contains("jug on n"), "{report}");
+}
+
+#[test]
 fn a_story_shows_a_watch_and_its_end() {
     let failure = lots().try_run(async |cluster| {
         bid(cluster.clone(), 3).await;
