@@ -21,8 +21,9 @@ use crate::{Result, report};
 const CALLERS: usize = 256;
 const CALLS: usize = 1_000 * CALLERS;
 
-/// Parts of the type names of the driver's, the writers' and the readers' futures. The first match counts.
-const TASKS: [&str; 3] = ["Driver::run", "Writer::run", "::session::"];
+/// Parts of the type names of the driver's, the writers' and the readers' futures. The first match counts. Earlier
+/// commits spawn the driver itself.
+const TASKS: [&[&str]; 3] = [&["Movable::", "Driver::run"], &["Writer::run"], &["::session::"]];
 /// The processor time of each of [`TASKS`] in this process, in nanoseconds.
 static USED: [AtomicU64; 3] = [const { AtomicU64::new(0) }; 3];
 
@@ -31,7 +32,8 @@ struct Timed(Tokio);
 
 impl Runtime for Timed {
     fn spawn<F: Future<Output = ()> + Send + 'static>(&self, future: F) {
-        let Some(task) = TASKS.iter().position(|name| std::any::type_name::<F>().contains(name)) else {
+        let name = std::any::type_name::<F>();
+        let Some(task) = TASKS.iter().position(|parts| parts.iter().any(|part| name.contains(part))) else {
             return self.0.spawn(future);
         };
         let mut future = Box::pin(future);
