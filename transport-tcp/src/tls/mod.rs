@@ -157,7 +157,9 @@ mod tests {
     use std::path::Path;
 
     use driver::Listener;
-    use process_hub_embed::credentials::{EXPIRY_WARNING_PERIOD, stamp};
+    use process_hub_embed::credentials::EXPIRY_WARNING_PERIOD;
+    #[cfg(unix)]
+    use process_hub_embed::credentials::stamp;
     use rcgen::string::Ia5String;
     use rcgen::{CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose as Usage, IsCa, KeyPair, SanType};
     use tempfile::TempDir;
