@@ -15,6 +15,7 @@ pub(crate) struct Key {
 }
 
 impl Key {
+    #[cfg(feature = "gateway")]
     pub(crate) fn scoped(self, scope: impl Fn(&str) -> String) -> Self {
         Self { name: scope(&self.name), older: self.older.as_deref().map(scope) }
     }
