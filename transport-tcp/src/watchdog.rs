@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
 
-/// The longest time for which no worker may poll. Each period costs an idle node two wake-ups.
+/// The longest time for which no worker may poll. Each period costs an idle node one wake-up.
 const PERIOD: Duration = Duration::from_millis(250);
 
 /// The origin of the clock by which all nodes of the process find blocking callbacks.
 static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// A thread that spawns an empty task once per [`PERIOD`]. It ends when the last clone is dropped.
+/// A thread that spawns an empty task once per [`PERIOD`] while a worker is busy. It ends when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct Watchdog {
     _keep: mpsc::Sender<()>,
@@ -25,11 +25,15 @@ impl Watchdog {
     /// Starts the thread. Without a second worker to wake, the thread only advances the clock.
     pub(crate) fn start(handle: Handle) -> Self {
         let (keep, dropped) = mpsc::channel();
-        let has_second_worker = handle.metrics().num_workers() > 1;
+        let metrics = handle.metrics();
+        let has_second_worker = metrics.num_workers() > 1;
+        // The count is odd while a worker sleeps.
+        let is_any_busy =
+            move || (0..metrics.num_workers()).any(|at| metrics.worker_park_unpark_count(at).is_multiple_of(2));
         let watch = move || {
             while dropped.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout) {
                 driver::advance_coarse_clock(u32::try_from(ORIGIN.elapsed().as_secs()).unwrap_or(u32::MAX));
-                if has_second_worker {
+                if has_second_worker && is_any_busy() {
                     drop(handle.spawn(async {}));
                 }
             }
