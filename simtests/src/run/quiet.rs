@@ -51,11 +51,11 @@ impl Run {
             match parts.iter().map(|part| self.world.judge_part(part)).collect() {
                 Ok(serving) if at_rest + 1 >= IDLE_POLLS && self.world.now >= recovered => return serving,
                 Ok(_) => at_rest += 1,
-                Err(violation) if self.world.now >= until => self.world.observer.report(violation),
+                Err(violation) if self.world.now >= until + self.world.time_to_count_casts(&violation) => {
+                    self.world.observer.report(violation);
+                    break;
+                }
                 Err(_) => at_rest = 0,
-            }
-            if self.world.now >= until && at_rest == 0 {
-                break;
             }
         }
         Vec::new()

@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 
 use process_hub_checks::{Check, Part};
-use process_hub_core::config::{Distribution, Model, Partition};
+use process_hub_core::config::{Distribution, Model, Partition, limits};
 use process_hub_core::id::{Member, NodeId};
 use process_hub_core::steering::NodeSteering;
 use process_hub_core::{Hub, NotReady};
 
 use super::World;
-use crate::base::HostId;
+use crate::base::{HostId, micros};
 use crate::oracles::ledger::version;
 use crate::oracles::seen::Violation;
 
@@ -74,6 +74,14 @@ impl World {
             self.judge(cluster, knows_all && clusters.len() == 1)?;
         }
         Ok(clusters.into_iter().next().unwrap_or_default())
+    }
+
+    /// A node keeps the casts of a child that runs nowhere, and counts them only when they expire. Returns that time in
+    /// microseconds if the violation is about such casts, and otherwise zero.
+    pub(crate) fn time_to_count_casts(&self, violation: &Violation) -> u64 {
+        let instances = violation.child.as_deref().and_then(|child| self.observer.truth.live.get(child));
+        let are_kept = violation.oracle == Check::Counted.name() && instances.is_none_or(|all| all.is_empty());
+        if are_kept { micros(limits::BACKLOG_TIME) } else { 0 }
     }
 
     /// Whether the hosts of a part have different settings in effect, and one host cannot adopt those of the others.
