@@ -171,8 +171,8 @@ pub(crate) struct World {
     /// Whether each node has a second hub. `second_hub_requests` holds the requests sent to that hub.
     pub(crate) has_second_hub: bool,
     pub(crate) second_hub_requests: BTreeSet<RequestId>,
-    /// Whether the second hub has accepted a start of its children since the faults ended, and has kept running.
-    pub(crate) is_second_hub_refilled: bool,
+    /// The hosts whose second hub has accepted a start since the faults ended, and since the children were last lost.
+    pub(crate) second_hub_refilled_by: BTreeSet<HostId>,
     pub(crate) observer: Observer,
     pub(crate) contract_state: ContractState,
     pub(crate) trace: Trace,
@@ -237,7 +237,7 @@ impl World {
             insider: None,
             has_second_hub: false,
             second_hub_requests: BTreeSet::new(),
-            is_second_hub_refilled: false,
+            second_hub_refilled_by: BTreeSet::new(),
             insider_captures: VecDeque::new(),
             observer: watch,
             trace: Trace::new(seed),

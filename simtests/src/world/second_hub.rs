@@ -43,7 +43,9 @@ impl World {
         }
         // A drill may restart all nodes at once, which loses the children again.
         let has_all = |hub: &Hub| hub.registry().iter().count() == CHILDREN;
-        self.is_second_hub_refilled &= (0..self.hosts.len()).any(|other| self.second_hub(other).is_some_and(has_all));
+        if !(0..self.hosts.len()).any(|other| self.second_hub(other).is_some_and(has_all)) {
+            self.second_hub_refilled_by.clear();
+        }
         self.ask_second_hub(host, Request::OpenHub(HubConfig { id: name(), ..config }.into(), options));
         self.start_second_hub_children(host);
     }
@@ -118,7 +120,14 @@ impl World {
             effect @ (Effect::Send { .. } | Effect::SampleLoad { .. }) => {
                 return self.apply_effect(host, effect, &mut Vec::new());
             }
-            Effect::Reply { reply: Reply::Start(Ok(_)), .. } => return self.is_second_hub_refilled = self.healed,
+            Effect::Reply { reply: Reply::Start(Ok(_)), .. } => {
+                if self.healed {
+                    self.second_hub_refilled_by.insert(host);
+                } else {
+                    self.second_hub_refilled_by.clear();
+                }
+                return;
+            }
             // Ignore all other effects: the second hub's children have no mailboxes and receive no calls.
             _ => return,
         };
@@ -152,9 +161,11 @@ impl World {
         let wanted: usize = first.registry().iter().map(|(id, _)| first.owners(id).len()).sum();
         let runs: usize = hubs.iter().map(|hub| hub.local_len()).sum();
         // Faults may lose any number of children, since this hub has no disk. A later start declares them all again,
-        // but the hub rejects it while it has no quorum or uses the guided distribution.
+        // but the hub rejects that start while it joins, has no quorum or uses the guided distribution. A start on a
+        // host that stays cut off never reaches the survivors.
+        let is_refilled = survivors.iter().any(|host| self.second_hub_refilled_by.contains(host));
         let declared = first.registry().iter().count();
-        if self.is_second_hub_refilled && declared != CHILDREN {
+        if is_refilled && declared != CHILDREN {
             return Some(format!("{declared} of {CHILDREN} children are declared"));
         }
         if runs != wanted {
