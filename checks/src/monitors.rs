@@ -101,7 +101,10 @@ impl Monitors {
             // A stop between two instances ends none. After faults, a node may also have missed the last instance.
             (None, EndReason::Stopped) => {
                 let has_finished = self.fates.values().any(|fate| fate.explains(&EndReason::Finished));
-                is_explained() || self.saw_removal.contains(node) && !(has_finished && is_planned(verdict))
+                // A node that gets the stop before the start never lists the child, so only other nodes see the removal.
+                let missed_start = !self.listed.contains_key(node) && !self.saw_removal.is_empty();
+                is_explained()
+                    || (self.saw_removal.contains(node) || missed_start) && !(has_finished && is_planned(verdict))
             }
             (None, _) => is_explained(),
         };
