@@ -179,6 +179,10 @@ impl World {
         let has_locked_member = judges_alone && hub.view().iter().any(is_locked);
         let is_minority = hub.is_locked() && !(1..=hosts.len()).contains(&self.observer.truth.bounds.quorum);
         let copies = |nodes| if is_minority { 0 } else { config.redundancy.copies(nodes).min(nodes) };
+        // A locked member stays an owner, and so counts for the number of copies.
+        let is_outside = |member: &&Member| !hosts.iter().any(|host| name(host) == member.node);
+        let locked = hub.view().iter().filter(is_outside).filter(|member| judges_alone && is_locked(member)).count();
+        let most = copies(hosts.len() + locked).min(hosts.len());
         // Protocol 2 cannot report an unreadable child.
         let lacks_reports = hosts.iter().any(|host| self.hosts[*host].protocols.last() == Some(&2));
         for (id, spec) in hub.registry().iter().filter_map(|(id, row)| Some((id, row.spec?))) {
@@ -189,7 +193,7 @@ impl World {
             };
             let may_wait = has_locked_member || lacks_reports && hosts.iter().any(|host| self.cannot_read(*host, id));
             let able = if may_wait { 0 } else { steering.nodes.iter().filter(is_able).count() };
-            part.expects(id, copies(able)..=copies(hosts.len()));
+            part.expects(id, copies(able)..=most);
             // Only a hub with leases keeps states through a lock.
             if has_locked_member && config.partition.is_leased() && hubs().any(|(_, hub)| !hub.is_locked()) {
                 part.may_await_state(id);
