@@ -51,6 +51,7 @@ const CASES: &[(Check, &str, &str, &str)] = &[
     (Check::Monitors, "monitor b 5 a1; ended a1; panicked a1", "reported b 5 failed", "reported b 5 unknown"),
     (Check::Monitors, "watch b 5; ended a1; panicked a1", "reported b 5 failed", "reported b 5 stopped"),
     (Check::Monitors, "watch b 5; ended a1; moved a1", "listed b -; reported b 5 stopped", "reported b 5 moved"),
+    (Check::Monitors, "watch c 5; ended a1; moved a1", "listed b -; reported c 5 stopped", "reported c 5 stopped"),
     (Check::Monitors, "watch b 5; ended a1; panicked a1", "reported b 5 failed; rest -", "rest -"),
     (Check::Listed, "", "listed b 2", "listed b -"),
     (
