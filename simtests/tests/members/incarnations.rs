@@ -172,8 +172,20 @@ fn incarnation_with_older_clock_loses_nothing() {
     c.assert_converged();
 }
 
+/// The `Debug` output of the one struct of this name in a hub's state.
+fn printed_struct<'a>(state: &'a str, name: &str) -> &'a str {
+    let rest = &state[state.find(name).unwrap()..];
+    let mut depth = 0;
+    let end = rest.find(|letter| {
+        depth += i32::from(letter == '{') - i32::from(letter == '}');
+        letter == '}' && depth == 0
+    });
+    &rest[..=end.unwrap()]
+}
+
 /// Invariant MEMORY in `simtests/README.md`: after 10,000 children have been started and stopped (100,000 with
-/// `SIM_LONG=1`), each hub's state is at most 1.2 times as large as before.
+/// `SIM_LONG=1`), the two records of recent ends keep their limits. The rest of each hub's state is at most 1.2 times
+/// as large as before.
 #[test]
 #[ignore = "long"]
 fn churn_leaves_nothing_behind() {
@@ -193,7 +205,13 @@ fn churn_leaves_nothing_behind() {
     c.run_for_secs(4);
     for (node, before) in c.up().iter().zip(before) {
         assert_eq!(c.declared(node), 100);
-        let now = c.state_size(node);
+        let state = format!("{:?}", c.hub(node));
+        let [ends, reasons] = ["PastEnds {", "RecentReasons {"].map(|name| printed_struct(&state, name));
+        assert_eq!(ends.matches(" End {").count(), 8_192, "{node}");
+        // An end prints in less than 128 bytes, and a reason in 8.
+        assert!(ends.len() <= 8_192 * 128, "{node}: {} bytes of ends", ends.len());
+        assert!(reasons.len() <= 65_536 * 8, "{node}: {} bytes of reasons", reasons.len());
+        let now = c.state_size(node) - ends.len() - reasons.len();
         println!("{node}: {before} bytes, then {now}");
         assert!(now * 10 <= before * 12, "{node}: {before} bytes, then {now}");
     }
