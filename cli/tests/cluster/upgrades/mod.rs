@@ -26,6 +26,11 @@ mod metadata;
 
 const COUNT: usize = 60;
 const CALLS_A_SECOND: u32 = 200;
+const OLDEST: u16 = *VERSIONS.start();
+const PREVIOUS: u16 = PROTOCOL - 1;
+
+/// The smallest shift of this build's protocol versions that leaves none in common with the original ones.
+const SHIFT: u16 = PROTOCOL - OLDEST + 1;
 
 /// The program that the nodes run.
 #[derive(Clone, Copy, Debug)]
@@ -45,8 +50,8 @@ enum Release {
 impl Release {
     fn program(self) -> (Command, String) {
         match self {
-            Release::Previous => Release::Protocol(PROTOCOL - 1).program(),
-            Release::Oldest => Release::Protocol(*VERSIONS.start()).program(),
+            Release::Previous => Release::Protocol(PREVIOUS).program(),
+            Release::Oldest => Release::Protocol(OLDEST).program(),
             Release::Protocol(version) => match std::env::var_os(format!("PROGRAM_WITH_PROTOCOL_{version}")) {
                 Some(program) => (Command::new(program), String::new()),
                 None => (Command::new(PROGRAM), format!("--max-protocol {version}")),
@@ -67,11 +72,20 @@ type Step = (&'static str, Release, fn(&[&Node]));
 
 const USUAL: Release = Release::This("");
 
+/// `UPGRADES=last` runs the first five steps, so those are for the last release in `.ci/previous-release`. That release
+/// has this build's protocol until a message changes.
 const STEPS: &[Step] = &[
     ("the new release", USUAL, |nodes| {
         speak(nodes, PROTOCOL);
         metadata::changes(nodes);
     }),
+    ("back to protocol 8", Release::Protocol(8), |nodes| speak(nodes, 8)),
+    ("the new release, limited to protocol 8", Release::This("--max-protocol 8"), |nodes| {
+        speak(nodes, 8);
+        metadata::changes(nodes);
+    }),
+    ("back from the release limited to protocol 8", Release::Protocol(8), |nodes| speak(nodes, 8)),
+    ("from protocol 8 to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
     ("back to protocol 7", Release::Protocol(7), |nodes| speak(nodes, 7)),
     ("the new release, limited to protocol 7", Release::This("--max-protocol 7"), |nodes| {
         speak(nodes, 7);
@@ -192,20 +206,23 @@ fn node_limiting_the_protocol_is_reported() {
     meet(&[&n1, &n2, &n3]);
     let table = String::from_utf8(run(&["members", "--admin", &n2.admin]).stdout).unwrap();
     let column: Vec<&str> = table.lines().filter_map(|line| line.split_whitespace().next_back()).collect();
-    assert_eq!(column, ["PROTOCOL", "8", "8", "7"]);
+    assert_eq!(column.join(" "), format!("PROTOCOL {PROTOCOL} {PROTOCOL} {PREVIOUS}"));
 
     n3.signal(Signal::TERM);
     n3.ended();
+    let newest = format!("protocol={PROTOCOL}");
+    let held = format!("protocol={PREVIOUS} held_by=\"n3\"");
     until("the version has fallen and risen", || {
         let log = n1.log();
         let printed: Vec<_> =
             log.iter().filter_map(|line| Some(line.split_once("members speak hub=demo ")?.1)).collect();
-        when(printed == ["protocol=8", "protocol=7 held_by=\"n3\"", "protocol=8"], format!("{printed:?}"))
+        when(printed == [&newest, &held, &newest], format!("{printed:?}"))
     });
 
     let refused = run(&["node", "--name", "n4", "--listen", "127.0.0.1:0", "--admin", "off", "--max-protocol", "1"]);
     let printed = String::from_utf8(refused.stderr).unwrap();
-    assert!(refused.status.code() == Some(2) && printed.contains("protocol versions 2 to 8"), "{printed}");
+    let versions = format!("protocol versions {OLDEST} to {PROTOCOL}");
+    assert!(refused.status.code() == Some(2) && printed.contains(&versions), "{printed}");
 }
 
 #[test]
@@ -270,7 +287,8 @@ fn far_apart(node: &Node) -> String {
     thread::spawn(move || {
         for newer in listener.incoming().flatten() {
             let Ok(older) = TcpStream::connect(&target) else { return };
-            let _ = shift(&newer, &older, 7).and_then(|()| shift(&older, &newer, -7));
+            let by = SHIFT.cast_signed();
+            let _ = shift(&newer, &older, by).and_then(|()| shift(&older, &newer, -by));
             let _ = newer.shutdown(Shutdown::Write);
         }
     });
@@ -284,8 +302,10 @@ fn node_without_a_common_version_is_rejected() {
     let before = agreed(&[&n1, &n2], COUNT);
 
     let n3 = Node::start("n3", &["--join", &far_apart(&n1)]);
-    for (node, theirs) in [(&n1, "9 to 15"), (&n3, "0 to 1")] {
-        let words = format!("the other side speaks protocol versions {theirs}, this node 2 to 8");
+    let newer = format!("{} to {}", OLDEST + SHIFT, PROTOCOL + SHIFT);
+    let older = format!("0 to {}", OLDEST - 1);
+    for (node, theirs) in [(&n1, newer), (&n3, older)] {
+        let words = format!("the other side speaks protocol versions {theirs}, this node {OLDEST} to {PROTOCOL}");
         until(&words, || {
             when(node.log().iter().any(|line| line.contains("ERROR") && line.contains(&words)), node.log())
         });
