@@ -17,13 +17,20 @@ include!(env!("OLD_EXAMPLES"));
 const EXAMPLES: &[Program] = &[];
 
 fn main() -> ExitCode {
-    let mut programs = [promise_4e9edfe::PROGRAMS, promise_2fa9f2a::PROGRAMS, promise_80cd4601::PROGRAMS, EXAMPLES]
-        .into_iter()
-        .flatten();
+    let lists = [
+        promise_4e9edfe::PROGRAMS,
+        promise_2fa9f2a::PROGRAMS,
+        promise_80cd4601::PROGRAMS,
+        promise_cc4e7761::PROGRAMS,
+        EXAMPLES,
+    ];
+    let mut programs = lists.into_iter().flatten();
+
     let Ok(wanted) = std::env::var("PROGRAM") else {
         programs.for_each(|(name, _)| println!("{name}"));
         return ExitCode::SUCCESS;
     };
+
     let (_, run) = programs.find(|(name, _)| *name == wanted).expect("PROGRAM must be one of the listed names");
     run().report()
 }
