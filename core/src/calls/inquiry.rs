@@ -19,9 +19,8 @@ use crate::requests::Caller;
 use crate::small_map::SmallMap;
 use crate::step::Step;
 use crate::time::Time;
+use crate::wire::version::INQUIRIES_SINCE;
 
-/// The first protocol version in which a node can ask about its unanswered calls.
-const INQUIRY_PROTOCOL: u16 = 4;
 /// The interval at which a node asks about its calls that have no answer.
 const INQUIRY_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -45,7 +44,7 @@ impl Calls {
     /// Asks `host` about the unanswered calls to it when a new link opens, since the old link may have lost calls or
     /// replies. A node of an older protocol version cannot be asked, so the calls to it fail at once.
     pub(crate) fn inquire_after_reconnect(&mut self, step: &mut Step<'_>, topology: &Topology, host: &Member) {
-        if topology.protocol_with(&host.node) >= INQUIRY_PROTOCOL {
+        if topology.protocol_with(&host.node) >= INQUIRIES_SINCE {
             self.inquire(step, topology, host)
         } else {
             self.fail_calls_to(step, host)
@@ -74,7 +73,7 @@ impl Calls {
     }
 
     fn send_inquiry(&self, step: &mut Step<'_>, topology: &Topology, host: &Member, numbers: &[u64], repeat: bool) {
-        if topology.protocol_with(&host.node) < INQUIRY_PROTOCOL || !topology.can_call(host) {
+        if topology.protocol_with(&host.node) < INQUIRIES_SINCE || !topology.can_call(host) {
             return;
         }
         for numbers in numbers.chunks(limits::BATCH) {

@@ -10,9 +10,7 @@ use crate::peers::Topology;
 use crate::protocol::CallRef;
 use crate::request::CallError;
 use crate::step::Step;
-
-/// The first protocol version with services.
-const SERVICES_PROTOCOL: u16 = 5;
+use crate::wire::version::SERVICES_SINCE;
 
 impl Call {
     /// The node whose service is called; `None` for a message to a child.
@@ -29,7 +27,7 @@ impl Calls {
             let call = Some(CallKey { caller: topology.me.clone(), number });
             return self.deliver_to_service(step, topology, id, QueuedMessage { call, payload, trace });
         }
-        let to = match topology.peers.get(node).filter(|_| topology.protocol_with(node) >= SERVICES_PROTOCOL) {
+        let to = match topology.peers.get(node).filter(|_| topology.protocol_with(node) >= SERVICES_SINCE) {
             None => return self.fail(step, number, CallError::NotFound),
             Some(peer) if peer.channel.is_congested() => return self.fail(step, number, CallError::Overloaded),
             Some(peer) => &peer.member,

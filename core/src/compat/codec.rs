@@ -5,11 +5,8 @@ use alloc::vec::Vec;
 use super::message::{HubMessage, Message};
 use crate::driver::Packet;
 use crate::wire::codec::{decode_body, encode_versioned, framed};
-use crate::wire::version::OLDEST;
+use crate::wire::version::{FROZEN_TYPES_SINCE, OLDEST};
 use crate::wire::{DecodeError, EncodeError, PROTOCOL, VERSIONS};
-
-/// The protocol version that the frozen (deprecated) message types represent.
-const FROZEN: u16 = 3;
 
 #[deprecated(note = "use `Packet::encode`")]
 pub fn encode(message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
@@ -20,7 +17,7 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
 pub fn encode_in(version: u16, message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
     // Encode directly where possible, without converting to `Packet`, so that the fields of a `Hello` message stay in
     // the order in which the caller gave them.
-    if version >= FROZEN && VERSIONS.contains(&version) && message.open().is_none() {
+    if version >= FROZEN_TYPES_SINCE && VERSIONS.contains(&version) && message.open().is_none() {
         return encode_versioned(version, message, out);
     }
     Packet::try_from(message)?.encode(version, out)

@@ -5,7 +5,7 @@ use crate::membership::{Fact, Membership, Update};
 use crate::protocol::{Hello, HubMessage, Phase, WireTerms};
 use crate::step::Step;
 use crate::time::Time;
-use crate::wire::version::{METADATA_SINCE, VOUCHING_SINCE};
+use crate::wire::version::{HELLO_VERSIONS_SINCE, METADATA_SINCE, VOUCHING_SINCE};
 
 impl Membership {
     /// Sends a hello. With `answer`, the peer is asked for a hello in return.
@@ -21,7 +21,7 @@ impl Membership {
             .settings
             .for_hello(&self.topology, self.topology.peers.get(to).and_then(|peer| peer.settings.as_ref()));
         // The hellos of version 2 carry no version.
-        let protocol = Some(self.topology.max_protocol).filter(|version| *version > 2);
+        let protocol = Some(self.topology.max_protocol).filter(|version| *version >= HELLO_VERSIONS_SINCE);
         let hello = Hello {
             config,
             terms: WireTerms {

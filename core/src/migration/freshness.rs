@@ -17,10 +17,8 @@ use crate::site::Site;
 use crate::small_map::SmallMap;
 use crate::step::Step;
 use crate::time::Time;
+use crate::wire::version::HISTORY_SINCE;
 use crate::work::Work;
-
-/// The first protocol version in which members report their history.
-const HISTORY_PROTOCOL: u16 = 4;
 
 /// How long this node waits, in addition to `stop_timeout`, for the members to report which children they started in
 /// its absence. The limit is needed because a relaying node that runs an older release may never forward the question.
@@ -106,7 +104,7 @@ fn leased_rule(quorum: &Quorum) -> Option<QuorumRule> {
 
 /// The members of the view that can report their history, this node included.
 fn members_with_history(site: &Site) -> BTreeSet<Member> {
-    let speaks = |node: &&NodeId| site.protocol_with(node) >= HISTORY_PROTOCOL;
+    let speaks = |node: &&NodeId| site.protocol_with(node) >= HISTORY_SINCE;
     site.view.members().keys().filter(speaks).map(|node| site.process_of(node)).collect()
 }
 

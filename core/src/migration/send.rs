@@ -9,7 +9,7 @@ use crate::protocol::{HandoverStep, HubMessage, StateUse};
 use crate::registry::{Key, Record, Row};
 use crate::site::Site;
 use crate::step::{Step, truncate_error};
-use crate::wire::version::WHOLE_MOVES_SINCE;
+use crate::wire::version::{STATE_IDS_SINCE, WHOLE_MOVES_SINCE};
 
 pub(super) fn send_step(
     step: &mut Step<'_>,
@@ -25,7 +25,7 @@ pub(super) fn send_step(
 
 /// Whether this hub merges the states of duplicate copies, and protocol `version` identifies each state by an id.
 pub(super) fn merges_by_id(site: &Site, version: u16) -> bool {
-    site.config().partition == Partition::Divergence && version.min(site.max_protocol) >= 4
+    site.config().partition == Partition::Divergence && version.min(site.max_protocol) >= STATE_IDS_SINCE
 }
 
 impl Migrations {

@@ -3,8 +3,8 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
+use super::Uncompared;
 use super::recent::RecentReasons;
-use super::{END_REASONS_PROTOCOL, Uncompared};
 use crate::config::limits;
 use crate::driver::{ExitReason, StopReason};
 use crate::id::{Boot, ChildId, NodeId};
@@ -14,7 +14,7 @@ use crate::site::Site;
 use crate::step::Step;
 use crate::supervision::{Supervisor, describe_exit};
 use crate::time::Time;
-use crate::wire::version::WHOLE_MOVES_SINCE;
+use crate::wire::version::{END_REASONS_SINCE, WHOLE_MOVES_SINCE};
 
 /// The most reasons that wait to be sent. Further questions are dropped, and their senders repeat them.
 const MAX_UNSENT_REASONS: usize = 16 * limits::BATCH;
@@ -112,9 +112,7 @@ impl EndReasons {
         let due: Vec<_> = core::iter::from_fn(|| self.unsent.pop_first()).take(most).collect();
         for part in due.chunk_by(|(a, _), (b, _)| a.0 == b.0).flat_map(|of_node| of_node.chunks(limits::FEW)) {
             let ((node, _), _) = &part[0];
-            if let Some(peer) =
-                topology.peers.get(node).filter(|_| topology.protocol_with(node) >= END_REASONS_PROTOCOL)
-            {
+            if let Some(peer) = topology.peers.get(node).filter(|_| topology.protocol_with(node) >= END_REASONS_SINCE) {
                 let ends = part.iter().map(|((_, sequence), reason)| (*sequence, reason.clone())).collect();
                 step.send(&peer.member, HubMessage::Ended { boot, ends });
             }

@@ -25,11 +25,10 @@ use crate::site::Site;
 use crate::small_map::SmallMap;
 use crate::step::Step;
 use crate::time::Time;
+use crate::wire::version::END_REASONS_SINCE;
 pub(crate) use ends::EndReasons;
 pub(crate) use watches::Watches;
 
-/// The first protocol version in which a node reports why its instances have ended.
-pub(crate) const END_REASONS_PROTOCOL: u16 = 7;
 /// The time between two questions, and the time that a pid may be ahead of its node's first message.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -105,10 +104,7 @@ fn next_action<'a>(
         return ends.reason(&site.supervisor, pid.sequence).map_or(WatchAction::Wait, WatchAction::Report);
     }
     let is_in_view = is_listed || site.registry.shown().any(|it| it.node == pid.node && it.boot == pid.boot);
-    match topology
-        .peers
-        .get(&pid.node)
-        .filter(|_| is_in_view && topology.protocol_with(&pid.node) >= END_REASONS_PROTOCOL)
+    match topology.peers.get(&pid.node).filter(|_| is_in_view && topology.protocol_with(&pid.node) >= END_REASONS_SINCE)
     {
         Some(peer) if peer.channel.is_congested() => WatchAction::Retry,
         Some(peer) => WatchAction::Ask { host: &peer.member, repeats: !is_listed },

@@ -8,14 +8,12 @@ use crate::id::NodeId;
 use crate::peers::Topology;
 use crate::protocol::HubMessage;
 use crate::step::Step;
-
-/// The first protocol version that has datagrams.
-const MIN_PROTOCOL: u16 = 4;
+use crate::wire::version::DATAGRAMS_SINCE;
 
 impl Topology {
     pub(crate) fn send_datagram(&self, step: &mut Step<'_>, to: &NodeId, payload: Bytes) {
         if let Some(peer) = self.peers.get(to)
-            && peer.protocol.min(self.max_protocol) >= MIN_PROTOCOL
+            && peer.protocol.min(self.max_protocol) >= DATAGRAMS_SINCE
             && payload.len() <= limits::PAYLOAD
         {
             step.send(&peer.member, HubMessage::Datagram { payload });

@@ -22,12 +22,10 @@ use crate::quorum::margin::format_names;
 use crate::small_map::SmallMap;
 use crate::step::Step;
 use crate::time::Time;
+use crate::wire::version::DEPARTURES_SINCE;
 
 /// How often a node that waits to leave announces that again, since messages may be lost and members may join.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(500);
-
-/// The protocol version that has [`HubMessage::Departure`].
-const MIN_DEPARTURE_PROTOCOL: u16 = 4;
 
 /// A hub that would lose its quorum if this node left.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -144,7 +142,7 @@ impl Presence {
         let Departure { highest_ticket: clock, intent } = &self.departure;
         let ticket =
             if self.is_leaving(topology.phase) { Some(0) } else { intent.as_ref().map(|intent| intent.ticket) };
-        if topology.protocol_with(&to.node) >= MIN_DEPARTURE_PROTOCOL {
+        if topology.protocol_with(&to.node) >= DEPARTURES_SINCE {
             step.send_priority(to, HubMessage::Departure { ticket, clock: *clock, answer });
         }
     }
@@ -222,7 +220,7 @@ impl Presence {
             };
             match intent.answers.get(&peer.member) {
                 Some(ticket) => ticket.is_none_or(|ticket| (ticket, node) > (intent.ticket, &topology.me.node)),
-                None => !needs_answers || peer.protocol.min(topology.max_protocol) < MIN_DEPARTURE_PROTOCOL,
+                None => !needs_answers || peer.protocol.min(topology.max_protocol) < DEPARTURES_SINCE,
             }
         };
         let others = margin.counting.into_iter().filter(|node| *node != topology.me.node);

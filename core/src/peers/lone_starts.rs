@@ -8,10 +8,7 @@ use crate::peers::{Peers, Presence, Topology};
 use crate::registry::{Dot, Row};
 use crate::supervision::Supervisor;
 use crate::time::Time;
-
-/// The first protocol version in which a node's hello identifies the instances that it started before it met another
-/// node.
-const MIN_PROTOCOL: u16 = 4;
+use crate::wire::version::LONE_STARTS_SINCE;
 
 /// The lowest counter in the id of a child start that a node accepts before it has met another node. Ordinary counters,
 /// which begin at 1, never get this high.
@@ -51,7 +48,7 @@ impl Presence {
     /// The sequence number of the last instance that this node started before it met another node, as announced in its
     /// hellos; 0 if there is none.
     pub(crate) fn announced_lone_sequence(&self, topology: &Topology, supervisor: &Supervisor) -> u64 {
-        if topology.max_protocol < MIN_PROTOCOL { 0 } else { self.last_lone_sequence(supervisor) }
+        if topology.max_protocol < LONE_STARTS_SINCE { 0 } else { self.last_lone_sequence(supervisor) }
     }
 
     fn last_lone_sequence(&self, supervisor: &Supervisor) -> u64 {

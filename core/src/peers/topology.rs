@@ -8,7 +8,7 @@ use crate::id::{Member, NodeId};
 use crate::protocol::{Attributes, HubMessage, Phase};
 use crate::step::Step;
 use crate::view::View;
-use crate::wire::version::OLDEST;
+use crate::wire::version::{CHANGING_SETTINGS_SINCE, OLDEST};
 
 /// This node, its peers and the installed view. Only the membership changes these.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -69,7 +69,7 @@ impl Topology {
 
     /// Whether this node is limited to protocol version 2, in which settings never change.
     pub(crate) fn has_fixed_settings(&self) -> bool {
-        self.max_protocol <= 2
+        self.max_protocol < CHANGING_SETTINGS_SINCE
     }
 
     /// See [`Hub::protocols`](crate::Hub::protocols).

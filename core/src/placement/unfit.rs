@@ -31,9 +31,7 @@ use crate::step::{Step, truncate_error};
 use crate::sync::StreamedState;
 use crate::sync::outbox::Outbox;
 use crate::view::Owners;
-
-/// The first protocol version that reports failing children.
-const FAILING_PROTOCOL: u16 = 5;
+use crate::wire::version::FAILING_SINCE;
 
 /// Why a member cannot run a child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -121,7 +119,7 @@ impl Site {
     /// Whether failures move children. A guided child stays on its nodes, and an older home would never replace an
     /// owner that has given the child up.
     fn moves_failing_children(&self) -> bool {
-        self.config().distribution != Distribution::Guided && self.protocol() >= FAILING_PROTOCOL
+        self.config().distribution != Distribution::Guided && self.protocol() >= FAILING_SINCE
     }
 }
 

@@ -12,6 +12,7 @@ use crate::protocol::{HubMessage, Known, Phase, Standing, WireLoss, WireMemory};
 use crate::request::ResetError;
 use crate::step::Step;
 use crate::time::Time;
+use crate::wire::version::QUORUM_EPOCHS_SINCE;
 
 /// The epoch of a member's lease message, compared with this node's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +47,7 @@ impl Quorum {
         theirs: Known,
     ) -> QuorumEpochOrder {
         let epoch = self.known().epoch;
-        if theirs.epoch == epoch || topology.protocol_with(&from.node) < 4 {
+        if theirs.epoch == epoch || topology.protocol_with(&from.node) < QUORUM_EPOCHS_SINCE {
             QuorumEpochOrder::Shared
         } else if theirs.epoch < epoch {
             self.send_memory(step, from);
@@ -106,7 +107,7 @@ impl Quorum {
         memory.known().epoch > 0
             && self.admits_by_quorum()
             && !memory.names().contains(node)
-            && topology.protocol_with(node) >= 4
+            && topology.protocol_with(node) >= QUORUM_EPOCHS_SINCE
     }
 
     /// Adds the members of the view that count towards the quorum to the quorum's names. With `unlisted`, it also adds

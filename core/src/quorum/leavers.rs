@@ -14,6 +14,7 @@ use crate::peers::Topology;
 use crate::peers::incarnations::Incarnations;
 use crate::protocol::HubMessage;
 use crate::step::Step;
+use crate::wire::version::QUORUM_EPOCHS_SINCE;
 
 /// The incarnation in which each node has left. It has no more entries than the quorum has names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -66,7 +67,7 @@ impl Quorum {
                 self.leavers.has_changed = true;
             } else if self.tracks_max_size()
                 && size > configured
-                && topology.protocol() >= 4
+                && topology.protocol() >= QUORUM_EPOCHS_SINCE
                 && self.is_removable(topology, &node)
             {
                 self.plan_removal(&node, false, configured);

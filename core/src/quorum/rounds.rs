@@ -9,6 +9,7 @@ use crate::peers::peer::Peer;
 use crate::protocol::{HubMessage, Known, Phase, Standing};
 use crate::step::Step;
 use crate::time::Time;
+use crate::wire::version::SAVED_BALLOTS_SINCE;
 
 /// The progress that a round has made, beyond extending the lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -286,7 +287,7 @@ impl Quorum {
             self.owe_answer(to, round);
             // Older protocol versions treat any grant as a vote, and any `mark` as proof that the token ballot is
             // saved. So withhold the mark, and grant only if the grant is a vote.
-            if topology.protocol_of(&to.node) < 4 {
+            if topology.protocol_of(&to.node) < SAVED_BALLOTS_SINCE {
                 (granted, mark) = (granted && votes, 0);
             }
         }

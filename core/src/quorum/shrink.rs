@@ -15,6 +15,7 @@ use crate::protocol::{HubMessage, Known, Phase, Standing};
 use crate::small_map::SmallMap;
 use crate::step::Step;
 use crate::time::Time;
+use crate::wire::version::{QUORUM_EPOCHS_SINCE, RETIREMENTS_SINCE};
 
 /// The work that is left to make the cluster smaller. The first member of a view does this work, but every member keeps
 /// the list, since any of them may become first.
@@ -93,9 +94,11 @@ impl Quorum {
         let memory = &self.memory;
         for node in memory.shrink_plan.operator_removals() {
             let request = HubMessage::Retire { epoch: memory.known().epoch, node: node.clone() };
-            let members =
-                topology.peers.values().filter(|peer| topology.view.has_member(&peer.member) && peer.protocol() >= 4);
-            for peer in members.filter(|_| topology.max_protocol >= 4) {
+            let members = topology
+                .peers
+                .values()
+                .filter(|peer| topology.view.has_member(&peer.member) && peer.protocol() >= RETIREMENTS_SINCE);
+            for peer in members.filter(|_| topology.max_protocol >= RETIREMENTS_SINCE) {
                 step.send_priority(&peer.member, request.clone());
             }
         }
@@ -121,7 +124,8 @@ impl Quorum {
             return false;
         }
         let known = self.known();
-        let leads = topology.view.first_ready() == Some(&topology.me.node) && topology.protocol() >= 4;
+        let leads =
+            topology.view.first_ready() == Some(&topology.me.node) && topology.protocol() >= QUORUM_EPOCHS_SINCE;
         let is_settled = topology.view.is_complete() && !self.locked;
         if !(leads && is_settled && self.view_has_recorded(topology, |theirs| theirs.epoch == known.epoch)) {
             return false;

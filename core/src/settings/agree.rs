@@ -2,7 +2,6 @@
 
 use alloc::vec::Vec;
 
-use super::command::MIN_ORDERS_PROTOCOL;
 use super::peer_settings::PeerSettings;
 use super::{Agreement, Difference, Settings, SettingsSwitch};
 use crate::config::{HubConfig, SharedValues};
@@ -12,6 +11,7 @@ use crate::peers::{Peers, Topology};
 use crate::protocol::{Hello, Phase};
 use crate::quorum::Quorum;
 use crate::steering::Hindrance;
+use crate::wire::version::ORDERS_SINCE;
 
 impl Settings {
     /// Updates whether a peer has yet to see this node's settings.
@@ -52,7 +52,7 @@ impl Settings {
         let is_same = theirs.generation == self.agreed.generation;
         if let Some(config) = adopted {
             let is_next = theirs.generation > self.agreed.generation;
-            if is_same || hello.terms.protocol.is_none_or(|version| version < MIN_ORDERS_PROTOCOL) {
+            if is_same || hello.terms.protocol.is_none_or(|version| version < ORDERS_SINCE) {
                 theirs.inherit_orders(&self.agreed);
             }
             if let Some(name) = theirs.ordered_setting.clone().filter(|_| obeys && is_next)

@@ -13,12 +13,11 @@ use crate::id::NodeId;
 use crate::peers::{Peers, Topology};
 use crate::quorum::Quorum;
 use crate::steering::{Hindrance, SteerError};
+use crate::wire::version::ORDERS_SINCE;
 
 /// The shortest lease that an operator may set. A lease that expires within one round trip locks the hub, and a locked
 /// hub rejects further changes of settings.
 const MIN_LEASE: Duration = Duration::from_millis(500);
-/// The first protocol version in which nodes forward operators' orders to each other.
-pub(super) const MIN_ORDERS_PROTOCOL: u16 = 4;
 
 impl Settings {
     /// Applies an operator's order to change one setting on all members, regardless of their configuration.
@@ -86,7 +85,7 @@ impl Settings {
     /// The reason why orders cannot be withdrawn now, if any. A member whose protocol version does not forward orders
     /// cannot forward their withdrawal either.
     fn withdrawal_hindrance(&self, current: &HubConfig, topology: &Topology, quorum: &Quorum) -> Option<Hindrance> {
-        let older = topology.protocols().into_iter().filter(|(_, version)| *version < MIN_ORDERS_PROTOCOL);
+        let older = topology.protocols().into_iter().filter(|(_, version)| *version < ORDERS_SINCE);
         let older: Vec<NodeId> = older.map(|(node, _)| node).collect();
         if older.is_empty() {
             self.switch_hindrance(topology, quorum, current)

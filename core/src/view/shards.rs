@@ -10,6 +10,7 @@ use crate::hashing::{Ring, Spread, Subject};
 use crate::id::NodeId;
 use crate::peers::Peers;
 use crate::small_map::SmallMap;
+use crate::wire::version::SPREAD_SINCE;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Shards {
@@ -32,7 +33,7 @@ impl Shards {
     pub(super) fn note_protocols(&mut self, me: &NodeId, max_protocol: u16, peers: &Peers) {
         let protocols = peers.values().map(|peer| (&peer.member.node, peer.protocol())).chain([(me, max_protocol)]);
         self.older_nodes =
-            protocols.filter(|(_, protocol)| *protocol < Spread::SINCE).map(|(node, _)| node.clone()).collect();
+            protocols.filter(|(_, protocol)| *protocol < SPREAD_SINCE).map(|(node, _)| node.clone()).collect();
     }
 
     /// Spreads each kind over the members with its label. Cordoned members count, so that a cordon moves no shard.

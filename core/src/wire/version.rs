@@ -1,7 +1,8 @@
 //! The protocol version, and the conversion of messages to older versions.
 //!
 //! One version number covers all traffic on a link, both encoding and meaning, including membership datagrams. The
-//! types in `protocol` are those of the newest version. This file lists everything that older versions lack.
+//! types in `protocol` are those of the newest version. This file lists everything that older versions lack: code
+//! compares a protocol version only with a *gate*, which is one of the constants `*_SINCE` here.
 //! `docs/internals/wire.md` explains how to change a message.
 
 use alloc::borrow::Cow;
@@ -19,30 +20,75 @@ pub const PROTOCOL: u16 = 8;
 /// The oldest protocol version that this build speaks.
 pub(crate) const OLDEST: u16 = 2;
 
-/// The first protocol version in which a message can travel in parts.
-pub(crate) const PARTS_SINCE: u16 = 4;
-
-/// The first protocol version in which a batch can allow and carry deferred acknowledgements.
-pub(crate) const DEFERRED_ACKS_SINCE: u16 = 5;
-
-/// The first protocol version in which batches, listings and digests have changed metadata.
-pub(crate) const METADATA_SINCE: u16 = 7;
-
-/// The first protocol version in which changed metadata may have as many keys as its spec.
-pub(crate) const SPEC_KEYS_SINCE: u16 = 8;
-
-/// The first protocol version whose hellos say whether the sender remembers an older node.
-pub(crate) const VOUCHING_SINCE: u16 = 8;
-
-/// The first protocol version with trace contexts.
-pub(crate) const TRACES_SINCE: u16 = 4;
-
-/// The first protocol version in which a child moves with its mailbox and its belongings.
-pub(crate) const WHOLE_MOVES_SINCE: u16 = 8;
-
 /// The protocol versions that this build speaks, always including the previous one. A link uses the highest that both
 /// ends speak, and the handshake refuses a node that has none of them.
 pub const VERSIONS: RangeInclusive<u16> = OLDEST..=PROTOCOL;
+
+// The gates, sorted by version and name. Each is the first protocol version in which its sentence holds.
+
+/// A hub's shared settings can change.
+pub(crate) const CHANGING_SETTINGS_SINCE: u16 = 3;
+/// The frozen message types of `compat` can be encoded without a conversion.
+pub(crate) const FROZEN_TYPES_SINCE: u16 = 3;
+/// A hello names its sender's protocol version.
+pub(crate) const HELLO_VERSIONS_SINCE: u16 = 3;
+/// A batch has the field `unreadable`.
+pub(crate) const UNREADABLE_SINCE: u16 = 3;
+
+/// Members exchange datagrams.
+pub(crate) const DATAGRAMS_SINCE: u16 = 4;
+/// A node announces its wish to leave, so that members take turns.
+pub(crate) const DEPARTURES_SINCE: u16 = 4;
+/// A node announces its finishing instances.
+pub(crate) const FINISHING_SINCE: u16 = 4;
+/// Members report their history.
+pub(crate) const HISTORY_SINCE: u16 = 4;
+/// A node can ask about its unanswered calls.
+pub(crate) const INQUIRIES_SINCE: u16 = 4;
+/// A hello identifies the instances that its sender started before it met another node.
+pub(crate) const LONE_STARTS_SINCE: u16 = 4;
+/// Nodes forward operators' orders to each other.
+pub(crate) const ORDERS_SINCE: u16 = 4;
+/// A message can travel in parts.
+pub(crate) const PARTS_SINCE: u16 = 4;
+/// A `Ping` differs from a `Keepalive`.
+pub(crate) const PINGS_SINCE: u16 = 4;
+/// A vote counts only within one epoch of the quorum, so the quorum can shrink.
+pub(crate) const QUORUM_EPOCHS_SINCE: u16 = 4;
+/// An operator's removal of a name reaches the other members as `Retire`.
+pub(crate) const RETIREMENTS_SINCE: u16 = 4;
+/// The answer to a round distinguishes a grant from a vote, and a ballot from a saved one.
+pub(crate) const SAVED_BALLOTS_SINCE: u16 = 4;
+/// An offer identifies its state by an id.
+pub(crate) const STATE_IDS_SINCE: u16 = 4;
+/// A call carries its trace context.
+pub(crate) const TRACES_SINCE: u16 = 4;
+
+/// Members can ask a node that has crashed repeatedly to stay out of the view.
+pub(crate) const BACK_OFFS_SINCE: u16 = 5;
+/// A batch can allow and carry deferred acknowledgements.
+pub(crate) const DEFERRED_ACKS_SINCE: u16 = 5;
+/// A batch reports failing children.
+pub(crate) const FAILING_SINCE: u16 = 5;
+/// Members name the nodes that have left but still count in the size of the quorum.
+pub(crate) const LEAVERS_SINCE: u16 = 5;
+/// A call can go to a node's service.
+pub(crate) const SERVICES_SINCE: u16 = 5;
+
+/// The shards of a durable kind are spread evenly, and not by the ring alone.
+pub(crate) const SPREAD_SINCE: u16 = 6;
+
+/// A node reports why its instances have ended.
+pub(crate) const END_REASONS_SINCE: u16 = 7;
+/// Batches, listings and digests have changed metadata.
+pub(crate) const METADATA_SINCE: u16 = 7;
+
+/// Changed metadata may have as many keys as its spec.
+pub(crate) const SPEC_KEYS_SINCE: u16 = 8;
+/// A hello shows whether its sender remembers an older node.
+pub(crate) const VOUCHING_SINCE: u16 = 8;
+/// A child moves with its mailbox and its belongings.
+pub(crate) const WHOLE_MOVES_SINCE: u16 = 8;
 
 /// The first byte of a message in version [`PROTOCOL`]. Each version has its own, so a frame can be decoded without
 /// knowing its link's version.
@@ -103,21 +149,20 @@ impl HubMessage {
             // Older versions encode these as a `Call`, so any relay can forward them.
             | HubMessage::CallWithTerms { .. }
             | HubMessage::TracedCall { .. } => OLDEST,
-            HubMessage::CallInquiry(_)
-            | HubMessage::CallReport(_)
-            | HubMessage::Finishing { .. }
-            | HubMessage::Departure { .. }
-            | HubMessage::Retire { .. }
-            | HubMessage::HistoryAsk { .. }
-            | HubMessage::History { .. }
-            | HubMessage::Datagram { .. } => 4,
-            HubMessage::BackOff { .. } | HubMessage::Leavers { .. } => 5,
-            HubMessage::Watch { .. } | HubMessage::Ended { .. } => crate::monitors::END_REASONS_PROTOCOL,
+            HubMessage::CallInquiry(_) | HubMessage::CallReport(_) => INQUIRIES_SINCE,
+            HubMessage::Finishing { .. } => FINISHING_SINCE,
+            HubMessage::Departure { .. } => DEPARTURES_SINCE,
+            HubMessage::Retire { .. } => RETIREMENTS_SINCE,
+            HubMessage::HistoryAsk { .. } | HubMessage::History { .. } => HISTORY_SINCE,
+            HubMessage::Datagram { .. } => DATAGRAMS_SINCE,
+            HubMessage::BackOff { .. } => BACK_OFFS_SINCE,
+            HubMessage::Leavers { .. } => LEAVERS_SINCE,
+            HubMessage::Watch { .. } | HubMessage::Ended { .. } => END_REASONS_SINCE,
         }
     }
 
-    /// This message without the fields that version 3 lacks; `None` if it uses none of them.
-    fn in_version_3(&self) -> Option<HubMessage> {
+    /// This offer without the id of its state; `None` for any other message.
+    fn without_state_id(&self) -> Option<HubMessage> {
         let HubMessage::Handover { id, source, to, attempt, step } = self else { return None };
         let HandoverStep::OfferWithId { len, checksum, why, .. } = step else { return None };
         let step = HandoverStep::Offer { len: *len, checksum: *checksum, why: why.clone() };
@@ -128,14 +173,15 @@ impl HubMessage {
     fn with_batch_in(&self, version: u16) -> Option<HubMessage> {
         let older = |batch: &Batch| {
             let mut batch = Cow::Borrowed(batch);
-            if version < 5 && batch.needs_version_5() {
+            // `failing` came in the same version as the deferred acknowledgements.
+            if version < DEFERRED_ACKS_SINCE && batch.needs_version_5() {
                 let batch = batch.to_mut();
                 (batch.prompt, batch.acks, batch.failing) = (Prompt::All, Vec::new(), Vec::new());
             }
             if version < METADATA_SINCE && !batch.metadata.is_empty() {
                 batch.to_mut().metadata.clear();
             }
-            if version == 2 && !batch.unreadable.is_empty() {
+            if version < UNREADABLE_SINCE && !batch.unreadable.is_empty() {
                 batch.to_mut().unreadable.clear();
             }
             if let Cow::Owned(batch) = batch { Some(Arc::new(batch)) } else { None }
@@ -178,7 +224,7 @@ impl Message {
         if self.since() > version {
             return None;
         }
-        if version <= 3 && matches!(self, Message::Ping) {
+        if version < PINGS_SINCE && matches!(self, Message::Ping) {
             return Some(Cow::Owned(Message::Keepalive));
         }
         let (Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. }) = self else {
@@ -191,7 +237,7 @@ impl Message {
         };
         let call = is_converted.then(|| body.as_call()).flatten();
         let older = call.map(|call| call.into_message(version)).or_else(|| body.with_batch_in(version));
-        let older = older.or_else(|| (version <= 3).then(|| body.in_version_3()).flatten());
+        let older = older.or_else(|| (version < STATE_IDS_SINCE).then(|| body.without_state_id()).flatten());
         let Some(older) = older.or_else(|| body.start_as_call()) else {
             return Some(Cow::Borrowed(self));
         };
