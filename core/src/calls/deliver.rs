@@ -1,21 +1,25 @@
-//! The child's side of a call: hands messages to local instances, and returns their replies.
+//! The child's side of a call: passes a message to a local instance's mailbox, or to the backlog in front of it.
 
-use alloc::vec::Vec;
-
-use bytes::Bytes;
-use smol_str::{SmolStr, format_smolstr};
-
-use super::send::kind_of;
+use super::backlog::Backlog;
+use super::copies::kind_of;
+use super::keep::{Receiver, Released};
 use super::{Calls, Routes};
 use crate::config::limits;
-use crate::driver::{CallKey, DropCause, Effect, QueuedMessage, TraceContext};
-use crate::id::{Boot, ChildId, Member, NodeId, Pid};
-use crate::peers::Topology;
-use crate::protocol::{CallRef, HubMessage, RowState};
+use crate::driver::{CallKey, DropCause, QueuedMessage};
+use crate::id::Member;
+use crate::protocol::{CallRef, CallTerms, Form, RowState, Wait};
 use crate::registry::{Key, Record, Row};
 use crate::request::CallError;
-use crate::step::{Step, truncate_error};
-use crate::supervision::Supervisor;
+use crate::step::Step;
+
+/// The result of delivering one message.
+#[must_use]
+pub(super) struct Delivery {
+    /// `Ok` if the mailbox or the backlog has the message. After `NotFound`, another copy may take it.
+    pub(super) admitted: Result<(), CallError>,
+    /// The messages that the child's backlog has released meanwhile.
+    pub(super) released: Released,
+}
 
 impl Calls {
     /// Records a start that another member has forwarded, which is owed a reply. Returns false if it is a duplicate.
@@ -23,174 +27,119 @@ impl Calls {
         self.callers.record_if_new(&call.caller, call.number, true)
     }
 
-    pub(super) fn call_arrived(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, from: &Member, call: CallRef<'_>) {
-        let CallRef { id, sequence, terms, kind, .. } = call;
-        if sequence == Pid::SERVICES {
-            return self.deliver_to_service(step, routes.site, id.clone(), call.queued(from));
+    /// Delivers a member's message, if the instance that it names still runs.
+    pub(super) fn deliver_from_member(
+        &mut self,
+        step: &mut Step<'_>,
+        routes: &Routes<'_>,
+        key: &Key,
+        from: &Member,
+        call: &CallRef<'_>,
+    ) -> Delivery {
+        let Some(record) = routes.site.registry.record(key).filter(|record| runs_receiver(record, call)) else {
+            return Delivery { admitted: Err(CallError::NotFound(key.id.clone())), released: Released::default() };
+        };
+
+        if record.rows().len() > 1 {
+            self.await_predecessor(step, routes, key);
         }
-        let key = &Key::new(id);
-        let serves = |record: &&Record| {
-            let fits = |row: &Row| kind.is_none() || kind == kind_of(record, row);
-            record.own_row().is_some_and(|row| row.sequence == sequence && row.state == RowState::Running && fits(row))
-        };
-        let delivered = match routes.site.registry.record(key).filter(serves) {
-            Some(record) => {
-                if record.rows().len() > 1 {
-                    self.await_predecessor(step, routes, key);
-                }
-                self.deliver(step, routes, key, sequence, call.queued(from), terms)
+        self.deliver(step, routes, key, call.sequence, call.queued(from), call.terms)
+    }
+
+    /// Delivers a message to the running instance `sequence`, or keeps the message until its turn comes.
+    pub(super) fn deliver(
+        &mut self,
+        step: &mut Step<'_>,
+        routes: &Routes<'_>,
+        key: &Key,
+        sequence: u64,
+        message: QueuedMessage,
+        terms: CallTerms,
+    ) -> Delivery {
+        let needs_backlog = terms.wait != Wait::Never && self.reports_room
+            || routes.migrations.source(sequence).is_some() && !sabotaged!(self.defect, SnapshotBeforeFreeze)
+            || self.backlogs.get(key).is_some_and(Backlog::holds_back_arrivals);
+        if needs_backlog {
+            return self.deliver_through_backlog(step, routes, key, sequence, message, terms);
+        }
+
+        self.note_pinned(&message, terms);
+        self.put_in_mailbox(step, &key.id, sequence, message);
+        Delivery { admitted: Ok(()), released: Released::default() }
+    }
+
+    fn deliver_through_backlog(
+        &mut self,
+        step: &mut Step<'_>,
+        routes: &Routes<'_>,
+        key: &Key,
+        sequence: u64,
+        message: QueuedMessage,
+        terms: CallTerms,
+    ) -> Delivery {
+        let mut admitted = Ok(());
+        let released = self.change_backlog(step, routes, key, |calls, step, backlog| {
+            let receiver = Receiver::of(routes, key, backlog);
+            if matches!(receiver, Receiver::Stuck | Receiver::Absent) {
+                admitted = Err(CallError::NotFound(key.id.clone()));
+                return;
             }
-            None => Err(CallError::NotFound(id.clone())),
-        };
-        let Err(error) = delivered else { return };
+
+            // A pause is not the senders' fault, so only the limit on bytes applies to a message that it delays.
+            let is_delayed = receiver == Receiver::Frozen || backlog.awaits_flush() || terms.wait != Wait::Never;
+            let outruns_child = !is_delayed && backlog.is_overrun();
+            if outruns_child || !calls.backlogs.has_room_for(backlog, &message) {
+                admitted = Err(CallError::Overloaded(key.id.clone()));
+                return;
+            }
+
+            calls.note_pinned(&message, terms);
+            if let Wait::ForRoom(span) = terms.wait {
+                backlog.waiter_arrived(message, terms.form, step.now + span.min(limits::BACKLOG_TIME));
+            } else if matches!(receiver, Receiver::Passive(_)) {
+                // The backlog's messages are for the active copy, so this one overtakes none of them.
+                calls.put_in_mailbox(step, &key.id, sequence, message);
+            } else {
+                backlog.message_arrived(message, is_delayed);
+            }
+        });
+
+        Delivery { admitted, released }
+    }
+
+    /// Handles a member's message that was not delivered. A call gets the error. A cast has no caller to send it again,
+    /// so this node keeps the cast if only its instance has gone.
+    pub(super) fn refuse(
+        &mut self,
+        step: &mut Step<'_>,
+        routes: &Routes<'_>,
+        key: &Key,
+        from: &Member,
+        call: &CallRef<'_>,
+        error: CallError,
+    ) -> Released {
         let message = call.queued(from);
         match (&message.call, error) {
-            (Some(call), error) => {
-                self.note_pinned(&message, terms);
-                self.reply(step, routes.site, call, Err(error));
+            (None, CallError::NotFound(_)) => return self.keep_late_cast(step, routes, key, call.kind, message),
+            (None, _) => self.count_dropped(step, &key.id, DropCause::MailboxFull, 1),
+            (Some(caller), error) => {
+                self.note_pinned(&message, call.terms);
+                self.reply(step, routes.site, caller, Err(error));
             }
-            (None, CallError::NotFound(_)) => self.keep_late_cast(step, routes, key, kind, message),
-            (None, _) => self.count_dropped(step, id, DropCause::MailboxFull, 1),
         }
+        Released::default()
     }
 
-    /// Puts a message into the mailbox of a local instance.
-    pub(super) fn put_in_mailbox(&mut self, step: &mut Step<'_>, id: &ChildId, sequence: u64, message: QueuedMessage) {
-        let QueuedMessage { call, payload, trace } = message;
-        if let Some(call) = &call {
-            self.delivered.insert((sequence, call.clone()));
-        }
-        if sabotaged!(self.defect, DeliverTwice) {
-            let (hub, call, payload) = (step.hub.clone(), call.clone(), payload.clone());
-            step.fx.push(Effect::Deliver { hub, id: id.clone(), sequence, call, payload });
-        }
-        if let Some(trace) = trace {
-            step.fx.push(Effect::Trace(trace));
-        }
-        step.fx.push(Effect::Deliver { hub: step.hub.clone(), id: id.clone(), sequence, call, payload });
-    }
-
-    /// Records that an instance has answered or returned a call. Returns false if the instance did not have the call.
-    pub(super) fn remove_delivered(&mut self, sequence: u64, call: &CallKey) -> bool {
-        self.delivered.remove(&(sequence, call.clone()))
-    }
-
-    /// The calls that an instance has not answered.
-    pub(crate) fn delivered_to(&self, sequence: u64) -> impl Iterator<Item = &CallKey> {
-        let first = (sequence, CallKey { caller: lowest_member(), number: 0 });
-        self.delivered.range(first..).take_while(move |(of, _)| *of == sequence).map(|(_, call)| call)
-    }
-
-    pub(crate) fn is_delivered(&self, sequence: u64, call: &CallKey) -> bool {
-        self.delivered.contains(&(sequence, call.clone()))
-    }
-
-    /// One unanswered call of each instance that has any, with the instance's sequence number.
-    pub(crate) fn one_call_per_instance(&self) -> impl Iterator<Item = &(u64, CallKey)> {
-        core::iter::successors(self.delivered.first(), |(sequence, _)| {
-            self.delivered.range((sequence.checked_add(1)?, CallKey { caller: lowest_member(), number: 0 })..).next()
-        })
-    }
-
-    /// Returns an unhandled call to its caller's node, which sends the call to the child's next copy.
-    pub(super) fn return_call(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, id: &ChildId, call: &CallKey) {
-        let not_found = Err(CallError::NotFound(id.clone()));
-        if call.caller.node == routes.site.me.node && !self.pinned_casts.contains(call) {
-            // This node sent the call to itself. Answer under the identity that it had then (`call.caller`), since it
-            // may have raised its boot meanwhile.
-            self.reply_arrived(step, routes, &call.caller, call.number, not_found);
-        } else {
-            self.reply(step, routes.site, call, not_found);
-        }
-    }
-
-    pub(crate) fn child_replied(
-        &mut self,
-        step: &mut Step<'_>,
-        topology: &Topology,
-        supervisor: &Supervisor,
-        sequence: u64,
-        call: &CallKey,
-        reply: Result<Bytes, SmolStr>,
-    ) {
-        let Some(id) = self.take_answered_call(supervisor, sequence, call) else { return };
-        let reply = match reply {
-            Ok(bytes) if bytes.len() > limits::PAYLOAD => {
-                let (len, limit) = (bytes.len(), limits::PAYLOAD);
-                let why = format_smolstr!("it was handled, but the reply has {len} bytes, and the limit is {limit}");
-                Err(CallError::Failed(id, why))
-            }
-            Ok(bytes) => Ok(bytes),
-            Err(reason) => Err(CallError::Failed(id, truncate_error(reason))),
-        };
-        self.reply(step, topology, call, reply);
-    }
-
-    /// Fails a call with `Overloaded`, because the instance has no room for it.
-    pub(crate) fn child_refused(
-        &mut self,
-        step: &mut Step<'_>,
-        topology: &Topology,
-        supervisor: &Supervisor,
-        sequence: u64,
-        call: &CallKey,
-    ) {
-        if let Some(id) = self.take_answered_call(supervisor, sequence, call) {
-            self.reply(step, topology, call, Err(CallError::Overloaded(id)));
-        }
-    }
-
-    /// Takes a call back from an instance, and returns its child's id. `None` if the instance did not have the call.
-    fn take_answered_call(&mut self, supervisor: &Supervisor, sequence: u64, call: &CallKey) -> Option<ChildId> {
-        if sequence == Pid::SERVICES {
-            return self.service_calls.remove(call);
-        }
-        self.remove_delivered(sequence, call).then(|| supervisor.get(sequence))?.map(|local| local.key.id.clone())
-    }
-
-    /// Fails the calls that an ended instance left unanswered. It may or may not have handled them.
-    pub(crate) fn child_ended(&mut self, step: &mut Step<'_>, topology: &Topology, sequence: u64, key: &Key) {
-        for call in self.delivered_to(sequence).cloned().collect::<Vec<_>>() {
-            self.remove_delivered(sequence, &call);
-            self.reply(step, topology, &call, Err(CallError::Gone(key.id.clone())));
-        }
-    }
-
-    /// Sends a reply to the node that the call came from, which may be this one.
-    pub(crate) fn reply(
-        &mut self,
-        step: &mut Step<'_>,
-        topology: &Topology,
-        call: &CallKey,
-        reply: Result<Bytes, CallError>,
-    ) {
-        match (self.pinned_casts.remove(call), &reply) {
-            (true, Err(CallError::NotFound(id))) => self.count_dropped(step, id, DropCause::Ended, 1),
-            (true, Err(CallError::Overloaded(id))) => self.count_dropped(step, id, DropCause::MailboxFull, 1),
-            _ => {}
-        }
-        if call.caller.node == topology.me.node {
-            return self.answer(step, call.number, reply);
-        }
-        self.callers.store_reply(step.now, call, &reply);
-        if topology.peers.of(&call.caller).is_some() {
-            step.send(&call.caller, HubMessage::CallReply { number: call.number, reply });
+    /// Records a cast to a pid whose sender awaits no answer, so that its loss is counted.
+    fn note_pinned(&mut self, message: &QueuedMessage, terms: CallTerms) {
+        if terms.form == Form::PinnedCast && !terms.waits_for_room() {
+            self.pinned_casts.extend(message.call.clone());
         }
     }
 }
 
-impl CallRef<'_> {
-    /// The message as a mailbox gets it.
-    pub(super) fn queued(&self, from: &Member) -> QueuedMessage {
-        let call = self.terms.is_answered().then(|| CallKey { caller: from.clone(), number: self.number });
-        let trace = self.trace.cloned().and_then(TraceContext::from_wire).map(Into::into);
-        QueuedMessage { call, payload: self.payload.clone(), trace }
-    }
-}
-
-/// The smallest possible member, as the lower bound of a range.
-fn lowest_member() -> Member {
-    #[expect(clippy::expect_used, reason = "a constant that passes the check")]
-    let node = NodeId::new(" ").expect("a valid name");
-    Member { node, boot: Boot(0) }
+/// Whether this node runs the instance that `call` names, and the instance has the expected kind.
+fn runs_receiver(record: &Record, call: &CallRef<'_>) -> bool {
+    let has_kind = |row: &Row| call.kind.is_none() || call.kind == kind_of(record, row);
+    record.own_row().is_some_and(|row| row.sequence == call.sequence && row.state == RowState::Running && has_kind(row))
 }

@@ -6,10 +6,9 @@
 //! reply has not arrived. So a slow link carries nothing twice.
 
 use alloc::vec::Vec;
-use core::time::Duration;
 
+use super::Calls;
 use super::callers::CallOutcome;
-use super::{Calls, Routes};
 use crate::config::limits;
 use crate::id::{Member, Pid};
 use crate::peers::Topology;
@@ -18,22 +17,18 @@ use crate::request::CallError;
 use crate::requests::Caller;
 use crate::small_map::SmallMap;
 use crate::step::Step;
-use crate::time::Time;
 use crate::wire::version::INQUIRIES_SINCE;
 
-/// The interval at which a node asks about its calls that have no answer.
-const INQUIRY_INTERVAL: Duration = Duration::from_millis(500);
+/// How an inquiry asks about a call that has a reply already.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ask {
+    /// For a report, since the reply may still be on its way.
+    Report,
+    /// For the reply itself, which is known to be lost.
+    Reply,
+}
 
 impl Calls {
-    pub(crate) fn inquiry_at(&self) -> Option<Time> {
-        self.next_inquiry.map(|(at, _)| at)
-    }
-
-    /// Schedules an inquiry about unanswered calls, unless one is already scheduled.
-    pub(super) fn plan_inquiry(&mut self, now: Time) {
-        self.next_inquiry.get_or_insert((now + INQUIRY_INTERVAL, self.next_number));
-    }
-
     /// The calls up to number `upto` that may have been lost, each with the member that it was sent to. Calls to a
     /// node's driver are left out: the core does not see them, so it cannot answer an inquiry about them.
     fn possibly_lost(&self, upto: u64) -> impl Iterator<Item = (u64, &Member)> {
@@ -53,39 +48,57 @@ impl Calls {
 
     /// Asks a host about all calls that it has not answered.
     pub(crate) fn inquire(&self, step: &mut Step<'_>, topology: &Topology, host: &Member) {
-        let its = self.possibly_lost(u64::MAX).filter(|(_, to)| *to == host);
-        self.send_inquiry(step, topology, host, &its.map(|(number, _)| number).collect::<Vec<_>>(), false);
+        let unanswered = self.possibly_lost(u64::MAX).filter(|(_, to)| *to == host);
+        let numbers: Vec<u64> = unanswered.map(|(number, _)| number).collect();
+        self.send_inquiry(step, topology, host, &numbers, Ask::Report);
     }
 
     /// Asks each called node about the calls that have been unanswered for a whole interval.
     pub(crate) fn inquire_about_slow_calls(&mut self, step: &mut Step<'_>, topology: &Topology) {
-        let upto = self.next_inquiry.take().map_or(0, |(_, upto)| upto);
+        let upto = self.next_inquiry.take().map_or(0, |inquiry| inquiry.upto);
         if self.possibly_lost(u64::MAX).next().is_some() {
             self.plan_inquiry(step.now);
         }
+
         let mut by_host: SmallMap<&Member, Vec<u64>> = SmallMap::new();
         for (number, host) in self.possibly_lost(upto) {
             by_host.entry(host).or_default().push(number);
         }
+
         for (host, numbers) in by_host {
-            self.send_inquiry(step, topology, host, &numbers, false);
+            self.send_inquiry(step, topology, host, &numbers, Ask::Report);
         }
     }
 
-    fn send_inquiry(&self, step: &mut Step<'_>, topology: &Topology, host: &Member, numbers: &[u64], repeat: bool) {
+    /// Asks `host` to repeat the replies that it has reported as sent, unless they have arrived.
+    pub(super) fn ask_for_replies(
+        &self,
+        step: &mut Step<'_>,
+        topology: &Topology,
+        host: &Member,
+        mut numbers: Vec<u64>,
+    ) {
+        numbers.retain(|number| self.is_with(host, *number));
+        self.send_inquiry(step, topology, host, &numbers, Ask::Reply);
+    }
+
+    fn send_inquiry(&self, step: &mut Step<'_>, topology: &Topology, host: &Member, numbers: &[u64], ask: Ask) {
         if topology.protocol_with(&host.node) < INQUIRIES_SINCE || !topology.can_call(host) {
             return;
         }
+
         for numbers in numbers.chunks(limits::BATCH) {
-            let inquiry = CallInquiry { first_boot: self.first_boot, numbers: numbers.to_vec(), repeat };
+            let inquiry =
+                CallInquiry { first_boot: self.first_boot, numbers: numbers.to_vec(), repeat: ask == Ask::Reply };
             step.send(host, HubMessage::CallInquiry(inquiry));
         }
     }
 
+    /// Answers a member's inquiry about its calls to this node.
     pub(super) fn inquiry_arrived(&mut self, step: &mut Step<'_>, from: &Member, inquiry: &CallInquiry) {
         let mut report = CallReport::default();
-        for (number, fate) in self.callers.outcomes(step.now, from, inquiry.first_boot, &inquiry.numbers) {
-            match fate {
+        for (number, outcome) in self.callers.outcomes(step.now, from, inquiry.first_boot, &inquiry.numbers) {
+            match outcome {
                 CallOutcome::Answered(reply) if inquiry.repeat => {
                     step.send(from, HubMessage::CallReply { number, reply })
                 }
@@ -94,50 +107,24 @@ impl Calls {
                 CallOutcome::Unknown => report.unknown.push(number),
             }
         }
+
         if report != CallReport::default() {
             step.send(from, HubMessage::CallReport(report));
         }
     }
 
-    pub(super) fn inquiry_report_arrived(
-        &mut self,
-        step: &mut Step<'_>,
-        routes: &Routes<'_>,
-        from: &Member,
-        report: CallReport,
-    ) {
-        let CallReport { missed, mut answered, unknown } = report;
-        let is_open = |calls: &Self, number: u64| calls.open.get(&number).is_some_and(|call| call.host() == Some(from));
-        for number in missed {
-            if is_open(self, number) {
-                self.resend_missed_call(step, routes, number);
-            }
-        }
-        for number in unknown {
-            if is_open(self, number) {
-                self.fail(step, number, CallError::Gone);
-            }
-        }
-        answered.retain(|number| is_open(self, *number));
-        self.send_inquiry(step, routes.site, from, &answered, true);
-    }
-
-    /// Resends a call that never reached the node that it was sent to. It goes to whichever copy serves now.
-    fn resend_missed_call(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, number: u64) {
-        let Some(call) = self.open.get_mut(&number) else { return };
+    /// Handles a call that never reached the node that it was sent to. Returns the call's new number if the call must be
+    /// sent again, to whichever copy serves now.
+    #[must_use]
+    pub(super) fn call_missed(&mut self, step: &mut Step<'_>, number: u64) -> Option<u64> {
+        let call = self.open.get_mut(&number)?;
         if !matches!(call.caller, Some(Caller::Driver(_))) {
             // A get-or-start or a backlog decides by itself whether it still needs the request.
-            return self.fail(step, number, CallError::NotFound);
+            self.fail(step, number, CallError::NotFound);
+            return None;
         }
-        call.sent_to.pop();
-        self.dispatch_again(step, routes, number);
-    }
 
-    /// Fails the calls to a member that will not answer them. It may or may not have handled them.
-    pub(super) fn fail_calls_to(&mut self, step: &mut Step<'_>, member: &Member) {
-        let its = self.open.iter().filter(|(_, call)| call.host() == Some(member));
-        for number in its.map(|(number, _)| *number).collect::<Vec<_>>() {
-            self.fail(step, number, CallError::Gone);
-        }
+        call.record_missed();
+        self.renumber(number)
     }
 }

@@ -6,31 +6,41 @@
 //! | is frozen for a handover | stay | stay |
 //! | has ended, or does not serve yet | follow the child in `parcels` | return to their callers, who keep the deadlines |
 
-use alloc::boxed::Box;
 use alloc::vec::Vec;
-use core::iter::from_fn;
-use core::time::Duration;
 
 use bytes::Bytes;
 
-use super::backlog::{Backlog, Queue, size_of};
+use super::backlog::{AwaitedRoom, Backlog, Turn};
+use super::queue::{Queue, size_of};
 use super::{Calls, Routes};
 use crate::config::limits;
-use crate::driver::{DropCause, Effect, QueuedMessage};
-use crate::id::{ChildId, Kind};
-use crate::protocol::{CallTerms, Form, RowState, Wait};
+use crate::driver::{CallKey, DropCause, Effect, QueuedMessage};
+use crate::id::Kind;
+use crate::protocol::{Form, MailRequest, RowState};
 use crate::registry::Key;
 use crate::request::CallError;
-use crate::site::Site;
 use crate::spec::Role;
 use crate::step::Step;
 
-/// How often a node looks for a destination for casts. Most changes cause a review at once.
-pub(super) const REVIEW_INTERVAL: Duration = Duration::from_millis(500);
+/// The messages that a backlog has let go. They may come back to it, so `agenda` sends them after the change.
+#[derive(Default)]
+#[must_use = "the messages are lost unless the agenda gets them"]
+pub(super) struct Released {
+    /// The calls that go back to their callers, oldest first.
+    pub(super) returned: Vec<CallKey>,
+    /// Whether the held messages of local senders can no longer overtake a cast.
+    pub(super) frees_senders: bool,
+}
 
-/// The child's instance on this node, as its messages see it.
+impl Released {
+    pub(super) fn is_empty(&self) -> bool {
+        self.returned.is_empty() && !self.frees_senders
+    }
+}
+
+/// The child's instance on this node, as its messages see it. A number is the instance's sequence number.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Receiver {
+pub(super) enum Receiver {
     Active(u64),
     /// A replica that takes only the messages to its pid.
     Passive(u64),
@@ -41,10 +51,11 @@ enum Receiver {
 }
 
 impl Receiver {
-    fn of(routes: &Routes<'_>, key: &Key, backlog: &Backlog) -> Self {
+    pub(super) fn of(routes: &Routes<'_>, key: &Key, backlog: &Backlog) -> Self {
         let row = routes.site.registry.own_row(key);
-        let row = row.filter(|row| row.state == RowState::Running && backlog.ended_instance != Some(row.sequence));
+        let row = row.filter(|row| row.state == RowState::Running && !backlog.has_seen_end_of(row.sequence));
         let Some(row) = row else { return Self::Absent };
+
         match routes.migrations.source(row.sequence) {
             Some(source) if source.holds_calls() => Self::Frozen,
             Some(_) => Self::Stuck,
@@ -54,68 +65,35 @@ impl Receiver {
     }
 }
 
-pub(super) fn declared_kind<'a>(site: &'a Site, key: &Key) -> Option<&'a Kind> {
-    site.registry.winner(key).map(|start| &start.spec.kind)
+/// The number of messages that a mailbox can take.
+#[derive(Clone, Copy)]
+struct Room {
+    free: usize,
+    /// Whether the room is within half of the mailbox. Only calls that wait for room may take the other half.
+    is_within_half: bool,
 }
 
 impl Calls {
-    pub(crate) fn has_backlog(&self, key: &Key) -> bool {
-        self.backlogs.get(key).is_some()
-    }
-
-    /// Whether this node keeps casts that no mailbox and no other node has taken yet.
-    pub(crate) fn has_queued_casts(&self) -> bool {
-        self.backlogs.owns_casts()
-    }
-
-    /// Delivers a message to the running instance `sequence`, or keeps the message until its turn comes.
-    pub(super) fn deliver(
+    /// Applies `change` to a child's backlog, which may be empty, and then moves the backlog's messages on.
+    pub(super) fn change_backlog(
         &mut self,
         step: &mut Step<'_>,
         routes: &Routes<'_>,
         key: &Key,
-        sequence: u64,
-        message: QueuedMessage,
-        terms: CallTerms,
-    ) -> Result<(), CallError> {
-        let waits = terms.wait != Wait::Never && self.reports_room
-            || routes.migrations.source(sequence).is_some() && !sabotaged!(self.defect, SnapshotBeforeFreeze)
-            || self.backlogs.get(key).is_some_and(Backlog::holds_back_arrivals);
-        if !waits {
-            self.note_pinned(&message, terms);
-            self.put_in_mailbox(step, &key.id, sequence, message);
-            return Ok(());
-        }
-        let mut backlog = self.take_backlog(step, routes.site, key);
-        let receiver = Receiver::of(routes, key, &backlog);
-        let is_delayed = receiver == Receiver::Frozen || backlog.awaited_flushes > 0 || terms.wait != Wait::Never;
-        let outruns_child = !is_delayed && backlog.is_overrun();
-        let admitted = match receiver {
-            Receiver::Stuck | Receiver::Absent => Err(CallError::NotFound(key.id.clone())),
-            _ if outruns_child || !backlog.fits(&message, &self.backlogs) => Err(CallError::Overloaded(key.id.clone())),
-            _ => Ok(()),
-        };
-        if admitted.is_ok() {
-            self.note_pinned(&message, terms);
-            match (terms.wait, receiver) {
-                (Wait::ForRoom(span), _) => {
-                    backlog.push_waiter(message, terms.form, step.now + span.min(limits::BACKLOG_TIME))
-                }
-                (_, Receiver::Passive(_)) => self.put_in_mailbox(step, &key.id, sequence, message),
-                _ => backlog.push(message, is_delayed),
-            }
-        }
-        self.advance(step, routes, key, backlog);
-        admitted
+        change: impl FnOnce(&mut Self, &mut Step<'_>, &mut Backlog),
+    ) -> Released {
+        self.with_backlog(key, |calls, backlog| {
+            // First, so that no cast reaches a child that has since been declared with another kind.
+            let declared = routes.site.registry.winner(key).map(|start| &start.spec.kind);
+            let dropped = backlog.kind_declared(declared);
+            calls.count_dropped(step, &key.id, DropCause::Ended, dropped as u64);
+
+            change(calls, step, backlog);
+            calls.advance(step, routes, key, backlog)
+        })
     }
 
-    pub(super) fn note_pinned(&mut self, message: &QueuedMessage, terms: CallTerms) {
-        if terms.form == Form::PinnedCast && !terms.waits_for_room() {
-            self.pinned_casts.extend(message.call.clone());
-        }
-    }
-
-    /// Keeps a cast whose instance has gone while the cast was under way.
+    /// Keeps a cast whose instance has gone while the cast was under way. Its sender expects a child of this `kind`.
     pub(super) fn keep_late_cast(
         &mut self,
         step: &mut Step<'_>,
@@ -123,198 +101,176 @@ impl Calls {
         key: &Key,
         kind: Option<&Kind>,
         cast: QueuedMessage,
-    ) {
-        let mut backlog = self.take_backlog(step, routes.site, key);
-        if backlog.kind.as_ref().is_none_or(|declared| kind.is_some_and(|kind| kind != declared)) {
-            self.count_dropped(step, &key.id, DropCause::Ended, 1);
-        } else if backlog.fits(&cast, &self.backlogs) {
-            backlog.push(cast, true);
-        } else {
-            self.count_dropped(step, &key.id, DropCause::MailboxFull, 1);
-        }
-        self.advance(step, routes, key, backlog);
+    ) -> Released {
+        self.change_backlog(step, routes, key, |calls, step, backlog| {
+            if backlog.kind().is_none_or(|declared| kind.is_some_and(|kind| kind != declared)) {
+                calls.count_dropped(step, &key.id, DropCause::Ended, 1);
+            } else if calls.backlogs.has_room_for(backlog, &cast) {
+                let is_delayed = true;
+                backlog.message_arrived(cast, is_delayed);
+            } else {
+                calls.count_dropped(step, &key.id, DropCause::MailboxFull, 1);
+            }
+        })
     }
 
-    /// Takes back the messages that an instance has not handled, with its snapshot or because it `has_ended`.
-    pub(crate) fn mailbox_returned(
+    /// Keeps the messages from the mailbox of the instance `sequence`, in front of all others.
+    pub(super) fn keep_returned(
         &mut self,
         step: &mut Step<'_>,
         routes: &Routes<'_>,
+        key: &Key,
         sequence: u64,
         queued: Vec<QueuedMessage>,
         has_ended: bool,
-    ) {
+    ) -> Released {
+        self.change_backlog(step, routes, key, |calls, step, backlog| {
+            // Casts get room only while the child is declared with the instance's kind.
+            let registry = &routes.site.registry;
+            let start = registry.own_row(key).and_then(|row| registry.start(key, row.dot()));
+            let is_declared = start.is_some_and(|start| backlog.kind() == Some(&start.spec.kind));
+            let used = calls.backlogs.bytes_with(backlog);
+            let room = if is_declared { limits::BACKLOG_BYTES.saturating_sub(used) } else { 0 };
+
+            let mut returned = Queue::default();
+            let mut dropped = 0;
+            for message in queued {
+                if let Some(call) = &message.call {
+                    if calls.remove_delivered(sequence, call) {
+                        returned.push(message);
+                    }
+                } else if dropped > 0 || returned.bytes() + size_of(&message) > room {
+                    // The later casts are dropped too, so that the kept ones have no gap.
+                    dropped += 1;
+                } else {
+                    returned.push(message);
+                }
+            }
+
+            let cause = if is_declared { DropCause::BacklogFull } else { DropCause::Ended };
+            calls.count_dropped(step, &key.id, cause, dropped);
+            backlog.mailbox_returned(returned, has_ended.then_some(sequence));
+        })
+    }
+
+    /// Keeps another node's parcel, or its request for a flush.
+    pub(super) fn keep_mail(
+        &mut self,
+        step: &mut Step<'_>,
+        routes: &Routes<'_>,
+        key: &Key,
+        call: CallKey,
+        request: MailRequest,
+    ) -> Released {
+        self.change_backlog(step, routes, key, |calls, step, backlog| {
+            calls.mail_arrived(step, routes.site, key, backlog, call, request);
+        })
+    }
+
+    /// Fills the room that the instance `sequence` has reported, if the backlog still awaits it.
+    pub(super) fn use_room(
+        &mut self,
+        step: &mut Step<'_>,
+        routes: &Routes<'_>,
+        key: &Key,
+        sequence: u64,
+        free: usize,
+    ) -> Released {
+        self.change_backlog(step, routes, key, |calls, step, backlog| {
+            if let Some(awaited) = backlog.room_reported(sequence, free) {
+                let room = Room { free: free.min(limits::SLICE), is_within_half: awaited.is_half };
+                calls.fill_mailbox(step, routes, key, backlog, room);
+            }
+        })
+    }
+
+    /// Carries out the table at the top of this file.
+    fn advance(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, key: &Key, backlog: &mut Backlog) -> Released {
         let site = routes.site;
-        let Some(key) = site.supervisor.get(sequence).map(|local| &local.key).filter(|_| !queued.is_empty()) else {
-            return;
-        };
-        let mut backlog = self.take_backlog(step, site, key);
-        let start = site.registry.own_row(key).and_then(|row| site.registry.start(key, row.dot()));
-        let (room, cause) = match start.filter(|start| backlog.kind.as_ref() == Some(&start.spec.kind)) {
-            Some(_) => {
-                (limits::BACKLOG_BYTES.saturating_sub(self.backlogs.bytes() + backlog.bytes()), DropCause::BacklogFull)
-            }
-            None => (0, DropCause::Ended),
-        };
-        let (mut returned, mut dropped) = (Queue::default(), 0);
-        for message in queued {
-            match &message.call {
-                Some(call) if !self.remove_delivered(sequence, call) => {}
-                None if dropped > 0 || returned.bytes() + size_of(&message) > room => dropped += 1,
-                _ => returned.push(message),
-            }
+        let receiver = Receiver::of(routes, key, backlog);
+        let is_active = matches!(receiver, Receiver::Active(_));
+
+        while let Some(call) = backlog.pop_expired_waiter(step.now) {
+            self.reply(step, site, &call, Err(CallError::Overloaded(key.id.clone())));
         }
-        self.count_dropped(step, &key.id, cause, dropped);
-        backlog.delayed += returned.len();
-        backlog.older.prepend(returned);
-        (backlog.ended_instance, backlog.awaited_room) = (has_ended.then_some(sequence), None);
-        self.advance(step, routes, key, backlog);
-    }
 
-    /// Handles a driver's answer to [`Effect::AwaitRoom`].
-    pub(crate) fn room_reported(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, sequence: u64, free: u32) {
-        let Some(local) = routes.site.supervisor.get(sequence) else { return };
-        let mut backlog = self.take_backlog(step, routes.site, &local.key);
-        if let Some((_, is_half)) = backlog.awaited_room.take_if(|(of, _)| *of == sequence) {
-            backlog.largest_room = backlog.largest_room.max(free as usize);
-            self.fill_mailbox(step, routes, &local.key, &mut backlog, (free as usize).min(limits::SLICE), is_half);
+        // The calls leave first, because a parcel carries only casts.
+        let returned = match receiver {
+            Receiver::Active(_) | Receiver::Frozen => Vec::new(),
+            Receiver::Passive(_) => backlog.take_calls(),
+            Receiver::Stuck | Receiver::Absent => backlog.take_calls_and_waiters(),
+        };
+        if matches!(receiver, Receiver::Passive(_) | Receiver::Absent) {
+            self.forward_casts(step, site, key, backlog);
         }
-        self.advance(step, routes, &local.key, backlog);
+
+        // A driver that reports room is asked for it. Any other driver gets all messages at once.
+        let free = if self.reports_room { 0 } else { usize::MAX };
+        self.fill_mailbox(step, routes, key, backlog, Room { free, is_within_half: true });
+
+        if !is_active {
+            let expired = backlog.drop_expired_casts(step.now);
+            self.count_dropped(step, &key.id, DropCause::Expired, expired as u64);
+        }
+
+        if is_active || !backlog.owns_casts() {
+            for flush in backlog.casts_settled() {
+                self.reply(step, site, &flush, Ok(Bytes::new()));
+            }
+        } else {
+            backlog.casts_stranded(step.now);
+            Self::announce_casts(step, routes, key, backlog);
+        }
+
+        let frees_senders = backlog.finish_change();
+        Released { returned, frees_senders }
     }
 
-    /// Moves a child's backlog on, after any change of the child's instances.
-    pub(crate) fn review_backlog(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, key: &Key) {
-        let backlog = self.take_backlog(step, routes.site, key);
-        self.advance(step, routes, key, backlog);
-    }
+    /// Delivers as many messages as have room, and asks for more room if one remains.
+    fn fill_mailbox(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, key: &Key, backlog: &mut Backlog, room: Room) {
+        let receiver = Receiver::of(routes, key, backlog);
+        let (Receiver::Active(sequence) | Receiver::Passive(sequence)) = receiver else {
+            return backlog.stop_awaiting_room();
+        };
+        let is_active = receiver == Receiver::Active(sequence);
 
-    pub(crate) fn review_due_backlogs(&mut self, step: &mut Step<'_>, routes: &Routes<'_>) {
-        for _ in 0..routes.site.config().rechecks_per_step() {
-            let Some((_, key)) = self.backlogs.next_due().filter(|(at, _)| *at <= step.now).cloned() else { break };
-            self.review_backlog(step, routes, &key);
+        for delivered in 0.. {
+            let Some(turn) = backlog.next_turn(is_active) else { return };
+
+            let is_half = turn != Turn::Waiter(Form::Call);
+            if delivered == room.free || is_half && !room.is_within_half {
+                if backlog.await_room(AwaitedRoom { sequence, is_half }) {
+                    step.fx.push(Effect::AwaitRoom { hub: step.hub.clone(), sequence, is_half });
+                }
+                return;
+            }
+
+            let Some(mut message) = backlog.pop_turn(turn) else { return };
+
+            // A cast that has waited for room is confirmed here. A driver that reports no room may yet refuse the cast,
+            // so then only the driver's reply confirms it.
+            let is_waiting_cast = matches!(turn, Turn::Waiter(form) if form != Form::Call);
+            let confirmed = message.call.take_if(|_| self.reports_room && is_waiting_cast);
+
+            // A cast to a pid keeps its key, so that it never follows the child to another instance.
+            let pinned = confirmed.clone().filter(|_| turn == Turn::Waiter(Form::PinnedCast));
+            message.call = message.call.or(pinned.clone());
+
+            self.put_in_mailbox(step, &key.id, sequence, message);
+            if let Some(call) = &confirmed {
+                self.reply(step, routes.site, call, Ok(Bytes::new()));
+            }
+            // After the reply, which would remove the entry.
+            self.pinned_casts.extend(pinned);
         }
     }
 
     /// Drops all backlogs, because this node has left. The callers of their calls learn of that leave.
     pub(crate) fn abandon_backlogs(&mut self, step: &mut Step<'_>) {
         self.abandon_mail_requests(step);
-        while let Some(key) = self.backlogs.first().cloned() {
-            let casts = self.backlogs.take(&key).casts();
-            self.count_dropped(step, &key.id, DropCause::Left, casts as u64);
-        }
-    }
 
-    /// Takes out a backlog for a change, without the casts of a child that is gone. `advance` puts the backlog back.
-    pub(super) fn take_backlog(&mut self, step: &mut Step<'_>, site: &Site, key: &Key) -> Box<Backlog> {
-        let (mut backlog, kind) = (self.backlogs.take(key), declared_kind(site, key));
-        if backlog.kind.as_ref() != kind {
-            self.count_dropped(step, &key.id, DropCause::Ended, backlog.drop_casts() as u64);
-            backlog.kind = kind.cloned();
+        while let Some((key, backlog)) = self.backlogs.pop_first() {
+            self.count_dropped(step, &key.id, DropCause::Left, backlog.casts() as u64);
         }
-        backlog
-    }
-
-    /// Carries out the table at the top of this file.
-    pub(super) fn advance(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, key: &Key, mut backlog: Box<Backlog>) {
-        let (site, receiver) = (routes.site, Receiver::of(routes, key, &backlog));
-        while let Some(call) = backlog.waiters.pop_expired(step.now).and_then(|message| message.call) {
-            self.reply(step, site, &call, Err(CallError::Overloaded(key.id.clone())));
-        }
-        let is_active = matches!(receiver, Receiver::Active(_));
-        let mut returned = if is_active || receiver == Receiver::Frozen { Vec::new() } else { backlog.take_calls() };
-        if matches!(receiver, Receiver::Stuck | Receiver::Absent) {
-            returned.extend(from_fn(|| backlog.waiters.pop()?.call));
-        }
-        if matches!(receiver, Receiver::Passive(_) | Receiver::Absent) {
-            self.forward_casts(step, site, key, &mut backlog);
-        }
-        self.fill_mailbox(step, routes, key, &mut backlog, if self.reports_room { 0 } else { usize::MAX }, true);
-        if !is_active && backlog.expires_at.is_some_and(|at| at <= step.now) {
-            self.count_dropped(step, &key.id, DropCause::Expired, backlog.drop_casts() as u64);
-        }
-        if is_active || !backlog.owns_casts() {
-            (backlog.expires_at, backlog.review_at, backlog.announced_to) = (None, None, None);
-            backlog.owed_flushes.drain(..).for_each(|flush| self.reply(step, site, &flush, Ok(Bytes::new())));
-        } else {
-            backlog.expires_at.get_or_insert(step.now + limits::BACKLOG_TIME);
-            backlog.review_at = Some(step.now + REVIEW_INTERVAL);
-            backlog.announce(step, routes, key);
-        }
-        backlog.delayed = backlog.delayed.min(backlog.len());
-        let frees_senders = backlog.has_held_senders && !backlog.holds_back_senders();
-        backlog.has_held_senders &= !frees_senders;
-        self.backlogs.put(key, backlog);
-        // Last, because these messages may come back to the backlog.
-        returned.iter().for_each(|call| self.return_call(step, routes, &key.id, call));
-        if frees_senders {
-            self.retry_waiting(step, routes, key);
-        }
-    }
-
-    /// Delivers up to `free` messages, and asks for more room if one remains. Unless that room is within half of the
-    /// mailbox, only calls that wait for room may take it.
-    fn fill_mailbox(
-        &mut self,
-        step: &mut Step<'_>,
-        routes: &Routes<'_>,
-        key: &Key,
-        backlog: &mut Backlog,
-        free: usize,
-        is_within_half: bool,
-    ) {
-        let receiver = Receiver::of(routes, key, backlog);
-        let (Receiver::Active(sequence) | Receiver::Passive(sequence)) = receiver else {
-            backlog.awaited_room = None;
-            return;
-        };
-        let is_active = receiver == Receiver::Active(sequence);
-        for delivered in 0.. {
-            let waiter = match backlog.due_waiter() {
-                // The oldest casts may yet come back.
-                _ if is_active && backlog.has_parcel_under_way => return,
-                _ if is_active && backlog.older.len() > 0 => None,
-                _ if backlog.awaited_flushes > 0 => return,
-                None if is_active && backlog.newer.len() > 0 => None,
-                None => return,
-                waiter => waiter,
-            };
-            let is_half = waiter != Some(Form::Call);
-            if delivered == free || is_half && !is_within_half {
-                if backlog.awaited_room.replace((sequence, is_half)) != Some((sequence, is_half)) {
-                    step.fx.push(Effect::AwaitRoom { hub: step.hub.clone(), sequence, is_half });
-                }
-                return;
-            }
-            let next = if waiter.is_some() {
-                backlog.waiters.pop()
-            } else {
-                backlog.older.pop().or_else(|| backlog.newer.pop())
-            };
-            let Some(mut message) = next else { return };
-            // A driver that reports no room may yet refuse the cast, so only its reply confirms the cast.
-            let confirmed = message.call.take_if(|_| self.reports_room && waiter.is_some() && is_half);
-            let pinned = confirmed.clone().filter(|_| waiter == Some(Form::PinnedCast));
-            message.call = message.call.or(pinned.clone());
-            self.put_in_mailbox(step, &key.id, sequence, message);
-            confirmed.iter().for_each(|call| self.reply(step, routes.site, call, Ok(Bytes::new())));
-            self.pinned_casts.extend(pinned);
-        }
-    }
-
-    /// The one place that counts dropped messages. Logs each cause whenever its total has doubled.
-    pub(crate) fn count_dropped(&mut self, step: &mut Step<'_>, id: &ChildId, cause: DropCause, count: u64) {
-        if count == 0 {
-            return;
-        }
-        let total = self.dropped.entry(cause).or_default();
-        let before = core::mem::replace(total, total.saturating_add(count));
-        if total.leading_zeros() < before.leading_zeros() && cause != DropCause::Ended {
-            tracing::warn!(hub = %step.hub, %id, cause = cause.name(), total = *total, "messages are dropped, because {cause}");
-        }
-        step.fx.push(Effect::Dropped { hub: step.hub.clone(), id: id.clone(), cause, count });
-    }
-
-    pub(crate) fn dropped(&self) -> impl Iterator<Item = (DropCause, u64)> {
-        self.dropped.iter().map(|(cause, total)| (*cause, *total))
     }
 }

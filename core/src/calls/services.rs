@@ -1,8 +1,8 @@
 //! Calls to a node's services (see [`Pid::services`]). They touch no child, so they need no quorum. They share the
 //! limits of other calls, and their recovery from lost messages.
 
-use super::send::wire_trace;
-use super::{Call, Calls, Destination};
+use super::Calls;
+use super::call::{Destination, wire_trace};
 use crate::config::limits;
 use crate::driver::{CallKey, Effect, QueuedMessage};
 use crate::id::{ChildId, NodeId, Pid};
@@ -12,30 +12,35 @@ use crate::request::CallError;
 use crate::step::Step;
 use crate::wire::version::SERVICES_SINCE;
 
-impl Call {
-    /// The node whose service is called; `None` for a message to a child.
-    pub(super) fn node(&self) -> Option<&NodeId> {
-        self.pid.as_ref().filter(|pid| pid.sequence == Pid::SERVICES && self.options.is_call).map(|pid| &pid.node)
-    }
-}
-
 impl Calls {
+    /// Sends an open call to a service of `node`, which may be this node.
     pub(super) fn call_node(&mut self, step: &mut Step<'_>, topology: &Topology, node: &NodeId, number: u64) {
         let Some(call) = self.open.get_mut(&number) else { return };
-        let (id, payload, trace) = (call.key.id.clone(), call.payload.clone(), call.options.trace.clone());
+
         if *node == topology.me.node {
-            let call = Some(CallKey { caller: topology.me.clone(), number });
-            return self.deliver_to_service(step, topology, id, QueuedMessage { call, payload, trace });
+            let id = call.key.id.clone();
+            let caller = CallKey { caller: topology.me.clone(), number };
+            let message = QueuedMessage::new(Some(caller), call.payload.clone(), call.options.trace.clone());
+            return self.deliver_to_service(step, topology, id, message);
         }
+
         let to = match topology.peers.get(node).filter(|_| topology.protocol_with(node) >= SERVICES_SINCE) {
             None => return self.fail(step, number, CallError::NotFound),
             Some(peer) if peer.channel.is_congested() => return self.fail(step, number, CallError::Overloaded),
             Some(peer) => &peer.member,
         };
-        call.record_sent(Destination { to: to.clone(), sequence: Pid::SERVICES, token: 0 }, true);
-        let (terms, trace, sequence) = (call.terms(step), wire_trace(trace.as_ref()), Pid::SERVICES);
-        let message =
-            CallRef { number, id: &id, sequence, terms, kind: None, trace: trace.as_ref(), payload: &payload };
+        call.record_sent_remotely(Destination::node(to, Pid::SERVICES));
+
+        let trace = wire_trace(call.options.trace.as_ref());
+        let message = CallRef {
+            number,
+            id: &call.key.id,
+            sequence: Pid::SERVICES,
+            terms: call.terms(step.now),
+            kind: None,
+            trace: trace.as_ref(),
+            payload: &call.payload,
+        };
         step.send(to, message.into_message(topology.protocol_with(node)));
         self.plan_inquiry(step.now);
     }
@@ -53,6 +58,7 @@ impl Calls {
             return self.reply(step, topology, &call, Err(CallError::Overloaded(id)));
         }
         self.service_calls.insert(call.clone(), id.clone());
+
         if let Some(trace) = trace {
             step.fx.push(Effect::Trace(trace));
         }

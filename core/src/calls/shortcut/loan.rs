@@ -3,19 +3,16 @@
 use alloc::boxed::Box;
 use core::mem::take;
 
-use smallvec::smallvec;
-
 use super::{OpenCall, RemoteCopy, Shortcut};
-use crate::calls::send::serves;
-use crate::calls::{Call, Calls, Destination, Routes};
+use crate::calls::call::{Call, Destination};
+use crate::calls::copies::serves;
+use crate::calls::{Calls, Routes};
 use crate::config::limits;
 use crate::driver::CallKey;
 use crate::id::{ChildId, Member, RequestId};
 use crate::peers::Topology;
 use crate::protocol::Phase;
 use crate::registry::{Key, ME, Registry};
-use crate::request::Target;
-use crate::requests::Caller;
 use crate::sabotage::InjectedDefect;
 use crate::spec::Role;
 use crate::time::Time;
@@ -39,7 +36,9 @@ impl RemoteCopy {
 impl Calls {
     /// See [`Node::lend`](crate::Node::lend).
     pub(crate) fn lend<T>(&mut self, routes: &Routes<'_>, shortcut: &mut Shortcut<T>) -> bool {
-        let (topology, peer) = (routes.site, &shortcut.peer);
+        let topology = routes.site;
+        let peer = &shortcut.peer;
+
         let is_ready = topology.phase == Phase::Ready && !routes.site.quorum().is_locked();
         // The shortcuts share one half of the limit on open requests, for as long as the core needs only the other.
         let half = limits::OPEN_REQUESTS / 2;
@@ -50,11 +49,15 @@ impl Calls {
         if shortcut.is_closed || !(is_ready && has_room && is_sound && is_reachable) {
             return false;
         }
+
         shortcut.max_sent = MAX_OPEN_CALLS.min(half / topology.peers.len());
         shortcut.version = topology.protocol_with(&peer.node);
-        (shortcut.lent_numbers, shortcut.core_calls_since_loan) =
-            (self.next_number + 1..self.next_number + 1 + NUMBERS_PER_LOAN, 0);
+
+        let first = self.next_number + 1;
+        shortcut.lent_numbers = first..first + NUMBERS_PER_LOAN;
+        shortcut.core_calls_since_loan = 0;
         self.next_number += NUMBERS_PER_LOAN;
+
         if shortcut.caller_history.is_none() {
             shortcut.caller_history = self.callers.continuation(peer);
         }
@@ -69,29 +72,28 @@ impl Calls {
         shortcut: &mut Shortcut<T>,
         mut request: impl FnMut(T) -> RequestId,
     ) {
-        let (peer, delivered) = (&shortcut.peer, take(&mut shortcut.delivered));
+        let peer = &shortcut.peer;
+
+        // The peer's calls to this node.
+        let delivered = take(&mut shortcut.delivered);
         if let Some(received) = shortcut.caller_history.take() {
             self.callers.merge(peer, received, delivered.iter().map(|(_, number)| *number));
         }
         for (sequence, number) in delivered {
             self.delivered.insert((sequence, CallKey { caller: peer.clone(), number }));
         }
+
+        // This node's calls to the peer.
         if shortcut.sent.is_empty() || topology.peers.of(peer).is_none() {
             return;
         }
         for (number, open) in take(&mut shortcut.sent) {
             let OpenCall { caller, to, copy, payload, options, sent_at } = *open;
-            let (key, pid) = match to {
-                Target::Child(id) => (Key::new(&id), None),
-                Target::Pid(id, pid) => (Key::new(&id), Some(pid)),
-            };
-            let caller = Some(Caller::Driver(request(caller)));
-            let sent = smallvec![Destination { to: peer.clone(), sequence: copy.sequence, token: copy.token }];
-            let call =
-                Call { sent_to: sent, is_remote: true, ..Call::new(caller, key, pid, payload, options, sent_at) };
+            let mut call = Call::to_target(request(caller), to, payload, options, sent_at);
+            call.record_sent_remotely(Destination { to: peer.clone(), sequence: copy.sequence, token: copy.token });
+
             invariant!(!self.open.contains_key(&number), "the core has used the number {number} of a shortcut");
-            self.deadlines.insert((call.deadline, number));
-            self.open.insert(number, Box::new(call));
+            self.insert_as(number, Box::new(call));
         }
         self.plan_inquiry(now);
     }

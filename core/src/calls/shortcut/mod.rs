@@ -30,8 +30,8 @@ use core::time::Duration;
 use bytes::Bytes;
 
 pub use self::concern::{Concern, Traffic};
+use super::call::{wait_for_room, wire_trace};
 use super::callers::{CallOutcome, CallerHistory};
-use super::send::{wait_for_room, wire_trace};
 use crate::config::limits;
 use crate::driver::{Packet, QueuedMessage, Reply, SendOptions};
 use crate::id::{Boot, ChildId, HubId, Kind, Member};

@@ -1,0 +1,113 @@
+//! The table of all backlogs of a hub, with the totals that they share.
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+
+use super::Calls;
+use super::backlog::Backlog;
+use super::queue::size_of;
+use crate::config::limits;
+use crate::driver::QueuedMessage;
+use crate::registry::Key;
+use crate::time::Time;
+
+/// The most bytes of new messages in all backlogs. The rest of the limit is left for returned mailboxes and parcels.
+const MAX_NEW_BYTES: usize = limits::BACKLOG_BYTES / 4;
+
+/// The most bytes of new messages in one backlog.
+const MAX_NEW_BYTES_PER_CHILD: usize = limits::BACKLOG_BYTES / 16;
+
+/// The backlogs that are needed. They change only in [`Calls::with_backlog`], so that the totals cannot go wrong.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Backlogs {
+    by_child: BTreeMap<Key, Box<Backlog>>,
+    deadlines: BTreeSet<(Time, Key)>,
+    bytes: usize,
+    new_bytes: usize,
+    /// How many backlogs own casts.
+    owning_casts: usize,
+}
+
+impl Calls {
+    /// Lends a child's backlog to `change`, or an empty one. Meanwhile the table and its totals lack that backlog.
+    pub(super) fn with_backlog<T>(&mut self, key: &Key, change: impl FnOnce(&mut Self, &mut Backlog) -> T) -> T {
+        let mut backlog = self.backlogs.take(key);
+        let result = change(self, &mut backlog);
+        self.backlogs.put(key, backlog);
+        result
+    }
+
+    pub(crate) fn has_backlog(&self, key: &Key) -> bool {
+        self.backlogs.get(key).is_some()
+    }
+
+    /// Whether this node keeps casts that no mailbox and no other node has taken yet.
+    pub(crate) fn has_queued_casts(&self) -> bool {
+        self.backlogs.owning_casts > 0
+    }
+
+    /// Whether casts may still arrive that precede the child's newer messages. A further move would mix them up.
+    pub(crate) fn awaits_flush(&self, key: &Key) -> bool {
+        self.backlogs.get(key).is_some_and(Backlog::awaits_flush)
+    }
+}
+
+impl Backlogs {
+    pub(super) fn get(&self, key: &Key) -> Option<&Backlog> {
+        self.by_child.get(key).map(|backlog| &**backlog)
+    }
+
+    /// The bytes in all backlogs, including the one that is `lent`.
+    pub(super) fn bytes_with(&self, lent: &Backlog) -> usize {
+        self.bytes + lent.bytes()
+    }
+
+    /// Whether a new message fits into the `lent` backlog. A first one always does, so that no child blocks another.
+    pub(super) fn has_room_for(&self, lent: &Backlog, message: &QueuedMessage) -> bool {
+        let bytes = lent.new_bytes() + size_of(message);
+        lent.new_bytes() == 0 || bytes <= MAX_NEW_BYTES_PER_CHILD && self.new_bytes + bytes <= MAX_NEW_BYTES
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Time> {
+        self.deadlines.first().map(|(at, _)| *at)
+    }
+
+    /// The child whose backlog has been due for longest.
+    pub(super) fn first_due(&self, now: Time) -> Option<&Key> {
+        self.deadlines.first().filter(|(at, _)| *at <= now).map(|(_, key)| key)
+    }
+
+    /// Removes the first backlog for good.
+    pub(super) fn pop_first(&mut self) -> Option<(Key, Box<Backlog>)> {
+        let key = self.by_child.keys().next()?.clone();
+        let backlog = self.take(&key);
+        Some((key, backlog))
+    }
+
+    fn take(&mut self, key: &Key) -> Box<Backlog> {
+        let Some(backlog) = self.by_child.remove(key) else { return Box::default() };
+
+        self.bytes -= backlog.bytes();
+        self.new_bytes -= backlog.new_bytes();
+        self.owning_casts -= usize::from(backlog.owns_casts());
+        if let Some(at) = backlog.deadline() {
+            self.deadlines.remove(&(at, key.clone()));
+        }
+        backlog
+    }
+
+    fn put(&mut self, key: &Key, backlog: Box<Backlog>) {
+        invariant!(self.get(key).is_none(), "the backlog of {} has changed while it was taken out", key.id);
+        if !backlog.is_needed() {
+            return;
+        }
+
+        self.bytes += backlog.bytes();
+        self.new_bytes += backlog.new_bytes();
+        self.owning_casts += usize::from(backlog.owns_casts());
+        if let Some(at) = backlog.deadline() {
+            self.deadlines.insert((at, key.clone()));
+        }
+        self.by_child.insert(key.clone(), backlog);
+    }
+}

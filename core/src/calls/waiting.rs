@@ -1,0 +1,81 @@
+//! The messages of local callers that wait for a copy of their child, or behind the casts in its backlog.
+
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+
+use super::Calls;
+use super::backlog::Backlog;
+use crate::config::limits;
+use crate::registry::{Key, Record, Registry};
+use crate::request::CallError;
+use crate::step::Step;
+
+/// A pass over a child's waiting messages, at the message that it has sent last.
+pub(super) struct Retry {
+    pub(super) key: Key,
+    /// The number under which that message has waited.
+    pub(super) number: u64,
+    /// The number under which it was sent.
+    pub(super) renumbered: u64,
+    /// The messages that the pass has not reached.
+    pub(super) later: BTreeSet<u64>,
+}
+
+impl Calls {
+    /// Queues a message for the child's next instance, or rejects it if the queue is full.
+    pub(super) fn enqueue(&mut self, step: &mut Step<'_>, key: Key, number: u64) {
+        let waiting = self.waiting_for_copy.entry(key).or_default();
+        if waiting.len() >= limits::WAITING_MESSAGES && !self.open.get(&number).is_some_and(|call| call.may_wait()) {
+            return self.fail(step, number, CallError::Overloaded);
+        }
+        waiting.insert(number);
+    }
+
+    /// Takes all messages that wait for a child, oldest first.
+    pub(super) fn take_waiting(&mut self, key: &Key) -> BTreeSet<u64> {
+        self.waiting_for_copy.remove(key).unwrap_or_default()
+    }
+
+    /// Whether the child's backlog has put the message that `retry` sent last back into the queue.
+    pub(super) fn is_held_back(&self, retry: &Retry) -> bool {
+        self.backlogs.get(&retry.key).is_some_and(Backlog::has_held_senders)
+            && self.is_waiting(&retry.key, retry.renumbered)
+    }
+
+    /// Lets the messages of a pass wait again. The queue is ordered by number, so the message that was held back gets
+    /// its former number, and with it its place in front of the later ones.
+    pub(super) fn abandon_retry(&mut self, retry: Retry) {
+        let Retry { key, number, renumbered, later } = retry;
+        if let Some(call) = self.remove(renumbered) {
+            self.insert_as(number, call);
+        }
+
+        let mut waiting = later;
+        waiting.extend(self.take_waiting(&key));
+        waiting.insert(number);
+        self.waiting_for_copy.insert(key, waiting);
+    }
+
+    /// Rejects the messages that wait for a child which is no longer declared.
+    pub(crate) fn reject_waiting(&mut self, step: &mut Step<'_>, key: &Key) {
+        for number in self.take_waiting(key) {
+            self.fail(step, number, CallError::NotFound);
+        }
+    }
+
+    /// After joining, rejects the messages that wait for undeclared children.
+    pub(crate) fn reject_undeclared(&mut self, step: &mut Step<'_>, registry: &Registry) {
+        let is_declared = |key: &Key| registry.record(key).is_some_and(Record::is_declared);
+        let undeclared: Vec<Key> = self.waiting_for_copy.keys().filter(|key| !is_declared(key)).cloned().collect();
+
+        for key in &undeclared {
+            self.reject_waiting(step, key);
+        }
+    }
+
+    /// The largest number of new messages that wait for any one child.
+    pub(crate) fn longest_queue(&self) -> usize {
+        let is_new = |number: &&u64| self.open.get(number).is_some_and(|call| !call.may_wait());
+        self.waiting_for_copy.values().map(|waiting| waiting.iter().filter(is_new).count()).max().unwrap_or(0)
+    }
+}
