@@ -24,7 +24,7 @@ fn body(file: &str, function: &str) -> String {
 fn calls(body: &str, function: &str) -> bool {
     body.match_indices(function).any(|(at, _)| {
         let after = &body[at + function.len()..];
-        body[..at].ends_with(['.', ' ', '(']) && (after.starts_with('(') || after.starts_with("::<"))
+        body[..at].ends_with(['.', ' ', '(', ':']) && (after.starts_with('(') || after.starts_with("::<"))
     })
 }
 
@@ -32,7 +32,7 @@ fn calls(body: &str, function: &str) -> bool {
 fn documented_walks_match_the_code() {
     let page = read("../../docs/internals/architecture.md");
     let walks: Vec<&str> = page.split("\n### ").skip(1).collect();
-    assert_eq!(walks.len(), 7);
+    assert_eq!(walks.len(), 8);
     for walk in walks {
         let stations: Vec<&str> =
             walk.lines().filter(|line| line.starts_with(|first: char| first.is_ascii_digit())).collect();
