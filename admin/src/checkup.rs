@@ -8,6 +8,7 @@ use axum::extract::State;
 use driver::layer::{Layer, Traffic};
 use driver::{Hub, HubCheckup, NodeHandle, Runtime};
 use process_hub_core::MemberState;
+use process_hub_core::wire::DURABLE_ROWS_SINCE;
 use process_hub_durable::{DurableHub, Workload, is_shard};
 
 use crate::error::ApiError;
@@ -100,7 +101,8 @@ fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
     let durables = hub.durables();
     // In this order, a message never looks more overdue than it is old.
     let (overdue, backlog) = (durables.overdue(), durables.backlog());
-    let rows_held_by = checkup.nodes_below(5).filter(|_| durables.is_held_back()).map(ToString::to_string).collect();
+    let rows_held_by =
+        checkup.nodes_below(DURABLE_ROWS_SINCE).filter(|_| durables.is_held_back()).map(ToString::to_string).collect();
     let (layer, store_failure) = (Layer::of(hub), durables.store_failure());
     let mut symptoms = layer.vitals().symptoms(layer.now());
     // Finding `store_down` (error): while a node's probe of the store fails. After a failed write, the probe writes too

@@ -128,7 +128,7 @@ fn durable_children_limit_the_way_back_to_an_older_protocol() {
 
 #[test]
 fn an_unreadable_record_is_kept_while_a_member_has_an_older_protocol() {
-    const PROTOCOL: u16 = super::work_checks::RECORDS_PROTOCOL;
+    const PROTOCOL: u16 = process_hub_core::wire::DURABLE_RECORDS_SINCE;
     let remedy = |protocols: [u16; 3]| {
         let changes = json!({
             "members.0.protocol": protocols[0], "members.1.protocol": protocols[1], "members.2.protocol": protocols[2],

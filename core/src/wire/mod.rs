@@ -19,4 +19,9 @@ pub use frame::{FrameError, FrameReader, PREFIX, prefix, write_frame};
 pub use handshake::{
     Cookie, CookieError, HANDSHAKE_LIMIT, Handshake, HandshakeConfig, HandshakeError, Nonce, Peer, Step,
 };
+#[doc(hidden)]
+pub use version::{
+    DURABLE_FIELDS_SINCE, DURABLE_RECORDS_SINCE, DURABLE_ROWS_SINCE, HELD_RESTORES_SINCE, OFFERS_SINCE,
+    STAND_INS_SINCE, STORE_IDLE_SINCE,
+};
 pub use version::{ENCODING, PROTOCOL, VERSIONS, versions_up_to};

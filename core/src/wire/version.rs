@@ -25,6 +25,7 @@ pub(crate) const OLDEST: u16 = 2;
 pub const VERSIONS: RangeInclusive<u16> = OLDEST..=PROTOCOL;
 
 // The gates, sorted by version and name. Each is the first protocol version in which its sentence holds.
+// The public ones are for the other crates of this workspace.
 
 /// A hub's shared settings can change.
 pub(crate) const CHANGING_SETTINGS_SINCE: u16 = 3;
@@ -68,20 +69,34 @@ pub(crate) const TRACES_SINCE: u16 = 4;
 pub(crate) const BACK_OFFS_SINCE: u16 = 5;
 /// A batch can allow and carry deferred acknowledgements.
 pub(crate) const DEFERRED_ACKS_SINCE: u16 = 5;
+/// Nodes read the durable records of a store whose mark is `Rows`.
+pub const DURABLE_ROWS_SINCE: u16 = 5;
 /// A batch reports failing children.
 pub(crate) const FAILING_SINCE: u16 = 5;
 /// Members name the nodes that have left but still count in the size of the quorum.
 pub(crate) const LEAVERS_SINCE: u16 = 5;
 /// A call can go to a node's service.
 pub(crate) const SERVICES_SINCE: u16 = 5;
+/// A stand-in can serve the durable children of a shard.
+pub const STAND_INS_SINCE: u16 = 5;
 
+/// Nodes read the further stored fields of a store whose mark is `Six`.
+pub const DURABLE_FIELDS_SINCE: u16 = 6;
 /// The shards of a durable kind are spread evenly, and not by the ring alone.
 pub(crate) const SPREAD_SINCE: u16 = 6;
 
+/// Nodes read all durable records of this build.
+pub const DURABLE_RECORDS_SINCE: u16 = 7;
 /// A node reports why its instances have ended.
 pub(crate) const END_REASONS_SINCE: u16 = 7;
+/// Programs read a backup with settings, and know the maintenance `held`.
+pub const HELD_RESTORES_SINCE: u16 = 7;
 /// Batches, listings and digests have changed metadata.
 pub(crate) const METADATA_SINCE: u16 = 7;
+/// A cast can wait for room on another node. Only this one version uses the service `offer` for that.
+pub const OFFERS_SINCE: u16 = 7;
+/// A node sets the label `store-idle` before its store moves.
+pub const STORE_IDLE_SINCE: u16 = 7;
 
 /// Changed metadata may have as many keys as its spec.
 pub(crate) const SPEC_KEYS_SINCE: u16 = 8;

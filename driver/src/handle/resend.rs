@@ -12,6 +12,7 @@ use process_hub_core::driver::SendOptions;
 use process_hub_core::id::NodeId;
 use process_hub_core::request::{CallError as Refusal, Target};
 use process_hub_core::spec::ChildSpec;
+use process_hub_core::wire::OFFERS_SINCE;
 use process_hub_core::{NotReady, Time};
 
 use crate::direct::Ticket;
@@ -21,7 +22,6 @@ use crate::{CallError, Child, GetOrStartError, Hub, Responder, Runtime};
 
 /// The service with which a node of protocol 7 puts a cast into another node's mailbox, or learns that it is full.
 pub(crate) const OFFER_SERVICE: &str = "offer";
-const OFFER_PROTOCOL: u16 = 7;
 
 /// How long such a cast waits here. An offer does not say when its sender gives up.
 const OFFER_WAIT: Duration = Duration::from_millis(250);
@@ -105,7 +105,7 @@ impl Hub {
     fn node_for_offer(&self, to: &Target) -> Option<NodeId> {
         let node = if let Target::Pid(_, pid) = to { pid.node.clone() } else { self.0.view.pid(to.id())?.node };
         let (protocols, me) = (self.0.view.protocols(), &self.member().node);
-        let takes_offers = protocols.get(&node).min(protocols.get(me)) == Some(&OFFER_PROTOCOL);
+        let takes_offers = protocols.get(&node).min(protocols.get(me)) == Some(&OFFERS_SINCE);
         (takes_offers && node != *me && !self.is_locked()).then_some(node)
     }
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use process_hub_core::wire::HELD_RESTORES_SINCE;
 use serde::{Deserialize, Serialize};
 
 use super::{Archive, INBOX, invalid};
@@ -12,9 +13,6 @@ use crate::record::export::{Part, unseal};
 use crate::record::millis;
 use crate::requests::{Limits, Rate};
 use crate::tasks::SHORTEST_KEYS;
-
-/// The first protocol whose programs read a backup with settings, and know [`Maintenance::Held`](super::Maintenance::Held).
-const SINCE: u16 = 7;
 
 /// The settings of `durable keep-keys` and `durable limit`, as a backup holds them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,7 +54,10 @@ impl Archive {
     /// # Errors
     /// When the store fails.
     pub async fn settings(&self) -> Result<Option<OperatorSettings>, DurableError> {
-        if self.node().is_some_and(|node| node.layer.hub().operator().protocols().values().any(|it| *it < SINCE)) {
+        if self
+            .node()
+            .is_some_and(|node| node.layer.hub().operator().protocols().values().any(|it| *it < HELD_RESTORES_SINCE))
+        {
             return Ok(None);
         }
         let (_, control) = self.control().await?;

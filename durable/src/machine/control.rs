@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use driver::ChildId;
 use driver::core::Time;
+use process_hub_core::wire::{DURABLE_FIELDS_SINCE, DURABLE_ROWS_SINCE};
 use serde::{Deserialize, Serialize};
 
 use super::{Config, Now, Settings, space};
@@ -62,8 +63,8 @@ impl Mark {
     pub(crate) fn protocol(self) -> u16 {
         match self {
             Mark::Plain => 0,
-            Mark::Rows => 5,
-            Mark::Six => 6,
+            Mark::Rows => DURABLE_ROWS_SINCE,
+            Mark::Six => DURABLE_FIELDS_SINCE,
         }
     }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use driver::layer::Symptom;
 use driver::{NodeId, Runtime};
+use process_hub_core::wire::STORE_IDLE_SINCE;
 
 use super::keeper::label;
 use super::leaving::LEAVING;
@@ -12,8 +13,6 @@ use crate::error::{DurableError, ErrorKind};
 
 /// The label of a node that begins no attempt because of a move, and has stored all its results.
 const IDLE: &str = "store-idle";
-/// The first protocol version with that label.
-const SINCE: u16 = 7;
 /// How long one request waits. The lease outlasts that, so a repeated request finds the attempts still held back.
 const WAIT: Duration = Duration::from_secs(15);
 const CHECK_EVERY: Duration = Duration::from_millis(200);
@@ -51,7 +50,8 @@ pub(crate) async fn finish_attempts_for_move(node: &DurableLayer) -> Result<(), 
     node.change_control(|control| control.finishing = Some(number)).await?;
     loop {
         let (busy, protocols) = (busy_nodes(node), hub.operator().protocols());
-        let is_older = |node: &NodeId| *node != hub.member().node && protocols.get(node).is_some_and(|it| *it < SINCE);
+        let is_older =
+            |node: &NodeId| *node != hub.member().node && protocols.get(node).is_some_and(|it| *it < STORE_IDLE_SINCE);
         let Some(awaited) = busy.iter().find(|node| !is_older(node)) else {
             for node in &busy {
                 tracing::warn!(hub = %hub.id(), %node, "the move cannot wait for the activities of this older node, so they may run again");

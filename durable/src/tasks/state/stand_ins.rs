@@ -10,6 +10,7 @@ use driver::core::steering::NodeSteering;
 use driver::layer::Layer;
 use driver::{ChildId, NodeId, Runtime};
 use litemap::LiteMap;
+use process_hub_core::wire::STAND_INS_SINCE;
 
 use super::{Condition, Leaves, Routes};
 use crate::error::{DurableError, ErrorKind};
@@ -21,8 +22,6 @@ use crate::tasks::shard::Range;
 
 /// The label of a node that has lost contact with its store. It moves no shard.
 pub(crate) const FAILING: &str = "store-failing";
-/// The first protocol version with stand-ins.
-const SINCE: u16 = 5;
 
 #[derive(Default)]
 pub(crate) struct StandIns(Mutex<Table>);
@@ -123,7 +122,7 @@ pub(crate) fn view(layer: &Layer, mark: Mark, label: &str) -> View {
         let seat = Seat {
             weight: if is_able { *weight } else { 0 },
             share: if can_host && is_spread { *weight } else { 0 },
-            is_upgraded: speaks(node, SINCE) && speaks(&hub.member().node, SINCE),
+            is_upgraded: speaks(node, STAND_INS_SINCE) && speaks(&hub.member().node, STAND_INS_SINCE),
             is_failing: has(labels, FAILING) || !speaks(node, needed) && speaks(&hub.member().node, needed),
         };
         (node.clone(), seat)
