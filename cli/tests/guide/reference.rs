@@ -177,7 +177,7 @@ fn named_metrics(code: &str, prefix: &str) -> Vec<(usize, [String; 3])> {
 #[test]
 fn the_metrics_are_current() {
     let source = |path| files(path).join("\n");
-    let (measure, stats) = (source("driver/src/event_loop/measure.rs"), source("driver/src/stats.rs"));
+    let (measure, stats) = (source("driver/src/event_loop/reporting/measure.rs"), source("driver/src/stats.rs"));
     let mut rows = named_metrics(measure.split_once("fn describe()").unwrap().1, "process_");
     rows.extend(named_metrics(&source("durable/src"), "process_hub_durable_"));
     rows.extend(named_metrics(&source("admin/src/health.rs"), "process_"));

@@ -16,6 +16,7 @@ use process_hub_core::{Lane, LoadSample, NotReady, Phase, StopReason, Time};
 use smol_str::SmolStr;
 
 use crate::error::OpenHubError;
+use crate::event_loop::children::unfit;
 use crate::event_loop::{Caller, Driver};
 use crate::events::HubEvent;
 use crate::instance::mailbox::{AcceptState, Envelope};
@@ -245,7 +246,7 @@ impl Driver {
         #[cfg(feature = "streams")]
         hub.shared().streams.registry_changed(Some(child));
         if let Some(spec) = new_spec
-            && let Some(unfit) = super::unfit::check(hub, &spec)
+            && let Some(unfit) = unfit::check(hub, &spec)
         {
             self.cannot_run(now, id, &spec, unfit);
         }

@@ -1,39 +1,43 @@
 //! The driver: the loop that passes inputs to one core node, applies its effects in order, and sleeps until the next
 //! input or timeout.
+//!
+//! The loop is one task, and owns the core and everything in [`Driver`]. It makes no decision that a guarantee depends
+//! on: those belong in the core. It imports nothing from the handles, and meets them only in [`crate::shared`].
+//!
+//! The files of this folder carry inputs to the core, and effects from the core. Other jobs have subfolders.
+//!
+//! | file or folder | job |
+//! |---|---|
+//! | `mod` | the loop's state, its turn, and the routing of commands and reports |
+//! | `spawn` | starts a node |
+//! | `movable` | moves the loop to a new task when its task does not get to run |
+//! | `inbox` | waits on the input channels |
+//! | `step` | passes one input through the core |
+//! | `effects` | applies the effects of a step, and mirrors the registry into the read view |
+//! | `metadata` | mirrors changes of metadata |
+//! | `messages` | passes the handles' messages, monitors and watches to the core |
+//! | `cancel` | cancels the get-or-starts whose callers are gone |
+//! | `handlers` | connects the core with the hook handlers that it waits for |
+//! | `id_map` | hash maps keyed by this node's counters |
+//! | `children/` | the table of the instances on this node |
+//! | `links/` | the loop's ends of the links |
+//! | `disk/` | saves and restores hubs |
+//! | `reporting/` | logs, metrics and findings |
 
-mod blocked;
 mod cancel;
-mod checkup;
 mod children;
-mod dialler;
+mod disk;
 mod effects;
 mod handlers;
 mod id_map;
 mod inbox;
-mod journal;
-mod leave;
-mod link_events;
 mod links;
-#[cfg(feature = "metrics")]
-mod measure;
 mod messages;
 mod metadata;
-mod mismatches;
-mod missing_peers;
 mod movable;
-mod persisting;
-mod quorum;
-mod restoring;
-mod saving;
-mod search;
-mod settings;
-mod shortcuts;
+mod reporting;
 mod spawn;
-mod start_cause;
 mod step;
-mod takeovers;
-mod trials;
-mod unfit;
 
 use std::collections::VecDeque;
 use std::mem::take;
@@ -48,17 +52,24 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::error::OpenHubError;
 use crate::event_loop::children::Children;
-use crate::event_loop::dialler::Dial;
+use crate::event_loop::children::start_cause::UnseenChildren;
+use crate::event_loop::disk::persisting::Persister;
+use crate::event_loop::disk::restoring::Restores;
+use crate::event_loop::disk::saving::Saver;
 use crate::event_loop::id_map::IdMap;
 use crate::event_loop::inbox::{Inbox, WakeReason};
-use crate::event_loop::journal::Journal;
-use crate::event_loop::leave::LeaveLosses;
-use crate::event_loop::links::Links;
-use crate::event_loop::mismatches::Mismatches;
-use crate::event_loop::persisting::Persister;
-use crate::event_loop::restoring::Restores;
-use crate::event_loop::saving::Saver;
-use crate::event_loop::start_cause::UnseenChildren;
+use crate::event_loop::links::dialler::Dial;
+use crate::event_loop::links::queues::Links;
+use crate::event_loop::links::shortcuts::Shortcuts;
+use crate::event_loop::reporting::journal::Journal;
+use crate::event_loop::reporting::leave::LeaveLosses;
+#[cfg(feature = "metrics")]
+use crate::event_loop::reporting::measure::Meter;
+use crate::event_loop::reporting::mismatches::Mismatches;
+use crate::event_loop::reporting::missing_peers::MissingPeers;
+use crate::event_loop::reporting::quorum::QuorumMonitor;
+use crate::event_loop::reporting::settings::SettingsMonitor;
+use crate::event_loop::reporting::trials::Trials;
 use crate::event_loop::step::CallCaches;
 use crate::instance::yield_now;
 use crate::record::Recorder;
@@ -87,7 +98,7 @@ struct Driver {
     hub_options: HubOptions,
     children: Children,
     links: Links,
-    shortcuts: shortcuts::Shortcuts,
+    shortcuts: Shortcuts,
     dialler: Box<dyn Dial>,
     // Dropped to stop listening.
     listen_guard: Option<ListenGuard>,
@@ -95,7 +106,7 @@ struct Driver {
     callers: IdMap<RequestId, Caller>,
     journal: Journal,
     #[cfg(feature = "metrics")]
-    meter: measure::Meter,
+    meter: Meter,
     next_request: u64,
     effects: Effects,
     // Inputs that result from applying effects. The core receives them after the current step.
@@ -122,10 +133,10 @@ struct Driver {
     leave_losses: LeaveLosses,
     /// Peers whose hub settings conflict with this node's.
     mismatches: Mismatches,
-    trials: trials::Trials,
-    missing_peers: missing_peers::MissingPeers,
-    settings_monitor: settings::SettingsMonitor,
-    quorum_monitor: quorum::QuorumMonitor,
+    trials: Trials,
+    missing_peers: MissingPeers,
+    settings_monitor: SettingsMonitor,
+    quorum_monitor: QuorumMonitor,
     /// The addresses to join, as configured.
     seeds: Vec<Addr>,
     /// Limits the rate of log lines about specs that this node cannot read.
@@ -175,7 +186,7 @@ impl Driver {
             shortcuts: Default::default(),
             journal: Journal::new(shared.member.node.clone()),
             #[cfg(feature = "metrics")]
-            meter: measure::Meter::new(),
+            meter: Meter::new(),
             dialler,
             listen_guard: Some(stop),
             accepted_links: accepted,
@@ -199,8 +210,8 @@ impl Driver {
             mismatches: Mismatches::default(),
             trials: Default::default(),
             missing_peers: Default::default(),
-            settings_monitor: settings::SettingsMonitor::default(),
-            quorum_monitor: quorum::QuorumMonitor::default(),
+            settings_monitor: SettingsMonitor::default(),
+            quorum_monitor: QuorumMonitor::default(),
             seeds: Vec::new(),
             unreadable_spec_backoff: Default::default(),
             declared_specs: Default::default(),

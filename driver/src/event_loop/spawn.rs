@@ -12,11 +12,11 @@ use tracing::Instrument;
 
 use crate::error::StartNodeError;
 use crate::event_loop::Driver;
-use crate::event_loop::dialler::Dialler;
+use crate::event_loop::disk::persisting::Persister;
+use crate::event_loop::disk::saving::Saver;
 use crate::event_loop::inbox::Inbox;
+use crate::event_loop::links::dialler::Dialler;
 use crate::event_loop::movable::Movable;
-use crate::event_loop::persisting::Persister;
-use crate::event_loop::saving::Saver;
 use crate::options::NodeOptions;
 use crate::record::Recorder;
 use crate::runtime::{AnyRuntime, Runtime};

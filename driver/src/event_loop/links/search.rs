@@ -11,7 +11,7 @@ const LOG: &str = "process_hub::driver::name_conflict";
 
 impl Driver {
     /// Reports that the seeds are not resolved yet. Call this before any hub is opened.
-    pub(super) fn begin_search(&mut self, seeds: &[Addr]) {
+    pub(crate) fn begin_search(&mut self, seeds: &[Addr]) {
         self.seeds = seeds.to_vec();
         for seed in seeds {
             self.search_event(self.now(), SearchEvent::LookingUp { seed: seed.clone() });
@@ -19,13 +19,13 @@ impl Driver {
     }
 
     /// Records that the driver runs, after a sleep that should have ended by `wake`, and reports a stall.
-    pub(super) fn note_running(&mut self, now: Time, wake: Time) {
+    pub(crate) fn note_running(&mut self, now: Time, wake: Time) {
         if self.journal.stalls.record_wake(now, wake) {
             self.search_event(now, SearchEvent::Stalled);
         }
     }
 
-    pub(super) fn search_event(&mut self, now: Time, event: SearchEvent) {
+    pub(crate) fn search_event(&mut self, now: Time, event: SearchEvent) {
         self.handle(now, Input::Search(event));
         if let Some(addr) = self.node.name_taken().filter(|_| !self.stopping) {
             let failure = NodeFailure::NameTaken { node: self.shared.member.node.clone(), addr: addr.clone() };

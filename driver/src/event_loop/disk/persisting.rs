@@ -25,7 +25,7 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(5);
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Writes the small state that one node keeps on disk for each hub, such as operators' decisions.
-pub(super) struct Persister {
+pub(crate) struct Persister {
     store: Store,
     results: mpsc::UnboundedSender<WriteResult>,
     /// The latest write of each hub, until the store confirms it. An entry stays even if its hub closes.
@@ -43,17 +43,17 @@ struct UnconfirmedWrite {
 
 impl Persister {
     /// Creates a persister. Returns `None` if the store cannot keep the hubs' states.
-    pub(super) fn new(store: Store, results: mpsc::UnboundedSender<WriteResult>) -> Option<Self> {
+    pub(crate) fn new(store: Store, results: mpsc::UnboundedSender<WriteResult>) -> Option<Self> {
         store.0.states()?;
         Some(Self { store, results, unconfirmed: LiteMap::new(), log_backoffs: LiteMap::new() })
     }
 
-    pub(super) fn states(&self) -> Option<&dyn SavedStateStore> {
+    pub(crate) fn states(&self) -> Option<&dyn SavedStateStore> {
         self.store.0.states()
     }
 
     /// Loads the saved state of a hub that the node `me` is about to open, as an `Input::Disk` for the core.
-    pub(super) fn load(&self, hub: &HubId, me: &NodeId) -> Input {
+    pub(crate) fn load(&self, hub: &HubId, me: &NodeId) -> Input {
         let last = self.store.0.states().and_then(|states| states.load_state(hub));
         if let Some(by) = last.as_ref().map(|state| &state.by().node).filter(|by| *by != me) {
             tracing::warn!(target: LOG, %hub, %by, "ignoring the hub's saved state, because a node of another name wrote it");
@@ -61,7 +61,7 @@ impl Persister {
         Input::Disk { hub: hub.clone(), last: last.map(Box::new) }
     }
 
-    pub(super) fn write(&mut self, now: Time, number: u64, state: Box<SavedState>) {
+    pub(crate) fn write(&mut self, now: Time, number: u64, state: Box<SavedState>) {
         let Some(states) = self.store.0.states() else { return };
         let write = UnconfirmedWrite { number, state: state.clone(), has_failed: false, due_at: now + HANG_TIMEOUT };
         self.unconfirmed.insert(state.hub().clone(), write);
@@ -69,7 +69,7 @@ impl Persister {
     }
 
     /// Handles the result of a write. Returns the confirmation for the core if it has succeeded.
-    pub(super) fn write_finished(
+    pub(crate) fn write_finished(
         &mut self,
         now: Time,
         WriteResult { hub, number, result }: WriteResult,
@@ -94,12 +94,12 @@ impl Persister {
     }
 
     /// When `retry_due` next has work to do.
-    pub(super) fn next_due(&self) -> Option<Time> {
+    pub(crate) fn next_due(&self) -> Option<Time> {
         self.unconfirmed.values().map(|write| write.due_at).min()
     }
 
     /// Repeats the writes that have failed, and logs those that hang.
-    pub(super) fn retry_due(&mut self, now: Time) {
+    pub(crate) fn retry_due(&mut self, now: Time) {
         let due = self.unconfirmed.iter().filter(|(_, write)| write.due_at <= now);
         for hub in due.map(|(hub, _)| hub.clone()).collect::<Vec<_>>() {
             let Some(write) = self.unconfirmed.remove(&hub) else { continue };
@@ -115,7 +115,7 @@ impl Persister {
     }
 
     /// Waits for the last writes at shutdown. Repeats failed ones until `retry_until`.
-    pub(super) async fn finish(mut self, inbox: &mut Inbox, runtime: &AnyRuntime, retry_until: Time) {
+    pub(crate) async fn finish(mut self, inbox: &mut Inbox, runtime: &AnyRuntime, retry_until: Time) {
         let until = runtime.now() + LAST_WRITE_TIMEOUT;
         loop {
             let now = runtime.now();

@@ -19,10 +19,10 @@ const REVIEW_PERIOD: Duration = Duration::from_millis(20);
 const FINDING_TTL: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
-pub(super) struct Trials(LiteMap<HubId, StateTrials>);
+pub(crate) struct Trials(LiteMap<HubId, StateTrials>);
 
 impl Trials {
-    pub(super) fn readiness(&mut self, now: Time, core: &process_hub_core::Hub, hub: &Hub) -> Result<(), NotReady> {
+    pub(crate) fn readiness(&mut self, now: Time, core: &process_hub_core::Hub, hub: &Hub) -> Result<(), NotReady> {
         let trials = self.0.entry(hub.id().clone()).or_insert_with(|| {
             let shared = hub.shared();
             let has_state = |kind: &&Kind| {
@@ -45,24 +45,24 @@ impl Trials {
         readiness
     }
 
-    pub(super) fn next_review(&self, now: Time) -> Option<Time> {
+    pub(crate) fn next_review(&self, now: Time) -> Option<Time> {
         self.0.values().any(StateTrials::is_waiting).then(|| now + REVIEW_PERIOD)
     }
 
-    pub(super) fn close(&mut self, hub: &HubId) {
+    pub(crate) fn close(&mut self, hub: &HubId) {
         self.0.remove(hub);
     }
 }
 
 impl Driver {
-    pub(super) fn state_tried(&mut self, now: Time, hub: HubId, id: ChildId, trial: Trial) {
+    pub(crate) fn state_tried(&mut self, now: Time, hub: HubId, id: ChildId, trial: Trial) {
         let Some((core, trials)) = self.node.hub(&hub).zip(self.trials.0.get_mut(&hub)) else { return };
         if let Some(reason) = core.record_trial(trials, &id, trial) {
             self.handle(now, Input::Unreadable { hub, id, reason });
         }
     }
 
-    pub(super) fn state_lost(&mut self, hub: &HubId, id: ChildId, reason: SmolStr) {
+    pub(crate) fn state_lost(&mut self, hub: &HubId, id: ChildId, reason: SmolStr) {
         let event = HookEvent::MigrationFailed { id, node: self.shared.member.node.clone(), reason };
         self.journal.record_uncounted_loss(hub, &event);
         self.children.emit_hook(hub, event);

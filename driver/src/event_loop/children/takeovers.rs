@@ -45,7 +45,7 @@ struct WaitingInstance {
 impl Driver {
     /// The lost node whose return a new instance should wait for, and the longest wait, counted from the loss. `None`
     /// if the instance starts at once.
-    pub(super) fn awaited_node(&self, hub: &HubId, spec: &ChildSpec, cause: StartCause) -> Option<(NodeId, Duration)> {
+    pub(crate) fn awaited_node(&self, hub: &HubId, spec: &ChildSpec, cause: StartCause) -> Option<(NodeId, Duration)> {
         let shared = self.children.hub(hub).filter(|_| cause == StartCause::TakenOver)?.shared();
         let delay = *shared.takeover_delays.get(spec.kind.as_str())?;
         let core = self.node.hub(hub)?;

@@ -10,7 +10,7 @@ use crate::session::{Dialled, Opened, SessionEvent};
 const LOG: &str = "process_hub::driver::link_events";
 
 impl Driver {
-    pub(super) fn handle_session_event(&mut self, now: Time, news: SessionEvent) {
+    pub(crate) fn handle_session_event(&mut self, now: Time, news: SessionEvent) {
         match news {
             SessionEvent::Opened(opened) => self.link_opened(now, opened),
             SessionEvent::Messages { link, from, messages, handled, room } => {
@@ -46,7 +46,7 @@ impl Driver {
     }
 
     /// Handles the links' urgent messages and then accepted links, ahead of all queued inputs.
-    pub(super) fn handle_urgent(&mut self) {
+    pub(crate) fn handle_urgent(&mut self) {
         self.handle_urgent_messages();
         while let Ok(opened) = self.accepted_links.try_recv() {
             self.link_opened(self.now(), opened);
@@ -72,7 +72,7 @@ impl Driver {
     }
 
     /// Passes the core a keep-alive for each peer that has sent data, because its real messages may still be queued.
-    pub(super) fn report_live_peers(&mut self, now: Time) {
+    pub(crate) fn report_live_peers(&mut self, now: Time) {
         if now.since(self.liveness_reported_at) < LIVENESS_PERIOD {
             return;
         }
@@ -110,7 +110,7 @@ impl Driver {
     }
 
     /// Logs and counts a closed link, and reports it to the core after the current step.
-    pub(super) fn link_down(&mut self, member: Member, why: &str) {
+    pub(crate) fn link_down(&mut self, member: Member, why: &str) {
         self.shared.stats.links_down.increment();
         tracing::info!(target: LOG, peer = %member, why, "link down");
         self.follow_ups.push_back(Input::Link(LinkEvent::Down { member }));

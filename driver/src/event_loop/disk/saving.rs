@@ -28,7 +28,7 @@ const PAUSE_FACTOR: u32 = 5;
 pub(super) type Answer = oneshot::Sender<Result<(), SaveError>>;
 
 /// Saves the hubs of one node.
-pub(super) struct Saver {
+pub(crate) struct Saver {
     store: Store,
     hubs: LiteMap<HubId, HubSaveState>,
     /// Hubs that were not restored completely. Their saved data must not be overwritten.
@@ -61,14 +61,14 @@ struct HubSaveState {
 
 /// Statistics on the saves of one hub.
 #[cfg_attr(not(feature = "metrics"), allow(dead_code, reason = "read for metrics alone"))]
-pub(super) struct SaveStats {
+pub(crate) struct SaveStats {
     /// When the hub was last saved, in milliseconds since 1970; 0 if this incarnation has not saved it.
-    pub(super) last_ms: u64,
+    pub(crate) last_ms: u64,
     /// How long the last save took.
-    pub(super) last_duration: Duration,
+    pub(crate) last_duration: Duration,
     /// For how long a change has waited to be saved.
-    pub(super) unsaved_for: Duration,
-    pub(super) failures: u64,
+    pub(crate) unsaved_for: Duration,
+    pub(crate) failures: u64,
 }
 
 struct ActiveSave {
@@ -88,34 +88,34 @@ enum PartOfferResult {
 }
 
 impl Saver {
-    pub(super) fn new(store: Store) -> Self {
+    pub(crate) fn new(store: Store) -> Self {
         Self { store, hubs: LiteMap::new(), unrestored: BTreeSet::new() }
     }
 
     /// Statistics on the saves of `hub`; `None` if it is not being saved.
-    pub(super) fn stats(&self, hub: &HubId, now: Time) -> Option<SaveStats> {
+    pub(crate) fn stats(&self, hub: &HubId, now: Time) -> Option<SaveStats> {
         let HubSaveState { last_save: (last_ms, took), failures, dirty_since: changed, .. } = self.hubs.get(hub)?;
         let unsaved = changed.map_or(Duration::ZERO, |since| now.since(since));
         Some(SaveStats { last_ms: *last_ms, last_duration: *took, unsaved_for: unsaved, failures: *failures })
     }
 
     /// Loads the parts that an earlier incarnation saved for `hub`.
-    pub(super) fn load(&self, hub: &HubId) -> Vec<SavedPart> {
+    pub(crate) fn load(&self, hub: &HubId) -> Vec<SavedPart> {
         self.store.0.load(hub)
     }
 
     /// Records that the saved data of `hub` could not be restored completely.
-    pub(super) fn set_unrestored(&mut self, hub: HubId) {
+    pub(crate) fn set_unrestored(&mut self, hub: HubId) {
         self.unrestored.insert(hub);
     }
 
     /// Whether the restore of `hub` has failed.
-    pub(super) fn is_unrestored(&self, hub: &HubId) -> bool {
+    pub(crate) fn is_unrestored(&self, hub: &HubId) -> bool {
         self.unrestored.contains(hub)
     }
 
     /// Starts saving `hub` after its restore. Returns false, and never saves it, if the restore failed.
-    pub(super) fn open(&mut self, hub: HubId) -> bool {
+    pub(crate) fn open(&mut self, hub: HubId) -> bool {
         let whole = !self.unrestored.contains(&hub);
         if whole {
             self.hubs.entry(hub).or_default();
@@ -124,7 +124,7 @@ impl Saver {
     }
 
     /// Requests a save, and answers once a save that began after this call is written.
-    pub(super) fn save_now(&mut self, now: Time, hub: HubId, answer: Answer) {
+    pub(crate) fn save_now(&mut self, now: Time, hub: HubId, answer: Answer) {
         let Some(kept) = self.hubs.get_mut(&hub) else { return drop(answer.send(Err(SaveError::NoStore(hub)))) };
         if kept.active_save.is_none() && kept.callers.is_empty() && kept.next_save_callers.is_empty() {
             kept.due_at = now;
@@ -133,12 +133,12 @@ impl Saver {
     }
 
     /// When `save_due_parts` next has work to do.
-    pub(super) fn next_due(&self) -> Option<Time> {
+    pub(crate) fn next_due(&self) -> Option<Time> {
         self.hubs.values().map(|kept| kept.due_at).min()
     }
 
     /// Advances the saves that are due, by at most one part per hub.
-    pub(super) fn save_due_parts(&mut self, node: &Node, runtime: &AnyRuntime) {
+    pub(crate) fn save_due_parts(&mut self, node: &Node, runtime: &AnyRuntime) {
         let now = runtime.now();
         if self.next_due().is_none_or(|due| due > now) {
             return;
@@ -173,7 +173,7 @@ impl Saver {
     }
 
     /// Saves the last changes at shutdown, and waits for them to be written, at most until `until`.
-    pub(super) async fn finish(mut self, node: &Node, runtime: &AnyRuntime, until: Time) {
+    pub(crate) async fn finish(mut self, node: &Node, runtime: &AnyRuntime, until: Time) {
         for (id, kept) in self.hubs.iter_mut() {
             let Some(hub) = node.hub(id) else { continue };
             while !kept.try_flush(hub, &self.store, runtime.now()) {

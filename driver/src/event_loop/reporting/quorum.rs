@@ -26,7 +26,7 @@ const LONG_LOCK_THRESHOLD: Duration = Duration::from_secs(4);
 const NO_TARGET_GRACE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(super) struct QuorumMonitor {
+pub(crate) struct QuorumMonitor {
     next_poll_at: Time,
     history_check_at: Time,
     hubs: LiteMap<HubId, LogBackoffs>,
@@ -44,7 +44,7 @@ struct LogBackoffs {
 }
 
 impl Driver {
-    pub(super) fn check_quorums(&mut self, now: Time) {
+    pub(crate) fn check_quorums(&mut self, now: Time) {
         if self.quorum_monitor.next_poll_at > now {
             return;
         }
@@ -72,7 +72,7 @@ impl Driver {
         }
     }
 
-    pub(super) fn mirror_quorum(&self, id: &HubId) {
+    pub(crate) fn mirror_quorum(&self, id: &HubId) {
         if let Some((hub, core)) = self.children.hub(id).zip(self.node.hub(id)) {
             hub.shared().view.set_quorum(core.margin(), core.lock_cause());
         }

@@ -12,7 +12,7 @@ use crate::session;
 use crate::transport::Transport;
 
 /// Opens links, and describes their credentials. Hides the runtime and transport types from the driver.
-pub(super) trait Dial: Send {
+pub(crate) trait Dial: Send {
     fn dial(&self, addr: Addr);
 
     fn certificate_validity(&self) -> Option<Range<SystemTime>>;
@@ -22,9 +22,9 @@ pub(super) trait Dial: Send {
     fn has_previous_cookie(&self) -> bool;
 }
 
-pub(super) struct Dialler<R, T> {
-    pub(super) links: Arc<session::Links<R, T>>,
-    pub(super) span: tracing::Span,
+pub(crate) struct Dialler<R, T> {
+    pub(crate) links: Arc<session::Links<R, T>>,
+    pub(crate) span: tracing::Span,
 }
 
 impl<R: Runtime, T: Transport> Dial for Dialler<R, T> {

@@ -20,7 +20,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 const MAX_NAMED: usize = 8;
 
 #[derive(Debug, Default)]
-pub(super) struct MissingPeers {
+pub(crate) struct MissingPeers {
     pub(super) next_check_at: Time,
     hubs: LiteMap<HubId, Peers>,
 }
@@ -36,7 +36,7 @@ enum Peers {
 }
 
 impl Driver {
-    pub(super) fn check_peers(&mut self, now: Time) {
+    pub(crate) fn check_peers(&mut self, now: Time) {
         self.missing_peers.next_check_at = now + PERIOD;
         self.missing_peers.hubs.retain(|id, _| self.node.hub(id).is_some());
         let (me, disk) = (&self.shared.member.node, self.persister.as_ref().and_then(|persister| persister.states()));

@@ -14,10 +14,10 @@ use crate::shared::Hub;
 /// Per hub, the children that existed before this node joined and that it has never seen running. They start as
 /// [`StartCause::Recovered`]. Other children need no entry, because the read view knows their previous instance.
 #[derive(Debug, Default)]
-pub(super) struct UnseenChildren(LiteMap<HubId, HashSet<ChildId>>);
+pub(crate) struct UnseenChildren(LiteMap<HubId, HashSet<ChildId>>);
 
 impl UnseenChildren {
-    pub(super) fn update(&mut self, hub: &Hub, id: &ChildId, lookup: Option<&Lookup>) {
+    pub(crate) fn update(&mut self, hub: &Hub, id: &ChildId, lookup: Option<&Lookup>) {
         if lookup.is_none_or(|lookup| !lookup.placements.is_empty()) {
             if let Some(ids) = self.0.get_mut(hub.id()) {
                 ids.remove(id);
@@ -30,13 +30,13 @@ impl UnseenChildren {
         }
     }
 
-    pub(super) fn close(&mut self, hub: &HubId) {
+    pub(crate) fn close(&mut self, hub: &HubId) {
         self.0.remove(hub);
     }
 }
 
 impl Driver {
-    pub(super) fn start_cause(&self, hub: &HubId, id: &ChildId, standby: bool) -> StartCause {
+    pub(crate) fn start_cause(&self, hub: &HubId, id: &ChildId, standby: bool) -> StartCause {
         if standby {
             return StartCause::Moved;
         }

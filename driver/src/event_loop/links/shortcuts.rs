@@ -21,23 +21,23 @@ type Key = (HubId, NodeId);
 
 /// The shortcuts of all hubs.
 #[derive(Default)]
-pub(super) struct Shortcuts {
+pub(crate) struct Shortcuts {
     open: BTreeMap<Key, (Hub, Arc<SharedShortcut>)>,
     /// The shortcuts to open, renew or remove at the end of the turn.
     due: BTreeSet<Key>,
     /// The remote children that the core has called in this turn.
     called_children: Vec<(HubId, ChildId)>,
     /// When the driver recalls all calls; `None` while no shortcut was used since the last time.
-    pub(super) recall_at: Option<Time>,
+    pub(crate) recall_at: Option<Time>,
 }
 
 impl Shortcuts {
-    pub(super) fn schedule_recall(&mut self, now: Time) {
+    pub(crate) fn schedule_recall(&mut self, now: Time) {
         self.recall_at.get_or_insert(now + PERIOD);
     }
 
     /// Notes a message that the core sends.
-    pub(super) fn record_send(&mut self, to: &Member, message: &Packet) {
+    pub(crate) fn record_send(&mut self, to: &Member, message: &Packet) {
         let traffic = message.traffic();
         let (Traffic::ToChild { hub, .. } | Traffic::ToNode { hub }) = traffic else { return };
         let key = (hub.clone(), to.node.clone());
@@ -51,7 +51,7 @@ impl Shortcuts {
     }
 
     /// Sends all further calls through the core. The next ones open new shortcuts, if the core agrees.
-    pub(super) fn close_all(&mut self) {
+    pub(crate) fn close_all(&mut self) {
         for (key, (_, shortcut)) in &self.open {
             shortcut.lock().close();
             self.due.insert(key.clone());
@@ -60,7 +60,7 @@ impl Shortcuts {
 
     /// How many calls of local callers in this hub wait in shortcuts.
     #[cfg(feature = "metrics")]
-    pub(super) fn open_calls(&self, hub: &HubId) -> usize {
+    pub(crate) fn open_calls(&self, hub: &HubId) -> usize {
         self.open.iter().filter(|((of, _), _)| of == hub).map(|(_, (_, shortcut))| shortcut.lock().sent()).sum()
     }
 }
@@ -78,7 +78,7 @@ impl Drop for Shortcuts {
 
 impl Driver {
     /// Recalls the calls that the core needs for this input.
-    pub(super) fn recall_for(&mut self, now: Time, input: &Input) {
+    pub(crate) fn recall_for(&mut self, now: Time, input: &Input) {
         if let Input::Message { from, message } = input
             && let Traffic::ToChild { hub, .. } = message.traffic()
         {
@@ -105,7 +105,7 @@ impl Driver {
 
     /// Does the periodic recall if it is due, and lends to the shortcuts that this turn has touched. Call it only after
     /// the driver has applied all effects, so that the core's messages are ahead of those that the shortcuts send next.
-    pub(super) fn maintain_shortcuts(&mut self, now: Time) {
+    pub(crate) fn maintain_shortcuts(&mut self, now: Time) {
         if self.shortcuts.recall_at.take_if(|at| *at <= now).is_some() {
             self.shared.is_recall_asked.store(false, Ordering::Relaxed);
             for (key, (_, shortcut)) in self.shortcuts.open.clone() {

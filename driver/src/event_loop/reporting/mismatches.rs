@@ -16,20 +16,20 @@ const LOG: &str = "process_hub::driver::mismatches";
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
-pub(super) struct Mismatches {
+pub(crate) struct Mismatches {
     next_check_at: Time,
     log_backoffs: BTreeMap<(HubId, NodeId), Trouble>,
 }
 
 impl Mismatches {
     /// Makes the next check run at once, because the core has just reported a mismatch.
-    pub(super) fn check_now(&mut self) {
+    pub(crate) fn check_now(&mut self) {
         self.next_check_at = Time::ZERO;
     }
 }
 
 impl Driver {
-    pub(super) fn check_mismatches(&mut self, now: Time) {
+    pub(crate) fn check_mismatches(&mut self, now: Time) {
         if self.mismatches.next_check_at > now {
             return;
         }

@@ -14,13 +14,13 @@ use crate::shared::Hub;
 const LOG: &str = "process_hub::driver::unfit";
 
 /// Why this node cannot run a spec.
-pub(super) enum Unfit {
+pub(crate) enum Unfit {
     Unreadable(SmolStr),
     Precondition(SmolStr),
 }
 
 /// Returns why this node cannot run `spec`, if it cannot.
-pub(super) fn check(hub: &Hub, spec: &ChildSpec) -> Option<Unfit> {
+pub(crate) fn check(hub: &Hub, spec: &ChildSpec) -> Option<Unfit> {
     let shared = hub.shared();
     let unfit = match shared.kinds.find(&spec.kind).and_then(|kind| kind.check_args(&spec.args)) {
         Err(reason) => Unfit::Unreadable(reason),
@@ -32,7 +32,7 @@ pub(super) fn check(hub: &Hub, spec: &ChildSpec) -> Option<Unfit> {
 
 impl Driver {
     /// Reports such a spec to the core, after the current step.
-    pub(super) fn cannot_run(&mut self, now: Time, hub: &HubId, spec: &ChildSpec, unfit: Unfit) {
+    pub(crate) fn cannot_run(&mut self, now: Time, hub: &HubId, spec: &ChildSpec, unfit: Unfit) {
         let reason = match unfit {
             Unfit::Unreadable(reason) => reason,
             Unfit::Precondition(reason) => {

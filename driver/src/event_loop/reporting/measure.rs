@@ -8,16 +8,18 @@ use process_hub_core::id::{HubId, NodeId};
 use process_hub_core::{Hub, MemberState, Time};
 
 use crate::event_loop::Driver;
-use crate::event_loop::saving::SaveStats;
+use crate::event_loop::disk::saving::SaveStats;
 use crate::stats::METRICS;
 use crate::timing::label;
 
 const REPORT_PERIOD: Duration = Duration::from_secs(1);
-const METADATA: Metadata<'_> = Metadata::new(module_path!(), Level::INFO, Some(module_path!()));
+/// A recorder may filter by this target, so it does not follow the module's path.
+const TARGET: &str = "process_hub::event_loop::measure";
+const METADATA: Metadata<'_> = Metadata::new(TARGET, Level::INFO, Some(TARGET));
 
 /// The metrics that were last reported. Needed to turn totals into increments, and to zero the gauges that disappear.
 #[derive(Default)]
-pub(super) struct Meter {
+pub(crate) struct Meter {
     next_report_at: Time,
     reported_counters: HashMap<Key, u64>,
     /// The reported gauges, each with whether the current round has set it.
@@ -60,7 +62,7 @@ impl MetricScope<'_> {
 }
 
 impl Meter {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         describe();
         Self::default()
     }
@@ -85,7 +87,7 @@ impl Meter {
 
 impl Driver {
     /// Reports all metrics, at most once per [`REPORT_PERIOD`].
-    pub(super) fn measure_if_due(&mut self, now: Time) {
+    pub(crate) fn measure_if_due(&mut self, now: Time) {
         if now >= self.meter.next_report_at {
             self.meter.next_report_at = now + REPORT_PERIOD;
             self.measure();
@@ -93,7 +95,7 @@ impl Driver {
     }
 
     /// Reports all metrics now.
-    pub(super) fn measure(&mut self) {
+    pub(crate) fn measure(&mut self) {
         let mut meter = std::mem::take(&mut self.meter);
         let me = &self.shared.member.node;
         let mut scope = meter.scope(me, None);

@@ -1,8 +1,27 @@
 //! The driver's table of the instances on this node.
+//!
+//! This folder has the loop's side of an instance: it spawns the task, writes to the mailbox, and enforces the deadline
+//! of a stop. The task's side, with all callbacks, is in [`crate::instance`], which also explains the states. The core
+//! decides which instances run.
+//!
+//! | file | job |
+//! |---|---|
+//! | `mod` | the table: applies the core's commands and the instances' events, and opens and closes direct routes |
+//! | `unfit` | checks that this node can run a new spec |
+//! | `start_cause` | derives why an instance starts |
+//! | `takeovers` | delays a start while a lost node may return |
+//! | `admission` | handles the messages that an instance sends to itself |
+//! | `room` | reports the room in a mailbox to the core |
+//! | `blocked` | remembers the instances that did not end when they were killed |
+//! | `inspection` | finds hanging callbacks, full mailboxes and unused handover callbacks |
 
 mod admission;
+mod blocked;
 mod inspection;
 mod room;
+pub(super) mod start_cause;
+mod takeovers;
+pub(super) mod unfit;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -18,9 +37,9 @@ use process_hub_core::{CallKey, ExitReason, Node, StopReason, Time, invariant};
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::child::StartCause;
-use crate::event_loop::blocked::BlockedInstances;
+use crate::event_loop::children::blocked::BlockedInstances;
+use crate::event_loop::children::takeovers::Takeovers;
 use crate::event_loop::id_map::IdMap;
-use crate::event_loop::takeovers::Takeovers;
 use crate::events::HubEvent;
 use crate::hooks::Dispatcher;
 use crate::instance::mailbox::{AcceptState, Envelope, Freeze, Mailbox};

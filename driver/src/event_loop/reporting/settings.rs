@@ -21,10 +21,10 @@ const LOG: &str = "process_hub::driver::settings";
 const POLL_PERIOD: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
-pub(super) struct SettingsMonitor {
+pub(crate) struct SettingsMonitor {
     next_poll_at: Time,
     /// The weight and labels that this node is configured with.
-    pub(super) configured: (u32, Labels),
+    pub(crate) configured: (u32, Labels),
     /// The labels that crates built on the hub have added to this node through `Steer::Offer`. They are not logged as
     /// an operator's override.
     offered_labels: BTreeSet<SmolStr>,
@@ -36,7 +36,7 @@ pub(super) struct SettingsMonitor {
 }
 
 impl SettingsMonitor {
-    pub(super) fn requested(&mut self, request: &Request) {
+    pub(crate) fn requested(&mut self, request: &Request) {
         if let Request::Steer { act: Steer::Offer { labels, .. }, .. } = request {
             self.offered_labels.extend(labels.iter().cloned());
         }
@@ -90,12 +90,12 @@ impl SettingsMonitor {
 
 impl Driver {
     /// Checks the settings of all hubs now, after a hub was opened or an operator's command has changed them.
-    pub(super) fn refresh_settings(&mut self, now: Time) {
+    pub(crate) fn refresh_settings(&mut self, now: Time) {
         self.settings_monitor.next_poll_at = now;
         self.check_settings(now);
     }
 
-    pub(super) fn check_settings(&mut self, now: Time) {
+    pub(crate) fn check_settings(&mut self, now: Time) {
         if self.settings_monitor.next_poll_at > now {
             return;
         }

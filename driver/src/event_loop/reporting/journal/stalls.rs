@@ -17,20 +17,20 @@ const STALL_THRESHOLD: Duration = SearchEvent::STALL;
 const RECENT_WINDOW: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
-pub(in crate::event_loop) struct Stalls {
+pub(crate) struct Stalls {
     ran_at: Option<Time>,
     /// The end and the length of the last stall.
     last: Option<(Time, Duration)>,
     log_backoff: Trouble,
-    pub(in crate::event_loop) count: u64,
-    pub(in crate::event_loop) total: Duration,
-    pub(in crate::event_loop) longest: Duration,
+    pub(crate) count: u64,
+    pub(crate) total: Duration,
+    pub(crate) longest: Duration,
 }
 
 impl Stalls {
     /// Records that the driver has woken from a sleep that should have ended by `wake`, which is zero if the driver
     /// has not slept. Returns whether the node has stalled.
-    pub(in crate::event_loop) fn record_wake(&mut self, now: Time, wake: Time) -> bool {
+    pub(crate) fn record_wake(&mut self, now: Time, wake: Time) -> bool {
         let Some(ran) = self.ran_at.replace(now) else { return false };
         let late = now.since(ran.max(wake));
         if late < STALL_THRESHOLD {

@@ -9,14 +9,14 @@ use crate::event_loop::Driver;
 
 impl Driver {
     /// Runs the health checks that are due.
-    pub(super) fn check_health(&mut self, now: Time) {
+    pub(crate) fn check_health(&mut self, now: Time) {
         self.children.inspect(now, &self.node);
         if self.missing_peers.next_check_at <= now {
             self.check_peers(now);
         }
     }
 
-    pub(super) fn checkup(&mut self, now: Time) -> Checkup {
+    pub(crate) fn checkup(&mut self, now: Time) -> Checkup {
         self.check_peers(now);
         Checkup {
             clock: SystemTime::UNIX_EPOCH + Duration::from_millis(self.shared.runtime.wall_clock_ms()),

@@ -14,7 +14,7 @@ const LOG: &str = "process_hub::driver::leave";
 
 /// Per hub, the children that ended with this node because no other node took them over.
 #[derive(Debug, Default)]
-pub(super) struct LeaveLosses(LiteMap<HubId, EndedChildren>);
+pub(crate) struct LeaveLosses(LiteMap<HubId, EndedChildren>);
 
 #[derive(Debug, Default)]
 struct EndedChildren {
@@ -29,7 +29,7 @@ struct EndedChildren {
 impl Driver {
     /// Passes a request to leave to the core. If the leave is forced, logs a warning for each hub that will lose its
     /// quorum.
-    pub(super) fn leave(&mut self, now: Time, request: Request, answer: oneshot::Sender<Reply>) {
+    pub(crate) fn leave(&mut self, now: Time, request: Request, answer: oneshot::Sender<Reply>) {
         let hub = match &request {
             Request::LeaveHub { hub, .. } | Request::TryLeave { hub: Some(hub), .. } => Some(hub.clone()),
             _ => None,
@@ -48,12 +48,12 @@ impl Driver {
     }
 
     /// The children that would end if this node left.
-    pub(super) fn last_copies(&self) -> Vec<LastCopies> {
+    pub(crate) fn last_copies(&self) -> Vec<LastCopies> {
         self.node.hubs().filter_map(|hub| self.node.last_copies(&hub.config().id)).collect()
     }
 
     /// Counts a child that is stopped because this node leaves and no other node takes it over.
-    pub(super) fn count_unplaced(&mut self, now: Time, hub: &HubId, id: &ChildId) {
+    pub(crate) fn count_unplaced(&mut self, now: Time, hub: &HubId, id: &ChildId) {
         let Some(core) = self.node.hub(hub).filter(|hub| hub.phase() == Phase::Leaving) else { return };
         let me = &self.node.member().node;
         let loses_nothing = core.registry().lookup(id).is_some_and(|row| {
@@ -77,7 +77,7 @@ impl Driver {
 
     /// If this is the last node of `hub`, warns of the children that end with it, unless a leave has already counted
     /// them. No leave has counted them if the node was simply shut down, or if they existed but were not running.
-    pub(super) fn warn_if_last(&self, hub: &HubId) {
+    pub(crate) fn warn_if_last(&self, hub: &HubId) {
         let Some(handle) = self.children.hub(hub) else { return };
         let view = &handle.shared().view;
         if self.leave_losses.0.contains_key(hub) || view.members().len() > 1 {
@@ -99,7 +99,7 @@ impl Driver {
     }
 
     /// Adds the number of lost children to the reply to a leave of `hub`, or of all hubs. Logs that number once.
-    pub(super) fn leave_reply(&mut self, hub: Option<&HubId>, reply: Reply) -> Reply {
+    pub(crate) fn leave_reply(&mut self, hub: Option<&HubId>, reply: Reply) -> Reply {
         let is_saved = self.saver.is_some();
         for (id, ended) in self.leave_losses.0.iter_mut().filter(|(id, _)| hub.is_none_or(|hub| hub == *id)) {
             if !std::mem::replace(&mut ended.is_logged, true) {

@@ -11,15 +11,15 @@ use process_hub_core::id::HubId;
 use process_hub_core::saved::SavedPart;
 
 use crate::error::SaveError;
-use crate::event_loop::saving::Answer;
+use crate::event_loop::disk::saving::Answer;
 use crate::event_loop::{Caller, Driver};
 
 const LOG: &str = "process_hub::driver::restoring";
 
 /// The restores under way.
-pub(super) type Restores = LiteMap<HubId, Restore>;
+pub(crate) type Restores = LiteMap<HubId, Restore>;
 
-pub(super) struct Restore {
+pub(crate) struct Restore {
     parts: VecDeque<SavedPart>,
     children: usize,
     /// Callers that have asked for a save during the restore.
@@ -29,7 +29,7 @@ pub(super) struct Restore {
 impl Driver {
     /// Begins to restore a newly opened hub. Passes the first part at once, which makes the hub wait for the remaining
     /// parts.
-    pub(super) fn begin_restore(&mut self, now: Time, hub: &HubId) {
+    pub(crate) fn begin_restore(&mut self, now: Time, hub: &HubId) {
         let Some(saver) = self.saver.as_ref().filter(|_| self.node.hub(hub).is_some()) else { return };
         let parts = saver.load(hub);
         if parts.last().is_some_and(|part| !part.is_last()) {
@@ -42,7 +42,7 @@ impl Driver {
 
     /// Restores the next part of each hub. Call it before each tick of the core. Otherwise, after the node has stalled,
     /// the tick would time out the hub's wait for that part.
-    pub(super) fn continue_restores(&mut self, now: Time) {
+    pub(crate) fn continue_restores(&mut self, now: Time) {
         for (hub, restore) in std::mem::take(&mut self.restores) {
             self.restore_part(now, hub, restore);
         }
@@ -67,7 +67,7 @@ impl Driver {
     }
 
     /// Keeps the saved data of a hub from being overwritten, and logs that once.
-    pub(super) fn restore_failed(&mut self, hub: HubId, error: &dyn Display) {
+    pub(crate) fn restore_failed(&mut self, hub: HubId, error: &dyn Display) {
         let Some(saver) = self.saver.as_mut().filter(|saver| !saver.is_unrestored(&hub)) else { return };
         tracing::error!(target: LOG, %hub, error = error.to_string(), "the saved data could not be restored completely; it is left unchanged, and saving is off: stop the node, move the hub's data away or put a copy in its place, and start it again");
         saver.set_unrestored(hub);
@@ -75,7 +75,7 @@ impl Driver {
 
     /// Handles a caller's request for a save. If the hub is still being restored, the request waits until the restore
     /// ends.
-    pub(super) fn save(&mut self, now: Time, hub: HubId, answer: Answer) {
+    pub(crate) fn save(&mut self, now: Time, hub: HubId, answer: Answer) {
         match (self.restores.get_mut(&hub), &mut self.saver) {
             (Some(restore), _) => restore.callers.push(answer),
             (None, Some(saver)) => saver.save_now(now, hub, answer),

@@ -19,11 +19,11 @@ use process_hub_core::{ExitReason, Hub, Node, Phase, StateUse, StopReason, Time}
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::event_loop::children::Children;
-use crate::event_loop::journal::down::DownScan;
-use crate::event_loop::journal::duplicates::Duplicates;
-use crate::event_loop::journal::failing::FailingChildren;
-use crate::event_loop::journal::moving::MoveBatch;
-use crate::event_loop::journal::stalls::Stalls;
+use crate::event_loop::reporting::journal::down::DownScan;
+use crate::event_loop::reporting::journal::duplicates::Duplicates;
+use crate::event_loop::reporting::journal::failing::FailingChildren;
+use crate::event_loop::reporting::journal::moving::MoveBatch;
+use crate::event_loop::reporting::journal::stalls::Stalls;
 use crate::log_backoff::Trouble;
 use crate::shared::HubShared;
 
@@ -37,13 +37,13 @@ const CHECK_PERIOD: Duration = Duration::from_millis(200);
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 
 /// Logs and counts the events of one node.
-pub(super) struct Journal {
+pub(crate) struct Journal {
     me: NodeId,
     hubs: LiteMap<HubId, HubLog>,
     /// Peers whose send queue has overflowed.
     congested_peers: LiteMap<NodeId, Trouble>,
     checked_at: Time,
-    pub(super) stalls: Stalls,
+    pub(crate) stalls: Stalls,
 }
 
 /// The journal's state for one hub.
@@ -74,29 +74,29 @@ struct HubLog {
 
 /// Event counters of one hub on this node, since the hub was opened.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Counts {
+pub(crate) struct Counts {
     /// Instances that started.
-    pub(super) started: u64,
-    pub(super) failed_starts: u64,
+    pub(crate) started: u64,
+    pub(crate) failed_starts: u64,
     /// Instances that exited with an error.
-    pub(super) failed: u64,
+    pub(crate) failed: u64,
     /// Instances that were restarted after their predecessor exited.
-    pub(super) restarted: u64,
-    pub(super) moved_in: u64,
-    pub(super) moved_out: u64,
+    pub(crate) restarted: u64,
+    pub(crate) moved_in: u64,
+    pub(crate) moved_out: u64,
     /// Bytes of child state that this node received (`bytes_in`) and sent (`bytes_out`).
-    pub(super) bytes_in: u64,
-    pub(super) bytes_out: u64,
+    pub(crate) bytes_in: u64,
+    pub(crate) bytes_out: u64,
     /// How many times the hub has become locked for lack of a quorum.
-    pub(super) quorum_losses: u64,
+    pub(crate) quorum_losses: u64,
     /// Child states that this node has dropped although their children should still run.
-    pub(super) lost_states: u64,
+    pub(crate) lost_states: u64,
     /// Instances that were stopped because their child served on another node too.
-    pub(super) duplicates: u64,
+    pub(crate) duplicates: u64,
 }
 
 impl Journal {
-    pub(super) fn new(me: NodeId) -> Self {
+    pub(crate) fn new(me: NodeId) -> Self {
         Self {
             me,
             hubs: LiteMap::new(),
@@ -111,7 +111,7 @@ impl Journal {
     }
 
     /// Logs and counts a hook event.
-    pub(super) fn record_hook(&mut self, now: Time, hub: &Hub, event: &HookEvent) {
+    pub(crate) fn record_hook(&mut self, now: Time, hub: &Hub, event: &HookEvent) {
         let id = &hub.config().id;
         let (me, stall) = (self.me.clone(), self.stalls.recent(now));
         let hub_log = self.hub_log(id);
@@ -178,7 +178,7 @@ impl Journal {
 
     /// Warns once for each kind that has no handover, among children that the hub has handed over. Such a kind may need
     /// none, so its states do not count as lost.
-    pub(super) fn log_missing_handovers(&mut self, hub: &HubShared, children: &[ChildId]) {
+    pub(crate) fn log_missing_handovers(&mut self, hub: &HubShared, children: &[ChildId]) {
         let hub_log = self.hub_log(&hub.config.id);
         let empty = children.iter().filter(|child| hub_log.empty_snapshots.contains(*child));
         for (spec, _) in empty.filter_map(|child| hub.view.declared(child)) {
@@ -192,13 +192,13 @@ impl Journal {
     }
 
     /// Takes the place of `record_hook` for the failed move of a child without a state.
-    pub(super) fn skip_stateless_loss(&mut self, hub: &Hub) {
+    pub(crate) fn skip_stateless_loss(&mut self, hub: &Hub) {
         let hub_log = self.hub_log(&hub.config().id);
         hub_log.seen_losses += u64::from(hub_log.has_unseen_loss(hub));
     }
 
     /// Counts a lost state that the core's count lacks: the hub has closed, or a successor has given the state up.
-    pub(super) fn record_uncounted_loss(&mut self, hub: &HubId, event: &HookEvent) {
+    pub(crate) fn record_uncounted_loss(&mut self, hub: &HubId, event: &HookEvent) {
         if let HookEvent::MigrationFailed { reason, .. } = event {
             let hub_log = self.hub_log(hub);
             hub_log.counts.lost_states += 1;
@@ -207,13 +207,13 @@ impl Journal {
     }
 
     /// Remembers starts that no caller awaits, so that their failures are logged.
-    pub(super) fn record_unawaited(&mut self, hub: &HubId, children: &[ChildSpec]) {
+    pub(crate) fn record_unawaited(&mut self, hub: &HubId, children: &[ChildSpec]) {
         let failing = &mut self.hub_log(hub).failing;
         children.iter().take(1_000).for_each(|child| failing.record_unawaited(&child.id));
     }
 
     /// Whether `report` needs this event. Filters out frequent events, such as the replies of children.
-    pub(super) fn needs_event(event: &ChildEvent) -> bool {
+    pub(crate) fn needs_event(event: &ChildEvent) -> bool {
         matches!(
             event,
             ChildEvent::Started | ChildEvent::Exited { .. } | ChildEvent::State { .. } | ChildEvent::TracedState { .. }
@@ -221,7 +221,7 @@ impl Journal {
     }
 
     /// Logs and counts an instance's event. Call it before the core handles the event.
-    pub(super) fn report(&mut self, now: Time, hub: &Hub, sequence: u64, event: &ChildEvent) {
+    pub(crate) fn report(&mut self, now: Time, hub: &Hub, sequence: u64, event: &ChildEvent) {
         let hub_log = self.hub_log(&hub.config().id);
         match event {
             ChildEvent::Started => {
@@ -258,7 +258,7 @@ impl Journal {
 
     /// Counts a running instance that is being stopped, if it is a duplicate or `loses_state`. `counter` is the
     /// counter of the instance's fencing token.
-    pub(super) fn record_stop(&mut self, hub: &Hub, child: &ChildId, why: StopReason, counter: u64, loses_state: bool) {
+    pub(crate) fn record_stop(&mut self, hub: &Hub, child: &ChildId, why: StopReason, counter: u64, loses_state: bool) {
         if let Some(other) = duplicates::other_host(hub, child, why, counter) {
             let hub_log = self.hub_log(&hub.config().id);
             hub_log.counts.duplicates += 1;
@@ -271,7 +271,7 @@ impl Journal {
     }
 
     /// Records that a local child received the state of another copy.
-    pub(super) fn record_state_received(&mut self, hub: &HubId, sequence: u64, bytes: usize, why: &StateUse) {
+    pub(crate) fn record_state_received(&mut self, hub: &HubId, sequence: u64, bytes: usize, why: &StateUse) {
         let hub_log = self.hub_log(hub);
         hub_log.counts.bytes_in += bytes as u64;
         if *why == StateUse::Handover && bytes > 0 {
@@ -280,7 +280,7 @@ impl Journal {
     }
 
     /// Counts the state, if any, with which a standby begins to serve.
-    pub(super) fn record_serving(&mut self, now: Time, hub: &HubId, sequence: u64) {
+    pub(crate) fn record_serving(&mut self, now: Time, hub: &HubId, sequence: u64) {
         let hub_log = self.hub_log(hub);
         if hub_log.standbys_with_state.remove(&sequence) {
             hub_log.moves(now).with_state += 1;
@@ -288,12 +288,12 @@ impl Journal {
     }
 
     /// Records that a local child was frozen for a handover.
-    pub(super) fn record_handover_pause(&mut self, now: Time, hub: &HubId, sequence: u64) {
+    pub(crate) fn record_handover_pause(&mut self, now: Time, hub: &HubId, sequence: u64) {
         self.hub_log(hub).paused_at.insert(sequence, now);
     }
 
     /// Records the length of a handover pause, when the frozen child resumes or is stopped.
-    pub(super) fn record_pause_end(&mut self, now: Time, children: &Children, id: &HubId, sequence: u64) {
+    pub(crate) fn record_pause_end(&mut self, now: Time, children: &Children, id: &HubId, sequence: u64) {
         let Some(hub_log) = self.hubs.get_mut(id) else { return };
         hub_log.standbys_with_state.remove(&sequence);
         if let Some(since) = hub_log.paused_at.remove(&sequence)
@@ -304,14 +304,14 @@ impl Journal {
     }
 
     /// Records that a child has moved to this node from `from`.
-    pub(super) fn record_move_in(&mut self, now: Time, hub: &HubId, from: NodeId) {
+    pub(crate) fn record_move_in(&mut self, now: Time, hub: &HubId, from: NodeId) {
         let hub_log = self.hub_log(hub);
         hub_log.counts.moved_in += 1;
         hub_log.moves(now).record_move_in(now, from);
     }
 
     /// Forgets a child that is no longer declared or running.
-    pub(super) fn forget_child(&mut self, hub: &HubId, child: &ChildId) {
+    pub(crate) fn forget_child(&mut self, hub: &HubId, child: &ChildId) {
         if let Some(hub_log) = self.hubs.get_mut(hub) {
             hub_log.failing.forget(child);
             hub_log.empty_snapshots.remove(child);
@@ -319,14 +319,14 @@ impl Journal {
     }
 
     /// Logs the unfinished moves of a hub that this node has left, and forgets the hub.
-    pub(super) fn close(&mut self, hub: &HubId) {
+    pub(crate) fn close(&mut self, hub: &HubId) {
         if let Some(hub_log) = self.hubs.remove(hub) {
             hub_log.finish(hub);
         }
     }
 
     /// Logs that the send queue to `peer` has overflowed.
-    pub(super) fn log_congested(&mut self, now: Time, peer: &Member) {
+    pub(crate) fn log_congested(&mut self, now: Time, peer: &Member) {
         self.congested_peers.retain(|_, trouble| !trouble.is_past(now));
         if let Some(times) = self.congested_peers.entry(peer.node.clone()).or_default().happened(now) {
             tracing::warn!(target: LOG, %peer, times, "the peer is slow: changes to it are dropped and repaired later");
@@ -334,19 +334,19 @@ impl Journal {
     }
 
     /// Logs that the congested send queue to `peer` has drained.
-    pub(super) fn log_drained(&mut self, now: Time, peer: &Member) {
+    pub(crate) fn log_drained(&mut self, now: Time, peer: &Member) {
         if let Some(lasted) = self.congested_peers.get_mut(&peer.node).and_then(|trouble| trouble.over(now)) {
             tracing::info!(target: LOG, %peer, seconds = seconds(lasted), "the peer keeps up again");
         }
     }
 
     /// When `check_if_due` is due at the latest.
-    pub(super) fn next_check_at(&self) -> Time {
+    pub(crate) fn next_check_at(&self) -> Time {
         self.checked_at + MAX_SLEEP
     }
 
     /// Logs the moves that have finished and the children that have recovered since the last check.
-    pub(super) fn check_if_due(&mut self, now: Time, node: &Node, children: &Children) {
+    pub(crate) fn check_if_due(&mut self, now: Time, node: &Node, children: &Children) {
         if now.since(self.checked_at) < CHECK_PERIOD {
             return;
         }
@@ -369,18 +369,18 @@ impl Journal {
     }
 
     /// Logs the unfinished moves when the node shuts down.
-    pub(super) fn finish(&mut self) {
+    pub(crate) fn finish(&mut self) {
         for (hub, hub_log) in std::mem::take(&mut self.hubs) {
             hub_log.finish(&hub);
         }
     }
 
     /// How many children of a hub have run nowhere for a while, and one of them.
-    pub(super) fn down_children(&self, hub: &HubId) -> (usize, Option<&ChildId>) {
+    pub(crate) fn down_children(&self, hub: &HubId) -> (usize, Option<&ChildId>) {
         self.hubs.get(hub).map(|hub_log| hub_log.down_scan.summary()).unwrap_or_default()
     }
 
-    pub(super) fn counts(&self, hub: &HubId) -> Counts {
+    pub(crate) fn counts(&self, hub: &HubId) -> Counts {
         self.hubs.get(hub).map(|hub_log| hub_log.counts).unwrap_or_default()
     }
 }
