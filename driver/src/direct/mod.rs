@@ -10,7 +10,7 @@
 pub(crate) mod message;
 pub(crate) mod remote;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 pub(crate) mod watchdog;
 
 use std::any::TypeId;

@@ -1,22 +1,7 @@
-use std::cell::Cell;
-
-use process_hub_core::driver::QueuedMessage;
-
 use super::*;
 use crate::Migration;
+use crate::event_loop::OPEN_WHILE_FROZEN;
 use crate::testing::support::{Ask, Counter, id, moves};
-
-thread_local! {
-    /// Turns on a deliberate bug, which the tests must catch: the driver freezes an instance for a handover but leaves
-    /// its route open, and drops the casts that arrive.
-    pub(crate) static OPEN_WHILE_FROZEN: Cell<bool> = const { Cell::new(false) };
-}
-
-/// The messages of an ended instance that the driver forwards.
-pub(crate) fn apply_deliberate_bug(mut unhandled: Vec<QueuedMessage>) -> Vec<QueuedMessage> {
-    unhandled.retain(|message| message.call.is_some() || !OPEN_WHILE_FROZEN.get());
-    unhandled
-}
 
 #[tokio::test(start_paused = true)]
 async fn open_route_to_frozen_child_is_caught() {

@@ -7,8 +7,7 @@ use process_hub_core::monitor::{MonitorError, WatchFrom};
 use tokio::sync::oneshot;
 
 use crate::event_loop::{Caller, Driver};
-use crate::handle::{AwaitedEnd, ChildWatch, Monitor};
-use crate::shared::MailboxCheck;
+use crate::shared::{AwaitedEnd, MailboxCheck, OpenedWatch};
 
 impl Driver {
     pub(super) fn send_to_child(
@@ -29,11 +28,11 @@ impl Driver {
         self.request(now, request, Caller::Handle(answer));
     }
 
-    pub(super) fn monitor(&mut self, now: Time, hub: HubId, id: ChildId, pid: Pid) -> Result<Monitor, MonitorError> {
+    pub(super) fn monitor(&mut self, now: Time, hub: HubId, id: ChildId, pid: Pid) -> Result<AwaitedEnd, MonitorError> {
         let Some(handle) = self.children.hub(&hub).cloned() else { return Err(MonitorError::UnknownHub(hub)) };
         let (request, (answer, reply)) = (RequestId(self.next_request), oneshot::channel());
-        self.request(now, Request::Monitor { hub, id, pid: pid.clone() }, Caller::Handle(answer));
-        Ok(Monitor { pid, end: AwaitedEnd::new(handle, request, reply)? })
+        self.request(now, Request::Monitor { hub, id, pid }, Caller::Handle(answer));
+        AwaitedEnd::new(handle, request, reply)
     }
 
     pub(super) fn watch(
@@ -42,12 +41,12 @@ impl Driver {
         hub: HubId,
         id: ChildId,
         from: WatchFrom,
-    ) -> Result<ChildWatch, MonitorError> {
+    ) -> Result<OpenedWatch, MonitorError> {
         let Some(handle) = self.children.hub(&hub).cloned() else { return Err(MonitorError::UnknownHub(hub)) };
         let (request, (answer, reply)) = (RequestId(self.next_request), oneshot::channel());
-        self.request(now, Request::Watch { hub, id: id.clone(), from }, Caller::Handle(answer));
+        self.request(now, Request::Watch { hub, id, from }, Caller::Handle(answer));
         let mark = self.node.hub(handle.id()).and_then(|hub| hub.watch_mark(request));
-        Ok(ChildWatch { id, mark, end: AwaitedEnd::new(handle, request, reply)? })
+        Ok(OpenedWatch { mark, end: AwaitedEnd::new(handle, request, reply)? })
     }
 
     pub(super) fn cancel_monitor(&mut self, now: Time, hub: HubId, id: RequestId) {

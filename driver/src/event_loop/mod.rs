@@ -77,6 +77,8 @@ use crate::saved::WriteResult;
 use crate::session::{ListenGuard, Opened, SessionEvent};
 use crate::shared::{ChildReport, Command, Hub, NodeShared, Report};
 
+#[cfg(test)]
+pub(crate) use self::children::sabotage::OPEN_WHILE_FROZEN;
 pub(crate) use self::spawn::spawn;
 
 const LOG: &str = "process_hub::driver";

@@ -37,7 +37,6 @@ pub use json::JsonCodec;
 pub use lookup::{ChildEntry, ChildQuery};
 pub use members::WatchMembers;
 pub use metadata::MetadataError;
-pub(crate) use monitor::AwaitedEnd;
 pub use monitor::Monitor;
 pub use node::NodeHandle;
 pub use operator::Operator;

@@ -4,12 +4,11 @@ use std::pin::Pin;
 use std::task::{self, Poll};
 use std::time::Duration;
 
-use process_hub_core::driver::Reply;
-use process_hub_core::id::{ChildId, Pid, RequestId};
+use process_hub_core::id::{ChildId, Pid};
 use process_hub_core::monitor::{EndReason, MonitorError};
 use tokio::sync::oneshot;
 
-use crate::shared::{Command, Hub, Report, await_answer};
+use crate::shared::{AwaitedEnd, Command, Hub, await_answer};
 use crate::wait::unless;
 use crate::witness::Narrator;
 use crate::{Child, ChildRef, Context, TaskKey};
@@ -23,40 +22,6 @@ use crate::{Child, ChildRef, Context, TaskKey};
 pub struct Monitor {
     pub(crate) pid: Pid,
     pub(crate) end: AwaitedEnd,
-}
-
-/// The open request of a monitor or a watch.
-#[derive(Debug)]
-pub(crate) struct AwaitedEnd {
-    hub: Hub,
-    request: RequestId,
-    reply: oneshot::Receiver<Reply>,
-    reason: Option<EndReason>,
-}
-
-impl AwaitedEnd {
-    /// Wraps a request that the core has just handled.
-    pub(crate) fn new(hub: Hub, request: RequestId, mut reply: oneshot::Receiver<Reply>) -> Result<Self, MonitorError> {
-        let reason = if let Ok(Reply::Ended(outcome)) = reply.try_recv() { Some(outcome?) } else { None };
-        Ok(Self { hub, request, reply, reason })
-    }
-
-    pub(super) fn poll(&mut self, cx: &mut task::Context<'_>) -> Poll<EndReason> {
-        if self.reason.is_none()
-            && let Poll::Ready(reply) = Pin::new(&mut self.reply).poll(cx)
-        {
-            self.reason = Some(if let Ok(Reply::Ended(Ok(reason))) = reply { reason } else { EndReason::Lost });
-        }
-        self.reason.clone().map_or(Poll::Pending, Poll::Ready)
-    }
-}
-
-impl Drop for AwaitedEnd {
-    fn drop(&mut self) {
-        if self.reason.is_none() {
-            self.hub.shared().report(0, Report::MonitorDropped(self.request));
-        }
-    }
 }
 
 impl Monitor {
@@ -106,9 +71,10 @@ impl Hub {
     /// When this node has left the hub, or has too many monitors.
     pub async fn monitor_pid(&self, id: &ChildId, pid: Pid) -> Result<Monitor, MonitorError> {
         let (closed, (answer, monitor)) = (|| MonitorError::UnknownHub(self.id().clone()), oneshot::channel());
-        let command = Command::Monitor { hub: self.id().clone(), id: id.clone(), pid, answer };
+        let command = Command::Monitor { hub: self.id().clone(), id: id.clone(), pid: pid.clone(), answer };
         self.commands().send(command).await.map_err(|_| closed())?;
-        await_answer(self.commands(), monitor).await.map_err(|_| closed())?
+        let end = await_answer(self.commands(), monitor).await.map_err(|_| closed())??;
+        Ok(Monitor { pid, end })
     }
 }
 

@@ -7,8 +7,7 @@ use process_hub_core::id::ChildId;
 use process_hub_core::monitor::{EndReason, MonitorError, WatchFrom, WatchMark};
 use tokio::sync::oneshot;
 
-use super::monitor::AwaitedEnd;
-use crate::shared::{Command, Hub, await_answer};
+use crate::shared::{AwaitedEnd, Command, Hub, OpenedWatch, await_answer};
 
 /// A future for the real end of a child, from [`Hub::watch`]. Dropping this value ends the watch.
 ///
@@ -53,6 +52,7 @@ impl Hub {
         let (closed, (answer, watch)) = (|| MonitorError::UnknownHub(self.id().clone()), oneshot::channel());
         let command = Command::Watch { hub: self.id().clone(), id: id.clone(), from, answer };
         self.commands().send(command).await.map_err(|_| closed())?;
-        await_answer(self.commands(), watch).await.map_err(|_| closed())?
+        let OpenedWatch { mark, end } = await_answer(self.commands(), watch).await.map_err(|_| closed())??;
+        Ok(ChildWatch { id: id.clone(), mark, end })
     }
 }

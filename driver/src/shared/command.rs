@@ -8,10 +8,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::direct::Ticket;
 use crate::error::{CallError, Closed, SaveError};
-use crate::handle::{ChildWatch, Monitor};
 use crate::hooks::{Change, HookError};
 use crate::instance::current::CurrentInstance;
-use crate::shared::Hub;
+use crate::shared::{AwaitedEnd, Hub, OpenedWatch};
 use crate::wait::unless;
 
 /// A command from a handle to the driver.
@@ -28,9 +27,9 @@ pub(crate) enum Command {
         answer: oneshot::Sender<Reply>,
     },
     /// Watch an instance.
-    Monitor { hub: HubId, id: ChildId, pid: Pid, answer: oneshot::Sender<Result<Monitor, MonitorError>> },
+    Monitor { hub: HubId, id: ChildId, pid: Pid, answer: oneshot::Sender<Result<AwaitedEnd, MonitorError>> },
     /// Opens a watch.
-    Watch { hub: HubId, id: ChildId, from: WatchFrom, answer: oneshot::Sender<Result<ChildWatch, MonitorError>> },
+    Watch { hub: HubId, id: ChildId, from: WatchFrom, answer: oneshot::Sender<Result<OpenedWatch, MonitorError>> },
     /// Save a hub now.
     Save { hub: HubId, answer: oneshot::Sender<Result<(), SaveError>> },
     /// Open a new hub on this node.

@@ -1,7 +1,9 @@
-//! State and channel messages that both `handle` and `driver` use. Those two modules import this one, never each other.
+//! State and channel messages that both `handle` and `event_loop` use. Those two modules import this one, never each
+//! other.
 
 mod command;
 mod hub;
+mod monitor;
 mod node;
 mod report;
 
@@ -9,5 +11,6 @@ pub use hub::{Hub, OnBlocked};
 
 pub(crate) use command::{Command, MailboxCheck, ask, await_answer, last_copies, submit};
 pub(crate) use hub::{HubShared, HubSlot, ReadinessObstacles};
+pub(crate) use monitor::{AwaitedEnd, OpenedWatch};
 pub(crate) use node::NodeShared;
 pub(crate) use report::{ChildReport, ChildReports, Report};

@@ -14,11 +14,14 @@
 //! | `room` | reports the room in a mailbox to the core |
 //! | `blocked` | remembers the instances that did not end when they were killed |
 //! | `inspection` | finds hanging callbacks, full mailboxes and unused handover callbacks |
+//! | `sabotage` | a deliberate bug, which a unit test must catch |
 
 mod admission;
 mod blocked;
 mod inspection;
 mod room;
+#[cfg(test)]
+pub(super) mod sabotage;
 pub(super) mod start_cause;
 mod takeovers;
 pub(super) mod unfit;
@@ -299,7 +302,7 @@ impl Children {
     /// `until`.
     pub(crate) fn freeze(&mut self, hub: &HubId, sequence: u64, attempt: u32, until: Time) {
         #[cfg(test)]
-        let closes = !crate::direct::tests::OPEN_WHILE_FROZEN.get();
+        let closes = !sabotage::OPEN_WHILE_FROZEN.get();
         #[cfg(not(test))]
         let closes = true;
         if closes {
@@ -523,7 +526,7 @@ impl Children {
         local.room_waits.remove(&sequence);
         let unhandled = instance.drain(node, &local.hub, sequence);
         #[cfg(test)]
-        let unhandled = crate::direct::tests::apply_deliberate_bug(unhandled);
+        let unhandled = sabotage::apply_deliberate_bug(unhandled);
         instance.mailbox.close();
         if instance.has_started {
             local.hub.shared().node.stats.children_ended.increment();
