@@ -390,6 +390,7 @@ impl Driver {
         (inbox.session_events, inbox.reports, inbox.commands) = (events, reports, commands);
     }
 
+    /// Passes an instance's event to the core. [`Children::apply_event`] first adds the mailbox's messages to a state.
     fn child_event(&mut self, now: Time, hub: HubId, sequence: u64, mut event: ChildEvent) {
         let Some(unhandled) = self.children.apply_event(&self.node, &hub, sequence, &mut event) else { return };
         self.return_unhandled(now, &hub, sequence, unhandled);

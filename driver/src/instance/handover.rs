@@ -64,6 +64,8 @@ pub(super) async fn prepare<C: Child>(
     }
     // If the child has no state to hand over, report an empty state.
     let state = state.map(|state| state.flatten().map_or_else(Bytes::new, State::into_bytes));
+    // `queued` is a placeholder, which `Children::apply_event` replaces with the mailbox's messages. The task cannot
+    // take them here, because the loop may deliver more until it reads this report.
     report(ctx, ChildEvent::State { attempt: freeze.attempt, state, queued: Vec::new() });
     outcome(ctx, cut)
 }

@@ -1,4 +1,18 @@
 //! The mailbox of one instance: a bounded, ordered queue that allocates only for the messages it holds.
+//!
+//! The mailbox also carries the loop's commands, which overtake the messages. [The parent module](super) explains the
+//! states that those commands lead to.
+//!
+//! | party | does | with |
+//! |---|---|---|
+//! | the loop, and a link on a direct route | appends encoded messages | `push` |
+//! | a local handle on a direct route | appends typed messages | `push_call`, `push_cast` |
+//! | the loop | commands the task | `serve`, `set_role`, `accept_state`, `freeze`, `stop`, `kill` |
+//! | the task | takes its next action: a kill first, then a stop, another command, or a message | `poll_next` |
+//! | the loop | takes back the unhandled messages, after a snapshot or the instance's end | `drain`, `close` |
+//!
+//! The mailbox itself refuses a message only when it is full, even if the instance is frozen or has ended. So the loop
+//! closes the direct route before it drains the queue, or a late message would be left behind.
 
 use std::collections::VecDeque;
 use std::num::NonZeroU32;

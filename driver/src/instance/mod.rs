@@ -1,4 +1,51 @@
 //! One running child: its mailbox, and the task that runs its callbacks.
+//!
+//! # Who owns what
+//!
+//! | party | owns | reaches the others through |
+//! |---|---|---|
+//! | the core | the decision that an instance starts, serves, freezes or stops | effects, which the loop applies |
+//! | the loop (`event_loop/children`) | the instance's table entry, stop deadline and direct route | the mailbox |
+//! | the task ([`run`]) | the child's value and its [`Context`], with timers and deferred replies | [`Report`]s |
+//! | handles and links | no part of the instance | the loop, or the mailbox while a [route](crate::direct) is open |
+//!
+//! They share only the [`Mailbox`], which holds the messages and the loop's commands. Only the task runs the child's
+//! callbacks, one at a time, and it reads a command only between two of them. A kill alone interrupts any callback.
+//!
+//! # States
+//!
+//! No enum holds the state. The task's side is its place in [`run`], and `LiveInstance::is_serving`. The loop keeps its
+//! own side in `Instance`, which is ahead of the task for a command, and behind the task for a report.
+//!
+//! | state | the task | leaves on | for |
+//! |---|---|---|---|
+//! | delayed | is not spawned yet, because a lost node may return | the end of the delay | starting |
+//! | | | a stop | ended |
+//! | starting | runs `start`, and `begin_serving` unless it is a standby | success: `Started` | serving, standby |
+//! | | | an error | ended |
+//! | standby | handles no messages, and awaits its predecessor's state | `Serve` | serving |
+//! | serving | handles messages, timers and the results of tasks | `Freeze` | frozen |
+//! | | | the child's own wish to end | stopping |
+//! | frozen | awaits its deferred replies, runs `prepare_handover`, and reports `State` | `Serve` | serving |
+//! | rebuilding | starts again from its snapshot, because its first `begin_serving` failed | success | standby |
+//! | | | the last failure, or a stop | ended |
+//! | stopping | runs `stop` | the callback's return | ended |
+//! | ended | drops the child, awaits its spawned tasks, and reports `Exited` or `StartFailed` | | |
+//!
+//! `Serve`, `Freeze` and `Stop` are commands ([`NextAction`]). `Stop` leads from standby, serving and frozen to stopping.
+//! A panic or a kill ends the instance without `stop`, except that a successor is rebuilt if it can be ([`retry`]).
+//!
+//! The loop kills an instance shortly before its stop deadline. A callback that blocks its thread survives the kill, so
+//! at the deadline the loop reports the end itself, unless the hub has chosen [`OnBlocked::Wait`](crate::OnBlocked).
+//!
+//! # Messages that are left
+//!
+//! The task never forwards its mailbox. The loop takes the messages out, and returns them to the core:
+//!
+//! | the task reports | the loop, in `Children::apply_event` | the core receives |
+//! |---|---|---|
+//! | `State` with an empty `queued` | replaces the event with one that has the messages | `State` with the messages |
+//! | its end | removes the instance | `Unhandled`, and then the end |
 
 pub(crate) mod background;
 mod belongings;

@@ -408,6 +408,9 @@ impl Children {
 
     /// Applies an instance's event to this table. Returns the unhandled messages if the instance has ended, or `None`
     /// if the event must not be passed to the core.
+    ///
+    /// Rewrites a [`ChildEvent::State`]: the task reports that event without messages, and the core receives it with
+    /// the contents of the mailbox.
     pub(crate) fn apply_event(
         &mut self,
         node: &Node,
@@ -436,10 +439,12 @@ impl Children {
             // This state is from an aborted handover attempt. The instance has resumed since, and handles its queued
             // messages itself.
             ChildEvent::State { attempt, .. } if instance.frozen_attempt != Some(*attempt) => return None,
-            // Attach the mailbox's messages to the state. These are all the unhandled messages, because the core
-            // delivers no more after this event.
+            // Here the messages of a moving child leave its mailbox: `handover::prepare` has left `queued` empty. These
+            // are all the unhandled messages, because `freeze` has closed the direct route, and the core delivers no
+            // more after this event. The core takes them back in `Hub::receive_snapshot`.
             ChildEvent::State { attempt, state, .. } => {
-                *event = ChildEvent::state(*attempt, state.clone(), instance.drain(node, &local.hub, sequence));
+                let queued = instance.drain(node, &local.hub, sequence);
+                *event = ChildEvent::state(*attempt, state.clone(), queued);
             }
             ChildEvent::StartFailed { .. } | ChildEvent::Exited { .. } => {
                 return Some(self.remove(node, hub, sequence));
