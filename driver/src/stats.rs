@@ -1,4 +1,8 @@
 //! A node's counters: for metrics, and for tests that must confirm that something happened.
+//!
+//! The comments in `counters!` generate rows of `docs/reference/metrics.md`. A doc comment is the metric's help text. A
+//! plain `Manual:` comment adds to that text in the manual, and a `Section:` comment chooses the table for the counters
+//! that follow. After a change, run `UPDATE_GOLDEN=1 cargo test --test guide reference`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -1,4 +1,6 @@
 //! Starts the children that a hub's builder lists, and repeats the starts that fail.
+//!
+//! Each `Finding` comment generates a row of `docs/reference/findings.md`: see `cli/tests/guide/reference.rs`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,6 @@
 //! The task that runs a hub's hook handlers. It is separate from the driver (the node's event loop).
+//!
+//! Each `Finding` comment generates a row of `docs/reference/findings.md`: see `cli/tests/guide/reference.rs`.
 
 use std::future::poll_fn;
 use std::sync::Arc;

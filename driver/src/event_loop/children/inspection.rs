@@ -1,5 +1,7 @@
 //! Finds the faults of instances that no caller reports: hanging callbacks, full mailboxes, and handover callbacks
 //! that the hub never calls.
+//!
+//! Each `Finding` comment generates a row of `docs/reference/findings.md`: see `cli/tests/guide/reference.rs`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

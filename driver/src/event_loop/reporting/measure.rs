@@ -1,4 +1,7 @@
 //! Reports a node's metrics to the recorder of the `metrics` crate, once a second and on request.
+//!
+//! The help texts in `describe`, and its plain `Manual:` and `Section:` comments, generate rows of
+//! `docs/reference/metrics.md`. After a change, run `UPDATE_GOLDEN=1 cargo test --test guide reference`.
 
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};

@@ -2,6 +2,8 @@
 //!
 //! A hub also remembers the nodes that have left in order. So the last node of a scale-down marks its disk, and expects
 //! no peer after a restart, unless the node has a new address to join.
+//!
+//! Each `Finding` comment generates a row of `docs/reference/findings.md`: see `cli/tests/guide/reference.rs`.
 
 use std::time::Duration;
 

@@ -1,4 +1,6 @@
 //! Reports the fate of the states that this node receives: to its readiness, to `doctor` and to the log.
+//!
+//! Each `Finding` comment generates a row of `docs/reference/findings.md`: see `cli/tests/guide/reference.rs`.
 
 use std::time::Duration;
 
