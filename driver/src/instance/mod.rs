@@ -10,7 +10,7 @@
 //! | handles and links | no part of the instance | the loop, or the mailbox while a [route](crate::direct) is open |
 //!
 //! They share only the [`Mailbox`], which holds the messages and the loop's commands. Only the task runs the child's
-//! callbacks, one at a time, and it reads a command only between two of them. A kill alone interrupts any callback.
+//! callbacks, one at a time, and it reads a command only between two of them. A kill does not wait for that.
 //!
 //! # States
 //!
@@ -32,8 +32,9 @@
 //! | stopping | runs `stop` | the callback's return | ended |
 //! | ended | drops the child, awaits its spawned tasks, and reports `Exited` or `StartFailed` | | |
 //!
-//! `Serve`, `Freeze` and `Stop` are commands ([`NextAction`]). `Stop` leads from standby, serving and frozen to stopping.
-//! A panic or a kill ends the instance without `stop`, except that a successor is rebuilt if it can be ([`retry`]).
+//! `Serve`, `Freeze` and `Stop` are commands ([`NextAction`]). `Stop` leads from standby, serving and frozen to
+//! stopping. A panic or a kill ends the instance without `stop`. The exception is a panic in a successor's first
+//! `begin_serving`, which leads to rebuilding, as an error there does ([`retry`]).
 //!
 //! The loop kills an instance shortly before its stop deadline. A callback that blocks its thread survives the kill, so
 //! at the deadline the loop reports the end itself, unless the hub has chosen [`OnBlocked::Wait`](crate::OnBlocked).
