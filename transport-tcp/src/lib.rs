@@ -50,33 +50,33 @@
 
 #![forbid(unsafe_code)]
 
+// Only `node` imports from the other folders.
+//
+// | folder | holds |
+// |---|---|
+// | `node` | the builder, which checks the settings and starts the driver with the next three |
+// | `transport` | the links between nodes: TCP and TLS |
+// | `runtime` | tasks, clocks and timers on tokio, and the load of the process |
+// | `disk` | the data directory, and the files of the flight recorder |
+// | `kinds` | the demonstration kinds of the program `process-hub` |
+// | `admin` | only re-exports of `process-hub-admin` |
 #[cfg(feature = "admin")]
 pub mod admin;
-mod busy;
-mod data;
+mod disk;
 pub mod kinds;
-mod load;
 mod node;
-mod private;
-mod processors;
-mod record;
 mod runtime;
-mod sigterm;
-mod timer;
-#[cfg(feature = "tls")]
-mod tls;
 mod transport;
-mod watchdog;
 
-pub use data::{DataDir, DataDirError};
+pub use disk::data::{DataDir, DataDirError};
+pub use disk::record::RecordFiles;
 #[cfg(feature = "leave-on-signal")]
 pub use driver::leaving::{LeaveOnSignal, SignalLeaveError, Signals, leave_on_signal};
 pub use node::{DEVELOPMENT_COOKIE, Node, NodeBuilder, StartError};
-pub use record::RecordFiles;
 pub use runtime::Tokio;
+pub use transport::tcp::{Tcp, TcpIncoming};
 #[cfg(feature = "tls")]
-pub use tls::{Identity, IdentityError, Tls, TlsError, TlsFiles};
-pub use transport::{Tcp, TcpIncoming};
+pub use transport::tls::{Identity, IdentityError, Tls, TlsError, TlsFiles};
 
 /// The example of this page needs the core with its feature `testing`. The package `manual` tests the other pages.
 #[cfg(doctest)]

@@ -1,5 +1,7 @@
 //! The builder for a node on tokio and TCP.
 
+mod sigterm;
+
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -13,7 +15,7 @@ use process_hub_core::config::MembershipConfig;
 use process_hub_core::id::{Addr, Boot, IdError, NodeId};
 use process_hub_core::spec::Labels;
 
-use crate::busy::BusyPoll;
+use crate::transport::busy_poll::BusyPoll;
 use crate::{DataDir, DataDirError, RecordFiles, Tcp, Tokio};
 #[cfg(feature = "tls")]
 use crate::{Identity, Tls, TlsError, TlsFiles};
@@ -293,7 +295,7 @@ impl NodeBuilder {
         #[cfg(not(feature = "tls"))]
         let started = driver::start(options, runtime, BusyPoll::new(Tcp, window)).await;
         if let Ok(node) = &started {
-            tokio::spawn(crate::sigterm::report_while_unhandled(node.clone()));
+            tokio::spawn(sigterm::report_while_unhandled(node.clone()));
         }
         started.map_err(|error| match error {
             StartNodeError::Listen { source, .. } if source.kind() == io::ErrorKind::AddrInUse => {

@@ -1,4 +1,11 @@
-//! tokio as the hub's runtime.
+//! tokio as the hub's runtime: the implementation of the driver's trait `Runtime`.
+//!
+//! Tasks, clocks, timers, randomness and the load of the process belong here. Sockets and files do not.
+
+mod load;
+mod processors;
+mod timer;
+mod watchdog;
 
 use std::future::Future;
 use std::pin::pin;
@@ -10,9 +17,9 @@ use driver::Runtime;
 use process_hub_core::{LoadSample, Time};
 use tokio::runtime::Handle;
 
-use crate::load::LoadMeter;
-use crate::timer::Timer;
-use crate::watchdog::Watchdog;
+use self::load::LoadMeter;
+use self::timer::Timer;
+use self::watchdog::Watchdog;
 
 /// A [`Runtime`] that uses tokio, the system clocks and the OS random source. Its time starts at zero on creation.
 #[derive(Clone, Debug)]

@@ -14,7 +14,9 @@ use litemap::LiteMap;
 use process_hub_core::id::HubId;
 
 use super::{DataDirError, TEMP_SUFFIX, check_file_identity, file_name, join_writer, lock_mutex, sync_dir};
-use crate::private;
+use crate::disk::private;
+
+const LOG: &str = "process_hub_tcp::data::states";
 
 /// The extension of state files.
 pub(super) const EXTENSION: &str = super::files::STATE;
@@ -121,6 +123,7 @@ fn write_last_node_file(dir: &Path, hub: &HubId, seeds: Option<&str>) {
     };
     if let Err(error) = written {
         tracing::warn!(
+            target: LOG,
             ?path,
             error = error.to_string(),
             "after a restart, the finding `peers_missing` may be wrong: repair the disk"

@@ -6,6 +6,8 @@ use std::time::Duration;
 use driver::layer::{Layer, Symptom};
 use driver::{NodeHandle, Runtime};
 
+const LOG: &str = "process_hub_tcp::sigterm";
+
 /// The interval between checks, and so the time that a program has to install its handler.
 const PERIOD: Duration = Duration::from_secs(10);
 const SIGTERM_BIT: u64 = 1 << 14;
@@ -21,7 +23,7 @@ pub(crate) async fn report_while_unhandled(node: NodeHandle) {
     {
         for hub in node.hubs().iter().filter(|hub| hub.members().len() > 1) {
             if !std::mem::replace(&mut is_logged, true) {
-                tracing::warn!("{PROBLEM}: {REMEDY}");
+                tracing::warn!(target: LOG, "{PROBLEM}: {REMEDY}");
             }
             let layer = Layer::of(hub);
             // Finding `sigterm_unhandled` (note): while a node has peers, and its program

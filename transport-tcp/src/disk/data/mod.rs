@@ -21,7 +21,9 @@ use process_hub_core::id::HubId;
 use process_hub_core::saved::files::{self, name as file_name};
 
 use self::states::States;
-use crate::private;
+use crate::disk::private;
+
+const LOG: &str = "process_hub_tcp::data";
 
 /// The capacity of the writer thread's queue, counted in `SavedPart`s: pieces of a save, of about 200 KiB each.
 const MAX_QUEUED_PARTS: usize = 32;
@@ -307,10 +309,10 @@ impl Writer {
         let dir = &self.dir;
         if let Some(error) = error {
             if let Some(times) = self.log_backoffs.entry(hub.clone()).or_default().happened(now) {
-                tracing::error!(?dir, %hub, error = error.to_string(), times, "the hub is not saved; retrying");
+                tracing::error!(target: LOG, ?dir, %hub, error = error.to_string(), times, "the hub is not saved; retrying");
             }
         } else if is_saved && let Some(lasted) = self.log_backoffs.get_mut(hub).and_then(|trouble| trouble.over(now)) {
-            tracing::info!(?dir, %hub, seconds = lasted.as_secs(), "the hub is saved again");
+            tracing::info!(target: LOG, ?dir, %hub, seconds = lasted.as_secs(), "the hub is saved again");
         }
     }
 

@@ -7,7 +7,7 @@ use cpu_time::ProcessTime;
 use process_hub_core::LoadSample;
 use tokio::runtime::Handle;
 
-use crate::processors;
+use super::processors;
 
 /// The minimum interval between CPU measurements. Shorter ones mostly measure clock granularity, so the
 /// previous value is reused.

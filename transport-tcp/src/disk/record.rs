@@ -13,8 +13,10 @@ use driver::record::{Head, Piece, RecordSink, SegmentWriter};
 use process_hub_core::id::NodeId;
 use process_hub_core::wire::record::Beginning;
 
-use crate::data::join_writer;
-use crate::private;
+use super::data::join_writer;
+use super::private;
+
+const LOG: &str = "process_hub_tcp::record";
 
 /// The maximum backlog of the writer thread, in bytes. Further steps (recorded inputs of the node) are dropped, and the
 /// record shows a gap in their place.
@@ -123,9 +125,9 @@ impl Writer {
             self.backlog_bytes.fetch_sub(size, Ordering::AcqRel);
             match &written {
                 Err(error) if !failing => {
-                    tracing::error!(dir = ?self.dir, error = error.to_string(), "the node's record has a gap from here on: check its disk");
+                    tracing::error!(target: LOG, dir = ?self.dir, error = error.to_string(), "the node's record has a gap from here on: check its disk");
                 }
-                Ok(()) if failing => tracing::info!(dir = ?self.dir, "the node is recorded again"),
+                Ok(()) if failing => tracing::info!(target: LOG, dir = ?self.dir, "the node is recorded again"),
                 _ => {}
             }
             failing = written.is_err();
@@ -148,7 +150,7 @@ impl Writer {
                 self.rotate();
             }
             Piece::Gap { first, count } => {
-                tracing::warn!(first, count, "steps of the node are missing in its record: the disk is too slow");
+                tracing::warn!(target: LOG, first, count, "steps of the node are missing in its record: the disk is too slow");
                 let Some(record) = &mut self.record else { return Ok(()) };
                 record.write_steps(&self.dir, first, count, |file| file.gap(first, count))?;
             }
@@ -193,7 +195,7 @@ impl Writer {
                 io::ErrorKind::NotFound => Ok(()),
                 _ => Err(error),
             }) {
-                tracing::warn!(file = ?path, error = error.to_string(), "an old file of the node's record cannot be deleted");
+                tracing::warn!(target: LOG, file = ?path, error = error.to_string(), "an old file of the node's record cannot be deleted");
             }
             sum -= size;
         }
