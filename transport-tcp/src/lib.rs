@@ -72,7 +72,8 @@ pub use disk::data::{DataDir, DataDirError};
 pub use disk::record::RecordFiles;
 #[cfg(feature = "leave-on-signal")]
 pub use driver::leaving::{LeaveOnSignal, SignalLeaveError, Signals, leave_on_signal};
-pub use node::{DEVELOPMENT_COOKIE, Node, NodeBuilder, StartError};
+pub use node::error::StartError;
+pub use node::{DEVELOPMENT_COOKIE, Node, NodeBuilder};
 pub use runtime::Tokio;
 pub use transport::tcp::{Tcp, TcpIncoming};
 #[cfg(feature = "tls")]
