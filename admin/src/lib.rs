@@ -16,48 +16,17 @@
 
 #![forbid(unsafe_code)]
 
-mod activities;
-mod backup;
-mod body;
-mod checkup;
-mod connections;
-mod data;
-mod departure;
 mod durable;
-mod encode;
-mod error;
-mod events;
 mod findings;
 #[cfg(feature = "gateway")]
 pub mod gateway;
-mod guard;
-mod handler;
-mod health;
-mod idempotency;
-mod inbox;
-mod instances;
-mod large;
-mod leave_hub;
-mod listing;
-mod messages;
-mod metadata;
-mod page;
-mod peers;
-mod places;
-mod probe;
-mod quorum;
-mod read;
-mod requests;
+mod http;
+mod reports;
+mod router;
 mod routes;
-mod search;
+mod server;
 #[doc(hidden)]
 pub mod shared;
-mod snapshot;
-mod steer;
-mod subscribe;
-mod trace;
-mod traffic;
-mod write;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,14 +38,14 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use connections::Protocol;
 #[cfg(feature = "signals")]
 pub use driver::leaving::{LeaveOnSignal, SignalLeaveError, Signals, leave_on_signal};
-pub use guard::MIN_SECRET_BYTES;
-use guard::{Guard, TokenSource, is_loopback};
-pub use places::MAX_CONNECTIONS;
-use places::{LOBBY, Lobby};
-pub use probe::Probes;
+pub use routes::probe::Probes;
+use server::connections::{self, Protocol};
+pub use server::guard::MIN_SECRET_BYTES;
+use server::guard::{Guard, TokenSource, is_loopback};
+pub use server::slots::MAX_CONNECTIONS;
+use server::slots::{LOBBY, Lobby};
 
 /// How long requests in flight may take once a server stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -182,7 +151,7 @@ impl Admin {
     /// Fails without a token of at least 32 bytes, unless [`Admin::without_token`] was called. A router cannot know
     /// whether it is served on loopback only.
     pub fn router<S: Clone + Send + Sync + 'static>(self) -> Result<Router<S>, AdminError> {
-        Ok(routes::embedded(&self, self.guard(true)?))
+        Ok(router::embedded(&self, self.guard(true)?))
     }
 
     /// Serves the API on `listener` in a task of the current tokio runtime, with limits on connections
@@ -194,7 +163,7 @@ impl Admin {
     /// [`Admin::without_token`] was called.
     pub fn serve(self, listener: TcpListener) -> Result<AdminServer, AdminError> {
         let is_exposed = !is_loopback(&listener.local_addr().map_err(AdminError::Listener)?);
-        let router = routes::standalone(&self, self.guard(is_exposed)?);
+        let router = router::standalone(&self, self.guard(is_exposed)?);
         let lobby = Lobby::new(LOBBY, MAX_CONNECTIONS);
         let task =
             tokio::spawn(connections::serve(listener, router, lobby, Protocol::default(), stopped(self.stop.clone())));

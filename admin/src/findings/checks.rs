@@ -7,7 +7,7 @@ use process_hub_core::MemberState;
 
 use super::Level::{Error, Note, Warning};
 use super::{Finding, Findings, ScopedFindings, Silence, hub_checks, list};
-use crate::guard::is_loopback;
+use crate::server::guard::is_loopback;
 use crate::shared::api::checkup::{CertificateRow, CheckupRow, Report};
 
 const HOUR_MS: u64 = 3_600_000;

@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use super::GatewayError;
 use super::limits::WarningThrottle;
 use crate::MIN_SECRET_BYTES;
-use crate::error::ApiError;
+use crate::http::error::ApiError;
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 

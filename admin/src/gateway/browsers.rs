@@ -13,7 +13,7 @@ use futures_util::stream;
 use tower_http::cors::CorsLayer;
 
 use super::GatewayError;
-use crate::error::ApiError;
+use crate::http::error::ApiError;
 
 pub(super) fn cors(origins: &[String]) -> Result<Option<CorsLayer>, GatewayError> {
     let origins = origins.iter().map(|text| origin(text)).collect::<Result<Vec<_>, _>>()?;

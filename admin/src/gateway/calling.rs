@@ -15,7 +15,7 @@ use super::Verb;
 use super::endpoint::{Endpoint, Input, Signature};
 use super::limits::WarningThrottle;
 use super::serving::{failed, parse};
-use crate::error::ApiError;
+use crate::http::error::ApiError;
 use crate::shared::api::ErrorRow;
 
 /// The header of an answer that has only the `ok` or the `err` part of a reply. With it a client restores the reply.

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use super::limits::{Quota, WarningThrottle};
-use crate::error::ApiError;
-use crate::places::OpenConnection;
+use crate::http::error::ApiError;
+use crate::server::slots::OpenConnection;
 
 pub(super) struct Connections {
     max_open: usize,

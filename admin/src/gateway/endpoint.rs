@@ -11,7 +11,7 @@ use serde::de::{DeserializeOwned, Deserializer, Error, Visitor};
 use super::Verb;
 use super::schema::Schema;
 use super::serving::parse;
-use crate::error::ApiError;
+use crate::http::error::ApiError;
 
 pub(super) enum Input<D: Durable> {
     Message(D::Message),

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use axum::http::StatusCode;
 use serde::{Deserialize, Deserializer};
 
-use crate::connections::IDLE_TIMEOUT;
-use crate::error::ApiError;
+use crate::http::error::ApiError;
+use crate::server::connections::IDLE_TIMEOUT;
 
 const WARN_EVERY: Duration = Duration::from_secs(60);
 

@@ -39,10 +39,11 @@ use self::exposed::Route;
 pub use self::exposed::{Exposed, Public};
 pub use self::limits::Limits;
 pub use self::tls::Tls;
-use crate::connections::Protocol;
-use crate::guard::is_loopback;
-use crate::places::Lobby;
-use crate::{AdminServer, Probes, probe, stopped};
+use crate::routes::probe;
+use crate::server::connections::Protocol;
+use crate::server::guard::is_loopback;
+use crate::server::slots::Lobby;
+use crate::{AdminServer, Probes, stopped};
 
 /// A longer idle time could overflow the clock.
 const MAX_IDLE_TIMEOUT: Duration = Duration::from_secs(u32::MAX as u64);
@@ -159,7 +160,7 @@ impl Gateway {
             (browsers::cors(&self.origins)?, probe::gateway_probe(self.hub.clone(), self.probes.clone()));
         let router = serving::router(self).merge(probe).fallback(serving::no_such_route);
         let router = cors.into_iter().fold(router, Router::layer);
-        let serving = crate::connections::serve(listener, router, lobby, protocol, stopped(stop.clone()));
+        let serving = crate::server::connections::serve(listener, router, lobby, protocol, stopped(stop.clone()));
         Ok(AdminServer { stop, task: tokio::spawn(serving) })
     }
 

@@ -24,14 +24,14 @@ use super::connections::Connections;
 use super::exposed::{Follow, Route, Work};
 use super::limits::{Quota, WarningThrottle};
 use super::{Gateway, Grant, Limits, Verb, browsers, openapi};
-use crate::error::ApiError;
-use crate::events::Streams;
-use crate::guard::single_header;
-use crate::idempotency::idempotency_key;
-use crate::places::OpenConnection;
-use crate::routes::{SLASH_IN_ID_HINT, child_id, wrong_method};
+use crate::http::error::ApiError;
+use crate::http::idempotency::idempotency_key;
+use crate::http::trace::continue_trace;
+use crate::router::{SLASH_IN_ID_HINT, child_id, wrong_method};
+use crate::routes::events::Streams;
+use crate::server::guard::single_header;
+use crate::server::slots::OpenConnection;
 use crate::shared::{exact, text};
-use crate::trace::continue_trace;
 
 /// How long a client may take to send a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -90,7 +90,7 @@ pub(super) fn failed(error: DurableError) -> ApiError {
     use ErrorKind::*;
     static WARNINGS: WarningThrottle = WarningThrottle::new();
     let (message, hint) = match error.kind() {
-        KeyReused | NotFound => return crate::durable::failed(error),
+        KeyReused | NotFound => return crate::durable::children::failed(error),
         Invalid => ("the message or its reply is too large, or does not fit the kind", SEE_DOCUMENT),
         IndexOutdated => ("the index is being rebuilt", "try again later, or set `partial`"),
         Newer => (
@@ -106,7 +106,7 @@ pub(super) fn failed(error: DurableError) -> ApiError {
         true => tracing::warn!(error = error.to_string(), "a request to the gateway has failed"),
         false => tracing::debug!(error = error.to_string(), "a request to the gateway has failed"),
     }
-    crate::durable::failed(error).reworded(message, hint)
+    crate::durable::children::failed(error).reworded(message, hint)
 }
 
 pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
@@ -262,7 +262,7 @@ impl Service {
             return Err(ApiError::bad_request("bad_search", message, format!("use one of {names:?}")));
         }
         let mut page = self.hub.durables().search(kind, &search).await.map_err(|error| match error.kind() {
-            ErrorKind::Invalid => crate::search::refused(error),
+            ErrorKind::Invalid => crate::durable::search::refused(error),
             _ => failed(error),
         })?;
         page.hits.iter_mut().for_each(|hit| hit.values.retain(|name, _| names.contains(name)));
@@ -274,7 +274,7 @@ impl Service {
         let (grant, source) = self.admit(parts, access_token.as_deref()).await?;
         let id = allowed_child(route, &grant, parts).await?;
         let (held, recheck) = ((self.streams.take(&grant.principal)?, busy_guard(parts)), self.limits.recheck);
-        let after = crate::subscribe::resumes_after(&parts.headers, after.as_deref())?;
+        let after = crate::routes::subscribe::resumes_after(&parts.headers, after.as_deref())?;
         let events = follow(self.hub.durables(), id, after).await.map_err(failed)?;
         let events = events.take_until(async move {
             let _held = held;

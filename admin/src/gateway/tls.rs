@@ -14,7 +14,7 @@ use tokio_rustls::rustls::{ServerConfig, crypto};
 
 use super::GatewayError;
 use super::limits::WarningThrottle;
-use crate::connections::{Handshake, Io};
+use crate::server::connections::{Handshake, Io};
 
 /// A certificate with its key, for TLS 1.2 and 1.3. Clones share it.
 #[derive(Clone)]

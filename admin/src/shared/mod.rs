@@ -7,11 +7,11 @@ pub mod exact;
 pub mod size;
 pub mod text;
 
-pub use crate::encode::metadata_in;
-pub use crate::error::ApiError;
 pub use crate::findings::{Finding, Level, Silence, check, list};
-pub use crate::guard::is_loopback;
-pub use crate::peers::answer_peers;
-pub use crate::places::LOBBY;
-pub use crate::steer::SettingCheck;
-pub use crate::write::{mapping, specs};
+pub use crate::http::error::ApiError;
+pub use crate::reports::encode::metadata_in;
+pub use crate::reports::peers::answer_peers;
+pub use crate::routes::children::{mapping, specs};
+pub use crate::routes::steer::SettingCheck;
+pub use crate::server::guard::is_loopback;
+pub use crate::server::slots::LOBBY;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::backup::Reason;
 use super::steering::{SettingsRow, SteeringRow};
 use super::{Health, HubRow, MemberRow};
-use crate::checkup::unix_ms;
+use crate::reports::checkup::unix_ms;
 
 /// The response to `GET /v1/checkup/all`.
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -1,0 +1,312 @@
+//! Routes for durable children.
+
+use std::time::Duration;
+
+use axum::body::Bytes;
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{Path, Query, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::middleware::from_fn;
+use axum::response::{IntoResponse, Response};
+use axum::{Json, Router};
+use driver::{ChildId, NodeHandle};
+use process_hub_durable::{AlarmInfo, DurableError, DurableHub, Durables, ErrorKind, Selector};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::durable::data::bad_prefix;
+use crate::http::body::{Batch, LimitedJson, Message};
+use crate::http::error::ApiError;
+use crate::http::handler::{delete, get, post};
+use crate::http::idempotency::idempotency_key;
+use crate::http::trace::continue_trace;
+use crate::router::{child_id, hub};
+use crate::routes::children::wait_of;
+use crate::shared::api::durable::{
+    AdoptedRow, AlarmRow, EventRow, IdsRow, ImportedRow, KeepKeysBody, KindsRow, LinesRow, RecordRow, RecordsRow,
+    StoredRow,
+};
+use crate::shared::api::steering::ExplanationRow;
+
+const DEFAULT_PAGE: usize = 1_000;
+const LONGEST_PAGE: usize = 10_000;
+const RECENT_EVENTS: u8 = 10;
+
+pub(crate) type Answer<T> = Result<Json<T>, ApiError>;
+/// The path parameters of a route: the hub's name and the kind of durable child.
+pub(crate) type KindPath = Result<Path<(String, String)>, PathRejection>;
+/// The path parameters of a route: the hub's name, the kind of durable child and the child's id.
+pub(crate) type ChildPath = Result<Path<(String, String, String)>, PathRejection>;
+
+pub(crate) fn routes() -> Router<NodeHandle> {
+    Router::new()
+        .route("/v1/hubs/{hub}/durable", get(kinds))
+        .route("/v1/hubs/{hub}/durable/{kind}", get(list).merge(post(import)))
+        .route("/v1/hubs/{hub}/durable/{kind}/{id}", get(show).merge(delete(erase)))
+        .route("/v1/hubs/{hub}/durable/{kind}/{id}/call", post(call).layer(from_fn(continue_trace)))
+        .route("/v1/hubs/{hub}/durable/{kind}/{id}/query", post(query).layer(from_fn(continue_trace)))
+        .route("/v1/hubs/{hub}/durable/{kind}/{id}/explain", get(explain))
+        .route("/v1/hubs/{hub}/keep-keys/{kind}", post(keep_keys))
+        .route("/v1/hubs/{hub}/adopt-store", post(adopt_store))
+}
+
+pub(crate) fn durables(node: &NodeHandle, name: &str) -> Result<Durables, ApiError> {
+    let durables = hub(node, name)?.durables();
+    if durables.kinds().is_empty() {
+        let message = format!("hub `{name}` has no durable children on this node");
+        // Error `no_store` (404): the hub has no store or no durable kind on this node
+        return Err(ApiError::not_found("no_store", message, "give the nodes a store, and register a durable kind"));
+    }
+    Ok(durables)
+}
+
+pub(crate) fn failed(error: DurableError) -> ApiError {
+    let (status, code) = match error.kind() {
+        // Error `unknown_kind` (404): this node has no such durable kind or activity
+        ErrorKind::UnknownKind => (StatusCode::NOT_FOUND, "unknown_kind"),
+        ErrorKind::NotFound => (StatusCode::NOT_FOUND, "unknown_child"),
+        ErrorKind::Invalid => (StatusCode::BAD_REQUEST, "bad_message"),
+        ErrorKind::Failed => (StatusCode::INTERNAL_SERVER_ERROR, "child_failed"),
+        // Error `unreadable` (500): the durable child's record cannot be read, and stays as it is
+        ErrorKind::Unreadable => (StatusCode::INTERNAL_SERVER_ERROR, "unreadable"),
+        // Error `newer` (409): a node cannot read a durable child's state, a message or a reply, and probably runs
+        //   another release; try again after the rollout, under the same key
+        ErrorKind::Newer => (StatusCode::CONFLICT, "newer"),
+        // Error `index_outdated` (409): the search needs a [reindex](../durable/indexes.md)
+        ErrorKind::IndexOutdated => (StatusCode::CONFLICT, "index_outdated"),
+        // Error `record_full` (507): the durable child's record has reached its [limit](limits.md#a-childs-record)
+        ErrorKind::Full => (StatusCode::INSUFFICIENT_STORAGE, "record_full"),
+        // Error `key_reused` (422): the idempotency key was used for another message
+        ErrorKind::KeyReused => (StatusCode::UNPROCESSABLE_ENTITY, "key_reused"),
+        // Error `overloaded` (503): too many requests wait at the node or the child
+        ErrorKind::Overloaded => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
+        // Error `store_failed` (503): the store kept failing until the deadline
+        ErrorKind::Store => (StatusCode::SERVICE_UNAVAILABLE, "store_failed"),
+        // Error `maintenance` (503): a [backup, restore or move](../durable/backup.md) holds calls back
+        ErrorKind::Maintenance => (StatusCode::SERVICE_UNAVAILABLE, "maintenance"),
+        ErrorKind::OtherStore => (StatusCode::SERVICE_UNAVAILABLE, "other_store"),
+        ErrorKind::Closed => (StatusCode::SERVICE_UNAVAILABLE, "closed"),
+        ErrorKind::Timeout => (StatusCode::GATEWAY_TIMEOUT, "timeout"),
+        _ => (StatusCode::INTERNAL_SERVER_ERROR, "failed"),
+    };
+    // `Invalid` and `Failed` errors end with text from a parser or a child, not with a hint, so add one.
+    let answer = match error.kind() {
+        ErrorKind::Invalid => ApiError::new(status, code, &error, "see the kind's manual for what it takes"),
+        ErrorKind::Failed => ApiError::new(status, code, &error, "see the log of the child's node"),
+        _ => ApiError::from_text(status, code, &error),
+    };
+    answer.with_handled(error.may_have_taken_effect())
+}
+
+async fn kinds(State(node): State<NodeHandle>, path: Result<Path<String>, PathRejection>) -> Answer<KindsRow> {
+    Ok(Json(KindsRow { kinds: durables(&node, &path?.0)?.kinds().iter().map(ToString::to_string).collect() }))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Page {
+    after: Option<String>,
+    limit: Option<usize>,
+    /// Whether to return whole records, for an export. The node then chooses the size of the page.
+    #[serde(default)]
+    records: bool,
+    #[serde(default)]
+    states: bool,
+    #[serde(default)]
+    prefix: String,
+}
+
+async fn list(
+    State(node): State<NodeHandle>,
+    path: KindPath,
+    page: Result<Query<Page>, QueryRejection>,
+) -> Result<Response, ApiError> {
+    let (Path((name, kind)), Query(page)) = (path?, page?);
+    let (durables, after) = (durables(&node, &name)?, page.after.as_deref().map(child_id).transpose()?);
+    if page.records && (page.states || !page.prefix.is_empty()) {
+        return Err(ApiError::bad_request(
+            "malformed_request",
+            "an export takes no prefix and has no states",
+            "ask for one form",
+        ));
+    }
+    if page.records {
+        let page = durables.export(&kind, after.as_ref()).await.map_err(failed)?;
+        let records = page.records.iter().map(|(id, body)| RecordRow::new(id, body));
+        return Ok(
+            Json(RecordsRow { records: records.collect(), next: page.next.map(|id| id.to_string()) }).into_response()
+        );
+    }
+    let limit = page.limit.unwrap_or(DEFAULT_PAGE).min(LONGEST_PAGE);
+    if page.states {
+        let (lines, next) = durables.states(&kind, &page.prefix, after.as_ref(), limit).await.map_err(bad_prefix)?;
+        return Ok(Json(LinesRow { lines, next: next.map(|id| id.to_string()) }).into_response());
+    }
+    let ids = ids_starting_with(&durables, &kind, &page.prefix, after, limit).await?;
+    let ids: Vec<_> = ids.iter().map(ToString::to_string).collect();
+    Ok(Json(IdsRow { next: ids.last().filter(|_| ids.len() == limit).cloned(), ids }).into_response())
+}
+
+/// Lists up to `limit` durable children whose ids start with `prefix` and sort after `after`. Each id is paired with
+/// the id of its shard (the ordinary child that hosts it).
+pub(crate) async fn starting_with(
+    node: &NodeHandle,
+    hub: &str,
+    kind: &str,
+    prefix: &str,
+    after: Option<ChildId>,
+    limit: usize,
+) -> Result<Vec<(ChildId, ChildId)>, ApiError> {
+    let durables = durables(node, hub)?;
+    let ids = ids_starting_with(&durables, kind, prefix, after, limit).await?;
+    ids.into_iter().map(|id| durables.shard(kind, &id).map(|shard| (id, shard)).map_err(failed)).collect()
+}
+
+async fn ids_starting_with(
+    durables: &Durables,
+    kind: &str,
+    prefix: &str,
+    after: Option<ChildId>,
+    limit: usize,
+) -> Result<Vec<ChildId>, ApiError> {
+    let invalid = |problem| ApiError::from_text(StatusCode::BAD_REQUEST, "bad_id", &problem);
+    let prefix_id = Selector::Prefix(prefix).first().map_err(invalid)?;
+    let mut ids = Vec::new();
+    // Look up the child whose id is exactly `prefix` separately, because `list` returns only the ids after a given id.
+    if prefix_id > after {
+        let exists = match durables.info(kind, prefix).await {
+            Ok(info) => info.is_some_and(|info| info.state_version.is_some()),
+            Err(error) if matches!(error.kind(), ErrorKind::Unreadable | ErrorKind::Newer) => true,
+            Err(error) => return Err(failed(error)),
+        };
+        ids.extend(prefix_id.clone().filter(|_| exists));
+    }
+    ids.extend(durables.list(kind, prefix_id.max(after).as_ref(), limit).await.map_err(failed)?);
+    Ok(ids.into_iter().take_while(|id| id.as_str().starts_with(prefix)).take(limit).collect())
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Importing {
+    #[serde(default)]
+    replace: bool,
+    #[serde(default)]
+    any_kind: bool,
+}
+
+async fn import(
+    State(node): State<NodeHandle>,
+    path: KindPath,
+    options: Result<Query<Importing>, QueryRejection>,
+    body: Batch<RecordsRow>,
+) -> Answer<ImportedRow> {
+    let (Path((name, kind)), Query(options)) = (path?, options?);
+    let (archive, records) = (crate::durable::backup::for_import(&node, &name, options.any_kind)?, records(&body.0)?);
+    archive.import(&kind, &records, options.replace).await.map(|imported| Json(imported.into())).map_err(failed)
+}
+
+pub(crate) fn records(body: &RecordsRow) -> Result<Vec<(ChildId, Bytes)>, ApiError> {
+    let decode = |row: &RecordRow| {
+        let damaged = || {
+            ApiError::bad_request("malformed_request", "its record is not Base64", "send it as it was exported")
+                .with_child(&row.id)
+        };
+        Ok((child_id(&row.id)?, row.bytes().ok_or_else(damaged)?.into()))
+    };
+    body.records.iter().map(decode).collect()
+}
+
+async fn show(State(node): State<NodeHandle>, path: ChildPath) -> Answer<StoredRow> {
+    let Path((name, kind, id)) = path?;
+    let absent = || {
+        ApiError::not_found(
+            "no_record",
+            format!("{kind} `{id}` has no record"),
+            "it has the default state until it is called",
+        )
+    };
+    let durables = durables(&node, &name)?;
+    let (info, state) = durables.show(&kind, &id).await.map_err(failed)?.ok_or_else(absent)?;
+    // The state is shown even if the rows cannot be read.
+    let events = durables.recent_events(&kind, &id, RECENT_EVENTS).await.unwrap_or_default();
+    let alarm = |alarm: AlarmInfo| AlarmRow { name: alarm.name, at_ms: alarm.at_ms, attempts: alarm.attempts };
+    Ok(Json(StoredRow {
+        deleted: info.state_version.is_none(),
+        state: state.unwrap_or_default(),
+        state_version: info.state_version,
+        alarms: info.alarms.into_iter().map(alarm).collect(),
+        keys: info.keys,
+        unsent: info.unsent,
+        parked: info.parked,
+        bytes: info.bytes,
+        pending: info.pending.into_iter().map(Into::into).collect(),
+        unlisted_alarms: Some(info.unlisted_alarms).filter(|count| *count > 0),
+        unlisted_pending: Some(info.unlisted_pending).filter(|count| *count > 0),
+        events: events.into_iter().map(|(number, event)| EventRow { number, event }).collect(),
+    }))
+}
+
+/// Explains the place of the child's shard. That needs no store.
+async fn explain(State(node): State<NodeHandle>, path: ChildPath) -> Answer<ExplanationRow> {
+    let Path((name, kind, id)) = path?;
+    let (durables, id) = (durables(&node, &name)?, child_id(&id)?);
+    let shard = durables.shard(&kind, &id).map_err(failed)?;
+    let Json(why) = crate::routes::steer::explain(State(node), Ok(Path((name, shard.to_string())))).await?;
+    Ok(Json(ExplanationRow { served_by: durables.detour(&kind, &id).map(|node| node.to_string()), ..why }))
+}
+
+async fn erase(State(node): State<NodeHandle>, path: ChildPath) -> Answer<Value> {
+    let Path((name, kind, id)) = path?;
+    durables(&node, &name)?.delete(&kind, &id).await.map(ok).map_err(failed)
+}
+
+pub(crate) fn ok((): ()) -> Json<Value> {
+    Json(json!({"status": "ok"}))
+}
+
+async fn keep_keys(State(node): State<NodeHandle>, path: KindPath, body: LimitedJson<KeepKeysBody>) -> Answer<Value> {
+    let (Path((name, kind)), span) = (path?, body.0.keep_ms.map(Duration::from_millis));
+    durables(&node, &name)?.keep_keys(&kind, span).await.map(ok).map_err(failed)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Wait {
+    timeout_ms: Option<u64>,
+}
+
+impl Wait {
+    fn timeout(&self) -> Option<Duration> {
+        self.timeout_ms.map(|asked| wait_of(Some(asked), Duration::ZERO))
+    }
+}
+
+async fn call(
+    State(node): State<NodeHandle>,
+    path: ChildPath,
+    wait: Result<Query<Wait>, QueryRejection>,
+    headers: HeaderMap,
+    message: Message,
+) -> Answer<Value> {
+    let (Path((name, kind, id)), key, timeout) = (path?, idempotency_key(&headers)?, wait?.timeout());
+    let durables = durables(&node, &name)?;
+    let key = match key {
+        Some(key) => Some(key.name_at(&durables, &kind, &id).await.map_err(failed)?),
+        None => None,
+    };
+    durables.call_json_strict(&kind, &id, key.as_deref(), &message.0, timeout).await.map(Json).map_err(failed)
+}
+
+async fn query(
+    State(node): State<NodeHandle>,
+    path: ChildPath,
+    wait: Result<Query<Wait>, QueryRejection>,
+    query: Message,
+) -> Answer<Value> {
+    let (Path((name, kind, id)), timeout) = (path?, wait?.timeout());
+    durables(&node, &name)?.query_json(&kind, &id, &query.0, timeout).await.map(Json).map_err(failed)
+}
+
+async fn adopt_store(State(node): State<NodeHandle>, path: Result<Path<String>, PathRejection>) -> Answer<AdoptedRow> {
+    Ok(Json(AdoptedRow { shards: durables(&node, &path?.0)?.adopt_store().await.map_err(failed)? }))
+}

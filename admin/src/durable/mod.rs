@@ -1,0 +1,9 @@
+pub(crate) mod activities;
+pub(crate) mod backup;
+pub(crate) mod children;
+pub(crate) mod data;
+pub(crate) mod inbox;
+pub(crate) mod messages;
+pub(crate) mod pending;
+pub(crate) mod search;
+pub(crate) mod snapshot;

@@ -1,0 +1,86 @@
+//! The routes and the metric that show [findings](crate::findings).
+
+use std::collections::BTreeSet;
+use std::time::SystemTime;
+
+use axum::Json;
+use axum::extract::State;
+use driver::{NodeHandle, NodeId};
+use futures_util::future::join_all;
+use process_hub_core::MemberState;
+use serde_json::{Value, json};
+
+use crate::findings::{Finding, Level, Silence, check};
+use crate::http::error::ApiError;
+use crate::reports::checkup;
+use crate::reports::peers::{self, NoAnswer};
+use crate::shared::api::checkup::{Report, Reports};
+
+/// The reports of this node, and of all that share a hub with it.
+pub(crate) async fn reports(State(node): State<NodeHandle>) -> Result<Json<Reports>, ApiError> {
+    peers::answer_peers(&node);
+    // A hub's view would lack the nodes that wait for its first quorum.
+    let members = node.members();
+    let alive = members.iter().filter(|info| matches!(info.state, MemberState::Up | MemberState::Suspect));
+    let others = Vec::from_iter(alive.map(|info| info.member.node.clone()).filter(|name| *name != node.member().node));
+    let answers = join_all(others.iter().map(|name| report_of(&node, name))).await;
+    let mut all = Reports { reports: vec![checkup::report(&node).await?], ..Reports::default() };
+    for (name, answer) in others.iter().zip(answers) {
+        match answer {
+            Ok(report) => all.reports.push(report),
+            Err(NoAnswer::Silent) => all.silent.push(name.to_string()),
+            Err(NoAnswer::NoService) => all.without_admin.push(name.to_string()),
+            Err(NoAnswer::Unable) => {}
+        }
+    }
+    Ok(Json(all))
+}
+
+/// Asks another node through the first hub that they share.
+async fn report_of(node: &NodeHandle, other: &NodeId) -> Result<Report, NoAnswer> {
+    let mut failure = NoAnswer::Unable;
+    for hub in node.hubs() {
+        let asked = SystemTime::now();
+        let report: Report = match peers::ask(&hub, other, peers::REPORT).await {
+            Err(NoAnswer::Unable) => continue,
+            Err(NoAnswer::NoService) => {
+                failure = NoAnswer::NoService;
+                continue;
+            }
+            answer => answer?,
+        };
+        return Ok(Report { ahead_ms: report.checkup.as_ref().map(|it| it.ahead_ms(asked)), ..report });
+    }
+    Err(failure)
+}
+
+pub(crate) async fn findings(node: State<NodeHandle>) -> Result<Json<Value>, ApiError> {
+    let Json(Reports { reports, silent, without_admin }) = reports(node).await?;
+    let findings = check(&reports, &Vec::from_iter(silent.into_iter().map(Silence::of_member)), &without_admin);
+    let status = if findings.iter().all(|finding| finding.level == Level::Note) { "ok" } else { "error" };
+    let nodes = BTreeSet::from_iter(reports.iter().map(|report| &report.health.node));
+    Ok(Json(json!({"status": status, "nodes": nodes, "findings": findings})))
+}
+
+/// A node's own errors and warnings, as Prometheus text. They bypass the recorder, which cannot delete a series.
+pub(crate) fn as_metric(node: &str, report: Option<Report>) -> String {
+    let series = |Finding { level, check, hub, cause, .. }| {
+        let level = match level {
+            Level::Error => "error",
+            Level::Warning => "warning",
+            Level::Note => return None,
+        };
+        let hub: String = hub.unwrap_or_default();
+        let labels = [("node", node), ("hub", &hub), ("level", level), ("check", &check), ("cause", &cause)];
+        let escaped = |text: &str| text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
+        let labels = labels.map(|(name, value)| format!("{name}=\"{}\"", escaped(value)));
+        Some(format!("process_hub_finding{{{}}} 1\n", labels.join(",")))
+    };
+    let silence = report.is_none().then(|| Silence::of_member(node.to_owned()));
+    // The other members export their own findings.
+    let own = check(report.as_slice(), silence.as_slice(), &[]).into_iter().filter(|it| it.check != "unchecked");
+    let lines = BTreeSet::from_iter(own.filter_map(series));
+    // Manual: The labels are `hub`, `level`, `check` and `cause`. Only at the admin API's `/metrics`
+    let (name, kind, help) = ("process_hub_finding", "gauge", "1 for each error or warning of this node");
+    format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{}\n", String::from_iter(lines))
+}

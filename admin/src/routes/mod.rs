@@ -1,0 +1,10 @@
+pub(crate) mod children;
+pub(crate) mod events;
+pub(crate) mod health;
+pub(crate) mod leave_hub;
+pub(crate) mod listing;
+pub(crate) mod metadata;
+pub(crate) mod probe;
+pub(crate) mod read;
+pub(crate) mod steer;
+pub(crate) mod subscribe;

@@ -1,0 +1,227 @@
+//! Liveness and readiness probes for load balancers, orchestrators and scripts.
+//!
+//! The routes work without a token and under any host name, because probes often cannot set either. Such a request
+//! gets only `ok` or the reason why the node is not ready.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use axum::extract::{Extension, Request, State};
+use axum::http::header::AUTHORIZATION;
+use axum::http::{Extensions, Method, StatusCode};
+use axum::response::{IntoResponse, Response};
+use axum::{Json, Router};
+use driver::layer::Layer;
+use driver::{NodeHandle, NotReady, Runtime};
+use process_hub_durable::{DurableError, DurableHub, ErrorKind};
+use serde_json::json;
+
+use crate::http::error::ApiError;
+use crate::http::handler::get;
+use crate::shared::api::Health;
+
+const HEALTH: &str = "/v1/health";
+const READY: &str = "/v1/ready";
+const DURABLE: &str = "/v1/ready/durable";
+
+/// If `/v1/ready` was not requested for this long, the node assumes that no load balancer depends on it.
+const RECENT_PROBE_WINDOW: Duration = Duration::from_secs(60);
+
+/// Makes `/v1/ready` fail, so that load balancers stop using a node before it leaves.
+#[derive(Debug, Default)]
+pub struct Probes {
+    is_leaving: AtomicBool,
+    probed_at: Mutex<Option<Instant>>,
+}
+
+impl Probes {
+    /// Reports the node as leaving from now on. Returns whether `/v1/ready` was requested in the last minute: if so,
+    /// wait for one probe interval before the node leaves.
+    pub fn leave(&self) -> bool {
+        self.is_leaving.store(true, Ordering::Release);
+        let asked = *self.probed_at.lock().unwrap_or_else(PoisonError::into_inner);
+        asked.is_some_and(|asked| asked.elapsed() < RECENT_PROBE_WINDOW)
+    }
+
+    /// Undoes [`Probes::leave`].
+    pub fn stay(&self) {
+        self.is_leaving.store(false, Ordering::Release);
+    }
+
+    /// Records a probe, and returns whether the node is reported as leaving.
+    fn record_and_check_leaving(&self) -> bool {
+        *self.probed_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        self.is_leaving.load(Ordering::Acquire)
+    }
+
+    /// Returns a message prefix that names the hub, and the reason why the node is not ready. `None` if it is ready.
+    fn why_not_ready(&self, node: &NodeHandle) -> Option<(String, NotReady)> {
+        if self.record_and_check_leaving() || !node.is_alive() {
+            return Some((String::new(), NotReady::Leaving));
+        }
+        node.hubs().iter().find_map(|hub| Some((format!("in hub `{}`, ", hub.id()), hub.readiness().err()?)))
+    }
+}
+
+#[cfg(feature = "signals")]
+impl driver::leaving::Probed for Probes {
+    fn leave(&self) -> bool {
+        Probes::leave(self)
+    }
+
+    fn stay(&self) {
+        Probes::stay(self);
+    }
+}
+
+/// Marks a probe request that failed the guard's checks. Its response omits node and hub names.
+#[derive(Clone, Copy, Debug)]
+struct Unauthenticated;
+
+/// Whether the request asks for health or readiness.
+pub(crate) fn is_probe(request: &Request) -> bool {
+    matches!(*request.method(), Method::GET | Method::HEAD) && [HEALTH, READY, DURABLE].contains(&request.uri().path())
+}
+
+/// Lets a probe through even though the guard rejected it. Cross-origin requests and requests with a wrong token stay
+/// rejected.
+pub(crate) fn admit(request: &mut Request, refused: ApiError) -> Result<(), ApiError> {
+    let is_harmless = match refused.code() {
+        "unauthorized" => !request.headers().contains_key(AUTHORIZATION),
+        code => ["foreign_host", "missing_host", "proxied"].contains(&code),
+    };
+    if !is_probe(request) || !is_harmless {
+        return Err(refused);
+    }
+    request.extensions_mut().insert(Unauthenticated);
+    Ok(())
+}
+
+pub(crate) fn routes(probes: Arc<Probes>) -> Router<NodeHandle> {
+    Router::new()
+        .route(HEALTH, get(health))
+        .route(READY, get(ready))
+        .route(DURABLE, get(durable))
+        .layer(Extension(probes))
+}
+
+async fn health(State(node): State<NodeHandle>, marks: Extensions) -> Response {
+    ok_response(&node, &marks)
+}
+
+async fn ready(
+    State(node): State<NodeHandle>,
+    Extension(probes): Extension<Arc<Probes>>,
+    marks: Extensions,
+) -> Result<Response, ApiError> {
+    let Some((place, why)) = probes.why_not_ready(&node) else { return Ok(ok_response(&node, &marks)) };
+    let is_trusted = marks.get::<Unauthenticated>().is_none();
+    if let Some(error) = crate::reports::quorum::not_ready(&node, why == NotReady::Leaving, is_trusted) {
+        return Err(error);
+    }
+    let place = if marks.get::<Unauthenticated>().is_some() { String::new() } else { place };
+    if is_trusted
+        && why == NotReady::UndecodableStates
+        && let Some(error) = undecodable_states(&node, &place)
+    {
+        return Err(error);
+    }
+    // Error `NotReady::code` (503): the node is [not ready](../operate/running.md#is-it-ready)
+    Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why.code(), format!("{place}{why}"), hint(why)))
+}
+
+/// Names a child of each kind whose states the first unready hub cannot decode, with its error.
+fn undecodable_states(node: &NodeHandle, place: &str) -> Option<ApiError> {
+    let (why, hubs) = (NotReady::UndecodableStates, node.hubs());
+    let layer = Layer::of(hubs.iter().find(|hub| hub.readiness() == Err(why))?);
+    let symptoms = layer.vitals().symptoms(layer.now()).into_iter().filter(|it| it.check == why.code());
+    let details = symptoms.map(|it| it.message).reduce(|all, next| format!("{all}; {next}"))?;
+    Some(ApiError::unavailable(why.code(), format!("{place}{details}"), hint(why)))
+}
+
+/// Whether calls to durable children succeed through this node, which they can without a quorum.
+async fn durable(
+    State(node): State<NodeHandle>,
+    Extension(probes): Extension<Arc<Probes>>,
+    marks: Extensions,
+) -> Result<Response, ApiError> {
+    let status = StatusCode::SERVICE_UNAVAILABLE;
+    if let Some((_, NotReady::Leaving)) = probes.why_not_ready(&node) {
+        return Err(leaving());
+    }
+    let Err(error) = node.hubs().iter().try_for_each(|hub| hub.durables().readiness()) else {
+        return Ok(ok_response(&node, &marks));
+    };
+    let code = unserved_code(&error);
+    Err(match marks.get::<Unauthenticated>() {
+        Some(_) => ApiError::new(status, code, "durable children are not served", "ask with the token for the cause"),
+        None => ApiError::from_text(status, code, &error),
+    })
+}
+
+fn unserved_code(error: &DurableError) -> &'static str {
+    // Error `unserved` (503): a shard of durable children has
+    //   [neither a host nor a stand-in](../durable/availability.md#the-probe)
+    if error.kind() == ErrorKind::Timeout { "unserved" } else { crate::durable::children::failed(error.clone()).code() }
+}
+
+fn leaving() -> ApiError {
+    ApiError::unavailable(NotReady::Leaving.code(), NotReady::Leaving, hint(NotReady::Leaving))
+}
+
+/// The probe on the gateway's port: like [`durable`] without a token, for one hub.
+#[cfg(feature = "gateway")]
+pub(crate) fn gateway_probe(hub: driver::Hub, probes: Arc<Probes>) -> Router {
+    let unserved =
+        |error| ApiError::unavailable(unserved_code(&error), "durable children are not served", "ask another gateway");
+    let ready = move || async move {
+        if probes.record_and_check_leaving() || !hub.is_alive() {
+            return Err(leaving());
+        }
+        hub.durables().readiness().map(crate::durable::children::ok).map_err(unserved)
+    };
+    Router::new().route(READY, axum::routing::get(ready).fallback(crate::router::wrong_method))
+}
+
+pub(crate) fn hint(why: NotReady) -> &'static str {
+    match why {
+        NotReady::Locked => "`process-hub hubs` and the log name the cause and the remedy",
+        NotReady::ConfigMismatch => "give it the settings of the others: the log names those that differ",
+        NotReady::Leaving => "ask another node",
+        NotReady::AwaitsDisk => "check the data directory: the log names the fault",
+        NotReady::NoDisk => "start all nodes, and give this one a store that keeps the hub's state too",
+        NotReady::BackingOff => {
+            "it joins by itself if it stays up; the logs of its earlier runs may show why they ended"
+        }
+        NotReady::UndecodableStates => {
+            "keep the old nodes running, and give this node a release that reads their states; to lose those states \
+             instead, add the label `accept-loss:KIND` to this node"
+        }
+        NotReady::OtherStore => "give it the store of the others: the log names both",
+        NotReady::Rejected => {
+            "mend the cause that its log names, such as another cookie, a name in use or another service's port; only \
+             to found a new cluster on purpose, start it once with `--set first_start=true` (`HubConfig::first_start`)"
+        }
+        NotReady::Joining => "ask again soon; if it waits for a node that it has met, its log names the address",
+        _ => why.search_hint().unwrap_or("ask again soon"),
+    }
+}
+
+fn ok_response(node: &NodeHandle, marks: &Extensions) -> Response {
+    if marks.get::<Unauthenticated>().is_some() {
+        return Json(json!({"status": "ok"})).into_response();
+    }
+    Json(health_row(node)).into_response()
+}
+
+pub(crate) fn health_row(node: &NodeHandle) -> Health {
+    let member = node.member();
+    Health {
+        status: "ok".to_owned(),
+        node: member.node.to_string(),
+        boot: member.boot.to_string(),
+        cluster: node.cluster().to_owned(),
+        hubs: node.hubs().iter().map(|hub| hub.id().to_string()).collect(),
+    }
+}
