@@ -16,6 +16,19 @@
 
 #![forbid(unsafe_code)]
 
+// Imports go one way: a module imports only from those below it in this table, and `.ci/house-rules` keeps it so.
+//
+// | module | holds |
+// |---|---|
+// | `router` | the admin API's table of routes and middleware |
+// | `gateway` | the server for applications, with its own routes, tokens and limits |
+// | `routes` | the routes for nodes, hubs and ordinary children |
+// | `durable` | the routes for durable children and their store |
+// | `reports` | descriptions of a node, a hub or a child, and their exchange between nodes |
+// | `findings` | the checks that judge those reports |
+// | `server` | connections, their limits, access control, and the files of the live page |
+// | `http` | the parts of any route: parameters, headers, bodies and errors |
+// | `shared` | the JSON types and input checks that the program `process-hub` uses too |
 mod durable;
 mod findings;
 #[cfg(feature = "gateway")]
@@ -29,41 +42,34 @@ mod server;
 pub mod shared;
 
 use std::sync::Arc;
-use std::time::Duration;
 use std::{fmt, io};
 
 use axum::Router;
 use driver::NodeHandle;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 
 #[cfg(feature = "signals")]
 pub use driver::leaving::{LeaveOnSignal, SignalLeaveError, Signals, leave_on_signal};
+use router::Resources;
 pub use routes::probe::Probes;
 use server::connections::{self, Protocol};
 pub use server::guard::MIN_SECRET_BYTES;
-use server::guard::{Guard, TokenSource, is_loopback};
+use server::guard::{Guard, TokenSource};
 pub use server::slots::MAX_CONNECTIONS;
 use server::slots::{LOBBY, Lobby};
-
-/// How long requests in flight may take once a server stops.
-const STOP_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Renders the answer to `GET /metrics`.
-type Metrics = Arc<dyn Fn() -> String + Send + Sync>;
+pub use server::stop::AdminServer;
+use server::stop::stopped;
+use shared::is_loopback;
 
 /// The admin API of a node. Serve it after the node's hubs have started: a node without hubs counts as ready.
 #[must_use = "nothing is served before `serve` or `router`"]
 pub struct Admin {
-    node: NodeHandle,
+    resources: Resources,
     hosts: Vec<String>,
     token: Option<String>,
     token_source: Option<TokenSource>,
     needs_token: bool,
-    metrics: Option<Metrics>,
-    probes: Arc<Probes>,
-    stop: watch::Sender<bool>,
 }
 
 /// The admin API cannot be served. The node is not affected.
@@ -87,17 +93,8 @@ pub enum AdminError {
 impl Admin {
     /// Creates the API for all hubs of this node.
     pub fn new(node: NodeHandle) -> Self {
-        let (probes, stop) = (Arc::default(), watch::Sender::new(false));
-        Self {
-            node,
-            hosts: Vec::new(),
-            token: None,
-            token_source: None,
-            needs_token: true,
-            metrics: None,
-            probes,
-            stop,
-        }
+        let resources = Resources { node, metrics: None, probes: Arc::default(), stop: watch::Sender::new(false) };
+        Self { resources, hosts: Vec::new(), token: None, token_source: None, needs_token: true }
     }
 
     /// Requires `authorization: Bearer TOKEN` on all routes but `/v1/health`, `/v1/ready` and the static files of the
@@ -133,14 +130,14 @@ impl Admin {
     /// before the node starts. For a complete program, see the `metrics` example of `process-hub-tcp`. If the text has
     /// the node's metrics, `process_hub_finding` is added to them.
     pub fn metrics(mut self, render: impl Fn() -> String + Send + Sync + 'static) -> Self {
-        self.metrics = Some(Arc::new(render));
+        self.resources.metrics = Some(Arc::new(render));
         self
     }
 
     /// Returns a handle that can make `/v1/ready` fail before the node leaves.
     #[must_use]
     pub fn probes(&self) -> Arc<Probes> {
-        self.probes.clone()
+        self.resources.probes.clone()
     }
 
     /// Returns the routes, to merge into your own axum router. The token, `Host` and `Origin` checks apply to these
@@ -151,7 +148,7 @@ impl Admin {
     /// Fails without a token of at least 32 bytes, unless [`Admin::without_token`] was called. A router cannot know
     /// whether it is served on loopback only.
     pub fn router<S: Clone + Send + Sync + 'static>(self) -> Result<Router<S>, AdminError> {
-        Ok(router::embedded(&self, self.guard(true)?))
+        Ok(router::embedded(&self.resources, self.guard(true)?))
     }
 
     /// Serves the API on `listener` in a task of the current tokio runtime, with limits on connections
@@ -163,11 +160,16 @@ impl Admin {
     /// [`Admin::without_token`] was called.
     pub fn serve(self, listener: TcpListener) -> Result<AdminServer, AdminError> {
         let is_exposed = !is_loopback(&listener.local_addr().map_err(AdminError::Listener)?);
-        let router = router::standalone(&self, self.guard(is_exposed)?);
+        let router = router::standalone(&self.resources, self.guard(is_exposed)?);
         let lobby = Lobby::new(LOBBY, MAX_CONNECTIONS);
-        let task =
-            tokio::spawn(connections::serve(listener, router, lobby, Protocol::default(), stopped(self.stop.clone())));
-        Ok(AdminServer { stop: self.stop, task })
+        let task = tokio::spawn(connections::serve(
+            listener,
+            router,
+            lobby,
+            Protocol::default(),
+            stopped(self.resources.stop.clone()),
+        ));
+        Ok(AdminServer { stop: self.resources.stop, task })
     }
 
     fn guard(&self, is_exposed: bool) -> Result<Guard, AdminError> {
@@ -187,29 +189,9 @@ impl Admin {
 
 impl fmt::Debug for Admin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Admin").field("node", self.node.member()).field("hosts", &self.hosts).finish_non_exhaustive()
+        f.debug_struct("Admin")
+            .field("node", self.resources.node.member())
+            .field("hosts", &self.hosts)
+            .finish_non_exhaustive()
     }
-}
-
-/// A running admin API or gateway. Dropping this leaves it running.
-#[derive(Debug)]
-pub struct AdminServer {
-    stop: watch::Sender<bool>,
-    task: JoinHandle<()>,
-}
-
-impl AdminServer {
-    /// Closes the listener, ends event streams, and waits up to a second for requests in flight.
-    pub async fn stop(mut self) {
-        self.stop.send_replace(true);
-        if tokio::time::timeout(STOP_TIMEOUT, &mut self.task).await.is_err() {
-            self.task.abort();
-        }
-    }
-}
-
-/// Waits for [`AdminServer::stop`].
-async fn stopped(stop: watch::Sender<bool>) {
-    // `wait_for` cannot fail: the channel stays open while this function holds the sender `stop`.
-    let _ = stop.subscribe().wait_for(|stopped| *stopped).await;
 }

@@ -6,7 +6,8 @@ use axum::{Json, Router};
 use driver::NodeHandle;
 use process_hub_durable::{Durables, Limits, Rate};
 
-use crate::durable::children::{Answer, durables, failed};
+use crate::durable::answers::{Answer, failed};
+use crate::durable::params::durables;
 use crate::http::body::LimitedJson;
 use crate::http::handler::{get, post};
 use crate::shared::api::activities::{ActivitiesRow, LimitsBody};

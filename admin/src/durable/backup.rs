@@ -2,30 +2,31 @@
 
 use std::time::Duration;
 
-use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json, Router};
 use data_encoding::BASE64URL_NOPAD;
 use driver::NodeHandle;
-use process_hub_durable::backup::{self, Archive, Maintenance, OperatorSettings, RecordPage};
+use process_hub_durable::backup::{self, OperatorSettings};
 use process_hub_durable::{DurableError, ErrorKind};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::durable::children::{Answer, KindPath, durables, failed, ok};
+use crate::durable::answers::{Answer, failed, ok};
+use crate::durable::archive::{archive, export_row, for_import, records};
+use crate::durable::params::{KindPath, durables};
+use crate::durable::snapshot::snapshot;
 use crate::http::body::{Batch, LimitedJson};
 use crate::http::error::ApiError;
 use crate::http::handler::{delete, get, post};
-use crate::router::{child_id, hub};
-use crate::routes::events::Streams;
+use crate::http::params::{HubPath, child_id, hub};
+use crate::server::streams::Streams;
 use crate::shared::api::backup::{
     ArchiveRow, BeginBody, EndBody, EraseBody, ExportRow, HoldBody, MaintenanceRow, PauseRow, Reason, RetireBody,
     RetiredRow, VersionsRow,
 };
-use crate::shared::api::durable::{RecordRow, RecordsRow};
-
-pub(crate) type HubPath = Result<Path<String>, PathRejection>;
+use crate::shared::api::durable::RecordsRow;
 
 /// How long one request may take to erase the children of a retired kind.
 const ERASE_FOR: Duration = Duration::from_secs(20);
@@ -35,42 +36,12 @@ pub(crate) fn routes(streams: Streams) -> Router<NodeHandle> {
         .route("/v1/hubs/{hub}/maintenance", get(maintenance).merge(post(begin)).merge(delete(end)))
         .route("/v1/hubs/{hub}/maintenance/hold", post(hold))
         .route("/v1/hubs/{hub}/maintenance/finish-attempts", post(finish_attempts))
-        .route("/v1/hubs/{hub}/snapshot", get(crate::durable::snapshot::snapshot).layer(Extension(streams)))
+        .route("/v1/hubs/{hub}/snapshot", get(snapshot).layer(Extension(streams)))
         .route("/v1/hubs/{hub}/retire/{kind}", post(retire))
         .route("/v1/hubs/{hub}/archive", get(kinds).merge(post(add_settings)))
         .route("/v1/hubs/{hub}/archive/{kind}", get(export).merge(delete(erase)))
         .route("/v1/hubs/{hub}/archive/{kind}/versions", get(versions))
         .route("/v1/hubs/{hub}/archive/{kind}/check", post(check))
-}
-
-pub(crate) fn archive(node: &NodeHandle, hub: &str) -> Result<Archive, ApiError> {
-    durables(node, hub)?.archive().map_err(failed)
-}
-
-pub(crate) fn for_import(node: &NodeHandle, hub: &str, any_kind: bool) -> Result<Archive, ApiError> {
-    archive(node, hub).map(|archive| if any_kind { archive.with_any_kind() } else { archive })
-}
-
-impl From<Reason> for Maintenance {
-    fn from(reason: Reason) -> Self {
-        match reason {
-            Reason::Backup => Self::Backup,
-            Reason::Restore => Self::Restore,
-            Reason::Moved => Self::Moved,
-            Reason::Held => Self::Held,
-        }
-    }
-}
-
-impl From<Maintenance> for Reason {
-    fn from(maintenance: Maintenance) -> Self {
-        match maintenance {
-            Maintenance::Backup => Self::Backup,
-            Maintenance::Moved => Self::Moved,
-            Maintenance::Held => Self::Held,
-            _ => Self::Restore,
-        }
-    }
 }
 
 async fn maintenance(State(node): State<NodeHandle>, path: HubPath) -> Answer<MaintenanceRow> {
@@ -121,15 +92,6 @@ async fn export(
     archive.export(&kind, after.as_deref()).await.map(|page| Json(export_row(&page))).map_err(failed)
 }
 
-pub(crate) fn export_row(page: &RecordPage) -> ExportRow {
-    ExportRow {
-        records: page.records.iter().map(|(id, record)| RecordRow::new(id, record)).collect(),
-        unreadable: page.unreadable.iter().map(ToString::to_string).collect(),
-        digest: page.digest.to_string(),
-        next: page.next.as_ref().map(|next| BASE64URL_NOPAD.encode(next)),
-    }
-}
-
 async fn kinds(State(node): State<NodeHandle>, path: HubPath) -> Answer<ArchiveRow> {
     let archive = archive(&node, &path?.0)?;
     let (kinds, settings) = (archive.kinds().await.map_err(failed)?, archive.settings().await.map_err(failed)?);
@@ -167,7 +129,7 @@ async fn check(
 ) -> Answer<Value> {
     let Path((name, kind)) = path?;
     let archive = for_import(&node, &name, options?.any_kind)?;
-    archive.check(&kind, &crate::durable::children::records(&body.0)?).await.map(ok).map_err(failed)
+    archive.check(&kind, &records(&body.0)?).await.map(ok).map_err(failed)
 }
 
 async fn erase(State(node): State<NodeHandle>, path: KindPath, body: Batch<EraseBody>) -> Answer<Value> {

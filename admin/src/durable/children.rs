@@ -1,8 +1,7 @@
-//! Routes for durable children.
+//! Routes that list, show, call, import and delete durable children.
 
 use std::time::Duration;
 
-use axum::body::Bytes;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, StatusCode};
@@ -10,18 +9,20 @@ use axum::middleware::from_fn;
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
 use driver::{ChildId, NodeHandle};
-use process_hub_durable::{AlarmInfo, DurableError, DurableHub, Durables, ErrorKind, Selector};
+use process_hub_durable::{AlarmInfo, Durables, ErrorKind, Selector};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::durable::data::bad_prefix;
+use crate::durable::answers::{Answer, bad_prefix, failed, ok};
+use crate::durable::archive::{for_import, records};
+use crate::durable::params::{ChildPath, KindPath, durables};
 use crate::http::body::{Batch, LimitedJson, Message};
 use crate::http::error::ApiError;
 use crate::http::handler::{delete, get, post};
 use crate::http::idempotency::idempotency_key;
+use crate::http::params::{child_id, wait_of};
 use crate::http::trace::continue_trace;
-use crate::router::{child_id, hub};
-use crate::routes::children::wait_of;
+use crate::reports::explain::explain_child;
 use crate::shared::api::durable::{
     AdoptedRow, AlarmRow, EventRow, IdsRow, ImportedRow, KeepKeysBody, KindsRow, LinesRow, RecordRow, RecordsRow,
     StoredRow,
@@ -31,12 +32,6 @@ use crate::shared::api::steering::ExplanationRow;
 const DEFAULT_PAGE: usize = 1_000;
 const LONGEST_PAGE: usize = 10_000;
 const RECENT_EVENTS: u8 = 10;
-
-pub(crate) type Answer<T> = Result<Json<T>, ApiError>;
-/// The path parameters of a route: the hub's name and the kind of durable child.
-pub(crate) type KindPath = Result<Path<(String, String)>, PathRejection>;
-/// The path parameters of a route: the hub's name, the kind of durable child and the child's id.
-pub(crate) type ChildPath = Result<Path<(String, String, String)>, PathRejection>;
 
 pub(crate) fn routes() -> Router<NodeHandle> {
     Router::new()
@@ -48,54 +43,6 @@ pub(crate) fn routes() -> Router<NodeHandle> {
         .route("/v1/hubs/{hub}/durable/{kind}/{id}/explain", get(explain))
         .route("/v1/hubs/{hub}/keep-keys/{kind}", post(keep_keys))
         .route("/v1/hubs/{hub}/adopt-store", post(adopt_store))
-}
-
-pub(crate) fn durables(node: &NodeHandle, name: &str) -> Result<Durables, ApiError> {
-    let durables = hub(node, name)?.durables();
-    if durables.kinds().is_empty() {
-        let message = format!("hub `{name}` has no durable children on this node");
-        // Error `no_store` (404): the hub has no store or no durable kind on this node
-        return Err(ApiError::not_found("no_store", message, "give the nodes a store, and register a durable kind"));
-    }
-    Ok(durables)
-}
-
-pub(crate) fn failed(error: DurableError) -> ApiError {
-    let (status, code) = match error.kind() {
-        // Error `unknown_kind` (404): this node has no such durable kind or activity
-        ErrorKind::UnknownKind => (StatusCode::NOT_FOUND, "unknown_kind"),
-        ErrorKind::NotFound => (StatusCode::NOT_FOUND, "unknown_child"),
-        ErrorKind::Invalid => (StatusCode::BAD_REQUEST, "bad_message"),
-        ErrorKind::Failed => (StatusCode::INTERNAL_SERVER_ERROR, "child_failed"),
-        // Error `unreadable` (500): the durable child's record cannot be read, and stays as it is
-        ErrorKind::Unreadable => (StatusCode::INTERNAL_SERVER_ERROR, "unreadable"),
-        // Error `newer` (409): a node cannot read a durable child's state, a message or a reply, and probably runs
-        //   another release; try again after the rollout, under the same key
-        ErrorKind::Newer => (StatusCode::CONFLICT, "newer"),
-        // Error `index_outdated` (409): the search needs a [reindex](../durable/indexes.md)
-        ErrorKind::IndexOutdated => (StatusCode::CONFLICT, "index_outdated"),
-        // Error `record_full` (507): the durable child's record has reached its [limit](limits.md#a-childs-record)
-        ErrorKind::Full => (StatusCode::INSUFFICIENT_STORAGE, "record_full"),
-        // Error `key_reused` (422): the idempotency key was used for another message
-        ErrorKind::KeyReused => (StatusCode::UNPROCESSABLE_ENTITY, "key_reused"),
-        // Error `overloaded` (503): too many requests wait at the node or the child
-        ErrorKind::Overloaded => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
-        // Error `store_failed` (503): the store kept failing until the deadline
-        ErrorKind::Store => (StatusCode::SERVICE_UNAVAILABLE, "store_failed"),
-        // Error `maintenance` (503): a [backup, restore or move](../durable/backup.md) holds calls back
-        ErrorKind::Maintenance => (StatusCode::SERVICE_UNAVAILABLE, "maintenance"),
-        ErrorKind::OtherStore => (StatusCode::SERVICE_UNAVAILABLE, "other_store"),
-        ErrorKind::Closed => (StatusCode::SERVICE_UNAVAILABLE, "closed"),
-        ErrorKind::Timeout => (StatusCode::GATEWAY_TIMEOUT, "timeout"),
-        _ => (StatusCode::INTERNAL_SERVER_ERROR, "failed"),
-    };
-    // `Invalid` and `Failed` errors end with text from a parser or a child, not with a hint, so add one.
-    let answer = match error.kind() {
-        ErrorKind::Invalid => ApiError::new(status, code, &error, "see the kind's manual for what it takes"),
-        ErrorKind::Failed => ApiError::new(status, code, &error, "see the log of the child's node"),
-        _ => ApiError::from_text(status, code, &error),
-    };
-    answer.with_handled(error.may_have_taken_effect())
 }
 
 async fn kinds(State(node): State<NodeHandle>, path: Result<Path<String>, PathRejection>) -> Answer<KindsRow> {
@@ -201,19 +148,8 @@ async fn import(
     body: Batch<RecordsRow>,
 ) -> Answer<ImportedRow> {
     let (Path((name, kind)), Query(options)) = (path?, options?);
-    let (archive, records) = (crate::durable::backup::for_import(&node, &name, options.any_kind)?, records(&body.0)?);
+    let (archive, records) = (for_import(&node, &name, options.any_kind)?, records(&body.0)?);
     archive.import(&kind, &records, options.replace).await.map(|imported| Json(imported.into())).map_err(failed)
-}
-
-pub(crate) fn records(body: &RecordsRow) -> Result<Vec<(ChildId, Bytes)>, ApiError> {
-    let decode = |row: &RecordRow| {
-        let damaged = || {
-            ApiError::bad_request("malformed_request", "its record is not Base64", "send it as it was exported")
-                .with_child(&row.id)
-        };
-        Ok((child_id(&row.id)?, row.bytes().ok_or_else(damaged)?.into()))
-    };
-    body.records.iter().map(decode).collect()
 }
 
 async fn show(State(node): State<NodeHandle>, path: ChildPath) -> Answer<StoredRow> {
@@ -251,17 +187,13 @@ async fn explain(State(node): State<NodeHandle>, path: ChildPath) -> Answer<Expl
     let Path((name, kind, id)) = path?;
     let (durables, id) = (durables(&node, &name)?, child_id(&id)?);
     let shard = durables.shard(&kind, &id).map_err(failed)?;
-    let Json(why) = crate::routes::steer::explain(State(node), Ok(Path((name, shard.to_string())))).await?;
+    let why = explain_child(&node, &name, shard.as_str()).await?;
     Ok(Json(ExplanationRow { served_by: durables.detour(&kind, &id).map(|node| node.to_string()), ..why }))
 }
 
 async fn erase(State(node): State<NodeHandle>, path: ChildPath) -> Answer<Value> {
     let Path((name, kind, id)) = path?;
     durables(&node, &name)?.delete(&kind, &id).await.map(ok).map_err(failed)
-}
-
-pub(crate) fn ok((): ()) -> Json<Value> {
-    Json(json!({"status": "ok"}))
 }
 
 async fn keep_keys(State(node): State<NodeHandle>, path: KindPath, body: LimitedJson<KeepKeysBody>) -> Answer<Value> {

@@ -8,16 +8,16 @@ use axum::http::StatusCode;
 use axum::{Json, Router};
 use data_encoding::HEXLOWER;
 use driver::{ChildId, NodeHandle};
-use process_hub_durable::{DurableError, Erasure, ErasurePage, ErrorKind};
+use process_hub_durable::{Erasure, ErasurePage};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::durable::children::{Answer, ChildPath, KindPath, durables, failed};
+use crate::durable::answers::{Answer, bad_prefix, failed};
+use crate::durable::params::{ChildPath, KindPath, durables};
 use crate::http::body::LimitedJson;
 use crate::http::error::ApiError;
 use crate::http::handler::{get, post};
-use crate::router::child_id;
-use crate::routes::children::wait_of;
+use crate::http::params::{child_id, wait_of};
 use crate::shared::api::durable::{LinesRow, MOST_AT_ONCE};
 
 pub(crate) fn routes() -> Router<NodeHandle> {
@@ -95,14 +95,6 @@ async fn change_each(node: NodeHandle, path: KindPath, each: Each, message: Opti
     let timeout = timeout_ms.map(|asked| wait_of(Some(asked), Duration::ZERO));
     let lines = durables(&node, &name)?.change_each(&kind, &ids, &key, message.as_ref(), timeout).await;
     Ok(Json(LinesRow { lines: lines.map_err(failed)?, next: None }))
-}
-
-/// The answer to an error of an operation that takes a prefix of ids.
-pub(crate) fn bad_prefix(error: DurableError) -> ApiError {
-    match error.kind() {
-        ErrorKind::Invalid => ApiError::from_text(StatusCode::BAD_REQUEST, "bad_id", &error),
-        _ => failed(error),
-    }
 }
 
 async fn erase(State(node): State<NodeHandle>, path: KindPath, body: LimitedJson<Erasure>) -> Answer<ErasurePage> {

@@ -6,10 +6,11 @@ use axum::{Json, Router};
 use driver::NodeHandle;
 use serde::Deserialize;
 
-use crate::durable::backup::HubPath;
-use crate::durable::children::{Answer, KindPath, durables, failed};
+use crate::durable::answers::{Answer, failed};
+use crate::durable::params::{KindPath, durables};
 use crate::http::body::LimitedJson;
 use crate::http::handler::{delete, get, post};
+use crate::http::params::HubPath;
 use crate::shared::api::inbox::{InboxChangedRow, InboxPageRow, InboxRow, InboxSchemaRow, NumbersBody};
 
 pub(crate) fn routes() -> Router<NodeHandle> {

@@ -9,7 +9,8 @@ use process_hub_durable::{RecordInfo, SentMessage};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::durable::children::{Answer, ChildPath, KindPath, durables, failed, ok};
+use crate::durable::answers::{Answer, failed, ok};
+use crate::durable::params::{ChildPath, KindPath, durables};
 use crate::http::error::ApiError;
 use crate::http::handler::{delete, get, post};
 use crate::shared::api::durable::{MessageRow, MessagesRow, SenderRow, SendersRow};

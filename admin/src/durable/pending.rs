@@ -8,10 +8,11 @@ use driver::NodeHandle;
 use process_hub_durable::{DurableError, ErrorKind};
 use serde_json::Value;
 
-use crate::durable::children::{Answer, durables, failed, ok};
+use crate::durable::answers::{Answer, failed, ok};
+use crate::durable::params::durables;
 use crate::http::error::ApiError;
 use crate::http::handler::{delete, post};
-use crate::router::child_id;
+use crate::http::params::child_id;
 
 /// The hub, the child's kind and id, and the request's id or the alarm's name.
 type RequestPath = Result<Path<(String, String, String, String)>, PathRejection>;

@@ -7,11 +7,12 @@ use driver::NodeHandle;
 use process_hub_durable::{DurableError, ErrorKind, Reindexed, Search, SearchPage};
 use serde::Deserialize;
 
-use crate::durable::children::{Answer, KindPath, durables, failed};
+use crate::durable::answers::{Answer, failed};
+use crate::durable::params::{KindPath, durables};
 use crate::http::body::LimitedJson;
 use crate::http::error::ApiError;
 use crate::http::handler::post;
-use crate::router::child_id;
+use crate::http::params::child_id;
 
 pub(crate) fn routes() -> Router<NodeHandle> {
     Router::new()

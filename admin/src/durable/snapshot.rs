@@ -13,11 +13,12 @@ use futures_util::stream;
 use process_hub_durable::backup::Snapshot;
 use tokio::sync::{Semaphore, mpsc};
 
-use crate::durable::backup::{HubPath, archive, export_row};
-use crate::durable::children::failed;
+use crate::durable::answers::failed;
+use crate::durable::archive::{archive, export_row};
 use crate::http::error::ApiError;
-use crate::routes::events::Streams;
+use crate::http::params::HubPath;
 use crate::server::disconnect::Client;
+use crate::server::streams::Streams;
 use crate::shared::api::backup::SnapshotEvent;
 
 /// Each snapshot takes a connection to the store, and some pages of memory.

@@ -7,8 +7,8 @@ use process_hub_core::MemberState;
 
 use super::Level::{Error, Note, Warning};
 use super::{Finding, Findings, ScopedFindings, Silence, hub_checks, list};
-use crate::server::guard::is_loopback;
 use crate::shared::api::checkup::{CertificateRow, CheckupRow, Report};
+use crate::shared::is_loopback;
 
 const HOUR_MS: u64 = 3_600_000;
 /// How long before a certificate expires the doctor warns about it: two weeks, or a quarter of the certificate's

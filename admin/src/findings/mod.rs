@@ -3,6 +3,7 @@
 
 mod checks;
 mod hub_checks;
+pub(crate) mod metric;
 #[cfg(test)]
 mod tests;
 mod work_checks;

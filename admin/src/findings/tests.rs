@@ -112,7 +112,7 @@ fn an_unchecked_member_of_other_hubs_is_only_a_note() {
 
 #[test]
 fn a_node_without_a_report_exports_a_finding() {
-    let metric = crate::routes::health::as_metric("n1", None);
+    let metric = super::metric::as_metric("n1", None);
     assert!(metric.contains(r#"node="n1",hub="",level="error",check="no_answer""#), "{metric}");
 }
 

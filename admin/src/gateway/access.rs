@@ -15,10 +15,10 @@ use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::GatewayError;
+use super::error::GatewayError;
 use super::limits::WarningThrottle;
-use crate::MIN_SECRET_BYTES;
 use crate::http::error::ApiError;
+use crate::server::guard::MIN_SECRET_BYTES;
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 

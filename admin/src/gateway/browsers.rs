@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use futures_util::stream;
 use tower_http::cors::CorsLayer;
 
-use super::GatewayError;
+use super::error::GatewayError;
 use crate::http::error::ApiError;
 
 pub(super) fn cors(origins: &[String]) -> Result<Option<CorsLayer>, GatewayError> {

@@ -12,9 +12,10 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::Verb;
+use super::body::parse;
 use super::endpoint::{Endpoint, Input, Signature};
+use super::error::failed;
 use super::limits::WarningThrottle;
-use super::serving::{failed, parse};
 use crate::http::error::ApiError;
 use crate::shared::api::ErrorRow;
 

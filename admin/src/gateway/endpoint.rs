@@ -9,8 +9,8 @@ use schemars::{JsonSchema, generate::Contract};
 use serde::de::{DeserializeOwned, Deserializer, Error, Visitor};
 
 use super::Verb;
+use super::body::parse;
 use super::schema::Schema;
-use super::serving::parse;
 use crate::http::error::ApiError;
 
 pub(super) enum Input<D: Durable> {

@@ -3,13 +3,16 @@
 //! [`Tokens`]. The guide is `docs/durable/gateway.md`, in the project's source.
 
 mod access;
+mod body;
 mod browsers;
 mod calling;
 mod connections;
 mod endpoint;
+mod error;
 mod exposed;
 mod limits;
 mod openapi;
+mod probe;
 mod schema;
 mod serving;
 mod tls;
@@ -35,15 +38,16 @@ pub use self::browsers::origin;
 #[doc(hidden)]
 pub use self::endpoint::Fallback;
 pub use self::endpoint::{Endpoint, Field};
+pub use self::error::GatewayError;
 use self::exposed::Route;
 pub use self::exposed::{Exposed, Public};
 pub use self::limits::Limits;
 pub use self::tls::Tls;
-use crate::routes::probe;
+use crate::routes::probe::Probes;
 use crate::server::connections::Protocol;
-use crate::server::guard::is_loopback;
 use crate::server::slots::Lobby;
-use crate::{AdminServer, Probes, stopped};
+use crate::server::stop::{AdminServer, stopped};
+use crate::shared::is_loopback;
 
 /// A longer idle time could overflow the clock.
 const MAX_IDLE_TIMEOUT: Duration = Duration::from_secs(u32::MAX as u64);
@@ -63,11 +67,6 @@ pub struct Gateway {
     probes: Arc<Probes>,
     stop: watch::Sender<bool>,
 }
-
-/// A setting of the gateway is invalid. The text names it, and a remedy.
-#[derive(Clone, Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct GatewayError(String);
 
 impl Gateway {
     /// Creates a gateway to this hub.
@@ -134,7 +133,7 @@ impl Gateway {
     pub fn router<S: Clone + Send + Sync + 'static>(self) -> Result<Router<S>, GatewayError> {
         self.check_routes()?;
         let cors = browsers::cors(&self.origins)?;
-        Ok(cors.into_iter().fold(serving::router(self), Router::route_layer))
+        Ok(cors.into_iter().fold(self.into_router(), Router::route_layer))
     }
 
     /// Serves the gateway on `listener`, in a task of the current tokio runtime. It also answers `GET /v1/ready`, without
@@ -156,12 +155,15 @@ impl Gateway {
         let (handshake, idle) = (self.tls.take().map(Tls::handshake), self.limits.idle.min(MAX_IDLE_TIMEOUT));
         let protocol = Protocol { handshake, max_head_bytes: Some(MAX_HEAD_BYTES), idle };
         let (stop, lobby) = (self.stop.clone(), Lobby::new(self.limits.new_connections(), 0));
-        let (cors, probe) =
-            (browsers::cors(&self.origins)?, probe::gateway_probe(self.hub.clone(), self.probes.clone()));
-        let router = serving::router(self).merge(probe).fallback(serving::no_such_route);
+        let (cors, probe) = (browsers::cors(&self.origins)?, probe::router(self.hub.clone(), self.probes.clone()));
+        let router = self.into_router().merge(probe).fallback(serving::no_such_route);
         let router = cors.into_iter().fold(router, Router::layer);
         let serving = crate::server::connections::serve(listener, router, lobby, protocol, stopped(stop.clone()));
         Ok(AdminServer { stop, task: tokio::spawn(serving) })
+    }
+
+    fn into_router<S: Clone + Send + Sync + 'static>(self) -> Router<S> {
+        serving::router(self.hub, self.routes, self.access, self.limits, self.stop)
     }
 
     fn check_routes(&self) -> Result<(), GatewayError> {

@@ -14,28 +14,29 @@ use axum::routing::{get, post};
 use axum::{Extension, Json, RequestPartsExt, Router};
 use driver::{ChildId, Hub};
 use futures_util::StreamExt;
-use process_hub_durable::{DurableError, DurableHub, ErrorKind, Search};
+use process_hub_durable::{DurableHub, ErrorKind, Search};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use tokio::sync::watch;
 
 use super::access::{Access, GrantSource};
+use super::body::parse;
 use super::calling::{AdmittedRequest, Operation, REPLY_PART_HEADER};
 use super::connections::Connections;
+use super::error::{SEE_DOCUMENT, failed};
 use super::exposed::{Follow, Route, Work};
-use super::limits::{Quota, WarningThrottle};
-use super::{Gateway, Grant, Limits, Verb, browsers, openapi};
+use super::limits::Quota;
+use super::{Grant, Limits, Verb, browsers, openapi};
 use crate::http::error::ApiError;
 use crate::http::idempotency::idempotency_key;
+use crate::http::params::child_id;
+use crate::http::refusals::{SLASH_IN_ID_HINT, wrong_method};
 use crate::http::trace::continue_trace;
-use crate::router::{SLASH_IN_ID_HINT, child_id, wrong_method};
-use crate::routes::events::Streams;
 use crate::server::guard::single_header;
 use crate::server::slots::OpenConnection;
-use crate::shared::{exact, text};
+use crate::server::streams::Streams;
 
 /// How long a client may take to send a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(20);
-const SEE_DOCUMENT: &str = "/openapi.json describes the routes";
 
 struct Service {
     hub: Hub,
@@ -50,8 +51,13 @@ struct Service {
     calls: Vec<&'static str>,
 }
 
-pub(super) fn router<S: Clone + Send + Sync + 'static>(gateway: Gateway) -> Router<S> {
-    let Gateway { hub, routes, access, limits, stop, .. } = gateway;
+pub(super) fn router<S: Clone + Send + Sync + 'static>(
+    hub: Hub,
+    routes: Vec<Route>,
+    access: Access,
+    limits: Limits,
+    stop: watch::Sender<bool>,
+) -> Router<S> {
     let document = Arc::new(openapi::document(hub.id().as_str(), &routes));
     let quota = |name, most| Quota::new(name, most, limits.per_principal);
     let service = Arc::new(Service {
@@ -82,52 +88,6 @@ pub(super) fn router<S: Clone + Send + Sync + 'static>(gateway: Gateway) -> Rout
 pub(super) async fn no_such_route(uri: Uri) -> ApiError {
     let hint = format!("{SEE_DOCUMENT}; {SLASH_IN_ID_HINT}");
     ApiError::not_found("unknown_route", format!("nothing is exposed at {}", uri.path()), hint)
-}
-
-/// The error for an application. It omits the details that are meant for operators, such as the store's address or
-/// the text of a panic.
-pub(super) fn failed(error: DurableError) -> ApiError {
-    use ErrorKind::*;
-    static WARNINGS: WarningThrottle = WarningThrottle::new();
-    let (message, hint) = match error.kind() {
-        KeyReused | NotFound => return crate::durable::children::failed(error),
-        Invalid => ("the message or its reply is too large, or does not fit the kind", SEE_DOCUMENT),
-        IndexOutdated => ("the index is being rebuilt", "try again later, or set `partial`"),
-        Newer => (
-            "a node cannot read the message, its reply or the child's state: it probably runs another release",
-            "try again after the rollout, and give a call the same Idempotency-Key",
-        ),
-        Overloaded | Timeout | Store | OtherStore | Closed | Maintenance => {
-            ("the service cannot answer at the moment", "try again, and give a call the same Idempotency-Key")
-        }
-        _ => ("the service has failed", "report it to the operator"),
-    };
-    match WARNINGS.is_due() {
-        true => tracing::warn!(error = error.to_string(), "a request to the gateway has failed"),
-        false => tracing::debug!(error = error.to_string(), "a request to the gateway has failed"),
-    }
-    crate::durable::children::failed(error).reworded(message, hint)
-}
-
-pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
-    let malformed =
-        |problem| ApiError::bad_request("malformed_json", format!("the body is not JSON: {problem}"), "send one value");
-    let text = if body.is_empty() { "null" } else { text::decode(body).map_err(|it| malformed(it.to_string()))? };
-    if let Some(number) = exact::beyond_64_bits(text) {
-        return Err(ApiError::bad_request("inexact_number", exact::problem(number), "send it as text"));
-    }
-    let respelt = || match String::from_iter(text.split_ascii_whitespace().take(3)).as_str() {
-        // Only a type without content: for an `Option`, `{}` would hide a missing field.
-        "{}" if size_of::<T>() == 0 => "null".to_owned(),
-        _ if size_of::<T>() == 0 && text.trim_ascii() == "null" => "{}".to_owned(),
-        _ => exact::without_zero_fractions(text),
-    };
-    serde_json::from_str(text).or_else(|error| serde_json::from_str(&respelt()).or(Err(error))).map_err(|error| {
-        match error.is_data() {
-            true => ApiError::bad_request("malformed_request", format!("the body does not fit: {error}"), SEE_DOCUMENT),
-            false => malformed(error.to_string()),
-        }
-    })
 }
 
 /// The child in the path, if the grant allows this route for it.

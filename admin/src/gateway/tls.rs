@@ -12,7 +12,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{ServerConfig, crypto};
 
-use super::GatewayError;
+use super::error::GatewayError;
 use super::limits::WarningThrottle;
 use crate::server::connections::{Handshake, Io};
 

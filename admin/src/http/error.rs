@@ -107,7 +107,7 @@ impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let mut response = (self.status, Json(ErrorBody { error: self.row() })).into_response();
         if self.code == "locked" {
-            response.extensions_mut().insert(crate::reports::quorum::Locked);
+            response.extensions_mut().insert(Locked);
         }
         if self.status == StatusCode::UNAUTHORIZED {
             // Some clients send their token only after this challenge.
@@ -150,3 +150,7 @@ impl From<QueryRejection> for ApiError {
         Self::bad_request("malformed_query", rejection.body_text(), "see the admin API's page for the parameters")
     }
 }
+
+/// Marks the response to a request that was rejected because the hub is locked.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Locked;

@@ -1,10 +1,7 @@
 //! A node's report on itself.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime};
 
-use axum::Json;
-use axum::extract::State;
 use driver::layer::{Layer, Traffic};
 use driver::{Hub, HubCheckup, NodeHandle, Runtime};
 use process_hub_core::MemberState;
@@ -12,10 +9,12 @@ use process_hub_core::wire::DURABLE_ROWS_SINCE;
 use process_hub_durable::{DurableHub, Workload, is_shard};
 
 use crate::http::error::ApiError;
+use crate::http::refusals::closed;
+use crate::reports::rows;
+use crate::reports::scan::scan;
 use crate::reports::traffic::Sum;
-use crate::routes::{children, listing, probe, read, steer};
 use crate::shared::api::checkup::{
-    CertificateRow, CheckupRow, HubCheckupRow, HubReport, NotReadyRow, RecentCalls, RecentWork, Report,
+    CertificateRow, CheckupRow, HubCheckupRow, HubReport, NotReadyRow, RecentCalls, RecentWork, Report, millis, unix_ms,
 };
 
 /// The recent calls of a quiet kind reach back until there are enough, or for two minutes.
@@ -25,26 +24,25 @@ const SHARDS_PER_KIND: usize = 256;
 
 pub(crate) async fn report(node: &NodeHandle) -> Result<Report, ApiError> {
     let hub = |hub: &Hub| HubReport {
-        row: read::hub_row(hub),
-        settings: Some(steer::settings_row(hub)),
-        steering: Some(steer::steering_row(hub)),
+        row: rows::hub_row(hub),
+        settings: Some(rows::settings_row(hub)),
+        steering: Some(rows::steering_row(hub)),
     };
-    let (Json(checkup), Json(members)) =
-        (checkup(State(node.clone())).await?, read::members(State(node.clone())).await);
+    let checkup = checkup_row(node).await?;
+    let members = rows::member_rows(node);
     let hubs = node.hubs().iter().map(hub).collect();
-    Ok(Report { health: probe::health_row(node), members, hubs, checkup: Some(checkup), ahead_ms: Some([0, 0]) })
+    Ok(Report { health: rows::health_row(node), members, hubs, checkup: Some(checkup), ahead_ms: Some([0, 0]) })
 }
 
-pub(crate) async fn checkup(State(node): State<NodeHandle>) -> Result<Json<CheckupRow>, ApiError> {
-    let (checkup, stats, members) =
-        (node.checkup().await.map_err(|_| children::closed())?, node.stats(), node.members());
+pub(crate) async fn checkup_row(node: &NodeHandle) -> Result<CheckupRow, ApiError> {
+    let (checkup, stats, members) = (node.checkup().await.map_err(|_| closed())?, node.stats(), node.members());
     let up = members.iter().filter(|info| info.state == MemberState::Up);
     let mut hubs = BTreeMap::new();
     for (hub, own) in checkup.hubs.into_iter().filter_map(|own| Some((node.get_hub(&own.id)?, own))) {
         hubs.insert(own.id.to_string(), with_down_shards(hub_row(&hub, own), hub).await?);
     }
     let certificate = checkup.certificate;
-    Ok(Json(CheckupRow {
+    Ok(CheckupRow {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         protocol: process_hub_core::wire::PROTOCOL,
         clock_ms: unix_ms(checkup.clock),
@@ -62,7 +60,7 @@ pub(crate) async fn checkup(State(node): State<NodeHandle>) -> Result<Json<Check
         timeout_factor: stats.timeout_factor,
         blocked_children: stats.children_blocked,
         hubs,
-    }))
+    })
 }
 
 /// Counts the shards among the children that are down.
@@ -79,7 +77,7 @@ async fn with_down_shards(mut row: HubCheckupRow, hub: Hub) -> Result<HubCheckup
             (shards, others)
         };
         // The hub's count is some seconds old, and the registry's includes children that are merely starting.
-        let (shards, others) = listing::scan(hub, count).await?;
+        let (shards, others) = scan(hub, count).await?;
         // A node without durable kinds may still know the shards of a kind that was never retired.
         if shards == 0 && !has_kinds {
             return Ok(row);
@@ -97,7 +95,7 @@ fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
     let not_ready = hub.readiness().err().map(|why| NotReadyRow {
         code: why.code().to_owned(),
         message: why.to_string(),
-        hint: probe::hint(why).to_owned(),
+        hint: rows::hint(why).to_owned(),
     });
     let durables = hub.durables();
     // In this order, a message never looks more overdue than it is old.
@@ -155,12 +153,4 @@ fn recent_work(Workload { kind, sort, activity, traffic, waiting_ms, is_paused, 
         waiting_ms,
         paused: is_paused,
     }
-}
-
-fn millis(span: Duration) -> u64 {
-    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
-}
-
-pub(crate) fn unix_ms(at: SystemTime) -> u64 {
-    millis(at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
 }

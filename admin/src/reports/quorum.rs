@@ -9,8 +9,8 @@ use axum::response::{IntoResponse, Response};
 use driver::{Hub, Margin, NodeHandle, NodeId, NotReady};
 use process_hub_core::config::limits;
 
-use crate::http::error::ApiError;
-use crate::router::hub;
+use crate::http::error::{ApiError, Locked};
+use crate::http::params::hub;
 use crate::shared::api::quorum::{LockRow, QuorumRow};
 
 pub(crate) fn quorum_row(margin: &Margin) -> QuorumRow {
@@ -66,10 +66,6 @@ pub(crate) fn not_ready(node: &NodeHandle, is_leaving: bool, is_trusted: bool) -
         _ => None,
     })
 }
-
-/// Marks the response to a request that was rejected because the hub is locked.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Locked;
 
 /// Middleware that adds the cause and the remedy to a response marked `Locked`. The errors from the core crate name
 /// only the hub.

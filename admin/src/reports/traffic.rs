@@ -3,53 +3,15 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use axum::Json;
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, State};
-use driver::layer::{Layer, Period, Traffic};
-use driver::{NodeHandle, Runtime};
-use futures_util::future::{join, join_all};
-use process_hub_durable::{DurableHub, Workload};
+use driver::layer::{Period, Traffic};
+use process_hub_durable::Workload;
 
-use crate::http::error::ApiError;
-use crate::reports::peers;
-use crate::router::hub;
-use crate::shared::api::traffic::{BusyChild, KindTraffic, Point, TrafficRow, WorkTraffic};
+use crate::shared::api::traffic::{BusyChild, KindTraffic, Point, WorkTraffic};
 
 const MAX_BUSIEST: usize = 10;
 
-pub(crate) async fn traffic(
-    State(node): State<NodeHandle>,
-    path: Result<Path<String>, PathRejection>,
-) -> Result<Json<TrafficRow>, ApiError> {
-    peers::answer_peers(&node);
-    let hub = hub(&node, &path?.0)?;
-    let (layer, durables) = (Layer::of(&hub), hub.durables());
-    let others = Vec::from_iter(hub.members().iter().map(|it| it.node.clone()).filter(|it| *it != hub.member().node));
-    let answers =
-        join_all(others.iter().map(|name| peers::ask::<BTreeMap<String, Traffic>>(&hub, name, peers::TRAFFIC)));
-    let workloads = join_all(others.iter().map(|name| peers::ask::<Vec<Workload>>(&hub, name, peers::WORK)));
-    let (answers, workloads) = join(answers, workloads).await;
-    let missing = others.iter().zip(&answers).filter(|(_, it)| it.is_err()).map(|(name, _)| name.to_string()).collect();
-    let mut kinds = BTreeMap::from_iter(durables.kinds().iter().map(|kind| (kind.to_string(), Vec::new())));
-    for (kind, traffic) in answers.into_iter().flatten().chain([layer.vitals().traffic(layer.now())]).flatten() {
-        kinds.entry(kind).or_default().push(traffic);
-    }
-    let mut work = BTreeMap::<String, Vec<Workload>>::new();
-    for workload in workloads.into_iter().flatten().chain([durables.workloads()]).flatten() {
-        kinds.entry(workload.kind.clone()).or_default();
-        work.entry(workload.kind.clone()).or_default().push(workload);
-    }
-    let kinds = kinds.iter().map(|(kind, nodes)| {
-        let work = add_up_work(work.remove(kind).unwrap_or_default());
-        let durable = durables.kinds().contains(&kind.as_str()) || !work.is_empty();
-        KindTraffic { work, ..add_up(kind, durable, nodes) }
-    });
-    Ok(Json(TrafficRow { period_ms: Traffic::PERIOD.as_secs() * 1_000, kinds: kinds.collect(), missing }))
-}
-
 /// Adds up the workloads of one kind, by sort and activity.
-fn add_up_work(workloads: Vec<Workload>) -> Vec<WorkTraffic> {
+pub(crate) fn add_up_work(workloads: Vec<Workload>) -> Vec<WorkTraffic> {
     let mut sorts = BTreeMap::<_, (Vec<Traffic>, u64, bool)>::new();
     for Workload { sort, activity, traffic, waiting_ms, is_paused, .. } in workloads {
         let (nodes, longest_ms, paused) = sorts.entry((sort, activity)).or_default();
@@ -63,7 +25,7 @@ fn add_up_work(workloads: Vec<Workload>) -> Vec<WorkTraffic> {
     rows.collect()
 }
 
-fn add_up(kind: &str, durable: bool, nodes: &[Traffic]) -> KindTraffic {
+pub(crate) fn add_up(kind: &str, durable: bool, nodes: &[Traffic]) -> KindTraffic {
     let point = |age, len| Sum::from_iter(nodes.iter().flat_map(|it| it.periods.iter().skip(age).take(len))).point(len);
     let mut children = BTreeMap::<_, u64>::new();
     for (id, calls) in nodes.iter().flat_map(|node| &node.busiest) {

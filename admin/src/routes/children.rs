@@ -9,40 +9,26 @@ use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use data_encoding::HEXLOWER_PERMISSIVE;
-use driver::{CallError, JsonError, StartError, StopError};
-use driver::{Hub, NodeHandle};
+use driver::{Hub, JsonError, NodeHandle, StartError, StopError};
 use process_hub_core::id::{ChildId, Kind, NodeId};
 use process_hub_core::request::{self, ChildFailure, StopResult};
 use process_hub_core::spec::ChildSpec;
-use serde::Deserialize;
 use serde_json::Value;
 
 use crate::http::body::{Batch, LimitedJson, Message};
 use crate::http::error::ApiError;
+use crate::http::params::{WaitParams, child_id, hub, node_id, wait_of};
+use crate::http::refusals::{call_failed, closed, unknown_child};
 use crate::reports::encode;
-use crate::router::{child_id, hub, unknown_child};
-use crate::routes::steer::node_id;
 use crate::shared::api::{Initiated, Mapping, NewChild, StartBody, StopBody};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const DEFAULT_CALL_TIMEOUT: Duration = Duration::from_secs(5);
-const MAX_WAIT: Duration = Duration::from_secs(3_600);
 /// How long to wait for a child that was just started through another node to appear in the local registry. This
 /// usually takes a millisecond.
 const REPLICATION_WAIT: Duration = Duration::from_millis(250);
 /// How often to poll the local registry while waiting for a child that was just started through another node.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-
-/// Query parameters of the stop, call, drain and leave routes.
-#[derive(Deserialize)]
-pub(crate) struct WaitParams {
-    pub(crate) timeout_ms: Option<u64>,
-    #[serde(rename = "await")]
-    wait: Option<bool>,
-    /// Leave the hub, or reset its size, even if that stops children.
-    #[serde(default)]
-    pub(crate) force: bool,
-}
 
 pub(crate) async fn start(
     State(node): State<NodeHandle>,
@@ -234,17 +220,8 @@ fn first_repeated<'a>(ids: impl IntoIterator<Item = &'a ChildId>) -> Option<&'a 
     ids.into_iter().find(|id| !seen.insert(*id))
 }
 
-pub(crate) fn wait_of(asked_ms: Option<u64>, usual: Duration) -> Duration {
-    asked_ms.map_or(usual, Duration::from_millis).min(MAX_WAIT)
-}
-
 fn initiated() -> Response {
     Json(Initiated { status: "initiated".to_owned() }).into_response()
-}
-
-pub(crate) fn closed() -> ApiError {
-    // Error `closed` (503): the node has shut down
-    ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "closed", "this node was shut down", "ask another one")
 }
 
 fn start_refused(error: &StartError) -> ApiError {
@@ -308,38 +285,6 @@ fn http_status_of(code: &str) -> StatusCode {
         "locked" | "joining" | "leaving" | "overloaded" => StatusCode::SERVICE_UNAVAILABLE,
         "timeout" => StatusCode::GATEWAY_TIMEOUT,
         _ => StatusCode::CONFLICT,
-    }
-}
-
-pub(crate) fn call_failed(error: &CallError) -> ApiError {
-    use request::CallError as Why;
-    let why = match error {
-        CallError::Refused(why) => why,
-        CallError::Codec(codec) => return ApiError::from_text(StatusCode::BAD_REQUEST, "bad_message", codec),
-        _ => return closed(),
-    };
-    let (status, code) = match why {
-        Why::NotFound(_) => (StatusCode::NOT_FOUND, "unknown_child"),
-        // The route handler found the hub a moment ago, so this error means that the node has just left the hub.
-        Why::UnknownHub(_) => return closed(),
-        Why::Locked(_) => (StatusCode::SERVICE_UNAVAILABLE, "locked"),
-        Why::Overloaded(_) => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
-        Why::TooLarge { .. } => (StatusCode::PAYLOAD_TOO_LARGE, "too_large"),
-        Why::Timeout(_) => (StatusCode::GATEWAY_TIMEOUT, "timeout"),
-        // Error `gone` (502): the child ended before it replied
-        Why::Gone(_) => (StatusCode::BAD_GATEWAY, "gone"),
-        // Error `child_failed` (500): the child's callback failed; see the log of its node
-        Why::Failed(..) => (StatusCode::INTERNAL_SERVER_ERROR, "child_failed"),
-        // Error `failed` (500): any other failure
-        _ => (StatusCode::INTERNAL_SERVER_ERROR, "failed"),
-    };
-    match why {
-        // These errors' messages contain no hint, so add one.
-        Why::Timeout(_) | Why::Gone(_) => {
-            ApiError::new(status, code, why, "read the child's state before you repeat it")
-        }
-        Why::Failed(..) => ApiError::new(status, code, why, "see the log of the child's node"),
-        _ => ApiError::from_text(status, code, why),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The routes and the metric that show [findings](crate::findings).
+//! Routes that show the nodes' reports, and the [findings](crate::findings) in them.
 
 use std::collections::BTreeSet;
 use std::time::SystemTime;
@@ -10,15 +10,20 @@ use futures_util::future::join_all;
 use process_hub_core::MemberState;
 use serde_json::{Value, json};
 
-use crate::findings::{Finding, Level, Silence, check};
+use crate::findings::{Level, Silence, check};
 use crate::http::error::ApiError;
 use crate::reports::checkup;
 use crate::reports::peers::{self, NoAnswer};
-use crate::shared::api::checkup::{Report, Reports};
+use crate::reports::services::answer_peers;
+use crate::shared::api::checkup::{CheckupRow, Report, Reports};
+
+pub(crate) async fn checkup(State(node): State<NodeHandle>) -> Result<Json<CheckupRow>, ApiError> {
+    checkup::checkup_row(&node).await.map(Json)
+}
 
 /// The reports of this node, and of all that share a hub with it.
 pub(crate) async fn reports(State(node): State<NodeHandle>) -> Result<Json<Reports>, ApiError> {
-    peers::answer_peers(&node);
+    answer_peers(&node);
     // A hub's view would lack the nodes that wait for its first quorum.
     let members = node.members();
     let alive = members.iter().filter(|info| matches!(info.state, MemberState::Up | MemberState::Suspect));
@@ -60,27 +65,4 @@ pub(crate) async fn findings(node: State<NodeHandle>) -> Result<Json<Value>, Api
     let status = if findings.iter().all(|finding| finding.level == Level::Note) { "ok" } else { "error" };
     let nodes = BTreeSet::from_iter(reports.iter().map(|report| &report.health.node));
     Ok(Json(json!({"status": status, "nodes": nodes, "findings": findings})))
-}
-
-/// A node's own errors and warnings, as Prometheus text. They bypass the recorder, which cannot delete a series.
-pub(crate) fn as_metric(node: &str, report: Option<Report>) -> String {
-    let series = |Finding { level, check, hub, cause, .. }| {
-        let level = match level {
-            Level::Error => "error",
-            Level::Warning => "warning",
-            Level::Note => return None,
-        };
-        let hub: String = hub.unwrap_or_default();
-        let labels = [("node", node), ("hub", &hub), ("level", level), ("check", &check), ("cause", &cause)];
-        let escaped = |text: &str| text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n");
-        let labels = labels.map(|(name, value)| format!("{name}=\"{}\"", escaped(value)));
-        Some(format!("process_hub_finding{{{}}} 1\n", labels.join(",")))
-    };
-    let silence = report.is_none().then(|| Silence::of_member(node.to_owned()));
-    // The other members export their own findings.
-    let own = check(report.as_slice(), silence.as_slice(), &[]).into_iter().filter(|it| it.check != "unchecked");
-    let lines = BTreeSet::from_iter(own.filter_map(series));
-    // Manual: The labels are `hub`, `level`, `check` and `cause`. Only at the admin API's `/metrics`
-    let (name, kind, help) = ("process_hub_finding", "gauge", "1 for each error or warning of this node");
-    format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{}\n", String::from_iter(lines))
 }

@@ -12,7 +12,7 @@ use process_hub_durable::Stopping;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::http::error::ApiError;
-use crate::routes::children::closed;
+use crate::http::refusals::closed;
 use crate::shared::api::steering::LAST_STEP_OF_LEAVE;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

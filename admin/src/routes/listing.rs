@@ -4,7 +4,6 @@
 use axum::Json;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
-use axum::http::StatusCode;
 use driver::layer::{Layer, RegistryPage, RegistryRow};
 use driver::{ChildId, ChildLookup, Hub, NodeHandle, NodeId};
 use process_hub_core::spec::Role;
@@ -13,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::durable::children::starting_with;
 use crate::http::error::ApiError;
-use crate::router::{child_id, hub};
-use crate::routes::steer::node_id;
+use crate::http::params::{child_id, hub, node_id};
+use crate::reports::scan::scan;
 use crate::shared::api::Counts;
 
 const DEFAULT_PAGE_SIZE: usize = 100;
@@ -140,14 +139,4 @@ pub(crate) async fn counts(
         Json(counts)
     };
     scan(hub(&node, &path?.0)?, count).await
-}
-
-/// Runs a pass over the registry off tokio's workers, since a large registry takes a while.
-pub(crate) async fn scan<T: Send + 'static>(
-    hub: Hub,
-    pass: impl FnOnce(Layer) -> T + Send + 'static,
-) -> Result<T, ApiError> {
-    let passed = tokio::task::spawn_blocking(move || pass(Layer::of(&hub))).await;
-    // Error `no_dump` (500): the node could not list its registry
-    passed.map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "no_dump", error, "try again"))
 }

@@ -8,9 +8,10 @@ use driver::{MetadataChange, MetadataError, MetadataRefusal as Why, NodeHandle};
 
 use crate::http::body::LimitedJson;
 use crate::http::error::ApiError;
+use crate::http::params::{child_id, hub};
+use crate::http::refusals::{closed, unknown_child};
 use crate::reports::encode;
-use crate::router::{child_id, hub, unknown_child};
-use crate::routes::children::{closed, wait_until_registered};
+use crate::routes::children::wait_until_registered;
 use crate::shared::api::{ChildRow, MetadataBody};
 
 pub(crate) async fn change(

@@ -7,9 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use axum::extract::{Extension, Request, State};
-use axum::http::header::AUTHORIZATION;
-use axum::http::{Extensions, Method, StatusCode};
+use axum::extract::{Extension, State};
+use axum::http::{Extensions, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
 use driver::layer::Layer;
@@ -17,13 +16,11 @@ use driver::{NodeHandle, NotReady, Runtime};
 use process_hub_durable::{DurableError, DurableHub, ErrorKind};
 use serde_json::json;
 
+use crate::durable::answers::failed;
 use crate::http::error::ApiError;
 use crate::http::handler::get;
-use crate::shared::api::Health;
-
-const HEALTH: &str = "/v1/health";
-const READY: &str = "/v1/ready";
-const DURABLE: &str = "/v1/ready/durable";
+use crate::reports::rows::{health_row, hint};
+use crate::server::probe_requests::{DURABLE, HEALTH, READY, Unauthenticated};
 
 /// If `/v1/ready` was not requested for this long, the node assumes that no load balancer depends on it.
 const RECENT_PROBE_WINDOW: Duration = Duration::from_secs(60);
@@ -50,7 +47,7 @@ impl Probes {
     }
 
     /// Records a probe, and returns whether the node is reported as leaving.
-    fn record_and_check_leaving(&self) -> bool {
+    pub(crate) fn record_and_check_leaving(&self) -> bool {
         *self.probed_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         self.is_leaving.load(Ordering::Acquire)
     }
@@ -73,29 +70,6 @@ impl driver::leaving::Probed for Probes {
     fn stay(&self) {
         Probes::stay(self);
     }
-}
-
-/// Marks a probe request that failed the guard's checks. Its response omits node and hub names.
-#[derive(Clone, Copy, Debug)]
-struct Unauthenticated;
-
-/// Whether the request asks for health or readiness.
-pub(crate) fn is_probe(request: &Request) -> bool {
-    matches!(*request.method(), Method::GET | Method::HEAD) && [HEALTH, READY, DURABLE].contains(&request.uri().path())
-}
-
-/// Lets a probe through even though the guard rejected it. Cross-origin requests and requests with a wrong token stay
-/// rejected.
-pub(crate) fn admit(request: &mut Request, refused: ApiError) -> Result<(), ApiError> {
-    let is_harmless = match refused.code() {
-        "unauthorized" => !request.headers().contains_key(AUTHORIZATION),
-        code => ["foreign_host", "missing_host", "proxied"].contains(&code),
-    };
-    if !is_probe(request) || !is_harmless {
-        return Err(refused);
-    }
-    request.extensions_mut().insert(Unauthenticated);
-    Ok(())
 }
 
 pub(crate) fn routes(probes: Arc<Probes>) -> Router<NodeHandle> {
@@ -160,52 +134,14 @@ async fn durable(
     })
 }
 
-fn unserved_code(error: &DurableError) -> &'static str {
+pub(crate) fn unserved_code(error: &DurableError) -> &'static str {
     // Error `unserved` (503): a shard of durable children has
     //   [neither a host nor a stand-in](../durable/availability.md#the-probe)
-    if error.kind() == ErrorKind::Timeout { "unserved" } else { crate::durable::children::failed(error.clone()).code() }
+    if error.kind() == ErrorKind::Timeout { "unserved" } else { failed(error.clone()).code() }
 }
 
-fn leaving() -> ApiError {
+pub(crate) fn leaving() -> ApiError {
     ApiError::unavailable(NotReady::Leaving.code(), NotReady::Leaving, hint(NotReady::Leaving))
-}
-
-/// The probe on the gateway's port: like [`durable`] without a token, for one hub.
-#[cfg(feature = "gateway")]
-pub(crate) fn gateway_probe(hub: driver::Hub, probes: Arc<Probes>) -> Router {
-    let unserved =
-        |error| ApiError::unavailable(unserved_code(&error), "durable children are not served", "ask another gateway");
-    let ready = move || async move {
-        if probes.record_and_check_leaving() || !hub.is_alive() {
-            return Err(leaving());
-        }
-        hub.durables().readiness().map(crate::durable::children::ok).map_err(unserved)
-    };
-    Router::new().route(READY, axum::routing::get(ready).fallback(crate::router::wrong_method))
-}
-
-pub(crate) fn hint(why: NotReady) -> &'static str {
-    match why {
-        NotReady::Locked => "`process-hub hubs` and the log name the cause and the remedy",
-        NotReady::ConfigMismatch => "give it the settings of the others: the log names those that differ",
-        NotReady::Leaving => "ask another node",
-        NotReady::AwaitsDisk => "check the data directory: the log names the fault",
-        NotReady::NoDisk => "start all nodes, and give this one a store that keeps the hub's state too",
-        NotReady::BackingOff => {
-            "it joins by itself if it stays up; the logs of its earlier runs may show why they ended"
-        }
-        NotReady::UndecodableStates => {
-            "keep the old nodes running, and give this node a release that reads their states; to lose those states \
-             instead, add the label `accept-loss:KIND` to this node"
-        }
-        NotReady::OtherStore => "give it the store of the others: the log names both",
-        NotReady::Rejected => {
-            "mend the cause that its log names, such as another cookie, a name in use or another service's port; only \
-             to found a new cluster on purpose, start it once with `--set first_start=true` (`HubConfig::first_start`)"
-        }
-        NotReady::Joining => "ask again soon; if it waits for a node that it has met, its log names the address",
-        _ => why.search_hint().unwrap_or("ask again soon"),
-    }
 }
 
 fn ok_response(node: &NodeHandle, marks: &Extensions) -> Response {
@@ -213,15 +149,4 @@ fn ok_response(node: &NodeHandle, marks: &Extensions) -> Response {
         return Json(json!({"status": "ok"})).into_response();
     }
     Json(health_row(node)).into_response()
-}
-
-pub(crate) fn health_row(node: &NodeHandle) -> Health {
-    let member = node.member();
-    Health {
-        status: "ok".to_owned(),
-        node: member.node.to_string(),
-        boot: member.boot.to_string(),
-        cluster: node.cluster().to_owned(),
-        hubs: node.hubs().iter().map(|hub| hub.id().to_string()).collect(),
-    }
 }

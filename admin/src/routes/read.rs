@@ -9,59 +9,26 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use driver::layer::RegistryRow;
 use driver::{ChildLookup, Hub, NodeHandle, NotReady};
-use process_hub_core::Mismatch;
 use process_hub_core::id::ChildId;
 use serde::Deserialize;
 
 use crate::http::error::ApiError;
+use crate::http::params::{child_id, hub};
+use crate::http::refusals::unknown_child;
 use crate::reports::encode;
-use crate::router::{child_id, hub, unknown_child};
-use crate::routes::listing;
+use crate::reports::rows::{hub_row, member_rows};
+use crate::reports::scan::scan;
 use crate::shared::api::{ChildRow, HubRow, MemberRow};
 
 /// How many children are encoded before other tasks get a turn.
 const CHILDREN_PER_CHUNK: usize = 512;
 
 pub(crate) async fn members(State(node): State<NodeHandle>) -> Json<Vec<MemberRow>> {
-    let hubs: Vec<(String, _)> =
-        node.hubs().iter().map(|hub| (hub.id().to_string(), hub.operator().mismatches())).collect();
-    let protocols: Vec<_> = node.hubs().iter().map(|hub| hub.operator().protocols()).collect();
-    let members = node.members();
-    let row = |info: &process_hub_core::MemberInfo| {
-        let differing = hubs.iter().filter_map(|(hub, mismatches)| {
-            let mismatch = mismatches.iter().find(|mismatch| mismatch.member == info.member)?;
-            Some((hub.clone(), encode::differences(&mismatch.fields)))
-        });
-        MemberRow {
-            name: info.member.node.to_string(),
-            boot: info.member.boot.to_string(),
-            state: info.state,
-            protocol: protocols.iter().find_map(|protocols| protocols.get(&info.member.node)).copied(),
-            other_settings: differing.collect(),
-        }
-    };
-    Json(members.iter().map(row).collect())
+    Json(member_rows(&node))
 }
 
 pub(crate) async fn hubs(State(node): State<NodeHandle>) -> Json<Vec<HubRow>> {
     Json(node.hubs().iter().map(hub_row).collect())
-}
-
-pub(crate) fn hub_row(hub: &Hub) -> HubRow {
-    HubRow {
-        name: hub.id().to_string(),
-        nodes: hub.members().iter().map(|member| member.node.to_string()).collect(),
-        children: hub.children().count(),
-        locked: hub.is_locked(),
-        lock: crate::reports::quorum::lock_row(hub),
-        quorum: hub.operator().margin().as_ref().map(crate::reports::quorum::quorum_row),
-        running: hub.children().copies_by_node().iter().map(|(node, count)| (node.to_string(), *count)).collect(),
-        other_settings: {
-            let mismatches = hub.operator().mismatches();
-            let row = |mismatch: &Mismatch| (mismatch.member.node.to_string(), encode::differences(&mismatch.fields));
-            mismatches.iter().map(row).collect()
-        },
-    }
 }
 
 pub(crate) async fn child(
@@ -106,7 +73,7 @@ pub(crate) async fn registry(
     // An export omits shards (the ordinary children that host durable children), because nodes create the shards for
     // their own store themselves.
     let filter = move |row: RegistryRow<'_>| !(exact && row.spec().is_some_and(process_hub_durable::is_shard));
-    let page = listing::scan(hub.clone(), move |layer| layer.page(after.as_ref(), limit, filter)).await?;
+    let page = scan(hub.clone(), move |layer| layer.page(after.as_ref(), limit, filter)).await?;
     Ok(json_body(hub, page.children, exact))
 }
 

@@ -9,22 +9,21 @@ use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::Response;
 use driver::layer::Layer;
-use driver::{Hub, NodeHandle, ResetError, SteerError};
-use futures_util::future::join_all;
-use process_hub_core::Difference;
-use process_hub_core::id::NodeId;
-use process_hub_core::request::{ResetError as NoReset, Status};
-use process_hub_core::steering::{Change, Explanation, Obstacle, Rule, SteerError as Why};
+use driver::{Hub, NodeHandle};
+use process_hub_core::request::Status;
+use process_hub_core::steering::Change;
 
 use crate::http::body::LimitedJson;
 use crate::http::error::ApiError;
-use crate::reports::{encode, peers};
-use crate::router::{child_id, hub};
-use crate::routes::children::{WaitParams, closed, wait_of, wait_until_registered};
+use crate::http::params::{HubPath, WaitParams, child_id, hub, node_id, wait_of};
+use crate::http::refusals::closed;
+use crate::reports::explain::explain_child;
+use crate::reports::rows::{settings_row, steering_row};
+use crate::routes::children::wait_until_registered;
 use crate::shared::api::quorum::PlanRow;
 use crate::shared::api::steering::{
-    AvoidedRow, CopyRow, Done, DrainedRow, ExplanationRow, ForgetBody, LabelsBody, MigrateBody, MigratedRow, NodeRow,
-    ObstacleRow, PlanBody, RuleRow, SettingBody, SettingsRow, SizeBody, SteeringRow, UnsetBody, WeightBody,
+    Done, DrainedRow, ExplanationRow, ForgetBody, LabelsBody, MigrateBody, MigratedRow, PlanBody, SettingBody,
+    SettingsRow, SizeBody, SteeringRow, UnsetBody, WeightBody,
 };
 
 /// The default timeout of a migration request.
@@ -32,7 +31,6 @@ const DEFAULT_MOVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The default timeout of a drain or leave request.
 const DEFAULT_DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-type HubPath = Result<Path<String>, PathRejection>;
 type Body<T> = Result<LimitedJson<T>, ApiError>;
 
 /// Middleware that rejects a request whose `process-hub-boot` header differs from this node's boot number, which
@@ -57,40 +55,8 @@ pub(crate) async fn steering(State(node): State<NodeHandle>, path: HubPath) -> R
     Ok(Json(steering_row(&hub(&node, &path?.0)?)))
 }
 
-pub(crate) fn steering_row(hub: &Hub) -> SteeringRow {
-    let steering = hub.operator().steering();
-    let nodes = steering.nodes.iter().map(|(name, steering)| {
-        let labels = steering.labels.iter().map(ToString::to_string).collect();
-        let row = NodeRow { weight: steering.weight, labels, cordoned: steering.cordoned, draining: steering.draining };
-        (name.to_string(), row)
-    });
-    let concurrent_moves = hub.config().concurrent_moves;
-    let guided =
-        hub.operator().settings().effective.iter().any(|(name, value)| name == "distribution" && value == "guided");
-    SteeringRow { guided, paused: steering.paused, concurrent_moves, nodes: nodes.collect() }
-}
-
 pub(crate) async fn settings(State(node): State<NodeHandle>, path: HubPath) -> Result<Json<SettingsRow>, ApiError> {
     Ok(Json(settings_row(&hub(&node, &path?.0)?)))
-}
-
-pub(crate) fn settings_row(hub: &Hub) -> SettingsRow {
-    let settings = hub.operator().settings();
-    let wished =
-        |fields: &[Difference]| fields.iter().map(|(name, _, to)| (name.to_string(), to.to_string())).collect();
-    SettingsRow {
-        effective: by_name(&settings.effective),
-        waiting: settings.waiting.iter().map(|(node, fields)| (node.to_string(), wished(fields))).collect(),
-        hindrance: settings.hindrance.as_ref().map(ToString::to_string),
-        behind: names(&settings.behind),
-        ordered: settings.ordered.iter().map(ToString::to_string).collect(),
-        overridden: settings.overridden.iter().map(|(node, fields)| (node.to_string(), by_name(fields))).collect(),
-        saved: settings.is_saved,
-    }
-}
-
-fn by_name(fields: &[(impl ToString, impl ToString)]) -> std::collections::BTreeMap<String, String> {
-    fields.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect()
 }
 
 pub(crate) async fn unset_setting(
@@ -233,34 +199,7 @@ pub(crate) async fn explain(
     path: Result<Path<(String, String)>, PathRejection>,
 ) -> Result<Json<ExplanationRow>, ApiError> {
     let Path((name, id)) = path?;
-    let (hub, id) = (hub(&node, &name)?, child_id(&id)?);
-    let why = hub.operator().explain(&id).await?;
-    let mut row = explanation(&hub, &why);
-    row.obstacles.splice(0..0, handover_failed_elsewhere(&hub, &why).await);
-    crate::reports::instances::add(&hub, &why, &mut row).await;
-    Ok(Json(row))
-}
-
-/// Asks the two ends of a move why its handover has failed, since other nodes do not learn of that.
-async fn handover_failed_elsewhere(hub: &Hub, why: &Explanation) -> Option<ObstacleRow> {
-    let (mut from, mut to) = (None, None);
-    for obstacle in &why.obstacles {
-        match obstacle {
-            Obstacle::HandoverFailed { .. } => return None,
-            Obstacle::Occupied(node) => from = Some(node),
-            Obstacle::Starting(node) => to = Some(node),
-            _ => {}
-        }
-    }
-    let others = [from?, to?].into_iter().filter(|node| **node != hub.member().node);
-    let answers = join_all(others.map(|node| peers::ask_about(hub, node, peers::HANDOVER, &why.id))).await;
-    answers.into_iter().find_map(|answer| answer.ok().flatten())
-}
-
-/// This node's answer to [`handover_failed_elsewhere`].
-pub(crate) async fn handover_failed_here(hub: &Hub, id: &[u8]) -> Option<ObstacleRow> {
-    let why = hub.operator().explain(&str::from_utf8(id).ok()?.parse().ok()?).await.ok()?;
-    why.obstacles.iter().find(|it| matches!(it, Obstacle::HandoverFailed { .. })).map(|it| obstacle(hub, it))
+    explain_child(&node, &name, &id).await.map(Json)
 }
 
 pub(crate) async fn plan(
@@ -298,146 +237,4 @@ where
     let Path(name) = path?;
     act(hub(node, &name)?).await?;
     Ok(Json(Done { status: Status::Ok, node: node.member().node.to_string() }))
-}
-
-/// Parses a node name.
-pub(crate) fn node_id(text: &str) -> Result<NodeId, ApiError> {
-    NodeId::new(text).map_err(|error| ApiError::from_text(StatusCode::BAD_REQUEST, "bad_name", &error))
-}
-
-fn explanation(hub: &Hub, why: &Explanation) -> ExplanationRow {
-    let spec = hub.child(&why.id).lookup().and_then(|child| child.spec);
-    let copies = why.copies.iter().map(|copy| CopyRow {
-        node: copy.pid.node.to_string(),
-        pid: copy.pid.to_string(),
-        role: copy.role,
-        serves: copy.serves,
-    });
-    let avoided = if let Rule::Avoiding { avoided, .. } = &why.rule { &avoided[..] } else { &[] };
-    let avoided =
-        avoided.iter().map(|(node, reason)| AvoidedRow { node: node.to_string(), reason: reason.to_string() });
-    ExplanationRow {
-        avoided: avoided.collect(),
-        served_by: None,
-        instances: Default::default(),
-        unchecked: Vec::new(),
-        id: why.id.to_string(),
-        rule: rule(&why.rule),
-        owners: names(&why.owners),
-        requires: spec.iter().flat_map(|spec| spec.requires.iter()).map(ToString::to_string).collect(),
-        copies: copies.collect(),
-        obstacles: why.obstacles.iter().map(|it| obstacle(hub, it)).collect(),
-    }
-}
-
-fn rule(rule: &Rule) -> RuleRow {
-    match rule {
-        Rule::Ring { hash } => RuleRow::ConsistentHashing { hash: format!("{hash:016x}") },
-        Rule::Mapping(nodes) => RuleRow::Mapping { nodes: names(nodes) },
-        Rule::Balancer(nodes) => RuleRow::LoadBalancer { nodes: names(nodes) },
-        Rule::Assigned { nodes, by } | Rule::Avoiding { nodes, by, .. } => {
-            RuleRow::Assigned { nodes: names(nodes), through: by.to_string() }
-        }
-        Rule::Unassigned => RuleRow::Unassigned,
-        _ => RuleRow::Custom,
-    }
-}
-
-fn obstacle(hub: &Hub, obstacle: &Obstacle) -> ObstacleRow {
-    match obstacle {
-        Obstacle::NoOwner => ObstacleRow::NoOwner,
-        Obstacle::ViewIncomplete(nodes) => {
-            ObstacleRow::ViewIncomplete { nodes: names(nodes), takeover_ms: takeover_ms(hub) }
-        }
-        Obstacle::Paused => ObstacleRow::Paused,
-        Obstacle::Held => ObstacleRow::Held,
-        Obstacle::Occupied(node) => ObstacleRow::Occupied { node: node.to_string() },
-        Obstacle::BackOff => ObstacleRow::BackOff,
-        Obstacle::Deferred => ObstacleRow::Deferred,
-        Obstacle::Queued => ObstacleRow::Queued,
-        Obstacle::Locked => ObstacleRow::Locked,
-        Obstacle::Starting(node) => ObstacleRow::Starting { node: node.to_string() },
-        Obstacle::Failed { node, reason } => ObstacleRow::Failed { node: node.to_string(), reason: reason.to_string() },
-        Obstacle::OtherSettings { node, fields } => {
-            ObstacleRow::OtherSettings { node: node.to_string(), differs: encode::differences(fields) }
-        }
-        Obstacle::AwaitsNode(node) => ObstacleRow::AwaitsNode { node: node.to_string() },
-        Obstacle::HandoverFailed { node, reason, .. } => {
-            ObstacleRow::HandoverFailed { node: node.to_string(), reason: reason.to_string() }
-        }
-        _ => ObstacleRow::Other,
-    }
-}
-
-/// How long the children of a lost node wait under the hub's effective settings. `None` in a hub without leases.
-fn takeover_ms(hub: &Hub) -> Option<u64> {
-    let mut config = hub.config().clone();
-    for (name, value) in &hub.operator().settings().effective {
-        // Only a custom strategy has no text form, and this node's configuration has that strategy already.
-        let _ = config.set(name, value);
-    }
-    config.partition.is_leased().then(|| (config.lease + config.stop_timeout + config.pause_bound).as_millis() as u64)
-}
-
-fn names(nodes: &[NodeId]) -> Vec<String> {
-    nodes.iter().map(ToString::to_string).collect()
-}
-
-impl From<SteerError> for ApiError {
-    fn from(error: SteerError) -> Self {
-        let SteerError::Refused(why) = error else { return closed() };
-        let (status, code) = match &why {
-            Why::UnknownHub(_) => (StatusCode::NOT_FOUND, "unknown_hub"),
-            Why::NotFound(_) => (StatusCode::NOT_FOUND, "unknown_child"),
-            // Error `unknown_name` (404): the node to forget was never a member, or is already forgotten
-            Why::UnknownName(_) => (StatusCode::NOT_FOUND, "unknown_name"),
-            // Error `bad_weight`, `bad_labels`, `bad_setting` (400): an operator's value is invalid
-            Why::TooHeavy(_) => (StatusCode::BAD_REQUEST, "bad_weight"),
-            Why::BadLabels => (StatusCode::BAD_REQUEST, "bad_labels"),
-            Why::BadSetting(_) => (StatusCode::BAD_REQUEST, "bad_setting"),
-            // Error `hindered` (409): the setting cannot take effect now
-            Why::Hindered(_) => (StatusCode::CONFLICT, "hindered"),
-            // Error `not_a_member` (409): a migration's target is not eligible for the child
-            Why::NotAMember(_) => (StatusCode::CONFLICT, "not_a_member"),
-            // Error `same_node` (409): a migration's target already has the child
-            Why::SameNode { .. } => (StatusCode::CONFLICT, "same_node"),
-            // Error `unreadable` (409): a migration's target cannot read the child's spec
-            Why::Unreadable { .. } => (StatusCode::CONFLICT, "unreadable"),
-            // Error `still_here` (409): the node to forget is up
-            Why::StillHere(_) => (StatusCode::CONFLICT, "still_here"),
-            // Error `draining` (409): the node is already draining
-            Why::Draining => (StatusCode::CONFLICT, "draining"),
-            // Error `no_target_nodes` (409): no other node can take this node's children
-            Why::NoTargetNodes => (StatusCode::CONFLICT, "no_target_nodes"),
-            // Error `superseded` (409): another request has moved or stopped the child meanwhile
-            Why::Superseded(_) => (StatusCode::CONFLICT, "superseded"),
-            Why::Joining(_) => (StatusCode::SERVICE_UNAVAILABLE, "joining"),
-            Why::Leaving => (StatusCode::SERVICE_UNAVAILABLE, "leaving"),
-            Why::Locked(_) => (StatusCode::SERVICE_UNAVAILABLE, "locked"),
-            Why::Overloaded(_) => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
-            // Error `not_saved` (507): the command is in effect, but not yet on disk, so a restart may undo it
-            Why::NotSaved => (StatusCode::INSUFFICIENT_STORAGE, "not_saved"),
-            // Error `unanswered` (504): some members did not agree to a migration in time; nothing has changed
-            Why::Unanswered(_) => (StatusCode::GATEWAY_TIMEOUT, "unanswered"),
-            // Error `timeout` (504): the deadline has passed, but the request may still take effect
-            Why::Timeout(_) => (StatusCode::GATEWAY_TIMEOUT, "timeout"),
-            _ => (StatusCode::CONFLICT, "refused"),
-        };
-        Self::from_text(status, code, &why)
-    }
-}
-
-impl From<ResetError> for ApiError {
-    fn from(error: ResetError) -> Self {
-        let ResetError::Refused(why) = error else { return closed() };
-        let (status, code) = match &why {
-            NoReset::UnknownHub(_) => (StatusCode::NOT_FOUND, "unknown_hub"),
-            // Error `bad_size` (400): an operator's cluster size is invalid
-            NoReset::OutOfRange(_) => (StatusCode::BAD_REQUEST, "bad_size"),
-            // Error `no_quorum` (409): the hub's strategy has no cluster size to reset
-            NoReset::NoQuorum(_) => (StatusCode::CONFLICT, "no_quorum"),
-            _ => (StatusCode::CONFLICT, "refused"),
-        };
-        Self::from_text(status, code, &why)
-    }
 }

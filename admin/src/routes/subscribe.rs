@@ -15,13 +15,15 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::durable::children::{durables, failed};
+use crate::durable::answers::failed;
+use crate::durable::params::durables;
 use crate::http::error::ApiError;
 use crate::http::handler::get;
-use crate::router::{child_id, hub};
-use crate::routes::children::{DEFAULT_CALL_TIMEOUT, call_failed, kind_of};
-use crate::routes::events::Streams;
+use crate::http::params::{child_id, hub};
+use crate::http::refusals::call_failed;
+use crate::routes::children::{DEFAULT_CALL_TIMEOUT, kind_of};
 use crate::server::disconnect::Client;
+use crate::server::streams::Streams;
 
 pub(crate) fn routes(streams: Streams) -> Router<NodeHandle> {
     Router::new()

@@ -1,6 +1,6 @@
 //! Access control: checks `Host` and `Origin` to reject cross-site requests, and checks the bearer token.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -13,8 +13,7 @@ use futures_util::StreamExt;
 use subtle::ConstantTimeEq;
 
 use crate::http::error::ApiError;
-use crate::routes::probe;
-use crate::server::page;
+use crate::server::{page, probe_requests};
 
 /// The minimum length of the token, in bytes, if other machines can reach the API. `openssl rand -hex 16` prints a
 /// token of this length.
@@ -178,7 +177,7 @@ pub(crate) async fn guard(
     let headers = request.headers();
     let checked = if page::is_requested(&request) { guard.check_site(headers) } else { guard.check(headers) };
     if let Err(refused) = checked.and_then(|()| guard.check_proxy(&request)) {
-        probe::admit(&mut request, refused)?;
+        probe_requests::admit(&mut request, refused)?;
     }
     let shown = single_header(request.headers(), AUTHORIZATION.as_str()).ok().flatten().map(str::to_owned);
     let response = next.run(request).await;
@@ -188,11 +187,6 @@ pub(crate) async fn guard(
     // A stream ends with the token that has opened it, before its next event or keep-alive.
     let is_allowed = move |_: &_| std::future::ready(guard.check_token(shown.as_deref()).is_ok());
     Ok(response.map(|body| Body::from_stream(body.into_data_stream().take_while(is_allowed))))
-}
-
-/// Whether `addr` can be reached from this machine only.
-pub fn is_loopback(addr: &SocketAddr) -> bool {
-    addr.ip().to_canonical().is_loopback()
 }
 
 #[cfg(test)]

@@ -22,9 +22,8 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
 use crate::http::error::ApiError;
-use crate::routes::probe;
-use crate::server::guard::is_loopback;
-use crate::server::page;
+use crate::server::{page, probe_requests};
+use crate::shared::is_loopback;
 
 /// The number of connections whose requests [`Admin::serve`](crate::Admin::serve) handles at a time, apart from probes.
 /// Further clients on this machine wait.
@@ -211,7 +210,7 @@ pub(crate) async fn acquire_slot(
     request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
-    let is_public = probe::is_probe(&request) || page::is_requested(&request);
+    let is_public = probe_requests::is_probe(&request) || page::is_requested(&request);
     if !is_public && connection.acquire_slot().await.is_none() {
         let hint = "open fewer at a time, or ask another node; nothing was done";
         let message = "this node's admin API has too many connections, from this address or in all";

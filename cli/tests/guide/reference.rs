@@ -180,7 +180,7 @@ fn the_metrics_are_current() {
     let (measure, stats) = (source("driver/src/event_loop/reporting/measure.rs"), source("driver/src/stats.rs"));
     let mut rows = named_metrics(measure.split_once("fn describe()").unwrap().1, "process_");
     rows.extend(named_metrics(&source("durable/src"), "process_hub_durable_"));
-    rows.extend(named_metrics(&source("admin/src/routes/health.rs"), "process_"));
+    rows.extend(named_metrics(&source("admin/src/findings/metric.rs"), "process_"));
     rows.extend(named_metrics(&source("cli/src/metrics.rs"), "process_"));
     // The macro `counters!` makes a metric's name from the field, and its help text from the doc comment.
     let (mut above, mut own) = (String::new(), String::new());

@@ -1,7 +1,7 @@
 //! The builder for a node on tokio and TCP.
 //!
-//! A setting belongs here, as a method of [`NodeBuilder`] that only stores it. `start` checks the settings and starts the
-//! driver, `addresses` has its checks of addresses, and `sigterm` watches the program once the node runs.
+//! A setting belongs here, as a method of [`NodeBuilder`] that only stores it. `start` checks the settings and starts
+//! the driver, `addresses` has its checks of addresses, and `sigterm` watches the program once the node runs.
 
 mod addresses;
 pub(crate) mod error;

@@ -1,6 +1,6 @@
 //! The JSON of the routes for backups and maintenance. Digests are text, because some JSON parsers would round them.
 
-use process_hub_durable::backup::{OperatorSettings, VersionPage};
+use process_hub_durable::backup::{Maintenance, OperatorSettings, VersionPage};
 use serde::{Deserialize, Serialize};
 
 use super::ErrorRow;
@@ -13,6 +13,28 @@ pub enum Reason {
     Restore,
     Moved,
     Held,
+}
+
+impl From<Reason> for Maintenance {
+    fn from(reason: Reason) -> Self {
+        match reason {
+            Reason::Backup => Self::Backup,
+            Reason::Restore => Self::Restore,
+            Reason::Moved => Self::Moved,
+            Reason::Held => Self::Held,
+        }
+    }
+}
+
+impl From<Maintenance> for Reason {
+    fn from(maintenance: Maintenance) -> Self {
+        match maintenance {
+            Maintenance::Backup => Self::Backup,
+            Maintenance::Moved => Self::Moved,
+            Maintenance::Held => Self::Held,
+            _ => Self::Restore,
+        }
+    }
 }
 
 #[derive(Debug, Deserialize, Serialize)]

@@ -2,7 +2,7 @@
 //! that run other releases.
 
 use std::collections::BTreeMap;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use driver::layer::Symptom;
 use serde::{Deserialize, Serialize};
@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use super::backup::Reason;
 use super::steering::{SettingsRow, SteeringRow};
 use super::{Health, HubRow, MemberRow};
-use crate::reports::checkup::unix_ms;
 
 /// The response to `GET /v1/checkup/all`.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -151,4 +150,12 @@ pub struct NotReadyRow {
     pub code: String,
     pub message: String,
     pub hint: String,
+}
+
+pub(crate) fn millis(span: Duration) -> u64 {
+    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+}
+
+pub(crate) fn unix_ms(at: SystemTime) -> u64 {
+    millis(at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default())
 }

@@ -1,0 +1,17 @@
+//! Reads a whole registry without stalling the node.
+
+use axum::http::StatusCode;
+use driver::Hub;
+use driver::layer::Layer;
+
+use crate::http::error::ApiError;
+
+/// Runs a pass over the registry off tokio's workers, since a large registry takes a while.
+pub(crate) async fn scan<T: Send + 'static>(
+    hub: Hub,
+    pass: impl FnOnce(Layer) -> T + Send + 'static,
+) -> Result<T, ApiError> {
+    let passed = tokio::task::spawn_blocking(move || pass(Layer::of(&hub))).await;
+    // Error `no_dump` (500): the node could not list its registry
+    passed.map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "no_dump", error, "try again"))
+}
